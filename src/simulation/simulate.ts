@@ -19,7 +19,7 @@ import type { FaultKind, Profile } from "./faults/profiles.ts";
 import type { Invariant } from "./invariants.ts";
 import { ClusterRecovery } from "./recovery.ts";
 import type { Workload, WorkloadContext } from "./workload.ts";
-import { recipesWorkload } from "./workloads/recipes/workload.ts";
+import { featuresWorkload } from "./workloads/features.ts";
 import { uncheckedWorkload } from "./workloads/unchecked-workload.ts";
 import { Workers } from "./workloads/workers.ts";
 
@@ -45,6 +45,8 @@ export interface SimulationOptions {
   readonly events?: number;
   /** Creates the workload: the state machine and its clients. By default the key-value store, locks, queues and others. */
   readonly workload?: (context: WorkloadContext) => Workload;
+  /** The features that the default workload uses, such as `locks`; by default the seed picks a few. */
+  readonly features?: readonly string[];
   /** The numbers of the only faults that may occur; all by default. `shrink` uses it. */
   readonly faults?: readonly number[];
   /** Called for everything that happens. */
@@ -146,18 +148,6 @@ const ACCURATE_CLOCKS_CHANCE = 0.35;
 const ACCURATE_CLOCKS = { min: 0.995, max: 1.005 };
 /** The probability of a rolling upgrade, if the workload has an old state machine. */
 const UPGRADE_CHANCE = 0.3;
-/**
- * The probability that the default workload uses the recipes. Their clients write all the time. Some mistakes show only if
- * the logs of two nodes are equally long, which is more likely without them.
- */
-const RECIPES_CHANCE: Readonly<Record<Profile, number>> = {
-  calm: 0.5,
-  faulty: 0.75,
-  partitioned: 0.25,
-  diverging: 0,
-  adversarial: 0.75,
-  bootstrapped: 0.25,
-};
 /** From a snapshot every few dozen entries to one every few hundred. */
 const LOG_BYTES_MAX = [4_096, 8_192, 16_384];
 /** The average time between two comparisons of all states, in addition to those that the nodes make. */
@@ -228,7 +218,7 @@ class Simulation {
 
   constructor(options: SimulationOptions) {
     const { seed, profile = "adversarial" } = options;
-    const { workload: createWorkload = profile === "diverging" ? uncheckedWorkload : recipesWorkload } = options;
+    const { workload: createWorkload = profile === "diverging" ? uncheckedWorkload : featuresWorkload } = options;
     this.#options = options;
     this.#profile = profile;
     const prng = new Prng(seed);
@@ -256,7 +246,8 @@ class Simulation {
       schedule: (delayMs, act) => void scheduler.schedule(delayMs, "workload", null, act),
       fastestClock,
       isUpgrade,
-      usesRecipes: prng.chance(RECIPES_CHANCE[profile]),
+      profile,
+      features: options.features ?? null,
       count,
       prng: prng.fork(),
     });

@@ -6,6 +6,7 @@ import type { AnyMachine } from "../machine/typed/definition.ts";
 import type { Count } from "./coverage.ts";
 import type { Prng } from "./engine/prng.ts";
 import type { Process } from "./engine/process.ts";
+import type { Profile } from "./faults/profiles.ts";
 import type { ReportViolation } from "./invariants.ts";
 
 /**
@@ -96,6 +97,8 @@ export interface Workload {
    */
   work(worker: Worker): Promise<void>;
   readonly groups?: readonly WorkerGroup[];
+  /** The names of the features that this run uses. */
+  readonly features?: readonly string[];
   /** Returns the clients for which it is risky now to be slow, for example because they hold a lock: faults prefer them. */
   clientsAtRisk?(): readonly string[];
   /** Performs the last operations, after all faults have ended and the cluster has recovered. Any error is a violation. */
@@ -135,6 +138,7 @@ export interface WorkloadContext {
   readonly fastestClock: number;
   /** True if the nodes start with `oldMachine`, if there is one. */
   readonly isUpgrade: boolean;
-  /** True if the default workload uses locks, queues and other recipes in this run, in addition to the key-value store. */
-  readonly usesRecipes: boolean;
+  readonly profile: Profile;
+  /** The option `features` of `simulate`; null if the workload picks them. */
+  readonly features: readonly string[] | null;
 }

@@ -3,8 +3,8 @@
 import { ConclaveError } from "../../errors.ts";
 import { KeyValueMachine } from "../../key-value/machine.ts";
 import type { Workload } from "../workload.ts";
-import { ACCOUNTS, bank } from "./recipes/bank.ts";
-import { createProgram } from "./recipes/programs.ts";
+import { ACCOUNTS, bank } from "./features/bank.ts";
+import { createProgram } from "./features/programs.ts";
 
 const KEYS = ["a", "b", "c"];
 /** Makes snapshots large enough to be transferred in several chunks. */

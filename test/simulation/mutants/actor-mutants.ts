@@ -7,7 +7,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     name: "former-owner-saves-actor",
     rule: "Only the present owner can save an actor.",
     profile: "adversarial",
-    usesActors: true,
+    features: ["actors"],
     rare: "a host has to lose its lease while one of its calls is about to save; none of 60 runs detected it. A test of the state machine does",
     caughtBy: ["actors-exact"],
     edits: [
@@ -22,7 +22,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     name: "actor-moves-with-its-token",
     rule: "Each owner of an actor has a new fencing token.",
     profile: "faulty",
-    usesActors: true,
+    features: ["actors"],
     rare: "the new owner has to save before the former one; none of 60 runs detected it. A test of the state machine does",
     caughtBy: ["actors-exact", "mutual-exclusion", "fencing-tokens", "resources-released"],
     edits: [
@@ -37,7 +37,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     name: "repeated-call-runs-again",
     rule: "A call whose result is saved does not take effect again.",
     profile: "faulty",
-    usesActors: true,
+    features: ["actors"],
     caughtBy: ["actors-exact"],
     edits: [
       {
@@ -51,7 +51,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     name: "actor-answers-before-save",
     rule: "A caller gets an answer only after the changes of its call are saved.",
     profile: "faulty",
-    usesActors: true,
+    features: ["actors"],
     caughtBy: ["actors-exact"],
     edits: [
       {
@@ -65,7 +65,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     name: "failed-call-changes-actor",
     rule: "A method that throws changes nothing.",
     profile: "calm",
-    usesActors: true,
+    features: ["actors"],
     caughtBy: ["actors-exact"],
     edits: [
       {
@@ -79,7 +79,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     name: "change-before-read-not-saved",
     rule: "A call that changes nothing does not prevent that earlier changes are saved.",
     profile: "calm",
-    usesActors: true,
+    features: ["actors"],
     caughtBy: ["actors-exact"],
     edits: [
       {
@@ -93,7 +93,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     name: "actor-released-while-running",
     rule: "A process releases an actor only after it has stopped it.",
     profile: "calm",
-    usesActors: true,
+    features: ["actors"],
     caughtBy: ["mutual-exclusion", "actors-exact"],
     edits: [
       {
@@ -107,7 +107,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     name: "actor-timer-runs-twice",
     rule: "A scheduled call is deleted together with the save of its changes.",
     profile: "calm",
-    usesActors: true,
+    features: ["actors"],
     caughtBy: ["actors-exact"],
     edits: [
       {
@@ -121,7 +121,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     name: "actor-calls-run-at-once",
     rule: "An actor handles one call after the other.",
     profile: "calm",
-    usesActors: true,
+    features: ["actors"],
     caughtBy: ["actors-exact"],
     edits: [
       {
@@ -135,7 +135,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     name: "new-owner-ignores-saved-state",
     rule: "The next owner of an actor starts with the state that was saved last.",
     profile: "calm",
-    usesActors: true,
+    features: ["actors"],
     caughtBy: ["actors-exact"],
     edits: [
       {
@@ -149,7 +149,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     name: "actor-saves-earlier-state",
     rule: "A save contains the changes of all calls that it answers.",
     profile: "calm",
-    usesActors: true,
+    features: ["actors"],
     caughtBy: ["actors-exact"],
     edits: [
       {
@@ -163,7 +163,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     name: "actors-of-crashed-process-lost",
     rule: "After a process has crashed, other processes run its actors.",
     profile: "faulty",
-    usesActors: true,
+    features: ["actors"],
     caughtBy: ["resources-released", "calls-answered"],
     edits: [
       {
@@ -177,7 +177,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     name: "forwarded-call-runs-again",
     rule: "If a method runs again, the calls that it makes take effect once.",
     profile: "adversarial",
-    usesActors: true,
+    features: ["actors"],
     caughtBy: ["actors-exact"],
     edits: [
       {
@@ -191,7 +191,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     name: "scheduled-calls-lost-in-move",
     rule: "The next owner of an actor makes its scheduled calls.",
     profile: "faulty",
-    usesActors: true,
+    features: ["actors"],
     caughtBy: ["resources-released"],
     edits: [
       {

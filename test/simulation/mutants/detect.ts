@@ -34,8 +34,7 @@ async function detect({ mutant: name, profile, firstSeeds, seedsMax, events }: T
   else if (name !== null) throw new RangeError(`there is no mutant ${name}`);
   // Imported only now, so that it contains the mutant.
   const { simulateWithRejections } = await import("../../../src/cli/simulate/unhandled-rejections.ts");
-  const { actorsWorkload } = await import("../../../src/simulation/workloads/recipes/workload.ts");
-  const options = mutant?.usesActors === true ? { workload: actorsWorkload } : {};
+  const options = mutant?.features === undefined ? {} : { features: mutant.features };
   for (const firstSeed of firstSeeds) {
     const startMs = performance.now();
     let violation: Detection["violation"] = null;

@@ -19,8 +19,8 @@ export interface Mutant {
   readonly edits: readonly [Edit, ...Edit[]];
   /** The profile that detects it fastest. */
   readonly profile: Profile;
-  /** Only actors are used. */
-  readonly usesActors?: true;
+  /** The features that detect it; by default each seed picks a few. */
+  readonly features?: readonly string[];
   /** The invariants that may detect it; any by default. */
   readonly caughtBy?: readonly Invariant[];
   /** Why no run can detect it: another rule makes up for it. Tested only if it is named. */

@@ -8,7 +8,7 @@ import { INACCURATE_CLOCKS } from "../../engine/process.ts";
 import type { Worker } from "../../workload.ts";
 import { ChangeChecker } from "../change-checker.ts";
 import { ACCOUNTS, type BankChange, type Books, bank, INITIAL_BALANCE, oldBank, type Receipt } from "./bank.ts";
-import type { CreateRecipeWorkload } from "./recipe.ts";
+import type { CreateFeatureWorkload } from "./feature.ts";
 
 type MoveArgs = Parameters<typeof bank.commands.move>[1];
 
@@ -24,7 +24,7 @@ const PROLONG_AT = { min: 0.7, max: 1 };
 const ELAPSED_INTERVAL_MS = 300;
 const ELAPSED_TOLERANCE_MS = 20;
 
-export const createBankWorkload: CreateRecipeWorkload = (context) => {
+export const createBankWorkload: CreateFeatureWorkload = (context) => {
   const { report } = context;
   const changes = new ChangeChecker<Emission<BankChange>>({
     isSame: (a, b) =>

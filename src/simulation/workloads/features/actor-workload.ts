@@ -8,8 +8,8 @@ import { actors } from "../../../recipes/actors/machine.ts";
 import { isRetryable } from "../../../recipes/shared/retry.ts";
 import type { Worker } from "../../workload.ts";
 import { ActorLog, type ActorState } from "./actor-log.ts";
+import type { CreateFeatureWorkload } from "./feature.ts";
 import { GrantChecker } from "./grant-checker.ts";
-import type { CreateRecipeWorkload } from "./recipe.ts";
 
 const TYPE = "journal";
 const IDS = ["a", "b"];
@@ -31,7 +31,7 @@ const JOURNAL = actor({
   methods: { add: (_context, _call: string, _durationMs: number): number => 0 },
 });
 
-export const createActorWorkload: CreateRecipeWorkload = (context) => {
+export const createActorWorkload: CreateFeatureWorkload = (context) => {
   const names = IDS.map((id) => `${TYPE}/${id}`);
   const log = new ActorLog(context, names);
   const grants = new GrantChecker(context, log);

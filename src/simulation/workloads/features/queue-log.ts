@@ -2,9 +2,9 @@
 
 import type { AssignedJob } from "../../../recipes/queue/state.ts";
 import { joinNames } from "../../../recipes/shared/checks.ts";
+import type { FeatureContext } from "./feature.ts";
 import type { GrantLog } from "./grant-checker.ts";
 import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
-import type { RecipeContext } from "./recipe.ts";
 
 /** The arguments of a command that concerns a job. */
 interface JobArgs {
@@ -24,7 +24,7 @@ export const getJobName = (id: string): string => `job ${id}`;
 
 export class QueueLog implements GrantLog {
   onEnd: (name: string) => void = () => {};
-  readonly #context: RecipeContext;
+  readonly #context: FeatureContext;
   readonly #queue: string;
   readonly #pushed = new Set<string>();
   /** How each completed job has ended: with the token that acknowledged it, or discarded. */
@@ -34,7 +34,7 @@ export class QueueLog implements GrantLog {
   /** The tokens of jobs that were returned, or not acknowledged in time. */
   readonly #endedTokens = new Set<number>();
 
-  constructor(context: RecipeContext, queue: string) {
+  constructor(context: FeatureContext, queue: string) {
     this.#context = context;
     this.#queue = queue;
     context.log.on("queues", (event, machine) => this.#applied(event, machine));

@@ -3,9 +3,9 @@
 import { decodeValue } from "../../../codec/value-codec.ts";
 import type { SaveRequest } from "../../../recipes/actors/machine.ts";
 import { decodeSlots, type SlotChange, type SlotOwner, slotOf, splitName } from "../../../recipes/actors/state.ts";
+import type { FeatureContext } from "./feature.ts";
 import type { GrantLog } from "./grant-checker.ts";
 import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
-import type { RecipeContext } from "./recipe.ts";
 
 /** The state of the simulated actors: the calls that have taken effect, in order. */
 export interface ActorState {
@@ -14,7 +14,7 @@ export interface ActorState {
 
 export class ActorLog implements GrantLog {
   onEnd: (name: string) => void = () => {};
-  readonly #context: RecipeContext;
+  readonly #context: FeatureContext;
   readonly #names: readonly string[];
   readonly #owners = new Map<number, SlotOwner>();
   /** The tokens of each slot, in the order of its owners. */
@@ -22,7 +22,7 @@ export class ActorLog implements GrantLog {
   readonly #saved = new Map<string, readonly string[]>();
 
   /** @param names the actors that clients call */
-  constructor(context: RecipeContext, names: readonly string[]) {
+  constructor(context: FeatureContext, names: readonly string[]) {
     this.#context = context;
     this.#names = names;
     context.log.on("actors", (event, machine) => this.#applied(event, machine));

@@ -2,8 +2,8 @@
 
 import type { ElectedLeader } from "../../../connect/index.ts";
 import type { LockChange } from "../../../recipes/lock/machine.ts";
+import type { FeatureContext } from "./feature.ts";
 import type { GrantLog } from "./grant-checker.ts";
-import type { RecipeContext } from "./recipe.ts";
 
 interface ObservedLock {
   /** The tokens of the current holders. */
@@ -14,7 +14,7 @@ interface ObservedLock {
 
 export class LockLog implements GrantLog {
   onEnd: (name: string) => void = () => {};
-  readonly #context: RecipeContext;
+  readonly #context: FeatureContext;
   readonly #getPermits: (lock: string) => number;
   readonly #locks = new Map<string, ObservedLock>();
   /** The position of each token among all grants. */
@@ -23,7 +23,7 @@ export class LockLog implements GrantLog {
   #revision = 0;
 
   /** @param getPermits returns the maximum number of holders */
-  constructor(context: RecipeContext, getPermits: (lock: string) => number) {
+  constructor(context: FeatureContext, getPermits: (lock: string) => number) {
     this.#context = context;
     this.#getPermits = getPermits;
     context.log.on("locks", (_event, machine) => {

@@ -43,7 +43,7 @@ export class LogObserver {
   readonly timers: TimerChecker;
   readonly #context: WorkloadContext;
   /** By the name of the state machine. */
-  readonly #listeners = new Map<string, ObserverListener>();
+  readonly #listeners = new Map<string, ObserverListener[]>();
   /** The newest command or timer that any replica has applied. */
   #last = { index: 0, position: 0, elapsedMs: 0 };
 
@@ -54,7 +54,7 @@ export class LogObserver {
 
   /** Calls the listener for each command and timer of a state machine. */
   on(machine: string, listener: ObserverListener): void {
-    this.#listeners.set(machine, listener);
+    this.#listeners.set(machine, [...(this.#listeners.get(machine) ?? []), listener]);
   }
 
   /** Returns the state machines of a replica, observed. */
@@ -134,7 +134,7 @@ export class LogObserver {
   }
 
   #report(machines: StateMachine, machine: string, event: ObservedMachineEvent): void {
-    this.#listeners.get(machine)?.(event, {
+    const reader: MachineReader = {
       query: (name, args) => {
         const result = decodeCallResult(
           machines.query(encodeCall(findDefinition(machine), { type: "query", name, args })),
@@ -148,6 +148,7 @@ export class LogObserver {
         if (page.type !== "changes") throw new RangeError(`the changes of ${machine} are ${page.type}`);
         return page.changes.map(({ revision, bytes }) => ({ revision, change: decodeValue(bytes) as Change }));
       },
-    });
+    };
+    for (const listener of this.#listeners.get(machine) ?? []) listener(event, reader);
   }
 }

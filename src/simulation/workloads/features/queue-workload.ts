@@ -4,9 +4,9 @@ import type { Job, Queue } from "../../../connect/index.ts";
 import { hasCode } from "../../../errors.ts";
 import { isRetryable } from "../../../recipes/shared/retry.ts";
 import type { Worker } from "../../workload.ts";
+import type { CreateFeatureWorkload } from "./feature.ts";
 import { GrantChecker, type ObservedGrant } from "./grant-checker.ts";
 import { getJobName, QueueLog } from "./queue-log.ts";
-import type { CreateRecipeWorkload } from "./recipe.ts";
 
 const QUEUE = "q";
 /** The times in which a job has to be acknowledged. */
@@ -24,7 +24,7 @@ const LATE_MS_MAX = 300;
 const ACKNOWLEDGED_SHARE = 0.6;
 const RETURNED_SHARE = 0.2;
 
-export const createQueueWorkload: CreateRecipeWorkload = (context) => {
+export const createQueueWorkload: CreateFeatureWorkload = (context) => {
   const log = new QueueLog(context, QUEUE);
   const grants = new GrantChecker(context, log);
   let pushed = 0;

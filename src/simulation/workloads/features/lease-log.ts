@@ -1,16 +1,16 @@
 /** The leases, and the keys that depend on them, according to the log. */
 
 import type { LeaseChange } from "../../../recipes/lease/machine.ts";
+import type { FeatureContext } from "./feature.ts";
 import type { GrantLog } from "./grant-checker.ts";
 import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
-import type { RecipeContext } from "./recipe.ts";
 
 /** All leases have this name as a grant. */
 export const LEASE = "lease";
 
 export class LeaseLog implements GrantLog {
   onEnd: (name: string) => void = () => {};
-  readonly #context: RecipeContext;
+  readonly #context: FeatureContext;
   readonly #tokenOfOwner = new Map<string, number>();
   /** In the order in which they were granted. */
   readonly #tokens: number[] = [];
@@ -19,7 +19,7 @@ export class LeaseLog implements GrantLog {
   readonly #keys = new Map<string, number>();
   #revision = 0;
 
-  constructor(context: RecipeContext) {
+  constructor(context: FeatureContext) {
     this.#context = context;
     context.log.on("leases", (event, machine) => this.#applied(event, machine));
   }

@@ -5,9 +5,9 @@ import { hasCode } from "../../../errors.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { isRetryable } from "../../../recipes/shared/retry.ts";
 import type { Worker } from "../../workload.ts";
+import type { CreateFeatureWorkload } from "./feature.ts";
 import { GrantChecker } from "./grant-checker.ts";
 import { LEASE, LeaseLog } from "./lease-log.ts";
-import type { CreateRecipeWorkload } from "./recipe.ts";
 
 /** Few keys, so that leases take them over from others. */
 const KEYS = ["keys/a", "keys/b"];
@@ -24,7 +24,7 @@ interface Watcher {
   keys: Map<string, number> | null;
 }
 
-export const createLeaseWorkload: CreateRecipeWorkload = (context) => {
+export const createLeaseWorkload: CreateFeatureWorkload = (context) => {
   const grants = new GrantChecker(context, new LeaseLog(context));
   const knownClients = new WeakSet<Worker["client"]>();
   const watchers: Watcher[] = [];

@@ -5,9 +5,9 @@ import { hasCode } from "../../../errors.ts";
 import { locks } from "../../../recipes/lock/machine.ts";
 import { isRetryable } from "../../../recipes/shared/retry.ts";
 import type { Worker } from "../../workload.ts";
+import type { CreateFeatureWorkload } from "./feature.ts";
 import { GrantChecker, type ObservedGrant } from "./grant-checker.ts";
 import { LockLog } from "./lock-log.ts";
-import type { CreateRecipeWorkload } from "./recipe.ts";
 
 /** Few names, so that clients have to wait for one another. */
 const LOCKS = ["a", "b"];
@@ -27,7 +27,7 @@ const OBSERVER_SHARE = 0.3;
 
 const getPermits = (lock: string): number => (lock.endsWith(":semaphore") ? PERMITS : 1);
 
-export const createLockWorkload: CreateRecipeWorkload = (context) => {
+export const createLockWorkload: CreateFeatureWorkload = (context) => {
   const log = new LockLog(context, getPermits);
   const grants = new GrantChecker(context, log);
   const knownClients = new WeakSet<Worker["client"]>();

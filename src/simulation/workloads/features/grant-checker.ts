@@ -6,7 +6,7 @@
 import { hasCode } from "../../../errors.ts";
 import { CLOCK_DRIFT_MAX } from "../../../recipes/shared/keep-alive.ts";
 import type { Worker } from "../../workload.ts";
-import type { RecipeContext } from "./recipe.ts";
+import type { FeatureContext } from "./feature.ts";
 
 /** A lock, lease or job that a client was given. */
 export interface ObservedGrant {
@@ -30,14 +30,14 @@ const ROUNDING = 1e-9;
 const WRITE_DELAY_MS_MAX = 500;
 
 export class GrantChecker {
-  readonly #context: RecipeContext;
+  readonly #context: FeatureContext;
   readonly #log: GrantLog;
   /** The grants that each client believes to hold, by its name. */
   readonly #held = new Map<string, { readonly worker: Worker; readonly grants: Set<ObservedGrant> }>();
   /** The highest token that the external store has accepted, by the name of the grant. */
   readonly #acceptedTokens = new Map<string, number>();
 
-  constructor(context: RecipeContext, log: GrantLog) {
+  constructor(context: FeatureContext, log: GrantLog) {
     this.#context = context;
     this.#log = log;
     log.onEnd = (name) => this.#checkSoon(name);
