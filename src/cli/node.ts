@@ -1,13 +1,11 @@
 /** `conclave node`: starts one node of a cluster, and the directories that the configuration assigns to it. */
 
-import * as path from "node:path";
 import { isUrl } from "../actor/index.ts";
-import { configOfInvitation, hostOf, portOf } from "../config/index.ts";
+import { configOfInvitation } from "../config/index.ts";
 import { invalidArgument } from "../console/index.ts";
-import { closeAll, startDirectories } from "../embed/directories.ts";
+import { startConfiguredNode } from "../embed/start.ts";
 import { KeyValueMachine } from "../key-value/machine.ts";
 import { Machines } from "../machine/index.ts";
-import { resolveAddress, startNode } from "../node/index.ts";
 import { SUPERVISED } from "../processes/child.ts";
 import { CONFIG_FILE, configOf, DATA_DIR, directoryName } from "../processes/cluster.ts";
 import { type CommandCall, fail, helpFor, parseOptions } from "../processes/command.ts";
@@ -64,53 +62,27 @@ export async function run({ command, args }: CommandCall): Promise<void> {
   if (forceNewCluster !== undefined && values.join !== undefined) {
     throw invalidArgument("Use either --force-new-cluster or --join, not both.");
   }
-  const dataDir = path.join(values["data-dir"], id);
-  const { disk } = realEnvironment;
-  const address = await resolveAddress({ id, url: values.url, joinUrls: join, disk, dataDir, members: config.nodes });
-  const configuredHost = values.url === undefined ? config.nodes.find((node) => node.id === id)?.host : undefined;
   const onEvent = logger(id, log);
-  const environment =
-    process.env[SUPERVISED] === undefined
-      ? realEnvironment
-      : { ...realEnvironment, network: withPartition(realEnvironment.network, config.nodes, process.stdin) };
-  const start = () =>
-    startNode({
-      environment,
-      cluster: config.cluster,
+  const { network } = realEnvironment;
+  await serve(onEvent, () =>
+    startConfiguredNode({
+      config,
       id,
-      members: config.nodes,
-      url: address.url,
-      joinUrls: forceNewCluster === undefined ? address.joinUrls : [],
+      url: values.url,
+      host: values.host,
+      joinUrls: join,
       forceNewCluster,
-      directories: config.directories.map((directory) => directory.url),
-      host: hostOf({ url: address.url, host: values.host ?? configuredHost }),
-      port: portOf(address.url),
-      allowedOrigins: config.allowedOrigins,
-      dataDir,
+      dataDir: values["data-dir"],
+      environment: realEnvironment,
+      createNetwork: () =>
+        process.env[SUPERVISED] === undefined ? network : withPartition(network, config.nodes, process.stdin),
       machine: new Machines(new KeyValueMachine(), RECIPES, { checkDeterminism: false }),
-      timing: config,
-      clockDriftMax: config.clockDriftMax,
-      removeAbsentMs: config.removeAbsentMs,
-      limits: config.limits,
       onEvent,
+      getDirectoryListener: (url) => logger(directoryName(config, url), log),
       onFatal: (error) => {
         onEvent({ type: "failed", code: error.code, error: error.message });
         fail(error);
       },
-    });
-  await serve(onEvent, async () => {
-    const directories = await startDirectories(config, id, realEnvironment, (url) =>
-      logger(directoryName(config, url), log),
-    );
-    const node = await start().catch(async (error: unknown) => {
-      await closeAll(directories);
-      throw error;
-    });
-    return {
-      close: async () => {
-        await node.close();
-        await closeAll(directories);
-      },
-    };
-  });
+    }),
+  );
 }

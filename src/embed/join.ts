@@ -3,21 +3,21 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import type { Server } from "node:http";
-import * as path from "node:path";
-import { type Config, hostOf, parseConfig, portOf, readConfig } from "../config/index.ts";
+import { type Config, parseConfig, readConfig } from "../config/index.ts";
 import { type Client, type ConnectOptions, connect, type NodeStatus } from "../connect/index.ts";
 import { ConclaveError } from "../errors.ts";
 import { KeyValueMachine } from "../key-value/machine.ts";
+import type { Limits } from "../limits.ts";
 import { type AnyMachine, Machines, type StateMachine } from "../machine/index.ts";
-import { type NodeEvent, type RunningNode, resolveAddress, startNode } from "../node/index.ts";
+import type { NodeEvent, NodeOptions } from "../node/index.ts";
 import { RECIPES } from "../recipes/machines.ts";
 import type { Environment } from "../runtime/environment.ts";
-import { withLoopback } from "../runtime/loopback.ts";
+import { Loopback } from "../runtime/loopback.ts";
 import { networkOn } from "../runtime/network.ts";
 import { isProduction, realEnvironment } from "../runtime/real-environment.ts";
 import { warnOnce } from "../runtime/warning.ts";
 import { createSecurity, type SecurityOptions } from "../security/create-security.ts";
-import { closeAll, startDirectories } from "./directories.ts";
+import { startConfiguredNode } from "./start.ts";
 
 /**
  * The options of `join`.
@@ -137,24 +137,30 @@ export interface ClusterNode {
  *
  * @throws ConclaveError as `startNode` and `startDirectory`; `CONFIG_INVALID`, `INVALID_ARGUMENT`
  */
-export async function join(options: JoinOptions): Promise<ClusterNode> {
-  const { id, onEvent = warnOfFailures } = options;
+export function join(options: JoinOptions): Promise<ClusterNode> {
+  return joinWithHooks(options, {});
+}
+
+/** Lets the simulator observe a node, and gives it settings that programs cannot choose. */
+export interface JoinHooks extends Pick<NodeOptions, "onStart" | "recorder"> {
+  /** Replaces all state machines. */
+  readonly machine?: StateMachine;
+  /** Replaces the configured limits. They may be lower than a configuration allows. */
+  readonly limits?: Limits;
+}
+
+export async function joinWithHooks(options: JoinOptions, hooks: JoinHooks): Promise<ClusterNode> {
+  const { id, server, onEvent = warnOfFailures } = options;
   const security = options.environment?.security ?? createSecurity(options);
   const environment = { ...(options.environment ?? realEnvironment), security };
   const config = await configOf(options);
-  const configured = config.nodes.find((node) => node.id === id);
-  const dataDir = path.join(options.dataDir, id);
-  const { disk } = environment;
-  const { url, joinUrls } = await resolveAddress({ ...options, disk, dataDir, members: config.nodes });
   let onServerClose = async (): Promise<void> => {};
-  const network =
-    options.server === undefined
-      ? environment.network
-      : networkOn(options.server, new URL(url).pathname, () => onServerClose());
-  const { nodeNetwork, clientNetwork } = withLoopback(network, url);
-  const machine = new Machines(options.machine ?? new KeyValueMachine(), [...RECIPES, ...(options.machines ?? [])], {
-    checkDeterminism: options.checkDeterminism ?? !isProduction(),
-  });
+  const loopback = new Loopback(environment.clock);
+  const machine =
+    hooks.machine ??
+    new Machines(options.machine ?? new KeyValueMachine(), [...RECIPES, ...(options.machines ?? [])], {
+      checkDeterminism: options.checkDeterminism ?? !isProduction(),
+    });
   let isStopped = false;
   let stop: (reason: ConclaveError | null) => void = () => {};
   const stopped = new Promise<ConclaveError | null>((resolve) => {
@@ -163,37 +169,30 @@ export async function join(options: JoinOptions): Promise<ClusterNode> {
       resolve(reason);
     };
   });
-  const directories = await startDirectories(config, id, environment, () => () => {});
-  let node: RunningNode;
-  try {
-    node = await startNode({
-      environment: { ...environment, network: nodeNetwork },
-      cluster: config.cluster,
-      id,
-      members: config.nodes,
-      url,
-      joinUrls,
-      directories: config.directories.map((directory) => directory.url),
-      host: hostOf({ url, host: options.host ?? (options.url === undefined ? configured?.host : undefined) }),
-      port: portOf(url),
-      allowedOrigins: config.allowedOrigins,
-      dataDir,
-      machine,
-      timing: config,
-      clockDriftMax: config.clockDriftMax,
-      removeAbsentMs: config.removeAbsentMs,
-      limits: config.limits,
-      onEvent,
-      onFatal: (error) => {
-        // The program runs on, with one node less in the cluster.
-        if (options.onEvent === undefined) warnOnce(`Node ${id} has stopped: ${error.message}`);
-        stop(error);
-      },
-    });
-  } catch (error) {
-    await closeAll(directories);
-    throw error;
-  }
+  const node = await startConfiguredNode({
+    ...hooks,
+    config: { ...config, limits: hooks.limits ?? config.limits },
+    id,
+    url: options.url,
+    host: options.host,
+    joinUrls: options.joinUrls,
+    dataDir: options.dataDir,
+    environment,
+    createNetwork: (url) =>
+      loopback.forNode(
+        server === undefined ? environment.network : networkOn(server, new URL(url).pathname, () => onServerClose()),
+        url,
+      ),
+    machine,
+    onEvent,
+    getDirectoryListener: () => () => {},
+    onFatal: (error) => {
+      // The program runs on, with one node less in the cluster.
+      if (options.onEvent === undefined) warnOnce(`Node ${id} has stopped: ${error.message}`);
+      stop(error);
+    },
+  });
+  const { url } = node;
   const client = await connect({
     directories: config.directories.map((directory) => directory.url),
     nodes: [url, ...config.nodes.map((member) => member.url)],
@@ -202,7 +201,7 @@ export async function join(options: JoinOptions): Promise<ClusterNode> {
     keyBytesMax: config.limits.keyBytesMax,
     valueBytesMax: config.limits.valueBytesMax,
     messageBytesMax: config.limits.messageBytesMax,
-    environment: { ...environment, network: clientNetwork },
+    environment: { ...environment, network: loopback.forClient(environment.network) },
     actors: options.actors,
     zone: options.zone,
   });
@@ -212,7 +211,6 @@ export async function join(options: JoinOptions): Promise<ClusterNode> {
   const close = async (): Promise<void> => {
     await client.close();
     await node.close();
-    await closeAll(directories);
     stop(null);
   };
   const closeOnce = (): Promise<void> => {

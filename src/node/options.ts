@@ -84,7 +84,7 @@ export interface NodeOptions {
   readonly removeAbsentMs?: number | null | undefined;
   readonly onEvent: (event: NodeEvent) => void;
   /** @internal Receives the state of the core before the first step, for checkers. They must not change it. */
-  readonly onStart?: (raft: Raft) => void;
+  readonly onStart?: ((raft: Raft) => void) | undefined;
   /** @internal Records the node for the live page. The simulator's has the virtual time, and not the node's own. */
   readonly recorder?: Recorder | undefined;
   /** The node has stopped by itself: its disk has failed, or it was removed from its cluster. The process should end. */

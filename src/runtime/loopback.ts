@@ -1,38 +1,45 @@
 /** Connects a client to the node in the same process without a socket. */
 
-import type { Network } from "./environment.ts";
+import type { Clock, Network } from "./environment.ts";
 import { connectInMemory, type MemoryListener } from "./memory-network.ts";
 
-/** Returns one network for the node that listens at `url`, and one for its client, which reaches that node in memory. */
-export function withLoopback(
-  network: Network,
-  url: string,
-): { readonly nodeNetwork: Network; readonly clientNetwork: Network } {
-  const address = addressOf(url);
-  let listener: MemoryListener | null = null;
-  return {
-    nodeNetwork: {
+export class Loopback {
+  readonly #clock: Clock;
+  /** Null while the node does not listen. */
+  #listener: (MemoryListener & { readonly address: string }) | null = null;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /** Returns the network for the node that listens at `url`. */
+  forNode(network: Network, url: string): Network {
+    return {
       connect: network.connect,
       listen: async (options, accept) => {
         const { port, close } = await network.listen(options, accept);
-        listener = { options, accept };
+        this.#listener = { address: addressOf(url), options, accept };
         return {
           port,
           close: async () => {
-            listener = null;
+            this.#listener = null;
             await close();
           },
         };
       },
-    },
-    clientNetwork: {
+    };
+  }
+
+  /** Returns the network for its client, which reaches the node in memory. */
+  forClient(network: Network): Network {
+    return {
       listen: network.listen,
       connect: (to, options, handlers) =>
-        listener !== null && addressOf(to) === address
-          ? connectInMemory(options, handlers, listener).socket
+        this.#listener !== null && addressOf(to) === this.#listener.address
+          ? connectInMemory(this.#clock, options, handlers, this.#listener).socket
           : network.connect(to, options, handlers),
-    },
-  };
+    };
+  }
 }
 
 /** Includes the path, because several nodes can share a server. */

@@ -4,6 +4,7 @@ import { ConclaveError } from "../errors.ts";
 import { standardClock } from "./clock.ts";
 import type {
   AcceptedSocket,
+  Clock,
   Listener,
   ListenOptions,
   Network,
@@ -25,6 +26,7 @@ const CLOSE_TIMEOUT_MS = 1_000;
 
 /** One end of a connection. What it sends arrives in a later turn of the event loop, in order. */
 class SocketEnd {
+  readonly #clock: Clock;
   readonly #messageBytesMax: number;
   /** While this returns true, sent items wait. */
   readonly #isCut: () => boolean;
@@ -36,7 +38,8 @@ class SocketEnd {
   #isClosed = false;
   #closeTimer: Timer | null = null;
 
-  constructor(messageBytesMax: number, isCut: () => boolean) {
+  constructor(clock: Clock, messageBytesMax: number, isCut: () => boolean) {
+    this.#clock = clock;
     this.#messageBytesMax = messageBytesMax;
     this.#isCut = isCut;
   }
@@ -54,7 +57,7 @@ class SocketEnd {
   wake(): void {
     if (this.#isScheduled || this.#isCut() || this.#sent.length === 0) return;
     this.#isScheduled = true;
-    standardClock.defer(() => {
+    this.#clock.defer(() => {
       this.#isScheduled = false;
       this.#deliver();
     });
@@ -73,13 +76,13 @@ class SocketEnd {
     this.#isClosed = true;
     this.#closeTimer?.cancel();
     const { handlers } = this;
-    standardClock.defer(() => handlers?.onClose(code, reason));
+    this.#clock.defer(() => handlers?.onClose(code, reason));
   }
 
   #close(code: number, reason: string): void {
     if (this.#isClosed || this.#closeTimer !== null) return;
     this.#send({ type: "close", code, reason });
-    this.#closeTimer = standardClock.setTimer(CLOSE_TIMEOUT_MS, () => this.terminate());
+    this.#closeTimer = this.#clock.setTimer(CLOSE_TIMEOUT_MS, () => this.terminate());
   }
 
   #send(item: Item): void {
@@ -136,19 +139,20 @@ export interface MemoryListener {
  * @param isCut while it returns true, messages wait in both directions
  */
 export function connectInMemory(
+  clock: Clock,
   options: SocketOptions,
   handlers: SocketHandlers,
   listener: MemoryListener | null,
   isCut: () => boolean = () => false,
 ): MemoryConnection {
-  const near = new SocketEnd(options.messageBytesMax, isCut);
-  const far = new SocketEnd(listener?.options.messageBytesMax ?? 0, isCut);
+  const near = new SocketEnd(clock, options.messageBytesMax, isCut);
+  const far = new SocketEnd(clock, listener?.options.messageBytesMax ?? 0, isCut);
   near.other = far;
   far.other = near;
   near.handlers = handlers;
   if (listener === null) near.closed(ABNORMAL, "no process listens at this address");
   else {
-    standardClock.defer(() => {
+    clock.defer(() => {
       const handle = (on: Omit<SocketHandlers, "onOpen">): void => {
         far.handlers = on;
       };
@@ -239,7 +243,13 @@ export class MemoryNetwork {
       handlers.onClose(code, reason);
     };
     const isReachable = !isCut() && !this.#stopped.has(process);
-    const connection = connectInMemory(options, { ...handlers, onClose }, isReachable ? listener : null, isCut);
+    const connection = connectInMemory(
+      standardClock,
+      options,
+      { ...handlers, onClose },
+      isReachable ? listener : null,
+      isCut,
+    );
     const open: OpenConnection = { connection, processes: [process, listener?.process ?? ""] };
     this.#connections.add(open);
     return connection.socket;

@@ -5,8 +5,9 @@ import { createServer, type Server } from "node:http";
 import * as net from "node:net";
 import * as assert from "uvu/assert";
 import { WebSocketServer } from "ws";
+import { standardClock } from "../../src/runtime/clock.ts";
 import type { Listener, ListenOptions } from "../../src/runtime/environment.ts";
-import { withLoopback } from "../../src/runtime/loopback.ts";
+import { Loopback } from "../../src/runtime/loopback.ts";
 import { network, networkOn } from "../../src/runtime/network.ts";
 import {
   closed,
@@ -235,7 +236,9 @@ test("the client of a node reaches another node on the same server", async () =>
   const port = await listening(server);
   const [own, other] = ["/own", "/other"].map((path) => `ws://127.0.0.1:${port}${path}`);
   if (own === undefined || other === undefined) throw new Error("two URLs");
-  const { nodeNetwork, clientNetwork } = withLoopback(networkOn(server, "/own"), own);
+  const network = networkOn(server, "/own");
+  const loopback = new Loopback(standardClock);
+  const [nodeNetwork, clientNetwork] = [loopback.forNode(network, own), loopback.forClient(network)];
   const accepted = new Events<string>();
   const listener = await nodeNetwork.listen(LISTEN, () => accepted.add("own"));
   const node = await attach(server, "/other");
