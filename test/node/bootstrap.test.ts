@@ -67,7 +67,7 @@ test("a majority of the configured nodes starts if one of them was bootstrapped,
 
       // The options of a start are the same after a disk was lost.
       await cluster.stop("n1");
-      cluster.wipe("n1");
+      await cluster.wipe("n1");
       await cluster.start("n1");
       await cluster.eventsOf("n1").when("the way back", ({ type }) => type === "joining");
       await waitForVoters(cluster, ["n1", "n2", "n3"]);
@@ -112,7 +112,7 @@ test.slow("if two nodes were bootstrapped by mistake, one cluster starts, and th
       await waitForElections(cluster);
       assert.not(isLeader(cluster, other));
       await cluster.stop(other);
-      cluster.wipe(other);
+      await cluster.wipe(other);
       await cluster.start(other);
       await waitForVoters(cluster, ["n1", "n2", "n3"]);
     },
@@ -125,7 +125,7 @@ test.slow("a member that has lost its data and is bootstrapped by mistake does n
     const client = await cluster.client();
     await client.put("a", "1");
     await cluster.stop("n1");
-    cluster.wipe("n1");
+    await cluster.wipe("n1");
     await bootstrap(cluster, "n1");
     await cluster.start("n1");
     await cluster.eventsOf("n1").when("a rejected link", ({ type }) => type === "link-rejected");
@@ -193,7 +193,7 @@ test("a node is not bootstrapped twice, nor if it has been a member or is not co
     await cluster.stop("n1");
     const error = await bootstrap(cluster, "n1").catch((thrown: unknown) => thrown);
     assert.ok(hasCode(error, "INVALID_ARGUMENT") && error.message.endsWith("do not bootstrap again."));
-    cluster.wipe("n1");
+    await cluster.wipe("n1");
     await bootstrap(cluster, "n1");
     const identity = await readIdentity(realEnvironment.disk, folderOf(cluster, "n1"));
     assert.is(await codeOf(bootstrap(cluster, "n1")), "INVALID_ARGUMENT");

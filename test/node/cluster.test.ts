@@ -5,11 +5,11 @@ import { hasCode, realEnvironment } from "../../src/index.ts";
 import { encodeList, encodePayload } from "../../src/protocol/entry.ts";
 import type { ClientEnvironment, Disk, DiskFile, Network, Socket } from "../../src/runtime/environment.ts";
 import { codeOf, eventually } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
 import { ASK, openSession, put, sendCommands, typesOf } from "./requests.ts";
 
-const test = suite("node: cluster");
+const test = virtualSuite("node: cluster");
 
 test("a node continues if its event listener throws", () =>
   withNodes(
@@ -91,7 +91,7 @@ test("a member that has lost its data joins again under its old name, and votes 
     const leader = await cluster.leader();
     const wiped = cluster.ids.find((id) => id !== leader) ?? "";
     await cluster.stop(wiped);
-    cluster.wipe(wiped);
+    await cluster.wipe(wiped);
     const from = cluster.eventsOf(wiped).all.length;
     await cluster.start(wiped);
     const roles = (): string[] =>
@@ -122,7 +122,7 @@ test("a member that was removed while it was down, and has lost its data, does n
     const leader = await cluster.leader();
     const wiped = cluster.ids.find((id) => id !== leader) ?? "";
     await cluster.stop(wiped);
-    cluster.wipe(wiped);
+    await cluster.wipe(wiped);
     await client.cluster.change([{ type: "remove", id: wiped }]);
     await cluster.start(wiped);
     await cluster.eventsOf(wiped).when("its end", ({ type }) => type === "join-rejected" || type === "removed");
@@ -162,7 +162,7 @@ test("a member that has lost its data joins again although all members in its co
       }
       await cluster.stop("n1");
       const lost = (await client.cluster.members()).find(({ id }) => id === "n1")?.incarnation ?? null;
-      cluster.wipe("n1");
+      await cluster.wipe("n1");
       const from = cluster.eventsOf("n1").all.length;
       await cluster.start("n1", { members });
       await cluster.eventsOf("n1").until("the node to join again", () => isVoter(cluster, "n1", { from, not: lost }));

@@ -292,12 +292,12 @@ test("nodes of the old cluster cannot connect to the new one, and can join it on
 
     // n1 joins the new cluster while n3 still runs with the old data, in which n1 is a member.
     await cluster.stop("n1");
-    cluster.wipe("n1");
+    await cluster.wipe("n1");
     await cluster.start("n1", { joinUrls: [cluster.urlOf("n2")] });
     await cluster.leader((id) => cluster.node(id).status().links["n1"] === true);
     await waitForVoters(cluster, ["n1", "n2"]);
     await cluster.stop("n3");
-    cluster.wipe("n3");
+    await cluster.wipe("n3");
     await cluster.start("n3", { joinUrls: [cluster.urlOf("n2")] });
     await waitForVoters(cluster, ["n1", "n2", "n3"]);
     for (const id of cluster.ids) assert.ok((await getKeys(cluster, id)).includes("new"), id);

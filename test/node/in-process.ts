@@ -1,4 +1,4 @@
-/** A cluster in the process of the test, with real sockets and files. Each node can be stopped and started again. */
+/** A cluster in the process of the test, in real or virtual time. Each node can be stopped and started again. */
 
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
@@ -27,7 +27,8 @@ import {
 import { freePorts } from "../../src/processes/ports.ts";
 import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../src/protocol/node.ts";
 import type { Raft } from "../../src/raft/index.ts";
-import { Events } from "../support/network.ts";
+import { Events, eventually } from "../support/network.ts";
+import { virtualHost } from "../support/virtual-time.ts";
 
 export const CLUSTER = "test";
 const TIMING: Timing = { heartbeatMs: 50, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 };
@@ -47,6 +48,12 @@ export interface NodeChanges {
   readonly onEvent?: (event: NodeEvent) => void;
   readonly onStart?: (raft: Raft) => void;
 }
+
+let lastVirtualPort = 10_000;
+
+/** Returns ports on which nothing listens, in real or virtual time. */
+export const choosePorts = async (count: number): Promise<number[]> =>
+  virtualHost === null ? freePorts(count) : Array.from({ length: count }, () => ++lastVirtualPort);
 
 export class InProcessCluster {
   readonly folder = mkdtempSync(path.join(os.tmpdir(), "conclave-"));
@@ -77,7 +84,7 @@ export class InProcessCluster {
     limits: Partial<Limits> = {},
     timing: Partial<Timing> = {},
   ): Promise<InProcessCluster> {
-    return new InProcessCluster(await freePorts(nodes + 1), limits, timing);
+    return new InProcessCluster(await choosePorts(nodes + 1), limits, timing);
   }
 
   get ids(): string[] {
@@ -138,8 +145,11 @@ export class InProcessCluster {
     await node.close();
   }
 
-  wipe(id: string): void {
-    rmSync(path.join(this.folder, id), { recursive: true });
+  async wipe(id: string): Promise<void> {
+    const folder = path.join(this.folder, id);
+    if (virtualHost === null) return rmSync(folder, { recursive: true });
+    const { disk } = virtualHost;
+    await Promise.all(disk.paths().map((file) => file.startsWith(`${folder}/`) && disk.remove(file)));
   }
 
   async startDirectory(): Promise<void> {
@@ -188,11 +198,12 @@ export class InProcessCluster {
 
   /** Waits until a node for which `isExpected` is true leads, and returns its name. */
   async leader(isExpected: (id: string) => boolean = () => true): Promise<string> {
-    for (;;) {
-      const found = [...this.nodes].find(([id, node]) => node.status().role === "leader" && isExpected(id));
-      if (found !== undefined) return found[0];
-      await new Promise<void>((resolve) => setImmediate(resolve));
-    }
+    let leader = "";
+    await eventually("a leader", () => {
+      leader = [...this.nodes].find(([id, node]) => node.status().role === "leader" && isExpected(id))?.[0] ?? "";
+      return leader !== "";
+    });
+    return leader;
   }
 
   async close(): Promise<void> {

@@ -136,7 +136,7 @@ test("a client also reads from a new cluster with the same name and URLs, whose 
     const client = await cluster.client();
     for (let i = 0; i < 20; i++) await client.put("k", "1");
     await Promise.all(cluster.ids.map((id) => cluster.stop(id)));
-    for (const id of cluster.ids) cluster.wipe(id);
+    for (const id of cluster.ids) await cluster.wipe(id);
     await cluster.startAll();
     assert.is(await client.get("k", { consistency: "stale" }), null);
     const [first = ""] = cluster.ids;

@@ -4,11 +4,11 @@ import * as assert from "uvu/assert";
 import { type Change, type Client, hasCode } from "../../src/connect/index.ts";
 import { encodeQuery } from "../../src/key-value/payloads.ts";
 import { codeOf } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
 import { ASK } from "./requests.ts";
 
-const test = suite("node: watches");
+const test = virtualSuite("node: watches");
 
 /** Returns the changes up to the first one of the key `last`. */
 async function readTo(last: string, watch: AsyncIterable<Change>): Promise<Change[]> {

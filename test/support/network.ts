@@ -2,6 +2,7 @@
 
 import * as net from "node:net";
 import { ConclaveError, type ErrorCode, messageOf } from "../../src/errors.ts";
+import { standardClock } from "../../src/runtime/clock.ts";
 import type {
   AcceptedSocket,
   Clock,
@@ -13,6 +14,7 @@ import type {
   Timer,
 } from "../../src/runtime/environment.ts";
 import { network } from "../../src/runtime/network.ts";
+import { sleep } from "./virtual-time.ts";
 
 export const runtime = "Deno" in globalThis ? "deno" : "Bun" in globalThis ? "bun" : "node";
 
@@ -66,15 +68,15 @@ export class Events<E> {
 
 /** Waits for several turns of the event loop. */
 export async function turns(count = 5): Promise<void> {
-  for (let i = 0; i < count; i++) await new Promise<void>((resolve) => setImmediate(resolve));
+  for (let i = 0; i < count; i++) await new Promise<void>((resolve) => standardClock.defer(resolve));
 }
 
-/** Waits for a condition, which is checked in each turn of the event loop. */
+/** Waits for a condition, which is checked in each of the next turns of the event loop, then every millisecond. */
 export async function eventually(what: string, isMet: () => boolean | Promise<boolean>): Promise<void> {
   const limitMs = performance.now() + EVENT_LIMIT_MS;
-  while (!(await isMet())) {
+  for (let checks = 0; !(await isMet()); checks++) {
     if (performance.now() > limitMs) throw new Error(`timed out waiting for ${what}`);
-    await turns(1);
+    await (checks < 100 ? turns(1) : sleep(1));
   }
 }
 

@@ -1,8 +1,10 @@
 /** Test suites on top of uvu: a test that hangs fails after a time limit, and slow tests can be left out. */
 
 import { type Context, suite as uvuSuite } from "uvu";
+import { inVirtualTime, type VirtualHost } from "./virtual-time.ts";
 
 const TEST_TIMEOUT_MS = 30_000;
+const VIRTUAL_TIMEOUT_MS = 300_000;
 
 /** True with `npm test`, which skips slow tests. A test file that is run directly runs all of its tests. */
 export const IS_QUICK_RUN = process.env["CONCLAVE_TESTS"] === "quick";
@@ -13,10 +15,21 @@ const IS_SLOW_RUN = process.env["CONCLAVE_TESTS"] === "slow";
 /** Returns how often a property is tested with random values: with `npm test`, a tenth of `all`. */
 export const runs = (all: number): number => (IS_QUICK_RUN ? Math.ceil(all / 10) : all);
 
-type AddTest = (name: string, body: () => void | Promise<void>, options?: { readonly timeoutMs?: number }) => void;
+/** `timeoutMs` is in the time of the test: real or virtual. */
+type AddTest<Args extends unknown[] = []> = (
+  name: string,
+  body: (...args: Args) => void | Promise<void>,
+  options?: { readonly timeoutMs?: number },
+) => void;
 
-export interface Suite extends AddTest {
-  /** Adds a test that `npm test` skips, because faster tests cover the same. */
+export type Suite = AddTest & SuiteMethods;
+
+interface SuiteMethods {
+  /** Adds a test in virtual time: see virtual-time.ts. */
+  virtual: AddTest<[host: VirtualHost]>;
+  /** Adds a test in real time, with real sockets and files. */
+  real: AddTest;
+  /** Adds a test in real time that `npm test` skips, because faster tests cover the same. */
   slow: AddTest;
   /** Adds a test that cannot run here, and prints the reason. */
   skip(name: string, reason: string): void;
@@ -51,7 +64,12 @@ export function suite(title: string): Suite {
     tests(name, withTimeout(body, `${title}: ${name}`, options.timeoutMs ?? TEST_TIMEOUT_MS));
   };
   const leaveOut = (name: string): void => tests.skip(name);
-  return Object.assign(IS_SLOW_RUN ? leaveOut : add, {
+  const addVirtual: SuiteMethods["virtual"] = (name, body, { timeoutMs = VIRTUAL_TIMEOUT_MS } = {}) =>
+    add(name, () => inVirtualTime(body, timeoutMs), { timeoutMs: 4 * TEST_TIMEOUT_MS });
+  const real: AddTest = IS_SLOW_RUN ? leaveOut : add;
+  return Object.assign<AddTest, SuiteMethods>((...test) => real(...test), {
+    virtual: IS_SLOW_RUN ? leaveOut : addVirtual,
+    real,
     slow: IS_QUICK_RUN ? leaveOut : add,
     skip: (name: string, reason: string): void => {
       console.log(`skipped: ${title}: ${name} (${reason})`);
@@ -61,4 +79,10 @@ export function suite(title: string): Suite {
     after: (hook: () => void | Promise<void>): void => tests.after(async () => hook()),
     run: (): void => tests.run(),
   });
+}
+
+/** Returns a suite whose tests run in virtual time, unless they are added with `real` or `slow`. */
+export function virtualSuite(title: string): SuiteMethods["virtual"] & SuiteMethods {
+  const methods: SuiteMethods = suite(title);
+  return Object.assign<SuiteMethods["virtual"], SuiteMethods>((...test) => methods.virtual(...test), methods);
 }

@@ -5,10 +5,10 @@ import { restoreBackup, saveBackup } from "../../../src/backup/index.ts";
 import { leases } from "../../../src/recipes/lease/machine.ts";
 import { MemoryDisk } from "../../../src/runtime/memory-disk.ts";
 import { codeOf } from "../../support/network.ts";
-import { suite } from "../../support/suite.ts";
+import { virtualSuite } from "../../support/suite.ts";
 import { isolate, nextOf, whenAborted, withClients } from "../clients.ts";
 
-const test = suite("lease: client");
+const test = virtualSuite("lease: client");
 
 test("the lease of a disconnected client expires for its owner before it expires for others", () =>
   withClients(async ([a], cluster) => {

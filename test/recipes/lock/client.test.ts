@@ -4,10 +4,10 @@ import * as assert from "uvu/assert";
 import type { Client, Lock } from "../../../src/index.ts";
 import { locks } from "../../../src/recipes/lock/machine.ts";
 import { codeOf } from "../../support/network.ts";
-import { suite } from "../../support/suite.ts";
+import { virtualSuite } from "../../support/suite.ts";
 import { isolate, nextOf, whenAborted, withClients } from "../clients.ts";
 
-const test = suite("lock: client");
+const test = virtualSuite("lock: client");
 
 test("a lock has one holder at a time, and each holder has a larger token", () =>
   withClients(async (clients, cluster) => {

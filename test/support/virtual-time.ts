@@ -1,0 +1,148 @@
+/**
+ * Runs a test in virtual time: the clock jumps to the next timer whenever all promises have settled. Waiting costs
+ * nothing, and the test does the same on a busy host as on an idle one.
+ *
+ * While the test runs, `realEnvironment` has a virtual clock, seeded random numbers, and a network and a disk in
+ * memory. So `testCluster`, `join`, `connect` and `withNodes` work as always, with any port and folder. The global
+ * timers, `Date`, `performance.now` and `AbortSignal.timeout` are virtual too. The test must not wait for real I/O.
+ */
+
+import { standardClock, standardRandom } from "../../src/runtime/clock.ts";
+import { disk } from "../../src/runtime/disk.ts";
+import type { Clock, Disk, Random, Timer } from "../../src/runtime/environment.ts";
+import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
+import { MemoryNetwork } from "../../src/runtime/memory-network.ts";
+import { network } from "../../src/runtime/network.ts";
+import { Prng } from "../../src/simulation/engine/prng.ts";
+import { Scheduler } from "../../src/simulation/engine/scheduler.ts";
+
+/** A test has to pass with every seed. */
+const SEED = Number(process.env["CONCLAVE_TEST_SEED"] ?? 1);
+/** The duration of a turn of the event loop, and so of a message. */
+const TURN_MS = 0.05;
+const SYNC_MS = 0.2;
+const EPOCH_MS = 1_700_000_000_000;
+const ID_CHARACTERS = "0123456789abcdefghijklmnopqrstuv";
+
+const { setImmediate } = globalThis;
+
+/** The network and the disk behind `realEnvironment`, for faults. */
+export interface VirtualHost {
+  /** `realEnvironment` uses `network.at("host")`. A process with another name can be cut off, or killed. */
+  readonly network: MemoryNetwork;
+  readonly disk: MemoryDisk;
+}
+
+/** Null unless a test runs in virtual time. */
+export let virtualHost: VirtualHost | null = null;
+
+/** Waits in the time of the test. In real time, wait for an event instead. */
+export const sleep = (ms: number): Promise<void> => new Promise((resolve) => void standardClock.setTimer(ms, resolve));
+
+/** Tests use `test.virtual` or `virtualSuite`. @throws Error if the body has not ended after `limitMs` of virtual time */
+export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<void>, limitMs: number): Promise<void> {
+  const scheduler = new Scheduler();
+  const clock: Clock = {
+    nowMs: () => scheduler.nowMs,
+    timeMs: () => EPOCH_MS + Math.floor(scheduler.nowMs),
+    setTimer: (delayMs, fire) => scheduler.schedule(Math.max(delayMs, TURN_MS), "timer", null, fire),
+    defer: (run) => void scheduler.schedule(TURN_MS, "deferred", null, run),
+  };
+  const host = { network: new MemoryNetwork(), disk: new MemoryDisk() };
+  host.disk.delay = (operation) => (operation === "sync" ? sleep(SYNC_MS) : null);
+  const restores = [
+    replace(standardClock, clock),
+    replace(standardRandom, createRandom(new Prng(SEED))),
+    replace(network, host.network.at("host")),
+    replace(disk, methodsOf(host.disk)),
+    replace(globalThis, { ...createTimers(clock), Date: createDate(clock) }),
+    replace(performance, { now: clock.nowMs }),
+    replace(AbortSignal, { timeout: (ms: number) => createTimeoutSignal(clock, ms) }),
+  ];
+  virtualHost = host;
+  try {
+    let isRunning = true;
+    const ended = (async () => body(host))();
+    const stop = (): void => {
+      isRunning = false;
+    };
+    ended.then(stop, stop);
+    for (;;) {
+      await new Promise((resolve) => setImmediate(resolve));
+      if (!isRunning) return await ended;
+      if (scheduler.nowMs >= limitMs) {
+        throw new Error(`The test did not end within ${limitMs} ms of virtual time. Does it wait for real I/O?`);
+      }
+      await scheduler.run(limitMs, () => true);
+    }
+  } finally {
+    virtualHost = null;
+    for (const restore of restores) restore();
+  }
+}
+
+/** Replaces properties of an object. Returns a function that restores them. */
+function replace(target: object, substitutes: object): () => void {
+  const before = Object.keys(substitutes).map((key) => [key, Object.getOwnPropertyDescriptor(target, key)] as const);
+  Object.defineProperties(target, Object.getOwnPropertyDescriptors(substitutes));
+  return () => {
+    for (const [key, descriptor] of before) {
+      if (descriptor === undefined) Reflect.deleteProperty(target, key);
+      else Object.defineProperty(target, key, descriptor);
+    }
+  };
+}
+
+function createRandom(prng: Prng): Random {
+  return {
+    next: () => prng.next(),
+    id: () => Array.from({ length: 21 }, () => ID_CHARACTERS[prng.below(ID_CHARACTERS.length)]).join(""),
+  };
+}
+
+/** Returns the methods of the real disk, as a memory disk implements them. */
+function methodsOf(memory: Disk): object {
+  const names = Object.keys(disk) as (keyof Disk)[];
+  return Object.fromEntries(names.map((name) => [name, memory[name]?.bind(memory)]));
+}
+
+/** The result of the virtual `setTimeout` and `setInterval`, with the methods that it has on Node. */
+class Timeout {
+  timer: Timer | null = null;
+  ref = (): this => this;
+  unref = (): this => this;
+}
+
+function createTimers(clock: Clock): object {
+  const { clearTimeout } = globalThis;
+  const createSet =
+    (repeats: boolean) =>
+    (run: (...args: unknown[]) => void, delayMs = 0, ...args: unknown[]): Timeout => {
+      const timeout = new Timeout();
+      const start = (): void => {
+        timeout.timer = clock.setTimer(Math.max(delayMs, 1), () => {
+          if (repeats) start();
+          run(...args);
+        });
+      };
+      start();
+      return timeout;
+    };
+  const clear = (timeout: Timeout | number | undefined): void =>
+    timeout instanceof Timeout ? timeout.timer?.cancel() : clearTimeout(timeout);
+  return { setTimeout: createSet(false), setInterval: createSet(true), clearTimeout: clear, clearInterval: clear };
+}
+
+function createDate(clock: Clock): typeof Date {
+  return new Proxy(Date, {
+    construct: (target, args, newTarget) =>
+      Reflect.construct(target, args.length === 0 ? [clock.timeMs()] : args, newTarget),
+    get: (target, property) => (property === "now" ? clock.timeMs : Reflect.get(target, property)),
+  });
+}
+
+function createTimeoutSignal(clock: Clock, ms: number): AbortSignal {
+  const controller = new AbortController();
+  clock.setTimer(ms, () => controller.abort(new DOMException("The operation timed out.", "TimeoutError")));
+  return controller.signal;
+}
