@@ -8,6 +8,7 @@ import { suite } from "./support/suite.ts";
 /** The folders and files of src/. Each imports only from itself and from those above it in this list. */
 const ORDER = [
   "errors.ts",
+  "options.ts",
   "limits.ts",
   "codec",
   "raft",

@@ -2,7 +2,8 @@
 
 import { readFileSync } from "node:fs";
 import * as path from "node:path";
-import { invalidArgument, nearestName } from "../console/index.ts";
+import { invalidArgument } from "../console/index.ts";
+import { nearestName } from "../options.ts";
 import { PACKAGE_FOLDER, TYPED_COMMAND } from "../processes/child.ts";
 import { type CommandCall, fail } from "../processes/command.ts";
 

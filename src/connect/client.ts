@@ -16,6 +16,7 @@ import type { SubscribeOptions, Subscription } from "../client/topics.ts";
 import { ConclaveError } from "../errors.ts";
 import { KeyValueClient } from "../key-value/client.ts";
 import type { Machine } from "../machine/typed/definition.ts";
+import type { OptionTypes } from "../options.ts";
 import type { MachineDescription } from "../protocol/machine-calls.ts";
 import { encodeBytesCall } from "../protocol/target.ts";
 import { actors } from "../recipes/actors/machine.ts";
@@ -34,6 +35,7 @@ import { queues } from "../recipes/queue/machine.ts";
 import { type RateLimit, type RateLimiter, rateLimiter } from "../recipes/rate-limiter/client.ts";
 import { rateLimits } from "../recipes/rate-limiter/machine.ts";
 import type { ClientEnvironment } from "../runtime/environment.ts";
+import { TLS_OPTIONS } from "../security/encryption.ts";
 import type { Grant } from "../security/rights.ts";
 import { BaseClient } from "./base-client.ts";
 
@@ -54,6 +56,24 @@ export interface ConnectOptions extends ClientOptions {
   /** The zone of this process. Actors whose type has it as `prefer` run here. */
   readonly zone?: string | undefined;
 }
+
+export const CONNECT_OPTIONS: OptionTypes<ConnectOptions> = {
+  nodes: "string[]?",
+  directories: "string[]?",
+  ownNode: "string?",
+  key: "string or function?",
+  tls: TLS_OPTIONS,
+  insecure: "boolean?",
+  cluster: "string?",
+  timeoutMs: "number?",
+  keyBytesMax: "number?",
+  valueBytesMax: "number?",
+  messageBytesMax: "number?",
+  callsMax: "number?",
+  environment: "object?",
+  actors: "object[]?",
+  zone: "string?",
+};
 
 /**
  * The options of `client.token`.

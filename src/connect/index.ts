@@ -12,7 +12,8 @@
  */
 
 import { createClientEnvironment } from "#environment";
-import { Client, type ConnectOptions } from "./client.ts";
+import { checkOptions } from "../options.ts";
+import { Client, CONNECT_OPTIONS, type ConnectOptions } from "./client.ts";
 
 export { type Actor, type ActorClient, type ActorContext, type ActorOptions, actor } from "../actors/definition.ts";
 export type { AwakeActorStatus } from "../actors/messages.ts";
@@ -59,5 +60,6 @@ export * from "./shared.ts";
  * @throws ConclaveError `INVALID_ARGUMENT` if no address is given, or one can't be read; `KEY_INVALID`
  */
 export async function connect(options: ConnectOptions): Promise<Client> {
+  checkOptions("connect", options, CONNECT_OPTIONS);
   return new Client(options, options.environment ?? (await createClientEnvironment(options)));
 }

@@ -1,6 +1,7 @@
 /** All commands of the prompt and of `conclave client`, and how one is found and run. */
 
 import { messageOf } from "../errors.ts";
+import { nearestName } from "../options.ts";
 import { CLUSTER_COMMANDS } from "./cluster-commands.ts";
 import { type ConsoleCommand, type ConsoleContext, invalidArgument, parseArguments } from "./command.ts";
 import { KEY_VALUE_COMMANDS } from "./key-value-commands.ts";
@@ -52,26 +53,4 @@ export function helpText(commands: readonly ConsoleCommand[]): string {
 export function errorText(error: unknown): string {
   const code = error instanceof Error && "code" in error ? String(error.code) : "INTERNAL";
   return `${errorColours.red(code)} ${onOneLine(messageOf(error).replace(`${code}: `, ""))}`;
-}
-
-/** The name that was probably meant, or null if none is similar. A beginning is enough. */
-export function nearestName(word: string, names: readonly string[]): string | null {
-  const [nearest] = names
-    .map((name) => ({ name, distance: word !== "" && name.startsWith(word) ? 0 : editDistance(word, name) }))
-    .sort((a, b) => a.distance - b.distance);
-  return nearest !== undefined && nearest.distance <= word.length / 2 ? nearest.name : null;
-}
-
-/** The number of characters to insert, delete or replace (Levenshtein distance). */
-function editDistance(a: string, b: string): number {
-  let row = Array.from({ length: b.length + 1 }, (_, i) => i);
-  for (const [i, character] of [...a].entries()) {
-    const next = [i + 1];
-    for (let j = 1; j <= b.length; j++) {
-      const replace = (row[j - 1] ?? 0) + (character === b[j - 1] ? 0 : 1);
-      next.push(Math.min(replace, (row[j] ?? 0) + 1, (next[j - 1] ?? 0) + 1));
-    }
-    row = next;
-  }
-  return row.at(-1) ?? 0;
 }

@@ -2,7 +2,7 @@
 
 export type { ConsoleCommand, ConsoleContext } from "./command.ts";
 export { invalidArgument, splitLine } from "./command.ts";
-export { CLIENT_COMMANDS, errorText, helpText, nearestName, runCommand } from "./commands.ts";
+export { CLIENT_COMMANDS, errorText, helpText, runCommand } from "./commands.ts";
 export { describeEvent, LOG_LEVELS, type LogLevel, type ProcessEvent } from "./events.ts";
 export {
   formatLog,

@@ -1,9 +1,11 @@
 /** Bootstraps a cluster whose nodes run within programs. */
 
 import * as path from "node:path";
+import { ConclaveError } from "../errors.ts";
 import { bootstrapNode } from "../node/index.ts";
+import { checkOptions } from "../options.ts";
 import { realEnvironment } from "../runtime/real-environment.ts";
-import { configOf, type JoinOptions } from "./join.ts";
+import { configOf, JOIN_OPTIONS, type JoinOptions } from "./join.ts";
 
 /**
  * Lets a new cluster start as soon as a majority of its nodes runs. Otherwise the first start needs all of them.
@@ -18,12 +20,16 @@ import { configOf, type JoinOptions } from "./join.ts";
  * await bootstrap({ id: "a", peers: { a: url, b: "ws://10.0.0.2:7101" }, dataDir: folder });
  * ```
  *
+ * @param options those with which the node calls `join` afterwards
  * @throws ConclaveError `INVALID_ARGUMENT` if the node has data already, `CONFIG_INVALID`, `DATA_LOCKED`, `DATA_FOREIGN`,
  * `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`
  */
-export async function bootstrap(
-  options: Pick<JoinOptions, "id" | "config" | "peers" | "cluster" | "dataDir" | "environment">,
-): Promise<void> {
+export async function bootstrap(options: Omit<JoinOptions, "joinUrls">): Promise<void> {
+  checkOptions<JoinOptions>("bootstrap", options, JOIN_OPTIONS);
+  if ("joinUrls" in options && options.joinUrls !== undefined) {
+    const message = 'bootstrap starts a new cluster, and "joinUrls" names an existing one. To join it, call only join.';
+    throw new ConclaveError("INVALID_ARGUMENT", message);
+  }
   const { id, environment = realEnvironment } = options;
   const { cluster, nodes } = await configOf(options);
   await bootstrapNode({ environment, cluster, id, members: nodes, dataDir: path.join(options.dataDir, id) });

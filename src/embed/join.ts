@@ -10,6 +10,7 @@ import { KeyValueMachine } from "../key-value/machine.ts";
 import type { Limits } from "../limits.ts";
 import { type AnyMachine, Machines, type StateMachine } from "../machine/index.ts";
 import type { NodeEvent, NodeOptions } from "../node/index.ts";
+import { checkOptions, type OptionTypes } from "../options.ts";
 import { RECIPES } from "../recipes/machines.ts";
 import type { Environment } from "../runtime/environment.ts";
 import { Loopback } from "../runtime/loopback.ts";
@@ -17,6 +18,7 @@ import { networkOn } from "../runtime/network.ts";
 import { isProduction, realEnvironment } from "../runtime/real-environment.ts";
 import { warnOnce } from "../runtime/warning.ts";
 import { createSecurity, type SecurityOptions } from "../security/create-security.ts";
+import { TLS_OPTIONS } from "../security/encryption.ts";
 import { startConfiguredNode } from "./start.ts";
 
 /**
@@ -71,10 +73,35 @@ export interface JoinOptions extends SecurityOptions, Pick<ConnectOptions, "acto
   /** Receives the events of the node, for a log. By default, failures of state machines and of the node become process warnings. */
   readonly onEvent?: (event: NodeEvent) => void;
   /** Commands that read the clock or draw random numbers throw. Default: true unless NODE_ENV is "production". */
-  readonly checkDeterminism?: boolean;
+  readonly checkDeterminism?: boolean | undefined;
   /** Clock, random numbers, network and disk. Default: the real ones. */
   readonly environment?: Environment;
 }
+
+export const JOIN_OPTIONS: OptionTypes<JoinOptions> = {
+  id: "string",
+  dataDir: "string",
+  config: "string or object?",
+  peers: "object?",
+  cluster: "string?",
+  removeAbsentMs: "number?",
+  url: "string?",
+  host: "string?",
+  joinUrls: "string[]?",
+  machines: "object[]?",
+  machine: "object?",
+  actors: "object[]?",
+  zone: "string?",
+  server: "object?",
+  keys: "string[]?",
+  tls: TLS_OPTIONS,
+  proxies: "string[]?",
+  insecure: "boolean?",
+  authenticate: "function?",
+  onEvent: "function?",
+  checkDeterminism: "boolean?",
+  environment: "object?",
+};
 
 /**
  * A node that runs in this process.
@@ -150,6 +177,7 @@ export interface JoinHooks extends Pick<NodeOptions, "onStart" | "recorder"> {
 }
 
 export async function joinWithHooks(options: JoinOptions, hooks: JoinHooks): Promise<ClusterNode> {
+  checkOptions("join", options, JOIN_OPTIONS);
   const { id, server, onEvent = warnOfFailures } = options;
   const security = options.environment?.security ?? createSecurity(options);
   const environment = { ...(options.environment ?? realEnvironment), security };
@@ -240,16 +268,21 @@ export async function joinWithHooks(options: JoinOptions, hooks: JoinHooks): Pro
 export async function configOf({
   config,
   peers,
-  cluster = "conclave",
+  cluster,
   removeAbsentMs,
 }: Pick<JoinOptions, "config" | "peers" | "cluster" | "removeAbsentMs">): Promise<Config> {
   if ((config === undefined) === (peers === undefined)) {
     throw new ConclaveError("INVALID_ARGUMENT", "Pass either `config` or `peers`.");
   }
+  if (config !== undefined && (cluster ?? removeAbsentMs) !== undefined) {
+    const name = cluster === undefined ? "removeAbsentMs" : "cluster";
+    const message = `The option "${name}" has no effect beside "config". Set it in the configuration.`;
+    throw new ConclaveError("INVALID_ARGUMENT", message);
+  }
   if (typeof config === "string") return readConfig(config);
   if (config !== undefined) return parseConfig(config, "the configuration");
   const nodes = Object.entries(peers ?? {}).map(([id, url]) => ({ id, url }));
-  return parseConfig({ cluster, nodes, removeAbsentMs }, "peers");
+  return parseConfig({ cluster: cluster ?? "conclave", nodes, removeAbsentMs }, "peers");
 }
 
 /**

@@ -2,8 +2,9 @@
 
 import * as os from "node:os";
 import { type ParseArgsConfig, parseArgs } from "node:util";
-import { errorText, invalidArgument, nearestName } from "../console/index.ts";
+import { errorText, invalidArgument } from "../console/index.ts";
 import { ConclaveError, messageOf } from "../errors.ts";
+import { nearestName } from "../options.ts";
 import { SUPERVISED } from "./child.ts";
 
 /** One call of a command. */

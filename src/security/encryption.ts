@@ -1,5 +1,7 @@
 /** TLS between the processes of a cluster. */
 
+import type { OptionTypes } from "../options.ts";
+
 /** The host name in the certificates of nodes: the key proves that a process is a node, whatever its address is. */
 export const CERTIFICATE_NAME = "node.conclave.internal";
 
@@ -41,3 +43,10 @@ export interface TlsFiles {
   /** Only accepts connections from processes that have a certificate of the authority, too (mutual TLS). Default: false. */
   readonly requestCertificates?: boolean;
 }
+
+export const TLS_OPTIONS: OptionTypes<TlsFiles> = {
+  cert: "string?",
+  key: "string?",
+  ca: "string?",
+  requestCertificates: "boolean?",
+};

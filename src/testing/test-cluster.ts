@@ -9,6 +9,7 @@ import { warnOfFailures } from "../embed/join.ts";
 import { ConclaveError } from "../errors.ts";
 import { DEFAULT_LIMITS } from "../limits.ts";
 import type { NodeEvent } from "../node/index.ts";
+import { checkOptions, type OptionTypes } from "../options.ts";
 import { standardClock, standardRandom } from "../runtime/clock.ts";
 import { MemoryDisk } from "../runtime/memory-disk.ts";
 import { MemoryNetwork } from "../runtime/memory-network.ts";
@@ -35,6 +36,16 @@ export interface TestClusterOptions extends Pick<JoinOptions, "machines" | "acto
   /** Called with each event of a node. By default, errors of state machines are printed as warnings. */
   onEvent?(id: string, event: NodeEvent): void;
 }
+
+const TEST_CLUSTER_OPTIONS: OptionTypes<TestClusterOptions> = {
+  nodes: "number?",
+  machines: "object[]?",
+  machine: "function?",
+  actors: "object[]?",
+  config: "object?",
+  checkDeterminism: "boolean?",
+  onEvent: "function?",
+};
 
 /**
  * A cluster in the memory of this process. It uses neither the network nor the disk.
@@ -105,6 +116,7 @@ const getUrl = (host: string): string => `ws://${host}:${PORT}`;
  * @throws ConclaveError `INVALID_ARGUMENT`, and as `join`
  */
 export async function testCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
+  checkOptions("testCluster", options, TEST_CLUSTER_OPTIONS);
   const { nodes: count = 3, machine, machines = [], onEvent = (_id, event) => warnOfFailures(event) } = options;
   if (!(Number.isInteger(count) && count >= 1 && count <= NODES_MAX)) {
     throw invalid(`A test cluster has 1 to ${NODES_MAX} nodes, not ${count}.`);
@@ -152,11 +164,11 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     const address = `${id}#${host.kills}`;
     host.program = { ...host.program, ...changes };
     host.node = await join({
-      ...options,
       id,
       config: { cluster: CLUSTER, nodes: members, directories: [{ url: getUrl(DIRECTORY) }], ...options.config },
       ...host.program,
       machine: machine?.(),
+      checkDeterminism: options.checkDeterminism,
       dataDir: "/data",
       keys: [], // Otherwise CONCLAVE_KEY would apply to the nodes, but not to the clients.
       onEvent: (event) => {

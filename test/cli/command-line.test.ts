@@ -6,7 +6,7 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { COMMAND_NAMES } from "../../src/cli/command-line.ts";
-import { nearestName } from "../../src/console/index.ts";
+import { nearestName } from "../../src/options.ts";
 import { realEnvironment } from "../../src/runtime/real-environment.ts";
 import { IdentityFile, Wal } from "../../src/storage/index.ts";
 import { PROJECT, Running, scriptCommand } from "../end-to-end/cluster.ts";

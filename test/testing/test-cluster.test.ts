@@ -109,7 +109,7 @@ for (const nodes of [0, -1, 2.5, 32, Number.NaN, "3" as never]) {
       (reason: unknown) => reason,
     );
     assert.ok(hasCode(error, "INVALID_ARGUMENT"));
-    assert.match(error.message, `1 to 31 nodes, not ${nodes}.`);
+    assert.match(error.message, typeof nodes === "number" ? `1 to 31 nodes, not ${nodes}.` : "number, not string.");
   });
 }
 
