@@ -3,6 +3,7 @@
 import { getConfiguration } from "../raft/index.ts";
 import { formatConfiguration } from "./checkers/membership-checker.ts";
 import type { SimulatedCluster } from "./cluster/cluster.ts";
+import type { SimulatedClient } from "./cluster/external-clients.ts";
 import type { Count } from "./coverage.ts";
 import type { SimulatedNetwork } from "./engine/network.ts";
 import type { Scheduler } from "./engine/scheduler.ts";
@@ -30,6 +31,7 @@ const STEP_MS_MAX = 30_000;
 /** Ends a step in which the cluster is busy, but time hardly advances. */
 const STEP_EVENTS_MAX = 1_000_000;
 const COMPARISON_INTERVAL_MS = 500;
+const LOST_CLIENTS_INTERVAL_MS = 5_000;
 
 export class ClusterRecovery {
   readonly #options: RecoveryOptions;
@@ -135,11 +137,16 @@ export class ClusterRecovery {
 
   /** Runs the cluster until a condition holds. Reports a violation if it takes too long. */
   async #waitUntil(condition: () => boolean, invariant: Invariant, describe: () => string): Promise<void> {
-    const { scheduler, report, advance, hasViolation } = this.#options;
+    const { scheduler, workers, report, advance, hasViolation } = this.#options;
     if (hasViolation() || condition()) return;
     const lastEvent = scheduler.events + STEP_EVENTS_MAX;
     const isDone = (): boolean => hasViolation() || condition() || scheduler.events >= lastEvent;
-    await advance(scheduler.nowMs + STEP_MS_MAX, isDone);
+    const endMs = scheduler.nowMs + STEP_MS_MAX;
+    while (!isDone() && scheduler.nowMs < endMs) {
+      // A change of the members may still be under way.
+      workers.replaceLostClients();
+      await advance(Math.min(endMs, scheduler.nowMs + LOST_CLIENTS_INTERVAL_MS), isDone);
+    }
     if (!hasViolation() && !condition()) report(invariant, describe());
   }
 
@@ -148,7 +155,7 @@ export class ClusterRecovery {
     const { cluster } = this.#options;
     const { rafts, leader } = cluster;
     const { nodes } = cluster.endState;
-    const { announced, clients } = cluster.clients;
+    const { announced, exists: hasDirectory } = cluster.directory;
     const leaderRaft = leader === null ? undefined : rafts.get(leader);
     if (leaderRaft === undefined || nodes.some((id) => !rafts.has(id))) return false;
     const { term, log } = leaderRaft;
@@ -170,22 +177,33 @@ export class ClusterRecovery {
         raft.appliedIndex === log.lastIndex
       );
     });
-    const isLeaderKnown = [...clients.values()].every(
-      (client) => client.leader?.id === leader && client.leader.term === term,
+    if (!isChangeComplete || !haveSameLog) return false;
+    const isLeaderKnown = this.#getClients().every(
+      ({ client }) => client.leader?.id === leader && client.leader.term === term,
     );
     const isLeaderAnnounced = announced?.term === term && announced.leader?.id === leader;
-    return isChangeComplete && haveSameLog && isLeaderKnown && isLeaderAnnounced;
+    return isLeaderKnown && (isLeaderAnnounced || !hasDirectory);
+  }
+
+  #getClients(): SimulatedClient[] {
+    const { cluster } = this.#options;
+    return [
+      ...cluster.clients.clients.values(),
+      ...cluster.endState.nodes.flatMap((id) => cluster.getClient(id) ?? []),
+    ];
   }
 
   #describeCluster(): string {
     const { cluster } = this.#options;
     const { rafts, leader } = cluster;
-    const { announced, clients } = cluster.clients;
+    const { announced, exists: hasDirectory } = cluster.directory;
     const nodes = [...rafts].map(
       ([id, { role, term, log, commitIndex, appliedIndex }]) =>
         `${id}: ${role.name} in term ${term}, last index ${log.lastIndex}, committed ${commitIndex}, applied ${appliedIndex}`,
     );
-    const views = [...clients].map(([name, { leader: known }]) => `${name} knows ${known?.id} of term ${known?.term}`);
+    const views = this.#getClients().map(
+      ({ name, client }) => `${name} knows ${client.leader?.id} of term ${client.leader?.term}`,
+    );
     const leaderRaft = leader === null ? undefined : rafts.get(leader);
     return [
       `the leader is ${leader}, and the nodes are ${cluster.endState.nodes.join(" ")}`,
@@ -194,7 +212,7 @@ export class ClusterRecovery {
         : [`its configuration is ${formatConfiguration(getConfiguration(leaderRaft))}`]),
       ...nodes,
       ...views,
-      `the directory announces ${announced?.leader?.id} of term ${announced?.term}`,
+      ...(hasDirectory ? [`the directory announces ${announced?.leader?.id} of term ${announced?.term}`] : []),
     ].join("\n");
   }
 }

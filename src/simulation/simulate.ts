@@ -9,13 +9,13 @@ import { getLeader, type Raft } from "../raft/index.ts";
 import { RECIPES } from "../recipes/machines.ts";
 import { RaftChecker } from "./checkers/raft-checker.ts";
 import { type ClusterEvent, SimulatedCluster } from "./cluster/cluster.ts";
+import { pickSettings } from "./cluster/settings.ts";
 import { type Coverage, NO_COVERAGE } from "./coverage.ts";
 import { SimulatedNetwork } from "./engine/network.ts";
 import { Prng } from "./engine/prng.ts";
-import { INACCURATE_CLOCKS } from "./engine/process.ts";
 import { type EventKind, Scheduler } from "./engine/scheduler.ts";
 import { FaultSchedule } from "./faults/fault-schedule.ts";
-import type { FaultKind, Profile } from "./faults/profiles.ts";
+import { FAULTS, type FaultKind, type Profile } from "./faults/profiles.ts";
 import type { Invariant } from "./invariants.ts";
 import { ClusterRecovery } from "./recovery.ts";
 import type { Workload, WorkloadContext } from "./workload.ts";
@@ -47,6 +47,8 @@ export interface SimulationOptions {
   readonly workload?: (context: WorkloadContext) => Workload;
   /** The features that the default workload uses, such as `locks`; by default the seed picks a few. */
   readonly features?: readonly string[];
+  /** The kinds of faults that occur, such as `crash`; by default the seed picks a few of those of the profile. */
+  readonly faultKinds?: readonly FaultKind[];
   /** The numbers of the only faults that may occur; all by default. `shrink` uses it. */
   readonly faults?: readonly number[];
   /** Called for everything that happens. */
@@ -127,6 +129,10 @@ export interface SimulationResult {
   readonly violation: Violation | null;
   readonly events: number;
   readonly virtualMs: number;
+  /** The features that the workload has used; empty if it names none. */
+  readonly features: readonly string[];
+  /** The kinds from which the faults were picked. */
+  readonly faultKinds: readonly FaultKind[];
   /** The numbers of the faults that have occurred. */
   readonly faults: readonly number[];
   readonly faultCounts: Readonly<Partial<Record<FaultKind, number>>>;
@@ -139,21 +145,10 @@ export const DEFAULT_EVENTS = 10_000;
 /** Smaller clusters cannot tolerate any fault. */
 export const NODES_MIN = 3;
 
-/** The probability that leaders use leases. The clocks then respect the configured drift. */
-const LEASE_CHANCE = 0.5;
-const LEASE_CLOCKS = { clockDriftMax: 0.12, clockRates: { min: 0.95, max: 1.06 } };
-const OTHER_CLOCKS = { clockDriftMax: null, clockRates: INACCURATE_CLOCKS };
-/** The probability of accurate clocks, which reveal calls that exceed their timeout by little. */
-const ACCURATE_CLOCKS_CHANCE = 0.35;
-const ACCURATE_CLOCKS = { min: 0.995, max: 1.005 };
 /** The probability of a rolling upgrade, if the workload has an old state machine. */
 const UPGRADE_CHANCE = 0.3;
-/** From a snapshot every few dozen entries to one every few hundred. */
-const LOG_BYTES_MAX = [4_096, 8_192, 16_384];
 /** The average time between two comparisons of all states, in addition to those that the nodes make. */
 const COMPARISON_INTERVAL_MS = 700;
-/** One run in this many has keys. Keys take time, and make no difference to Raft. */
-const RUNS_PER_KEY = 4;
 const RECENT_LINES = 60;
 const EVENTS_PER_PROGRESS = 2_000;
 /** Enough to complete all promise chains before `onProgress`, so that its duration has no effect on the run. */
@@ -190,9 +185,14 @@ const COUNTED_EVENTS: Partial<Record<ClusterEvent["type"], keyof Coverage>> = {
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
 export async function simulate(options: SimulationOptions): Promise<SimulationResult> {
-  const { nodes = NODES_MIN } = options;
+  const { nodes = NODES_MIN, faultKinds } = options;
   if (!Number.isInteger(nodes) || nodes < NODES_MIN) {
     throw new ConclaveError("INVALID_ARGUMENT", `A simulated cluster has at least ${NODES_MIN} nodes, not ${nodes}.`);
+  }
+  const unknown = faultKinds?.length === 0 ? "" : faultKinds?.find((kind) => !Object.hasOwn(FAULTS, kind));
+  if (unknown !== undefined) {
+    const kinds = Object.keys(FAULTS).join(", ");
+    throw new ConclaveError("INVALID_ARGUMENT", `Unknown kind of fault "${unknown}". Use some of ${kinds}.`);
   }
   return new Simulation(options).run();
 }
@@ -223,10 +223,9 @@ class Simulation {
     this.#profile = profile;
     const prng = new Prng(seed);
     this.#prng = prng;
-    const nodes = options.nodes ?? prng.pick([3, 3, 5]);
-    const leaseClocks = prng.chance(LEASE_CHANCE) ? LEASE_CLOCKS : OTHER_CLOCKS;
-    const clocks = prng.chance(ACCURATE_CLOCKS_CHANCE) ? { ...leaseClocks, clockRates: ACCURATE_CLOCKS } : leaseClocks;
-    const fastestClock = clocks.clockRates.max;
+    const picked = pickSettings(prng.fork());
+    const settings = { ...picked, nodes: options.nodes ?? picked.nodes };
+    const fastestClock = settings.clockRates.max;
     const report = (invariant: Invariant, detail: string): void => this.#report(invariant, detail);
     const count = (counter: keyof Coverage): void => void this.#coverage[counter]++;
     const scheduler = new Scheduler((owner, kind) => this.#checkEvent(owner?.name ?? "", kind));
@@ -254,22 +253,22 @@ class Simulation {
     this.#workload = workload;
     const createOldMachine = workload.oldMachine?.bind(workload) ?? null;
     this.#cluster = new SimulatedCluster(
-      { scheduler, network, report, prng: prng.fork(), hasKeys: seed % RUNS_PER_KEY === 0 },
+      { ...settings, scheduler, network, report, prng: prng.fork() },
       {
-        nodes,
         bootstrap: profile === "bootstrapped" ? prng.fork() : null,
         raftChecker: this.#raftChecker,
         createMachine: () => createMachine(workload),
         createOldMachine: isUpgrade ? createOldMachine : null,
-        ...clocks,
-        logBytesMax: prng.pick(LOG_BYTES_MAX),
+        getActors: (client) => workload.actors?.(client) ?? [],
+        onClientStart: (client) => this.#workers.nodeStarted(client),
+        onClientStop: (client) => this.#workers.nodeStopped(client),
         onEvent: (process, event) => this.#handleEvent(process, event),
         onNodeDown: (id) => this.#faultSchedule.scheduleRestart(id),
         onNodeStart: options.onNodeStart,
       },
     );
     const cluster = this.#cluster;
-    this.#workers = new Workers({ scheduler, cluster, prng, workload, report, count, fastestClock });
+    this.#workers = new Workers({ scheduler, cluster, prng, workload, report, count, settings });
     this.#faultSchedule = new FaultSchedule({
       scheduler,
       network,
@@ -277,6 +276,8 @@ class Simulation {
       workers: this.#workers,
       seed,
       profile,
+      timing: settings.timing,
+      kinds: options.faultKinds ?? null,
       only: options.faults === undefined ? null : new Set(options.faults),
       onFault: (number, kind, detail) => this.#faultOccurred(number, kind, detail),
     });
@@ -296,7 +297,6 @@ class Simulation {
 
   async run(): Promise<SimulationResult> {
     this.#cluster.startFirst();
-    this.#cluster.clients.subscribeToDirectory();
     this.#workers.start();
     this.#faultSchedule.start();
     this.#scheduleComparison(this.#prng.fork());
@@ -309,6 +309,8 @@ class Simulation {
       violation: this.#violation,
       events: this.#scheduler.events,
       virtualMs: this.#scheduler.nowMs,
+      features: this.#workload.features ?? [],
+      faultKinds: this.#faultSchedule.kinds,
       faults: this.#faults,
       faultCounts: this.#faultCounts,
       coverage: this.#coverage,

@@ -1,5 +1,6 @@
 /** The interface of a workload: the state machines of a simulated cluster, what its clients do, and how this is checked. */
 
+import type { AnyActor } from "../actors/definition.ts";
 import type { Client } from "../connect/index.ts";
 import type { StateMachine } from "../machine/index.ts";
 import type { AnyMachine } from "../machine/typed/definition.ts";
@@ -22,9 +23,9 @@ import type { ReportViolation } from "./invariants.ts";
  * ```
  */
 export interface Worker {
-  /** The client that the worker shares with others. Each client has a process and a host of its own. */
+  /** The client that the worker shares with others. It has a host of its own, or is the client of a node. */
   readonly client: Client;
-  /** The name of the client. A client that replaces a killed one has another name. */
+  /** The name of the client. It is another one after each restart. */
   readonly name: string;
   readonly prng: Prng;
   /** The names of all nodes. */
@@ -97,6 +98,8 @@ export interface Workload {
    */
   work(worker: Worker): Promise<void>;
   readonly groups?: readonly WorkerGroup[];
+  /** Returns the virtual actors that a client runs, as the option `actors` of `join` and `connect`. Called at its start. */
+  actors?(client: Pick<Worker, "name" | "process">): readonly AnyActor[];
   /** The names of the features that this run uses. */
   readonly features?: readonly string[];
   /** Returns the clients for which it is risky now to be slow, for example because they hold a lock: faults prefer them. */

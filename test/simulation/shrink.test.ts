@@ -43,6 +43,8 @@ function createFake({ getInvariant, getEvent = () => 500, eventsMin = 0 }: FakeF
       violation: invariant === null || !isReached ? null : { invariant, detail: "", atMs: 1, event },
       events: Math.min(event, events + 50),
       virtualMs: 1,
+      features: [],
+      faultKinds: [],
       faults: faults.filter((number) => ALL_FAULTS.includes(number)),
       faultCounts: {},
       coverage: NO_COVERAGE,

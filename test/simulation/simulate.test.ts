@@ -1,23 +1,17 @@
-/**
- * The same seed gives the same run, event by event, on every runtime. `trace-hashes.json` contains the hash of some traces.
- * Any change of the order or the time of an event changes them:
- *
- *     TRACE_HASHES=write node test/simulation/simulate.test.ts
- */
+/** The same seed gives the same run, event by event. test/scripts/simulate.test.ts compares the runtimes. */
 
 import { createHash } from "node:crypto";
-import { readFileSync, writeFileSync } from "node:fs";
-import * as path from "node:path";
-import * as process from "node:process";
 import { setTimeout } from "node:timers/promises";
 import * as assert from "uvu/assert";
-import { keyValueWorkload, type SimulationOptions, simulate } from "../../src/simulation/index.ts";
+import {
+  keyValueWorkload,
+  type SimulationOptions,
+  type SimulationResult,
+  simulate,
+} from "../../src/simulation/index.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("simulation: reproducible runs");
-
-const HASHES_FILE = path.join(import.meta.dirname, "trace-hashes.json");
-const WRITE_COMMAND = "TRACE_HASHES=write node test/simulation/simulate.test.ts";
 
 const RUNS: readonly SimulationOptions[] = [
   { seed: 1, profile: "calm", events: 2_000 },
@@ -29,38 +23,37 @@ const RUNS: readonly SimulationOptions[] = [
 ];
 const [, , adversarialRun = { seed: 3 }] = RUNS;
 
-/** Returns the hash of the trace, and the numbers of the faults. */
-async function trace(
-  options: SimulationOptions,
-): Promise<{ readonly hash: string; readonly faults: readonly number[] }> {
+/** Returns the result of a run with the hash of its trace. */
+async function trace(options: SimulationOptions): Promise<SimulationResult & { readonly hash: string }> {
   const hash = createHash("sha256");
-  const { faults } = await simulate({ ...options, onTrace: (line) => hash.update(`${JSON.stringify(line)}\n`) });
-  return { hash: hash.digest("hex"), faults };
+  const result = await simulate({ ...options, onTrace: (line) => hash.update(`${JSON.stringify(line)}\n`) });
+  return { ...result, hash: hash.digest("hex") };
 }
 
 const getName = ({ seed, profile, nodes, events }: SimulationOptions): string =>
   `seed ${seed}, ${profile}, ${nodes ?? "3 or 5"} nodes, ${events} events`;
 
-if (process.env["TRACE_HASHES"] === "write") {
-  const hashes: Record<string, string> = {};
-  for (const run of RUNS) hashes[getName(run)] = (await trace(run)).hash;
-  writeFileSync(HASHES_FILE, `${JSON.stringify(hashes, null, 2)}\n`);
-}
-
-const recorded: Readonly<Record<string, string>> = JSON.parse(readFileSync(HASHES_FILE, "utf8"));
-
 for (const run of RUNS) {
   const add = run.events === 2_000 ? test : test.slow;
-  add(`a run has the same trace on every runtime: ${getName(run)}`, async () => {
-    const { hash, faults } = await trace(run);
-    assert.is(hash, recorded[getName(run)], `the trace has changed; if this is expected: ${WRITE_COMMAND}`);
-    assert.is((await trace({ ...run, faults })).hash, hash, "the trace is the same with the list of its own faults");
+  add(`a run has the same trace when it is repeated with its own features and faults: ${getName(run)}`, async () => {
+    const { hash, features, faultKinds, faults } = await trace(run);
+    assert.is((await trace({ ...run, features, faultKinds, faults })).hash, hash);
   });
 }
 
 test("another seed gives another run", async () => {
-  const { hash } = await trace({ ...adversarialRun, seed: adversarialRun.seed + 1 });
-  assert.not(Object.values(recorded).includes(hash));
+  const [first, second] = [await trace({ seed: 1, events: 300 }), await trace({ seed: 2, events: 300 })];
+  assert.is.not(first.hash, second.hash);
+});
+
+test("only the requested kinds of faults occur, even if the profile does not have them", async () => {
+  const { faultCounts } = await simulate({ seed: 1, events: 2_000, faultKinds: ["link-down"] });
+  assert.equal(Object.keys(faultCounts), ["link-down"]);
+});
+
+test("an unknown kind of fault is rejected", async () => {
+  const error = await simulate({ seed: 1, faultKinds: ["crush" as "crash"] }).catch((reason: unknown) => reason);
+  assert.match(String(error), 'Unknown kind of fault "crush"');
 });
 
 test("the duration of onProgress does not change the run, even if promise chains are pending", async () => {

@@ -2,7 +2,7 @@
 
 import { ConclaveError } from "../../errors.ts";
 import { helpFor } from "../../processes/command.ts";
-import { PROFILES, type Profile } from "../../simulation/index.ts";
+import { type FaultKind, PROFILES, type Profile } from "../../simulation/index.ts";
 import { NODES_MIN } from "../../simulation/simulate.ts";
 import type { RunOptions } from "./report.ts";
 
@@ -11,7 +11,7 @@ export const help = (command: string): string =>
     command,
     [
       "[--seed N] [--seeds N] [--minutes M] [--events N] [--nodes N] [--profile NAME]",
-      "[--faults LIST] [--shrink] [--trace] [--json] [--ui]",
+      "[--features LIST] [--fault-kinds LIST] [--faults LIST] [--shrink] [--trace] [--json] [--ui]",
     ],
     `  --seed N        the first seed, random by default; without --seeds and --minutes the only one
   --seeds N       the number of seeds
@@ -20,6 +20,10 @@ export const help = (command: string): string =>
   --nodes N       the number of nodes; default 3 or 5, depending on the seed
   --profile NAME  the selection of faults: calm, faulty, partitioned, diverging, adversarial or bootstrapped; default
                   adversarial for one seed, and all in turn for several
+  --features LIST
+                  the features that the clients use, such as locks,queues; by default each seed picks a few
+  --fault-kinds LIST
+                  the kinds of faults, such as crash,slow-disk; by default each seed picks a few of its profile
   --faults LIST   inject only the faults with these numbers, such as 3,17,40; or none
   --shrink        after a violation, search for a run with fewer faults and events that violates the same invariant
   --trace         print every event of one seed
@@ -37,6 +41,8 @@ export const OPTIONS = {
   events: { type: "string" },
   nodes: { type: "string" },
   profile: { type: "string" },
+  features: { type: "string" },
+  "fault-kinds": { type: "string" },
   faults: { type: "string" },
   shrink: { type: "boolean" },
   trace: { type: "boolean" },
@@ -85,6 +91,7 @@ export function readPlan(args: SimulateArguments): SimulationPlan {
     readInteger("nodes", args.nodes, NODES_MIN, NODES_MAX),
     readFaults(args.faults),
   ];
+  const kinds = args["fault-kinds"];
   const isEndless = seed === undefined && seeds === undefined;
   return {
     firstSeed: seed ?? null,
@@ -94,6 +101,9 @@ export function readPlan(args: SimulateArguments): SimulationPlan {
     options: {
       ...(events === undefined ? {} : { events }),
       ...(nodes === undefined ? {} : { nodes }),
+      // `simulate` rejects unknown names.
+      ...(args.features === undefined ? {} : { features: args.features.split(",") }),
+      ...(kinds === undefined ? {} : { faultKinds: kinds.split(",") as FaultKind[] }),
       ...(faults === undefined ? {} : { faults }),
     },
   };

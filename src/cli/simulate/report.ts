@@ -34,7 +34,10 @@ function addCounts(sums: Record<string, number>, counts: Readonly<Record<string,
 }
 
 /** The options that determine a run. */
-export type RunOptions = Pick<SimulationOptions, "seed" | "profile" | "nodes" | "events" | "faults">;
+export type RunOptions = Pick<
+  SimulationOptions,
+  "seed" | "profile" | "nodes" | "events" | "features" | "faultKinds" | "faults"
+>;
 
 /**
  * Returns the command that repeats a run.
@@ -42,10 +45,12 @@ export type RunOptions = Pick<SimulationOptions, "seed" | "profile" | "nodes" | 
  * @param program how the user has started the simulator, such as `npx conclave simulate`
  */
 export function formatCommand(options: RunOptions, program: string): string {
-  const { seed, profile = "adversarial", nodes, events, faults } = options;
+  const { seed, profile = "adversarial", nodes, events, features, faultKinds, faults } = options;
   const words = [program, `--seed ${seed}`, `--profile ${profile}`];
   if (nodes !== undefined) words.push(`--nodes ${nodes}`);
   if (events !== undefined) words.push(`--events ${events}`);
+  if (features !== undefined) words.push(`--features ${features.join(",")}`);
+  if (faultKinds !== undefined) words.push(`--fault-kinds ${faultKinds.join(",")}`);
   if (faults !== undefined) words.push(`--faults ${faults.length === 0 ? "none" : faults.join(",")}`);
   return words.join(" ");
 }

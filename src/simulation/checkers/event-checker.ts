@@ -1,24 +1,24 @@
 /** Checks what nodes report and decide against the state of the whole cluster, which no single node knows. */
 
 import type { MachineVersion, StateMachine } from "../../machine/index.ts";
-import type { NodeEvent } from "../../node/index.ts";
+import type { NodeEvent, Timing } from "../../node/index.ts";
 import { decodePayload } from "../../protocol/entry.ts";
 import { type Entry, EntryKind } from "../../raft/index.ts";
 import type { Host } from "../cluster/host.ts";
-import { TIMING } from "../cluster/settings.ts";
 import type { SimulatedNetwork } from "../engine/network.ts";
 import { INACCURATE_CLOCKS } from "../engine/process.ts";
 import type { ReportViolation } from "../invariants.ts";
 import type { RaftChecker } from "./raft-checker.ts";
 
-/** Every node detects a pause of this duration, even with the slowest clock. */
-const DETECTED_PAUSE_MS = (2 * TIMING.heartbeatMs) / INACCURATE_CLOCKS.min;
+/** Every node detects a pause of this many heartbeat intervals, even with the slowest clock. */
+const DETECTED_PAUSE_HEARTBEATS = 2 / INACCURATE_CLOCKS.min;
 
 export interface EventCheckerOptions {
   readonly hosts: ReadonlyMap<string, Host>;
   readonly network: SimulatedNetwork;
   readonly raftChecker: RaftChecker;
   readonly report: ReportViolation;
+  readonly timing: Timing;
   /** Returns the leader of the newest term. */
   getLeader(): string | null;
 }
@@ -94,12 +94,12 @@ export class EventChecker {
 
   /** A node that was paused long enough to detect it has to read what its leader has sent before it starts an election. */
   #checkUnreadMessages(id: string): void {
-    const { hosts, network, report, getLeader } = this.#options;
+    const { hosts, network, report, timing, getLeader } = this.#options;
     const leaderId = getLeader();
     if (leaderId === null) return;
     const [own, leader] = [hosts.get(id)?.raft ?? null, hosts.get(leaderId)?.raft ?? null];
     if (own === null || leader === null || own.term > leader.term) return;
-    if (!network.hasUnreadFor(leaderId, id, DETECTED_PAUSE_MS)) return;
+    if (!network.hasUnreadFor(leaderId, id, DETECTED_PAUSE_HEARTBEATS * timing.heartbeatMs)) return;
     const messages = `messages of ${leaderId}, the leader of term ${leader.term}`;
     report("messages-before-election", `${id} starts an election with unread ${messages}`);
   }

@@ -1,19 +1,23 @@
-/** Processes outside of the cluster: the clients, and a subscriber of the directory. */
+/** The clients that run on hosts of their own. */
 
-import { type ActorContext, ActorSystem } from "../../actor/index.ts";
+import { ActorSystem } from "../../actor/index.ts";
+import type { AnyActor } from "../../actors/definition.ts";
 import { Client } from "../../connect/client.ts";
-import { CLIENT_ACTOR, clientProtocol } from "../../protocol/client.ts";
-import { DIRECTORY_ACTOR, directoryProtocol } from "../../protocol/directory.ts";
-import type { LeaderView } from "../../protocol/leader.ts";
 import { type ClockRates, INACCURATE_CLOCKS, Process } from "../engine/process.ts";
 import type { ReportViolation } from "../invariants.ts";
 import { CLIENT_SECURITY } from "./keys.ts";
-import { CLUSTER, type ClusterContext, DIRECTORY, getUrl } from "./settings.ts";
+import { CLUSTER, type ClusterContext } from "./settings.ts";
 
-export interface ExternalClient {
+/** A client on a host of its own, or that of a node. */
+export interface SimulatedClient {
+  /** No other client of the run has it. */
+  readonly name: string;
   readonly process: Process;
   readonly client: Client;
 }
+
+/** Returns the virtual actors that a client runs. */
+export type GetActors = (client: Omit<SimulatedClient, "client">) => readonly AnyActor[];
 
 export interface ClientOptions {
   /** The timeout of calls that have none of their own. */
@@ -23,38 +27,27 @@ export interface ClientOptions {
 
 export class ExternalClients {
   readonly #context: ClusterContext;
-  readonly #clients = new Map<string, ExternalClient>();
-  #announced: LeaderView | null = null;
+  readonly #getActors: GetActors;
+  readonly #clients = new Map<string, SimulatedClient & { readonly nodes: readonly string[] }>();
 
-  constructor(context: ClusterContext) {
+  constructor(context: ClusterContext, getActors: GetActors) {
     this.#context = context;
+    this.#getActors = getActors;
   }
 
-  /** The clients that are running, by name. */
-  get clients(): ReadonlyMap<string, Client> {
-    return new Map([...this.#clients].map(([name, { client }]) => [name, client]));
+  /** The clients that are running, by name, each with the URLs of the nodes with which it was started. */
+  get clients(): ReadonlyMap<string, SimulatedClient & { readonly nodes: readonly string[] }> {
+    return this.#clients;
   }
 
-  /** The leader that the directory has announced last. */
-  get announced(): LeaderView | null {
-    return this.#announced;
-  }
-
-  /** Starts a client on a host of its own. */
-  start(
-    name: string,
-    nodes: readonly string[],
-    { timeoutMs, clockRates = INACCURATE_CLOCKS }: ClientOptions,
-  ): ExternalClient {
-    const { scheduler, network, prng, hasKeys } = this.#context;
-    const process = new Process(scheduler, network, prng.fork(), {
-      name,
-      clockRates,
-      security: hasKeys ? CLIENT_SECURITY : undefined,
-    });
-    const urls = nodes.map((node) => getUrl(node));
-    const options = { directories: [getUrl(DIRECTORY)], nodes: urls, cluster: CLUSTER, timeoutMs };
-    const started = { process, client: new Client(options, process.environment) };
+  /** Starts a client with the URLs of some nodes. */
+  start(name: string, nodes: readonly string[], options: ClientOptions): SimulatedClient {
+    const { timeoutMs, clockRates = INACCURATE_CLOCKS } = options;
+    const { directories } = this.#context;
+    const process = startClientProcess(this.#context, name, clockRates);
+    const actors = this.#getActors({ name, process });
+    const client = new Client({ directories, nodes, cluster: CLUSTER, timeoutMs, actors }, process.environment);
+    const started = { name, process, client, nodes };
     this.#clients.set(name, started);
     return started;
   }
@@ -68,43 +61,15 @@ export class ExternalClients {
     this.#clients.get(name)?.process.kill(true);
     this.#clients.delete(name);
   }
-
-  /** Subscribes to the directory for the whole run. */
-  subscribeToDirectory(): void {
-    const { scheduler, network, prng, report, hasKeys } = this.#context;
-    const process = new Process(scheduler, network, prng.fork(), {
-      name: "observer",
-      security: hasKeys ? CLIENT_SECURITY : undefined,
-    });
-    const system = createActorSystem(process, report);
-    let directoryProcess = "";
-    let newestTerm = 0;
-    const receive = (view: LeaderView): void => {
-      if (view.term < newestTerm) {
-        report("directory-monotonic", `the directory goes back from term ${newestTerm} to ${view.term}`);
-      }
-      newestTerm = view.term;
-      this.#announced = view;
-    };
-    system.spawn(CLIENT_ACTOR, clientProtocol, (context: ActorContext) => {
-      context.keepLink(getUrl(DIRECTORY));
-      const directory = context.ref(`${getUrl(DIRECTORY)}/${DIRECTORY_ACTOR}`, directoryProtocol);
-      return (batch) => {
-        for (const delivery of batch) {
-          if (delivery.type === "message") receive(delivery.message.view);
-          if (delivery.type !== "link" || !delivery.up) continue;
-          // A restarted directory may not know the newest term yet.
-          if (delivery.peer.hello.process !== directoryProcess) newestTerm = 0;
-          directoryProcess = delivery.peer.hello.process;
-          directory.ask({ type: "subscribe" }, { timeoutMs: 60_000 }).then(
-            (answer) => answer.type === "leader" && receive(answer.view),
-            () => {},
-          );
-        }
-      };
-    });
-  }
 }
+
+/** Starts a process outside of the cluster, with the key of the clients if there are keys. */
+export const startClientProcess = (
+  { scheduler, network, prng, hasKeys }: ClusterContext,
+  name: string,
+  clockRates = INACCURATE_CLOCKS,
+): Process =>
+  new Process(scheduler, network, prng.fork(), { name, clockRates, security: hasKeys ? CLIENT_SECURITY : undefined });
 
 /** Creates an actor system in a process outside of the cluster. Reports failures of its actors. */
 export const createActorSystem = ({ name, environment }: Process, report: ReportViolation): ActorSystem =>

@@ -1,12 +1,13 @@
 /** A host of the simulated cluster: the node that runs on it, and its disk, which survives restarts. */
 
+import type { ClusterNode } from "../../embed/index.ts";
 import type { StateMachine } from "../../machine/index.ts";
-import type { RunningNode } from "../../node/index.ts";
 import type { Raft } from "../../raft/index.ts";
 import { MemoryDisk } from "../../runtime/memory-disk.ts";
 import type { DurableLog } from "../checkers/durable-log.ts";
 import type { Prng } from "../engine/prng.ts";
 import type { Process } from "../engine/process.ts";
+import type { SimulatedClient } from "./external-clients.ts";
 
 /**
  * The condition of the data on a disk:
@@ -30,9 +31,11 @@ export interface Host {
   /** Null while the node is down, as are the next three. */
   process: Process | null;
   /** Null until it has started. */
-  node: RunningNode | null;
+  node: ClusterNode | null;
   machine: StateMachine | null;
   raft: Raft | null;
+  /** The client of the node, from its start until it shuts down or exits. */
+  client: SimulatedClient | null;
   /** The number of times that the node was started. */
   starts: number;
   runsOldVersion: boolean;
@@ -70,6 +73,7 @@ export const createHost = (id: string, port: number, durableLog: DurableLog, isF
   node: null,
   machine: null,
   raft: null,
+  client: null,
   starts: 0,
   runsOldVersion: false,
   isShuttingDown: false,

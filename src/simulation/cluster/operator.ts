@@ -5,11 +5,9 @@ import { ConclaveError } from "../../errors.ts";
 import { type MembershipChange, NODE_ACTOR, type NodeMessage, nodeProtocol } from "../../protocol/node.ts";
 import { type Configuration, getConfiguration, isJoint, type Raft } from "../../raft/index.ts";
 import type { Prng } from "../engine/prng.ts";
-import { Process } from "../engine/process.ts";
 import type { ExpectedEndState } from "./expected-end-state.ts";
-import { createActorSystem } from "./external-clients.ts";
-import { CLIENT_SECURITY } from "./keys.ts";
-import { CLUSTER, type ClusterContext, DIRECTORY, getUrl } from "./settings.ts";
+import { createActorSystem, startClientProcess } from "./external-clients.ts";
+import { CLUSTER, type ClusterContext } from "./settings.ts";
 
 /** The part of a simulated cluster that the operator uses. */
 export interface ManagedCluster {
@@ -62,11 +60,8 @@ export class Operator {
 
   /** Asks a node to transfer its leadership, or to compare the states of all nodes. Ignores the answer. */
   request(id: string, message: Extract<NodeMessage, { type: "transfer" | "compare" }>): void {
-    const { scheduler, network, prng, report, hasKeys } = this.#context;
-    const process = new Process(scheduler, network, prng.fork(), {
-      name: "operator",
-      security: hasKeys ? CLIENT_SECURITY : undefined,
-    });
+    const { report } = this.#context;
+    const process = startClientProcess(this.#context, "operator");
     const node = createActorSystem(process, report).ref(`${this.#cluster.getUrl(id)}/${NODE_ACTOR}`, nodeProtocol);
     const exit = (): void => process.kill(true);
     node.ask(message, { timeoutMs: REQUEST_TIMEOUT_MS }).then(exit, exit);
@@ -161,13 +156,10 @@ export class Operator {
   }
 
   #call(call: (client: Client) => Promise<void>): void {
-    const { scheduler, network, prng, report, hasKeys } = this.#context;
-    const process = new Process(scheduler, network, prng.fork(), {
-      name: "operator",
-      security: hasKeys ? CLIENT_SECURITY : undefined,
-    });
+    const { report, directories } = this.#context;
+    const process = startClientProcess(this.#context, "operator");
     const nodes = this.#cluster.ids.map((id) => this.#cluster.getUrl(id));
-    const options = { directories: [getUrl(DIRECTORY)], nodes, cluster: CLUSTER, timeoutMs: TIMEOUT_MS };
+    const options = { directories, nodes, cluster: CLUSTER, timeoutMs: TIMEOUT_MS };
     this.#pendingChanges++;
     call(new Client(options, process.environment))
       .catch((error: unknown) => {

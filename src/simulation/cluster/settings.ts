@@ -1,7 +1,10 @@
 /** The settings and objects that all parts of a simulated cluster share. */
 
+import { DEFAULT_LIMITS, type Limits } from "../../limits.ts";
+import type { Timing } from "../../node/index.ts";
 import type { SimulatedNetwork } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";
+import { type ClockRates, INACCURATE_CLOCKS } from "../engine/process.ts";
 import type { Scheduler } from "../engine/scheduler.ts";
 import type { ReportViolation } from "../invariants.ts";
 
@@ -12,13 +15,74 @@ export const PORT = 7000;
 
 export const getUrl = (host: string, port = PORT): string => `ws://${host}:${port}`;
 
-export const TIMING = { heartbeatMs: 50, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 } as const;
+/** The deployment of a run, which its seed picks. */
+export interface ClusterSettings {
+  /** The number of nodes at the start. */
+  readonly nodes: number;
+  readonly timing: Timing;
+  readonly limits: Limits;
+  /** How much faster than another a clock may run, if leaders use leases; null if they do not. */
+  readonly clockDriftMax: number | null;
+  /** The rates of the clocks of the nodes. */
+  readonly clockRates: ClockRates;
+  /** The processes prove who they are with keys. */
+  readonly hasKeys: boolean;
+  /** The URL of the directory, if there is one. */
+  readonly directories: readonly string[];
+  /** Most workers use the client that `join` returns, in the process of a node. */
+  readonly hasWorkersOnNodes: boolean;
+}
 
-export interface ClusterContext {
+export interface ClusterContext extends ClusterSettings {
   readonly scheduler: Scheduler;
   readonly network: SimulatedNetwork;
   readonly prng: Prng;
   readonly report: ReportViolation;
-  /** The processes prove who they are with keys. */
-  readonly hasKeys: boolean;
+}
+
+const TIMING: Timing = { heartbeatMs: 50, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 };
+/** The probability that leaders use leases. The clocks then respect the configured drift. */
+const LEASE_CHANCE = 0.5;
+const LEASE_CLOCKS = { clockDriftMax: 0.12, clockRates: { min: 0.95, max: 1.06 } };
+const OTHER_CLOCKS = { clockDriftMax: null, clockRates: INACCURATE_CLOCKS };
+/** The probability of accurate clocks, which reveal calls that exceed their timeout by little. */
+const ACCURATE_CLOCKS_CHANCE = 0.35;
+const ACCURATE_CLOCKS = { min: 0.995, max: 1.005 };
+/** Keys take time, and make no difference to Raft. */
+const KEYS_CHANCE = 0.25;
+const DIRECTORY_CHANCE = 0.5;
+const WORKERS_ON_NODES_CHANCE = 0.5;
+/** From a snapshot every few dozen entries to one every few hundred. */
+const LOG_BYTES_MAX = [4_096, 8_192, 16_384];
+/** The number of segments in a log of the maximum size. */
+const SEGMENTS = 8;
+
+/**
+ * Returns small limits, so that a short run rotates segments, takes snapshots, transfers them in several chunks, evicts
+ * entries from memory, expires sessions and rejects clients with `BUSY`.
+ */
+const getSmallLimits = (logBytesMax: number): Limits => ({
+  ...DEFAULT_LIMITS,
+  logBytesMax,
+  segmentBytesMax: logBytesMax / SEGMENTS,
+  logCacheBytesMax: 2_048,
+  messageBytesMax: 8_192,
+  appendBytesMax: 1_024,
+  sessionTimeoutMs: 1_000,
+  linkProposalsMax: 1,
+  proposalWaitMsMax: 100,
+});
+
+export function pickSettings(prng: Prng): ClusterSettings {
+  const clocks = prng.chance(LEASE_CHANCE) ? LEASE_CLOCKS : OTHER_CLOCKS;
+  return {
+    nodes: prng.pick([3, 3, 5]),
+    timing: TIMING,
+    limits: getSmallLimits(prng.pick(LOG_BYTES_MAX)),
+    clockDriftMax: clocks.clockDriftMax,
+    clockRates: prng.chance(ACCURATE_CLOCKS_CHANCE) ? ACCURATE_CLOCKS : clocks.clockRates,
+    hasKeys: prng.chance(KEYS_CHANCE),
+    directories: prng.chance(DIRECTORY_CHANCE) ? [getUrl(DIRECTORY)] : [],
+    hasWorkersOnNodes: prng.chance(WORKERS_ON_NODES_CHANCE),
+  };
 }

@@ -1,7 +1,8 @@
 /** Injects faults into a simulated cluster. `FAULTS` describes each of them. */
 
-import type { CriticalMoment, SimulatedCluster } from "../cluster/cluster.ts";
-import { TIMING } from "../cluster/settings.ts";
+import type { Timing } from "../../node/index.ts";
+import type { SimulatedCluster } from "../cluster/cluster.ts";
+import type { CriticalMoment } from "../cluster/node-start.ts";
 import type { SimulatedNetwork, Undo } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";
 import type { Scheduler } from "../engine/scheduler.ts";
@@ -31,6 +32,7 @@ export interface FaultInjectorOptions {
   readonly cluster: SimulatedCluster;
   readonly workers: Workers;
   readonly profile: Profile;
+  readonly timing: Timing;
 }
 
 export class FaultInjector {
@@ -154,8 +156,8 @@ export class FaultInjector {
       case "full-disk":
         return this.#fillDisk(id, prng, durationMs);
       case "directory-crash":
-        if (!cluster.killDirectory()) return null;
-        this.#schedule(durationMs, () => cluster.startDirectory());
+        if (!cluster.directory.kill()) return null;
+        this.#schedule(durationMs, () => cluster.directory.start());
         return "";
       case "client-crash":
         return workers.replaceClient(prng);
@@ -289,7 +291,7 @@ export class FaultInjector {
    * a majority for a while, and others can elect a new leader and commit entries.
    */
   #leaveStaleLeader(prng: Prng, durationMs: number): string | null {
-    const { cluster, network } = this.#options;
+    const { cluster, network, timing } = this.#options;
     const { leader, ids, hosts } = cluster;
     if (leader === null) return null;
     // The uncommitted entries of the old leader then conflict with the first entry of the next one (paper, Figure 8).
@@ -297,9 +299,9 @@ export class FaultInjector {
     const clients = this.#randomClients(prng);
     const others = hosts.filter((host) => host !== leader && !clients.includes(host));
     if (prng.chance(0.5)) return this.#partition([leader, ...clients], others, durationMs);
-    const slowMs = prng.between(0, TIMING.electionTimeoutMinMs);
-    const cutMs = durationMs + TIMING.electionTimeoutMaxMs;
-    const bytesPerMs = RESPONSE_BYTES / (HEARTBEATS_PER_RESPONSE * TIMING.heartbeatMs);
+    const slowMs = prng.between(0, timing.electionTimeoutMinMs);
+    const cutMs = durationMs + timing.electionTimeoutMaxMs;
+    const bytesPerMs = RESPONSE_BYTES / (HEARTBEATS_PER_RESPONSE * timing.heartbeatMs);
     const slowdowns = ids.map((id) => network.slowDown(id, leader, { bytesPerMs }));
     this.#schedule(slowMs, () => {
       if (this.#isStopped) return;
@@ -331,12 +333,12 @@ export class FaultInjector {
    * from the leader, but they restart and forget it. The leader is isolated.
    */
   #restartVoters(candidate: string, durationMs: number): string | null {
-    const { cluster, scheduler } = this.#options;
+    const { cluster, scheduler, timing } = this.#options;
     const { leader } = cluster;
     if (leader === null || leader === candidate) return null;
     const voters = this.#nodesExcept(leader, candidate);
-    this.#partition([leader], [candidate], durationMs + TIMING.electionTimeoutMaxMs, "one-way");
-    this.#schedule(TIMING.electionTimeoutMaxMs, () => {
+    this.#partition([leader], [candidate], durationMs + timing.electionTimeoutMaxMs, "one-way");
+    this.#schedule(timing.electionTimeoutMaxMs, () => {
       if (this.#isStopped) return;
       this.#partition([leader], [candidate, ...voters], durationMs);
       for (const id of voters) {
@@ -348,7 +350,7 @@ export class FaultInjector {
 
   #slowLink(id: string, prng: Prng, durationMs: number): string {
     const other = prng.pick(this.#nodesExcept(id));
-    const jitterMs = prng.between(10, TIMING.electionTimeoutMaxMs);
+    const jitterMs = prng.between(10, this.#options.timing.electionTimeoutMaxMs);
     const speed = { jitterMs, bytesPerMs: prng.between(1, 100) };
     this.#schedule(durationMs, this.#options.network.slowDown(id, other, speed));
     return `${id} > ${other}, by up to ${formatMs(jitterMs)}`;

@@ -12,14 +12,22 @@ const LAST_FAULT = 0;
 
 const KINDS = Object.keys(FAULTS) as FaultKind[];
 
+/** The share of runs with all faults of their profile. Some mistakes need many kinds together. */
+const ALL_KINDS_CHANCE = 0.3;
+const PICKED_KINDS = { min: 2, max: 7 };
+
 export interface FaultScheduleOptions extends FaultInjectorOptions {
   readonly seed: number;
   /** The numbers of the faults that may occur; null for all. */
   readonly only: ReadonlySet<number> | null;
+  /** The kinds of faults that occur; null if the seed picks them. */
+  readonly kinds: readonly FaultKind[] | null;
   onFault(number: number, kind: FaultKind, detail: string): void;
 }
 
 export class FaultSchedule {
+  /** The kinds of faults of this run. */
+  readonly kinds: readonly FaultKind[];
   readonly #options: FaultScheduleOptions;
   readonly #injector: FaultInjector;
   readonly #profile: FaultProfile;
@@ -35,6 +43,8 @@ export class FaultSchedule {
     this.#profile = FAULT_PROFILES[options.profile];
     this.#intervals = new Prng(options.seed ^ 0x5eed);
     this.#restarts = new Prng(options.seed ^ 0xfeed);
+    const kinds = options.kinds ?? this.#pickKinds(new Prng(options.seed ^ 0xface));
+    this.kinds = KINDS.filter((kind) => kinds.includes(kind));
   }
 
   /** Schedules the next fault, and all that follow. */
@@ -80,19 +90,29 @@ export class FaultSchedule {
     const prng = new Prng(Math.imul(seed, 0x9e3779b1) ^ Math.imul(number, 0x85ebca6b));
     prng.next();
     if (only !== null && !only.has(number)) return;
-    const chosen = kind ?? this.#pickKind(prng);
+    const chosen = kind ?? this.#pickKind(prng, this.kinds);
     const detail = this.#injector.inject(chosen, prng);
     if (detail !== null) onFault(number, chosen, detail);
   }
 
-  #pickKind(prng: Prng): FaultKind {
-    const { weights } = this.#profile;
-    const total = KINDS.reduce((sum, kind) => sum + (weights[kind] ?? 0), 0);
-    let remaining = prng.between(0, total);
-    for (const kind of KINDS) {
-      remaining -= weights[kind] ?? 0;
+  /** Picks a few kinds, which then occur often (swarm testing): frequent faults of one kind hide the effects of others. */
+  #pickKinds(prng: Prng): FaultKind[] {
+    const all = KINDS.filter((kind) => kind in this.#profile.weights);
+    if (prng.chance(ALL_KINDS_CHANCE)) return all;
+    const count = Math.min(all.length, PICKED_KINDS.min + prng.below(PICKED_KINDS.max - PICKED_KINDS.min + 1));
+    const picked = new Set<FaultKind>();
+    while (picked.size < count) picked.add(this.#pickKind(prng, all));
+    return [...picked];
+  }
+
+  #pickKind(prng: Prng, kinds: readonly FaultKind[]): FaultKind {
+    // A kind that the profile does not have can be requested.
+    const weightOf = (kind: FaultKind): number => this.#profile.weights[kind] ?? 1;
+    let remaining = prng.next() * kinds.reduce((sum, kind) => sum + weightOf(kind), 0);
+    for (const kind of kinds) {
+      remaining -= weightOf(kind);
       if (remaining < 0) return kind;
     }
-    return "kill";
+    return prng.pick(kinds);
   }
 }

@@ -1,9 +1,10 @@
 /** Runs the workload: starts the clients and their workers, and replaces clients that were killed. */
 
-import { ConclaveError } from "../../errors.ts";
+import { ConclaveError, hasCode } from "../../errors.ts";
 import { isRetryable } from "../../recipes/shared/retry.ts";
 import type { SimulatedCluster } from "../cluster/cluster.ts";
-import type { ExternalClient } from "../cluster/external-clients.ts";
+import type { SimulatedClient } from "../cluster/external-clients.ts";
+import type { ClusterSettings } from "../cluster/settings.ts";
 import type { Count } from "../coverage.ts";
 import type { Prng } from "../engine/prng.ts";
 import { type ClockRates, INACCURATE_CLOCKS } from "../engine/process.ts";
@@ -18,8 +19,15 @@ export interface WorkersOptions {
   readonly workload: Workload;
   readonly report: ReportViolation;
   readonly count: Count;
-  /** The rate of the fastest clock that a node may have. */
-  readonly fastestClock: number;
+  readonly settings: ClusterSettings;
+}
+
+/** One of the clients of a group. Another client takes the place of one that has ended. */
+interface Seat {
+  readonly group: WorkerGroup;
+  /** The next node that starts provides the client. */
+  readonly isOnNode: boolean;
+  client: SimulatedClient | null;
 }
 
 const CLIENTS = 3;
@@ -30,6 +38,8 @@ const TIMEOUT_MS = 3_000;
 /** Shorter than the time for recovery, so that a late answer differs from a missing one. */
 const FINISH_TIMEOUT_MS = 20_000;
 const LAST_CLIENT = "last";
+/** The share of clients that run on nodes, in the runs that have such clients. */
+const ON_NODE_SHARE = 0.8;
 /** The share of clients whose clock ignores `clockLagMax`. */
 const UNLIMITED_CLOCKS = 0.25;
 /** The share of client faults that concern a client at risk. */
@@ -37,29 +47,44 @@ const CLIENTS_AT_RISK = 0.8;
 
 export class Workers {
   readonly #options: WorkersOptions;
-  readonly #groups: readonly WorkerGroup[];
-  /** The group of each running client. */
-  readonly #groupOf = new Map<string, WorkerGroup>();
-  /** The number of clients that each group has started so far. */
+  readonly #seats: readonly Seat[];
+  /** The number of clients that each group has started on hosts of their own. */
   readonly #started = new Map<WorkerGroup, number>();
-  /** The number of operations that each client is performing. */
+  /** The number of operations that each running client is performing. */
   readonly #pending = new Map<string, number>();
   #isStopped = false;
 
   constructor(options: WorkersOptions) {
     this.#options = options;
-    const { workload } = options;
+    const { workload, settings, prng } = options;
     const main: WorkerGroup = {
       name: "client",
       clients: CLIENTS,
       workersPerClient: WORKERS_PER_CLIENT,
       work: (worker) => workload.work(worker),
     };
-    this.#groups = [main, ...(workload.groups ?? [])];
+    this.#seats = [main, ...(workload.groups ?? [])].flatMap((group) =>
+      Array.from({ length: group.clients }, (_, i) => {
+        // One client always has its own host, for the faults of clients.
+        const isOnNode = settings.hasWorkersOnNodes && (group !== main || i > 0) && prng.chance(ON_NODE_SHARE);
+        return { group, isOnNode, client: null };
+      }),
+    );
   }
 
   start(): void {
-    for (const group of this.#groups) for (let i = 0; i < group.clients; i++) this.#startClient(group);
+    for (const seat of this.#seats) if (!seat.isOnNode) this.#startClient(seat);
+  }
+
+  /** Starts workers on the client of a node, for each group that lacks one. */
+  nodeStarted(client: SimulatedClient): void {
+    const free = this.#seats.filter((seat) => seat.isOnNode && seat.client === null);
+    for (const seat of new Map(free.map((one) => [one.group, one])).values()) this.#startWorkers(seat, client);
+  }
+
+  nodeStopped(client: SimulatedClient): void {
+    this.#pending.delete(client.name);
+    for (const seat of this.#seats) if (seat.client === client) seat.client = null;
   }
 
   /** Lets the workers complete their current operations. */
@@ -80,10 +105,10 @@ export class Workers {
   finish(): void {
     const { cluster, workload, report } = this.#options;
     if (workload.finish === undefined) return;
-    const client = cluster.clients.start(LAST_CLIENT, cluster.ids, { timeoutMs: FINISH_TIMEOUT_MS });
-    this.#operationStarted(LAST_CLIENT);
-    workload.finish(this.#createWorker(LAST_CLIENT, client)).then(
-      () => this.#operationEnded(LAST_CLIENT),
+    const client = cluster.clients.start(LAST_CLIENT, this.#nodeUrls, { timeoutMs: FINISH_TIMEOUT_MS });
+    this.#pending.set(LAST_CLIENT, 1);
+    workload.finish(this.#createWorker(client)).then(
+      () => this.#pending.delete(LAST_CLIENT),
       (error) => {
         if (error instanceof ConclaveError) report("calls-answered", `a call failed after recovery: ${String(error)}`);
         else report("workload", String(error));
@@ -93,14 +118,24 @@ export class Workers {
 
   /** Kills a random client, and starts another one in its place. Returns the name of the first. */
   replaceClient(prng: Prng): string {
-    const { clients } = this.#options.cluster;
-    const name = prng.pick([...clients.clients.keys()]);
-    clients.kill(name);
-    this.#pending.delete(name);
-    const group = this.#groupOf.get(name);
-    this.#groupOf.delete(name);
-    if (group !== undefined) this.#startClient(group);
+    const name = prng.pick([...this.#options.cluster.clients.clients.keys()]);
+    this.#replace(name);
     return name;
+  }
+
+  /**
+   * Does what an operator has to do after changes of the members: restarts the clients that were given no address that is
+   * still in use, and stops removed nodes that cannot learn of their removal.
+   */
+  replaceLostClients(): void {
+    const { cluster, settings } = this.#options;
+    const { nodes } = cluster.endState;
+    for (const id of cluster.ids) if (!nodes.includes(id)) cluster.retire(id);
+    if (settings.directories.length > 0) return;
+    const urls = nodes.map((id) => cluster.getUrl(id));
+    for (const { name, nodes: known } of [...cluster.clients.clients.values()]) {
+      if (!known.some((url) => urls.includes(url))) this.#replace(name);
+    }
   }
 
   /** Returns a random client, preferably one that is at risk. */
@@ -111,24 +146,39 @@ export class Workers {
     return prng.pick(atRisk.length > 0 && prng.chance(CLIENTS_AT_RISK) ? atRisk : [...clients.keys()]);
   }
 
-  #startClient(group: WorkerGroup): void {
+  get #nodeUrls(): string[] {
     const { cluster } = this.#options;
+    return cluster.ids.map((id) => cluster.getUrl(id));
+  }
+
+  #replace(name: string): void {
+    this.#options.cluster.clients.kill(name);
+    this.#pending.delete(name);
+    const seat = this.#seats.find(({ client }) => client?.name === name);
+    if (seat !== undefined) this.#startClient(seat);
+  }
+
+  #startClient(seat: Seat): void {
+    const { group } = seat;
     const number = (this.#started.get(group) ?? 0) + 1;
     this.#started.set(group, number);
-    const name = `${group.name}${number}`;
-    this.#groupOf.set(name, group);
-    const clockRates = this.#clockRatesOf(group);
-    const client = cluster.clients.start(name, cluster.ids, { timeoutMs: TIMEOUT_MS, clockRates });
-    for (let i = 0; i < group.workersPerClient; i++) this.#run(group, this.#createWorker(name, client));
+    const options = { timeoutMs: TIMEOUT_MS, clockRates: this.#clockRatesOf(group) };
+    this.#startWorkers(seat, this.#options.cluster.clients.start(`${group.name}${number}`, this.#nodeUrls, options));
+  }
+
+  #startWorkers(seat: Seat, client: SimulatedClient): void {
+    seat.client = client;
+    this.#pending.set(client.name, 0);
+    for (let i = 0; i < seat.group.workersPerClient; i++) this.#run(seat.group, this.#createWorker(client));
   }
 
   #clockRatesOf({ clockLagMax }: WorkerGroup): ClockRates {
     if (clockLagMax === undefined || this.#options.prng.chance(UNLIMITED_CLOCKS)) return INACCURATE_CLOCKS;
-    const max = this.#options.fastestClock;
+    const max = this.#options.settings.clockRates.max;
     return { min: (1 - clockLagMax) * max, max };
   }
 
-  #createWorker(name: string, { client, process }: ExternalClient): Worker {
+  #createWorker({ name, client, process }: SimulatedClient): Worker {
     const { cluster, prng } = this.#options;
     const { clock } = process.environment;
     return {
@@ -141,31 +191,28 @@ export class Workers {
     };
   }
 
-  /** Performs one operation after the other, until the client is killed or the workers are stopped. */
+  /** Performs one operation after the other, until the client has ended or the workers are stopped. */
   #run(group: WorkerGroup, worker: Worker): void {
     const { scheduler, report, count } = this.#options;
     const next = (): void => {
-      if (this.#isStopped) return;
-      this.#operationStarted(worker.name);
+      if (this.#isStopped || !this.#pending.has(worker.name)) return;
+      this.#addPending(worker.name, 1);
       count("operations");
       const done = (): void => {
-        this.#operationEnded(worker.name);
+        this.#addPending(worker.name, -1);
         scheduler.schedule(worker.prng.skewed(0, IDLE_MS_MAX), "workload", worker.process, next);
       };
       group.work(worker).then(done, (error) => {
-        if (isRetryable(error)) done();
+        const isClosed = !this.#pending.has(worker.name) && hasCode(error, "CLOSED");
+        if (isRetryable(error) || isClosed) done();
         else report("workload", String(error));
       });
     };
     scheduler.schedule(worker.prng.between(0, IDLE_MS_MAX), "workload", worker.process, next);
   }
 
-  #operationStarted(client: string): void {
-    this.#pending.set(client, (this.#pending.get(client) ?? 0) + 1);
-  }
-
-  #operationEnded(client: string): void {
+  #addPending(client: string, count: number): void {
     const pending = this.#pending.get(client);
-    if (pending !== undefined) this.#pending.set(client, pending - 1);
+    if (pending !== undefined) this.#pending.set(client, pending + count);
   }
 }

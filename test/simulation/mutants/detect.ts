@@ -34,7 +34,8 @@ async function detect({ mutant: name, profile, firstSeeds, seedsMax, events }: T
   else if (name !== null) throw new RangeError(`there is no mutant ${name}`);
   // Imported only now, so that it contains the mutant.
   const { simulateWithRejections } = await import("../../../src/cli/simulate/unhandled-rejections.ts");
-  const options = mutant?.features === undefined ? {} : { features: mutant.features };
+  const { features, faultKinds } = mutant ?? {};
+  const options = { ...(features && { features }), ...(faultKinds && { faultKinds }) };
   for (const firstSeed of firstSeeds) {
     const startMs = performance.now();
     let violation: Detection["violation"] = null;

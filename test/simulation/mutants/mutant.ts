@@ -1,6 +1,6 @@
 /** Defines mutants: versions of the real code with one broken rule, which the simulator has to detect. */
 
-import type { Profile } from "../../../src/simulation/faults/profiles.ts";
+import type { FaultKind, Profile } from "../../../src/simulation/faults/profiles.ts";
 import type { Invariant } from "../../../src/simulation/invariants.ts";
 
 /** A replacement in the source text of a file. */
@@ -21,6 +21,8 @@ export interface Mutant {
   readonly profile: Profile;
   /** The features that detect it; by default each seed picks a few. */
   readonly features?: readonly string[];
+  /** The kinds of faults that detect it; by default each seed picks a few. */
+  readonly faultKinds?: readonly FaultKind[];
   /** The invariants that may detect it; any by default. */
   readonly caughtBy?: readonly Invariant[];
   /** Why no run can detect it: another rule makes up for it. Tested only if it is named. */

@@ -77,7 +77,9 @@ export const createLeaseWorkload: CreateFeatureWorkload = (context) => {
       if (!knownClients.has(client)) {
         knownClients.add(client);
         if (prng.chance(WATCHER_SHARE)) {
-          watch(worker).catch((error) => context.report("changes-exact", `the watch of ${name} fails: ${error}`));
+          watch(worker).catch((error) => {
+            if (!hasCode(error, "CLOSED")) context.report("changes-exact", `the watch of ${name} fails: ${error}`);
+          });
         }
       }
       try {

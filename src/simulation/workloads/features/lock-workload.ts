@@ -104,7 +104,9 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
       if (!knownClients.has(client)) {
         knownClients.add(client);
         if (prng.chance(OBSERVER_SHARE)) {
-          observe(worker).catch((error) => context.report("changes-exact", `the observer ${name} fails: ${error}`));
+          observe(worker).catch((error) => {
+            if (!hasCode(error, "CLOSED")) context.report("changes-exact", `the observer ${name} fails: ${error}`);
+          });
         }
       }
       try {
