@@ -7,7 +7,7 @@
 
 import type { ClientOf } from "../client/machine-client.ts";
 import type { CallOptions } from "../client/options.ts";
-import { decodeState, decodeUntrusted, decodeValue, encodeValue } from "../codec/value-codec.ts";
+import { decodeState, decodeUntrusted, encodeValue } from "../codec/value-codec.ts";
 import { ConclaveError, hasCode, messageOf } from "../errors.ts";
 import { Rejection } from "../machine/typed/definition.ts";
 import type { actors } from "../recipes/actors/machine.ts";
@@ -16,11 +16,10 @@ import { linkExpiringSignal } from "../recipes/shared/expiring-signal.ts";
 import { isRetryable, retryUntilAvailable, translateRejection, waitForRetry } from "../recipes/shared/retry.ts";
 import type { ClientEnvironment, Timer } from "../runtime/environment.ts";
 import { type TraceContexts, tracing } from "../runtime/tracing.ts";
-import { warnOnce } from "../runtime/warning.ts";
 import { CallContext, type CallEffects, encode, tooLarge } from "./call-context.ts";
 import { Caller } from "./caller.ts";
 import type { Actor, ActorClient, AnyActor } from "./definition.ts";
-import { type ActorAnswer, type ActorCall, type AwakeActorStatus, MOVED } from "./messages.ts";
+import { type ActorAnswer, type ActorCall, type AwakeActorStatus, attemptOf, failed, idOf, MOVED } from "./messages.ts";
 
 export interface AwakeActorOptions {
   readonly environment: ClientEnvironment;
@@ -37,8 +36,6 @@ export interface AwakeActorOptions {
   broadcast(message: Uint8Array): void;
   /** Returns another actor for a method of this one. */
   getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions, caller: Caller): ActorClient<M>;
-  /** Removes and returns the calls whose results the cluster may forget. */
-  takeAnswered(): readonly string[];
   /** The actor has stopped: it was idle, or is lost. */
   onStopped(): void;
 }
@@ -52,7 +49,8 @@ interface QueuedCall {
 
 /** A call that has ended, and waits until everything before it is saved. */
 interface PendingAnswer {
-  readonly id: string | null;
+  /** Null for a timer. */
+  readonly call: ActorCall | null;
   readonly answer: ActorAnswer;
   readonly broadcasts: readonly Uint8Array[];
   readonly resolve: (answer: ActorAnswer) => void;
@@ -95,8 +93,7 @@ export class AwakeActor {
   #unsavedBytes = 0;
   #saving: Promise<void> | null = null;
   #working: Promise<void> | null = null;
-  /** The id of the call that runs. */
-  #running: { readonly id: string; readonly method: string } | null = null;
+  #running: ActorCall | null = null;
   readonly #loading: Promise<void>;
   #hasLoaded = false;
   /** 1 while it loads, and 1 for each call that interleaves. */
@@ -154,7 +151,7 @@ export class AwakeActor {
 
   /** Whether the method that runs waits for a call with this chain. */
   isAwaiting(chain: readonly string[]): boolean {
-    return this.#running !== null && chain.includes(this.#running.id);
+    return this.#running !== null && chain.includes(idOf(this.#running));
   }
 
   /** Ends the present call, and no others, and saves its changes. Afterwards another process can run the actor. */
@@ -250,11 +247,11 @@ export class AwakeActor {
     timer: ActorTimer | null,
     resolve: (answer: ActorAnswer) => void,
   ): Promise<void> {
-    const id = timer === null ? call.id : null;
+    const sent = timer === null ? call : null;
     this.#calls++;
     this.#running = call;
     const context = this.#contextOf(
-      new Caller(call, deadlineMs),
+      new Caller(call, deadlineMs, sent?.sinceMs ?? null),
       this.#state,
       this.#timers.filter((other) => other !== timer),
     );
@@ -275,13 +272,13 @@ export class AwakeActor {
       this.#hasChanged ||= hasChanged;
       if (hasChanged) this.#unsavedBytes += result.byteLength;
       const answer = { type: "done", result, isSaved: hasChanged } as const;
-      ended = { id, answer, broadcasts: effects.broadcasts, resolve };
+      ended = { call: sent, answer, broadcasts: effects.broadcasts, resolve };
     } catch (error) {
       if (this.#isLost) return resolve(MOVED);
       this.#lastError = `${call.method}: ${messageOf(error)}`;
       this.#state = decodeState(this.#bytes) as object;
       if (timer !== null) this.#repeatLater(timer);
-      ended = { id, answer: failed(error, `${this.#options.name}.${call.method}`), broadcasts: [], resolve };
+      ended = { call: sent, answer: failed(error, `${this.#options.name}.${call.method}`), broadcasts: [], resolve };
     } finally {
       this.#running = null;
     }
@@ -334,7 +331,7 @@ export class AwakeActor {
 
   /** Runs a method that can't change the state, beside others. */
   async #interleave(call: ActorCall): Promise<ActorAnswer> {
-    const caller = new Caller(call, this.#usedMs + call.timeoutMs);
+    const caller = new Caller(call, this.#usedMs + call.timeoutMs, call.sinceMs);
     this.#busy++;
     try {
       await this.#loading;
@@ -368,7 +365,7 @@ export class AwakeActor {
           await this.#save(ended);
         } catch (error) {
           const isRepeated = error instanceof Rejection && ["LOST", "REPEATED"].includes(error.code);
-          const isLost = this.#isLost || isRepeated || hasCode(error, "CLOSED");
+          const isLost = this.#isLost || isRepeated || hasCode(error, "CLOSED", "UNKNOWN_OUTCOME");
           for (const { resolve } of ended) resolve(isLost ? MOVED : failed(translateRejection(error)));
           this.stop();
           return;
@@ -386,22 +383,23 @@ export class AwakeActor {
   }
 
   async #save(ended: readonly PendingAnswer[]): Promise<void> {
-    const { definition, name, token, environment, machine, takeAnswered } = this.#options;
+    const { definition, name, token, environment, machine } = this.#options;
     const state = this.#bytes;
-    const results = ended.flatMap(({ id, answer }) =>
-      id !== null && answer.type === "done" && answer.isSaved ? [[id, answer.result] as const] : [],
+    const results = ended.flatMap(({ call, answer }) =>
+      call !== null && answer.type === "done" && answer.isSaved ? [[attemptOf(call), answer.result] as const] : [],
     );
     const actor = this.#isDestroyed ? null : { version: definition.version ?? 1, state, timers: this.#timers };
     const saveId = Math.floor(environment.random.next() * 2 ** 48);
-    const request = { name, token, revision: this.#revision, saveId, actor, results, answered: takeAnswered() };
-    for (;;) {
+    const request = { name, token, revision: this.#revision, saveId, actor, results };
+    for (let unknown: unknown = null; ; ) {
       try {
         this.#revision = await machine().save(request);
         this.#savedBytes = state;
         return;
       } catch (error) {
         // After an unknown outcome, the machine recognizes the same save.
-        if (!isRetryable(error) || this.#isLost) throw error;
+        if (hasCode(error, "UNKNOWN_OUTCOME")) unknown = error;
+        if (!isRetryable(error) || this.#isLost) throw unknown ?? error;
         await waitForRetry(environment);
       }
     }
@@ -415,12 +413,16 @@ export class AwakeActor {
   /** Runs the method of the first timer whose time has come. */
   async #runTimer(): Promise<void> {
     const { clock } = this.#options.environment;
+    // The cluster keeps the calls that the method makes with its timer, so the timer has to be saved.
+    while (this.#saving !== null) await this.#saving;
+    if (this.#isLost) return;
     const timer = firstOf(this.#timers);
     if (timer === null || timer.atMs > clock.timeMs()) return this.#setWakeTimer();
-    const { id, method, args } = timer;
+    const { id, method, args, failures } = timer;
     const { name, token, definition } = this.#options;
     // It may have run before, in a process that has crashed.
-    const call = { id, method, args, attempt: 2, timeoutMs: 0, chain: [], traceparent: null };
+    const attempt = { lane: id, number: 0, attempt: 2, sinceMs: 0, timer: { name, id, failures } };
+    const call = { ...attempt, method, args, timeoutMs: 0, chain: [], traceparent: null };
     const deadlineMs = Number.POSITIVE_INFINITY;
     await this.#run({ ...call, name, version: definition.version ?? 1, token }, deadlineMs, timer, () => {});
   }
@@ -469,28 +471,4 @@ function isSame(one: Uint8Array, other: Uint8Array): boolean {
   if (one.byteLength !== other.byteLength) return false;
   for (let i = 0; i < one.byteLength; i++) if (one[i] !== other[i]) return false;
   return true;
-}
-
-/** Returns the answer for an error. Other errors than ours become `ACTOR_FAILED`, and this process warns of them. */
-function failed(error: unknown, where = ""): ActorAnswer {
-  const message = messageOf(error);
-  const isRejection = error instanceof Rejection;
-  const hasOwnCode = isRejection || error instanceof ConclaveError;
-  if (!hasOwnCode) {
-    warnOnce(`${where} has failed: ${message}`, error instanceof Error ? error.stack : undefined);
-    return {
-      type: "failed",
-      error: { isRejection, code: "ACTOR_FAILED", message: `${where}: ${message}`, details: {} },
-    };
-  }
-  return { type: "failed", error: { isRejection, code: error.code, message, details: plainOrNull(error.details) } };
-}
-
-/** Returns a value that can be sent, or null. */
-function plainOrNull(value: unknown): unknown {
-  try {
-    return decodeValue(encodeValue(value));
-  } catch {
-    return null;
-  }
 }

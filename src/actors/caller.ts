@@ -2,7 +2,8 @@
 
 import { encodeValue } from "../codec/value-codec.ts";
 import { Digest } from "../machine/digest.ts";
-import type { ActorCall } from "./messages.ts";
+import type { CallAttempt, CallingTimer } from "../recipes/actors/calls.ts";
+import { type ActorCall, idOf } from "./messages.ts";
 
 /**
  * A method that runs and can call other actors. It may run again, for example because its process has crashed before the save. If it
@@ -15,24 +16,29 @@ export class Caller {
   readonly attempt: number;
   /** When the caller of this method no longer waits. */
   readonly deadlineMs: number;
+  /** The generation for the calls of this method. Null for a scheduled method, whose calls are kept with its timer. */
+  readonly sinceMs: number | null;
+  readonly timer: CallingTimer | null;
   readonly #id: string;
   /** How often this method has made each call, by its content. */
   readonly #counts = new Map<string, number>();
 
-  constructor({ id, chain, attempt }: Pick<ActorCall, "id" | "chain" | "attempt">, deadlineMs: number) {
-    this.chain = [...chain, id];
-    this.attempt = attempt;
+  constructor(call: ActorCall, deadlineMs: number, sinceMs: number | null) {
+    this.#id = idOf(call);
+    this.chain = [...call.chain, this.#id];
+    this.attempt = call.attempt;
     this.deadlineMs = deadlineMs;
-    this.#id = id;
+    this.sinceMs = sinceMs;
+    this.timer = call.timer;
   }
 
-  /** Returns the id for a call of this method. */
-  idOf(name: string, method: string, args: Uint8Array): string {
+  /** Returns the place of a call of this method: a lane of its own, because each run of the method needs the result. */
+  placeOf(name: string, method: string, args: Uint8Array): Pick<CallAttempt, "lane" | "number"> {
     const digest = new Digest();
     digest.add(encodeValue([this.#id, name, method]));
     digest.add(args);
     const count = (this.#counts.get(digest.value) ?? 0) + 1;
     this.#counts.set(digest.value, count);
-    return `${digest.value}-${count}`;
+    return { lane: `${digest.value}-${count}`, number: 0 };
   }
 }

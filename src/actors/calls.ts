@@ -1,11 +1,13 @@
 /** Calls of actors. Each is sent to the process that runs the actor, and again to the next one if that has changed. */
 
 import { abortedError, closedError, invalidArgument } from "../client/errors.ts";
+import type { ClientOf } from "../client/machine-client.ts";
 import type { CallOptions } from "../client/options.ts";
 import { decodeValue, encodeValue } from "../codec/value-codec.ts";
 import { ConclaveError, hasCode, isErrorCode, messageOf } from "../errors.ts";
 import { Rejection } from "../machine/typed/definition.ts";
-import { RESULTS_KEPT_MS } from "../recipes/actors/machine.ts";
+import { GENERATION_MS } from "../recipes/actors/calls.ts";
+import type { actors } from "../recipes/actors/machine.ts";
 import { splitName } from "../recipes/actors/state.ts";
 import { RETRY_MS, retryUntilAvailable } from "../recipes/shared/retry.ts";
 import { onAbort } from "../runtime/abort.ts";
@@ -13,15 +15,16 @@ import type { ClientEnvironment } from "../runtime/environment.ts";
 import { type TraceContexts, tracing } from "../runtime/tracing.ts";
 import type { Caller } from "./caller.ts";
 import type { ActorHost } from "./host.ts";
+import { Lanes } from "./lanes.ts";
 import {
   type ActorAnswer,
   type ActorCall,
-  ANSWERED_MAX,
   type AnswerMessage,
   answerTopic,
   type CallMessage,
   callTopic,
   type FailedCall,
+  idOf,
   type Messenger,
   REPEAT_MS,
 } from "./messages.ts";
@@ -33,6 +36,7 @@ export interface ActorCallsOptions {
   readonly messenger: Messenger;
   /** Runs actors in this process; null if it runs none. */
   readonly host: ActorHost | null;
+  machine(): ClientOf<typeof actors>;
 }
 
 interface Method extends Pick<ActorCall, "name" | "version" | "method"> {
@@ -40,17 +44,14 @@ interface Method extends Pick<ActorCall, "name" | "version" | "method"> {
   readonly caller: Caller | null;
 }
 
-interface OpenCall {
+interface OpenCall extends Omit<ActorCall, "attempt" | "sinceMs" | "token" | "timeoutMs"> {
   readonly id: string;
-  readonly name: string;
-  readonly version: number;
-  readonly method: string;
-  readonly args: Uint8Array;
-  readonly chain: readonly string[];
-  readonly traceparent: string | null;
+  readonly signal: AbortSignal | undefined;
   readonly timeoutMs: number;
   readonly deadlineMs: number;
   attempt: number;
+  /** Null until the first attempt. */
+  sinceMs: number | null;
   /** The fencing token of the owner that has the last attempt; null without one. */
   token: number | null;
   /** When the call is sent again. */
@@ -66,7 +67,7 @@ interface OpenCall {
 
 const DEFAULT_TIMEOUT_MS = 30_000;
 /** The cluster has to know the result for as long as the caller may repeat the call. */
-const TIMEOUT_MS_MAX = RESULTS_KEPT_MS / 2;
+const TIMEOUT_MS_MAX = GENERATION_MS / 2;
 /** The shortest delay if no process has received the call: the owner has probably crashed. Its actors soon get a new one. */
 const UNREACHABLE_MS = 200;
 const CHECK_MS = 25;
@@ -75,18 +76,19 @@ const CALLS_MAX = 100_000;
 export class ActorCalls {
   readonly #options: ActorCallsOptions;
   readonly #open = new Map<string, OpenCall>();
-  /** Calls with saved results that have arrived, by the host that ran them. */
-  readonly #answered = new Map<string, string[]>();
+  readonly #lanes: Lanes;
   readonly #id: string;
   /** The subscriptions to the answers of each type of actors. */
   readonly #subscribed = new Map<string, Promise<unknown>>();
   #isWatching = false;
   #isChecking = false;
+  #isReadingGeneration = false;
   #isClosed = false;
 
   constructor(options: ActorCallsOptions) {
     this.#options = options;
     this.#id = options.environment.random.id();
+    this.#lanes = new Lanes(options.environment, options.machine);
   }
 
   /** Runs a method of an actor, wherever that is. */
@@ -115,9 +117,18 @@ export class ActorCalls {
     const encoded = encodeArgs(`${name}.${method}`, args);
     if (!this.#isWatching) placement.onChange(() => this.#ownersChanged());
     this.#isWatching = true;
+    const place = caller?.placeOf(name, method, encoded) ?? this.#lanes.take();
+    const id = idOf(place);
+    const earlier = this.#open.get(id);
+    earlier?.reject(unknownOutcome(earlier, "the method that has made the call runs again"));
     return new Promise((resolve, reject) => {
       const call: OpenCall = {
-        id: caller?.idOf(name, method, encoded) ?? environment.random.id(),
+        id,
+        lane: place.lane,
+        number: place.number,
+        sinceMs: caller?.sinceMs ?? null,
+        timer: caller?.timer ?? null,
+        signal,
         name,
         version,
         method,
@@ -137,7 +148,7 @@ export class ActorCalls {
       };
       const end = (): boolean => {
         removeListener?.();
-        return this.#open.delete(call.id);
+        return this.#open.get(id) === call && this.#open.delete(id);
       };
       this.#open.set(call.id, call);
       const removeListener =
@@ -167,31 +178,63 @@ export class ActorCalls {
       call.repeatMs = Number.POSITIVE_INFINITY; // Until the placement changes.
       return;
     }
+    call.sinceMs ??= this.#lanes.sinceMs;
+    if (call.sinceMs === null) {
+      call.repeatMs = nowMs + REPEAT_MS;
+      void this.#readGeneration(call.name);
+      return;
+    }
+    // After a pause the event of a signal is late, and another process may have made this call minutes ago.
+    if (call.signal?.aborted === true) return;
     const attempt = ++call.attempt;
     call.token = token;
     call.repeatMs = nowMs + REPEAT_MS * attempt;
-    const { id, name, version, method, args, chain, traceparent } = call;
+    const { id, lane, number, sinceMs, timer, name, version, method, args, chain, traceparent } = call;
     const timeoutMs = call.deadlineMs - nowMs;
-    const request = { id, name, version, method, args, attempt, token, timeoutMs, chain, traceparent };
+    const request = {
+      lane,
+      number,
+      attempt,
+      sinceMs,
+      timer,
+      name,
+      version,
+      method,
+      args,
+      token,
+      timeoutMs,
+      chain,
+      traceparent,
+    };
     if (host?.id === owner) {
       call.sent++;
-      void host.handle(request).then((answer) => {
-        this.#receive({ call: id, attempt, answer });
-        if (answer.type === "done" && answer.isSaved && chain.length === 0) host.forget([id]);
-      });
-    } else {
-      const replyTo = answerTopic(splitName(name)[0], this.#id);
-      void this.#publish(call, owner, { ...request, replyTo, answered: this.#takeAnswered(owner) });
+      void host.handle(request).then((answer) => this.#receive({ call: id, attempt, answer }));
+    } else void this.#publish(call, owner, { ...request, replyTo: answerTopic(splitName(name)[0], this.#id) });
+  }
+
+  /** Reads the generation, and sends the calls that wait for it. After an error, they ask again when they are repeated. */
+  async #readGeneration(name: string): Promise<void> {
+    if (this.#isReadingGeneration) return;
+    this.#isReadingGeneration = true;
+    try {
+      await this.#lanes.readGeneration(name);
+    } catch {
+      return;
+    } finally {
+      this.#isReadingGeneration = false;
     }
+    for (const call of [...this.#open.values()]) if (call.sinceMs === null) this.#send(call);
   }
 
   async #publish(call: OpenCall, owner: string, message: CallMessage): Promise<void> {
     const { messenger } = this.#options;
     const [type] = splitName(call.name);
+    let ownSent = 0;
     try {
       await this.#subscribe(type, message.replyTo);
-      if (!this.#open.has(call.id)) return; // Its caller was notified that it has not been sent.
+      if (this.#open.get(call.id) !== call) return; // Its caller was notified that it has not been sent.
       call.sent++;
+      ownSent = 1;
       const receivers = await messenger.publish(callTopic(type, owner), message);
       if (receivers > 0) return;
       call.sent--;
@@ -199,7 +242,7 @@ export class ActorCalls {
       this.#repeatSoon(call, message.attempt);
     } catch (error) {
       if (hasCode(error, "TOO_LARGE", "FORBIDDEN", "CLOSED", "NOT_SUPPORTED")) {
-        call.reject(error);
+        call.reject(call.sent > ownSent ? unknownOutcome(call, `it could not be repeated (${error.code})`) : error);
       } else this.#repeatSoon(call, message.attempt);
     }
   }
@@ -243,27 +286,12 @@ export class ActorCalls {
       this.#repeatSoon(call, call.attempt);
       return;
     }
-    if (isFinal) this.#rememberAnswered(call);
+    if (call.chain.length === 0) this.#lanes.free(call.lane);
     try {
       call.resolve(readAnswer(answer));
     } catch (error) {
       call.reject(error);
     }
-  }
-
-  #rememberAnswered({ id, name, chain }: OpenCall): void {
-    if (chain.length > 0) return; // The calling method may run again, and then needs the result.
-    const owner = this.#options.placement.find(name)?.owner ?? null;
-    if (owner === null || owner === this.#options.host?.id) return;
-    const calls = this.#answered.get(owner) ?? [];
-    this.#answered.set(owner, calls);
-    calls.push(id);
-  }
-
-  #takeAnswered(owner: string): readonly string[] {
-    const calls = this.#answered.get(owner) ?? [];
-    if (calls.length <= ANSWERED_MAX) this.#answered.delete(owner);
-    return calls.splice(0, ANSWERED_MAX);
   }
 
   /** Sends the calls again whose actors have new owners. */

@@ -48,7 +48,7 @@ export class Actors {
             machine,
             getActor: (definition, id, options, caller) => this.get(definition, id, options, caller),
           });
-    this.#calls = new ActorCalls({ ...shared, host: this.#host });
+    this.#calls = new ActorCalls({ ...shared, machine, host: this.#host });
   }
 
   /** @param caller the method that makes calls through this object; null if none does */

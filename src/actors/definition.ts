@@ -140,7 +140,7 @@ export interface ActorContext<State = unknown> {
   destroy(): void;
   /**
    * Returns another actor. Calls through it fail with `CALL_CYCLE` instead of waiting for this actor, and wait no longer than the
-   * caller of this method. If this method runs again within a minute and makes the same calls, each of them takes effect once.
+   * caller of this method. If this method runs again and makes the same calls, each of them takes effect once.
    */
   actor<OtherState, M>(definition: Actor<OtherState, M>, id: string, options?: CallOptions): ActorClient<M>;
 }

@@ -10,6 +10,7 @@ import { KeepAlive } from "../recipes/shared/keep-alive.ts";
 import { isRetryable, RETRY_MS, retryUntilAvailable, translateRejections } from "../recipes/shared/retry.ts";
 import type { ClientEnvironment, Timer } from "../runtime/environment.ts";
 import { warnOnce } from "../runtime/warning.ts";
+import { Attempts } from "./attempts.ts";
 import { AwakeActor, type AwakeActorOptions, TIMER_AHEAD_MS } from "./awake-actor.ts";
 import type { AnyActor } from "./definition.ts";
 import {
@@ -19,6 +20,7 @@ import {
   broadcastTopic,
   callTopic,
   GAP,
+  idOf,
   isCallMessage,
   isStatusRequest,
   type Messenger,
@@ -27,7 +29,6 @@ import {
   sortByWork,
 } from "./messages.ts";
 import type { Placement } from "./placement.ts";
-import { RecentAnswers } from "./recent-answers.ts";
 
 export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor"> {
   readonly environment: ClientEnvironment;
@@ -59,10 +60,6 @@ const REJECTED_MS = 1_000;
 const DRAIN_MS = 10_000;
 /** The interval at which the host looks for sleeping actors with timers. */
 const TIMER_SCAN_MS = TIMER_AHEAD_MS / 2;
-/** The most results that one save asks the cluster to forget, and the most that wait for that. */
-const ANSWERED_MAX = 10_000;
-const ANSWERED_WAITING_MAX = 100_000;
-
 /** The most actors in a status. */
 const STATUS_MAX = 100;
 
@@ -86,11 +83,6 @@ export class ActorHost {
   /** Runs a method of an actor. Never rejects. */
   handle(call: ActorCall): Promise<ActorAnswer> {
     return this.#membership?.handle(call) ?? Promise.resolve(MOVED);
-  }
-
-  /** The cluster can forget the results of these calls. */
-  forget(calls: readonly string[]): void {
-    this.#membership?.forget(calls);
   }
 
   /** Ends the present calls, and hands the actors over to other processes. */
@@ -136,10 +128,7 @@ class Membership {
   readonly #ttlMs: number;
   readonly #definitions: ReadonlyMap<string, AnyActor>;
   readonly #slots = new Map<string, RunningSlot>();
-  /** Calls in progress, by id, so that a repeated call does not run twice. */
-  readonly #calls = new Map<string, Promise<ActorAnswer>>();
-  readonly #recentAnswers: RecentAnswers;
-  #answered: string[] = [];
+  readonly #attempts: Attempts;
   /** The topics whose subscribers will soon get `GAP`. */
   readonly #gaps = new Set<string>();
   readonly #subscriptions: Subscription[] = [];
@@ -152,7 +141,8 @@ class Membership {
     this.#options = options;
     this.#ttlMs = ttlMs;
     this.id = options.environment.random.id();
-    this.#recentAnswers = new RecentAnswers(options.environment.clock);
+    const { environment, machine } = options;
+    this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call) });
     this.#definitions = new Map(options.definitions.map((definition) => [definition.name, definition]));
   }
 
@@ -228,46 +218,20 @@ class Membership {
   /** Stops all actors, without waiting for their calls. */
   async stop(): Promise<void> {
     this.#removeListener();
-    this.#recentAnswers.stop();
+    this.#attempts.stop();
     this.#timerScan?.cancel();
     for (const { actors } of this.#slots.values()) for (const actor of [...actors.values()]) actor.stop();
     await Promise.allSettled(this.#subscriptions.map((subscription) => subscription.close()));
   }
 
-  forget(calls: readonly string[]): void {
-    // A call that was repeated before its answer arrived still needs the result.
-    const known = calls.filter((call) => !this.#calls.has(call));
-    if (this.#answered.length < ANSWERED_WAITING_MAX) this.#answered.push(...known.slice(0, ANSWERED_MAX));
-  }
-
   handle(call: ActorCall): Promise<ActorAnswer> {
-    const recent = this.#recentAnswers.get(call);
-    const present = recent === null ? this.#calls.get(call.id) : Promise.resolve(recent);
-    if (present !== undefined) return present;
-    const answered = this.#handle(call).then((answer) => {
-      this.#calls.delete(call.id);
-      const isRepeatable = answer.type === "moved" || (answer.type === "done" && answer.isSaved);
-      if (!isRepeatable) this.#recentAnswers.add(call, answer);
-      return answer;
-    });
-    this.#calls.set(call.id, answered);
-    return answered;
+    return this.#attempts.handle(call);
   }
 
-  async #handle(call: ActorCall): Promise<ActorAnswer> {
-    const { name, id, attempt, token } = call;
-    if (attempt > 1) {
-      // An earlier attempt may have been saved, by this process or by another one.
-      const result = await this.#options
-        .machine()
-        .result({ name, call: id })
-        .catch(() => undefined);
-      if (result === undefined) return MOVED;
-      if (result !== null) return { type: "done", result, isSaved: true };
-    }
-    const slot = this.#findSlot(name, call.chain);
-    if (slot === null || slot.token !== token) return MOVED;
-    return this.#wake(name, slot).handle(call);
+  async #run(call: ActorCall): Promise<ActorAnswer> {
+    const slot = this.#findSlot(call.name, call.chain);
+    if (slot === null || slot.token !== call.token) return MOVED;
+    return this.#wake(call.name, slot).handle(call);
   }
 
   /** @param type the type of the topic to which the message was published */
@@ -277,17 +241,22 @@ class Membership {
       return;
     }
     if (!isCallMessage(message, type)) return;
-    const { id: call, attempt, replyTo, answered } = message;
-    this.forget(answered);
+    const { attempt, replyTo } = message;
     const answer = await this.handle(message);
     const reply = (content: ActorAnswer): Promise<number> =>
-      this.#options.messenger.publish(replyTo, { call, attempt, answer: content } satisfies AnswerMessage);
+      this.#options.messenger.publish(replyTo, {
+        call: idOf(message),
+        attempt,
+        answer: content,
+      } satisfies AnswerMessage);
     try {
       await reply(answer);
     } catch (error) {
       // Without an answer, the caller repeats the call.
       if (!hasCode(error, "TOO_LARGE")) return;
-      const failure = { isRejection: false, code: error.code, message: messageOf(error), details: {} };
+      // Any other error would tell the caller that the call has changed nothing.
+      const code = answer.type === "done" && answer.isSaved ? "UNKNOWN_OUTCOME" : error.code;
+      const failure = { isRejection: false, code, message: messageOf(error), details: {} };
       await reply({ type: "failed", error: failure }).catch(() => {});
     }
   }
@@ -326,7 +295,6 @@ class Membership {
       machine,
       broadcast: (message) => void this.#broadcast(broadcastTopic(type, id), message),
       getActor,
-      takeAnswered: () => this.#answered.splice(0, ANSWERED_MAX),
       onStopped: () => actors.delete(id),
     });
     actors.set(id, actor);

@@ -1,8 +1,12 @@
 /** The messages between callers and the processes that run actors. They are published to topics, and may be lost. */
 
 import type { SubscribeOptions, Subscription } from "../client/topics.ts";
+import { decodeValue, encodeValue } from "../codec/value-codec.ts";
+import { ConclaveError, messageOf } from "../errors.ts";
+import { Rejection } from "../machine/typed/definition.ts";
 import { TOPIC_LENGTH_MAX } from "../protocol/topics.ts";
-import { CALL_ID_LENGTH_MAX } from "../recipes/actors/machine.ts";
+import { type CallAttempt, isCallAttempt } from "../recipes/actors/calls.ts";
+import { warnOnce } from "../runtime/warning.ts";
 
 /** Publish/subscribe, as clients have it. */
 export interface Messenger {
@@ -10,9 +14,7 @@ export interface Messenger {
   subscribe<T>(topic: string, onMessage: (message: T) => void, options?: SubscribeOptions): Promise<Subscription>;
 }
 
-export interface ActorCall {
-  /** Chosen by the caller. It is the same for all attempts. */
-  readonly id: string;
+export interface ActorCall extends CallAttempt {
   /** The actor, such as `room/lobby`. */
   readonly name: string;
   /** The version of the caller's definition. */
@@ -20,8 +22,6 @@ export interface ActorCall {
   readonly method: string;
   /** The encoded arguments. */
   readonly args: Uint8Array;
-  /** 1 for the first attempt. */
-  readonly attempt: number;
   /** The fencing token of the actor's slot, as the caller knows it. */
   readonly token: number;
   /** The caller no longer waits after this time. */
@@ -32,11 +32,21 @@ export interface ActorCall {
   readonly traceparent: string | null;
 }
 
+/** Returns the id of a call, which is the same for all attempts. */
+export const idOf = ({ lane, number }: Pick<CallAttempt, "lane" | "number">): string => `${lane}.${number}`;
+
+/** Returns the part of a call that the state machine needs. */
+export const attemptOf = ({ lane, number, attempt, sinceMs, timer }: CallAttempt): CallAttempt => ({
+  lane,
+  number,
+  attempt,
+  sinceMs,
+  timer: timer && { name: timer.name, id: timer.id, failures: timer.failures },
+});
+
 export interface CallMessage extends ActorCall {
   /** The topic for the answer. */
   readonly replyTo: string;
-  /** Earlier calls whose answers have arrived, so that the cluster can forget their results. */
-  readonly answered: readonly string[];
 }
 
 export type ActorAnswer =
@@ -44,7 +54,7 @@ export type ActorAnswer =
   | { readonly type: "done"; readonly result: Uint8Array; readonly isSaved: boolean }
   /** The method threw an error, or the call is invalid. It has changed nothing. */
   | { readonly type: "failed"; readonly error: FailedCall }
-  /** This process does not run the actor, or has lost it. If the call has changed something, the cluster knows its result. */
+  /** This process does not run the actor, or this attempt. If the call has changed something, the cluster knows its result. */
   | { readonly type: "moved" };
 
 export const MOVED: ActorAnswer = { type: "moved" };
@@ -55,6 +65,30 @@ export interface FailedCall {
   readonly code: string;
   readonly message: string;
   readonly details: unknown;
+}
+
+/** Returns the answer for an error. Other errors than ours become `ACTOR_FAILED`, and this process warns of them. */
+export function failed(error: unknown, where = ""): ActorAnswer {
+  const message = messageOf(error);
+  const isRejection = error instanceof Rejection;
+  const hasOwnCode = isRejection || error instanceof ConclaveError;
+  if (!hasOwnCode) {
+    warnOnce(`${where} has failed: ${message}`, error instanceof Error ? error.stack : undefined);
+    return {
+      type: "failed",
+      error: { isRejection, code: "ACTOR_FAILED", message: `${where}: ${message}`, details: {} },
+    };
+  }
+  return { type: "failed", error: { isRejection, code: error.code, message, details: plainOrNull(error.details) } };
+}
+
+/** Returns a value that can be sent, or null. */
+function plainOrNull(value: unknown): unknown {
+  try {
+    return decodeValue(encodeValue(value));
+  } catch {
+    return null;
+  }
 }
 
 export interface AnswerMessage {
@@ -105,8 +139,8 @@ export interface StatusAnswer {
 /** Messages may be lost, so a call without an answer is sent again after this time. */
 export const REPEAT_MS = 1_000;
 
-/** The most answered calls that one message names. */
-export const ANSWERED_MAX = 1_000;
+/** The most calls that wait for one call. */
+const CHAIN_MAX = 1_000;
 
 /** Published in place of broadcasts that may be lost. */
 export const GAP = null;
@@ -116,17 +150,20 @@ export const callTopic = (type: string, host: string): string => `actors/${type}
 export const broadcastTopic = (type: string, id: string): string => `actors/${type}/broadcasts/${id}`;
 export const answerTopic = (type: string, caller: string): string => `actors/${type}/answers/${caller}`;
 
-const isCallId = (id: unknown): boolean => typeof id === "string" && id.length <= CALL_ID_LENGTH_MAX;
+const isText = (text: unknown): boolean => typeof text === "string" && text.length <= TOPIC_LENGTH_MAX;
 
 /** Checks a message from a client that may send anything: it concerns an actor of the type that the client has access to. */
 export function isCallMessage(message: unknown, type: string): message is CallMessage {
-  const { id, name, version, method, args, attempt, token, timeoutMs, chain, traceparent, replyTo, answered } =
-    (message ?? {}) as Partial<Record<keyof CallMessage, unknown>>;
+  const { name, version, method, args, token, timeoutMs, chain, traceparent, replyTo } = (message ?? {}) as Partial<
+    Record<keyof CallMessage, unknown>
+  >;
   return (
-    isCallId(id) &&
-    [name, method, replyTo].every((text) => typeof text === "string" && text.length <= TOPIC_LENGTH_MAX) &&
-    [version, attempt, token, timeoutMs].every((number) => typeof number === "number") &&
-    [chain, answered].every((list) => Array.isArray(list) && list.length <= ANSWERED_MAX && list.every(isCallId)) &&
+    isCallAttempt(message) &&
+    [name, method, replyTo, message.timer?.name ?? ""].every(isText) &&
+    [version, token, timeoutMs].every((number) => typeof number === "number") &&
+    Array.isArray(chain) &&
+    chain.length <= CHAIN_MAX &&
+    chain.every(isText) &&
     args instanceof Uint8Array &&
     (traceparent === null || typeof traceparent === "string") &&
     String(name).startsWith(`${type}/`) &&

@@ -4,7 +4,7 @@
  */
 
 import type { Clock, Timer } from "../runtime/environment.ts";
-import { type ActorAnswer, type ActorCall, REPEAT_MS } from "./messages.ts";
+import { type ActorAnswer, type ActorCall, idOf, REPEAT_MS } from "./messages.ts";
 
 interface RecentAnswer {
   readonly answer: ActorAnswer;
@@ -19,9 +19,12 @@ const ANSWER_BYTES = 500;
 
 const sizeOf = (answer: ActorAnswer): number => ANSWER_BYTES + (answer.type === "done" ? answer.result.byteLength : 0);
 
+/** A scheduled method that is repeated after a failure needs new answers. */
+const keyOf = (call: ActorCall): string => (call.timer === null ? idOf(call) : `${idOf(call)}.${call.timer.failures}`);
+
 export class RecentAnswers {
   readonly #clock: Clock;
-  /** By the id of the call, oldest first. */
+  /** Oldest first. */
   readonly #answers = new Map<string, RecentAnswer>();
   #bytes = 0;
   #timer: Timer | null = null;
@@ -31,14 +34,15 @@ export class RecentAnswers {
   }
 
   /** Returns null if the call is not a later attempt: then the method that makes it runs again, and needs a new answer. */
-  get({ id, attempt }: Pick<ActorCall, "id" | "attempt">): ActorAnswer | null {
-    const recent = this.#answers.get(id);
-    return recent !== undefined && attempt > recent.attempt ? recent.answer : null;
+  get(call: ActorCall): ActorAnswer | null {
+    const recent = this.#answers.get(keyOf(call));
+    return recent !== undefined && call.attempt > recent.attempt ? recent.answer : null;
   }
 
-  add({ id, attempt }: Pick<ActorCall, "id" | "attempt">, answer: ActorAnswer): void {
+  add(call: ActorCall, answer: ActorAnswer): void {
+    const id = keyOf(call);
     this.#remove(id);
-    this.#answers.set(id, { answer, attempt, endMs: this.#clock.nowMs() + KEPT_MS });
+    this.#answers.set(id, { answer, attempt: call.attempt, endMs: this.#clock.nowMs() + KEPT_MS });
     this.#bytes += sizeOf(answer);
     this.#removeOld();
     this.#timer ??= this.#clock.setTimer(KEPT_MS, () => this.#expire());

@@ -325,7 +325,10 @@ test("a token can be limited to one type of actors", () =>
     assert.is(await codeOf(limited.actor(counter, "a", { timeoutMs: 300 }).add(1)), "TIMEOUT");
     const [host] = await node.client.actors.status();
     const call = {
-      id: "1",
+      number: 1,
+      sinceMs: 0,
+      timer: null,
+      traceparent: null,
       name: "counter/a",
       version: 1,
       method: "add",
@@ -333,10 +336,10 @@ test("a token can be limited to one type of actors", () =>
       attempt: 1,
       token: 0,
     };
-    const message = { ...call, timeoutMs: 1_000, chain: [], answered: [], replyTo: "actors/room/answers/x" };
+    const message = { ...call, timeoutMs: 1_000, chain: [], replyTo: "actors/room/answers/x" };
     const tokens = Array.from({ length: 1_000 }, (_, token) => token);
     const topic = `actors/room/calls/${host?.id}`;
-    await Promise.all(tokens.map((token) => limited.publish(topic, { ...message, id: `${token}`, token })));
+    await Promise.all(tokens.map((token) => limited.publish(topic, { ...message, lane: `${token}`, token })));
     await limited.publish(topic, null);
     assert.is(await node.client.actor(counter, "a").add(1), 1);
   }));

@@ -9,14 +9,24 @@
 import type { Metric } from "../../codec/prometheus.ts";
 import { type CommandContext, changesOf, machine, Rejection } from "../../machine/typed/definition.ts";
 import { checkInteger, checkNames, checkTtl, full, invalid } from "../shared/checks.ts";
+import {
+  type CallAttempt,
+  type CallStatus,
+  forgetOldCalls,
+  isCallAttempt,
+  newGeneration,
+  releaseTimerCalls,
+  saveCall,
+  statusOf,
+} from "./calls.ts";
 import { placeSlots, releaseSlot } from "./placement.ts";
 import {
   encodeSlots,
+  findActor,
   type Host,
   type LastSave,
   newType,
   type OwnedSlot,
-  type Recent,
   type SavedActor,
   type SlotChange,
   type State,
@@ -39,18 +49,14 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   readonly revision: number;
   /** Null deletes the actor. */
   readonly actor: Pick<SavedActor, "version" | "state" | "timers"> | null;
-  /** The encoded results of the calls, by their ids. */
-  readonly results: readonly (readonly [call: string, result: Uint8Array])[];
-  /** Calls whose callers have received the results. */
-  readonly answered: readonly string[];
+  /** The calls that have made the changes, with their encoded results. */
+  readonly results: readonly (readonly [call: CallAttempt, result: Uint8Array])[];
 }
 
-/** Callers repeat a call for at most half of this time. */
-export const RESULTS_KEPT_MS = 120_000;
-const RESULTS_MAX = 1_000_000;
-const RESULTS_BYTES_MAX = 512 * 1024 * 1024;
-/** The longest id of a call, in UTF-16 units. */
-export const CALL_ID_LENGTH_MAX = 64;
+interface CallRequest extends Pick<SaveRequest, "name"> {
+  readonly call: CallAttempt;
+}
+
 /** The most actors with timers in one answer. */
 export const TIMERS_PAGE_MAX = 1_000;
 const HOSTS_MAX = 1_000;
@@ -62,7 +68,14 @@ const VERSION_MAX = 2 ** 31;
 export const actors = machine({
   name: "actors",
   version: 1,
-  state: (): State => ({ hosts: new Map(), types: new Map(), young: newRecent(0), old: newRecent(0) }),
+  state: (): State => ({
+    hosts: new Map(),
+    types: new Map(),
+    young: newGeneration(0),
+    old: newGeneration(0),
+    timerCalls: new Map(),
+    timerCallBytes: 0,
+  }),
   key: "name",
   timerCommands: ["expire"],
   changes: changesOf<SlotChange>({ countMax: 65_536 }),
@@ -107,10 +120,10 @@ export const actors = machine({
 
     /**
      * Saves an actor, and returns its new revision. Rejected with `LOST` if the slot has another owner, and with `REPEATED` if one
-     * of the calls has been saved before.
+     * of the calls is not new.
      */
     save(state, request: SaveRequest, { elapsedMs }): number {
-      const { name, token, revision, saveId, actor, results, answered } = request;
+      const { name, token, revision, saveId, actor, results } = request;
       const [type, id] = splitName(name);
       const number = slotOf(id);
       const { slots, owners, tokens } = state.types.get(type) ?? {};
@@ -118,27 +131,22 @@ export const actors = machine({
       if (slot === undefined || owners?.get(number) === null || tokens?.get(number) !== token) {
         throw new Rejection("LOST", undefined, `Another process runs "${name}".`);
       }
-      forgetOldResults(state, elapsedMs);
-      const last = slot.actors.get(id) ?? findDeleted(state, name);
-      if (last.revision === revision + 1 && last.saveId === saveId) return last.revision; // The client has sent it again.
-      if (last.revision !== revision) {
+      forgetOldCalls(state, elapsedMs);
+      const before = slot.actors.get(id);
+      // Without a last save any revision fits: a destroyed actor can stay awake until its deletion is forgotten.
+      const last = before ?? findDeleted(state, name);
+      if (last?.revision === revision + 1 && last.saveId === saveId) return last.revision; // The client has sent it again.
+      if (last !== undefined && last.revision !== revision) {
         throw new Rejection("LOST", undefined, `"${name}" has revision ${last.revision}, not ${revision}.`);
       }
-      for (const [call] of results) {
-        if (call.length > CALL_ID_LENGTH_MAX) throw invalid("The id of a call is too long.");
-        if (findResult(state, call) !== null) throw new Rejection("REPEATED", call, "The call has been saved before.");
-      }
-      for (const call of answered) if (!forgetResult(state.young, call)) forgetResult(state.old, call);
-      const { young, old } = state;
       for (const [call, result] of results) {
-        young.results.set(call, result);
-        young.resultBytes += result.byteLength;
+        checkCall(call);
+        const { type: status } = statusOf(state, name, call);
+        if (status !== "new") throw new Rejection("REPEATED", undefined, `A call of "${name}" is ${status}.`);
+        saveCall(state, name, call, result);
       }
-      if (
-        young.results.size + old.results.size > RESULTS_MAX ||
-        young.resultBytes + old.resultBytes > RESULTS_BYTES_MAX
-      ) {
-        throw full("results of calls", { results: RESULTS_MAX, bytes: RESULTS_BYTES_MAX });
+      for (const timer of state.timerCalls.size === 0 ? [] : (before?.timers ?? [])) {
+        if (actor?.timers.some((kept) => kept.id === timer.id) !== true) releaseTimerCalls(state, timer.id);
       }
       const save = { revision: revision + 1, saveId };
       if (actor === null) {
@@ -150,6 +158,15 @@ export const actors = machine({
       else slot.wakeTimes.set(id, wakeMs);
       return save.revision;
     },
+
+    /** Returns the status of a call that has changed nothing. If it is new, this attempt and earlier ones can no longer be saved. */
+    closeCall(state, { name, call }: CallRequest, { elapsedMs }): CallStatus {
+      checkCall(call);
+      forgetOldCalls(state, elapsedMs);
+      const status = statusOf(state, name, call);
+      if (status.type === "new") saveCall(state, name, call, null);
+      return status;
+    },
   },
   queries: {
     /** Returns the owners of the slots of a type, named `room/`; none if no process has run it. Changes after `revision` follow. */
@@ -160,13 +177,15 @@ export const actors = machine({
 
     /** Returns what an actor has saved last. If it has saved nothing, `actor` is null. */
     load(state, { name }: Pick<SaveRequest, "name">): { readonly actor: SavedActor | null; readonly revision: number } {
-      const [type, id] = splitName(name);
-      const actor = state.types.get(type)?.slots.get(slotOf(id))?.actors.get(id) ?? null;
-      return { actor, revision: (actor ?? findDeleted(state, name)).revision };
+      const actor = findActor(state, name) ?? null;
+      return { actor, revision: (actor ?? findDeleted(state, name))?.revision ?? 0 };
     },
 
-    /** Returns the result of a call that was saved, or null. */
-    result: (state, { call }: { readonly name: string; readonly call: string }) => findResult(state, call),
+    /** Returns the `sinceMs` for new calls. The name of an actor gives access to it. */
+    generation: (state, _: Pick<SaveRequest, "name">): number => state.young.sinceMs,
+
+    /** Returns whether an attempt of a call may run. */
+    status: (state, { name, call }: CallRequest): CallStatus => statusOf(state, name, call),
 
     /** Returns the actors in the slots of a host that have a timer before `untilMs`, after the first `skip`. */
     timers(
@@ -220,7 +239,9 @@ export const actors = machine({
   ],
 });
 
-const newRecent = (sinceMs: number): Recent => ({ results: new Map(), deleted: new Map(), sinceMs, resultBytes: 0 });
+function checkCall(call: CallAttempt): void {
+  if (!isCallAttempt(call)) throw invalid("The lane, number or attempt of a call is invalid.");
+}
 
 function checkHost(host: unknown, { types, zone, ttlMs }: Host): void {
   checkNames(host);
@@ -254,29 +275,6 @@ function deleteIfUnused({ types }: State, type: string): void {
   if (!isRun && [...slots.values()].every(({ actors }) => actors.size === 0)) types.delete(type);
 }
 
-/** Returns the last save of an actor that was deleted, or has never existed. */
-const findDeleted = ({ young, old }: State, name: string): LastSave =>
-  young.deleted.get(name) ?? old.deleted.get(name) ?? { revision: 0, saveId: 0 };
-
-const findResult = ({ young, old }: State, call: string): Uint8Array | null =>
-  young.results.get(call) ?? old.results.get(call) ?? null;
-
-/** False if there is no such result. */
-function forgetResult(recent: Recent, call: string): boolean {
-  const result = recent.results.get(call);
-  if (result === undefined) return false;
-  recent.resultBytes -= result.byteLength;
-  return recent.results.delete(call);
-}
-
-/**
- * Results are kept in two generations. When the younger one is old enough, the older one is deleted: earlier if there are many
- * results, but never before callers have stopped to repeat their calls.
- */
-function forgetOldResults(state: State, nowMs: number): void {
-  const { results, resultBytes } = state.young;
-  const isLarge = results.size >= RESULTS_MAX / 2 || resultBytes >= RESULTS_BYTES_MAX / 2;
-  if (nowMs - state.young.sinceMs < (isLarge ? RESULTS_KEPT_MS / 2 : RESULTS_KEPT_MS)) return;
-  state.old = state.young;
-  state.young = newRecent(nowMs);
-}
+/** Returns the last save of an actor that was deleted recently. */
+const findDeleted = ({ young, old }: State, name: string): LastSave | undefined =>
+  young.deleted.get(name) ?? old.deleted.get(name);

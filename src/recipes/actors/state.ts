@@ -61,22 +61,35 @@ export interface TypeState {
   readonly moving: Set<number>;
 }
 
-/** Answers repeated calls and saves. */
-export interface Recent {
-  /** The results of calls, by their ids. */
-  readonly results: Map<string, Uint8Array>;
+/** The last call of a lane. */
+export interface SavedCall {
+  readonly number: number;
+  /** The encoded result. Null if the call has changed nothing: then the attempts up to `failures` and `attempt` are closed. */
+  readonly result: Uint8Array | null;
+  readonly failures: number;
+  readonly attempt: number;
+}
+
+/** The calls and deletions of some minutes, by which repeated calls and saves are recognized. */
+export interface Generation {
+  /** By type and lane. */
+  readonly calls: Map<string, SavedCall>;
   /** The last saves of deleted actors, by name. */
   readonly deleted: Map<string, LastSave>;
+  /** The elapsed time of the cluster at which it began. */
   readonly sinceMs: number;
-  /** The size of all results. */
-  resultBytes: number;
+  /** The size of all calls. */
+  bytes: number;
 }
 
 export interface State {
   readonly hosts: Map<string, Host>;
   readonly types: Map<string, TypeState>;
-  young: Recent;
-  old: Recent;
+  young: Generation;
+  old: Generation;
+  /** The calls of scheduled methods that may run again, by the id of the timer, and then by type and lane. */
+  readonly timerCalls: Map<string, Map<string, SavedCall>>;
+  timerCallBytes: number;
 }
 
 export interface SlotOwner {
@@ -136,6 +149,11 @@ export function decodeSlots({ hosts, slots }: SlotChange): SlotOwner[] {
     decoded.push({ slot, owner: hosts[owner] ?? null, token, isMoving: isMoving === 1 });
   }
   return decoded;
+}
+
+export function findActor({ types }: State, name: string): SavedActor | undefined {
+  const [type, id] = splitName(name);
+  return types.get(type)?.slots.get(slotOf(id))?.actors.get(id);
 }
 
 /** Returns the slot of an actor: the FNV-1a hash of its id. */

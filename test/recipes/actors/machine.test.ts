@@ -1,7 +1,8 @@
 /** The state machine that places and stores virtual actors. */
 
 import * as assert from "uvu/assert";
-import { actors, RESULTS_KEPT_MS, type SaveRequest, TIMERS_PAGE_MAX } from "../../../src/recipes/actors/machine.ts";
+import { type CallAttempt, GENERATION_MS } from "../../../src/recipes/actors/calls.ts";
+import { actors, type SaveRequest, TIMERS_PAGE_MAX } from "../../../src/recipes/actors/machine.ts";
 import { decodeSlots, SLOTS, type SlotOwner, slotOf } from "../../../src/recipes/actors/state.ts";
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
@@ -44,9 +45,31 @@ const saveRequest = (machine: Machine, given: Partial<SaveRequest> = {}): SaveRe
   saveId: 1,
   actor: { version: 1, state: Uint8Array.of(1), timers: [] },
   results: [],
-  answered: [],
   ...given,
 });
+const callOf = (given: Partial<CallAttempt> = {}): CallAttempt => ({
+  lane: "a",
+  number: 1,
+  attempt: 1,
+  sinceMs: 0,
+  timer: null,
+  ...given,
+});
+const name = "room/lobby";
+const statusOf = (machine: Machine, call: CallAttempt): string => machine.query("status", { name, call }).type;
+/** Saves the actor with some calls, as its present owner. */
+const save = (machine: Machine, calls: readonly CallAttempt[], given: Partial<SaveRequest> = {}): void => {
+  join(machine, "a");
+  const results = calls.map((call) => [call, Uint8Array.of(7)] as const);
+  machine.command(
+    "save",
+    saveRequest(machine, { revision: machine.query("load", { name }).revision, results, ...given }),
+  );
+};
+const nextGeneration = (machine: Machine, given: Partial<SaveRequest> = {}): void => {
+  machine.advance(GENERATION_MS);
+  save(machine, [], given);
+};
 
 test("the first host gets all slots, and each further host its share, a few at a time", () => {
   const machine = newMachine();
@@ -91,7 +114,7 @@ test("a former owner can't save, and learns that it has lost the actor", () => {
 test("a save that is sent twice takes effect once, also after later saves and after the actor was deleted", () => {
   const machine = newMachine();
   join(machine, "a");
-  const first = saveRequest(machine, { results: [["call-1", Uint8Array.of(7)]] });
+  const first = saveRequest(machine, { results: [[callOf(), Uint8Array.of(7)]] });
   assert.is(machine.command("save", first), 1);
   assert.is(machine.command("save", first), 1);
   assert.throws(() => machine.command("save", { ...first, saveId: 2 }), /LOST/, "another save with the same revision");
@@ -104,33 +127,66 @@ test("a save that is sent twice takes effect once, also after later saves and af
 test("a call takes effect once, whichever process repeats it", () => {
   const machine = newMachine();
   join(machine, "a");
-  const results = [["call-1", Uint8Array.of(7)]] as const;
+  const results = [[callOf(), Uint8Array.of(7)]] as const;
   machine.command("save", saveRequest(machine, { results }));
   machine.advance(TTL_MS);
   join(machine, "b");
   assert.throws(() => machine.command("save", saveRequest(machine, { revision: 1, results })), /REPEATED/);
-  assert.equal(machine.query("result", { name: "room/lobby", call: "call-1" }), Uint8Array.of(7));
+  const status = machine.query("status", { name, call: callOf({ attempt: 2 }) });
+  assert.equal(status, { type: "saved", result: Uint8Array.of(7) });
 });
 
-test("results are kept for two minutes, or until the caller has received them", () => {
+test("the last call of a lane replaces the earlier ones, and they can't be saved again", () => {
   const machine = newMachine();
-  join(machine, "a");
-  const saveCall = (revision: number, call: string, answered: readonly string[] = []): void => {
-    join(machine, "a");
-    machine.command("save", saveRequest(machine, { revision, results: [[call, Uint8Array.of(7)]], answered }));
-  };
-  const isKept = (call: string): boolean => machine.query("result", { name: "room/lobby", call }) !== null;
-  saveCall(0, "one");
-  saveCall(1, "two", ["one"]);
-  assert.equal(["one", "two"].map(isKept), [false, true]);
-  machine.advance(RESULTS_KEPT_MS - 1);
-  saveCall(2, "three");
-  assert.is(isKept("two"), true);
-  for (const revision of [3, 4]) {
-    machine.advance(RESULTS_KEPT_MS);
-    saveCall(revision, `${revision}`);
-  }
-  assert.equal(["two", "three", "4"].map(isKept), [false, false, true]);
+  save(machine, [callOf()]);
+  const { bytes } = machine;
+  save(machine, [callOf({ number: 2 })]);
+  assert.is(machine.bytes, bytes);
+  assert.equal(
+    [1, 2, 3].map((number) => statusOf(machine, callOf({ number }))),
+    ["closed", "saved", "new"],
+  );
+  assert.throws(() => save(machine, [callOf()]), /REPEATED/);
+  assert.throws(() => save(machine, [callOf({ number: 3 }), callOf({ number: 3 })]), /REPEATED/);
+  assert.is(machine.query("status", { name: "cart/1", call: callOf() }).type, "new", "other types have other lanes");
+  assert.throws(() => save(machine, [callOf({ lane: "x".repeat(65) })]), /INVALID_ARGUMENT/);
+});
+
+test("a call is kept for two generations, and can't be saved again after that", () => {
+  const machine = newMachine();
+  save(machine, [callOf()]);
+  nextGeneration(machine);
+  assert.is(statusOf(machine, callOf()), "saved");
+  const later = callOf({ number: 2, sinceMs: machine.query("generation", { name }) });
+  nextGeneration(machine);
+  assert.is(statusOf(machine, callOf()), "forgotten");
+  assert.throws(() => save(machine, [callOf()]), /REPEATED/);
+  save(machine, [later]);
+});
+
+test("after a call was closed, only later attempts can be saved", () => {
+  const machine = newMachine();
+  const close = (attempt: number): string => machine.command("closeCall", { name, call: callOf({ attempt }) }).type;
+  assert.is(close(2), "new");
+  for (const attempt of [1, 2]) assert.throws(() => save(machine, [callOf({ attempt })]), /REPEATED/);
+  save(machine, [callOf({ attempt: 3 })]);
+  assert.is(close(4), "saved");
+});
+
+test("the calls of a scheduled method are kept until two generations after its timer", () => {
+  const machine = newMachine();
+  const timers = [{ id: "t", atMs: 0, method: "ring", args: new Uint8Array(), failures: 0 }];
+  const actor = { version: 1, state: Uint8Array.of(1), timers };
+  const call = callOf({ timer: { name, id: "t", failures: 0 } });
+  save(machine, [], { actor });
+  for (let i = 0; i < 3; i++) nextGeneration(machine, { actor });
+  save(machine, [call], { actor });
+  for (let i = 0; i < 3; i++) nextGeneration(machine, { actor });
+  save(machine, []);
+  nextGeneration(machine);
+  assert.is(statusOf(machine, call), "saved");
+  nextGeneration(machine);
+  assert.is(statusOf(machine, call), "forgotten");
 });
 
 test("a host learns which of its actors have timers", () => {

@@ -42,7 +42,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "recipes/actors/machine.ts",
-        find: "        young.results.set(call, result);\n",
+        find: "        saveCall(state, name, call, result);\n",
         replace: "",
       },
     ],
@@ -182,8 +182,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "actors/calls.ts",
-        find: "caller?.idOf(name, method, encoded) ?? environment.random.id()",
-        replace: "environment.random.id()",
+        find: "caller?.placeOf(name, method, encoded) ?? this.#lanes.take()",
+        replace: "this.#lanes.take()",
       },
     ],
   },
