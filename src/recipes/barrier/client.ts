@@ -47,11 +47,17 @@ export async function barrier(
   const options = { ...client, ttlMs, grantTtlMs: Number.POSITIVE_INFINITY, signal, wait: true };
   const grant = await requestGrant<number>(options, (owner) => {
     const party = { name, owner };
+    /** Undefined before the first request. With it, a repeated request does not count for a second round. */
+    let passes: number | undefined;
     return {
       submit: async (callOptions) => {
-        const entered = machine.enter({ ...party, parties, ttlMs }, callOptions);
-        const { token, revision } = await translateRejections(entered);
-        return { granted: token, revision };
+        const repeated = passes === undefined ? {} : { passes };
+        passes ??= (await machine.inspect({ name }, callOptions)).passes;
+        const entered = await translateRejections(
+          machine.enter({ ...party, parties, ttlMs, ...repeated }, callOptions),
+        );
+        passes = entered.passes;
+        return { granted: entered.token, revision: entered.revision };
       },
       notified: async (fromRevision, ended) => {
         const topic = joinNames(name, owner);
@@ -60,6 +66,7 @@ export async function barrier(
       },
       renew: async (callOptions) => {
         const renewed = await machine.renew(party, callOptions);
+        passes = renewed?.passes ?? passes;
         return renewed && { granted: renewed.token };
       },
       cancel: (callOptions) => machine.leave(party, callOptions),

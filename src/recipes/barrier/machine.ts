@@ -3,7 +3,7 @@
  * client that stops renewing its time to live no longer counts.
  */
 
-import { type CommandContext, changesOf, machine } from "../../machine/typed/definition.ts";
+import { type CommandContext, changesOf, machine, Rejection } from "../../machine/typed/definition.ts";
 import { checkInteger, checkNames, checkTtl, full, invalid, joinNames } from "../shared/checks.ts";
 import { newRecentTokens, type RecentTokens, rememberToken } from "../shared/recent-results.ts";
 
@@ -36,6 +36,20 @@ interface Party {
   readonly owner: string;
 }
 
+interface EnterRequest extends Party {
+  readonly parties: number;
+  readonly ttlMs: number;
+  /** For a repeated request: the `passes` of the last answer before which the client had not passed. */
+  readonly passes?: number;
+}
+
+/** The state of a client. `token` is null while the barrier is closed. */
+interface PartyState {
+  readonly token: number | null;
+  /** How many clients have passed any barrier. */
+  readonly passes: number;
+}
+
 const BARRIERS_MAX = 10_000;
 const PARTIES_MAX = 10_000;
 const PASSED_MAX = 2 * PARTIES_MAX;
@@ -49,35 +63,37 @@ export const barriers = machine({
   timerCommands: ["expire"],
   changes: changesOf<BarrierChange>({ countMax: 65_536 }),
   commands: {
-    /** Arrives at the barrier. `token` is null while it is closed. */
-    enter(
-      state,
-      { name, owner, parties, ttlMs }: Party & { readonly parties: number; readonly ttlMs: number },
-      context,
-    ): { readonly token: number | null; readonly revision: number } {
+    /** Arrives at the barrier. Rejected with `LOST` if the client may have passed, and was forgotten. */
+    enter(state, request: EnterRequest, context): PartyState & { readonly revision: number } {
+      const { name, owner, parties, ttlMs } = request;
       checkNames(name, owner);
       checkTtl(ttlMs);
       checkInteger("parties", parties, 1, PARTIES_MAX);
       const { revision } = context;
+      const { first: forgotten, next: passes } = state.passed.order;
       // The client has not received the first answer.
       const passed = state.passed.tokens.get(joinNames(name, owner));
-      if (passed !== undefined) return { token: passed, revision };
+      if (passed !== undefined) return { token: passed, passes, revision };
+      if ((request.passes ?? passes) < forgotten && state.barriers.get(name)?.waiting.has(owner) !== true) {
+        throw new Rejection("LOST", undefined, `The cluster no longer knows whether this client has passed "${name}".`);
+      }
       const barrier = state.barriers.get(name) ?? newBarrier(state, name, parties);
       if (barrier.parties !== parties) {
         throw invalid(`Other clients wait at barrier "${name}" for ${barrier.parties} parties, not for ${parties}.`);
       }
       barrier.waiting.set(owner, ttlMs);
       setTimer({ name, owner }, ttlMs, context);
-      if (barrier.waiting.size < parties) return { token: null, revision };
-      return { token: open(state, name, barrier, context), revision };
+      if (barrier.waiting.size < parties) return { token: null, passes, revision };
+      return { token: open(state, name, barrier, context), passes, revision };
     },
 
     /** Restarts the time to live of a client. Null if it neither waits nor has passed recently. */
-    renew(state, { name, owner }: Party, context): { readonly token: number | null } | null {
+    renew(state, { name, owner }: Party, context): PartyState | null {
       const passed = state.passed.tokens.get(joinNames(name, owner));
       const ttlMs = state.barriers.get(name)?.waiting.get(owner);
       if (ttlMs !== undefined) setTimer({ name, owner }, ttlMs, context);
-      return passed === undefined && ttlMs === undefined ? null : { token: passed ?? null };
+      if (passed === undefined && ttlMs === undefined) return null;
+      return { token: passed ?? null, passes: state.passed.order.next };
     },
 
     /** Stops waiting. False if the client did not wait. */
@@ -87,8 +103,11 @@ export const barriers = machine({
     expire: (state, party: Party, context) => remove(state, party, context),
   },
   queries: {
-    /** The number of clients that wait at a barrier. */
-    inspect: (state, { name }: Pick<Party, "name">) => ({ waiting: state.barriers.get(name)?.waiting.size ?? 0 }),
+    /** The number of clients that wait at a barrier, and of those that have passed any. */
+    inspect: (state, { name }: Pick<Party, "name">) => ({
+      waiting: state.barriers.get(name)?.waiting.size ?? 0,
+      passes: state.passed.order.next,
+    }),
   },
 });
 

@@ -22,14 +22,14 @@ test("a barrier opens when all parties have arrived, and closes again for the ne
   assert.is(enter("1"), null);
   assert.is(enter("2"), null);
   assert.is(enter("2"), null);
-  assert.equal(renew("1"), { token: null });
+  assert.equal(renew("1"), { token: null, passes: 0 });
   const token = enter("3");
   assert.type(token, "number");
   assert.is(machine.timers, 0);
   for (const owner of ["1", "2", "3"]) {
     assert.equal(machine.changes(joinNames("b", owner)), [{ type: "opened", token }]);
     // A client that has not received the answer repeats its request.
-    assert.equal(renew(owner), { token });
+    assert.equal(renew(owner), { token, passes: 3 });
     assert.is(enter(owner), token);
   }
   assert.is(enter("4"), null);
@@ -64,6 +64,10 @@ test.slow("the state has limits, and invalid arguments are rejected", () => {
   for (let i = 0; i < 20_001; i++) enter(`${i}`);
   assert.is(renew("0"), null);
   assert.ok(renew("1"));
+  const repeat = (owner: string, passes: number) => () =>
+    machine.command("enter", { name: "b", owner, parties: 1, ttlMs: TTL_MS, passes });
+  assert.throws(repeat("0", 0), /LOST/, "a client that was forgotten does not pass twice");
+  assert.type(repeat("expired", 1)().token, "number");
   const change = { name: "b", owner: "1", parties: 2, ttlMs: TTL_MS };
   const entering = (more: object) => () => machine.command("enter", { ...change, name: "c", ...more });
   assert.throws(entering({ owner: "" }), /INVALID_ARGUMENT/);
