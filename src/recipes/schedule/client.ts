@@ -247,7 +247,7 @@ export class ScheduledJob {
       !signal.aborted && (await this.#retry(() => client.machine(schedules).finish({ name, timeMs }))) !== null;
     let timeMs = missed === "all" ? next(claim.doneMs) : untilMs;
     for (; timeMs !== null && timeMs <= untilMs; timeMs = next(timeMs)) {
-      if (!repeat && !(await begin(timeMs))) return;
+      if (repeat ? signal.aborted : !(await begin(timeMs))) return;
       try {
         await run({ timeMs, signal });
       } catch (error) {

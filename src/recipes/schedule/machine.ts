@@ -17,6 +17,8 @@ interface JobState {
 interface State {
   /** By name, the job that was changed last at the end. */
   readonly jobs: Map<string, JobState>;
+  /** The last run of any forgotten job. An unknown job may be one of those, so only its later runs are due. */
+  forgottenMs: number;
 }
 
 export interface RunRequest {
@@ -42,18 +44,22 @@ export type Claim =
 /** If there are more jobs, the one that was not changed for the longest time is forgotten. */
 export const JOBS_MAX = 100_000;
 
-function setJob(state: State, name: string, job: JobState): void {
+/** @param nowMs the time of day. A job that claims to be done beyond it must not stop all new ones */
+function setJob(state: State, name: string, job: JobState, nowMs: number): void {
   state.jobs.delete(name);
   state.jobs.set(name, job);
-  const [oldest] = state.jobs.keys();
-  if (state.jobs.size > JOBS_MAX && oldest !== undefined) state.jobs.delete(oldest);
+  for (const [oldest, { doneMs }] of state.jobs) {
+    if (state.jobs.size <= JOBS_MAX) return;
+    state.jobs.delete(oldest);
+    state.forgottenMs = Math.max(state.forgottenMs, Math.min(doneMs, nowMs));
+  }
 }
 
 /** The state machine of scheduled jobs. */
 export const schedules = machine({
   name: "schedules",
   version: 1,
-  state: (): State => ({ jobs: new Map() }),
+  state: (): State => ({ jobs: new Map(), forgottenMs: -1 }),
   key: "name",
   commands: {
     /** Returns whether a run is due, and gives it to the owner. */
@@ -63,19 +69,20 @@ export const schedules = machine({
       // Otherwise a process whose clock is a year ahead would stop the job for a year.
       if (timeMs > context.timeMs) return { type: "early", leftMs: timeMs - context.timeMs };
       const job = state.jobs.get(name);
-      const doneMs = job?.doneMs ?? (mayBeFirst ? timeMs - 1 : timeMs);
+      const doneMs = job?.doneMs ?? Math.max(mayBeFirst ? timeMs - 1 : timeMs, state.forgottenMs);
       // The client has not received the first answer.
       if (owner !== null && job?.owner === owner) return { type: "due", doneMs: timeMs - 1 };
       const isDue = timeMs > doneMs;
-      if (isDue && owner !== null) setJob(state, name, { doneMs: timeMs, owner });
-      else if (job === undefined) setJob(state, name, { doneMs, owner: null });
+      if (isDue && owner !== null) setJob(state, name, { doneMs: timeMs, owner }, context.timeMs);
+      else if (job === undefined) setJob(state, name, { doneMs, owner: null }, context.timeMs);
       return isDue ? { type: "due", doneMs } : { type: "done" };
     },
 
     /** Records that a run is done, for a client that holds a lock while it runs the job. Returns the time up to which runs are done. */
-    finish(state, { name, timeMs }: RunRequest): number {
+    finish(state, { name, timeMs }: RunRequest, context): number {
+      checkInteger("timeMs", timeMs, 0, Number.MAX_SAFE_INTEGER);
       const doneMs = Math.max(timeMs, state.jobs.get(name)?.doneMs ?? 0);
-      setJob(state, name, { doneMs, owner: null });
+      setJob(state, name, { doneMs, owner: null }, context.timeMs);
       return doneMs;
     },
   },

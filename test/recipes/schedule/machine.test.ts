@@ -61,12 +61,17 @@ test("the state of a job does not grow", () => {
   assert.is(machine.bytes, bytes);
 });
 
-test.slow("if there are too many jobs, those that were not used for the longest time are forgotten", () => {
-  const { claim } = createMachine();
-  claim(1_000, "a");
-  for (let i = 0; i < JOBS_MAX; i++) claim(1_000, null, true, `job ${i}`);
-  assert.equal(claim(1_000, null, true), { type: "due", doneMs: 999 });
-});
+test.slow(
+  "if there are too many jobs, those that were not used for the longest time are forgotten, and their runs stay done",
+  () => {
+    const { machine, claim } = createMachine();
+    claim(1_000, "a");
+    for (let i = 0; i < JOBS_MAX; i++) claim(1_000, null, true, `job ${i}`);
+    assert.equal(machine.query("list", { name: "report", after: "", limit: 1 }).items, []);
+    assert.equal(claim(1_000, "b"), { type: "done" });
+    assert.equal(claim(3_000, "b"), { type: "due", doneMs: 1_000 });
+  },
+);
 
 test("invalid names and times are rejected", () => {
   const { claim } = createMachine();
