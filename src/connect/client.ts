@@ -22,7 +22,6 @@ import { encodeBytesCall } from "../protocol/target.ts";
 import { actors } from "../recipes/actors/machine.ts";
 import { type BarrierClientOptions, type BarrierOptions, barrier } from "../recipes/barrier/client.ts";
 import { barriers } from "../recipes/barrier/machine.ts";
-import { caches } from "../recipes/cache/machine.ts";
 import { machineLeases } from "../recipes/lease/backend.ts";
 import { leases } from "../recipes/lease/machine.ts";
 import { machineLocks } from "../recipes/lock/backend.ts";
@@ -286,11 +285,12 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Runs a job once for each name, in one of all the processes that call this. The others wait until it is done. Returns true if
-   * this call has run it, and false if it was done already.
+   * Runs a job once for each name, in one of all the processes that call this. The others wait until it is done. Returns true in
+   * the one call whose run the cluster has recorded, and false in all others, until `rememberMs` has passed.
    *
-   * If the job throws, this call throws the same error, and the next caller runs the job. If the process fails or loses its
-   * connection, another caller runs the job again after `ttlMs`, so it must not harm to do parts of it twice.
+   * If the job throws, this call throws the same error, and the next caller runs the job. If the process fails, pauses or
+   * loses its connection for `ttlMs` before the run is recorded, that run does not count, and the job runs again. So it must not
+   * harm to do the job, or parts of it, twice.
    *
    * @example
    * ```ts
@@ -304,7 +304,7 @@ export class Client extends BaseClient {
    */
   once(name: string, run: (context: LeaderContext) => unknown, options: OnceOptions = {}): Promise<boolean> {
     const lock = this.lock.bind(this);
-    return once({ environment: this.#environment, lock, machine: () => this.machine(caches) }, name, run, options);
+    return once({ environment: this.#environment, lock, machine: () => this.machine(locks) }, name, run, options);
   }
 
   /**
@@ -404,7 +404,8 @@ export class Client extends BaseClient {
    * ]);
    * ```
    *
-   * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if others pass another number of parties
+   * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if others pass another number of parties; `LOST` if this client
+   * was disconnected while 20,000 others passed barriers, so that the cluster no longer knows whether it has passed
    */
   barrier(name: string, options: BarrierOptions): Promise<{ readonly token: number }> {
     return barrier(this.#barriers, name, options);

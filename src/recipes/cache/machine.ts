@@ -111,7 +111,7 @@ const cachesVersion1 = machine({
   },
 });
 
-/** The state machine of `keyvStore` and `client.once`. */
+/** The state machine of `keyvStore`. */
 export const caches = machine({
   ...cachesVersion1,
   version: 2,

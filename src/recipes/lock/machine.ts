@@ -45,6 +45,21 @@ interface State {
   readonly version?: 2;
 }
 
+interface StateWithJobs extends State {
+  /** The locks whose jobs are done, with the token of the holder that has finished each. */
+  readonly done: Map<string, number>;
+}
+
+/** The job of a lock, as its holder reports it. */
+interface FinishRequest extends Pick<LockOwner, "name">, Pick<Holder, "token"> {
+  readonly rememberMs: number;
+}
+
+/** The mark of a job, with the elapsed time at which it is deleted. */
+interface ExpiringMark extends Pick<LockOwner, "name"> {
+  readonly endMs: number;
+}
+
 type Context = CommandContext<LockChange>;
 
 /** A request for a lock, queued or granted. */
@@ -70,8 +85,13 @@ const PERMITS_MAX = 1_000_000;
 /** The most owners in the queue of one lock. */
 const WAITING_MAX = 10_000;
 
+/** A mark is kept in steps: a new leader restarts every timer, which prolongs the time by one step at most. */
+const STEP_MS_MAX = 3_600_000;
+
 /** The most holders of each lock in a list of locks. */
 const HOLDERS_SHOWN_MAX = 10;
+
+const CHANGES = changesOf<LockChange>({ countMax: 65_536 });
 
 const locksVersion1 = machine({
   name: "locks",
@@ -79,7 +99,7 @@ const locksVersion1 = machine({
   state: (): State => ({ locks: new Map() }),
   key: "name",
   timerCommands: ["expire"],
-  changes: changesOf<LockChange>({ countMax: 65_536 }),
+  changes: CHANGES,
   commands: {
     /** Grants the lock, or adds the owner to the queue: then `token` is null. */
     acquire(state, request: LockRequest, context): { readonly token: number | null; readonly revision: number } {
@@ -165,13 +185,46 @@ const locksVersion1 = machine({
   },
 });
 
-/** The state machine of `client.lock`, `client.semaphore` and `client.elect`. */
+/** The state machine of `client.lock`, `client.semaphore`, `client.elect` and `client.once`. */
 export const locks = machine({
-  ...locksVersion1,
+  name: "locks",
   version: 2,
-  state: (): State => ({ locks: new Map(), version: 2 }),
-  upgrade: { from: locksVersion1, state: (old: State): State => ({ ...old, version: 2 }) },
+  state: (): StateWithJobs => ({ locks: new Map(), version: 2, done: new Map() }),
+  key: "name",
+  timerCommands: ["expire", "forget"],
+  changes: CHANGES,
+  upgrade: { from: locksVersion1, state: (old: State): StateWithJobs => ({ ...old, version: 2, done: new Map() }) },
+  commands: {
+    ...locksVersion1.commands,
+
+    /** Marks the job of a lock as done. False if the token is not that of a holder, or another holder has finished the job. */
+    finish(state, { name, token, rememberMs }: FinishRequest, context): boolean {
+      if (!(rememberMs > 0 && rememberMs <= Number.MAX_SAFE_INTEGER)) throw invalid("rememberMs must be positive.");
+      // The client may not have received the first answer.
+      if (state.done.has(name)) return state.done.get(name) === token;
+      const holders = [...(state.locks.get(name)?.holders.values() ?? [])];
+      if (!holders.some((holder) => holder.token === token)) return false;
+      state.done.set(name, token);
+      forgetAt(state, { name, endMs: context.elapsedMs + rememberMs }, context);
+      return true;
+    },
+
+    /** A step of `rememberMs` is over. Committed by the timer that `forgetAt` starts. */
+    forget: (state, mark: ExpiringMark, context) => forgetAt(state, mark, context),
+  },
+  queries: {
+    ...locksVersion1.queries,
+
+    /** Returns whether a holder has finished the job of a lock. */
+    isDone: (state, { name }: Pick<LockOwner, "name">): boolean => state.done.has(name),
+  },
 });
+
+function forgetAt({ done }: StateWithJobs, mark: ExpiringMark, context: Context): void {
+  const leftMs = mark.endMs - context.elapsedMs;
+  if (leftMs > 0) context.setTimer(timerOf({ ...mark, owner: "" }), Math.min(leftMs, STEP_MS_MAX), "forget", mark);
+  else done.delete(mark.name);
+}
 
 function checkRequest({ name, owner, ttlMs, permits }: LockRequest): void {
   checkNames(name, owner);
@@ -199,7 +252,7 @@ function remove(state: State, { name, owner }: LockOwner, type: "released" | "ex
   if (lock === undefined) return false;
   const held = lock.holders.get(owner);
   const wasThere = lock.holders.delete(owner) || lock.waiting.delete(owner);
-  context.clearTimer(timerOf({ name, owner }));
+  if (wasThere) context.clearTimer(timerOf({ name, owner }));
   if (held !== undefined) context.emit({ type, name, token: held.token }, name);
   for (const [next, request] of lock.waiting) {
     if (lock.holders.size >= lock.permits) break;

@@ -3,8 +3,8 @@
 import { abortedError, invalidArgument } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { ClientEnvironment } from "../../runtime/environment.ts";
-import type { caches } from "../cache/machine.ts";
-import type { LeaderContext, Lock, LockOptions } from "../lock/client.ts";
+import { type LeaderContext, type Lock, type LockOptions, lockKey } from "../lock/client.ts";
+import type { locks } from "../lock/machine.ts";
 import { checkNames } from "../shared/checks.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { isAborted } from "../shared/grant.ts";
@@ -32,13 +32,11 @@ export interface OnceOptions {
 
 /** Longer than a day: a process whose clock is late may still call a daily job by the name of the day before. */
 const REMEMBER_MS = 48 * 60 * 60 * 1_000;
-/** A finished job has this key in a cache of its own. */
-const DONE = "done";
 
 export interface OnceClientOptions {
   readonly environment: ClientEnvironment;
   lock(name: string, options: LockOptions): Promise<Lock>;
-  machine(): ClientOf<typeof caches>;
+  machine(): ClientOf<typeof locks>;
 }
 
 export async function once(
@@ -57,19 +55,19 @@ export async function once(
     throw invalidArgument(`rememberMs must be a positive number of milliseconds, not ${rememberMs}.`);
   }
   const callerSignal = options.signal;
-  const space = `${name}:once`;
+  const lockName = `${name}:once`;
+  const key = lockKey(lockName);
   for (;;) {
-    const held = await lock(space, options);
+    const held = await lock(lockName, options);
     const signal = linkExpiringSignal(held.signal, callerSignal);
     try {
-      const read = () => machine().get({ space, keys: [DONE] }, { signal });
-      const [done] = await retryUntilAvailable(environment, read);
-      if (done !== null) return false;
-      await run({ signal, token: held.token });
+      if (await retryUntilAvailable(environment, () => machine().isDone({ name: key }, { signal }))) return false;
       signal.throwIfAborted();
-      const entries = [{ key: DONE, value: "", ttlMs: rememberMs }];
-      await retryUntilAvailable(environment, () => machine().set({ space, entries }));
-      return true;
+      const { token } = held;
+      await run({ signal, token });
+      signal.throwIfAborted();
+      // The cluster accepts the mark only from the holder of the lock. Otherwise this run does not count.
+      if (await retryUntilAvailable(environment, () => machine().finish({ name: key, token, rememberMs }))) return true;
     } catch (error) {
       if (isAborted(callerSignal)) throw abortedError(callerSignal);
       if (held.isHeld) throw error;

@@ -82,4 +82,25 @@ test("locks are listed by prefix and in pages, without the secret ids of their o
   assert.throws(() => pageOf("", "", 0), /INVALID_ARGUMENT/);
 });
 
+test("only the holder of a lock can mark its job as done, and the mark lasts for `rememberMs`", () => {
+  const machine = new TestMachine(locks);
+  const name = "report";
+  const acquire = (owner: string): number =>
+    machine.command("acquire", { name, owner, permits: 1, ttlMs: 1_000, value: null, wait: false }).token ?? 0;
+  const dayMs = 86_400_000;
+  const finish = (token: number): boolean => machine.command("finish", { name, token, rememberMs: dayMs });
+  const former = acquire("a");
+  machine.advance(1_000);
+  const present = acquire("b");
+  assert.equal([finish(former), machine.query("isDone", { name })], [false, false]);
+  assert.equal([finish(present), finish(present), finish(former)], [true, true, false]);
+  machine.command("release", { name, owner: "" });
+  machine.advance(dayMs / 2);
+  machine.changeLeader();
+  machine.advance(dayMs / 2 - 1);
+  assert.is(machine.query("isDone", { name }), true);
+  machine.advance(1);
+  assert.equal([machine.query("isDone", { name }), finish(present), machine.timers], [false, false, 0]);
+});
+
 test.run();

@@ -7,8 +7,10 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { type Client, connect, join } from "../../../src/index.ts";
 import { freePorts } from "../../../src/processes/ports.ts";
+import { testCluster } from "../../../src/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
+import { isolate } from "../clients.ts";
 
 const test = suite("recipes: once");
 
@@ -101,5 +103,18 @@ test("another client runs the job again if the process that runs it is killed", 
     isKilled = child.kill("SIGKILL");
     assert.is(await call, true);
   }));
+
+test.virtual("a caller that loses its connection before its run is recorded gets false, like all but one", async () => {
+  await using cluster = await testCluster();
+  const { id: leader } = await cluster.leader();
+  const follower = cluster.ids.find((id) => id !== leader) ?? "";
+  let other: Promise<boolean> | null = null;
+  const job = (): void => {
+    isolate(cluster, follower);
+    other = cluster.client.once("report", () => {}).finally(() => cluster.heal());
+  };
+  const first = await cluster.node(follower).client.once("report", job, { ttlMs: 500 });
+  assert.equal([first, await other], [false, true]);
+});
 
 test.run();

@@ -79,6 +79,7 @@ test("clients can't call the commands of timers", () => {
     "queues.scheduleDue": () => new TestMachine(queues).command("scheduleDue", { queue: "a", id: "b" }),
     "queues.jobExpired": () =>
       new TestMachine(queues).command("jobExpired", { queue: "a", id: "b", taker: "c", token: 1 }),
+    "locks.forget": () => new TestMachine(locks).command("forget", { name: "a", endMs: 0 }),
     "caches.expire": () => new TestMachine(caches).command("expire", { space: "a", key: "b" }),
     "rateLimits.cleanUp": () => new TestMachine(rateLimits).command("cleanUp", "a"),
   };
