@@ -174,7 +174,7 @@ export class ActorSystem {
     this.#emit({ type: "listening", url: this.#url ?? `ws://${at.host}:${port}` });
     const { security } = this.#options.environment;
     const acceptsPlainText = security !== undefined && security.encryption?.allowsPlainText !== false;
-    if (acceptsPlainText) this.#emit({ type: "plain-text-accepted", hasKey: security.encryption !== undefined });
+    if (acceptsPlainText) this.#emit({ type: "plain-text-accepted", hasKey: security.verifier !== undefined });
     return port;
   }
 

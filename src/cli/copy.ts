@@ -63,11 +63,13 @@ export async function run({ command, args }: CommandCall): Promise<void> {
 
 function connectToEtcd(nodes: readonly string[], prefix: string): Promise<EtcdClient> {
   const { ETCDCTL_USER: user, ETCDCTL_CACERT: ca, ETCDCTL_CERT: cert, ETCDCTL_KEY: key } = process.env;
-  const [, name = "", password = ""] = /^([^:]*):(.*)$/s.exec(user ?? "") ?? [];
+  const [, name = "", password = ""] = /^([^:]+):(.*)$/s.exec(user ?? "") ?? [];
+  if (user !== undefined && name === "") throw invalidArgument("Set ETCDCTL_USER to NAME:PASSWORD, or remove it.");
+  const files = Object.entries({ ca, cert, key }).filter(([, path]) => path !== undefined);
   return connect({
     nodes,
     prefix,
     ...(user === undefined ? {} : { user: { name, password } }),
-    tls: { ...(ca && { ca }), ...(cert && { cert }), ...(key && { key }) },
+    ...(files.length === 0 ? {} : { tls: Object.fromEntries(files) }),
   });
 }

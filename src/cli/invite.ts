@@ -4,7 +4,8 @@ import { createInvitation, portOf } from "../config/index.ts";
 import { invalidArgument } from "../console/index.ts";
 import { CONFIG_FILE, configOf, connectToCluster } from "../processes/cluster.ts";
 import { type CommandCall, helpFor, parseOptions } from "../processes/command.ts";
-import { readKeys } from "../security/key-variables.ts";
+import { isAccessKey } from "../security/key.ts";
+import { readOwnKey } from "../security/key-variables.ts";
 
 const help = (command: string): string =>
   helpFor(
@@ -23,8 +24,8 @@ const withPort = (url: string): string => url.replace(/^(wss?:\/\/(?:\[[^\]]*\]|
 
 export async function run({ command, args }: CommandCall): Promise<void> {
   const { values } = parseOptions(help(command), args, { config: { type: "string" } });
-  const [key] = readKeys();
-  if (key === undefined)
+  const key = readOwnKey();
+  if (key === undefined || isAccessKey(key))
     throw invalidArgument("Set CONCLAVE_KEY to the key of the cluster. Without a key, use --join.");
   const config = await configOf(values.config);
   const client = await connectToCluster(config);

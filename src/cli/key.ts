@@ -3,7 +3,7 @@
 import { invalidArgument } from "../console/index.ts";
 import { type CommandCall, helpFor, integerOption, parseOptions } from "../processes/command.ts";
 import { createKey, deriveKey, parseKey } from "../security/key.ts";
-import { readKeys } from "../security/key-variables.ts";
+import { readOwnKey } from "../security/key-variables.ts";
 import type { Grant } from "../security/rights.ts";
 
 const help = (command: string): string =>
@@ -51,7 +51,7 @@ export async function run({ command, args }: CommandCall): Promise<void> {
     console.log(createKey());
     return;
   }
-  const [key] = readKeys();
+  const key = readOwnKey();
   if (key === undefined)
     throw invalidArgument("Set CONCLAVE_KEY to the key of the cluster: others are derived from it.");
   const grant: Grant = {

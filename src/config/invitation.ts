@@ -35,6 +35,7 @@ export function configOfInvitation(keys: readonly string[] = readKeys()): Config
     return parseConfig(config, "the invitation");
   } catch (cause) {
     if (cause instanceof ConclaveError) throw cause;
-    throw new ConclaveError("KEY_INVALID", "The invitation is incomplete. `conclave invite` creates one.", { cause });
+    // It has no cause, because errors of `JSON.parse` quote the text.
+    throw new ConclaveError("KEY_INVALID", "The invitation is incomplete. `conclave invite` creates one.");
   }
 }

@@ -137,6 +137,7 @@ export function findProblem(config: Config): Problem | null {
     findRepeatedId(config) ??
     findRepeatedUrl(config) ??
     findUnknownNode(config) ??
+    findInvalidOrigin(config) ??
     findTimingProblem(config) ??
     findLimitProblem(config)
   );
@@ -163,6 +164,17 @@ function findUnknownNode({ directories, nodes }: Config): Problem | null {
   const index = directories.findIndex(({ node }) => node !== undefined && !nodes.some(({ id }) => id === node));
   if (index === -1) return null;
   return { field: `directories[${index}].node`, message: `there is no node "${directories[index]?.node}"` };
+}
+
+/** Origins are compared with what browsers send, so any other spelling would allow nothing. */
+function findInvalidOrigin({ allowedOrigins }: Config): Problem | null {
+  // Pages of apps and extensions have schemes of their own, for which `URL` knows no origin.
+  const isOrigin = (text: string): boolean =>
+    /^[^/]+:\/\/[^/*]+$/.test(text) && URL.canParse(text) && [text, "null"].includes(new URL(text).origin);
+  const index = allowedOrigins.findIndex((text) => text !== "null" && !isOrigin(text));
+  if (index === -1) return null;
+  const message = 'must be an origin as browsers send it, such as https://example.org: without a path, "*" or capitals';
+  return { field: `allowedOrigins[${index}]`, message };
 }
 
 function findTimingProblem({ heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs }: Config): Problem | null {

@@ -13,6 +13,8 @@
 
 import { createClientEnvironment } from "#environment";
 import { checkOptions } from "../options.ts";
+import type { ClientEnvironment } from "../runtime/environment.ts";
+import { hasSecurityOptions } from "../security/security.ts";
 import { Client, CONNECT_OPTIONS, type ConnectOptions } from "./client.ts";
 
 export { type Actor, type ActorClient, type ActorContext, type ActorOptions, actor } from "../actors/definition.ts";
@@ -61,5 +63,12 @@ export * from "./shared.ts";
  */
 export async function connect(options: ConnectOptions): Promise<Client> {
   checkOptions("connect", options, CONNECT_OPTIONS);
-  return new Client(options, options.environment ?? (await createClientEnvironment(options)));
+  return new Client(options, await environmentOf(options));
+}
+
+async function environmentOf(options: ConnectOptions): Promise<ClientEnvironment> {
+  const { environment } = options;
+  if (environment !== undefined && !hasSecurityOptions(options, environment.security)) return environment;
+  const own = await createClientEnvironment(options);
+  return { ...(environment ?? own), security: own.security };
 }

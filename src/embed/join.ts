@@ -15,10 +15,11 @@ import { RECIPES } from "../recipes/machines.ts";
 import type { Environment } from "../runtime/environment.ts";
 import { Loopback } from "../runtime/loopback.ts";
 import { networkOn } from "../runtime/network.ts";
-import { isProduction, realEnvironment } from "../runtime/real-environment.ts";
+import { isProduction } from "../runtime/real-environment.ts";
 import { warnOnce } from "../runtime/warning.ts";
-import { createSecurity, type SecurityOptions } from "../security/create-security.ts";
+import type { SecurityOptions } from "../security/create-security.ts";
 import { TLS_OPTIONS } from "../security/encryption.ts";
+import { environmentOf } from "./environment.ts";
 import { startConfiguredNode } from "./start.ts";
 
 /**
@@ -179,9 +180,8 @@ export interface JoinHooks extends Pick<NodeOptions, "onStart" | "recorder"> {
 export async function joinWithHooks(options: JoinOptions, hooks: JoinHooks): Promise<ClusterNode> {
   checkOptions("join", options, JOIN_OPTIONS);
   const { id, server, onEvent = warnOfFailures } = options;
-  const security = options.environment?.security ?? createSecurity(options);
-  const environment = { ...(options.environment ?? realEnvironment), security };
   const config = await configOf(options);
+  const environment = environmentOf(options, config);
   let onServerClose = async (): Promise<void> => {};
   const loopback = new Loopback(environment.clock);
   const machine =

@@ -63,6 +63,7 @@ export class EtcdClient extends BaseClient {
     const environment = { clock: standardClock, random: standardRandom, network };
     const { timeoutMs = DEFAULT_TIMEOUT_MS, callsMax = DEFAULT_CALLS_MAX } = options;
     const urls = parseUrls(nodes);
+    checkSecurity(urls, user, tls);
     const gateway = new Gateway({ environment, http: new HttpClient(tls), urls, user, timeoutMs, callsMax });
     const owned = (kind: string): OwnedRecords =>
       new OwnedRecords(gateway, new Records(gateway, environment, `${prefix}${RECORD_MARK}${kind}/`));
@@ -148,7 +149,18 @@ function parseUrls(nodes: readonly string[]): URL[] {
   if (!Array.isArray(nodes) || nodes.length === 0) throw invalidArgument("Set `nodes` to the URLs of etcd.");
   return nodes.map((node) => {
     const url = URL.canParse(node) ? new URL(node) : null;
+    if (String(node).includes("@")) throw invalidArgument("A user in a URL has no effect. Pass it as `user`.");
     if (url?.protocol === "http:" || url?.protocol === "https:") return url;
     throw invalidArgument(`"${node}" is not a URL like http://10.0.0.1:2379.`);
   });
+}
+
+/** @throws ConclaveError `INVALID_ARGUMENT` if an option can't take effect */
+function checkSecurity(urls: readonly URL[], user: EtcdOptions["user"], tls: EtcdOptions["tls"]): void {
+  const plain = urls.find(({ protocol }) => protocol === "http:");
+  if (tls !== undefined && plain !== undefined) {
+    throw invalidArgument(`\`tls\` has no effect on ${plain.origin}. Write https:// for http://, or leave it out.`);
+  }
+  if (user === undefined || (user.name !== "" && user.password !== "")) return;
+  throw invalidArgument("`user` needs a `name` and a `password` that are not empty. Set both, or leave it out.");
 }

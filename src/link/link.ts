@@ -17,7 +17,14 @@ import { ByteWriter } from "../codec/bytes.ts";
 import { ConclaveError, messageOf } from "../errors.ts";
 import { runSoon } from "../runtime/clock.ts";
 import type { AcceptedSocket, Clock, Network, Socket, Timer } from "../runtime/environment.ts";
-import { type Authenticator, type Exchange, KEY_LENGTH_MAX, WITHOUT_KEYS } from "../security/authenticator.ts";
+import { admit } from "../security/admission.ts";
+import {
+  type Authenticator,
+  type Exchange,
+  KEY_LENGTH_MAX,
+  type Verifier,
+  WITHOUT_KEYS,
+} from "../security/authenticator.ts";
 import { type Identity, nameOf, UNRESTRICTED } from "../security/rights.ts";
 import { isRejectionCode, REJECTION_CODES, type Security } from "../security/security.ts";
 import { CloseCode, type Closing, type LinkRejection } from "./close.ts";
@@ -104,6 +111,8 @@ export class Link {
   readonly #socket: Socket;
   /** The same socket, if this side has accepted it. */
   #accepted: AcceptedSocket | null = null;
+  /** Null unless this side has accepted the connection, and admitted it. */
+  #verifier: Verifier | null = null;
   #state: State;
   #claimed: Hello | null = null;
   #agreement: Agreement | null = null;
@@ -158,6 +167,9 @@ export class Link {
     const link = new Link(owner, false, () => socket);
     link.#accepted = socket;
     socket.handle(link.#handlers());
+    const admission = admit(owner.security, socket.channel);
+    if (admission.type === "admitted") link.#verifier = admission.verifier;
+    else link.#shut(CloseCode.keyRequired, admission.reason);
     return link;
   }
 
@@ -183,7 +195,7 @@ export class Link {
 
   /** The IP address of the other side, if that has connected. */
   get remoteAddress(): string | null {
-    return this.#accepted?.remoteAddress ?? null;
+    return this.#accepted?.channel.address ?? null;
   }
 
   get isOpen(): boolean {
@@ -286,15 +298,15 @@ export class Link {
     }
     this.#agreement = agreement;
     if (this.isDialer) this.#proveTo(remote, body);
-    else this.#answerTo(body);
+    else if (this.#verifier !== null) this.#answerTo(body, this.#verifier);
   }
 
   /** The acceptor's part: says hello, and proves that it is a node. */
-  #answerTo(dialerHello: Uint8Array): void {
+  #answerTo(dialerHello: Uint8Array, verifier: Verifier): void {
     const { hello } = this.#owner;
     this.#state = "proof";
     this.#exchange = { dialerHello, acceptorHello: encodeHello(hello), certificate: this.#socket.certificate ?? null };
-    this.#answer = this.#authenticator.answer(splitAuthentication(dialerHello).data, this.#exchange);
+    this.#answer = verifier.answer(splitAuthentication(dialerHello).data, this.#exchange);
     this.#socket.send(linkFrame(LinkKind.hello, 0, withAuthentication(this.#exchange.acceptorHello, this.#answer)));
   }
 
@@ -313,10 +325,10 @@ export class Link {
   }
 
   #receiveProof(proof: Uint8Array): void {
-    const remote = this.#claimed;
-    if (remote === null) return;
+    const [remote, verifier] = [this.#claimed, this.#verifier];
+    if (remote === null || verifier === null) return;
     this.#verify(async () => {
-      const identity = await this.#authenticator.identify(proof, this.#answer, this.#exchange);
+      const identity = await verifier.identify(proof, this.#answer, this.#exchange);
       // Only nodes and directories have names and addresses that others use. No node can have a name with a colon.
       const isNode = identity.right === "node";
       const claimed = isNode ? remote : { ...remote, url: null, name: `${remote.name}:${nameOf(identity)}` };

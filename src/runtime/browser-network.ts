@@ -1,6 +1,7 @@
 /** `Network` over the built-in WebSocket of browsers, Node, Deno and Bun. It can connect, but not listen. */
 
 import { ConclaveError } from "../errors.ts";
+import { LOOPBACK } from "../security/admission.ts";
 import { shortened } from "./close-reason.ts";
 import type { Network, Socket, SocketHandlers, SocketOptions } from "./environment.ts";
 
@@ -12,7 +13,7 @@ const UNKNOWN_REASON =
 
 function connect(url: string, options: SocketOptions, handlers: SocketHandlers): Socket {
   // Everyone who can read a token can use it, so it is only sent over TLS.
-  const isLocal = /^(localhost|\[::1\]|127(\.\d+){3})$/.test(new URL(url).hostname);
+  const isLocal = LOOPBACK.test(new URL(url).hostname);
   const socket = new WebSocket(options.security === undefined || isLocal ? url : url.replace(/^ws:/, "wss:"));
   socket.binaryType = "arraybuffer";
   let closed = false;

@@ -2,8 +2,10 @@
 
 import { authorityCertificate } from "../security/certificate.ts";
 import { createSecurity, type SecurityOptions } from "../security/create-security.ts";
-import { isKey, parseKey } from "../security/key.ts";
-import { TokenAuthenticator } from "../security/token-authenticator.ts";
+import { hasKeyPrefix, isAccessKey, parseKey } from "../security/key.ts";
+import { NO_KEY, splitKeys } from "../security/key-variables.ts";
+import type { Security } from "../security/security.ts";
+import { checkToken, TokenAuthenticator } from "../security/token-authenticator.ts";
 import { standardClock, standardRandom } from "./clock.ts";
 import type { ClientEnvironment } from "./environment.ts";
 import { network } from "./network.ts";
@@ -12,31 +14,40 @@ interface ClientSecurityOptions extends Pick<SecurityOptions, "insecure" | "tls"
   readonly key?: string | (() => Promise<string>);
 }
 
-/** @throws ConclaveError `KEY_INVALID`, and the errors of `key` */
-export async function createClientEnvironment({ key, ...options }: ClientSecurityOptions): Promise<ClientEnvironment> {
-  const first = typeof key === "function" ? await key() : key;
-  const security = createSecurity({ ...options, keys: first === undefined ? undefined : [first] });
-  const environment = { clock: standardClock, random: standardRandom, network, security };
-  if (typeof key !== "function") return environment;
-  const own = security?.encryption;
-  /** The certificates to trust, by the id of the cluster's key: it can be replaced while this client runs. */
+/** @throws ConclaveError `KEY_INVALID`, `INVALID_ARGUMENT`, and the errors of `key` */
+export async function createClientEnvironment(options: ClientSecurityOptions): Promise<ClientEnvironment> {
+  return { clock: standardClock, random: standardRandom, network, security: await securityOf(options) };
+}
+
+async function securityOf({ key, tls, insecure }: ClientSecurityOptions): Promise<Security | undefined> {
+  if (key === undefined) return createSecurity({ tls, insecure });
+  if (typeof key === "function") return withTokens(key, { tls, insecure });
+  if (key === NO_KEY || hasKeyPrefix(key)) return createSecurity({ tls, insecure, keys: splitKeys(key, "`key`") });
+  return { ...createSecurity({ tls, insecure, keys: [] }), authenticator: new TokenAuthenticator(key) };
+}
+
+/** A token of the cluster names the authority to trust. That changes when the key of the cluster is replaced. */
+async function withTokens(fetchToken: () => Promise<string>, options: SecurityOptions): Promise<Security> {
+  /** The certificates of authorities, by the id of the cluster's key. */
   const authorities = new Map<string, string>();
   const getToken = async (): Promise<string> => {
-    const token = await key();
-    const authority = isKey(token) ? parseKey(token).authority : null;
+    const token = checkToken(await fetchToken());
+    const authority = hasKeyPrefix(token) ? parseKey(token, "The token in `key`").authority : null;
     if (authority !== null && !authorities.has(authority.id)) {
       authorities.set(authority.id, authorityCertificate(authority));
     }
     return token;
   };
-  const encryption = own && {
-    ...own,
-    get certificate() {
-      return own.certificate;
-    },
-    get authorities() {
-      return [...own.authorities, ...authorities.values()];
+  const first = await getToken();
+  const security = createSecurity({ ...options, keys: isAccessKey(first) ? [first] : [] });
+  return {
+    ...security,
+    authenticator: new TokenAuthenticator(getToken),
+    get encryption() {
+      const own = security?.encryption;
+      if (authorities.size === 0) return own;
+      const all = [...(own?.authorities ?? []), ...authorities.values()];
+      return { certificate: null, allowsPlainText: options.insecure === true, ...own, authorities: all };
     },
   };
-  return { ...environment, security: { ...security, encryption, authenticator: new TokenAuthenticator(getToken) } };
 }

@@ -2,6 +2,7 @@
 
 import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import { WebSocket } from "ws";
+import { LOOPBACK } from "../security/admission.ts";
 import { CERTIFICATE_NAME, type Encryption } from "../security/encryption.ts";
 import type { Security } from "../security/security.ts";
 import { TokenAuthenticator } from "../security/token-authenticator.ts";
@@ -18,20 +19,24 @@ function needsNoMask(url: string): boolean {
   return protocol === "wss:" || LOOPBACK.test(hostname);
 }
 
-export const LOOPBACK = /^(localhost|\[?::1\]?|127(\.\d+){3})$/;
-
 const leaveMaskAtZero = (): void => {};
 
 /** How a connection is encrypted: with the certificates of the cluster, with those that the runtime trusts, or not at all. */
 type Protection = "cluster" | "public" | "none";
 
 /** Returns the kinds of encryption to try, one after the other. */
-function protectionsOf(url: string, { authenticator, encryption }: Partial<Security>): readonly Protection[] {
+function protectionsOf(url: string, security: Partial<Security>): readonly Protection[] {
+  const { authenticator, encryption, isInsecure = false } = security;
   // Everyone who can read a token can use it.
   const sendsToken = authenticator instanceof TokenAuthenticator;
   const { protocol, hostname } = new URL(url);
   const isSecure = protocol === "wss:";
-  if (encryption === undefined) return [isSecure || (sendsToken && !LOOPBACK.test(hostname)) ? "public" : "none"];
+  if (encryption === undefined) {
+    if (!isSecure && (!sendsToken || LOOPBACK.test(hostname))) return ["none"];
+    return !isSecure && isInsecure ? ["public", "none"] : ["public"];
+  }
+  // With mutual TLS, only the certificate may prove that the other side is a node.
+  if (encryption.requestsCertificates) return ["cluster"];
   // A node that shares the server of its program has the certificate of that, or none.
   if (isSecure) return ["cluster", "public"];
   return encryption.allowsPlainText || LOOPBACK.test(hostname) ? ["cluster", "none"] : ["cluster"];
@@ -49,10 +54,7 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
   let current: Socket;
 
   const open = (protection: Protection): void => {
-    const tls =
-      protection === "none"
-        ? {}
-        : tlsOptions(protection === "cluster" ? encryption : undefined, (seen) => (certificate = seen));
+    const tls = protection === "none" ? {} : tlsOptions(protection, encryption, (seen) => (certificate = seen));
     const address = protection === "none" ? url : url.replace(/^ws:/, "wss:");
     const mask = needsNoMask(address) ? { generateMask: leaveMaskAtZero } : {};
     // Bun reads TLS options from `tls`.
@@ -103,14 +105,20 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
 }
 
 /** @param onCertificate receives the fingerprint of the server's certificate */
-function tlsOptions(encryption: Encryption | undefined, onCertificate: (fingerprint: string) => void) {
+function tlsOptions(
+  protection: Protection,
+  encryption: Encryption | undefined,
+  onCertificate: (fingerprint: string) => void,
+) {
   return {
-    ...(encryption === undefined ? {} : { ca: [...encryption.authorities] }),
-    ...(encryption?.requestsCertificates ? encryption.certificate : {}),
+    // Otherwise NODE_TLS_REJECT_UNAUTHORIZED could turn the check off, and any server would get the token.
+    rejectUnauthorized: true,
+    ...(protection === "cluster" ? { ca: [...(encryption?.authorities ?? [])] } : {}),
+    ...encryption?.clientCertificate,
     checkServerIdentity: (host: string, certificate: PeerCertificate): Error | undefined => {
       onCertificate(certificate.fingerprint256);
       // Nodes prove that they belong to the cluster. Host names would add nothing but mismatches.
-      const isNode = encryption !== undefined && certificate.subjectaltname === `DNS:${CERTIFICATE_NAME}`;
+      const isNode = protection === "cluster" && certificate.subjectaltname === `DNS:${CERTIFICATE_NAME}`;
       return isNode ? undefined : checkServerIdentity(host, certificate);
     },
   };

@@ -3,6 +3,7 @@
  * implementations of this folder, the simulator passes deterministic ones. No other code has access to these things.
  */
 
+import type { Channel } from "../security/admission.ts";
 import type { Right } from "../security/rights.ts";
 import type { Security } from "../security/security.ts";
 
@@ -23,7 +24,7 @@ export interface Environment {
   readonly random: Random;
   readonly network: Network;
   readonly disk: Disk;
-  /** The keys and certificates of the process. Default: none, so that it may only listen on the loopback interface. */
+  /** The keys and certificates of the process. Default: none, so that it only accepts its own host. */
   readonly security?: Security | undefined;
 }
 
@@ -134,8 +135,8 @@ export interface Socket {
 
 /** A connection that a listener has accepted. It is open, and delivers nothing until `handle` is called. */
 export interface AcceptedSocket extends Socket {
-  /** The IP address of the other side. */
-  readonly remoteAddress?: string | undefined;
+  /** Determines whether the other side may speak, and whether it needs a key. */
+  readonly channel: Channel;
   handle(handlers: Omit<SocketHandlers, "onOpen">): void;
   /** Lifts `handshakeBytesMax`, because the other side is known now. */
   endHandshake(): void;

@@ -42,15 +42,15 @@ const NOT_CONNECTED =
   /^(ECONNREFUSED|ConnectionRefused|FailedToOpenSocket|ENOTFOUND|EAI_AGAIN|EHOSTUNREACH|ENETUNREACH|ERR_SSL_.*_ALERT_.*)$/;
 
 export class HttpClient {
-  readonly #files: CertificateFiles;
+  readonly #files: CertificateFiles | null;
   readonly #agents = {
     "http:": new HttpAgent({ keepAlive: true, maxSockets: CONNECTIONS_MAX }),
     "https:": new HttpsAgent({ keepAlive: true, maxSockets: CONNECTIONS_MAX }),
   };
 
-  /** @throws ConclaveError `KEY_INVALID` */
-  constructor(tls: TlsFiles = {}) {
-    this.#files = new CertificateFiles(tls);
+  /** @throws ConclaveError `KEY_INVALID`, `INVALID_ARGUMENT` */
+  constructor(tls?: TlsFiles) {
+    this.#files = tls === undefined ? null : new CertificateFiles(tls);
   }
 
   /** Sends a POST request. Resolves with the head of the response. @throws HttpFailure */
@@ -61,8 +61,11 @@ export class HttpClient {
       headers: { ...headers, "content-type": "application/json", "content-length": Buffer.byteLength(body) },
       agent: isStream ? false : this.#agents[isSecure ? "https:" : "http:"],
     };
-    const { certificate, authorities } = this.#files;
-    const tls = { ...certificate, ...(authorities.length === 0 ? {} : { ca: [...authorities] }) };
+    const { certificate, authorities } = this.#files ?? { certificate: null, authorities: [] };
+    const tls = {
+      ...certificate,
+      ...(authorities.length === 0 ? {} : { ca: [...authorities], rejectUnauthorized: true }),
+    };
     return new Promise((resolve, reject) => {
       const request = isSecure ? httpsRequest(url, { ...options, ...tls }) : httpRequest(url, options);
       let isConnected = false;

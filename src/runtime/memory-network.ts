@@ -1,6 +1,7 @@
 /** Connections within one process, without sockets, and a network of them that tests can partition. */
 
 import { ConclaveError } from "../errors.ts";
+import { IN_PROCESS } from "../security/admission.ts";
 import { standardClock } from "./clock.ts";
 import type {
   AcceptedSocket,
@@ -156,7 +157,7 @@ export function connectInMemory(
       const handle = (on: Omit<SocketHandlers, "onOpen">): void => {
         far.handlers = on;
       };
-      listener.accept(Object.assign(far.socket, { handle, endHandshake: () => {} }));
+      listener.accept(Object.assign(far.socket, { channel: IN_PROCESS, handle, endHandshake: () => {} }));
       handlers.onOpen();
     });
   }

@@ -8,13 +8,15 @@ import type { Duplex } from "node:stream";
 import { TLSSocket, Server as TlsServer } from "node:tls";
 import { type WebSocket, WebSocketServer } from "ws";
 import { ConclaveError } from "../errors.ts";
-import type { Security } from "../security/security.ts";
-import { connect, LOOPBACK } from "./connect.ts";
+import { admit } from "../security/admission.ts";
+import { connect } from "./connect.ts";
 import type { AcceptedSocket, Listener, ListenOptions, Network, SocketHandlers } from "./environment.ts";
-import { guardPages, isProtected } from "./pages.ts";
+import { channelOf, findExposure } from "./exposure.ts";
+import { guardPages, REJECTION_STATUS } from "./pages.ts";
 import { Router, shareServer, type UpgradeListener } from "./router.ts";
 import { Strangers } from "./strangers.ts";
 import { withTls } from "./tls-front.ts";
+import { warnOnce } from "./warning.ts";
 import { attach, SOCKET_OPTIONS, TOO_BIG, wrap } from "./web-socket.ts";
 
 /** How long a connection may take to ask for a WebSocket. Idle connections would use up `connectionsMax`. */
@@ -46,9 +48,10 @@ function acceptor(
     maxPayload: options.messageBytesMax,
     verifyClient: ({ req }, decide) => {
       const { origin } = req.headers;
+      const admission = admit(options.security, channelOf(req));
       if (origin !== undefined && !options.allowedOrigins.includes(origin)) decide(false, 403, "origin not allowed");
       else if (acceptedCount >= options.connectionsMax) decide(false, 503, "too many connections");
-      else if (!isProtected(req.socket, options.security)) decide(false, 426, "TLS required");
+      else if (admission.type !== "admitted") decide(false, REJECTION_STATUS[admission.type], admission.reason);
       else if (isClosing()) decide(false, 503, "the server is closing");
       else decide(true);
     },
@@ -56,7 +59,7 @@ function acceptor(
   const onUpgrade: UpgradeListener = (request, stream, head) => {
     strangers.add(request.socket);
     const certificate = stream instanceof TLSSocket ? getFingerprint(stream) : undefined;
-    const { remoteAddress } = request.socket;
+    const channel = channelOf(request);
     server.handleUpgrade(request, stream, head, (socket) => {
       const handle = (handlers: Omit<SocketHandlers, "onOpen">): void => attach(socket, handlers);
       const liftLimit = limitHandshake(stream, socket, options.handshakeBytesMax);
@@ -66,7 +69,7 @@ function acceptor(
         acceptedCount++;
         socket.once("close", () => acceptedCount--);
       };
-      accept(Object.assign(wrap(socket), { handle, endHandshake, certificate, remoteAddress }));
+      accept(Object.assign(wrap(socket), { handle, endHandshake, certificate, channel }));
     });
   };
   return {
@@ -112,20 +115,12 @@ function fingerprintOf(stream: TLSSocket): string | undefined {
   return certificate != null && "fingerprint256" in certificate ? String(certificate.fingerprint256) : undefined;
 }
 
-/** @throws ConclaveError `KEY_REQUIRED` if other hosts could connect without a key */
-function checkExposure(host: string, security: Security | undefined): void {
-  if (security !== undefined || LOOPBACK.test(host)) return;
-  const risk = `Other hosts can reach ${host}, and without a key they could read and change everything.`;
-  const remedy = 'Set CONCLAVE_KEY on every node to the output of "npx conclave key", or allow this with `insecure`.';
-  throw new ConclaveError("KEY_REQUIRED", `${risk} ${remedy}`);
-}
-
 /** Listens on a port of its own. Accepts WebSockets at every path, because a proxy may change it. */
 async function listen(options: ListenOptions, accept: (socket: AcceptedSocket) => void): Promise<Listener> {
-  checkExposure(options.host, options.security);
   const encryption = options.security?.encryption;
-  if ((options.isSecure || encryption !== undefined) && !encryption?.certificate)
-    throw new ConclaveError("LISTEN_FAILED", encryption === undefined ? NEEDS_TLS : NEEDS_CLUSTER_KEY);
+  const exposure = findExposure(options.host, Boolean(encryption?.certificate), options.security);
+  if (exposure !== null) throw exposure;
+  if (options.isSecure && !encryption?.certificate) throw new ConclaveError("LISTEN_FAILED", NEEDS_TLS);
   // Bun ignores `exclusive`.
   if (cluster.isWorker && "Bun" in globalThis) throw new ConclaveError("ADDRESS_IN_USE", PORTS_ARE_SHARED);
   const { upgradeTimeoutMs = UPGRADE_TIMEOUT_MS } = options;
@@ -200,13 +195,19 @@ export function networkOn(http: Server, path: string, onClose = async (): Promis
     connect,
     listen: async (options, accept) => {
       if (cluster.isWorker) throw new ConclaveError("ADDRESS_IN_USE", SERVER_IS_SHARED);
-      const host = addressOf(http).address ?? options.host;
-      checkExposure(host, options.security);
-      const { encryption, proxies = [] } = options.security ?? {};
-      if (encryption?.requestsCertificates) throw new ConclaveError("LISTEN_FAILED", NEEDS_OWN_PORT);
-      const needsTls = encryption !== undefined && !encryption.allowsPlainText && !(http instanceof TlsServer);
-      if (needsTls && proxies.length === 0 && !LOOPBACK.test(host))
-        throw new ConclaveError("LISTEN_FAILED", PLAIN_SERVER);
+      if (options.security?.encryption?.requestsCertificates) throw new ConclaveError("LISTEN_FAILED", NEEDS_OWN_PORT);
+      const findProblem = (): ConclaveError | null => {
+        const address = http.address();
+        const host = typeof address === "string" ? address : (address?.address ?? options.host);
+        return findExposure(host, http instanceof TlsServer, options.security);
+      };
+      const exposure = findProblem();
+      if (exposure !== null) throw exposure;
+      // The program may listen later, or again at another address.
+      const warnIfExposed = (): void => {
+        const problem = findProblem();
+        if (problem !== null) warnOnce(`The node at ${path} rejects connections from other hosts. ${problem.message}`);
+      };
       let hasClosed = false;
       const sockets = acceptor(options, accept, fingerprintOf, () => hasClosed && !http.listening);
       // Without a path of its own, the pages would hide those of the program.
@@ -219,9 +220,11 @@ export function networkOn(http: Server, path: string, onClose = async (): Promis
         hasClosed = true;
         void onClose().then(() => sockets.closeSockets(GOING_AWAY, "the server is closing"));
       });
+      http.on("listening", warnIfExposed);
       return {
         port: addressOf(http).port ?? options.port,
         close: () => {
+          http.off("listening", warnIfExposed);
           removeRoutes();
           return sockets.close();
         },
@@ -232,13 +235,6 @@ export function networkOn(http: Server, path: string, onClose = async (): Promis
 
 const NEEDS_OWN_PORT =
   "The server of a program decides itself whether clients need a certificate. Leave out `server` to use `requestCertificates`.";
-
-const PLAIN_SERVER =
-  "Other hosts can reach this server, and it does not use TLS. Pass an HTTPS server, name the proxy that encrypts its " +
-  "connections with `proxies`, or allow plain text with `insecure`.";
-
-const NEEDS_CLUSTER_KEY =
-  "This process has only the key of a client, or a token. Nodes and directories need the key of the cluster: CONCLAVE_KEY.";
 
 const NEEDS_TLS =
   'This node has an address with wss://, and no key for TLS. Set CONCLAVE_KEY to the output of "npx conclave key", or pass ' +

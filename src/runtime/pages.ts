@@ -1,16 +1,18 @@
 /** Answers requests for pages, if the process that sent them has the right that the page requires. */
 
 import type { IncomingMessage } from "node:http";
-import type { Socket } from "node:net";
 import { text } from "node:stream/consumers";
-import { TLSSocket } from "node:tls";
+import { admit } from "../security/admission.ts";
 import { findPageDenial } from "../security/page-access.ts";
 import type { Security } from "../security/security.ts";
-import { LOOPBACK } from "./connect.ts";
 import type { ListenOptions, Page, PageContent } from "./environment.ts";
+import { channelOf } from "./exposure.ts";
 
 /** The longest text that a page accepts. */
 const BODY_BYTES_MAX = 64 * 1024;
+
+/** The HTTP status for a connection that is not admitted. */
+export const REJECTION_STATUS = { forbidden: 403, "plain-text": 426 } as const;
 
 export type PageHandler = (request: IncomingMessage) => Promise<PageContent>;
 
@@ -26,9 +28,13 @@ async function respond(page: Page, request: IncomingMessage, security?: Security
   if (!allowed.includes(request.method ?? "")) {
     return { status: 405, headers: { allow: allowed.join(", ") }, body: `Use ${method}.\n` };
   }
-  // The key in the request must not be sent as plain text.
-  if (right !== "none" && !isProtected(request.socket, security)) return { status: 426, body: "TLS required.\n" };
-  const denial = await findPageDenial(right, request.headers.authorization, security?.authenticator);
+  const admission = admit(security, channelOf(request));
+  const isAdmitted = admission.type === "admitted";
+  // A request for a page that requires no right contains no key, so it may be plain text.
+  if (!isAdmitted && (admission.type === "forbidden" || right !== "none")) {
+    return { status: REJECTION_STATUS[admission.type], body: `Access denied: ${admission.reason}.\n` };
+  }
+  const denial = isAdmitted ? await findPageDenial(admission.verifier, right, request.headers.authorization) : null;
   if (denial === null) {
     const { url = "/", headers } = request;
     const { host = "", origin = null } = headers;
@@ -42,11 +48,4 @@ async function respond(page: Page, request: IncomingMessage, security?: Security
   const { status, reason } = denial;
   const headers = status === 401 ? { "www-authenticate": "Bearer" } : {};
   return { status, headers, body: `Access denied: ${reason}\nThis page requires a key with the right "${right}".\n` };
-}
-
-/** Whether a connection is encrypted if it has to be: by this process, by a proxy, or within this host. */
-export function isProtected(socket: Socket, { encryption, proxies = [] }: Partial<Security> = {}): boolean {
-  const address = socket.remoteAddress?.replace(/^::ffff:/, "") ?? "";
-  const isAllowed = encryption === undefined || encryption.allowsPlainText || socket instanceof TLSSocket;
-  return isAllowed || LOOPBACK.test(address) || proxies.includes(address);
 }

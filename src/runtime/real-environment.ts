@@ -1,7 +1,7 @@
 /** The real environment on Node, Deno and Bun. */
 
 import { createSecurity } from "../security/create-security.ts";
-import { readKeys } from "../security/key-variables.ts";
+import { readKeyVariables } from "../security/key-variables.ts";
 import type { Security } from "../security/security.ts";
 import { standardClock, standardRandom } from "./clock.ts";
 import { disk } from "./disk.ts";
@@ -24,16 +24,18 @@ export const realEnvironment: Environment = {
   random: standardRandom,
   network,
   disk,
-  /** The same object as long as the variables do not change: all parts of a process share its certificate. */
+  /**
+   * The same object as long as the variables do not change: all parts of a process share its certificate, and a key file
+   * is read once, so that a later failure to read it has no effect.
+   */
   get security() {
-    const keys = readKeys();
-    const text = keys.join();
-    if (text !== last.text) last = { text, security: createSecurity({ keys }) };
+    const variables = JSON.stringify(readKeyVariables());
+    if (variables !== last?.variables) last = { variables, security: createSecurity({}) };
     return last.security;
   },
 };
 
-let last: { readonly text: string; readonly security: Security | undefined } = { text: "", security: undefined };
+let last: { readonly variables: string; readonly security: Security | undefined } | undefined;
 
 /** True if NODE_ENV is "production". False if the program may not read it, as on Deno without the permission. */
 export function isProduction(): boolean {

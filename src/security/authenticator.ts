@@ -3,7 +3,7 @@
  * key it has. Both proofs cover everything that was exchanged, so an attacker in between cannot change or reuse a part of it.
  */
 
-import { type Identity, UNRESTRICTED } from "./rights.ts";
+import type { Identity } from "./rights.ts";
 
 /** The longest key or token that fits into a proof. */
 export const KEY_LENGTH_MAX = 15 * 1024;
@@ -18,24 +18,25 @@ export interface Exchange {
   readonly certificate: string | null;
 }
 
-/** Methods throw a ConclaveError, such as `WRONG_KEY`, if the other side is not accepted. */
+/** The dialer's side. `prove` throws a ConclaveError, such as `WRONG_KEY`, if the acceptor is not a node. */
 export interface Authenticator {
-  /** The dialer's part of its hello. */
+  /** The next connection may use another token, so a rejection of this one is not final. */
+  readonly canChange?: boolean;
+  /** Returns the dialer's part of its hello. */
   offer(): Uint8Array;
-  /** The acceptor's answer to that, in its own hello. */
-  answer(offer: Uint8Array, exchange: Exchange): Uint8Array;
-  /** The dialer checks the answer, and proves which key it has. */
+  /** Checks the acceptor's answer, and proves which key this process has. */
   prove(answer: Uint8Array, exchange: Exchange): Promise<Uint8Array>;
-  /** The acceptor checks the proof. */
+}
+
+/** The acceptor's side. `identify` throws a ConclaveError, such as `WRONG_KEY`, if the dialer is not accepted. */
+export interface Verifier {
+  /** Returns the answer to the dialer's offer, for the acceptor's hello. */
+  answer(offer: Uint8Array, exchange: Exchange): Uint8Array;
+  /** Checks the dialer's proof. */
   identify(proof: Uint8Array, answer: Uint8Array, exchange: Exchange): Promise<Identity>;
 }
 
 const NOTHING = new Uint8Array(0);
 
-/** Of a cluster without keys: every process may do everything. */
-export const WITHOUT_KEYS: Authenticator = {
-  offer: () => NOTHING,
-  answer: () => NOTHING,
-  prove: () => Promise.resolve(NOTHING),
-  identify: () => Promise.resolve(UNRESTRICTED),
-};
+/** The dialer's side of a process without a key. */
+export const WITHOUT_KEYS: Authenticator = { offer: () => NOTHING, prove: () => Promise.resolve(NOTHING) };

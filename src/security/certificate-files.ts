@@ -1,10 +1,10 @@
 /** Certificates in PEM files, which are read again when they change. */
 
-import { X509Certificate } from "node:crypto";
-import { readFileSync } from "node:fs";
+import { createPrivateKey, X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
 import { ConclaveError, messageOf } from "../errors.ts";
 import type { ServerCertificate, TlsFiles } from "./encryption.ts";
+import { readSecretFile } from "./key-variables.ts";
 
 /** The files are compared when a connection needs them, but at most this often. */
 const CHECK_MS = 5_000;
@@ -14,9 +14,13 @@ export class CertificateFiles {
   #certificate: ServerCertificate | null;
   #authorities: readonly string[];
   #checkedMs = performance.now();
+  /** The number of checks that have failed since the files were last read. */
+  #failures = 0;
 
-  /** @throws ConclaveError `KEY_INVALID` */
+  /** @throws ConclaveError `INVALID_ARGUMENT`, `KEY_INVALID` */
   constructor(files: TlsFiles) {
+    const problem = findProblem(files);
+    if (problem !== null) throw new ConclaveError("INVALID_ARGUMENT", problem);
     this.#files = files;
     this.#certificate = readCertificate(files);
     this.#authorities = readAuthorities(files);
@@ -40,32 +44,50 @@ export class CertificateFiles {
     try {
       this.#certificate = readCertificate(this.#files);
       this.#authorities = [...new Set([...readAuthorities(this.#files), ...this.#authorities])];
-    } catch {
-      // Files are replaced one after the other, and one of them may not be complete yet.
+      this.#failures = 0;
+    } catch (error) {
+      // Files are replaced one after the other, so a single failure is expected.
+      if (++this.#failures !== 2) return;
+      process.emitWarning(`${messageOf(error)} The earlier certificates remain in use.`, "ConclaveWarning");
     }
   }
 }
 
+/** Returns why the option `tls` can't take effect, without its values: one of them may be a private key. */
+function findProblem({ cert, key, ca, requestCertificates }: TlsFiles): string | null {
+  if ((cert === undefined) !== (key === undefined)) return "`tls.cert` and `tls.key` need each other. Set both.";
+  if (requestCertificates && (cert === undefined || ca === undefined)) {
+    return "Mutual TLS needs a certificate, and the authority of the others. Set `tls.cert`, `tls.key` and `tls.ca`.";
+  }
+  if (cert !== undefined || ca !== undefined) return null;
+  return "`tls` names no file. Set its `cert` and `key`, or its `ca`, to the paths of PEM files, or leave it out.";
+}
+
 function readCertificate({ cert, key }: TlsFiles): ServerCertificate | null {
   if (cert === undefined || key === undefined) return null;
+  const certificate = { cert: readSecretFile(cert, "`tls.cert`"), key: readSecretFile(key, "`tls.key`") };
   try {
-    const certificate = { cert: readFileSync(cert, "utf8"), key: readFileSync(key, "utf8") };
-    createSecureContext(certificate); // Throws if the two do not belong together.
+    // `createSecureContext` accepts empty files, and a key of another type than that of the certificate.
+    if (!new X509Certificate(certificate.cert).checkPrivateKey(createPrivateKey(certificate.key))) {
+      throw new Error("they do not belong together");
+    }
+    createSecureContext(certificate);
     return certificate;
   } catch (cause) {
-    throw new ConclaveError("KEY_INVALID", `The certificate can't be used: ${messageOf(cause)}`, { cause });
+    const remedy = "Name a certificate and its private key, in PEM format and without a password.";
+    const message = `\`tls.cert\` and \`tls.key\` can't be used: ${messageOf(cause)}. ${remedy}`;
+    throw new ConclaveError("KEY_INVALID", message, { cause });
   }
 }
 
 function readAuthorities({ ca }: TlsFiles): readonly string[] {
   if (ca === undefined) return [];
+  const authority = readSecretFile(ca, "`tls.ca`");
   try {
-    const authority = readFileSync(ca, "utf8");
     new X509Certificate(authority); // Throws if it is not a certificate.
     return [authority];
   } catch (cause) {
-    throw new ConclaveError("KEY_INVALID", `The certificate of the authority can't be read: ${messageOf(cause)}`, {
-      cause,
-    });
+    const message = `\`tls.ca\` can't be used: ${messageOf(cause)}. Name the authority's certificate, in PEM format.`;
+    throw new ConclaveError("KEY_INVALID", message, { cause });
   }
 }

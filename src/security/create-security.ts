@@ -1,19 +1,20 @@
 /** Creates the keys and certificates of a process from the options of its program, on Node, Deno and Bun. */
 
+import { isIP } from "node:net";
 import { ConclaveError } from "../errors.ts";
+import { normalAddress } from "./admission.ts";
 import { WITHOUT_KEYS } from "./authenticator.ts";
 import { authorityCertificate, type CertificateAuthority, createServerCertificate } from "./certificate.ts";
 import { CertificateFiles } from "./certificate-files.ts";
 import type { Encryption, TlsFiles } from "./encryption.ts";
-import { deriveKey, isKey, parseKey } from "./key.ts";
+import { deriveKey, parseKey } from "./key.ts";
 import { KeyAuthenticator } from "./key-authenticator.ts";
-import { readKeys } from "./key-variables.ts";
+import { NO_KEY, readKeys, splitKeys } from "./key-variables.ts";
 import type { Grant } from "./rights.ts";
 import type { Security } from "./security.ts";
-import { TokenAuthenticator } from "./token-authenticator.ts";
 
 /**
- * How a process proves who it is, and whom it accepts.
+ * How a process proves who it is, and whom it accepts. An option that can't take effect is an error.
  *
  * @example
  * ```ts
@@ -30,8 +31,8 @@ export interface SecurityOptions {
    * the last.
    *
    * Default: the environment variable CONCLAVE_KEY, which may have several separated by commas, or the content of the file that
-   * CONCLAVE_KEY_FILE names. Without a key, everyone who can connect may do everything, so the process only listens on the
-   * loopback interface.
+   * CONCLAVE_KEY_FILE names. Without a key, or with "none" among them, everyone who can connect may do everything,
+   * so the process only accepts connections from its own host.
    */
   readonly keys?: readonly string[] | undefined;
   /** A certificate of your own, in place of the one that is created from the key. New files are used without a restart. */
@@ -50,44 +51,54 @@ export interface SecurityOptions {
   readonly authenticate?: ((token: string) => Promise<Grant | null>) | undefined;
 }
 
-/** Stands for "no key" in a list of keys. */
-const NO_KEY = "none";
-
 /**
- * Returns undefined if there is no key, and `insecure` is not set.
+ * Returns undefined if there is no key, and no other option.
  *
- * @throws ConclaveError `KEY_INVALID`
+ * @throws ConclaveError `KEY_INVALID`, `KEY_REQUIRED`, `INVALID_ARGUMENT`
  */
 export function createSecurity(options: SecurityOptions): Security | undefined {
-  const { insecure = false, tls, authenticate } = options;
-  const texts = readKeys(options.keys);
-  const [first] = texts;
-  if (first === undefined || (texts.length === 1 && first === NO_KEY)) {
-    if (tls?.requestCertificates) return { authenticator: WITHOUT_KEYS, encryption: encryptionWith(tls, [], insecure) };
-    if (tls !== undefined && !insecure) throw new ConclaveError("KEY_REQUIRED", TLS_WITHOUT_KEY);
-    return insecure ? { authenticator: WITHOUT_KEYS } : undefined;
-  }
-  if (texts.length === 1 && !isKey(first)) {
-    const encryption = tls === undefined ? undefined : encryptionWith(tls, [], insecure);
-    return { authenticator: new TokenAuthenticator(() => Promise.resolve(first)), encryption };
-  }
-  const keys = texts.filter((text) => text !== NO_KEY).map(parseKey);
+  const problem = findProblem(options);
+  if (problem !== null) throw new ConclaveError("INVALID_ARGUMENT", problem);
+  const { insecure: isInsecure = false, tls, authenticate, proxies = [] } = options;
+  const texts = options.keys === undefined ? readKeys() : options.keys.flatMap((text) => splitKeys(text, "`keys`"));
+  const keys = texts.filter((text) => text !== NO_KEY).map((text) => parseKey(text));
   const [newest] = keys;
-  if (newest === undefined) throw new ConclaveError("KEY_INVALID", `There is no key in "${texts.join(",")}".`);
+  if (newest === undefined) {
+    if (authenticate !== undefined || proxies.length > 0) {
+      const problem = `Without a key, \`${authenticate === undefined ? "proxies" : "authenticate"}\` has no effect.`;
+      throw new ConclaveError("KEY_REQUIRED", `${problem} Set CONCLAVE_KEY to the output of "npx conclave key".`);
+    }
+    if (tls === undefined && !isInsecure) return undefined;
+    const encryption = tls === undefined ? undefined : encryptionWith(tls, [], isInsecure);
+    return { authenticator: WITHOUT_KEYS, allowsNoKey: true, isInsecure, encryption };
+  }
   const authorities = keys.map(({ authority }) => authority);
-  const acceptsAnyone = texts.includes(NO_KEY);
+  const allowsNoKey = texts.includes(NO_KEY);
   const revokedKeys = new Set<string>();
+  const authenticator = new KeyAuthenticator({ keys, allowsNoKey, revokedKeys, authenticate });
+  // With a derived key, a process would take every other holder of that key for a node.
+  const isNode = keys.every(({ grants }) => grants.length === 0);
   return {
-    authenticator: new KeyAuthenticator({ keys, acceptsAnyone, revokedKeys, authenticate }),
+    authenticator,
+    verifier: isNode ? authenticator : undefined,
+    allowsNoKey: isNode && allowsNoKey,
+    isInsecure,
     revokedKeys,
-    proxies: options.proxies ?? [],
+    proxies: proxies.map(normalAddress),
     deriveKey: (grant) => deriveKey(newest, grant),
-    encryption: encryptionWith(tls, authorities, acceptsAnyone || insecure),
+    encryption: encryptionWith(tls, authorities, allowsNoKey || isInsecure),
   };
 }
 
-const TLS_WITHOUT_KEY =
-  "A certificate encrypts connections, but everyone could connect. Set CONCLAVE_KEY, or `requestCertificates` for mutual TLS.";
+/** Returns why an option can't take effect, or null. */
+function findProblem({ tls, proxies = [], insecure }: SecurityOptions): string | null {
+  if (proxies.some((proxy) => isIP(proxy) === 0)) {
+    return '`proxies` must be a list of IP addresses, such as ["10.0.0.5"], without host names, ports or ranges.';
+  }
+  if (!insecure || (proxies.length === 0 && !tls?.requestCertificates)) return null;
+  const name = proxies.length > 0 ? "proxies" : "tls.requestCertificates";
+  return `\`${name}\` has no effect, because \`insecure\` accepts plain text from all hosts. Leave out one of them.`;
+}
 
 function encryptionWith(
   tls: TlsFiles | undefined,
@@ -95,16 +106,21 @@ function encryptionWith(
   allowsPlainText: boolean,
 ): Encryption {
   const authorities = keyAuthorities.map(authorityCertificate);
-  if (tls === undefined) return { certificate: createServerCertificate(keyAuthorities), authorities, allowsPlainText };
+  const created = createServerCertificate(keyAuthorities);
+  if (tls === undefined) return { certificate: created, authorities, allowsPlainText };
   const files = new CertificateFiles(tls);
+  const requestsCertificates = tls.requestCertificates === true;
   return {
     get certificate() {
+      return files.certificate ?? created;
+    },
+    get clientCertificate() {
       return files.certificate;
     },
     get authorities() {
       return [...authorities, ...files.authorities];
     },
-    requestsCertificates: tls.requestCertificates === true,
-    allowsPlainText,
+    requestsCertificates,
+    allowsPlainText: allowsPlainText && !requestsCertificates,
   };
 }

@@ -15,6 +15,8 @@ export interface ServerCertificate {
 export interface Encryption {
   /** The present certificate of this process; null if it has none, and can't listen. */
   readonly certificate: ServerCertificate | null;
+  /** The certificate that this process shows when it connects: only one from its own files. */
+  readonly clientCertificate?: ServerCertificate | null;
   /** Connections need a certificate on both sides (mutual TLS). */
   readonly requestsCertificates?: boolean;
   /** The present certificates of the authorities of the cluster. */

@@ -3,7 +3,7 @@
 import { createHash, createHmac, randomBytes, sign, timingSafeEqual, verify } from "node:crypto";
 import * as v from "valibot";
 import { ConclaveError } from "../errors.ts";
-import type { Authenticator, Exchange } from "./authenticator.ts";
+import type { Authenticator, Exchange, Verifier } from "./authenticator.ts";
 import { checkGrant, identityOf, parseGrant } from "./grant.ts";
 import { GRANTS_MAX, isAccessKey, type Key, parseKey, secretOf } from "./key.ts";
 import { type Grant, type Identity, UNRESTRICTED } from "./rights.ts";
@@ -11,8 +11,8 @@ import { type Grant, type Identity, UNRESTRICTED } from "./rights.ts";
 export interface KeyAuthenticatorOptions {
   /** The newest first: those after it are accepted while they are being replaced. */
   readonly keys: readonly Key[];
-  /** Accepts processes without a key, which may then do everything. For the time in which a cluster gets its first key. */
-  readonly acceptsAnyone: boolean;
+  /** Also connects to processes without a key. For the time in which a cluster gets its first key. */
+  readonly allowsNoKey?: boolean;
   /** The time of day. Default: that of the system. */
   readonly timeMs?: (() => number) | undefined;
   /** Checks a token that was not created by this cluster. Returns null if it is not valid. */
@@ -42,7 +42,7 @@ const proofSchema = v.union([
   v.object({ token: v.string() }),
 ]);
 
-export class KeyAuthenticator implements Authenticator {
+export class KeyAuthenticator implements Authenticator, Verifier {
   readonly #options: KeyAuthenticatorOptions;
 
   constructor(options: KeyAuthenticatorOptions) {
@@ -78,7 +78,7 @@ export class KeyAuthenticator implements Authenticator {
   #prove(answer: Uint8Array, exchange: Exchange): Uint8Array {
     const signed = decode(answerSchema, answer);
     if (signed === null) {
-      if (this.#options.acceptsAnyone) return new Uint8Array(0);
+      if (this.#options.allowsNoKey) return new Uint8Array(0);
       throw new ConclaveError("WRONG_KEY", "it has no key. Start it with the key of the cluster");
     }
     const { key: id, certificate } = readStatement(signed.statement);
@@ -102,11 +102,8 @@ export class KeyAuthenticator implements Authenticator {
   }
 
   async identify(proof: Uint8Array, answer: Uint8Array, exchange: Exchange): Promise<Identity> {
-    const { acceptsAnyone, timeMs = Date.now } = this.#options;
-    if (proof.byteLength === 0) {
-      if (acceptsAnyone) return UNRESTRICTED;
-      throw new ConclaveError("KEY_REQUIRED", "this cluster requires a key");
-    }
+    const { timeMs = Date.now } = this.#options;
+    if (proof.byteLength === 0) throw new ConclaveError("KEY_REQUIRED", "this cluster requires a key");
     const proven = decode(proofSchema, proof);
     if (proven === null) throw new ConclaveError("WRONG_KEY", "the proof of the key is not valid");
     const grants =

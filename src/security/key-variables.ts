@@ -1,37 +1,68 @@
 /** The keys in the environment variables of a process. Options would be visible in the list of processes. */
 
 import { readFileSync } from "node:fs";
-import { ConclaveError, messageOf } from "../errors.ts";
+import { ConclaveError } from "../errors.ts";
+import { parseKey } from "./key.ts";
+
+/** Stands for "no key" in a list of keys. */
+export const NO_KEY = "none";
 
 /**
- * Returns the single keys in these texts, which may have several separated by commas.
+ * Returns the single keys in a text, which may have several separated by commas or white space. Each is a valid key, or
+ * `NO_KEY`.
  *
- * @param texts default: CONCLAVE_KEY, or the file that CONCLAVE_KEY_FILE names
- * @throws ConclaveError `KEY_INVALID` if the file can't be read
+ * @param source the option or variable that has the text, for errors
+ * @throws ConclaveError `KEY_INVALID`, without the text
  */
-export const readKeys = (texts: readonly string[] = [readVariables()]): string[] =>
-  texts.flatMap((text) => text.split(/[\s,]+/)).filter((key) => key !== "");
-
-function readVariables(): string {
-  const file = readVariable("CONCLAVE_KEY_FILE");
-  return readVariable("CONCLAVE_KEY") ?? (file === undefined ? "" : readKeyFile(file));
+export function splitKeys(text: string, source: string): string[] {
+  if (text.trim() === "") {
+    const remedy = 'Set it to a key from "npx conclave key", or leave it out.';
+    throw new ConclaveError("KEY_INVALID", `${source} is empty. ${remedy}`);
+  }
+  const keys = text.trim().split(/\s*,\s*|\s+/);
+  for (const key of keys) if (key !== NO_KEY) parseKey(key, source);
+  return keys;
 }
 
-/** Deno throws if the program may not read the variable. */
-function readVariable(name: string): string | undefined {
+/**
+ * Returns the keys in CONCLAVE_KEY, or in the file that CONCLAVE_KEY_FILE names; none only if neither is set.
+ *
+ * @throws ConclaveError `KEY_INVALID`
+ */
+export function readKeys(): string[] {
+  const [text, file] = readKeyVariables();
+  if (file === undefined) return text === undefined ? [] : splitKeys(text, "CONCLAVE_KEY");
+  if (text === undefined) return splitKeys(readSecretFile(file, "CONCLAVE_KEY_FILE"), "The file in CONCLAVE_KEY_FILE");
+  throw new ConclaveError("KEY_INVALID", "CONCLAVE_KEY and CONCLAVE_KEY_FILE are both set. Remove one of them.");
+}
+
+/** Returns the key that the process uses: the first of `readKeys`. @throws ConclaveError `KEY_INVALID` */
+export const readOwnKey = (): string | undefined => readKeys().find((key) => key !== NO_KEY);
+
+/** Returns CONCLAVE_KEY and CONCLAVE_KEY_FILE. @throws ConclaveError `KEY_INVALID` if the program may not read them */
+export function readKeyVariables(): readonly [text: string | undefined, file: string | undefined] {
   try {
-    return process.env[name] || undefined;
-  } catch {
-    return undefined;
+    return [process.env["CONCLAVE_KEY"], process.env["CONCLAVE_KEY_FILE"]];
+  } catch (cause) {
+    throw new ConclaveError("KEY_INVALID", NO_PERMISSION, { cause });
   }
 }
 
-function readKeyFile(file: string): string {
+const NO_PERMISSION =
+  "This program may not read the environment variables in which its key could be. Run it with " +
+  '--allow-env=CONCLAVE_KEY,CONCLAVE_KEY_FILE, or pass the key as an option: "none" stands for no key.';
+
+/**
+ * Reads the file that an option or variable names.
+ *
+ * @throws ConclaveError `KEY_INVALID`, without the path: that may be the secret itself, by mistake
+ */
+export function readSecretFile(path: string, source: string): string {
   try {
-    return readFileSync(file, "utf8");
-  } catch (cause) {
-    throw new ConclaveError("KEY_INVALID", `The key can't be read from CONCLAVE_KEY_FILE: ${messageOf(cause)}`, {
-      cause,
-    });
+    return readFileSync(path, "utf8");
+  } catch (error) {
+    const reason = error instanceof Error ? ("code" in error && error.code) || error.name : "unknown reason";
+    const remedy = "Set it to the path of a file that this process may read, and not to its content.";
+    throw new ConclaveError("KEY_INVALID", `The file in ${source} can't be read (${reason}). ${remedy}`);
   }
 }

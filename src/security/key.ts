@@ -55,34 +55,45 @@ export interface Key {
  */
 export const createKey = (): string => CLUSTER_PREFIX + randomBytes(SECRET_BYTES).toString("base64url");
 
-/** Whether this is a key of Conclave, and not a token of another issuer. */
-export const isKey = (text: string): boolean =>
-  [CLUSTER_PREFIX, ACCESS_PREFIX, INVITATION_PREFIX].some((prefix) => text.startsWith(prefix));
+/** Whether a text is meant to be a key of Conclave, and not a token of another issuer. It may be malformed. */
+export const hasKeyPrefix = (text: string): boolean =>
+  [CLUSTER_PREFIX, ACCESS_PREFIX, INVITATION_PREFIX].some((prefix) => text.includes(prefix));
 
 /** Whether this is a derived key of some cluster, and not a token of another issuer. */
 export const isAccessKey = (text: string): boolean => text.startsWith(ACCESS_PREFIX);
 
-/** @throws ConclaveError `KEY_INVALID`, without the text of the key */
-export function parseKey(text: string): Key {
-  const trimmed = text.trim();
-  if (trimmed.startsWith(CLUSTER_PREFIX)) return parseClusterKey(trimmed.slice(CLUSTER_PREFIX.length));
-  if (trimmed.startsWith(ACCESS_PREFIX)) return parseAccessKey(trimmed.slice(ACCESS_PREFIX.length));
-  if (trimmed.startsWith(INVITATION_PREFIX)) return parseInvitation(trimmed.slice(INVITATION_PREFIX.length));
-  throw invalidKey(`A key begins with ${CLUSTER_PREFIX} or ${ACCESS_PREFIX}.`);
+/**
+ * @param source the option or variable that has the text, for errors
+ * @throws ConclaveError `KEY_INVALID`, without the text of the key
+ */
+export function parseKey(text: string, source = "This"): Key {
+  const key = readKey(text.trim());
+  if (typeof key !== "string") return key;
+  // It has no cause, because errors of `JSON.parse` quote the text.
+  throw new ConclaveError("KEY_INVALID", `${source} is not a valid key. ${key} "npx conclave key" creates one.`);
 }
 
-function parseInvitation(text: string): Key {
+/** Returns the key, or why the text is none. */
+function readKey(text: string): Key | string {
+  if (text.startsWith(CLUSTER_PREFIX)) return parseClusterKey(text.slice(CLUSTER_PREFIX.length));
+  if (text.startsWith(ACCESS_PREFIX)) return parseAccessKey(text.slice(ACCESS_PREFIX.length));
+  if (text.startsWith(INVITATION_PREFIX)) return parseInvitation(text.slice(INVITATION_PREFIX.length));
+  if (/^["'`]/.test(text)) return "It is in quotes: remove them.";
+  return text === "" ? "It has a comma too many." : `A key begins with ${CLUSTER_PREFIX} or ${ACCESS_PREFIX}.`;
+}
+
+function parseInvitation(text: string): Key | string {
   try {
     return parseKey(String(JSON.parse(Buffer.from(text, "base64url").toString()).key));
   } catch {
-    throw invalidKey("It is an invitation that is incomplete, or was changed.");
+    return "It is an invitation that is incomplete, or was changed.";
   }
 }
 
-function parseClusterKey(text: string): Key {
+function parseClusterKey(text: string): Key | string {
   const secret = Buffer.from(text, "base64url");
   if (secret.byteLength !== SECRET_BYTES || secret.toString("base64url") !== text) {
-    throw invalidKey("It is incomplete, or has additional characters.");
+    return "It is incomplete, or has additional characters.";
   }
   const privateKey = derivePrivateKey(derive(secret, "authority", 48));
   const authority = { ...authorityOf(createPublicKey(privateKey)), privateKey };
@@ -96,7 +107,7 @@ interface AccessKeyText {
   readonly secret: string;
 }
 
-function parseAccessKey(text: string): Key {
+function parseAccessKey(text: string): Key | string {
   try {
     const json: AccessKeyText = JSON.parse(Buffer.from(text, "base64url").toString());
     const publicKey = createPublicKey({ key: Buffer.from(json.authority, "base64url"), format: "der", type: "spki" });
@@ -106,7 +117,7 @@ function parseAccessKey(text: string): Key {
       throw new RangeError("incomplete");
     return { authority: authorityOf(publicKey), grants: json.grants, secret, parent: secret };
   } catch {
-    throw invalidKey("It is incomplete, or was changed.");
+    return "It is incomplete, or was changed.";
   }
 }
 
@@ -139,7 +150,3 @@ function authorityOf(publicKey: KeyObject): Authority {
 
 const derive = (secret: Uint8Array, purpose: string, bytes = SECRET_BYTES): Buffer =>
   Buffer.from(hkdfSync("sha256", secret, "conclave", purpose, bytes));
-
-/** Has no cause, because errors of `JSON.parse` quote the text. */
-const invalidKey = (reason: string): ConclaveError =>
-  new ConclaveError("KEY_INVALID", `This is not a valid key. ${reason} \`conclave key\` creates one.`);

@@ -1,9 +1,9 @@
 /** Checks the right of a process that requests an HTTP page, as `ActorSystem` does for messages. */
 
 import { ConclaveError } from "../errors.ts";
-import { type Authenticator, type Exchange, WITHOUT_KEYS } from "./authenticator.ts";
+import type { Exchange, Verifier } from "./authenticator.ts";
 import { findMissingRight, type Right } from "./rights.ts";
-import { TokenAuthenticator } from "./token-authenticator.ts";
+import { proofOfToken } from "./token-authenticator.ts";
 
 export interface PageDenial {
   /** 401 without a valid key, 403 if the key lacks the right. */
@@ -22,15 +22,15 @@ const PROTOCOL = { rightOf: (right: Right) => right };
  * @param authorization the header `Authorization`, with an access key or token: `Bearer conclave-access-…`
  */
 export async function findPageDenial(
+  verifier: Verifier,
   required: Right,
   authorization = "",
-  authenticator: Authenticator = WITHOUT_KEYS,
 ): Promise<PageDenial | null> {
   if (required === "none") return null;
   const token = /^Bearer +(\S+)$/i.exec(authorization)?.[1];
   try {
-    const proof = token === undefined ? NOTHING : await new TokenAuthenticator(async () => token).prove();
-    const identity = await authenticator.identify(proof, NOTHING, NO_EXCHANGE);
+    const proof = token === undefined ? NOTHING : proofOfToken(token);
+    const identity = await verifier.identify(proof, NOTHING, NO_EXCHANGE);
     const reason = findMissingRight(identity, PROTOCOL, required);
     return reason === null ? null : { status: 403, reason };
   } catch (error) {

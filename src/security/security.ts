@@ -1,6 +1,7 @@
 /** The keys and certificates of a process. */
 
-import type { Authenticator } from "./authenticator.ts";
+import { ConclaveError } from "../errors.ts";
+import type { Authenticator, Verifier } from "./authenticator.ts";
 import type { Encryption } from "./encryption.ts";
 import type { Grant } from "./rights.ts";
 
@@ -21,7 +22,14 @@ export const isRejectionCode = (code: string): code is RejectionCode => Object.h
  * ```
  */
 export interface Security {
+  /** Proves to other processes which key this one has. */
   readonly authenticator: Authenticator;
+  /** Checks the keys of processes that connect. Missing unless this process has the key of a cluster. */
+  readonly verifier?: Verifier | undefined;
+  /** Accepts processes without a key: from its own host, with a certificate, or if `isInsecure` is set. */
+  readonly allowsNoKey?: boolean | undefined;
+  /** The option `insecure` is set. */
+  readonly isInsecure?: boolean | undefined;
   /** Undefined if only connections to URLs with wss:// are encrypted. */
   readonly encryption?: Encryption | undefined;
   /** The IP addresses of proxies that decrypt connections for this process. */
@@ -30,4 +38,22 @@ export interface Security {
   readonly revokedKeys?: Set<string> | undefined;
   /** Derives a key with fewer rights from that of the process. Missing if it has none, and in browsers. */
   readonly deriveKey?: ((grant: Grant) => string) | undefined;
+}
+
+const OPTION_NAMES = ["key", "keys", "tls", "proxies", "insecure", "authenticate"] as const;
+
+/**
+ * Whether the options of `join` or `connect` include one from which the `Security` of the process has to be created.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT` if their environment has one already
+ */
+export function hasSecurityOptions(
+  options: { readonly [_ in (typeof OPTION_NAMES)[number]]?: unknown },
+  existing: Security | undefined,
+): boolean {
+  const name = OPTION_NAMES.find((one) => options[one] !== undefined);
+  if (name === undefined || existing === undefined) return name !== undefined;
+  const problem = `\`${name}\` has no effect, because \`environment\` has its own \`security\``;
+  const remedy = "Leave it out, or pass `{ ...environment, security: undefined }`.";
+  throw new ConclaveError("INVALID_ARGUMENT", `${problem}, for example from CONCLAVE_KEY. ${remedy}`);
 }

@@ -1,20 +1,41 @@
 /** Authentication with a token, for browsers and for tokens of other issuers: the token is sent as it is, so only over TLS. */
 
-import type { Authenticator } from "./authenticator.ts";
-import { WITHOUT_KEYS } from "./authenticator.ts";
+import { ConclaveError } from "../errors.ts";
+import { type Authenticator, WITHOUT_KEYS } from "./authenticator.ts";
 
 export class TokenAuthenticator implements Authenticator {
   readonly offer = WITHOUT_KEYS.offer;
-  readonly answer = WITHOUT_KEYS.answer;
-  readonly identify = WITHOUT_KEYS.identify;
+  readonly canChange: boolean;
   readonly #getToken: () => Promise<string>;
 
-  /** @param getToken is called for each connection, so that it can return a new token when the last one has expired */
-  constructor(getToken: () => Promise<string>) {
-    this.#getToken = getToken;
+  /**
+   * @param token a function is called for each connection, so that it can return a new token when the last one has expired
+   * @throws ConclaveError `KEY_INVALID`
+   */
+  constructor(token: string | (() => Promise<string>)) {
+    this.canChange = typeof token === "function";
+    if (typeof token !== "function") checkToken(token);
+    this.#getToken = async () => checkToken(typeof token === "function" ? await token() : token);
   }
 
   async prove(): Promise<Uint8Array> {
-    return new TextEncoder().encode(JSON.stringify({ token: await this.#getToken() }));
+    return proofOfToken(await this.#getToken());
   }
+
+  /** Fetches a token although no connection needs one. It may name an authority that the process does not trust yet. */
+  refresh(): void {
+    this.#getToken().catch(() => {}); // The next attempt to connect fetches it again.
+  }
+}
+
+export const proofOfToken = (token: string): Uint8Array => new TextEncoder().encode(JSON.stringify({ token }));
+
+/** Returns the token without white space around it. @throws ConclaveError `KEY_INVALID`, without the token */
+export function checkToken(token: unknown): string {
+  const remedy = 'Use one from `client.token` or "npx conclave key --client".';
+  if (typeof token !== "string" || token.trim() === "") {
+    throw new ConclaveError("KEY_INVALID", `The token in \`key\` is empty, or not a text. ${remedy}`);
+  }
+  if (!/conclave-(key|invitation)-/.test(token)) return token.trim();
+  throw new ConclaveError("KEY_INVALID", `A token is sent as it is, so it must not be a cluster's key. ${remedy}`);
 }

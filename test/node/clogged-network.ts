@@ -31,6 +31,7 @@ export class CloggedNetwork {
       },
       close: (code, reason) => socket.close(code, reason),
       terminate: () => socket.terminate(),
+      channel: socket.channel,
       endHandshake: () => socket.endHandshake(),
       handle: (handlers: Omit<SocketHandlers, "onOpen">) =>
         socket.handle({

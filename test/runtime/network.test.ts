@@ -14,7 +14,6 @@ import { network as builtIn } from "../../src/runtime/browser-network.ts";
 import { standardClock, standardRandom } from "../../src/runtime/clock.ts";
 import type { ListenOptions, Network, Page } from "../../src/runtime/environment.ts";
 import { networkOn, network as ws } from "../../src/runtime/network.ts";
-import { WITHOUT_KEYS } from "../../src/security/authenticator.ts";
 import { createSecurity } from "../../src/security/create-security.ts";
 import { createKey } from "../../src/security/key.ts";
 import {
@@ -295,7 +294,7 @@ const badAddresses: Record<string, { readonly options: Partial<ListenOptions>; r
 for (const [name, { options, message }] of Object.entries(badAddresses)) {
   listening(`listening on ${name} fails with LISTEN_FAILED and one line that says what to change`, async () => {
     const error = await ws
-      .listen({ ...LISTEN, security: { authenticator: WITHOUT_KEYS }, ...options }, () => {})
+      .listen({ ...LISTEN, security: createSecurity({ keys: [], insecure: true }), ...options }, () => {})
       .catch((reason: unknown) => reason);
     assert.instance(error, ConclaveError);
     if (!(error instanceof ConclaveError)) return;

@@ -2,7 +2,9 @@
 
 import * as assert from "uvu/assert";
 import { hasCode } from "../../src/errors.ts";
-import type { Authenticator, Exchange } from "../../src/security/authenticator.ts";
+import { admit, IN_PROCESS } from "../../src/security/admission.ts";
+import type { Authenticator, Exchange, Verifier } from "../../src/security/authenticator.ts";
+import { createSecurity } from "../../src/security/create-security.ts";
 import { createKey, deriveKey, parseKey } from "../../src/security/key.ts";
 import { KeyAuthenticator, type KeyAuthenticatorOptions } from "../../src/security/key-authenticator.ts";
 import type { Identity } from "../../src/security/rights.ts";
@@ -14,8 +16,8 @@ const KEY = createKey();
 const CERTIFICATE = "AA:BB";
 const hello = (name: string, data: Uint8Array): Uint8Array => Buffer.concat([Buffer.from(name), data]);
 
-const withKeys = (keys: readonly string[], options: Partial<KeyAuthenticatorOptions> = {}): Authenticator =>
-  new KeyAuthenticator({ keys: keys.map(parseKey), acceptsAnyone: false, ...options });
+const withKeys = (keys: readonly string[], options: Partial<KeyAuthenticatorOptions> = {}): KeyAuthenticator =>
+  new KeyAuthenticator({ keys: keys.map((key) => parseKey(key)), ...options });
 
 /** The parts of the handshake that an attacker between the two sides can change. */
 interface Attack {
@@ -31,7 +33,7 @@ interface Attack {
 const same = (bytes: Uint8Array): Uint8Array => bytes;
 
 /** Lets two processes authenticate each other, and returns what the acceptor learns about the dialer. */
-async function shakeHands(dialer: Authenticator, acceptor: Authenticator, attack: Attack = {}): Promise<Identity> {
+async function shakeHands(dialer: Authenticator, acceptor: Verifier, attack: Attack = {}): Promise<Identity> {
   const offer = dialer.offer();
   const sent = hello("dialer", offer);
   const acceptorHello = Buffer.from("acceptor");
@@ -116,7 +118,7 @@ test("an attacker who has a certificate that the dialer trusts, but no key, is r
 });
 
 test("a proof with the grants of another key is rejected", async () => {
-  const [reader, admin] = [derived({ right: "read" }), derived({ right: "admin" })].map(parseKey);
+  const [reader, admin] = [derived({ right: "read" }), derived({ right: "admin" })].map((key) => parseKey(key));
   const proof = (bytes: Uint8Array): Uint8Array =>
     Buffer.from(JSON.stringify({ ...JSON.parse(Buffer.from(bytes).toString()), grants: admin?.grants }));
   assert.is.not(reader, undefined);
@@ -129,8 +131,9 @@ test("a proof with the grants of another key is rejected", async () => {
 test("a dialer without a key is rejected with KEY_REQUIRED, unless the cluster is about to get its first key", async () => {
   const nothing = (): Uint8Array => new Uint8Array(0);
   await rejects("KEY_REQUIRED", shakeHands(withKeys([KEY]), withKeys([KEY]), { proof: nothing }));
-  const open = withKeys([KEY], { acceptsAnyone: true });
-  assert.is((await shakeHands(withKeys([KEY]), open, { proof: nothing })).right, "node");
+  const open = admit(createSecurity({ keys: [KEY, "none"] }), IN_PROCESS);
+  assert.ok(open.type === "admitted");
+  assert.is((await shakeHands(withKeys([KEY]), open.verifier, { proof: nothing })).right, "node");
 });
 
 test("an expired or revoked key is rejected with KEY_EXPIRED", async () => {

@@ -227,7 +227,7 @@ const tlsTests: Readonly<Record<string, () => Promise<void>>> = {
         server,
         keys: [],
       };
-      assert.is(await codeOf(join({ ...options, tls: { ...files, requestCertificates: true } })), "LISTEN_FAILED");
+      assert.is(await codeOf(join({ ...options, tls: { ...files, requestCertificates: true } })), "INVALID_ARGUMENT");
     },
 };
 

@@ -4,6 +4,7 @@ import { once } from "node:events";
 import type { IncomingMessage } from "node:http";
 import { get } from "node:https";
 import * as assert from "uvu/assert";
+import { admit, IN_PROCESS } from "../../src/security/admission.ts";
 import { createSecurity } from "../../src/security/create-security.ts";
 import { findPageDenial } from "../../src/security/page-access.ts";
 import type { Right } from "../../src/security/rights.ts";
@@ -12,9 +13,14 @@ import { suite } from "../support/suite.ts";
 
 const test = suite("security: rights of pages");
 
-const authenticator = createSecurity({ keys: [KEY] })?.authenticator;
-const statusFor = async (required: Right, authorization?: string): Promise<number> =>
-  (await findPageDenial(required, authorization, authenticator))?.status ?? 200;
+async function statusWith(keys: readonly string[], required: Right, authorization?: string): Promise<number> {
+  const admission = admit(createSecurity({ keys }), IN_PROCESS);
+  if (admission.type !== "admitted") throw new Error(admission.reason);
+  return (await findPageDenial(admission.verifier, required, authorization))?.status ?? 200;
+}
+
+const statusFor = (required: Right, authorization?: string): Promise<number> =>
+  statusWith([KEY], required, authorization);
 
 test("a page requires a key of the cluster, as bearer token, with the right of the page", async () => {
   const reader = keyFor({ right: "read" });
@@ -33,7 +39,7 @@ test("a page without a right needs no key", async () => {
 });
 
 test("everyone may read all pages of a cluster without keys", async () => {
-  assert.is(await findPageDenial("read"), null);
+  assert.is(await statusWith([], "read"), 200);
 });
 
 /** Without a check of the certificate, which Prometheus does not know. */

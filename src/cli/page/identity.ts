@@ -1,14 +1,13 @@
 /** The rights of the key of this process, as far as it can know them: the nodes decide. */
 
 import { identityOf, parseGrant } from "../../security/grant.ts";
-import { isKey, parseKey } from "../../security/key.ts";
-import { readKeys } from "../../security/key-variables.ts";
+import { parseKey } from "../../security/key.ts";
+import { readOwnKey } from "../../security/key-variables.ts";
 import { type Identity, UNRESTRICTED } from "../../security/rights.ts";
 
 export function ownIdentity(): Identity {
-  const [key = ""] = readKeys();
-  // Only the nodes know what the token of another issuer allows.
-  const grants = isKey(key) ? parseKey(key).grants.map(parseGrant) : [];
+  const key = readOwnKey();
+  const grants = key === undefined ? [] : parseKey(key).grants.map(parseGrant);
   return grants.length === 0 ? UNRESTRICTED : identityOf(grants);
 }
 

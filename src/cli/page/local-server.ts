@@ -3,9 +3,9 @@
 import { UI_HEADERS } from "../../actor/pages.ts";
 import type { RecordedMember } from "../../protocol/recording.ts";
 import { standardRandom } from "../../runtime/clock.ts";
-import { LOOPBACK } from "../../runtime/connect.ts";
 import type { Page, PageContent } from "../../runtime/environment.ts";
 import { network } from "../../runtime/network.ts";
+import { LOOPBACK } from "../../security/admission.ts";
 import { readKeys } from "../../security/key-variables.ts";
 import { getPage } from "../../ui/page.ts";
 

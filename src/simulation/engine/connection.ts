@@ -1,6 +1,7 @@
 /** A simulated TCP connection: one stream of packets in each direction, and what the operating systems at its ends do. */
 
 import type { AcceptedSocket, Socket, SocketHandlers, Timer } from "../../runtime/environment.ts";
+import { IN_PROCESS } from "../../security/admission.ts";
 import type { EventOwner, Scheduler } from "./scheduler.ts";
 
 export interface NetworkProcess extends EventOwner {
@@ -221,7 +222,7 @@ export class Connection {
       const handle = (handlers: Handlers): void => {
         server.handlers = handlers;
       };
-      listener.accept(Object.assign(server.socket, { handle, endHandshake: () => {} }));
+      listener.accept(Object.assign(server.socket, { channel: IN_PROCESS, handle, endHandshake: () => {} }));
       server.outgoing.send(0, () => {
         if (client.state !== "connecting") return;
         client.state = "open";

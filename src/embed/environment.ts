@@ -1,0 +1,45 @@
+/** The environment of a node that `join` starts, with the keys and certificates that its options name. */
+
+import type { Server } from "node:http";
+import { Server as TlsServer } from "node:tls";
+import type { Config } from "../config/index.ts";
+import { ConclaveError } from "../errors.ts";
+import type { Environment } from "../runtime/environment.ts";
+import { realEnvironment } from "../runtime/real-environment.ts";
+import { createSecurity, type SecurityOptions } from "../security/create-security.ts";
+import { hasSecurityOptions } from "../security/security.ts";
+
+interface EnvironmentOptions extends SecurityOptions {
+  readonly id: string;
+  readonly server?: Server;
+  readonly environment?: Environment;
+}
+
+/** @throws ConclaveError `KEY_INVALID`, `KEY_REQUIRED`, `INVALID_ARGUMENT` if a security option can't take effect */
+export function environmentOf(options: EnvironmentOptions, config: Config): Environment {
+  const { id, server, tls, proxies = [] } = options;
+  const existing = options.environment?.security;
+  const security = hasSecurityOptions(options, existing) || !existing ? createSecurity(options) : existing;
+  if (tls !== undefined && security?.deriveKey === undefined && !tls.requestCertificates && !options.insecure) {
+    throw new ConclaveError("KEY_REQUIRED", TLS_WITHOUT_KEY);
+  }
+  if (proxies.length > 0 && (server === undefined || server instanceof TlsServer)) {
+    throw new ConclaveError("INVALID_ARGUMENT", UNUSED_PROXIES);
+  }
+  const hasOwnPort = server === undefined || config.directories.some(({ node }) => node === id);
+  if (tls?.cert !== undefined && !hasOwnPort) throw new ConclaveError("INVALID_ARGUMENT", UNUSED_CERTIFICATE);
+  // Not a copy of all properties: `security` of the real environment reads variables that `keys` replaces.
+  const { clock, random, network, disk } = options.environment ?? realEnvironment;
+  return { clock, random, network, disk, security };
+}
+
+const TLS_WITHOUT_KEY =
+  "A certificate encrypts connections, but everyone could connect. Set CONCLAVE_KEY, or `requestCertificates` for " +
+  "mutual TLS.";
+
+const UNUSED_PROXIES =
+  "`proxies` only has an effect with a `server` that does not use TLS. Pass such a server, or leave `proxies` out.";
+
+const UNUSED_CERTIFICATE =
+  "`tls.cert` has no effect, because `server` has its own TLS, or none. Give the certificate to an HTTPS server, or " +
+  "leave `server` out.";

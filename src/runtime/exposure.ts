@@ -1,0 +1,56 @@
+/** Tells from where a connection comes, and checks when a process starts that it can accept those that it will get. */
+
+import type { IncomingMessage } from "node:http";
+import { TLSSocket } from "node:tls";
+import { ConclaveError } from "../errors.ts";
+import { type Channel, isLocalOnly, LOOPBACK, normalAddress } from "../security/admission.ts";
+import type { Security } from "../security/security.ts";
+
+/** A proxy on the same host connects from the loopback interface, on behalf of any host. */
+const FORWARDING_HEADERS = [
+  "forwarded",
+  "x-forwarded-for",
+  "x-forwarded-host",
+  "x-forwarded-proto",
+  "x-real-ip",
+  "via",
+];
+
+export function channelOf({ socket, headers }: IncomingMessage): Channel {
+  const address = socket.remoteAddress ? normalAddress(socket.remoteAddress) : null;
+  return {
+    address,
+    isLoopback: address !== null && LOOPBACK.test(address),
+    isForwarded: FORWARDING_HEADERS.some((name) => name in headers),
+    tls: !(socket instanceof TLSSocket) ? "none" : socket.authorized ? "mutual" : "server",
+  };
+}
+
+/**
+ * Returns why a process would reject the connections that reach a server, or null. This only helps the operator: `admit`
+ * decides for each connection.
+ *
+ * @param host the address on which the server listens, or the path of its Unix socket
+ */
+export function findExposure(host: string, hasTls: boolean, security: Security | undefined): ConclaveError | null {
+  const { verifier, allowsNoKey = false, isInsecure = false, proxies = [] }: Partial<Security> = security ?? {};
+  if (security !== undefined && verifier === undefined && !allowsNoKey) {
+    return new ConclaveError("LISTEN_FAILED", NEEDS_CLUSTER_KEY);
+  }
+  if (LOOPBACK.test(host)) return null;
+  if (isLocalOnly(security)) {
+    const risk = `Other hosts can reach ${host}, and without a key they could read and change everything.`;
+    return new ConclaveError("KEY_REQUIRED", `${risk} ${verifier === undefined ? SET_KEY : REMOVE_NONE}`);
+  }
+  return hasTls || isInsecure || proxies.length > 0 ? null : new ConclaveError("LISTEN_FAILED", PLAIN_SERVER);
+}
+
+const SET_KEY = 'Set CONCLAVE_KEY on every node to the output of "npx conclave key", or allow this with `insecure`.';
+const REMOVE_NONE = 'Remove "none" from the keys, or allow this with `insecure`.';
+
+const PLAIN_SERVER =
+  "Other hosts can reach this server, and it does not use TLS. Pass an HTTPS server, name the proxy that encrypts its " +
+  "connections with `proxies`, or allow plain text with `insecure`.";
+
+const NEEDS_CLUSTER_KEY =
+  "This process has the key of a client. Nodes and directories need the key of the cluster: CONCLAVE_KEY.";

@@ -1,0 +1,75 @@
+/**
+ * Decides for each accepted connection whether it may speak, and how it has to prove who it is. Links and HTTP pages get
+ * their `Verifier` from `admit`, and only this file grants rights to a connection without a key.
+ */
+
+import { ConclaveError } from "../errors.ts";
+import type { Verifier } from "./authenticator.ts";
+import { UNRESTRICTED } from "./rights.ts";
+import type { Security } from "./security.ts";
+
+/** The way on which an accepted connection has arrived. */
+export interface Channel {
+  /** The IP address of the other side; null if it has none, as on a Unix socket. */
+  readonly address: string | null;
+  /** The connection does not leave this host. */
+  readonly isLoopback: boolean;
+  /** A proxy states that it passes the connection on for another process. */
+  readonly isForwarded: boolean;
+  /** `mutual`: the other side has a certificate that this side trusts. */
+  readonly tls: "none" | "server" | "mutual";
+}
+
+/** The channel of a connection without a socket. No other process can read it, or take the place of either side. */
+export const IN_PROCESS: Channel = { address: null, isLoopback: true, isForwarded: false, tls: "mutual" };
+
+export type Admission =
+  | { readonly type: "admitted"; readonly verifier: Verifier }
+  /** `plain-text`: the same process may connect with TLS. */
+  | { readonly type: "forbidden" | "plain-text"; readonly reason: string };
+
+/** @param security undefined if the process has no key, and no other security option */
+export function admit(security: Security | undefined, channel: Channel): Admission {
+  const { verifier, encryption, isInsecure = false, proxies = [] }: Partial<Security> = security ?? {};
+  if (encryption?.requestsCertificates && channel.tls !== "mutual") {
+    return { type: "forbidden", reason: "this process requires the certificate of a client" };
+  }
+  if (allowsNoKey(security)) {
+    const isLocal = channel.isLoopback && !channel.isForwarded;
+    if (isLocal || !isLocalOnly(security)) return { type: "admitted", verifier: orAnyone(verifier) };
+    return { type: "forbidden", reason: "without a key, this process only accepts connections from its own host" };
+  }
+  if (verifier === undefined) return { type: "forbidden", reason: "this process does not have the key of a cluster" };
+  const isFromProxy = channel.address !== null && proxies.includes(channel.address);
+  if (channel.tls !== "none" || channel.isLoopback || isFromProxy || isInsecure) return { type: "admitted", verifier };
+  return { type: "plain-text", reason: "TLS required" };
+}
+
+const allowsNoKey = (security: Security | undefined): boolean =>
+  security === undefined || security.allowsNoKey === true;
+
+/** Whether nothing but the loopback interface keeps strangers out. */
+export const isLocalOnly = (security: Security | undefined): boolean =>
+  allowsNoKey(security) && security?.isInsecure !== true && security?.encryption?.requestsCertificates !== true;
+
+const NOTHING = new Uint8Array(0);
+
+/** Grants all rights to a process that offers no proof. A proof is never ignored: its sender relies on its limits. */
+const orAnyone = (verifier: Verifier | undefined): Verifier => ({
+  answer: (offer, exchange) => verifier?.answer(offer, exchange) ?? NOTHING,
+  identify: async (proof, answer, exchange) => {
+    if (proof.byteLength === 0) return UNRESTRICTED;
+    if (verifier !== undefined) return verifier.identify(proof, answer, exchange);
+    throw new ConclaveError("WRONG_KEY", "it has no key to check a token with. Start it with the key of the cluster");
+  },
+});
+
+/** Matches the host names and IP addresses of the loopback interface. */
+export const LOOPBACK = /^(localhost|\[?::1\]?|127(\.\d+){3})$/;
+
+/** Returns the one way to write an IP address. Servers that listen on `::` report IPv4 addresses as IPv6. */
+export function normalAddress(address: string): string {
+  const plain = address.replace(/^::ffff:(?=\d+\.)/i, "");
+  const url = `ws://[${plain}]`;
+  return URL.canParse(url) ? new URL(url).hostname.slice(1, -1) : plain;
+}
