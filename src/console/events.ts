@@ -54,6 +54,7 @@ const VOTE_REJECTIONS = {
   "has-leader": "the leader is alive",
   "already-voted": "already voted in this term",
   "outdated-log": "the candidate's log is behind",
+  "election-in-progress": "an election is in progress",
   "outdated-term": "the candidate's term is behind",
 } as const;
 

@@ -39,6 +39,7 @@ const VOTE_REJECTIONS = [
   "already-voted",
   "outdated-log",
   "outdated-term",
+  "election-in-progress",
 ] as const satisfies readonly (VoteRejection | null)[];
 
 const Flag = { isPreVote: 1, isTransfer: 2 } as const;

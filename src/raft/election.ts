@@ -1,6 +1,10 @@
 /**
  * Leader election: pre-vote (thesis, section 9.6), votes (paper, sections 5.2 and 5.4.1), terms (5.1), and how a leader
  * steps down (check-quorum; thesis, section 6.2).
+ *
+ * An election takes two flushes, one after the other: that of the candidate's vote, and those of the voters. The paper
+ * requires this to take far less than an election timeout (5.6). Here a slow disk only makes an election last longer:
+ * servers that know of an election wait for its flushes, and candidates back off after each one that has failed.
  */
 
 import { getVoters, isVoter } from "./configuration.ts";
@@ -14,6 +18,8 @@ import {
   canCampaign,
   canVote,
   createProgress,
+  type Follower,
+  getBackOffFactor,
   getConfiguration,
   getLeader,
   getOtherVoters,
@@ -27,11 +33,38 @@ import {
 import { nextPriorityCheckMs } from "./transfer.ts";
 import { EntryKind, logIndex, NO_INDEX, type NodeId, type Term, term } from "./types.ts";
 
+/** The election deadline has passed. */
+export function handleElectionTimeout(raft: Raft, effects: Effects, role: Follower | Candidate): void {
+  if (isWritingVote(raft)) {
+    role.electionDeadlineMs = raft.nowMs + randomElectionTimeoutMs(raft);
+    return;
+  }
+  if (role.name === "candidate") raft.failedElections++;
+  startPreVote(raft, effects, role.name === "follower" ? role.preVoteReason : "election-timeout");
+}
+
+const isWritingVote = (raft: Raft): boolean => raft.persistsInFlight.some(({ hasNewVote }) => hasNewVote);
+
+/** Limits the wait for other disks, in election timeouts: a write may also have waited for space, or for a pause. */
+const FLUSH_WAIT_TIMEOUTS_MAX = 4;
+
 /**
- * The election deadline has passed: asks the voters whether they would elect this server. Without this pre-vote, a
- * server that returns from a partition would raise the term and disrupt a healthy leader.
+ * A new term or vote is durable, after `writeMs`. Other servers with such a disk need up to twice that time for their
+ * vote, because they may have to complete another write first. Until then the election is still in progress.
  */
-export function startPreVote(raft: Raft, effects: Effects, reason: PreVoteReason): void {
+export function handleVotePersisted(raft: Raft, writeMs: number): void {
+  const { role, config, nowMs } = raft;
+  if (role.name === "leader" || getLeader(raft) !== null) return;
+  const waitMs = Math.min(2 * writeMs, FLUSH_WAIT_TIMEOUTS_MAX * config.electionTimeoutMaxMs);
+  raft.votesDueMs = nowMs + waitMs;
+  role.electionDeadlineMs = Math.max(role.electionDeadlineMs, nowMs) + waitMs;
+}
+
+/**
+ * Asks the voters whether they would elect this server. Without this pre-vote, a server that returns from a partition
+ * would raise the term and disrupt a healthy leader.
+ */
+function startPreVote(raft: Raft, effects: Effects, reason: PreVoteReason): void {
   const { id } = raft.config;
   raft.stalls = 0;
   if (!canCampaign(raft)) {
@@ -64,7 +97,7 @@ function startElection(raft: Raft, effects: Effects, isTransfer: boolean): void 
     name: "candidate",
     isTransfer,
     votes: new Map(),
-    electionDeadlineMs: raft.nowMs + randomElectionTimeoutMs(raft),
+    electionDeadlineMs: raft.nowMs + randomElectionTimeoutMs(raft) * getBackOffFactor(raft),
   };
   effects.events.push({ type: "election-started", term: raft.term, isTransfer });
   const ownVote: RequestVoteResponse = {
@@ -132,6 +165,8 @@ function getVoteRejection(raft: Raft, from: NodeId, request: RequestVote): VoteR
   if (!request.isTransfer && hasLeaderContact(raft)) return "has-leader";
   if (request.isPreVote) {
     if (request.term <= raft.term) return "outdated-term";
+    // The candidate for which this server has voted asks again only after it has given up that election.
+    if (from !== raft.votedFor && (isWritingVote(raft) || raft.nowMs < raft.votesDueMs)) return "election-in-progress";
   } else if (raft.votedFor !== null && raft.votedFor !== from) {
     return "already-voted";
   }
@@ -192,7 +227,8 @@ function checkElectionResult(raft: Raft, effects: Effects, role: Candidate): voi
     const grantedBy = getVoters(configuration).filter((voter) => votes.get(voter) === true);
     becomeLeader(raft, effects, grantedBy);
   } else {
-    raft.splitVotes++;
+    raft.failedElections++;
+    raft.votesDueMs = -Infinity;
     const electionDeadlineMs = raft.nowMs + randomEarlyElectionDelayMs(raft);
     raft.role = { name: "follower", leader: null, electionDeadlineMs, preVoteReason: "split-vote" };
   }
@@ -201,7 +237,7 @@ function checkElectionResult(raft: Raft, effects: Effects, role: Candidate): voi
 /** Starts the term with a no-op. Committing it commits all earlier entries (paper, sections 5.4.2 and 8). */
 function becomeLeader(raft: Raft, effects: Effects, votes: NodeId[]): void {
   const noopIndex = logIndex(raft.log.lastIndex + 1);
-  raft.splitVotes = 0;
+  raft.failedElections = 0;
   raft.role = {
     name: "leader",
     noopIndex,
@@ -287,7 +323,8 @@ export function followLeader(raft: Raft, effects: Effects, leader: NodeId): bool
   raft.leaderContactMs = raft.nowMs;
   becomeFollower(raft, leader);
   if (role.name === "follower" && role.leader === leader) return true;
-  raft.splitVotes = 0;
+  raft.failedElections = 0;
+  raft.votesDueMs = -Infinity;
   effects.events.push({ type: "following", term: raft.term, leader });
   reportQuorumRegained(raft, effects);
   return true;

@@ -24,8 +24,9 @@ export interface RequestVote {
  * - `already-voted`: it has voted for another candidate in this term.
  * - `outdated-log`: the candidate's log is less up-to-date than its own.
  * - `outdated-term`: the candidate's term is lower than its own.
+ * - `election-in-progress`: in a pre-vote, the votes of the current term may still be on their way to the disks.
  */
-export type VoteRejection = "has-leader" | "already-voted" | "outdated-log" | "outdated-term";
+export type VoteRejection = "has-leader" | "already-voted" | "outdated-log" | "outdated-term" | "election-in-progress";
 
 export interface RequestVoteResponse {
   readonly type: "request-vote-response";

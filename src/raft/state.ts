@@ -99,6 +99,16 @@ export interface ConfigurationEntry {
   readonly configuration: Configuration;
 }
 
+/** A write that is not known to be durable. */
+export interface PersistInFlight {
+  readonly seq: number;
+  readonly startMs: number;
+  /** The last entry of the log at that time. */
+  lastIndex: LogIndex;
+  /** The write changes the term or the vote. */
+  readonly hasNewVote: boolean;
+}
+
 export interface Raft {
   readonly config: RaftConfig;
   readonly log: Log;
@@ -129,8 +139,10 @@ export interface Raft {
   leaderContactMs: number;
   /** Up to this index the log equals that of the current leader. A heartbeat cannot commit more. */
   matchedIndex: LogIndex;
-  /** Elections that this server has lost since it last had a leader. */
-  splitVotes: number;
+  /** Elections that this server has lost, or that have timed out, since it last had a leader. */
+  failedElections: number;
+  /** Until then, voters may still be writing their votes of the current term. -Infinity once that election has ended. */
+  votesDueMs: number;
   /** Stalls since the last pre-vote or contact with a leader. */
   stalls: number;
   /** Whether this server has contact with a quorum: `lost` from `quorum-lost` until `quorum-regained`. */
@@ -151,8 +163,8 @@ export interface Raft {
   pendingReset: Position | null;
   /** The `seq` of the last `Persist`. */
   persistSeq: number;
-  /** Writes that are not known to be durable, oldest first. `lastIndex` is the last entry of the log at that time. */
-  persistsInFlight: { readonly seq: number; lastIndex: LogIndex }[];
+  /** Oldest first. */
+  persistsInFlight: PersistInFlight[];
   /** Up to this index the log is durable on this server. */
   durableIndex: LogIndex;
 }
@@ -207,7 +219,8 @@ export function createRaft(config: RaftConfig, recovered: RecoveredState, nowMs:
     // This server may have heard from a leader just before it restarted, and must not break that leader's lease.
     leaderContactMs: config.clockDriftMax === null ? -Infinity : nowMs,
     matchedIndex: NO_INDEX,
-    splitVotes: 0,
+    failedElections: 0,
+    votesDueMs: -Infinity,
     stalls: 0,
     quorum: "starting",
     readsToForward: [],
@@ -318,12 +331,17 @@ export function randomElectionTimeoutMs(raft: Raft): number {
   return electionTimeoutMinMs + nextRandom(raft) * (electionTimeoutMaxMs - electionTimeoutMinMs);
 }
 
+const BACK_OFF_FACTOR_MAX = 32;
+
+/** Returns 1, doubled for each failed election: the voters may need more time, or the candidates more distance. */
+export const getBackOffFactor = (raft: Raft): number => Math.min(2 ** raft.failedElections, BACK_OFF_FACTOR_MAX);
+
 /**
- * Returns a short random delay before an election that does not wait for the election timeout. Its maximum doubles with
- * each split vote, up to an election timeout, so that candidates do not split the vote forever.
+ * Returns a short random delay before an election that does not wait for the election timeout. Its maximum backs off up
+ * to an election timeout, so that candidates do not split the vote forever.
  */
 export function randomEarlyElectionDelayMs(raft: Raft): number {
-  const maxMs = raft.config.earlyElectionDelayMaxMs * 2 ** Math.min(raft.splitVotes, 10);
+  const maxMs = raft.config.earlyElectionDelayMaxMs * getBackOffFactor(raft);
   return nextRandom(raft) * Math.min(maxMs, raft.config.electionTimeoutMaxMs);
 }
 

@@ -5,14 +5,15 @@ import {
   adoptTerm,
   checkQuorum,
   followLeader,
+  handleElectionTimeout,
   handleLinkLost,
   handleLinkUp,
   handleRequestVote,
   handleRequestVoteResponse,
   handleStall,
   handleTimeoutNow,
+  handleVotePersisted,
   hasLeaderContact,
-  startPreVote,
 } from "./election.ts";
 import { continueChange, handleChange, reportCommittedConfigurations } from "./membership.ts";
 import type { AppendEntriesAccepted, AppendEntriesRejected, HeartbeatResponse, Message } from "./messages.ts";
@@ -165,6 +166,7 @@ function handlePropose(raft: Raft, effects: Effects, ticket: number, payload: Ui
 function handlePersisted(raft: Raft, seq: number): void {
   for (let oldest = raft.persistsInFlight[0]; oldest !== undefined && oldest.seq <= seq; ) {
     raft.durableIndex = oldest.lastIndex;
+    if (oldest.hasNewVote) handleVotePersisted(raft, raft.nowMs - oldest.startMs);
     raft.persistsInFlight.shift();
     oldest = raft.persistsInFlight[0];
   }
@@ -267,8 +269,7 @@ function handleTimers(raft: Raft, effects: Effects): void {
   const { role, nowMs } = raft;
   rejectOverdueReads(raft, effects);
   if (role.name !== "leader") {
-    const reason = role.name === "follower" ? role.preVoteReason : "election-timeout";
-    if (nowMs >= role.electionDeadlineMs) startPreVote(raft, effects, reason);
+    if (nowMs >= role.electionDeadlineMs) handleElectionTimeout(raft, effects, role);
     return;
   }
   checkTransferTimeout(raft, effects, role);
@@ -302,6 +303,6 @@ function nextPersist(raft: Raft): Persist | null {
   raft.pendingReset = null;
   raft.unpersistedFrom = logIndex(log.lastIndex + 1);
   const seq = ++raft.persistSeq;
-  raft.persistsInFlight.push({ seq, lastIndex: log.lastIndex });
+  raft.persistsInFlight.push({ seq, startMs: raft.nowMs, lastIndex: log.lastIndex, hasNewVote });
   return { seq, reset: pendingReset, hardState, entries };
 }

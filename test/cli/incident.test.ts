@@ -216,7 +216,7 @@ test("a state that differs from that of the node is reported with the release th
   const context = createContext();
   const captures = new Captures(context);
   const start = captures.start(null);
-  context.raft.splitVotes++; // This is not the result of a step.
+  context.raft.failedElections++; // This is not the result of a step.
   const summary = await summaryOf([start, captures.read(null, true)]);
   const reasons = summary?.differences.map(({ version, reason }) => [version, reason]);
   assert.equal(reasons, [[VERSION, "the state is not that of the node"]]);

@@ -39,7 +39,14 @@ const appendRequest = fc
     };
   });
 
-const rejection = fc.constantFrom(null, "has-leader", "already-voted", "outdated-log", "outdated-term" as const);
+const rejection = fc.constantFrom(
+  null,
+  "has-leader",
+  "already-voted",
+  "outdated-log",
+  "outdated-term",
+  "election-in-progress" as const,
+);
 
 /** All types of messages. */
 const MESSAGES: { readonly [Type in Message["type"]]: fc.Arbitrary<Message> } = {

@@ -138,6 +138,7 @@ const VOTE_REJECTIONS: Readonly<Record<VoteRejection, true>> = {
   "has-leader": true,
   "already-voted": true,
   "outdated-log": true,
+  "election-in-progress": true,
   "outdated-term": true,
 };
 const isVoteRejection = (text: string): text is VoteRejection => Object.hasOwn(VOTE_REJECTIONS, text);

@@ -132,6 +132,16 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "elections-without-back-off",
+    rule: "An election has time to end, however long its flushes take (paper, 5.6).",
+    profile: "faulty",
+    edits: [
+      { file: "raft/step.ts", find: "lastIndex: log.lastIndex, hasNewVote }", replace: "lastIndex: log.lastIndex }" },
+      { file: "raft/election.ts", find: 'if (role.name === "candidate") raft.failedElections++;', replace: "" },
+      { file: "raft/election.ts", find: " * getBackOffFactor(raft)", replace: "" },
+    ],
+  },
+  {
     name: "no-check-quorum",
     rule: "A leader that has not heard from a majority within an election timeout steps down (thesis, 6.2).",
     profile: "partitioned",
