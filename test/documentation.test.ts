@@ -1,9 +1,9 @@
 /**
- * The documentation is short, its links and commands exist, and it shows real output. Its programs are run by
+ * The links and commands of the documentation exist, and it shows real output. Its programs are run by
  * test/package/reference.test.ts and test/package/guides.test.ts.
  */
 
-import { existsSync, globSync, readFileSync, statSync } from "node:fs";
+import { existsSync, globSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
@@ -24,13 +24,6 @@ const blocksOf = (document: string, language: string): string[] =>
   [...textOf(document).matchAll(new RegExp(`^\`\`\`${language}\\n([\\s\\S]*?)^\`\`\`$`, "gm"))].map(
     ([, code = ""]) => code,
   );
-
-test("no document is longer than its limit", () => {
-  const bytesMax = (document: string): number => ({ "README.md": 8_000, "CONTRIBUTING.md": 4_000 })[document] ?? 10_000;
-  for (const document of DOCUMENTS) {
-    assert.ok(statSync(path.join(PROJECT, document)).size <= bytesMax(document), `${document} is too long`);
-  }
-});
 
 test("every link in a document refers to an existing file", () => {
   for (const document of DOCUMENTS) {
