@@ -2,79 +2,115 @@
 
 import { ConclaveError } from "./errors.ts";
 
-type TypeName<Value> = Value extends string
-  ? "string"
-  : Value extends number
-    ? "number"
-    : Value extends boolean
-      ? "boolean"
-      : Value extends null
-        ? "null"
-        : Value extends AbortSignal
-          ? "AbortSignal"
-          : Value extends readonly (infer Item)[]
-            ? `${Item extends string ? "string" : Item extends number ? "number" : "object"}[]`
-            : Value extends CallableFunction | NewableFunction
-              ? "function"
-              : "object";
+interface TypesByName {
+  string: string;
+  number: number;
+  boolean: boolean;
+  null: null;
+  function: CallableFunction | NewableFunction;
+  AbortSignal: AbortSignal;
+  Promise: Promise<unknown>;
+  "string[]": readonly string[];
+  "number[]": readonly number[];
+  "object[]": readonly object[];
+}
 
-/** `unknown` accepts every value: it is for data, and for options that the function checks itself. */
-type OptionType<Value> = "unknown" | TypeName<Value> | `${TypeName<Value>} or ${TypeName<Value>}`;
+type NameIn<Value> = { [Name in keyof TypesByName]: Value extends TypesByName[Name] ? Name : never }[keyof TypesByName];
+type TypeName<Value> = Value extends unknown ? ([NameIn<Value>] extends [never] ? "object" : NameIn<Value>) : never;
+
+/** `unknown` accepts every value. It is for data of the program. */
+type OptionType<Value> = unknown extends Value
+  ? "unknown"
+  : TypeName<Value> | `${TypeName<Value>} or ${TypeName<Value>}`;
+
+/** The allowed strings, the table of an object, or the table of the objects in an array. */
+type Structure<Value> = [Value] extends [string]
+  ? readonly Value[]
+  : [Value] extends [readonly (infer Item)[]]
+    ? { readonly "[]": OptionTypes<Item> }
+    : OptionTypes<Value>;
 
 /**
- * The type of each option, with a question mark if the option may be left out; for optional nested options, their own table.
- * The compiler rejects a table that lacks an option of `Options`.
+ * A table with the type of each option, such as `{ id: "string", ttlMs: "number?" }`. Options with a question mark or a
+ * `Structure` may be left out. The compiler rejects a table that does not match `Options`.
  */
 export type OptionTypes<Options> = {
   readonly [Name in keyof Required<Options>]: undefined extends Options[Name]
-    ? `${OptionType<Exclude<Options[Name], undefined>>}?` | NestedTypes<NonNullable<Options[Name]>>
+    ? `${OptionType<Exclude<Options[Name], undefined>>}?` | Structure<NonNullable<Options[Name]>>
     : OptionType<Options[Name]>;
 };
 
-type NestedTypes<Value> = TypeName<Value> extends "object" ? OptionTypes<Value> : never;
+type Type = string | readonly string[] | Table;
 
 interface Table {
-  readonly [name: string]: string | Table;
+  readonly [name: string]: Type;
 }
 
 /**
- * Checks that options have only known names, that none is missing, and that each has its type. Ranges are left to the function.
- * Allocates nothing for the options of calls.
+ * Checks that options have only known names, that none is missing, and that each has its type. Ranges are left to the
+ * caller. Allocates nothing for valid options without nested ones.
  *
  * @param owner the name of the function, for error messages
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
-export function checkOptions<Options>(owner: string, options: Options, types: OptionTypes<NoInfer<Options>>): void {
-  checkTable(owner, options, types as Table, "");
+export function checkOptions<Options extends object>(
+  owner: string,
+  options: Options,
+  types: OptionTypes<NoInfer<Options>>,
+): void {
+  checkTable(owner, "", options, types as Table);
 }
 
-function checkTable(owner: string, options: unknown, types: Table, prefix: string): void {
+/**
+ * Returns the error of `checkOptions` as a rejected promise, or null if the options are valid or left out. For functions
+ * that pass a promise on: `async` would add a promise to each call.
+ */
+export function rejectInvalid<Options>(
+  owner: string,
+  options: Options | undefined,
+  types: OptionTypes<NoInfer<Options>>,
+): Promise<never> | null {
+  try {
+    if (options !== undefined) checkTable(owner, "", options, types as Table);
+    return null;
+  } catch (error) {
+    return Promise.reject(error);
+  }
+}
+
+/** @param prefix the path of nested options, such as "tls." */
+function checkTable(owner: string, prefix: string, options: unknown, types: Table): void {
   if (typeOf(options) !== "object") {
     const subject = prefix === "" ? "The options" : `The option "${prefix.slice(0, -1)}"`;
-    throw invalid(`${subject} of ${owner} must be an object, not ${typeOf(options)}. ${listOf(types)}`);
+    const known = Object.keys(types).join(", ");
+    throw invalid(`${subject} of ${owner} must be an object { ${known} }, not ${typeOf(options)}.`);
   }
   const values = options as Readonly<Record<string, unknown>>;
   for (const name in values) {
     if (Object.hasOwn(types, name)) continue;
-    const nearest = nearestName(name, Object.keys(types));
-    const remedy = nearest === null ? listOf(types) : `Did you mean "${prefix}${nearest}"?`;
-    throw invalid(`Unknown option "${prefix}${name}" of ${owner}. ${remedy}`);
+    throw invalid(`Unknown option "${prefix}${name}" of ${owner}. ${suggestName(name, Object.keys(types))}`);
   }
-  for (const name in types) {
-    const value = values[name];
-    const type = types[name] ?? "";
-    if (typeof type !== "string") {
-      if (value !== undefined) checkTable(owner, value, type, `${prefix}${name}.`);
-    } else if (value === undefined) {
-      if (!type.endsWith("?")) throw invalid(`The option "${prefix}${name}" of ${owner} is missing.`);
-    } else if (!hasType(value, type)) {
-      const actual = Array.isArray(value) ? `[${[...new Set(value.map(typeOf))].join(", ")}]` : typeOf(value);
-      throw invalid(
-        `The option "${prefix}${name}" of ${owner} must have the type ${type.replace("?", "")}, not ${actual}.`,
-      );
-    }
-  }
+  for (const name in types) checkValue(owner, prefix + name, values[name], types[name] ?? "");
 }
+
+function checkValue(owner: string, name: string, value: unknown, type: Type): void {
+  if (value === undefined) {
+    if (typeof type === "string" && !type.endsWith("?")) throw invalid(`The option "${name}" of ${owner} is missing.`);
+  } else if (typeof type === "string") {
+    if (hasType(value, type)) return;
+    const actual = Array.isArray(value) ? `[${[...new Set(value.map(typeOf))].join(", ")}]` : typeOf(value);
+    throw invalid(`The option "${name}" of ${owner} must have the type ${type.replace("?", "")}, not ${actual}.`);
+  } else if (isList(type)) {
+    checkValue(owner, name, value, "string");
+    if (type.includes(value as string)) return;
+    throw invalid(`The option "${name}" of ${owner} can't be "${value}". ${suggestName(value as string, type)}`);
+  } else if ("[]" in type) {
+    checkValue(owner, name, value, "object[]");
+    for (const [i, item] of (value as unknown[]).entries()) checkValue(owner, `${name}[${i}]`, item, type["[]"]);
+  } else checkTable(owner, `${name}.`, value, type);
+}
+
+const isList: (type: Type) => type is readonly string[] = Array.isArray;
 
 function hasType(value: unknown, type: string): boolean {
   if (type.startsWith("unknown")) return true;
@@ -94,9 +130,13 @@ function typeOf(value: unknown): string {
   return value instanceof Promise ? "Promise" : "object";
 }
 
-const listOf = (types: Table): string => `The known options are ${Object.keys(types).join(", ")}.`;
-
 const invalid = (message: string): ConclaveError => new ConclaveError("INVALID_ARGUMENT", message);
+
+/** Returns a sentence with the name that was probably meant, or with all names. */
+export function suggestName(word: string, names: readonly string[]): string {
+  const nearest = nearestName(word, names);
+  return nearest === null ? `The known names are ${names.join(", ")}.` : `Did you mean "${nearest}"?`;
+}
 
 /** Returns the name that was probably meant, or null if none is similar. A beginning is enough, and case is ignored. */
 export function nearestName(word: string, names: readonly string[]): string | null {

@@ -170,10 +170,11 @@ test("the console imports only types of nodes, directories, actors and clients",
   }
 });
 
-test("the linearizability checker imports nothing else of the project", () => {
+test("the linearizability checker imports nothing of the project but the check of options", () => {
   const general = ["linearizability.ts", "history.ts", "order.ts"].map((name) => `testing/${name}`);
   for (const file of general) {
-    for (const { target } of importsOf(file)) assert.ok(general.includes(target), `${file} imports ${target}`);
+    for (const { target } of importsOf(file))
+      assert.ok([...general, "options.ts"].includes(target), `${file} imports ${target}`);
   }
 });
 

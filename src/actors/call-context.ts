@@ -1,8 +1,9 @@
 /** The first argument of a method. Collects its effects, which happen only if the method returns. */
 
-import type { CallOptions } from "../client/options.ts";
+import { CALL_OPTIONS, type CallOptions } from "../client/options.ts";
 import { encodeValue } from "../codec/value-codec.ts";
 import { ConclaveError } from "../errors.ts";
+import { checkOptions } from "../options.ts";
 import type { ActorTimer } from "../recipes/actors/state.ts";
 import type { Actor, ActorClient, ActorContext } from "./definition.ts";
 
@@ -106,8 +107,10 @@ export class CallContext implements ActorContext<object> {
     this.#isDestroyed = true;
   };
 
-  readonly actor = <State, M>(definition: Actor<State, M>, id: string, options: CallOptions = {}): ActorClient<M> =>
-    this.#options.getActor(definition, id, options);
+  readonly actor = <State, M>(definition: Actor<State, M>, id: string, options: CallOptions = {}): ActorClient<M> => {
+    checkOptions("actor", options, CALL_OPTIONS);
+    return this.#options.getActor(definition, id, options);
+  };
 
   /** From now on, effects throw. */
   end(): void {

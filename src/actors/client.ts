@@ -3,8 +3,9 @@
 import { invalidArgument } from "../client/errors.ts";
 import type { ClientOf } from "../client/machine-client.ts";
 import type { CallOptions } from "../client/options.ts";
-import type { SubscribeOptions, Subscription } from "../client/topics.ts";
+import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../client/topics.ts";
 import { decodeUntrusted } from "../codec/value-codec.ts";
+import { checkOptions } from "../options.ts";
 import { TOPIC_LENGTH_MAX } from "../protocol/topics.ts";
 import type { actors } from "../recipes/actors/machine.ts";
 import { splitName } from "../recipes/actors/state.ts";
@@ -80,6 +81,7 @@ export class Actors {
     onMessage: (message: unknown) => void,
     options: SubscribeOptions = {},
   ): Promise<Subscription> {
+    checkOptions("actor.subscribe", options, SUBSCRIBE_OPTIONS);
     const [type, id] = splitName(name);
     const { onGap, signal } = options;
     const subscription = await this.messenger.subscribe<unknown>(

@@ -3,6 +3,7 @@
 import type { CallOptions } from "../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../client/topics.ts";
 import { ConclaveError } from "../errors.ts";
+import { checkOptions, type OptionTypes } from "../options.ts";
 
 /**
  * Defines a type of virtual actors. Each actor of the type has an id and a state of its own. It runs in one process at a time.
@@ -31,6 +32,7 @@ import { ConclaveError } from "../errors.ts";
 export function actor<State extends object, M extends ActorMethods<State>>(
   options: ActorOptions<State, M>,
 ): Actor<State, M> {
+  checkOptions<AnyActor>("actor", options, ACTOR_OPTIONS);
   const { name, version = 1, methods, interleave = [], idleAfterMs = 1 } = options;
   const invalid = (why: string): ConclaveError =>
     new ConclaveError("INVALID_ARGUMENT", `The type of actors "${name}" ${why}.`);
@@ -171,6 +173,17 @@ export type AnyActor = Omit<
   readonly state: () => object;
   readonly upgrade?: (old: never, version: number) => object;
   readonly interleave?: readonly string[];
+};
+
+export const ACTOR_OPTIONS: OptionTypes<AnyActor> = {
+  name: "string",
+  version: "number?",
+  state: "function",
+  upgrade: "function?",
+  methods: "object",
+  interleave: "string[]?",
+  idleAfterMs: "number?",
+  prefer: "string?",
 };
 
 /**

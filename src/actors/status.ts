@@ -1,7 +1,8 @@
 /** Lists saved actors, and asks the processes that run actors what these do. */
 
 import type { ClientOf } from "../client/machine-client.ts";
-import type { ReadOptions } from "../client/options.ts";
+import { READ_OPTIONS, type ReadOptions } from "../client/options.ts";
+import { checkOptions } from "../options.ts";
 import type { actors } from "../recipes/actors/machine.ts";
 import { SLOTS } from "../recipes/actors/state.ts";
 import type { ClientEnvironment } from "../runtime/environment.ts";
@@ -74,6 +75,7 @@ const BUSIEST_MAX = 100;
 
 export const actorsStatus = ({ environment, messenger, machine }: ActorsStatusOptions): ActorsStatus => ({
   async *list({ name }, options = {}) {
+    checkOptions("actors.list", options, READ_OPTIONS);
     for (let slot = 0; slot < SLOTS; slot++) {
       for (let skip = 0, more = true; more; ) {
         const page = await machine().list({ name: `${name}/`, slot, skip }, options);
@@ -85,6 +87,7 @@ export const actorsStatus = ({ environment, messenger, machine }: ActorsStatusOp
   },
 
   status: async (options = {}) => {
+    checkOptions("actors.status", options, READ_OPTIONS);
     const hosts = await machine().hosts(undefined, options);
     const own = environment.random.id();
     const answers: StatusAnswer[] = [];

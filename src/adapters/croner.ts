@@ -13,9 +13,11 @@
 
 import { invalidArgument } from "../client/errors.ts";
 import type { Client } from "../connect/index.ts";
+import { checkOptions } from "../options.ts";
 import {
   canHaveMissed,
   isIntervalDue,
+  ONE_PROCESS_OPTIONS,
   type OneProcessOptions,
   ScheduledJob,
   type ScheduledRun,
@@ -75,6 +77,7 @@ export function runInOneProcess<Job extends CronerJob>(
   run: (job: Job, context: Job["options"]["context"], scheduled: ScheduledRun) => unknown,
   options: OneProcessOptions = {},
 ): Job {
+  checkOptions("runInOneProcess", options, ONE_PROCESS_OPTIONS);
   const { name } = job;
   if (name === undefined) throw invalidArgument("A job that runs in one process needs a name.");
   const { context, interval = 0, protect } = job.options;

@@ -11,6 +11,7 @@
  */
 
 import type { Client } from "../connect/index.ts";
+import { checkOptions } from "../options.ts";
 import { rateWindows, type Window } from "../recipes/rate-limiter/windows.ts";
 import { standardClock } from "../runtime/clock.ts";
 
@@ -40,7 +41,9 @@ export class RateLimitStore {
   #windowMs = 60_000;
 
   /** @param options.prefix stores with the same prefix share their counters. Default "express-rate-limit" */
-  constructor(client: Client, { prefix = "express-rate-limit" }: { readonly prefix?: string } = {}) {
+  constructor(client: Client, options: { readonly prefix?: string } = {}) {
+    checkOptions("RateLimitStore", options, { prefix: "string?" });
+    const { prefix = "express-rate-limit" } = options;
     this.#client = client;
     this.prefix = prefix;
   }

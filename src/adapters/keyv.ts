@@ -12,6 +12,7 @@
 
 import type { Client } from "../connect/index.ts";
 import { ConclaveError, hasCode } from "../errors.ts";
+import { checkOptions } from "../options.ts";
 import { caches } from "../recipes/cache/machine.ts";
 
 /**
@@ -55,7 +56,9 @@ export class KeyvStore {
   #instanceCount = 0;
   #hasSeveralNamespaces = false;
 
-  constructor(client: Client, { space = "keyv" }: KeyvStoreOptions = {}) {
+  constructor(client: Client, options: KeyvStoreOptions = {}) {
+    checkOptions("keyvStore", options, { space: "string?" });
+    const { space = "keyv" } = options;
     this.#client = client;
     this.#space = space;
     // Keyv has an `iterator` only for stores whose URL contains the name of one that it knows, such as etcd.

@@ -13,10 +13,12 @@
 
 import { invalidArgument } from "../client/errors.ts";
 import type { Client } from "../connect/index.ts";
+import { checkOptions } from "../options.ts";
 import {
   canHaveMissed,
   findLatest,
   isIntervalDue,
+  ONE_PROCESS_OPTIONS,
   type OneProcessOptions,
   ScheduledJob,
   type ScheduledRun,
@@ -109,7 +111,9 @@ class OneProcessModule {}
  * const imports = [ScheduleModule.forRoot(), oneProcessModule({ client, registry: SchedulerRegistry })];
  * ```
  */
-export function oneProcessModule({ client, registry }: OneProcessModuleOptions): NestModule {
+export function oneProcessModule(options: OneProcessModuleOptions): NestModule {
+  checkOptions("oneProcessModule", options, { client: "object or Promise", registry: "function" });
+  const { client, registry } = options;
   const useFactory = async (jobs: NestRegistry) => new OneProcessScheduler(await client, jobs);
   const provider = { provide: OneProcessScheduler, inject: [registry], useFactory };
   return { module: OneProcessModule, global: true, providers: [provider], exports: [OneProcessScheduler] };
@@ -160,9 +164,9 @@ const metadata = Reflect as unknown as {
  *
  * @throws ConclaveError `INVALID_ARGUMENT` if the method has neither `@Cron` nor `@Interval`
  */
-export const InOneProcess =
-  (options: OneProcessOptions = {}): MethodDecorator =>
-  (prototype, key, descriptor) => {
+export const InOneProcess = (options: OneProcessOptions = {}): MethodDecorator => {
+  checkOptions("InOneProcess", options, ONE_PROCESS_OPTIONS);
+  return (prototype, key, descriptor) => {
     const method = descriptor.value as Method;
     const title = `${prototype.constructor.name}.${String(key)}`;
     const cron = metadata.getMetadata(CRON, method) as CronOptions | undefined;
@@ -191,6 +195,7 @@ export const InOneProcess =
     const property = { key: SCHEDULER, type: OneProcessScheduler };
     metadata.defineMetadata(INJECTED, [...others, property], prototype.constructor);
   };
+};
 
 /** Makes the runs of one application. */
 class OneProcessScheduler {

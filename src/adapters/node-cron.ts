@@ -15,7 +15,14 @@
 import { invalidArgument } from "../client/errors.ts";
 import type { Client } from "../connect/index.ts";
 import { ConclaveError } from "../errors.ts";
-import { findLatest, type OneProcessOptions, ScheduledJob, type ScheduledRun } from "../recipes/schedule/client.ts";
+import { checkOptions } from "../options.ts";
+import {
+  findLatest,
+  ONE_PROCESS_OPTIONS,
+  type OneProcessOptions,
+  ScheduledJob,
+  type ScheduledRun,
+} from "../recipes/schedule/client.ts";
 import { standardClock, toDate } from "../runtime/clock.ts";
 
 export type { OneProcessOptions } from "../recipes/schedule/client.ts";
@@ -101,6 +108,7 @@ const KEY = /^(.+):(\d{4}-\d\d-\d\dT[\d:.]+Z)$/s;
  * ```
  */
 export function cronCoordinator(client: Client, options: CronCoordinatorOptions = {}): CronCoordinator {
+  checkOptions("cronCoordinator", options, { ...ONE_PROCESS_OPTIONS, noOverlap: "boolean?" });
   const tasks = new Map<string, CoordinatedTask>();
   const getTask = (name: string): CoordinatedTask => {
     const task = tasks.get(name) ?? new CoordinatedTask(client, name, options);

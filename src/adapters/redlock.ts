@@ -14,9 +14,11 @@
  */
 
 import { EventEmitter } from "node:events";
+import { invalidArgument } from "../client/errors.ts";
 import { sleep } from "../client/sleep.ts";
 import type { Client } from "../connect/index.ts";
 import { hasCode, messageOf } from "../errors.ts";
+import { checkOptions, type OptionTypes } from "../options.ts";
 import type { LockBackend } from "../recipes/lock/backend.ts";
 import { lockKey } from "../recipes/lock/client.ts";
 import type { LockOwner } from "../recipes/lock/machine.ts";
@@ -47,6 +49,14 @@ export interface Settings {
   /** `using` extends its lock when fewer milliseconds than these are left. Default 500. */
   readonly automaticExtensionThreshold: number;
 }
+
+const SETTINGS: OptionTypes<Partial<Settings>> = {
+  driftFactor: "number?",
+  retryCount: "number?",
+  retryDelay: "number?",
+  retryJitter: "number?",
+  automaticExtensionThreshold: "number?",
+};
 
 /**
  * The signal that `using` passes to its routine. It is aborted before another process can hold the lock.
@@ -205,9 +215,14 @@ export class Redlock extends EventEmitter {
   readonly settings: Settings;
   readonly #client: LockClient;
 
-  /** @param client a client of Conclave, or of `conclave/etcd` */
-  constructor(client: LockClient, settings: Partial<Settings> = {}) {
+  /**
+   * @param client a client of Conclave, or of `conclave/etcd`
+   * @param scripts not supported: in the package `redlock`, it replaces the Lua scripts that Redis runs
+   */
+  constructor(client: LockClient, settings: Partial<Settings> = {}, scripts?: never) {
     super();
+    if (scripts !== undefined)
+      throw invalidArgument("Redlock does not support the scripts of Redis. Remove the third argument.");
     this.on("error", () => {}); // Without a listener, `emit` would throw the error.
     if (client?.lockBackend === undefined) throw new TypeError("Pass one client of Conclave, not an array.");
     this.#client = client;
@@ -257,6 +272,7 @@ export class Redlock extends EventEmitter {
 
   /** Releases a lock. @throws ExecutionError if it has expired, or the cluster can't be reached */
   async release(lock: Lock, settings: Partial<Settings> = {}): Promise<void> {
+    checkOptions("Redlock", settings, SETTINGS); // Before the lock counts as released.
     const { expiresAtMs } = lock;
     lock.expiration = 0;
     lock.expiresAtMs = 0;
@@ -386,8 +402,9 @@ type Routine<T> = (signal: RedlockAbortSignal, context: { readonly lock: Lock })
 /** The lock has expired, so that further attempts are useless. */
 class LostError extends ResourceLockedError {}
 
-/** Overrides settings with those that are defined. */
+/** Overrides settings with those that are defined. @throws ConclaveError `INVALID_ARGUMENT` */
 function merge(settings: Settings, others: Partial<Settings>): Settings {
+  checkOptions("Redlock", others, SETTINGS);
   return { ...settings, ...Object.fromEntries(Object.entries(others).filter(([, value]) => value !== undefined)) };
 }
 

@@ -14,6 +14,7 @@
  */
 
 import type { Client } from "../connect/index.ts";
+import { checkOptions } from "../options.ts";
 import { extendAdapter, findLocalAdapter, type Namespace } from "./socket.io/cluster-adapter.ts";
 import { ServerGroup, type ServerGroupOptions } from "./socket.io/server-group.ts";
 
@@ -60,6 +61,7 @@ export interface AdapterOptions {
  * ```
  */
 export function createAdapter(client: Client, options: AdapterOptions = {}): (namespace: object) => never {
+  checkOptions("createAdapter", options, { name: "string?", timeoutMs: "number?" });
   const { name = "socket.io", timeoutMs = TIMEOUT_MS } = options;
   const groups = new WeakMap<object, ServerGroup>();
   let ClusterAdapter: ReturnType<typeof extendAdapter> | undefined;

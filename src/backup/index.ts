@@ -1,9 +1,11 @@
 /** Backups: the whole content of a cluster in a file. */
 
+import { BACKUP_OPTIONS, RESTORE_OPTIONS } from "../client/options.ts";
 import type { BackupOptions, BackupPart, ClusterAdmin, RestoreOptions } from "../connect/index.ts";
 import { ConclaveError, hasCode, messageOf } from "../errors.ts";
 import { KeyValueMachine } from "../key-value/machine.ts";
 import { Machines, machinePieces, readSettings } from "../machine/index.ts";
+import { checkOptions } from "../options.ts";
 import { RECIPES } from "../recipes/machines.ts";
 import type { Disk, DiskFile } from "../runtime/environment.ts";
 import { realEnvironment } from "../runtime/real-environment.ts";
@@ -38,8 +40,10 @@ interface DiskOption {
 export async function saveBackup(
   client: { readonly cluster: Pick<ClusterAdmin, "backup"> },
   path: string,
-  { disk = realEnvironment.disk, ...options }: BackupOptions & DiskOption = {},
+  given: BackupOptions & DiskOption = {},
 ): Promise<VerifiedBackup> {
+  checkOptions("saveBackup", given, { ...BACKUP_OPTIONS, disk: "object?" });
+  const { disk = realEnvironment.disk, ...options } = given;
   const temporary = `${path}.new`;
   try {
     await removeIfExists(disk, temporary);
@@ -74,14 +78,17 @@ export async function saveBackup(
 export async function restoreBackup(
   client: { readonly cluster: Pick<ClusterAdmin, "restore" | "revokeKey"> },
   path: string,
-  { disk = realEnvironment.disk, ...options }: RestoreOptions & DiskOption = {},
+  given: RestoreOptions & DiskOption = {},
 ): Promise<VerifiedBackup> {
+  checkOptions("restoreBackup", given, { ...RESTORE_OPTIONS, disk: "object?" });
+  const { disk = realEnvironment.disk, ...options } = given;
   const verified = await verifyBackup(disk, path);
   const { elapsedMs, revokedKeys } = await readSettings(readBackup(disk, path)).catch((error: unknown) => {
     throw toCorruptError(path, error);
   });
+  const { force: _force, elapsedMs: _elapsedMs, ...callOptions } = options;
   // The new cluster may have the key from which these were derived.
-  for (const id of revokedKeys) await client.cluster.revokeKey(id, options);
+  for (const id of revokedKeys) await client.cluster.revokeKey(id, callOptions);
   await client.cluster.restore(piecesOf(disk, path, verified.index), { elapsedMs, ...options });
   return verified;
 }

@@ -2,13 +2,23 @@
 
 import { normalUrl } from "../actor/index.ts";
 import { ConclaveError, type ErrorCode, hasCode, retryAfterMs } from "../errors.ts";
+import { checkOptions, type OptionTypes, suggestName } from "../options.ts";
 import type { MembershipChange, MemberView, NodeAnswer, NodeMessage, NodeStatus } from "../protocol/node.ts";
 import type { ClientEnvironment } from "../runtime/environment.ts";
 import type { BackupPart, Backups } from "./backups.ts";
 import { type CallStart, Calls, OpenCall } from "./call.ts";
-import { closedError, invalidResponse, isTemporaryRejection, toConclaveError } from "./errors.ts";
+import { closedError, invalidArgument, invalidResponse, isTemporaryRejection, toConclaveError } from "./errors.ts";
 import type { ConnectedLeader, LeaderTracker } from "./leader-tracker.ts";
-import { type BackupOptions, backOffMs, type CallOptions, RETRY_DELAY_MS, type RestoreOptions } from "./options.ts";
+import {
+  BACKUP_OPTIONS,
+  type BackupOptions,
+  backOffMs,
+  CALL_OPTIONS,
+  type CallOptions,
+  RESTORE_OPTIONS,
+  RETRY_DELAY_MS,
+  type RestoreOptions,
+} from "./options.ts";
 import type { Restorations } from "./restorations.ts";
 import { sleep } from "./sleep.ts";
 
@@ -103,6 +113,7 @@ export class ClusterAdmin {
    * ```
    */
   async members(options: CallOptions = {}): Promise<readonly MemberView[]> {
+    checkOptions("cluster.members", options, CALL_OPTIONS);
     const answer = await this.#send({ type: "members" }, options);
     if (answer.type !== "members") throw invalidResponse();
     this.#options.leaderTracker.addMembers(answer.members);
@@ -123,6 +134,8 @@ export class ClusterAdmin {
    * @throws ConclaveError `CHANGE_IN_PROGRESS`, `INVALID_ARGUMENT`, `UNKNOWN_OUTCOME`
    */
   async change(changes: readonly MembershipChange[], options: CallOptions = {}): Promise<void> {
+    checkOptions("cluster.change", options, CALL_OPTIONS);
+    checkChanges(changes);
     await this.#send({ type: "change", changes: [...changes] }, options);
   }
 
@@ -139,6 +152,7 @@ export class ClusterAdmin {
    * @throws ConclaveError `TRANSFER_FAILED` if the other node has not become the leader within an election timeout
    */
   async transferLeadership(to: string | null = null, options: CallOptions = {}): Promise<void> {
+    checkOptions("cluster.transferLeadership", options, CALL_OPTIONS);
     await this.#send({ type: "transfer", to }, options);
   }
 
@@ -186,6 +200,7 @@ export class ClusterAdmin {
    * ```
    */
   async compareStates(options: CallOptions = {}): Promise<void> {
+    checkOptions("cluster.compareStates", options, CALL_OPTIONS);
     await this.#send({ type: "compare" }, options);
   }
 
@@ -199,6 +214,7 @@ export class ClusterAdmin {
    * ```
    */
   async revokeKey(id: string, options: CallOptions = {}): Promise<void> {
+    checkOptions("cluster.revokeKey", options, CALL_OPTIONS);
     await this.#send({ type: "revoke-key", id }, options);
   }
 
@@ -218,6 +234,7 @@ export class ClusterAdmin {
    * `TIMEOUT`, `NO_LEADER`, `ABORTED`, `CLOSED`
    */
   backup(options: BackupOptions = {}): AsyncIterable<BackupPart> {
+    checkOptions("cluster.backup", options, BACKUP_OPTIONS);
     return this.#options.backups.read(options);
   }
 
@@ -239,10 +256,10 @@ export class ClusterAdmin {
    * @throws ConclaveError `NOT_EMPTY`, `RESTORE_ABANDONED`, `DATA_CORRUPT` if the snapshot is of another state machine; and any
    * error of `pieces`. Unless the code is `UNKNOWN_OUTCOME`, nothing was changed
    */
-  restore(pieces: AsyncIterable<Uint8Array> | Iterable<Uint8Array>, options: RestoreOptions = {}): Promise<void> {
-    return this.#closing.signal.aborted
-      ? Promise.reject(closedError())
-      : this.#options.restorations.restore(pieces, options);
+  async restore(pieces: AsyncIterable<Uint8Array> | Iterable<Uint8Array>, options: RestoreOptions = {}): Promise<void> {
+    checkOptions("cluster.restore", options, RESTORE_OPTIONS);
+    if (this.#closing.signal.aborted) throw closedError();
+    await this.#options.restorations.restore(pieces, options);
   }
 
   /**
@@ -329,3 +346,26 @@ const unknownOutcome = (cause: ConclaveError): ConclaveError =>
     `The request may or may not have taken effect: ${cause.message} Check the members and the leader.`,
     { cause },
   );
+
+const CHANGE_OPTIONS: { readonly [Change in MembershipChange as Change["type"]]: OptionTypes<Change> } = {
+  add: { type: "string", id: "string", url: "string", votes: "boolean", priority: "number" },
+  remove: { type: "string", id: "string" },
+  promote: { type: "string", id: "string" },
+  demote: { type: "string", id: "string" },
+  replace: { type: "string", id: "string", by: "string", url: "string" },
+  "set-priority": { type: "string", id: "string", priority: "number" },
+};
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+function checkChanges(changes: readonly MembershipChange[]): void {
+  checkOptions("cluster.change", { changes }, { changes: "object[]" });
+  for (const change of changes) {
+    const { type } = change;
+    if (!Object.hasOwn(CHANGE_OPTIONS, type)) {
+      throw invalidArgument(
+        `Unknown type "${type}" of a change. ${suggestName(`${type}`, Object.keys(CHANGE_OPTIONS))}`,
+      );
+    }
+    checkOptions(`the change "${type}"`, change, CHANGE_OPTIONS[type]);
+  }
+}

@@ -3,6 +3,7 @@
 import { decodeValue } from "../codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../errors.ts";
 import { type AnyMachine, type Machine, type MethodsOf, Rejection, validateArgs } from "../machine/typed/definition.ts";
+import { checkOptions, type OptionTypes } from "../options.ts";
 import {
   decodeCallResult,
   decodeTypedChanges,
@@ -14,7 +15,14 @@ import {
 import type { ClientEnvironment } from "../runtime/environment.ts";
 import { invalidArgument } from "./errors.ts";
 import { MachineGate } from "./machine-gate.ts";
-import type { CallOptions, ReadOptions, WatchOptions } from "./options.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  READ_OPTIONS,
+  type ReadOptions,
+  WATCH_OPTIONS,
+  type WatchOptions,
+} from "./options.ts";
 import type { StateMachineClient } from "./state-machine-client.ts";
 import type { WatchPage, WatchSource } from "./watches.ts";
 
@@ -71,6 +79,8 @@ export interface ChangesOptions extends WatchOptions {
   /** Only changes that were emitted for this topic. */
   readonly topic?: string;
 }
+
+const CHANGES_OPTIONS: OptionTypes<ChangesOptions> = { ...WATCH_OPTIONS, topic: "string?" };
 
 /**
  * The client of a machine, as returned by `client.machine`.
@@ -133,24 +143,30 @@ export function machineClient(
   };
   const methods = new Map<string, unknown>();
   for (const method of Object.keys(machine.commands)) {
+    const owner = `${name}.${method}`;
     methods.set(method, (args: unknown, callOptions: CallOptions = {}) =>
       rejectIfThrown(() => {
+        checkOptions(owner, callOptions, CALL_OPTIONS);
         const bytes = encode("command", method, args);
         return gate.pass(method, callOptions, (rest) => client.submit(bytes, decodeResult, rest));
       }),
     );
   }
   for (const method of Object.keys(machine.queries ?? {})) {
+    const owner = `${name}.${method}`;
     methods.set(method, (args: unknown, readOptions: ReadOptions = {}) =>
       rejectIfThrown(() => {
+        checkOptions(owner, readOptions, READ_OPTIONS);
         const bytes = encode("query", method, args);
         return gate.pass(method, readOptions, (rest) => client.query(bytes, rest).then(decodeResult));
       }),
     );
   }
-  methods.set("changes", ({ topic, ...watchOptions }: ChangesOptions = {}) =>
-    client.watch(topic === undefined ? allChanges : changesOf(machine, topic), watchOptions),
-  );
+  methods.set("changes", (given: ChangesOptions = {}) => {
+    checkOptions(`${name}.changes`, given, CHANGES_OPTIONS);
+    const { topic, ...watchOptions } = given;
+    return client.watch(topic === undefined ? allChanges : changesOf(machine, topic), watchOptions);
+  });
   return { methods: Object.freeze(Object.fromEntries(methods)), close: () => gate.close() };
 }
 

@@ -1,5 +1,6 @@
 /** Options of `connect` and of every call. */
 
+import type { OptionTypes } from "../options.ts";
 import type { Consistency } from "../protocol/node.ts";
 import type { ClientEnvironment, Random } from "../runtime/environment.ts";
 import type { TlsFiles } from "../security/encryption.ts";
@@ -66,6 +67,11 @@ export interface CallOptions {
   readonly signal?: AbortSignal;
 }
 
+/** The options of calls that wait without a deadline. */
+export const SIGNAL_OPTIONS: OptionTypes<Pick<CallOptions, "signal">> = { signal: "AbortSignal?" };
+
+export const CALL_OPTIONS: OptionTypes<CallOptions> = { timeoutMs: "number?", signal: "AbortSignal?" };
+
 /**
  * Options of every read.
  *
@@ -84,6 +90,12 @@ export interface ReadOptions extends CallOptions {
   readonly node?: string;
 }
 
+export const READ_OPTIONS: OptionTypes<ReadOptions> = {
+  ...CALL_OPTIONS,
+  consistency: ["linearizable", "lease", "stale"],
+  node: "string?",
+};
+
 /**
  * Options of `list`.
  *
@@ -101,6 +113,8 @@ export interface ListOptions extends ReadOptions {
   /** Returns only keys after this one: the last key of the page before. */
   readonly after?: string;
 }
+
+export const LIST_OPTIONS: OptionTypes<ListOptions> = { ...READ_OPTIONS, limit: "number?", after: "string?" };
 
 /**
  * Options of `watch`.
@@ -126,6 +140,12 @@ export interface WatchOptions {
   readonly node?: string;
 }
 
+export const WATCH_OPTIONS: OptionTypes<WatchOptions> = {
+  fromRevision: "number?",
+  signal: "AbortSignal?",
+  node: "string?",
+};
+
 /**
  * Options of backups.
  *
@@ -145,6 +165,8 @@ export interface BackupOptions {
   /** Ends the backup with `ABORTED`. */
   readonly signal?: AbortSignal;
 }
+
+export const BACKUP_OPTIONS: OptionTypes<BackupOptions> = { ...CALL_OPTIONS, node: "string?" };
 
 /**
  * Options of restoring a backup.
@@ -171,6 +193,12 @@ export interface RestoreOptions {
   /** Cancels the restoration: with `UNKNOWN_OUTCOME` if the last step was sent, otherwise nothing was changed. */
   readonly signal?: AbortSignal;
 }
+
+export const RESTORE_OPTIONS: OptionTypes<RestoreOptions> = {
+  ...CALL_OPTIONS,
+  force: "boolean?",
+  elapsedMs: "number?",
+};
 
 /** Requests without a response for this time are lost, whatever the deadlines of their calls. */
 export const ASK_TIMEOUT_MS = 60_000;

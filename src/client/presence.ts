@@ -3,13 +3,14 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { decodeUntrusted } from "../codec/value-codec.ts";
+import type { OptionTypes } from "../options.ts";
 import type { TopicNotification } from "../protocol/topics.ts";
 import { onAbort } from "../runtime/abort.ts";
 import { Alarm } from "../runtime/alarm.ts";
 import type { ClientEnvironment } from "../runtime/environment.ts";
 import { callListener } from "./call-listener.ts";
 import { abortedError } from "./errors.ts";
-import type { CallOptions } from "./options.ts";
+import { CALL_OPTIONS, type CallOptions } from "./options.ts";
 import type { RequestFields, TopicRequests } from "./topic-requests.ts";
 
 /**
@@ -65,6 +66,12 @@ export interface PresenceOptions extends CallOptions {
   /** Leaves the topic. If `presence` has not resolved yet, it fails with `ABORTED`. */
   readonly signal?: AbortSignal;
 }
+
+export const PRESENCE_OPTIONS: OptionTypes<PresenceOptions> = {
+  ...CALL_OPTIONS,
+  value: "unknown?",
+  onChange: "function?",
+};
 
 /**
  * The members of a topic, as returned by `presence`.

@@ -5,6 +5,7 @@
 import type { ActorSystem, Peer } from "../actor/index.ts";
 import { decodeUntrusted, encodeValue } from "../codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../errors.ts";
+import type { OptionTypes } from "../options.ts";
 import {
   MEMBER_BYTES_MAX,
   subscriberProtocol,
@@ -16,7 +17,7 @@ import { onAbort } from "../runtime/abort.ts";
 import type { Timer } from "../runtime/environment.ts";
 import { callListener } from "./call-listener.ts";
 import { abortedError, invalidArgument } from "./errors.ts";
-import type { CallOptions } from "./options.ts";
+import { CALL_OPTIONS, type CallOptions } from "./options.ts";
 import { MemberLists, type Presence, type PresenceOptions } from "./presence.ts";
 import { TopicRequests, type TopicRequestsOptions } from "./topic-requests.ts";
 
@@ -40,6 +41,8 @@ export interface SubscribeOptions extends CallOptions {
    */
   readonly onGap?: () => void;
 }
+
+export const SUBSCRIBE_OPTIONS: OptionTypes<SubscribeOptions> = { ...CALL_OPTIONS, onGap: "function?" };
 
 /**
  * A subscription, as returned by `subscribe`.

@@ -65,7 +65,8 @@ function describeReadError(error: unknown): string {
 export function parseConfig(json: unknown, source: string): Config {
   const result = v.safeParse(configSchema, json);
   if (!result.success) {
-    const [issue] = result.issues;
+    // A misspelt key explains why another one is missing.
+    const issue = result.issues.find(({ expected }) => expected === "never") ?? result.issues[0];
     throw invalid(source, `${fieldOf(issue)}: ${describeIssue(issue)}`);
   }
   const problem = findProblem(result.output);
@@ -87,7 +88,7 @@ function fieldOf(issue: Issue): string {
 
 function describeIssue(issue: Issue): string {
   if (issue.kind === "validation") return `${issue.message}, not ${issue.received}`;
-  if (issue.expected === "never") return "unknown key: remove it, or check its spelling";
+  if (issue.expected === "never") return `unknown key: remove it, or check its spelling. ${issue.message}`;
   if (issue.received === "undefined") return "this is missing: add it";
   return `must be of type ${issue.expected ?? "unknown"}, not ${issue.received}`;
 }

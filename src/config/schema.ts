@@ -2,6 +2,11 @@
 
 import * as v from "valibot";
 import { DEFAULT_LIMITS, findLowLimit, type Limits } from "../limits.ts";
+import { suggestName } from "../options.ts";
+
+/** An object without unknown keys. The message for one suggests the key that was meant. */
+const object = <const Entries extends v.ObjectEntries>(entries: Entries) =>
+  v.strictObject(entries, ({ input }) => (typeof input === "string" ? suggestName(input, Object.keys(entries)) : ""));
 
 const positive = v.pipe(v.number(), v.integer("must be a whole number"), v.minValue(1, "must be at least 1"));
 
@@ -27,23 +32,23 @@ const priority = v.pipe(
   v.description("Leadership moves to the node with the highest priority. The default is 0."),
 );
 
-const limits = v.strictObject(
+const limits = object(
   Object.fromEntries(
     Object.entries(DEFAULT_LIMITS).map(([key, value]) => [key, v.optional(positive, value)]),
   ) as Record<keyof Limits, v.OptionalSchema<typeof positive, number>>,
 );
 
-export const configSchema = v.strictObject({
+export const configSchema = object({
   $schema: v.optional(v.string()),
   cluster: v.pipe(name, v.description("The name of the cluster. Processes of different clusters reject each other.")),
   directories: v.pipe(
-    v.optional(v.array(v.strictObject({ url, host: v.optional(host), node: v.optional(name) })), []),
+    v.optional(v.array(object({ url, host: v.optional(host), node: v.optional(name) })), []),
     v.description(
       "The directories, through which clients find the nodes. Optional. With `node`, a directory runs in the process of that node.",
     ),
   ),
   nodes: v.pipe(
-    v.array(v.strictObject({ id: name, url, host: v.optional(host), priority: v.optional(priority) })),
+    v.array(object({ id: name, url, host: v.optional(host), priority: v.optional(priority) })),
     v.minLength(1, "must have at least one node"),
     v.maxLength(31, "must have at most 31 nodes: more make a cluster slower, not safer"),
     v.description("The initial members of the cluster. `host` is the host to bind, by default that of the URL."),

@@ -3,22 +3,37 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { closableIterator } from "../client/closable-iterator.ts";
-import type { CallOptions, ListOptions, ReadOptions, WatchOptions } from "../client/options.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  LIST_OPTIONS,
+  type ListOptions,
+  READ_OPTIONS,
+  type ReadOptions,
+  SIGNAL_OPTIONS,
+  WATCH_OPTIONS,
+  type WatchOptions,
+} from "../client/options.ts";
 import type { KeyValueStore } from "../key-value/client.ts";
 import type { Change, Expected, KeyValueEntry, KeyValuePage, KeyValueResults, Value } from "../key-value/payloads.ts";
 import type { Transaction, TransactionOperation, TransactionResult } from "../key-value/transactions.ts";
+import { checkOptions, rejectInvalid } from "../options.ts";
 import { type Counter, counter } from "../recipes/counter/client.ts";
 import type { LeaseBackend } from "../recipes/lease/backend.ts";
-import { type Lease, type LeasedKeys, type LeaseOptions, Leases } from "../recipes/lease/client.ts";
+import { LEASE_OPTIONS, type Lease, type LeasedKeys, type LeaseOptions, Leases } from "../recipes/lease/client.ts";
 import type { ElectedLeader, LockBackend } from "../recipes/lock/backend.ts";
 import {
+  ELECT_OPTIONS,
   type ElectOptions,
   type LeaderContext,
   type Leadership,
+  LOCK_OPTIONS,
   type Lock,
   type LockOptions,
   Locks,
+  SEMAPHORE_OPTIONS,
   type SemaphoreOptions,
+  TRY_LOCK_OPTIONS,
 } from "../recipes/lock/client.ts";
 import {
   type Instance,
@@ -71,7 +86,7 @@ export abstract class BaseClient implements KeyValueStore {
    * ```
    */
   get(key: string, options?: ReadOptions): Promise<KeyValueEntry | null> {
-    return this.#store.get(key, options);
+    return rejectInvalid("get", options, READ_OPTIONS) ?? this.#store.get(key, options);
   }
 
   /**
@@ -84,7 +99,7 @@ export abstract class BaseClient implements KeyValueStore {
    * ```
    */
   list(prefix: string, options?: ListOptions): Promise<KeyValuePage> {
-    return this.#store.list(prefix, options);
+    return rejectInvalid("list", options, LIST_OPTIONS) ?? this.#store.list(prefix, options);
   }
 
   /**
@@ -99,7 +114,7 @@ export abstract class BaseClient implements KeyValueStore {
    * @throws ConclaveError see `ERROR_CODES`
    */
   put(key: string, value: Value, options?: CallOptions): Promise<KeyValueResults["put"]> {
-    return this.#store.put(key, value, options);
+    return rejectInvalid("put", options, CALL_OPTIONS) ?? this.#store.put(key, value, options);
   }
 
   /**
@@ -113,7 +128,7 @@ export abstract class BaseClient implements KeyValueStore {
    * ```
    */
   delete(key: string, options?: CallOptions): Promise<KeyValueResults["delete"]> {
-    return this.#store.delete(key, options);
+    return rejectInvalid("delete", options, CALL_OPTIONS) ?? this.#store.delete(key, options);
   }
 
   /**
@@ -130,7 +145,7 @@ export abstract class BaseClient implements KeyValueStore {
    * @throws ConclaveError `TOO_LARGE` if there are more keys. Then none is deleted.
    */
   deletePrefix(prefix: string, options?: CallOptions): Promise<KeyValueResults["deletePrefix"]> {
-    return this.#store.deletePrefix(prefix, options);
+    return rejectInvalid("deletePrefix", options, CALL_OPTIONS) ?? this.#store.deletePrefix(prefix, options);
   }
 
   /**
@@ -144,7 +159,7 @@ export abstract class BaseClient implements KeyValueStore {
    * ```
    */
   cas(key: string, expected: Expected, value: Value, options?: CallOptions): Promise<KeyValueResults["cas"]> {
-    return this.#store.cas(key, expected, value, options);
+    return rejectInvalid("cas", options, CALL_OPTIONS) ?? this.#store.cas(key, expected, value, options);
   }
 
   /**
@@ -159,7 +174,7 @@ export abstract class BaseClient implements KeyValueStore {
    * @throws ConclaveError `NOT_A_NUMBER`
    */
   increment(key: string, by = 1, options?: CallOptions): Promise<KeyValueResults["increment"]> {
-    return this.#store.increment(key, by, options);
+    return rejectInvalid("increment", options, CALL_OPTIONS) ?? this.#store.increment(key, by, options);
   }
 
   /**
@@ -174,7 +189,7 @@ export abstract class BaseClient implements KeyValueStore {
    * @throws ConclaveError `WRONG_TYPE`, `TOO_LARGE`
    */
   append(key: string, value: Value, options?: CallOptions): Promise<KeyValueResults["append"]> {
-    return this.#store.append(key, value, options);
+    return rejectInvalid("append", options, CALL_OPTIONS) ?? this.#store.append(key, value, options);
   }
 
   /**
@@ -199,7 +214,7 @@ export abstract class BaseClient implements KeyValueStore {
     const Then extends readonly TransactionOperation[] = readonly [],
     const Else extends readonly TransactionOperation[] = readonly [],
   >(transaction: Transaction<Then, Else>, options?: CallOptions): Promise<TransactionResult<Then, Else>> {
-    return this.#store.transaction(transaction, options);
+    return rejectInvalid("transaction", options, CALL_OPTIONS) ?? this.#store.transaction(transaction, options);
   }
 
   /**
@@ -223,7 +238,8 @@ export abstract class BaseClient implements KeyValueStore {
    * @throws ConclaveError `COMPACTED` if the reader is too slow and the cluster no longer keeps the next change: then
    * `details.firstRevision` is the first one that it keeps; `ABORTED`, `CLOSED`
    */
-  watch(prefix: string, options?: WatchOptions): AsyncIterableIterator<Change> {
+  watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change> {
+    checkOptions("watch", options, WATCH_OPTIONS);
     return this.#store.watch(prefix, options);
   }
 
@@ -269,7 +285,7 @@ export abstract class BaseClient implements KeyValueStore {
    * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if an argument is out of range
    */
   lock(name: string, options: LockOptions = {}): Promise<Lock> {
-    return this.#locks.lock(name, options);
+    return rejectInvalid("lock", options, LOCK_OPTIONS) ?? this.#locks.lock(name, options);
   }
 
   /**
@@ -283,7 +299,7 @@ export abstract class BaseClient implements KeyValueStore {
    * ```
    */
   tryLock(name: string, options: Omit<LockOptions, "reentrant"> = {}): Promise<Lock | null> {
-    return this.#locks.tryLock(name, options);
+    return rejectInvalid("tryLock", options, TRY_LOCK_OPTIONS) ?? this.#locks.tryLock(name, options);
   }
 
   /**
@@ -296,7 +312,8 @@ export abstract class BaseClient implements KeyValueStore {
    *
    * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if other clients use another number of permits
    */
-  semaphore(name: string, options: SemaphoreOptions): Promise<Lock> {
+  async semaphore(name: string, options: SemaphoreOptions): Promise<Lock> {
+    checkOptions("semaphore", options, SEMAPHORE_OPTIONS);
     return this.#locks.semaphore(name, options);
   }
 
@@ -312,7 +329,7 @@ export abstract class BaseClient implements KeyValueStore {
    * @throws ConclaveError `ABORTED`, `CLOSED`
    */
   elect(name: string, options: ElectOptions = {}): Promise<Leadership> {
-    return this.#locks.elect(name, options);
+    return rejectInvalid("elect", options, ELECT_OPTIONS) ?? this.#locks.elect(name, options);
   }
 
   /**
@@ -331,6 +348,7 @@ export abstract class BaseClient implements KeyValueStore {
     name: string,
     options: { readonly signal?: AbortSignal } = {},
   ): AsyncIterableIterator<ElectedLeader | null> {
+    checkOptions("watchElection", options, SIGNAL_OPTIONS);
     return closableIterator(options.signal, (signal) => this.#locks.observe(name, signal));
   }
 
@@ -357,7 +375,7 @@ export abstract class BaseClient implements KeyValueStore {
     run: (context: LeaderContext) => Promise<T> | T,
     options: ElectOptions = {},
   ): Promise<T | undefined> {
-    return this.#locks.runOnLeader(name, run, options);
+    return rejectInvalid("runOnLeader", options, ELECT_OPTIONS) ?? this.#locks.runOnLeader(name, run, options);
   }
 
   /**
@@ -373,7 +391,7 @@ export abstract class BaseClient implements KeyValueStore {
    * @throws ConclaveError `BUSY` if there are too many leases, `INVALID_ARGUMENT` if an argument is out of range
    */
   lease(options: LeaseOptions = {}): Promise<Lease> {
-    return this.#leases.lease(options);
+    return rejectInvalid("lease", options, LEASE_OPTIONS) ?? this.#leases.lease(options);
   }
 
   /**
@@ -415,7 +433,7 @@ export abstract class BaseClient implements KeyValueStore {
    * ```
    */
   instances(service: string, options: ReadOptions = {}): Promise<readonly Instance[]> {
-    return instances(this.#leases, service, options);
+    return rejectInvalid("instances", options, READ_OPTIONS) ?? instances(this.#leases, service, options);
   }
 
   /**
@@ -434,6 +452,7 @@ export abstract class BaseClient implements KeyValueStore {
     service: string,
     options: { readonly signal?: AbortSignal } = {},
   ): AsyncIterableIterator<readonly Instance[]> {
+    checkOptions("watchInstances", options, SIGNAL_OPTIONS);
     return watchInstances(this.#leases, service, options.signal);
   }
 }

@@ -3,20 +3,26 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { Actors } from "../actors/client.ts";
-import type { Actor, ActorClient, AnyActor } from "../actors/definition.ts";
+import { ACTOR_OPTIONS, type Actor, type ActorClient, type AnyActor } from "../actors/definition.ts";
 import { type ActorsStatus, actorsStatus } from "../actors/status.ts";
 import { ClientActor, type ClientEvents } from "../client/client-actor.ts";
 import type { ClusterAdmin } from "../client/cluster-admin.ts";
 import { checkBytes } from "../client/errors.ts";
 import type { LeaderInfo } from "../client/leader-tracker.ts";
 import { describeMachines, type MachineClient, queryMachine } from "../client/machine-client.ts";
-import type { CallOptions, ConnectOptions as ClientOptions, ReadOptions } from "../client/options.ts";
-import type { Presence, PresenceOptions } from "../client/presence.ts";
-import type { SubscribeOptions, Subscription } from "../client/topics.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  type ConnectOptions as ClientOptions,
+  READ_OPTIONS,
+  type ReadOptions,
+} from "../client/options.ts";
+import { PRESENCE_OPTIONS, type Presence, type PresenceOptions } from "../client/presence.ts";
+import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../client/topics.ts";
 import { ConclaveError } from "../errors.ts";
 import { KeyValueClient } from "../key-value/client.ts";
 import type { Machine } from "../machine/typed/definition.ts";
-import type { OptionTypes } from "../options.ts";
+import { checkOptions, type OptionTypes, rejectInvalid } from "../options.ts";
 import type { MachineDescription } from "../protocol/machine-calls.ts";
 import { encodeBytesCall } from "../protocol/target.ts";
 import { actors } from "../recipes/actors/machine.ts";
@@ -27,11 +33,12 @@ import { leases } from "../recipes/lease/machine.ts";
 import { machineLocks } from "../recipes/lock/backend.ts";
 import type { LeaderContext } from "../recipes/lock/client.ts";
 import { locks } from "../recipes/lock/machine.ts";
-import { type OnceOptions, once } from "../recipes/once/client.ts";
-import { type Queue, type QueueOptions, WorkQueue } from "../recipes/queue/client.ts";
+import { ONCE_OPTIONS, type OnceOptions, once } from "../recipes/once/client.ts";
+import { type Queue, WorkQueue } from "../recipes/queue/client.ts";
 import type { QueueClientOptions } from "../recipes/queue/job.ts";
 import { queues } from "../recipes/queue/machine.ts";
-import { type RateLimit, type RateLimiter, rateLimiter } from "../recipes/rate-limiter/client.ts";
+import type { QueueOptions } from "../recipes/queue/options.ts";
+import { RATE_LIMIT_OPTIONS, type RateLimit, type RateLimiter, rateLimiter } from "../recipes/rate-limiter/client.ts";
 import { rateLimits } from "../recipes/rate-limiter/machine.ts";
 import type { ClientEnvironment } from "../runtime/environment.ts";
 import { TLS_OPTIONS } from "../security/encryption.ts";
@@ -70,7 +77,7 @@ export const CONNECT_OPTIONS: OptionTypes<ConnectOptions> = {
   messageBytesMax: "number?",
   callsMax: "number?",
   environment: "object?",
-  actors: "object[]?",
+  actors: { "[]": ACTOR_OPTIONS },
   zone: "string?",
 };
 
@@ -90,6 +97,14 @@ export interface TokenOptions extends Omit<Grant, "right" | "expiresMs"> {
   /** After this time, the client that uses the token needs a new one. */
   readonly expiresInMs: number;
 }
+
+const TOKEN_OPTIONS: OptionTypes<TokenOptions> = {
+  expiresInMs: "number",
+  right: ["read", "write", "admin"],
+  id: "string?",
+  subject: "string?",
+  allow: "object?",
+};
 
 /**
  * A connection to a cluster, as returned by `connect`.
@@ -167,12 +182,14 @@ export class Client extends BaseClient {
    *
    * @throws ConclaveError `KEY_REQUIRED` if the client has no key; `INVALID_ARGUMENT`
    */
-  token({ expiresInMs, ...grant }: TokenOptions): string {
+  token(options: TokenOptions): string {
+    checkOptions("token", options, TOKEN_OPTIONS);
+    const { expiresInMs, right = "write", ...grant } = options;
     const { clock, security } = this.#environment;
     if (security?.deriveKey === undefined) {
       throw new ConclaveError("KEY_REQUIRED", "Tokens are derived from the key of the client, and this one has none.");
     }
-    return security.deriveKey({ right: "write", ...grant, expiresMs: clock.timeMs() + expiresInMs });
+    return security.deriveKey({ right, ...grant, expiresMs: clock.timeMs() + expiresInMs });
   }
 
   /**
@@ -254,6 +271,7 @@ export class Client extends BaseClient {
    * `TOO_LARGE` and `CALL_CYCLE`
    */
   actor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions = {}): ActorClient<M> {
+    checkOptions("actor", options, CALL_OPTIONS);
     return this.#actors.get(definition, id, options);
   }
 
@@ -304,7 +322,10 @@ export class Client extends BaseClient {
    */
   once(name: string, run: (context: LeaderContext) => unknown, options: OnceOptions = {}): Promise<boolean> {
     const lock = this.lock.bind(this);
-    return once({ environment: this.#environment, lock, machine: () => this.machine(locks) }, name, run, options);
+    return (
+      rejectInvalid("once", options, ONCE_OPTIONS) ??
+      once({ environment: this.#environment, lock, machine: () => this.machine(locks) }, name, run, options)
+    );
   }
 
   /**
@@ -337,7 +358,7 @@ export class Client extends BaseClient {
    * `INVALID_ARGUMENT`
    */
   publish(topic: string, message: unknown, options: CallOptions = {}): Promise<number> {
-    return this.#actor.topics.publish(topic, message, options);
+    return rejectInvalid("publish", options, CALL_OPTIONS) ?? this.#actor.topics.publish(topic, message, options);
   }
 
   /**
@@ -359,7 +380,9 @@ export class Client extends BaseClient {
     onMessage: (message: T) => void,
     options: SubscribeOptions = {},
   ): Promise<Subscription> {
-    return this.#actor.topics.subscribe(topic, onMessage, options);
+    return (
+      rejectInvalid("subscribe", options, SUBSCRIBE_OPTIONS) ?? this.#actor.topics.subscribe(topic, onMessage, options)
+    );
   }
 
   /**
@@ -375,7 +398,7 @@ export class Client extends BaseClient {
    * @throws ConclaveError `BUSY` if the topic has 1,000 members; `TOO_LARGE`, `NOT_SUPPORTED`, `ABORTED`
    */
   presence(topic: string, options: PresenceOptions = {}): Promise<Presence> {
-    return this.#actor.topics.presence(topic, options);
+    return rejectInvalid("presence", options, PRESENCE_OPTIONS) ?? this.#actor.topics.presence(topic, options);
   }
 
   /**
@@ -389,6 +412,7 @@ export class Client extends BaseClient {
    * ```
    */
   rateLimiter(name: string, limit: RateLimit): RateLimiter {
+    checkOptions("rateLimiter", limit, RATE_LIMIT_OPTIONS);
     return rateLimiter(() => this.#actor.machine(rateLimits), name, limit);
   }
 
@@ -433,6 +457,7 @@ export class Client extends BaseClient {
    * ```
    */
   async command(command: Uint8Array, options: CallOptions = {}): Promise<Uint8Array> {
+    checkOptions("command", options, CALL_OPTIONS);
     checkBytes("command", command);
     return this.#actor.submit(encodeBytesCall(command), (result) => result, options);
   }
@@ -447,6 +472,7 @@ export class Client extends BaseClient {
    * ```
    */
   async query(query: Uint8Array, options: ReadOptions = {}): Promise<Uint8Array> {
+    checkOptions("query", options, READ_OPTIONS);
     checkBytes("query", query);
     return this.#actor.query(encodeBytesCall(query), options);
   }

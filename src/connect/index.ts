@@ -30,16 +30,9 @@ export type { SubscribeOptions, Subscription } from "../client/topics.ts";
 export type { MembershipChange, MemberView, NodeStatus } from "../protocol/node.ts";
 export type { BarrierOptions } from "../recipes/barrier/client.ts";
 export type { OnceOptions } from "../recipes/once/client.ts";
-export type {
-  DeadJob,
-  PushOptions,
-  Queue,
-  QueueOptions,
-  QueueStatus,
-  Schedule,
-  ScheduleOptions,
-} from "../recipes/queue/client.ts";
+export type { DeadJob, Queue, QueueStatus, Schedule } from "../recipes/queue/client.ts";
 export type { AckOptions, Job, NackOptions, QueueEvent } from "../recipes/queue/job.ts";
+export type { PushOptions, QueueOptions, ScheduleOptions } from "../recipes/queue/options.ts";
 export type { QueueWorker, WorkOptions } from "../recipes/queue/worker.ts";
 export type { RateLimit, RateLimiter, RateLimitResult } from "../recipes/rate-limiter/client.ts";
 export type { TraceContexts } from "../runtime/tracing.ts";

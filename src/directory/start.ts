@@ -2,7 +2,9 @@
 
 import { type ActorEvent, ActorSystem, harmless, normalUrl } from "../actor/index.ts";
 import { ConclaveError, hasCode } from "../errors.ts";
-import type { Limits } from "../limits.ts";
+import { LIMIT_OPTIONS, type Limits } from "../limits.ts";
+import { checkMembers } from "../node/options.ts";
+import { checkOptions, type OptionTypes } from "../options.ts";
 import { DIRECTORY_ACTOR, directoryProtocol } from "../protocol/directory.ts";
 import type { Member } from "../protocol/node.ts";
 import type { ClientEnvironment } from "../runtime/environment.ts";
@@ -42,6 +44,18 @@ export interface DirectoryOptions {
   readonly limits: Limits;
   readonly onEvent: (event: ActorEvent | DirectoryEvent) => void;
 }
+
+const DIRECTORY_OPTIONS: OptionTypes<DirectoryOptions> = {
+  environment: "object",
+  cluster: "string",
+  url: "string",
+  host: "string",
+  port: "number",
+  members: "object[]",
+  allowedOrigins: "string[]",
+  limits: "object",
+  onEvent: "function",
+};
 
 /**
  * A directory that runs in this process.
@@ -85,6 +99,9 @@ export interface RunningDirectory {
  * @throws ConclaveError `ADDRESS_IN_USE`
  */
 export async function startDirectory(options: DirectoryOptions): Promise<RunningDirectory> {
+  checkOptions("startDirectory", options, DIRECTORY_OPTIONS);
+  checkOptions("the limits of startDirectory", options.limits, LIMIT_OPTIONS);
+  checkMembers("startDirectory", options.members);
   const { environment, cluster, url, limits, members } = options;
   const onEvent = harmless(options.onEvent);
   const nodes = new Map(members.map(({ id, url: at }) => [id, { name: id, url: normalUrl(at) }]));

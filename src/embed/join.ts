@@ -3,12 +3,16 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import type { Server } from "node:http";
+import { isUrl } from "../actor/index.ts";
+import { ACTOR_OPTIONS } from "../actors/definition.ts";
+import { invalidArgument } from "../client/errors.ts";
 import { type Config, parseConfig, readConfig } from "../config/index.ts";
 import { type Client, type ConnectOptions, connect, type NodeStatus } from "../connect/index.ts";
-import { ConclaveError } from "../errors.ts";
+import type { ConclaveError } from "../errors.ts";
 import { KeyValueMachine } from "../key-value/machine.ts";
 import type { Limits } from "../limits.ts";
 import { type AnyMachine, Machines, type StateMachine } from "../machine/index.ts";
+import { MACHINE_OPTIONS } from "../machine/typed/definition.ts";
 import type { NodeEvent, NodeOptions } from "../node/index.ts";
 import { checkOptions, type OptionTypes } from "../options.ts";
 import { RECIPES } from "../recipes/machines.ts";
@@ -89,9 +93,9 @@ export const JOIN_OPTIONS: OptionTypes<JoinOptions> = {
   url: "string?",
   host: "string?",
   joinUrls: "string[]?",
-  machines: "object[]?",
+  machines: { "[]": MACHINE_OPTIONS },
   machine: "object?",
-  actors: "object[]?",
+  actors: { "[]": ACTOR_OPTIONS },
   zone: "string?",
   server: "object?",
   keys: "string[]?",
@@ -178,7 +182,7 @@ export interface JoinHooks extends Pick<NodeOptions, "onStart" | "recorder"> {
 }
 
 export async function joinWithHooks(options: JoinOptions, hooks: JoinHooks): Promise<ClusterNode> {
-  checkOptions("join", options, JOIN_OPTIONS);
+  checkJoinOptions(options);
   const { id, server, onEvent = warnOfFailures } = options;
   const config = await configOf(options);
   const environment = environmentOf(options, config);
@@ -264,6 +268,22 @@ export async function joinWithHooks(options: JoinOptions, hooks: JoinHooks): Pro
   };
 }
 
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+function checkJoinOptions(options: JoinOptions): void {
+  checkOptions("join", options, JOIN_OPTIONS);
+  const { url, joinUrls = [], server } = options;
+  for (const [name, urls] of Object.entries({ url: url === undefined ? [] : [url], joinUrls })) {
+    const invalid = urls.find((one) => !isUrl(one));
+    if (invalid === undefined) continue;
+    throw invalidArgument(`"${invalid}" in the option "${name}" of join is not a URL such as ws://10.0.0.5:7101.`);
+  }
+  if (server !== undefined && typeof server.on !== "function") {
+    throw invalidArgument(
+      'The option "server" of join must be a server of node:http. With Fastify, pass `app.server`.',
+    );
+  }
+}
+
 /** @throws ConclaveError `CONFIG_INVALID`, `INVALID_ARGUMENT` */
 export async function configOf({
   config,
@@ -272,12 +292,11 @@ export async function configOf({
   removeAbsentMs,
 }: Pick<JoinOptions, "config" | "peers" | "cluster" | "removeAbsentMs">): Promise<Config> {
   if ((config === undefined) === (peers === undefined)) {
-    throw new ConclaveError("INVALID_ARGUMENT", "Pass either `config` or `peers`.");
+    throw invalidArgument("Pass either `config` or `peers`.");
   }
   if (config !== undefined && (cluster ?? removeAbsentMs) !== undefined) {
     const name = cluster === undefined ? "removeAbsentMs" : "cluster";
-    const message = `The option "${name}" has no effect beside "config". Set it in the configuration.`;
-    throw new ConclaveError("INVALID_ARGUMENT", message);
+    throw invalidArgument(`The option "${name}" has no effect beside "config". Set it in the configuration.`);
   }
   if (typeof config === "string") return readConfig(config);
   if (config !== undefined) return parseConfig(config, "the configuration");

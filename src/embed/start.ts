@@ -30,6 +30,7 @@ export interface ConfiguredNode extends RunningNode {
 /** @throws ConclaveError as `startNode` and `startDirectory` */
 export async function startConfiguredNode(options: ConfiguredNodeOptions): Promise<ConfiguredNode> {
   const { config, id, environment, forceNewCluster } = options;
+  const { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs } = config;
   const dataDir = path.join(options.dataDir, id);
   const { disk } = environment;
   const { url, joinUrls } = await resolveAddress({ ...options, disk, dataDir, members: config.nodes });
@@ -51,7 +52,7 @@ export async function startConfiguredNode(options: ConfiguredNodeOptions): Promi
       allowedOrigins: config.allowedOrigins,
       dataDir,
       machine: options.machine,
-      timing: config,
+      timing: { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs },
       clockDriftMax: config.clockDriftMax,
       removeAbsentMs: config.removeAbsentMs,
       limits: config.limits,

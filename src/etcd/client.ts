@@ -7,6 +7,7 @@ import type { ConnectOptions } from "../client/options.ts";
 import { BaseClient } from "../connect/base-client.ts";
 import type { Client } from "../connect/client.ts";
 import { ConclaveError } from "../errors.ts";
+import type { OptionTypes } from "../options.ts";
 import { standardClock, standardRandom } from "../runtime/clock.ts";
 import { HttpClient } from "../runtime/http.ts";
 import { network } from "../runtime/network.ts";
@@ -39,6 +40,17 @@ export interface EtcdOptions extends Pick<ConnectOptions, "timeoutMs" | "keyByte
   /** The paths of PEM files: the authority of etcd's certificates, and for mutual TLS the certificate of this client with its key. */
   readonly tls?: { readonly ca?: string; readonly cert?: string; readonly key?: string };
 }
+
+export const ETCD_OPTIONS: OptionTypes<EtcdOptions> = {
+  nodes: "string[]",
+  prefix: "string?",
+  user: { name: "string", password: "string" },
+  tls: { ca: "string?", cert: "string?", key: "string?" },
+  timeoutMs: "number?",
+  keyBytesMax: "number?",
+  valueBytesMax: "number?",
+  callsMax: "number?",
+};
 
 const DEFAULT_TIMEOUT_MS = 5_000;
 const DEFAULT_CALLS_MAX = 10_000;
@@ -146,7 +158,7 @@ for (const [name, feature] of Object.entries(UNSUPPORTED)) {
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 function parseUrls(nodes: readonly string[]): URL[] {
-  if (!Array.isArray(nodes) || nodes.length === 0) throw invalidArgument("Set `nodes` to the URLs of etcd.");
+  if (nodes.length === 0) throw invalidArgument("Set `nodes` to the URLs of etcd.");
   return nodes.map((node) => {
     const url = URL.canParse(node) ? new URL(node) : null;
     if (String(node).includes("@")) throw invalidArgument("A user in a URL has no effect. Pass it as `user`.");

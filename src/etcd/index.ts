@@ -10,7 +10,8 @@
  * ```
  */
 
-import { EtcdClient, type EtcdOptions } from "./client.ts";
+import { checkOptions } from "../options.ts";
+import { ETCD_OPTIONS, EtcdClient, type EtcdOptions } from "./client.ts";
 
 export * from "../connect/shared.ts";
 export type { EtcdClient, EtcdOptions } from "./client.ts";
@@ -28,4 +29,7 @@ export type { EtcdClient, EtcdOptions } from "./client.ts";
  *
  * @throws ConclaveError `INVALID_ARGUMENT` if no address is given, or one can't be read; `KEY_INVALID`
  */
-export const connect = async (options: EtcdOptions): Promise<EtcdClient> => new EtcdClient(options);
+export async function connect(options: EtcdOptions): Promise<EtcdClient> {
+  checkOptions("connect", options, ETCD_OPTIONS);
+  return new EtcdClient(options);
+}

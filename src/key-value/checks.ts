@@ -3,11 +3,15 @@
 import { invalidArgument } from "../client/errors.ts";
 import type { ConnectOptions, ListOptions, WatchOptions } from "../client/options.ts";
 import { commandBytesMax, DEFAULT_LIMITS } from "../limits.ts";
+import { checkOptions, type OptionTypes } from "../options.ts";
 import { type Expected, type KeyValueCommand, LIST_LIMIT_MAX, type Value, valueBytes } from "./payloads.ts";
 import { checkSize } from "./size-checks.ts";
 import { TRANSACTION_BYTES_MAX } from "./transaction-payloads.ts";
 
 const DEFAULT_LIST_LIMIT = 100;
+
+type ExpectedFields = { readonly value?: Value; readonly revision?: number };
+const EXPECTED_FIELDS: OptionTypes<ExpectedFields> = { value: "string or object?", revision: "number?" };
 
 /** The checks throw `INVALID_ARGUMENT` or `TOO_LARGE`. */
 export class Checks {
@@ -78,8 +82,9 @@ export class Checks {
   }
 
   #expected(expected: Expected): void {
-    if (typeof expected !== "object" || expected === null || !("value" in expected || "revision" in expected)) {
-      throw invalidArgument("The expected state must be { value } or { revision }.");
+    checkOptions<ExpectedFields>("the expected state of cas", expected, EXPECTED_FIELDS);
+    if (Object.keys(expected).length !== 1) {
+      throw invalidArgument("The expected state must be either { value } or { revision }.");
     }
     if ("value" in expected) this.value(expected.value);
     else this.revision(expected.revision);

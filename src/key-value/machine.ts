@@ -3,6 +3,7 @@
 import { messageOf } from "../errors.ts";
 import type { Limits } from "../limits.ts";
 import type { ApplyContext, StateLoader, StateMachine } from "../machine/machine.ts";
+import { checkOptions } from "../options.ts";
 import { emptyTree } from "../runtime/tree.ts";
 import { CHANGE_LOG_LIMITS, ChangeLog, type ChangeLogLimits } from "./change-log.ts";
 import {
@@ -68,6 +69,7 @@ export class KeyValueMachine implements StateMachine {
 
   /** @param changeLogLimits for tests. They must be the same on all nodes. */
   constructor(changeLogLimits: ChangeLogLimits = CHANGE_LOG_LIMITS) {
+    checkOptions("KeyValueMachine", changeLogLimits, { countMax: "number", sizeMax: "number" });
     this.#changeLogLimits = changeLogLimits;
     this.#state = { entries: emptyTree(), changes: new ChangeLog(changeLogLimits) };
   }

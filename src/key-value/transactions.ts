@@ -1,6 +1,7 @@
 /** Transactions as a program writes them. The types of the results follow from the operations. */
 
 import { invalidArgument } from "../client/errors.ts";
+import { nearestName } from "../options.ts";
 import type { Checks } from "./checks.ts";
 import type { KeyValueEntry, KeyValueResults, Value } from "./payload-parts.ts";
 import {
@@ -287,5 +288,7 @@ function checkLength(list: readonly unknown[], items: string): void {
 function checkFields(given: object, known: readonly string[], rule: string): void {
   if (typeof given !== "object" || given === null) throw invalidArgument(`${rule}.`);
   const unknown = Object.keys(given).find((name) => !known.includes(name));
-  if (unknown !== undefined) throw invalidArgument(`${rule}, not "${unknown}".`);
+  if (unknown === undefined) return;
+  const nearest = nearestName(unknown, known);
+  throw invalidArgument(`${rule}, not "${unknown}".${nearest === null ? "" : ` Did you mean "${nearest}"?`}`);
 }

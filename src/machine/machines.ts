@@ -8,6 +8,7 @@ import { ByteReader, ByteWriter } from "../codec/bytes.ts";
 import type { Metric } from "../codec/prometheus.ts";
 import { ConclaveError } from "../errors.ts";
 import type { Limits } from "../limits.ts";
+import { checkOptions } from "../options.ts";
 import { type CallRejection, encodeCallResult, encodeInactive, inactive } from "../protocol/machine-calls.ts";
 import { isForRootMachine, isInterfaceQuery, type Target, targetOf } from "../protocol/target.ts";
 import {
@@ -66,6 +67,7 @@ export class Machines implements StateMachine {
    * @throws ConclaveError `INVALID_ARGUMENT` if two definitions have the same name
    */
   constructor(root: StateMachine, definitions: readonly AnyMachine[], options: TypedMachineOptions) {
+    checkOptions("Machines", options, { checkDeterminism: "boolean" });
     this.#root = root;
     this.#definitions = new Map(definitions.map((definition) => [definition.name, definition]));
     this.#options = options;

@@ -22,7 +22,7 @@ import type { NodeEvent } from "./events.ts";
 import { checkForceNewCluster, forceNewCluster } from "./force-new-cluster.ts";
 import { removedError } from "./membership.ts";
 import { NodeActor } from "./node.ts";
-import type { NodeOptions } from "./options.ts";
+import { checkNodeOptions, type NodeOptions } from "./options.ts";
 import { Recorder } from "./recorder.ts";
 import { getLatestSnapshot, Recovery } from "./recovery.ts";
 import { Topics } from "./topics.ts";
@@ -80,6 +80,7 @@ const TRANSFER_POLL_MS = 2;
  * `ADDRESS_IN_USE`, `LISTEN_FAILED`, `REMOVED`, `CONFIG_INVALID`, `INVALID_ARGUMENT` if a new cluster cannot be forced
  */
 export async function startNode(given: NodeOptions): Promise<RunningNode> {
+  checkNodeOptions(given);
   const options = { ...given, onEvent: harmless(given.onEvent) };
   const { environment, dataDir: folder, cluster, id, forceNewCluster: confirmation } = options;
   const { disk } = environment;

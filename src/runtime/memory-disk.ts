@@ -5,6 +5,7 @@
  */
 
 import { ConclaveError } from "../errors.ts";
+import { checkOptions } from "../options.ts";
 import type { Disk, DiskFile, FolderLock, OpenMode } from "./environment.ts";
 
 /**
@@ -226,7 +227,9 @@ export class MemoryDisk implements Disk {
   }
 
   /** Returns the disk as it would be after a crash of the host now. This one does not change. */
-  crash({ bytesKept = 0, tail = "lost", namesKept = 0 }: CrashOptions = {}): MemoryDisk {
+  crash(options: CrashOptions = {}): MemoryDisk {
+    checkOptions("crash", options, { bytesKept: "number?", tail: ["lost", "zeros", "garbage"], namesKept: "number?" });
+    const { bytesKept = 0, tail = "lost", namesKept = 0 } = options;
     const names = new Map(this.#durableNames);
     for (const change of this.#nameChanges.slice(0, namesKept)) rename(names, change);
     const contents = new Map<Inode, Content>();

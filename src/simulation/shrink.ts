@@ -1,6 +1,13 @@
 /** Reduces a failing run to fewer faults and events. */
 
-import { DEFAULT_EVENTS, type SimulationOptions, type SimulationResult, simulate } from "./simulate.ts";
+import { checkOptions, type OptionTypes } from "../options.ts";
+import {
+  DEFAULT_EVENTS,
+  SIMULATION_OPTIONS,
+  type SimulationOptions,
+  type SimulationResult,
+  simulate,
+} from "./simulate.ts";
 
 /**
  * The options of `shrink`.
@@ -27,6 +34,12 @@ export interface ShrinkOptions {
   /** Replaces `simulate`, for example to detect other failures. */
   readonly simulate?: (options: SimulationOptions) => Promise<SimulationResult>;
 }
+
+const SHRINK_OPTIONS: OptionTypes<ShrinkOptions> = {
+  attemptsMax: "number?",
+  onAttempt: "function?",
+  simulate: "function?",
+};
 
 /**
  * The smallest failing run that `shrink` has found.
@@ -79,6 +92,8 @@ export async function shrink(
   failing: SimulationResult,
   shrinkOptions: ShrinkOptions = {},
 ): Promise<ShrinkResult> {
+  checkOptions("the run of shrink", options, SIMULATION_OPTIONS);
+  checkOptions("shrink", shrinkOptions, SHRINK_OPTIONS);
   const search = new Search(options, failing, shrinkOptions);
   await search.endEarlier();
   await search.removeFaults();

@@ -5,6 +5,7 @@ import { KeyValueMachine } from "../key-value/machine.ts";
 import type { StateMachine } from "../machine/index.ts";
 import { Machines } from "../machine/machines.ts";
 import type { Recorder } from "../node/recorder.ts";
+import { checkOptions, type OptionTypes } from "../options.ts";
 import { getLeader, type Raft } from "../raft/index.ts";
 import { RECIPES } from "../recipes/machines.ts";
 import { RaftChecker } from "./checkers/raft-checker.ts";
@@ -15,7 +16,7 @@ import { SimulatedNetwork } from "./engine/network.ts";
 import { Prng } from "./engine/prng.ts";
 import { type EventKind, Scheduler } from "./engine/scheduler.ts";
 import { FaultSchedule } from "./faults/fault-schedule.ts";
-import { FAULTS, type FaultKind, type Profile } from "./faults/profiles.ts";
+import { FAULTS, type FaultKind, PROFILES, type Profile } from "./faults/profiles.ts";
 import type { Invariant } from "./invariants.ts";
 import { ClusterRecovery } from "./recovery.ts";
 import type { Workload, WorkloadContext } from "./workload.ts";
@@ -61,6 +62,20 @@ export interface SimulationOptions {
   /** @internal Receives the recorder and the core of every node process, for the live page. */
   readonly onNodeStart?: (recorder: Recorder, raft: Raft) => void;
 }
+
+export const SIMULATION_OPTIONS: OptionTypes<SimulationOptions> = {
+  seed: "number",
+  nodes: "number?",
+  profile: PROFILES,
+  events: "number?",
+  workload: "function?",
+  features: "string[]?",
+  faultKinds: "string[]?",
+  faults: "number[]?",
+  onTrace: "function?",
+  onProgress: "function?",
+  onNodeStart: "function?",
+};
 
 /**
  * A line of the trace. Its type determines the other fields:
@@ -185,6 +200,7 @@ const COUNTED_EVENTS: Partial<Record<ClusterEvent["type"], keyof Coverage>> = {
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
 export async function simulate(options: SimulationOptions): Promise<SimulationResult> {
+  checkOptions("simulate", options, SIMULATION_OPTIONS);
   const { nodes = NODES_MIN, faultKinds } = options;
   if (!Number.isInteger(nodes) || nodes < NODES_MIN) {
     throw new ConclaveError("INVALID_ARGUMENT", `A simulated cluster has at least ${NODES_MIN} nodes, not ${nodes}.`);

@@ -15,6 +15,7 @@
  * - If a state was reached before with fewer of these calls, reaching it again cannot help.
  */
 
+import { checkOptions } from "../options.ts";
 import type { Call, Moment } from "./history.ts";
 
 /**
@@ -130,6 +131,7 @@ export function checkLinearizability<State, Operation, Result>(
   history: Iterable<Call<Operation, Result>>,
   options: { readonly stepsMax?: number } = {},
 ): Finding<Operation, Result> | null {
+  checkOptions("checkLinearizability", options, { stepsMax: "number?" });
   const { stepsMax = STEPS_MAX } = options;
   let undecided: Finding<Operation, Result> | null = null;
   const calls = [...history];

@@ -2,10 +2,12 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { parseConfig } from "../config/index.ts";
+import { CONNECT_OPTIONS } from "../connect/client.ts";
 import { type Client, type ConnectOptions, connect } from "../connect/index.ts";
 import { startDirectory } from "../directory/index.ts";
 import { type ClusterNode, type JoinOptions, join } from "../embed/index.ts";
-import { warnOfFailures } from "../embed/join.ts";
+import { JOIN_OPTIONS, warnOfFailures } from "../embed/join.ts";
 import { ConclaveError } from "../errors.ts";
 import { DEFAULT_LIMITS } from "../limits.ts";
 import type { NodeEvent } from "../node/index.ts";
@@ -37,11 +39,12 @@ export interface TestClusterOptions extends Pick<JoinOptions, "machines" | "acto
   onEvent?(id: string, event: NodeEvent): void;
 }
 
+const PROGRAM_OPTIONS: OptionTypes<Program> = { machines: JOIN_OPTIONS.machines, actors: JOIN_OPTIONS.actors };
+
 const TEST_CLUSTER_OPTIONS: OptionTypes<TestClusterOptions> = {
   nodes: "number?",
-  machines: "object[]?",
+  ...PROGRAM_OPTIONS,
   machine: "function?",
-  actors: "object[]?",
   config: "object?",
   checkDeterminism: "boolean?",
   onEvent: "function?",
@@ -129,6 +132,10 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     ]),
   );
   const members = ids.map((id) => ({ id, url: getUrl(id) }));
+  const config = parseConfig(
+    { cluster: CLUSTER, nodes: members, directories: [{ url: getUrl(DIRECTORY) }], ...options.config },
+    "config",
+  );
   const network = new MemoryNetwork();
   const clients: Client[] = [];
   let closing: Promise<void> | null = null;
@@ -165,7 +172,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     host.program = { ...host.program, ...changes };
     host.node = await join({
       id,
-      config: { cluster: CLUSTER, nodes: members, directories: [{ url: getUrl(DIRECTORY) }], ...options.config },
+      config,
       ...host.program,
       machine: machine?.(),
       checkDeterminism: options.checkDeterminism,
@@ -189,7 +196,8 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     Object.assign(host, { node: null, disk: host.disk.crash(), kills: host.kills + 1 });
     void node.close().catch(() => {}); // Frees its timers. It is disconnected, and its disk is no longer used.
   };
-  const restart: TestCluster["restart"] = async (id, changes) => {
+  const restart: TestCluster["restart"] = async (id, changes = {}) => {
+    checkOptions("restart", changes, PROGRAM_OPTIONS);
     checkOpen();
     const host = getHost(id);
     if (host.restarting !== null) return host.restarting;
@@ -200,6 +208,8 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     return host.restarting;
   };
   const connectClient: TestCluster["connect"] = async (given = {}) => {
+    const { nodes: _nodes, directories: _directories, environment: _environment, ...types } = CONNECT_OPTIONS;
+    checkOptions("the connect of a test cluster", given, types);
     checkOpen();
     const environment = { clock: standardClock, random: standardRandom, network: network.at(CLIENT) };
     const urls = { directories: [getUrl(DIRECTORY)], nodes: members.map(({ url }) => url) };

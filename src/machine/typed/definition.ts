@@ -5,6 +5,7 @@
 
 import type { Metric } from "../../codec/prometheus.ts";
 import { ConclaveError } from "../../errors.ts";
+import { checkOptions, type OptionTypes } from "../../options.ts";
 import { KEY_VALUE_STORE, TOPICS } from "../../security/rights.ts";
 
 /**
@@ -39,6 +40,7 @@ export function machine<
 >(
   options: MachineOptions<State, Change, C, Q, A> & KnownSchemas<C, Q, A> & CompatibleUpgrade<NoInfer<C>, NoInfer<Q>>,
 ): Machine<State, Change, C, Q, A> {
+  checkOptions<AnyMachine>("machine", options, MACHINE_OPTIONS);
   const { name, version, commands, queries = {} as Q, timerCommands = [], keyless = [], args = {}, key } = options;
   if (!MACHINE_NAME.test(name)) {
     throw invalid(name, 'needs a name that starts with a letter and has at most 63 letters, digits, "-" and "_"');
@@ -302,7 +304,11 @@ export interface Changes<Change> {
  */
 export const changesOf = <Change>(
   bounds: { readonly countMax?: number; readonly bytesMax?: number } = {},
-): Changes<Change> => ({ countMax: 10_000, bytesMax: 8 * 1024 * 1024, ...bounds });
+): Changes<Change> => {
+  checkOptions("changesOf", bounds, { countMax: "number?", bytesMax: "number?" });
+  const { countMax = 10_000, bytesMax = 8 * 1024 * 1024 } = bounds;
+  return { countMax, bytesMax };
+};
 
 /**
  * Converts the state of the previous version. Nodes run the old version until every member supports the new one, and
@@ -452,6 +458,22 @@ export interface AnyMachine {
   /** @internal */
   metrics?(state: never): readonly Metric[];
 }
+
+export const MACHINE_OPTIONS: OptionTypes<AnyMachine> = {
+  name: "string",
+  version: "number",
+  state: "function",
+  commands: "object",
+  queries: "object?",
+  timerCommands: "string[]?",
+  changes: { countMax: "number", bytesMax: "number", change: "unknown?" },
+  args: "object?",
+  key: "string?",
+  keyless: "string[]?",
+  snapshot: { save: "function", load: "function" },
+  upgrade: { from: "object", state: "function", removed: "string[]?" },
+  metrics: "function?",
+};
 
 type CommandFunctions<State, Change> = Readonly<Record<string, CommandFunction<State, Change>>>;
 type QueryFunctions<State> = Readonly<Record<string, QueryFunction<State>>>;

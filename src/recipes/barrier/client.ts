@@ -2,6 +2,7 @@
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import { ConclaveError } from "../../errors.ts";
+import { checkOptions, type OptionTypes } from "../../options.ts";
 import type { ClientEnvironment } from "../../runtime/environment.ts";
 import { joinNames } from "../shared/checks.ts";
 import { requestGrant } from "../shared/grant.ts";
@@ -29,6 +30,8 @@ export interface BarrierOptions {
   readonly signal?: AbortSignal;
 }
 
+const BARRIER_OPTIONS: OptionTypes<BarrierOptions> = { parties: "number", ttlMs: "number?", signal: "AbortSignal?" };
+
 const DEFAULT_TTL_MS = 10_000;
 
 export interface BarrierClientOptions {
@@ -40,8 +43,10 @@ export interface BarrierClientOptions {
 export async function barrier(
   client: BarrierClientOptions,
   name: string,
-  { parties, ttlMs = DEFAULT_TTL_MS, signal }: BarrierOptions,
+  given: BarrierOptions,
 ): Promise<{ readonly token: number }> {
+  checkOptions("barrier", given, BARRIER_OPTIONS);
+  const { parties, ttlMs = DEFAULT_TTL_MS, signal } = given;
   const machine = client.machine();
   // A passed barrier does not expire.
   const options = { ...client, ttlMs, grantTtlMs: Number.POSITIVE_INFINITY, signal, wait: true };

@@ -1,8 +1,9 @@
 /** Counters: keys of the key-value store that hold an integer. */
 
-import type { CallOptions, ReadOptions } from "../../client/options.ts";
+import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../client/options.ts";
 import { ConclaveError } from "../../errors.ts";
 import type { KeyValueStore } from "../../key-value/client.ts";
+import { checkOptions } from "../../options.ts";
 
 /**
  * An integer that any client can add to. It stays within the safe integers of JavaScript.
@@ -26,9 +27,18 @@ export interface Counter {
 }
 
 export const counter = (store: KeyValueStore, key: string): Counter => ({
-  add: async (by, options) => (await store.increment(key, by, options)).value,
-  get: async (options) => parseInteger((await store.get(key, options))?.value ?? "0", key),
-  reset: async (to = 0, options = {}) => void (await store.put(key, `${parseInteger(`${to}`, key)}`, options)),
+  add: async (by, options = {}) => {
+    checkOptions("counter.add", options, CALL_OPTIONS);
+    return (await store.increment(key, by, options)).value;
+  },
+  get: async (options = {}) => {
+    checkOptions("counter.get", options, READ_OPTIONS);
+    return parseInteger((await store.get(key, options))?.value ?? "0", key);
+  },
+  reset: async (to = 0, options = {}) => {
+    checkOptions("counter.reset", options, CALL_OPTIONS);
+    await store.put(key, `${parseInteger(`${to}`, key)}`, options);
+  },
 });
 
 function parseInteger(text: unknown, key: string): number {

@@ -3,8 +3,15 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { closableIterator } from "../../client/closable-iterator.ts";
-import type { CallOptions, ReadOptions } from "../../client/options.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  READ_OPTIONS,
+  type ReadOptions,
+  SIGNAL_OPTIONS,
+} from "../../client/options.ts";
 import { ConclaveError } from "../../errors.ts";
+import { checkOptions, type OptionTypes, rejectInvalid } from "../../options.ts";
 import type { ClientEnvironment } from "../../runtime/environment.ts";
 import { type GrantRequest, requestGrant } from "../shared/grant.ts";
 import { KeepAlive } from "../shared/keep-alive.ts";
@@ -31,6 +38,8 @@ export interface LeaseOptions {
   /** Cancels the request, with `ABORTED`. */
   readonly signal?: AbortSignal;
 }
+
+export const LEASE_OPTIONS: OptionTypes<LeaseOptions> = { ttlMs: "number?", signal: "AbortSignal?" };
 
 /**
  * A lease, which is renewed until it is released.
@@ -146,8 +155,10 @@ export class Leases {
       get isHeld() {
         return raw.isHeld;
       },
-      put: (key, value, callOptions) => raw.put(KEY_PREFIX + key, value, callOptions),
-      delete: (key, callOptions) => raw.delete(KEY_PREFIX + key, callOptions),
+      put: (key, value, callOptions) =>
+        rejectInvalid("lease.put", callOptions, CALL_OPTIONS) ?? raw.put(KEY_PREFIX + key, value, callOptions),
+      delete: (key, callOptions) =>
+        rejectInvalid("lease.delete", callOptions, CALL_OPTIONS) ?? raw.delete(KEY_PREFIX + key, callOptions),
       release: raw.release,
       [Symbol.asyncDispose]: raw.release,
     };
@@ -221,18 +232,24 @@ export class Leases {
       key: entry.key.slice(KEY_PREFIX.length),
     });
     return {
-      get: async (key, options) => {
+      get: async (key, options = {}) => {
+        checkOptions("leased.get", options, READ_OPTIONS);
         const entry = await this.#options.backend.get(KEY_PREFIX + key, options);
         return entry && toUserKey(entry);
       },
-      list: async (prefix, options = {}) => (await this.listRaw(KEY_PREFIX + prefix, options)).map(toUserKey),
-      watch: (prefix, { signal } = {}) =>
-        closableIterator(signal, async function* (ended) {
+      list: async (prefix, options = {}) => {
+        checkOptions("leased.list", options, READ_OPTIONS);
+        return (await this.listRaw(KEY_PREFIX + prefix, options)).map(toUserKey);
+      },
+      watch: (prefix, options = {}) => {
+        checkOptions("leased.watch", options, SIGNAL_OPTIONS);
+        return closableIterator(options.signal, async function* (ended) {
           for await (const update of watchRaw(KEY_PREFIX + prefix, ended)) {
             if (update.type === "current") yield { ...update, entries: update.entries.map(toUserKey) };
             else yield toUserKey(update.change);
           }
-        }),
+        });
+      },
     };
   }
 

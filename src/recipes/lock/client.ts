@@ -5,6 +5,7 @@
 import { abortedError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { ConclaveError, hasCode } from "../../errors.ts";
+import type { OptionTypes } from "../../options.ts";
 import { onAbort } from "../../runtime/abort.ts";
 import type { ClientEnvironment } from "../../runtime/environment.ts";
 import { tracing } from "../../runtime/tracing.ts";
@@ -38,6 +39,12 @@ export interface LockOptions {
   readonly reentrant?: boolean;
 }
 
+export const TRY_LOCK_OPTIONS: OptionTypes<Omit<LockOptions, "reentrant">> = {
+  ttlMs: "number?",
+  signal: "AbortSignal?",
+};
+export const LOCK_OPTIONS: OptionTypes<LockOptions> = { ...TRY_LOCK_OPTIONS, reentrant: "boolean?" };
+
 /**
  * Options of `semaphore`.
  *
@@ -53,6 +60,8 @@ export interface SemaphoreOptions extends Omit<LockOptions, "reentrant"> {
   /** The most holders at the same time, up to 1,000,000. All clients must pass the same number. */
   readonly permits: number;
 }
+
+export const SEMAPHORE_OPTIONS: OptionTypes<SemaphoreOptions> = { permits: "number", ...TRY_LOCK_OPTIONS };
 
 /**
  * A lock, a permit of a semaphore, or the leadership of an election, while this client holds it. It is renewed until it is
@@ -107,6 +116,8 @@ export interface ElectOptions {
   /** Leaves the election, with `ABORTED`. */
   readonly signal?: AbortSignal;
 }
+
+export const ELECT_OPTIONS: OptionTypes<ElectOptions> = { value: "unknown?", ...TRY_LOCK_OPTIONS };
 
 /**
  * The leadership of an election, until it is released.

@@ -2,6 +2,7 @@
 
 import { abortedError, invalidArgument } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
+import type { OptionTypes } from "../../options.ts";
 import type { ClientEnvironment } from "../../runtime/environment.ts";
 import { type LeaderContext, type Lock, type LockOptions, lockKey } from "../lock/client.ts";
 import type { locks } from "../lock/machine.ts";
@@ -29,6 +30,12 @@ export interface OnceOptions {
   /** Stops waiting, and aborts the signal of the job. */
   readonly signal?: AbortSignal;
 }
+
+export const ONCE_OPTIONS: OptionTypes<OnceOptions> = {
+  rememberMs: "number?",
+  ttlMs: "number?",
+  signal: "AbortSignal?",
+};
 
 /** Longer than a day: a process whose clock is late may still call a daily job by the name of the day before. */
 const REMEMBER_MS = 48 * 60 * 60 * 1_000;

@@ -3,9 +3,16 @@
 import { closableIterator } from "../../client/closable-iterator.ts";
 import { abortedError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
-import type { CallOptions, ReadOptions } from "../../client/options.ts";
-import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  READ_OPTIONS,
+  type ReadOptions,
+  SIGNAL_OPTIONS,
+} from "../../client/options.ts";
+import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
 import { ConclaveError, hasCode, messageOf } from "../../errors.ts";
+import { checkOptions, rejectInvalid } from "../../options.ts";
 import { CronTimes } from "../../runtime/cron.ts";
 import { joinNames } from "../shared/checks.ts";
 import { type GrantRequest, isAborted, requestGrant } from "../shared/grant.ts";
@@ -22,81 +29,16 @@ import {
   type TakerId,
 } from "./job.ts";
 import type { queues } from "./machine.ts";
+import {
+  PUSH_OPTIONS,
+  type PushOptions,
+  QUEUE_OPTIONS,
+  type QueueOptions,
+  SCHEDULE_OPTIONS,
+  type ScheduleOptions,
+} from "./options.ts";
 import { type AssignedJob, resultTopic } from "./state.ts";
 import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker.ts";
-
-/**
- * Options of `queue`. Clients may use the same queue with different options: those of the client that takes a job apply to it.
- *
- * @example
- * ```ts
- * import type { QueueOptions } from "conclave/client";
- *
- * const options: QueueOptions = { visibleMs: 60_000, attemptsMax: 3 };
- * const mails = client.queue<{ to: string }>("mails", options);
- * ```
- */
-export interface QueueOptions {
-  /** A job that is not acknowledged within this time is given to others. From 10 ms to 24 hours; default 30,000 ms. */
-  readonly visibleMs?: number;
-  /** A job becomes a dead letter after this many failed attempts. Default 5. */
-  readonly attemptsMax?: number;
-  /** The most jobs in the queue, including dead letters. More are rejected with `BUSY`. Default 100,000. */
-  readonly itemsMax?: number;
-  /** The largest size of all jobs together. Default 64 MiB. */
-  readonly bytesMax?: number;
-}
-
-/**
- * Options of `push`.
- *
- * @example
- * ```ts
- * import type { PushOptions } from "conclave/client";
- *
- * const options: PushOptions = { id: "reminder-7", delayMs: 60_000 };
- * console.log(await client.queue<string>("reminders").push("ann", options)); // true
- * console.log(await client.queue<string>("reminders").push("ann", options)); // false
- * ```
- */
-export interface PushOptions extends CallOptions {
-  /**
-   * The id of the job. While a job with the same id is in the queue, and for some time after, it is not added again: so a push
-   * with an unknown outcome can be repeated. Default: a random id.
-   */
-  readonly id?: string;
-  /** The job can be taken after this time, not counting time in which the cluster has no leader. Up to 366 days; default 0. */
-  readonly delayMs?: number;
-  /** Jobs with a lower number are taken first. From 0 to 100; default 0. */
-  readonly priority?: number;
-}
-
-/**
- * Options of `schedule`.
- *
- * @example
- * ```ts
- * import type { ScheduleOptions } from "conclave/client";
- *
- * const everyWorkday: ScheduleOptions = { cron: "0 9 * * mon-fri", timeZone: "Europe/Berlin" };
- * const reports = client.queue<string>("reports for managers");
- * await reports.schedule("sales", "sales.pdf", everyWorkday);
- * console.log((await reports.schedules()).length); // 1
- * ```
- */
-export interface ScheduleOptions extends CallOptions {
-  /** Minute, hour, day of the month, month and day of the week, and optionally the second before them. */
-  readonly cron: string;
-  /** An IANA time zone, such as "Europe/Berlin". Default: "UTC". */
-  readonly timeZone?: string;
-  /**
-   * While the last job of the schedule waits for a worker, no other is added. If true, one is added later for each time that has passed
-   * until then. Default: false.
-   */
-  readonly catchUp?: boolean;
-  /** As in `PushOptions`. */
-  readonly priority?: number;
-}
 
 /**
  * A schedule of a queue.
@@ -251,22 +193,23 @@ export class WorkQueue<T> implements Queue<T> {
   readonly #options: Required<QueueOptions>;
 
   constructor(client: QueueClientOptions, name: string, options: QueueOptions) {
+    checkOptions("queue", options, QUEUE_OPTIONS);
     const { visibleMs = 30_000, attemptsMax = 5, itemsMax = 100_000, bytesMax = 64 * 1024 * 1024 } = options;
     this.#client = client;
     this.#name = name;
     this.#options = { visibleMs, attemptsMax, itemsMax, bytesMax };
   }
 
-  async push(
-    item: T,
-    { id = this.#client.environment.random.id(), delayMs = 0, priority = 0, ...options }: PushOptions = {},
-  ) {
+  async push(item: T, given: PushOptions = {}): Promise<boolean> {
+    checkOptions("queue.push", given, PUSH_OPTIONS);
+    const { id = this.#client.environment.random.id(), delayMs = 0, priority = 0, ...options } = given;
     const { itemsMax, bytesMax } = this.#options;
     const request = { queue: this.#name, id, item: encodePlain("item", item), delayMs, priority, itemsMax, bytesMax };
     return translateRejections(this.#machine.push(request, options));
   }
 
   async take(options: { readonly signal?: AbortSignal } = {}): Promise<TakenJob<T>> {
+    checkOptions("queue.take", options, SIGNAL_OPTIONS);
     for (;;) {
       const job = await this.#take(options);
       if (job.schedule === undefined && job.itemProblem === null) return job;
@@ -295,9 +238,10 @@ export class WorkQueue<T> implements Queue<T> {
     return handles.add(new TakenJob<T>(this.#client, taker, granted, { visibleMs, requestedMs }));
   }
 
-  jobs({ signal }: { readonly signal?: AbortSignal } = {}): AsyncIterableIterator<Job<T>> {
+  jobs(options: { readonly signal?: AbortSignal } = {}): AsyncIterableIterator<Job<T>> {
+    checkOptions("queue.jobs", options, SIGNAL_OPTIONS);
     const take = (ended: AbortSignal): Promise<Job<T>> => this.take({ signal: ended });
-    return closableIterator(signal, async function* (ended) {
+    return closableIterator(options.signal, async function* (ended) {
       for (;;) yield await take(ended);
     });
   }
@@ -309,8 +253,8 @@ export class WorkQueue<T> implements Queue<T> {
     return new FunctionWorker({ environment, visibleMs, attemptsMax, take }, run, options);
   }
 
-  async result<R>(id: string, { signal }: { readonly signal?: AbortSignal } = {}): Promise<R> {
-    const options = signal === undefined ? {} : { signal };
+  async result<R>(id: string, options: { readonly signal?: AbortSignal } = {}): Promise<R> {
+    checkOptions("queue.result", options, SIGNAL_OPTIONS);
     const request = { queue: this.#name, id };
     const ask = () => translateRejections(this.#machine.awaitResult(request, options));
     for (;;) {
@@ -327,11 +271,15 @@ export class WorkQueue<T> implements Queue<T> {
   }
 
   subscribe(onEvent: (event: QueueEvent) => void, options: SubscribeOptions = {}): Promise<Subscription> {
-    return this.#client.subscribe(eventTopic(this.#name), onEvent, options);
+    return (
+      rejectInvalid("queue.subscribe", options, SUBSCRIBE_OPTIONS) ??
+      this.#client.subscribe(eventTopic(this.#name), onEvent, options)
+    );
   }
 
-  async schedule(id: string, item: T, { cron, timeZone = "UTC", ...options }: ScheduleOptions): Promise<void> {
-    const { catchUp = false, priority = 0, ...callOptions } = options;
+  async schedule(id: string, item: T, options: ScheduleOptions): Promise<void> {
+    checkOptions("queue.schedule", options, SCHEDULE_OPTIONS);
+    const { cron, timeZone = "UTC", catchUp = false, priority = 0, ...callOptions } = options;
     const times = new CronTimes(cron, timeZone);
     const schedule = { queue: this.#name, id, cron, timeZone, catchUp, priority, item: encodePlain("item", item) };
     let afterMs: number | null = this.#client.environment.clock.timeMs();
@@ -341,15 +289,18 @@ export class WorkQueue<T> implements Queue<T> {
     }
   }
 
-  unschedule(id: string, options?: CallOptions): Promise<boolean> {
+  async unschedule(id: string, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("queue.unschedule", options, CALL_OPTIONS);
     return this.#machine.unschedule({ queue: this.#name, id }, options);
   }
 
-  schedules(options?: ReadOptions): Promise<readonly Schedule[]> {
+  async schedules(options: ReadOptions = {}): Promise<readonly Schedule[]> {
+    checkOptions("queue.schedules", options, READ_OPTIONS);
     return this.#machine.schedules({ queue: this.#name }, options);
   }
 
   async *dead(options: ReadOptions = {}): AsyncGenerator<DeadJob<T>, void, undefined> {
+    checkOptions("queue.dead", options, READ_OPTIONS);
     for (let from: number | null = 0; from !== null; ) {
       const page = await this.#machine.dead({ queue: this.#name, from, limit: DEAD_PAGE_MAX }, options);
       for (const { reason, ...letter } of page.letters) {
@@ -360,23 +311,28 @@ export class WorkQueue<T> implements Queue<T> {
     }
   }
 
-  revive(id: string, options?: CallOptions): Promise<boolean> {
+  async revive(id: string, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("queue.revive", options, CALL_OPTIONS);
     return this.#machine.revive({ queue: this.#name, id }, options);
   }
 
-  discard(id: string, options?: CallOptions): Promise<boolean> {
+  async discard(id: string, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("queue.discard", options, CALL_OPTIONS);
     return this.#machine.discard({ queue: this.#name, id }, options);
   }
 
-  pause(options?: CallOptions): Promise<void> {
+  async pause(options: CallOptions = {}): Promise<void> {
+    checkOptions("queue.pause", options, CALL_OPTIONS);
     return translateRejections(this.#machine.setPaused({ queue: this.#name, isPaused: true }, options));
   }
 
-  resume(options?: CallOptions): Promise<void> {
+  async resume(options: CallOptions = {}): Promise<void> {
+    checkOptions("queue.resume", options, CALL_OPTIONS);
     return translateRejections(this.#machine.setPaused({ queue: this.#name, isPaused: false }, options));
   }
 
-  async status(options?: ReadOptions): Promise<QueueStatus> {
+  async status(options: ReadOptions = {}): Promise<QueueStatus> {
+    checkOptions("queue.status", options, READ_OPTIONS);
     return { isPaused: false, ...(await this.#machine.status({ queue: this.#name }, options)) };
   }
 

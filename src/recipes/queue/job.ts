@@ -4,10 +4,11 @@
 
 import { invalidArgument } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
-import type { CallOptions } from "../../client/options.ts";
+import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
 import { decodeValue, encodeValue } from "../../codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../errors.ts";
+import { checkOptions, type OptionTypes } from "../../options.ts";
 import type { ClientEnvironment } from "../../runtime/environment.ts";
 import { tracing } from "../../runtime/tracing.ts";
 import { ExpiringSignal } from "../shared/expiring-signal.ts";
@@ -39,6 +40,8 @@ export interface NackOptions extends CallOptions {
   readonly reason?: string;
 }
 
+const NACK_OPTIONS: OptionTypes<NackOptions> = { ...CALL_OPTIONS, delayMs: "number?", reason: "string?" };
+
 /**
  * Options of `ack`.
  *
@@ -57,6 +60,8 @@ export interface AckOptions extends CallOptions {
   /** Plain data of up to 64 KiB, for `Queue.result`. */
   readonly result?: unknown;
 }
+
+const ACK_OPTIONS: OptionTypes<AckOptions> = { ...CALL_OPTIONS, result: "unknown?" };
 
 /**
  * A job that this client has taken.
@@ -172,7 +177,9 @@ export class TakenJob<T> implements Job<T>, Handle {
     return this.#expiringSignal.signal;
   }
 
-  async ack({ result, ...options }: AckOptions = {}): Promise<void> {
+  async ack(given: AckOptions = {}): Promise<void> {
+    checkOptions("job.ack", given, ACK_OPTIONS);
+    const { result, ...options } = given;
     const encoded = result === undefined ? null : encodePlain("result", result);
     const isDone = await translateRejections(
       this.#client.machine().ack({ ...this.#takenJob, result: encoded }, options),
@@ -182,6 +189,7 @@ export class TakenJob<T> implements Job<T>, Handle {
   }
 
   async progress(value: unknown, options: CallOptions = {}): Promise<void> {
+    checkOptions("job.progress", options, CALL_OPTIONS);
     await this.publish({ type: "progress", id: this.id, attempt: this.attempt, progress: value }, options);
   }
 
@@ -189,13 +197,16 @@ export class TakenJob<T> implements Job<T>, Handle {
     await this.#client.publish(eventTopic(this.#taker.queue), event, options);
   }
 
-  async nack({ delayMs = 0, reason, ...options }: NackOptions = {}): Promise<void> {
+  async nack(given: NackOptions = {}): Promise<void> {
+    checkOptions("job.nack", given, NACK_OPTIONS);
+    const { delayMs = 0, reason, ...options } = given;
     this.#expiringSignal.abort(this.#releasedError());
     const failure = { delayMs, reason: reason?.slice(0, REASON_LENGTH_MAX).toWellFormed() ?? null };
     await this.#client.machine().nack({ ...this.#takenJob, ...failure }, options);
   }
 
   async extend(options: CallOptions = {}): Promise<void> {
+    checkOptions("job.extend", options, CALL_OPTIONS);
     const { environment } = this.#client;
     if (this.#expiringSignal.hasExpired) throw this.#lostError();
     const requestedMs = environment.clock.nowMs();

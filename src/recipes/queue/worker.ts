@@ -6,6 +6,7 @@ import { invalidArgument } from "../../client/errors.ts";
 import { sleep } from "../../client/sleep.ts";
 import { encodeValue } from "../../codec/value-codec.ts";
 import { hasCode, messageOf } from "../../errors.ts";
+import { checkOptions, type OptionTypes } from "../../options.ts";
 import type { ClientEnvironment } from "../../runtime/environment.ts";
 import { RENEWALS_PER_TTL, RETRY_MS, retryUntilAvailable } from "../shared/retry.ts";
 import type { Job, QueueEvent, TakenJob } from "./job.ts";
@@ -37,6 +38,12 @@ export interface WorkOptions<T> {
    */
   onError?(error: unknown, job: Job<T> | null): void;
 }
+
+const WORK_OPTIONS: OptionTypes<WorkOptions<never>> = {
+  concurrency: "number?",
+  backoffMs: "number?",
+  onError: "function?",
+};
 
 /**
  * Runs a function for each job of a queue, as returned by `queue.work`.
@@ -94,6 +101,7 @@ export class FunctionWorker<T> implements QueueWorker {
   readonly #ended: Promise<unknown>;
 
   constructor(source: WorkerSource<T>, run: (job: Job<T>) => unknown, options: WorkOptions<T>) {
+    checkOptions("queue.work", options, WORK_OPTIONS);
     this.#source = source;
     this.#run = run;
     this.#options = options;
@@ -104,7 +112,9 @@ export class FunctionWorker<T> implements QueueWorker {
     this.#ended = Promise.all(Array.from({ length: concurrency }, () => this.#runJobs()));
   }
 
-  async close({ timeoutMs }: { readonly timeoutMs?: number } = {}): Promise<void> {
+  async close(options: { readonly timeoutMs?: number } = {}): Promise<void> {
+    checkOptions("worker.close", options, { timeoutMs: "number?" });
+    const { timeoutMs } = options;
     this.#closing.abort();
     if (timeoutMs === undefined) {
       await this.#ended;

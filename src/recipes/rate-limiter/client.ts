@@ -1,7 +1,8 @@
 /** Rate limits that all clients of a cluster share. */
 
 import type { ClientOf } from "../../client/machine-client.ts";
-import type { CallOptions } from "../../client/options.ts";
+import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
+import { type OptionTypes, rejectInvalid } from "../../options.ts";
 import { translateRejections } from "../shared/retry.ts";
 import type { rateLimits } from "./machine.ts";
 
@@ -22,6 +23,8 @@ export interface RateLimit {
   /** Up to 366 days. */
   readonly perMs: number;
 }
+
+export const RATE_LIMIT_OPTIONS: OptionTypes<RateLimit> = { limit: "number", perMs: "number" };
 
 /**
  * The answer of a rate limiter.
@@ -71,5 +74,6 @@ export const rateLimiter = (
   { limit, perMs }: RateLimit,
 ): RateLimiter => ({
   take: (key = "", cost = 1, options = {}) =>
+    rejectInvalid("rateLimiter.take", options, CALL_OPTIONS) ??
     translateRejections(machine().take({ name, limit, perMs, key, cost }, options)),
 });

@@ -4,10 +4,11 @@
 
 import { closableIterator } from "../../client/closable-iterator.ts";
 import { invalidArgument } from "../../client/errors.ts";
-import type { CallOptions, ReadOptions } from "../../client/options.ts";
+import { CALL_OPTIONS, type CallOptions, type ReadOptions } from "../../client/options.ts";
 import { sleep } from "../../client/sleep.ts";
 import { ConclaveError, hasCode } from "../../errors.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
+import { checkOptions, type OptionTypes } from "../../options.ts";
 import type { ClientEnvironment } from "../../runtime/environment.ts";
 import type { Leases, RawLease } from "../lease/client.ts";
 import type { LeasedEntry } from "../lease/machine.ts";
@@ -36,6 +37,14 @@ export interface RegisterOptions {
   /** Cancels the call, with `ABORTED`. */
   readonly signal?: AbortSignal;
 }
+
+const REGISTER_OPTIONS: OptionTypes<RegisterOptions> = {
+  id: "string?",
+  address: "string",
+  meta: "unknown?",
+  ttlMs: "number?",
+  signal: "AbortSignal?",
+};
 
 /**
  * A registered instance of a service.
@@ -145,6 +154,7 @@ class ActiveRegistration implements Registration {
   }
 
   async update(meta: unknown, options: CallOptions = {}): Promise<void> {
+    checkOptions("registration.update", options, CALL_OPTIONS);
     if (this.signal.aborted) throw new ConclaveError("LOST", `"${this.id}" is no longer registered.`);
     const before = this.#meta;
     this.#meta = meta;
@@ -233,12 +243,12 @@ export interface RegistryOptions {
 export async function register(
   registry: RegistryOptions,
   service: string,
-  { id = registry.environment.random.id(), address, meta = null, ttlMs = DEFAULT_TTL_MS, signal }: RegisterOptions,
+  options: RegisterOptions,
 ): Promise<Registration> {
+  checkOptions("register", options, REGISTER_OPTIONS);
+  const { id = registry.environment.random.id(), address, meta = null, ttlMs = DEFAULT_TTL_MS, signal } = options;
   prefixOf(service);
-  if (typeof address !== "string" || typeof id !== "string" || id === "") {
-    throw invalidArgument("The address and the id of an instance must be strings, and the id must not be empty.");
-  }
+  if (id === "") throw invalidArgument("The id of an instance must not be empty.");
   const registration = new ActiveRegistration(registry, service, { id, address, meta, ttlMs });
   try {
     await registration.start(signal === undefined ? {} : { signal });

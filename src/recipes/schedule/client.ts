@@ -5,6 +5,7 @@
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import { hasCode } from "../../errors.ts";
+import type { OptionTypes } from "../../options.ts";
 import { standardClock, standardRandom } from "../../runtime/clock.ts";
 import type { Clock } from "../../runtime/environment.ts";
 import type { Lock } from "../lock/client.ts";
@@ -37,6 +38,11 @@ export interface OneProcessOptions {
    */
   readonly repeat?: boolean;
 }
+
+export const ONE_PROCESS_OPTIONS: OptionTypes<OneProcessOptions> = {
+  missed: ["skip", "last", "all"],
+  repeat: "boolean?",
+};
 
 /**
  * A run of a scheduled job.

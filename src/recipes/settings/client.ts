@@ -2,10 +2,17 @@
 
 import { closableIterator } from "../../client/closable-iterator.ts";
 import { invalidArgument } from "../../client/errors.ts";
-import type { CallOptions, ReadOptions } from "../../client/options.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  READ_OPTIONS,
+  type ReadOptions,
+  SIGNAL_OPTIONS,
+} from "../../client/options.ts";
 import { messageOf } from "../../errors.ts";
 import type { KeyValueStore } from "../../key-value/client.ts";
 import { LIST_LIMIT_MAX, type Value } from "../../key-value/payloads.ts";
+import { checkOptions } from "../../options.ts";
 import type { ClientEnvironment } from "../../runtime/environment.ts";
 import { readPages, watchState } from "../shared/watch-state.ts";
 
@@ -64,15 +71,30 @@ export function settings<T>(store: KeyValueStore, environment: ClientEnvironment
   const toValues = (entries: readonly { readonly key: string; readonly value: Value }[]): Partial<T> =>
     Object.fromEntries(entries.map(({ key, value }) => [nameOf(key), parse(value)])) as Partial<T>;
   return {
-    get: async (name, options) => {
+    get: async (name, options = {}) => {
+      checkOptions("settings.get", options, READ_OPTIONS);
       const entry = await store.get(prefix + name, options);
       return entry && (parse(entry.value) as never);
     },
-    set: async (name, value, options) => void (await store.put(prefix + name, stringify(name, value), options)),
-    delete: async (name, options) => (await store.delete(prefix + name, options)).existed,
-    all: async (options = {}) => toValues((await readPages((after) => page(after, options))).entries),
-    watch: ({ signal } = {}) =>
-      closableIterator(signal, async function* (ended): AsyncGenerator<SettingsChange<T>, void, undefined> {
+    set: async (name, value, options = {}) => {
+      checkOptions("settings.set", options, CALL_OPTIONS);
+      await store.put(prefix + name, stringify(name, value), options);
+    },
+    delete: async (name, options = {}) => {
+      checkOptions("settings.delete", options, CALL_OPTIONS);
+      return (await store.delete(prefix + name, options)).existed;
+    },
+    all: async (options = {}) => {
+      checkOptions("settings.all", options, READ_OPTIONS);
+      return toValues((await readPages((after) => page(after, options))).entries);
+    },
+    watch: (options = {}) => {
+      checkOptions("settings.watch", options, SIGNAL_OPTIONS);
+      return closableIterator(options.signal, async function* (ended): AsyncGenerator<
+        SettingsChange<T>,
+        void,
+        undefined
+      > {
         const changes = async function* (fromRevision: number) {
           for await (const change of store.watch(prefix, { fromRevision, signal: ended })) {
             yield { revision: change.revision, change };
@@ -88,7 +110,8 @@ export function settings<T>(store: KeyValueStore, environment: ClientEnvironment
             else yield { type: "set", key, value: parse(change.value) } as SettingsChange<T>;
           }
         }
-      }),
+      });
+    },
   };
 }
 
