@@ -1,32 +1,26 @@
 /**
- * Runs each test file in its own process, on the runtime that runs this file, and adds up the results that uvu reports.
- * The last line is `N passed, N failed`.
+ * Runs the test files in a few processes, on the runtime that runs this file, and adds up the results that uvu reports.
+ * With `--full`, each file has its own process. The last line is `N passed, N failed`.
  *
- *     node test/run.ts [PATTERN] [--full] [--slow-only] [--without A,B]
+ *     node test/run.ts [PATTERN...] [--full] [--slow-only] [--without A,B]
  *
  * PATTERN selects files whose path contains it; `--without` excludes files by parts of their paths; `--full` includes
  * slow tests (`test.slow` in support/suite.ts); with `--slow-only` as well, only those run, and random tests with all values.
  */
 
-import { spawn } from "node:child_process";
 import { readdirSync, readFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import { parseArgs } from "node:util";
+import { type FileRun, TestProcess } from "./support/test-process.ts";
 
 /** More than there are processors, because most tests wait for sockets, disks and timers. */
 const FILES_AT_ONCE = 2 * os.availableParallelism();
-/** Longer than the time limit of any test. Only a process whose event loop is blocked takes so long. */
-const FILE_TIMEOUT_MS = 240_000;
-const PIPES_TIMEOUT_MS = 10_000;
 
 interface Result {
-  readonly file: string;
   readonly passed: number;
   readonly skipped: number;
   readonly failed: number;
-  readonly output: string;
-  readonly seconds: number;
 }
 
 /** Their files take longest, so they start first. */
@@ -35,6 +29,8 @@ const SLOW_FOLDERS = /^(end-to-end|scripts|simulation)/;
 /** Their slow tests use all processors or a browser, so each of these files runs alone. */
 const RUN_ALONE = /^hosts|^end-to-end\/page/;
 
+/** Matches the sources of files that change or measure their whole process. The comment goes on with the reason. */
+const NEEDS_OWN_PROCESS = /^\/\/ Needs its own process: /m;
 /** Matches the sources of files with slow tests. */
 const SLOW_TESTS = /\.slow\(/;
 /** Matches the sources of files whose other tests also do more with `--full`. */
@@ -49,11 +45,11 @@ const { positionals, values } = parseArgs({
   },
   allowPositionals: true,
 });
-const [pattern = ""] = positionals;
+const patterns = positionals.length === 0 ? [""] : positionals;
 const without = values.without.split(",").filter((part) => part !== "");
 const sourceOf = (file: string): string => readFileSync(path.join(folder, file), "utf8");
 const files = readdirSync(folder, { recursive: true, encoding: "utf8" })
-  .filter((file) => file.endsWith(".test.ts") && file.includes(pattern))
+  .filter((file) => file.endsWith(".test.ts") && patterns.some((pattern) => file.includes(pattern)))
   .filter((file) => !without.some((part) => file.includes(part)))
   .filter((file) => !values["slow-only"] || SLOW_TESTS.test(sourceOf(file)) || LONGER_TESTS.test(sourceOf(file)))
   .sort((a, b) => Number(SLOW_FOLDERS.test(b)) - Number(SLOW_FOLDERS.test(a)) || a.localeCompare(b));
@@ -64,7 +60,6 @@ const environment = {
   // Loading the sources takes Node 0.6 s of CPU time without this cache, and 0.2 s with it. Scripts share it.
   NODE_COMPILE_CACHE: path.join(folder, "..", "node_modules", ".cache", "conclave"),
 };
-const runtimeArguments = "Deno" in globalThis ? ["run", "--allow-all"] : [];
 const numberAfter = (output: string, label: string): number => {
   const matches = [...output.matchAll(new RegExp(`^\\s*${label}:\\s+(\\d+)`, "gm"))];
   return matches.reduce((sum, match) => sum + Number(match[1]), 0);
@@ -76,57 +71,44 @@ function selectTests(file: string): "full" | "quick" | "slow" {
   return values["slow-only"] && !LONGER_TESTS.test(sourceOf(file)) ? "slow" : "full";
 }
 
-function runFile(file: string): Promise<Result> {
-  const started = performance.now();
-  return new Promise((resolve) => {
-    const child = spawn(process.execPath, [...runtimeArguments, path.join(folder, file)], {
-      stdio: ["ignore", "pipe", "pipe"],
-      env: { ...environment, CONCLAVE_TESTS: selectTests(file) },
-    });
-    let output = "";
-    const collect = (chunk: Buffer): void => {
-      output += chunk.toString();
-    };
-    child.stdout.on("data", collect);
-    child.stderr.on("data", collect);
-    const limit = setTimeout(() => {
-      output += `\n${file} did not end within ${FILE_TIMEOUT_MS} ms and was killed.\n`;
-      child.kill("SIGKILL");
-    }, FILE_TIMEOUT_MS);
-    // A process that the test has left behind may still hold the pipes.
-    child.once(
-      "exit",
-      () => void setTimeout(() => child.stdout.destroy() && child.stderr.destroy(), PIPES_TIMEOUT_MS).unref(),
-    );
-    child.once("close", (code) => {
-      clearTimeout(limit);
-      const total = numberAfter(output, "Total");
-      const passed = numberAfter(output, "Passed");
-      const skipped = numberAfter(output, "Skipped");
-      // A file also fails if its process crashes or runs no tests.
-      const failed = Math.max(total - passed, code !== 0 || total + skipped === 0 ? 1 : 0);
-      const seconds = (performance.now() - started) / 1000;
-      resolve({ file, passed, skipped, failed, output, seconds });
-    });
-  });
-}
-
 const results: Result[] = [];
 
+function report(file: string, run: FileRun, earlierFiles: readonly string[]): void {
+  const { output, hasExited, seconds, cpuSeconds } = run;
+  const total = numberAfter(output, "Total");
+  const passed = numberAfter(output, "Passed");
+  const skipped = numberAfter(output, "Skipped");
+  // A file also fails if its process crashes or runs no tests.
+  const failed = Math.max(total - passed, hasExited || total + skipped === 0 ? 1 : 0);
+  results.push({ passed, skipped, failed });
+  const counts = [`${passed} passed`, skipped > 0 && `${skipped} skipped`, failed > 0 && `${failed} FAILED`];
+  const times = `${seconds.toFixed(1)} s${cpuSeconds === null ? "" : `, CPU ${cpuSeconds.toFixed(1)} s`}`;
+  console.log(`${failed > 0 ? "✘" : "✔"} ${file}: ${counts.filter(Boolean).join(", ")} (${times})`);
+  if (failed > 0) {
+    console.log(output);
+    if (earlierFiles.length > 0) console.log(`  Its process had already run: ${earlierFiles.join(" ")}\n`);
+    return;
+  }
+  const notes = output.split("\n").filter((line) => /^(skipped|note): /.test(line));
+  for (const note of notes) console.log(`  ${note.replace(/^note: /, "")}`);
+}
+
 async function runFiles(queue: string[], atOnce: number): Promise<void> {
-  const runNext = async (): Promise<void> => {
+  const runQueue = async (): Promise<void> => {
+    let shared: TestProcess | null = null;
     for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
-      const result = await runFile(file);
-      results.push(result);
-      const { passed, skipped, failed, output, seconds } = result;
-      const counts = `${passed} passed${skipped > 0 ? `, ${skipped} skipped` : ""}${failed > 0 ? `, ${failed} FAILED` : ""}`;
-      console.log(`${failed > 0 ? "✘" : "✔"} ${file}: ${counts} (${seconds.toFixed(1)} s)`);
-      const notes = output.split("\n").filter((line) => /^(skipped|note): /.test(line));
-      if (failed > 0) console.log(output);
-      else for (const note of notes) console.log(`  ${note.replace(/^note: /, "")}`);
+      const start = (): TestProcess => new TestProcess({ ...environment, CONCLAVE_TESTS: selectTests(file) });
+      const isShared = !values.full && !NEEDS_OWN_PROCESS.test(sourceOf(file));
+      if (isShared) shared ??= start();
+      const child = (isShared ? shared : null) ?? start();
+      const run = await child.run(file);
+      report(file, run, child.files.slice(0, -1));
+      if (!isShared) child.close();
+      else if (run.hasExited) shared = null;
     }
+    shared?.close();
   };
-  await Promise.all(Array.from({ length: atOnce }, runNext));
+  await Promise.all(Array.from({ length: atOnce }, runQueue));
 }
 
 const isAlone = (file: string): boolean => values.full && RUN_ALONE.test(file);

@@ -1,5 +1,7 @@
 /** The spans of commands, queries, locks and jobs, with the SDK of OpenTelemetry. */
 
+// Needs its own process: it registers a global tracer.
+
 import { AsyncLocalStorage } from "node:async_hooks";
 import { type Context, type ContextManager, context, ROOT_CONTEXT, SpanKind, trace } from "@opentelemetry/api";
 import {

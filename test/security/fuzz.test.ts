@@ -5,6 +5,8 @@
  *     FRAMES=10000000 node test/security/fuzz.test.ts   more frames
  */
 
+// Needs its own process: it measures the memory.
+
 import * as assert from "uvu/assert";
 import { readEnvelope } from "../../src/actor/protocol.ts";
 import { ByteReader } from "../../src/codec/bytes.ts";

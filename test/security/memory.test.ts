@@ -1,5 +1,7 @@
 /** Clients with a valid key that try to fill the memory of a node. */
 
+// Needs its own process: it measures the heap.
+
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { encodeCommand } from "../../src/key-value/payloads.ts";

@@ -14,6 +14,7 @@ import type {
   Timer,
 } from "../../src/runtime/environment.ts";
 import { network } from "../../src/runtime/network.ts";
+import { afterTest } from "./suite.ts";
 import { sleep } from "./virtual-time.ts";
 
 export const runtime = "Deno" in globalThis ? "deno" : "Bun" in globalThis ? "bun" : "node";
@@ -53,8 +54,7 @@ export class Events<E> {
         const last = JSON.stringify(this.all.slice(-10), (_key, value) => (value instanceof Uint8Array ? "…" : value));
         reject(new Error(`timed out waiting for ${what} after ${this.all.length} events; the last ones: ${last}`));
       }, EVENT_LIMIT_MS);
-      // The process of a test that has stopped waiting can end. On Deno, a timer is a number.
-      if (typeof limit === "object") limit.unref();
+      afterTest(() => clearTimeout(limit)); // The test may have stopped waiting.
       this.#check = () => {
         before();
         if (!isMet()) return;

@@ -39,6 +39,11 @@ interface SuiteMethods {
   run(): void;
 }
 
+const cleanUps: (() => void)[] = [];
+
+/** Calls a function when the current test has ended. */
+export const afterTest = (cleanUp: () => void): void => void cleanUps.push(cleanUp);
+
 function withTimeout(body: () => void | Promise<void>, name: string, timeoutMs: number): () => Promise<void> {
   return async () => {
     let timer: ReturnType<typeof setTimeout> | undefined;
@@ -53,6 +58,7 @@ function withTimeout(body: () => void | Promise<void>, name: string, timeoutMs: 
       throw hasOtherDetails ? new Error(String(error), { cause: error }) : error;
     } finally {
       clearTimeout(timer);
+      for (const cleanUp of cleanUps.splice(0)) cleanUp();
     }
   };
 }

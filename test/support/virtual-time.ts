@@ -61,6 +61,7 @@ export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<
   ];
   virtualHost = host;
   try {
+    const ioBefore = listRealIo();
     let isRunning = true;
     const ended = (async () => body(host))();
     const stop = (): void => {
@@ -70,9 +71,9 @@ export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<
     for (;;) {
       await new Promise((resolve) => setImmediate(resolve));
       if (!isRunning) return await ended;
-      if (scheduler.nowMs >= limitMs) {
-        throw new Error(`The test did not end within ${limitMs} ms of virtual time. Does it wait for real I/O?`);
-      }
+      const io = listRealIo();
+      if (io.length > ioBefore.length) throw new Error(`A test in virtual time has started real I/O: ${io}.`);
+      if (scheduler.nowMs >= limitMs) throw new Error(`The test did not end within ${limitMs} ms of virtual time.`);
       await scheduler.run(limitMs, () => true);
     }
   } finally {
@@ -80,6 +81,9 @@ export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<
     for (const restore of restores) restore();
   }
 }
+
+/** Virtual time would run on while the test waits for these. Only Node reports all of them. */
+const listRealIo = (): string[] => process.getActiveResourcesInfo().filter((type) => /Req|TCP|Process/.test(type));
 
 /** Replaces properties of an object. Returns a function that restores them. */
 function replace(target: object, substitutes: object): () => void {

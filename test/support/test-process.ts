@@ -1,0 +1,91 @@
+/** A child process that runs test files for test/run.ts: see worker.ts. */
+
+import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
+import { readFileSync } from "node:fs";
+import * as path from "node:path";
+
+/** Longer than the time limit of any test. */
+const FILE_TIMEOUT_MS = 600_000;
+const PIPES_TIMEOUT_MS = 10_000;
+/** Follows the output of each file that has passed, on both pipes. */
+const END_MARKER = "<end of the test file>";
+const RUNTIME_ARGUMENTS = "Deno" in globalThis ? ["run", "--allow-all"] : [];
+
+export interface FileRun {
+  readonly output: string;
+  /** The process has failed, crashed or was killed, and cannot run another file. */
+  readonly hasExited: boolean;
+  readonly seconds: number;
+  /** Includes child processes. Null where the system does not report it. */
+  readonly cpuSeconds: number | null;
+}
+
+export class TestProcess {
+  /** The files that it has run, oldest first. */
+  readonly files: string[] = [];
+  readonly #child: ChildProcessWithoutNullStreams;
+  #output = "";
+  #hasExited = false;
+  #onChange = (): void => {};
+
+  constructor(env: NodeJS.ProcessEnv) {
+    const worker = path.join(import.meta.dirname, "worker.ts");
+    const child = spawn(process.execPath, [...RUNTIME_ARGUMENTS, worker, END_MARKER], { env });
+    this.#child = child;
+    for (const pipe of [child.stdout, child.stderr]) {
+      pipe.on("data", (chunk: Buffer) => {
+        this.#output += chunk.toString();
+        this.#onChange();
+      });
+    }
+    child.stdin.on("error", () => {}); // The process has exited, which `close` reports.
+    // A process that a test has left behind may still hold the pipes.
+    const closePipes = (): unknown => child.stdout.destroy() && child.stderr.destroy();
+    child.once("exit", () => void setTimeout(closePipes, PIPES_TIMEOUT_MS).unref());
+    child.once("close", () => {
+      this.#hasExited = true;
+      this.#onChange();
+    });
+  }
+
+  async run(file: string): Promise<FileRun> {
+    const startedMs = performance.now();
+    const cpuBefore = this.#readCpuSeconds() ?? 0;
+    this.files.push(file);
+    this.#output = "";
+    this.#child.stdin.write(`${path.join(import.meta.dirname, "..", file)}\n`);
+    const limit = setTimeout(() => {
+      this.#output += `\n${file} did not end within ${FILE_TIMEOUT_MS} ms and was killed.\n`;
+      this.#child.kill("SIGKILL");
+    }, FILE_TIMEOUT_MS);
+    await new Promise<void>((resolve) => {
+      this.#onChange = () => {
+        if (this.#hasExited || this.#output.split(END_MARKER).length > 2) resolve();
+      };
+      this.#onChange();
+    });
+    clearTimeout(limit);
+    const cpuAfter = this.#readCpuSeconds();
+    return {
+      output: this.#output.replaceAll(END_MARKER, ""),
+      hasExited: this.#hasExited,
+      seconds: (performance.now() - startedMs) / 1000,
+      cpuSeconds: cpuAfter === null ? null : cpuAfter - cpuBefore,
+    };
+  }
+
+  close(): void {
+    this.#child.stdin.end();
+  }
+
+  /** Adds up `utime`, `stime`, `cutime` and `cstime` of proc(5), which count hundredths of a second. */
+  #readCpuSeconds(): number | null {
+    try {
+      const stat = readFileSync(`/proc/${this.#child.pid}/stat`, "utf8");
+      const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+      return fields.slice(11, 15).reduce((sum, ticks) => sum + Number(ticks), 0) / 100;
+    } catch {
+      return null;
+    }
+  }
+}

@@ -1,0 +1,45 @@
+/**
+ * Runs one test file after the other for test/run.ts, which sends their paths as lines. Loading and optimizing the
+ * sources takes longer than most files, so they share a process.
+ *
+ * A file has ended when the event loop is empty, as if it had run alone. A socket or timer that it leaves open is
+ * therefore its own failure, and not that of the next file.
+ */
+
+import { readSync, writeSync } from "node:fs";
+import { setTimeout } from "node:timers/promises";
+import { pathToFileURL } from "node:url";
+
+/** The groups of suites that uvu runs. Each begins with its name. */
+const queue: unknown[][] = [];
+Object.assign(globalThis, { UVU_DEFER: true, UVU_QUEUE: queue });
+const { exec } = await import("uvu");
+const [endMarker = ""] = process.argv.splice(2);
+
+/** Returns "" at the end of the input. A stream would keep the event loop from becoming empty. */
+async function readPath(): Promise<string> {
+  const buffer = Buffer.alloc(4_096);
+  for (;;) {
+    try {
+      return buffer.toString("utf8", 0, readSync(0, buffer)).trim();
+    } catch (error) {
+      if (!(error instanceof Error && "code" in error && error.code === "EAGAIN")) throw error;
+      await setTimeout(1);
+    }
+  }
+}
+
+async function runNextFile(): Promise<void> {
+  const file = await readPath();
+  if (file === "") return;
+  queue[0] = [null];
+  await import(pathToFileURL(file).href);
+  await exec();
+  if (process.exitCode) return; // A failed test may have left anything behind.
+  process.once("beforeExit", () => {
+    for (const output of [1, 2]) writeSync(output, endMarker);
+    void setTimeout(0).then(runNextFile);
+  });
+}
+
+await runNextFile();
