@@ -3,11 +3,11 @@ import * as v from "valibot";
 import { Asks, type Settle } from "../../src/actor/asks.ts";
 import { encodeError, packed } from "../../src/actor/protocol.ts";
 import { ConclaveError, type ErrorCode } from "../../src/errors.ts";
-import { codeOf, ManualClock } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { codeOf, ManualClock, turns } from "../support/network.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { encode } from "../support/systems.ts";
 
-const test = suite("actor: asks");
+const test = virtualSuite("actor: asks");
 
 const codec = packed(v.number());
 const LINK = { name: "a link" };
@@ -54,7 +54,7 @@ test("each question has its own deadline", async () => {
   );
   for (const ms of [10, 990, 2_000]) {
     clock.advance(ms);
-    await new Promise<void>((resolve) => setImmediate(resolve));
+    await turns(1);
     ended.push("|");
   }
   await Promise.all(all);

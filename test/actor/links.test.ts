@@ -3,7 +3,7 @@ import { LinkKind } from "../../src/link/frame.ts";
 import { CloseCode } from "../../src/link/index.ts";
 import { closeServers, codeOf, type End, eventually, serve, type TestServer, turns } from "../support/network.ts";
 import { type FrameFields, frame, frameOf, framesAt, helloMessage, helloOf } from "../support/peers.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import {
   ASK,
   echo,
@@ -22,7 +22,7 @@ import {
   withSystems,
 } from "../support/systems.ts";
 
-const test = suite("actor: links");
+const test = virtualSuite("actor: links");
 
 const isUp = (event: Received): boolean => event.type === "link" && event.up;
 const isDown = (event: Received): boolean => event.type === "link" && !event.up;
@@ -126,7 +126,7 @@ test("both sides report a rejected link, and the rejected process continues", ()
     assert.is(await actor.ref.ask(echo(1), ASK), 1);
   }));
 
-test("both sides report a repeated rejection only once", () =>
+test.real("both sides report a repeated rejection only once", () =>
   withSystems(async (start) => {
     const [home, other] = [await start("home"), await start("other", { cluster: "another" })];
     for (let i = 0; i < 3; i++) {
@@ -139,7 +139,8 @@ test("both sides report a repeated rejection only once", () =>
     }
     const event = home.events.all.find(({ type }) => type === "link-rejected");
     assert.is(event?.type === "link-rejected" && event.peer, "other at 127.0.0.1", "the name in its hello");
-  }));
+  }),
+);
 
 test("a link that opens after a rejection is reported", () =>
   withSystems(async (start) => {

@@ -13,10 +13,10 @@ import {
 } from "../../src/actor/protocol.ts";
 import { ByteReader, ByteWriter } from "../../src/codec/bytes.ts";
 import { ConclaveError, hasCode } from "../../src/errors.ts";
-import { runs, suite } from "../support/suite.ts";
+import { runs, virtualSuite } from "../support/suite.ts";
 import { encode } from "../support/systems.ts";
 
-const test = suite("actor: protocol");
+const test = virtualSuite("actor: protocol");
 
 const text = fc
   .string({ unit: "grapheme", maxLength: 40 })

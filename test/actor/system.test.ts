@@ -3,7 +3,7 @@ import * as v from "valibot";
 import { type ActorRef, NO_ANSWER, type Protocol, packed } from "../../src/actor/index.ts";
 import { hasCode, retryAfterMs } from "../../src/errors.ts";
 import { codeOf, turns } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import {
   ASK,
   echo,
@@ -19,7 +19,7 @@ import {
   withSystems,
 } from "../support/systems.ts";
 
-const test = suite("actor: system");
+const test = virtualSuite("actor: system");
 
 interface Scene {
   readonly actor: TestActor;

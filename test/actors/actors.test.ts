@@ -15,9 +15,9 @@ import { type TestCluster, testCluster } from "../../src/testing/index.ts";
 import { isolate } from "../recipes/clients.ts";
 import { codeOf } from "../runtime/code-of.ts";
 import { keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 
-const test = suite("actors");
+const test = virtualSuite("actors");
 
 const room = actor({
   name: "room",
@@ -355,7 +355,7 @@ test("without a process that runs the actors, a call times out and says so", () 
       });
   }));
 
-test.slow("an orderly stop and a new process fail no call, and each call takes effect once", async () => {
+test("an orderly stop and a new process fail no call, and each call takes effect once", async () => {
   await using cluster = await testCluster({ actors: [counter] });
   const names = Array.from({ length: 20 }, (_, i) => `${i}`);
   let isOver = false;
@@ -371,7 +371,7 @@ test.slow("an orderly stop and a new process fail no call, and each call takes e
   for (const [i, name] of names.entries()) assert.is(await cluster.client.actor(counter, name).sum(), sums[i]);
 });
 
-test.slow("an isolated process can't save, and its signal fires before the call runs elsewhere", async () => {
+test("an isolated process can't save, and its signal fires before the call runs elsewhere", async () => {
   const runs: { readonly node: string; readonly signal: AbortSignal; readonly end: () => void }[] = [];
   const createJournal = (node: string) =>
     actor({
@@ -401,7 +401,7 @@ test.slow("an isolated process can't save, and its signal fires before the call 
   assert.equal((await journal.write("second")).length, 2);
 });
 
-test.slow("after a crash all actors answer elsewhere, and each call takes effect once", async () => {
+test("after a crash all actors answer elsewhere, and each call takes effect once", async () => {
   await using cluster = await testCluster({ actors: [counter] });
   const names = Array.from({ length: 50 }, (_, i) => `${i}`);
   const addAll = () => Promise.all(names.map((name) => cluster.client.actor(counter, name).add(1)));
@@ -425,7 +425,7 @@ async function withNamedNodes(
   await body(cluster);
 }
 
-test.slow("the calls of a method take effect once, also if its process crashes and it runs again", async () => {
+test("the calls of a method take effect once, also if its process crashes and it runs again", async () => {
   const runs: string[] = [];
   let kill = (_node: string): void => {};
   const createShop = (node: string) =>
@@ -559,7 +559,7 @@ test("a call that changes nothing runs once, even if its answer is lost", () =>
     assert.equal([runs, answers], [1, 2]);
   }));
 
-test.slow("subscribers of an actor learn that messages may be missing after its process has crashed", async () => {
+test("subscribers of an actor learn that messages may be missing after its process has crashed", async () => {
   const createPlace = (node: string) => actor({ name: "place", state: () => ({}), methods: { node: () => node } });
   await withNamedNodes(
     (node) => ({ actors: [createPlace(node)] }),

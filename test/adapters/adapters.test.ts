@@ -5,9 +5,9 @@ import * as assert from "uvu/assert";
 import { keyvStore } from "../../src/adapters/keyv.ts";
 import { testCluster } from "../../src/testing/index.ts";
 import { codeOf } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 
-const test = suite("adapters");
+const test = virtualSuite("adapters");
 
 test("instances of Keyv with the same namespace share their values, also after a change of leader", async () => {
   await using cluster = await testCluster();

@@ -6,9 +6,9 @@ import { runInOneProcess, type ScheduledRun } from "../../src/adapters/croner.ts
 import { schedules } from "../../src/recipes/schedule/machine.ts";
 import { withClients } from "../recipes/clients.ts";
 import { eventually } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 
-const test = suite("adapters: croner");
+const test = virtualSuite("adapters: croner");
 
 /** Creates a job as in a process of its own, where no other job has its name. */
 function createJob(pattern: string, options: CronOptions = {}): Cron {
@@ -61,7 +61,7 @@ for (const [missed, count] of [
     }));
 }
 
-test.slow("a job with a minimum interval keeps it in the whole cluster", () =>
+test("a job with a minimum interval keeps it in the whole cluster", () =>
   withClients(async (clients) => {
     const runs: number[] = [];
     const run = (): void => void runs.push(performance.now());
@@ -69,8 +69,7 @@ test.slow("a job with a minimum interval keeps it in the whole cluster", () =>
     await eventually("two runs", () => runs.length >= 2);
     for (const job of jobs) job.stop();
     assert.ok((runs[1] ?? 0) - (runs[0] ?? 0) > 1_500);
-  }),
-);
+  }));
 
 test("a job without a name is an error", () =>
   withClients(async ([client]) => {

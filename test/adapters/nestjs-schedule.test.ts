@@ -12,9 +12,9 @@ import { findLatest } from "../../src/recipes/schedule/client.ts";
 import { schedules } from "../../src/recipes/schedule/machine.ts";
 import { withClients } from "../recipes/clients.ts";
 import { eventually } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 
-const test = suite("adapters: @nestjs/schedule");
+const test = virtualSuite("adapters: @nestjs/schedule");
 
 type AnyClass = new (...args: never) => object;
 
@@ -49,7 +49,7 @@ async function withApplications(
   }
 }
 
-test.slow("each run of a method with @Cron happens in one application, with its injected dependencies", () =>
+test("each run of a method with @Cron happens in one application, with its injected dependencies", () =>
   withClients(async (clients) => {
     const runs: unknown[] = [];
     class Reports {
@@ -66,8 +66,7 @@ test.slow("each run of a method with @Cron happens in one application, with its 
     await withApplications(Reports, clients, () => eventually("three runs", () => runs.length >= 3));
     assert.is(new Set(runs).size, runs.length, runs.join());
     assert.match(String(runs[0]), /^injected \d+000$/);
-  }),
-);
+  }));
 
 test("a method that throws is called again for the next run, and direct calls run at once", () =>
   withClients(async (clients) => {
@@ -88,7 +87,7 @@ test("a method that throws is called again for the next run, and direct calls ru
     await withApplications(Reports, clients.slice(0, 1), body, []);
   }));
 
-test.slow("a method with @Interval runs in one application for each interval", () =>
+test("a method with @Interval runs in one application for each interval", () =>
   withClients(async (clients) => {
     const runs: number[] = [];
     class Reports {
@@ -100,10 +99,9 @@ test.slow("a method with @Interval runs in one application for each interval", (
     await withApplications(Reports, clients, () => eventually("five runs", () => runs.length >= 5));
     const [first = 0, , , , fifth = 0] = runs;
     assert.ok(fifth - first > 4 * 200 * 0.8, `5 runs in ${fifth - first} ms`);
-  }),
-);
+  }));
 
-test.slow("missed runs are made when the first application starts", () =>
+test("missed runs are made when the first application starts", () =>
   withClients(async (clients) => {
     const years: number[] = [];
     class Reports {
@@ -120,10 +118,9 @@ test.slow("missed runs are made when the first application starts", () =>
       await application?.get(SchedulerRegistry).getCronJob("Reports.send").fireOnTick();
     });
     assert.equal(years, [thisYear - 2, thisYear - 1, thisYear]);
-  }),
-);
+  }));
 
-test.slow("processes find the same time for a run, also if daylight saving time begins or ends", () => {
+test.virtual.slow("processes find the same time for a run, also if daylight saving time begins or ends", () => {
   const timeZone = "Europe/Berlin";
   for (const startMs of [Date.UTC(2026, 2, 28, 12), Date.UTC(2026, 9, 24, 12)]) {
     for (const pattern of ["30 2 * * *", "*/15 * * * *", "0 */2 * * *"]) {

@@ -7,16 +7,16 @@ import type { Client } from "../../src/index.ts";
 import { schedules } from "../../src/recipes/schedule/machine.ts";
 import { withClients } from "../recipes/clients.ts";
 import { eventually } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 
-const test = suite("adapters: node-cron");
+const test = virtualSuite("adapters: node-cron");
 
 const schedule = (client: Client, run: TaskFn, options: TaskOptions & CronCoordinatorOptions = {}): ScheduledTask => {
   const runCoordinator = cronCoordinator(client, options);
   return cron.schedule("* * * * * *", run, { name: "clean-up", distributed: true, runCoordinator, unref: true });
 };
 
-test.slow("a task runs in only one of the processes that have scheduled it", () =>
+test("a task runs in only one of the processes that have scheduled it", () =>
   withClients(async (clients) => {
     const runs = new Map<string, number>();
     const skipped = new Map<string, number>();
@@ -37,8 +37,7 @@ test.slow("a task runs in only one of the processes that have scheduled it", () 
       if (isSkippedByOthers(times)) assert.is(runs.get(second), 1, second);
     }
     assert.ok([...runs.values()].every((times) => times === 1));
-  }),
-);
+  }));
 
 test("a task does not run while its process can't reach the cluster, and runs later", () =>
   withClients(async (_, cluster) => {
@@ -57,7 +56,7 @@ test("a task does not run while its process can't reach the cluster, and runs la
     assert.ok(await answer);
   }));
 
-test.slow("with `repeat` or `noOverlap`, a run does not start while another process makes the previous one", () =>
+test("with `repeat` or `noOverlap`, a run does not start while another process makes the previous one", () =>
   withClients(async (clients) => {
     for (const options of [{ repeat: true }, { noOverlap: true }]) {
       let running = 0;
@@ -72,8 +71,7 @@ test.slow("with `repeat` or `noOverlap`, a run does not start while another proc
       await eventually("two runs", () => runs >= 2 && running === 0);
       for (const task of tasks) await task.destroy();
     }
-  }),
-);
+  }));
 
 test("the runs that were missed before the first process started are made as `missed` says", () =>
   withClients(async (clients) => {

@@ -16,7 +16,7 @@ import { actor } from "../../src/index.ts";
 import { tracing } from "../../src/runtime/tracing.ts";
 import { testCluster } from "../../src/testing/index.ts";
 import { codeOf, eventually } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 
 const storage = new AsyncLocalStorage<Context>();
 const contextManager: ContextManager = {
@@ -55,7 +55,7 @@ const only = (spans: Map<string, ReadableSpan[]>, name: string): ReadableSpan =>
   return span;
 };
 
-const test = suite("adapters: OpenTelemetry");
+const test = virtualSuite("adapters: OpenTelemetry");
 
 test("a put within a span gives one trace with a span of the client, and one of each replica that applied it", async () => {
   await using cluster = await testCluster();

@@ -11,11 +11,11 @@ import { rateLimitStore } from "../../src/adapters/fastify-rate-limit.ts";
 import { rateLimitClient } from "../../src/adapters/rate-limiter-flexible.ts";
 import type { Client } from "../../src/index.ts";
 import { type TestCluster, testCluster } from "../../src/testing/index.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 
 const { default: express } = await import("express" as string); // It has no types.
 
-const test = suite("adapters: rate limits");
+const test = virtualSuite("adapters: rate limits");
 
 let starting: Promise<TestCluster> | null = null;
 /** Connects two clients, as two processes would do. */

@@ -7,13 +7,13 @@ import { Redis } from "ioredis";
 import * as assert from "uvu/assert";
 import { ExecutionError, Redlock, ResourceLockedError, type Settings } from "../../src/adapters/redlock.ts";
 import { connect } from "../../src/etcd/index.ts";
-import { type TestCluster, testCluster } from "../../src/testing/index.ts";
+import { testCluster } from "../../src/testing/index.ts";
 import { EtcdCluster, NO_ETCD } from "../etcd/cluster.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 
-const test = suite("adapters: redlock");
+const test = virtualSuite("adapters: redlock");
 
-const sleep = (delayMs: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, delayMs));
 const errorOf = (result: Promise<unknown>): Promise<unknown> =>
   result.then(
     () => null,
@@ -109,17 +109,13 @@ function addTests(
   });
 }
 
-let starting: Promise<TestCluster> | null = null;
 addTests("Conclave", test, async (body) => {
-  starting ??= testCluster();
-  const cluster = await starting;
+  await using cluster = await testCluster();
   const clients = await Promise.all([cluster.connect(), cluster.connect()]);
   const free = [...clients];
   const create: Implementation["create"] = (settings) => new Redlock(free.pop() ?? cluster.client, settings);
   await body({ create, ExecutionError, ResourceLockedError });
-  for (const client of clients) await client.close();
 });
-test.after(async () => (await starting)?.close());
 
 if (NO_ETCD !== null) test.skip("redlock's calls work with etcd", NO_ETCD);
 else {
@@ -140,7 +136,7 @@ else {
 const { REDIS_PORT } = process.env;
 if (REDIS_PORT !== undefined) {
   const original = await import("redlock" as string); // TypeScript does not find its types.
-  addTests("the package redlock", test, async (body) => {
+  addTests("the package redlock", test.real, async (body) => {
     const clients: Redis[] = [];
     const create: Implementation["create"] = (settings) => {
       const redis = new Redis(Number(REDIS_PORT), "127.0.0.1");
@@ -181,12 +177,12 @@ test("the signal of `using` is aborted when the lock can no longer be extended, 
   assert.match(String(error), /expired/);
 });
 
-test("the signal of `using` is aborted at the first look after a pause of the process", async () => {
+test("the signal of `using` is aborted at the first look after a pause of the process", async ({ block }) => {
   await using cluster = await testCluster({ nodes: 1 });
   const settings = { automaticExtensionThreshold: 100 };
   let isAborted = false;
   const using = new Redlock(cluster.client).using(["a"], 300, settings, async (signal) => {
-    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 320);
+    block(320);
     isAborted = signal.aborted;
   });
   await errorOf(using);

@@ -9,9 +9,9 @@ import { verifyBackup } from "../../src/storage/index.ts";
 import { type InProcessCluster, withNodes } from "../node/in-process.ts";
 import { ASK } from "../node/requests.ts";
 import { codeOf } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 
-const test = suite("backup: cluster");
+const test = virtualSuite("backup: cluster");
 const { disk } = realEnvironment;
 
 const backupFile = ({ folder }: InProcessCluster): string => path.join(folder, "a.backup");
@@ -90,7 +90,7 @@ test("keys that were revoked before a backup are revoked in a cluster that resto
   assert.equal(revoked, ["JGBv0Yzi"]);
 });
 
-test.slow(
+test.virtual.slow(
   "every replica has the restored data, also one that was down during the restore, and after all nodes restart",
   () =>
     withNodes(
@@ -124,7 +124,7 @@ test.slow(
     ),
 );
 
-test.slow("restoreBackup rejects a cluster with data, unless `force` is set; then watches fail with COMPACTED", () =>
+test("restoreBackup rejects a cluster with data, unless `force` is set; then watches fail with COMPACTED", () =>
   withNodes(1, async (cluster) => {
     const client = await cluster.client();
     await client.put("a", "1");
@@ -140,31 +140,33 @@ test.slow("restoreBackup rejects a cluster with data, unless `force` is set; the
       (await readStore(client)).entries.map(({ key, revision }) => [key, revision]),
       [["a", 1]],
     );
-  }),
-);
-
-test("restoreBackup changes nothing if the file is damaged or truncated, and reports the file and the offset", () =>
-  withNodes(1, async (cluster) => {
-    const client = await cluster.client();
-    await client.put("a", "x".repeat(300_000));
-    const { bytes } = await saveBackup(client, backupFile(cluster));
-    await client.delete("a");
-    const intact = readFileSync(backupFile(cluster));
-    const damagedFile = `${backupFile(cluster)}.bad`;
-    for (const at of [0, 30, 100, 1_000, bytes - 1]) {
-      const corrupted = new Uint8Array(intact);
-      corrupted[at] = (corrupted[at] ?? 0) ^ 1;
-      for (const content of [corrupted, intact.subarray(0, at)]) {
-        writeFileSync(damagedFile, content);
-        const error = await restoreBackup(client, damagedFile).catch((thrown: unknown) => thrown);
-        if (!hasCode(error, "DATA_CORRUPT")) throw error;
-        assert.is(error.details["file"], damagedFile);
-        assert.ok(Number(error.details["offset"]) <= at, `${error.details["offset"]} for ${at}`);
-      }
-    }
-    assert.equal((await readStore(client)).entries, []);
-    assert.is((await verifyBackup(disk, backupFile(cluster))).bytes, bytes);
   }));
+
+test.real(
+  "restoreBackup changes nothing if the file is damaged or truncated, and reports the file and the offset",
+  () =>
+    withNodes(1, async (cluster) => {
+      const client = await cluster.client();
+      await client.put("a", "x".repeat(300_000));
+      const { bytes } = await saveBackup(client, backupFile(cluster));
+      await client.delete("a");
+      const intact = readFileSync(backupFile(cluster));
+      const damagedFile = `${backupFile(cluster)}.bad`;
+      for (const at of [0, 30, 100, 1_000, bytes - 1]) {
+        const corrupted = new Uint8Array(intact);
+        corrupted[at] = (corrupted[at] ?? 0) ^ 1;
+        for (const content of [corrupted, intact.subarray(0, at)]) {
+          writeFileSync(damagedFile, content);
+          const error = await restoreBackup(client, damagedFile).catch((thrown: unknown) => thrown);
+          if (!hasCode(error, "DATA_CORRUPT")) throw error;
+          assert.is(error.details["file"], damagedFile);
+          assert.ok(Number(error.details["offset"]) <= at, `${error.details["offset"]} for ${at}`);
+        }
+      }
+      assert.equal((await readStore(client)).entries, []);
+      assert.is((await verifyBackup(disk, backupFile(cluster))).bytes, bytes);
+    }),
+);
 
 test.slow("if saveBackup is aborted, an existing file is unchanged, and no partial file remains", () =>
   withNodes(1, async (cluster) => {
@@ -191,13 +193,12 @@ test.slow("if saveBackup is aborted, an existing file is unchanged, and no parti
   }),
 );
 
-test.slow("a node keeps a snapshot while a client reads it as a backup, and deletes it afterwards", () =>
+test.virtual.slow("a node keeps a snapshot while a client reads it as a backup, and deletes it afterwards", (host) =>
   withNodes(
     1,
     async (cluster) => {
       const client = await cluster.client();
-      const snapshots = (): number =>
-        readdirSync(path.join(cluster.folder, "n1")).filter((name) => name.endsWith(".snap")).length;
+      const snapshots = (): number => host.disk.paths().filter((name) => name.endsWith(".snap")).length;
       const fill = async (): Promise<void> => {
         for (let i = 0; i < 10; i++) await client.put("filler", "x".repeat(50_000));
       };
@@ -216,7 +217,7 @@ test.slow("a node keeps a snapshot while a client reads it as a backup, and dele
   ),
 );
 
-test.slow("a node serves two backups at a time, and others wait until one of them is complete", () =>
+test("a node serves two backups at a time, and others wait until one of them is complete", () =>
   withNodes(1, async (cluster) => {
     const client = await cluster.client();
     await client.put("a", "x".repeat(1_000_000));
@@ -229,8 +230,7 @@ test.slow("a node serves two backups at a time, and others wait until one of the
     await first.return?.();
     assert.is((await third).done, false);
     await second.return?.();
-  }),
-);
+  }));
 
 test("a client cannot read a snapshot that it has not requested", () =>
   withNodes(1, async (cluster) => {

@@ -3,10 +3,10 @@
 import { getEventListeners } from "node:events";
 import * as assert from "uvu/assert";
 import { linkAbort, onAbort } from "../../src/runtime/abort.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { withFakes } from "./fakes.ts";
 
-const test = suite("client: abort signals");
+const test = virtualSuite("client: abort signals");
 
 const listenersOf = ({ signal }: AbortController): number => getEventListeners(signal, "abort").length;
 

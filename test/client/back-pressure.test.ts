@@ -10,7 +10,7 @@ import { CLIENT_READS_MAX, CLIENT_WINDOW_BYTES_MAX } from "../../src/limits.ts";
 import { encodeList } from "../../src/protocol/entry.ts";
 import type { NodeAnswer } from "../../src/protocol/node.ts";
 import { codeOf, turns } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { type Fakes, failing, silent, times, withFakes } from "./fakes.ts";
 
 const MiB = 1024 * 1024;
@@ -42,7 +42,7 @@ const PAGE: NodeAnswer = {
   results: encodeList([encodePage({ entries: [], more: false, revision: 0 })]),
 };
 
-const test = suite("client: back-pressure");
+const test = virtualSuite("client: back-pressure");
 
 test("after BUSY with `retryAfterMs`, neither old nor new commands are sent before that time", () =>
   withFakes(async (fakes) => {

@@ -7,10 +7,10 @@ import { KeyValueMachine } from "../../src/key-value/machine.ts";
 import { encodeCommand } from "../../src/key-value/payloads.ts";
 import type { NodeAnswer, NodeMessage } from "../../src/protocol/node.ts";
 import { codeOf } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { type FakeNode, failing, scriptedError, silent, withFakes } from "./fakes.ts";
 
-const test = suite("client: backups");
+const test = virtualSuite("client: backups");
 
 const ORIGIN = Uint8Array.of(7, 7, 7);
 const STATE = Uint8Array.from({ length: 10 }, (_, i) => i);

@@ -5,10 +5,10 @@ import type { Answer } from "../../src/actor/index.ts";
 import { NO_LEADER } from "../../src/protocol/leader.ts";
 import type { NodeAnswer } from "../../src/protocol/node.ts";
 import { Events } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { once, scriptedError, withFakes } from "./fakes.ts";
 
-const test = suite("client: admin");
+const test = virtualSuite("client: admin");
 
 test("a transfer succeeds although its client connects to the new leader before the old one answers", () =>
   withFakes(async ({ client, directory, n1, n2 }) => {

@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { type Client, ConclaveError, hasCode } from "../../src/connect/index.ts";
 import { realEnvironment } from "../../src/index.ts";
 import { codeOf, eventually, turns } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { type Fakes, failing, once, scriptedError, silent, times, withFakes } from "./fakes.ts";
 
 const numbers = (fakes: Pick<Fakes, "n1">): number[][] =>
@@ -21,7 +21,7 @@ async function connectWithSession(
   return connected;
 }
 
-const test = suite("client: commands");
+const test = virtualSuite("client: commands");
 
 test("commands of one turn share a message, and are numbered in the order of their calls", () =>
   withFakes(async (fakes) => {
@@ -595,7 +595,7 @@ test("after an invalid answer to the request for a session, the client asks agai
     assert.ok(asked <= 60, `it asked ${asked} times within half a second`);
   }));
 
-test.slow("150,000 commands that wait when the session expires succeed in a new session", () =>
+test.virtual.slow("150,000 commands that wait when the session expires succeed in a new session", () =>
   withFakes(async (fakes) => {
     const count = 150_000;
     const client = await connectWithSession(fakes, { callsMax: count, timeoutMs: 60_000 });

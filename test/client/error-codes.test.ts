@@ -5,10 +5,10 @@ import type { Answer } from "../../src/actor/index.ts";
 import { type Client, connect, ERROR_CODES, type ErrorCode } from "../../src/connect/index.ts";
 import { isErrorCode } from "../../src/errors.ts";
 import { realEnvironment } from "../../src/index.ts";
-import { freePorts } from "../../src/processes/ports.ts";
 import type { NodeAnswer } from "../../src/protocol/node.ts";
 import { codeOf } from "../runtime/code-of.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { choosePorts } from "../support/virtual-time.ts";
 import { FakeNode, FakeState, scriptedError } from "./fakes.ts";
 
 /** The client has retried until the deadline: `NO_LEADER` or `TIMEOUT`. */
@@ -85,7 +85,7 @@ const OUTCOMES: Readonly<Record<ErrorCode, Outcomes>> = {
   KEY_INVALID: forChanges("KEY_INVALID"),
 };
 
-const test = suite("client: error codes");
+const test = virtualSuite("client: error codes");
 /** Enough for a first answer on a busy host. */
 const TIMEOUT_MS = 1_000;
 /** How many codes are tried at a time. All of them need hundreds of connections, which take a busy host too long. */
@@ -138,7 +138,7 @@ async function outcomesOf(code: ErrorCode, port: number): Promise<Record<keyof O
 
 test("the caller's error code is correct for every code that a node can answer with", async () => {
   const codes = Object.keys(ERROR_CODES).filter(isErrorCode);
-  const ports = await freePorts(codes.length);
+  const ports = await choosePorts(codes.length);
   const found: Record<keyof Outcomes, string>[] = [];
   for (let i = 0; i < codes.length; i += CODES_AT_ONCE) {
     const some = codes.slice(i, i + CODES_AT_ONCE);

@@ -12,7 +12,6 @@ import {
 import type { ChangeLogLimits } from "../../src/key-value/change-log.ts";
 import { decodeCommand, decodeQuery, encodeQuery, type KeyValueQuery } from "../../src/key-value/payloads.ts";
 import { Replica } from "../../src/machine/index.ts";
-import { freePorts } from "../../src/processes/ports.ts";
 import { clientProtocol } from "../../src/protocol/client.ts";
 import {
   DIRECTORY_ACTOR,
@@ -41,6 +40,7 @@ import {
 import { decodeStep } from "../../src/protocol/restore-steps.ts";
 import { TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../../src/protocol/topics.ts";
 import { Events } from "../support/network.ts";
+import { choosePorts } from "../support/virtual-time.ts";
 
 type NodeAnswerTo = Answer<NodeAnswer>;
 
@@ -385,7 +385,7 @@ export interface Fakes {
 }
 
 export async function withFakes(body: (fakes: Fakes) => Promise<void>, bounds?: ChangeLogLimits): Promise<void> {
-  const [first = 0, second = 0, third = 0, dead = 0] = await freePorts(4);
+  const [first = 0, second = 0, third = 0, dead = 0] = await choosePorts(4);
   const state = new FakeState(bounds);
   const [n1, n2] = [new FakeNode("n1", first, state), new FakeNode("n2", second, state)];
   const directory = new FakeDirectory(third);

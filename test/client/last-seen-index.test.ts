@@ -7,12 +7,12 @@ import { encodePage } from "../../src/key-value/payloads.ts";
 import { encodeList } from "../../src/protocol/entry.ts";
 import type { NodeAnswer } from "../../src/protocol/node.ts";
 import { codeOf } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { type FakeNode, failing, once, times, withFakes } from "./fakes.ts";
 
 const STALE = { consistency: "stale" } as const;
 
-const test = suite("client: last seen index");
+const test = virtualSuite("client: last seen index");
 
 test("the last seen index decreases only if a leader proves that its log is another one", () => {
   const lastSeen = new LastSeenIndex();

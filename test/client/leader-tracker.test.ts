@@ -8,7 +8,7 @@ import { realEnvironment } from "../../src/index.ts";
 import { NO_LEADER } from "../../src/protocol/leader.ts";
 import type { ClientEnvironment } from "../../src/runtime/environment.ts";
 import { codeOf, Events, eventually, ManualClock } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { type Fakes, failing, scriptedError, silent, times, withFakes } from "./fakes.ts";
 
 const watch = (client: Client): Events<LeaderInfo | null> => {
@@ -21,7 +21,7 @@ const leads = (id: string) => (leader: LeaderInfo | null) => leader?.id === id;
 
 const MEMBER = { role: "voter", priority: 0, incarnation: null, promotion: null } as const;
 
-const test = suite("client: leader tracker");
+const test = virtualSuite("client: leader tracker");
 
 test("a listener gets the leader that is known at once, and then every change", () =>
   withFakes(async ({ client, directory, n1, n2 }) => {
@@ -491,7 +491,7 @@ test("a client does not use nodes of another cluster", () =>
     assert.is(n2.subscribed.all.length, 0);
   }));
 
-test("without a leader, the error and the events name every address with the reason of its failure", () =>
+test.real("without a leader, the error and the events name every address with the reason of its failure", () =>
   withFakes(async ({ client, unusedUrl, n1, n2 }) => {
     await n2.stop();
     await n2.start("another");
@@ -515,7 +515,8 @@ test("without a leader, the error and the events name every address with the rea
       [unusedUrl, n2.url].sort(),
       "each is reported once, although the client tries again",
     );
-  }));
+  }),
+);
 
 test("`status` reports every node in order, and an error for those that can't be reached", () =>
   withFakes(async ({ client, directory, n1, n2, unusedUrl }) => {

@@ -5,10 +5,10 @@ import type { Client, Presence, PresenceOptions } from "../../src/connect/index.
 import { testCluster } from "../../src/testing/index.ts";
 import { keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
 import { codeOf, Events } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { startMember } from "./member-process.ts";
 
-const test = suite("client: presence");
+const test = virtualSuite("client: presence");
 
 const valuesOf = ({ members }: Presence): unknown[] => members.map(({ value }) => value);
 
@@ -76,7 +76,7 @@ test("after a change of leader, members do not appear to leave, except those tha
   assert.equal(valuesOf(late.presence), ["ann"], "the next leader knows the others");
 });
 
-test("a member whose process is killed disappears at once, and so do its subscriptions", () =>
+test.real("a member whose process is killed disappears at once, and so do its subscriptions", () =>
   withKeyedCluster(1, async (cluster) => {
     const { client } = await cluster.start("n1");
     const { changes } = await record(client);
@@ -90,7 +90,8 @@ test("a member whose process is killed disappears at once, and so do its subscri
     assert.equal(await changes.first(2), ["joined other process", "left other process"]);
     assert.ok(performance.now() - killedMs < 2_000, "before any timeout");
     assert.is(await client.publish("rooms/7", "hello"), 0);
-  }));
+  }),
+);
 
 test("a key with the right to read can watch the members, and not join them", () =>
   withKeyedCluster(1, async (cluster) => {

@@ -10,12 +10,12 @@ import type { Socket } from "../../src/runtime/environment.ts";
 import { realEnvironment } from "../../src/runtime/real-environment.ts";
 import { withNodes } from "../node/in-process.ts";
 import { codeOf, eventually } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { failing, once, scriptedError, silent, times, withFakes } from "./fakes.ts";
 
 const STALE = { consistency: "stale" } as const;
 
-const test = suite("client: queries");
+const test = virtualSuite("client: queries");
 
 test("reads of one turn share a message, and each gets its own answer", () =>
   withFakes(async ({ client, n1 }) => {

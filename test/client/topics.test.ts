@@ -3,14 +3,14 @@
 import * as assert from "uvu/assert";
 import type { Client, SubscribeOptions } from "../../src/connect/index.ts";
 import { machine } from "../../src/index.ts";
-import { type TestCluster, testCluster } from "../../src/testing/index.ts";
+import { testCluster } from "../../src/testing/index.ts";
 import { keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
 import { codeOf, Events, eventually } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { withFakes } from "./fakes.ts";
 import { startMember } from "./member-process.ts";
 
-const test = suite("client: topics");
+const test = virtualSuite("client: topics");
 
 /** Subscribes, and records the messages and the gaps. */
 async function record(client: Client, topic: string, options: SubscribeOptions = {}) {
@@ -22,13 +22,10 @@ async function record(client: Client, topic: string, options: SubscribeOptions =
 
 const numbers = (count: number): number[] => Array.from({ length: count }, (_, i) => i);
 
-/** For the tests that need no change of leader. On a busy host, there is none by accident either. */
-const shared: TestCluster = await testCluster({ config: { electionTimeoutMinMs: 2_000, electionTimeoutMaxMs: 4_000 } });
-test.after(() => shared.close());
-
 test("all subscribers of a topic receive all of its messages in the same order, and nothing of other topics", async () => {
-  const [a, b] = await Promise.all([shared.connect(), shared.connect()]);
-  const subscribers = await Promise.all([a, b, shared.node("n1").client].map((client) => record(client, "order")));
+  await using cluster = await testCluster();
+  const [a, b] = await Promise.all([cluster.connect(), cluster.connect()]);
+  const subscribers = await Promise.all([a, b, cluster.node("n1").client].map((client) => record(client, "order")));
   const other = await record(a, "order/other");
   const publish = (client: Client, name: string) => numbers(500).map((i) => client.publish("order", `${name}${i}`));
   const counts = await Promise.all([...publish(a, "a"), ...publish(b, "b")]);
@@ -47,7 +44,8 @@ test("all subscribers of a topic receive all of its messages in the same order, 
 });
 
 test("a message that is published after subscribe has resolved is received", async () => {
-  const [publisher, subscriber] = await Promise.all([shared.connect(), shared.connect()]);
+  await using cluster = await testCluster();
+  const [publisher, subscriber] = await Promise.all([cluster.connect(), cluster.connect()]);
   for (const i of numbers(50)) {
     const { received, subscription } = await record(subscriber, `new/${i % 2}`);
     assert.is(await publisher.publish(`new/${i % 2}`, i), 1);
@@ -58,7 +56,8 @@ test("a message that is published after subscribe has resolved is received", asy
 });
 
 test("each listener of a client gets its own copy of a message, until its subscription is closed", async () => {
-  const client = await shared.connect();
+  await using cluster = await testCluster();
+  const client = await cluster.connect();
   const message = { list: [1], map: new Map([["a", new Date(0)]]), bytes: Uint8Array.of(1, 2) };
   const one = await record(client, "copies");
   const two = await record(client, "copies");
@@ -74,7 +73,8 @@ test("each listener of a client gets its own copy of a message, until its subscr
 });
 
 test("an abort signal ends a subscription, or prevents it", async () => {
-  const client = await shared.connect();
+  await using cluster = await testCluster();
+  const client = await cluster.connect();
   assert.is(await codeOf(client.subscribe("aborted", () => {}, { signal: AbortSignal.abort() })), "ABORTED");
   const controller = new AbortController();
   await record(client, "aborted", { signal: controller.signal });
@@ -84,24 +84,26 @@ test("an abort signal ends a subscription, or prevents it", async () => {
 });
 
 test("topics and messages that are not valid are rejected", async () => {
-  const { client } = shared;
+  await using cluster = await testCluster();
+  const { client } = cluster;
   for (const topic of ["", "x".repeat(513), "\ud800", 7 as never]) {
     assert.is(await codeOf(client.publish(topic, 1)), "INVALID_ARGUMENT");
     assert.is(await codeOf(client.subscribe(topic, () => {})), "INVALID_ARGUMENT");
   }
   assert.is(await codeOf(client.publish("a", () => {})), "INVALID_ARGUMENT");
   assert.is(await codeOf(client.publish("a", "x".repeat(2 ** 20))), "TOO_LARGE");
-  const careless = await shared.connect({ valueBytesMax: 2 ** 21 });
+  const careless = await cluster.connect({ valueBytesMax: 2 ** 21 });
   assert.is(await codeOf(careless.publish("a", "x".repeat(2 ** 20))), "TOO_LARGE", "the leader checks it, too");
   assert.throws(() => machine({ name: "topics", version: 1, state: () => ({}), commands: {} }), /another name/);
 });
 
 test("closing a client ends its subscriptions", async () => {
-  const client = await shared.connect();
+  await using cluster = await testCluster();
+  const client = await cluster.connect();
   await record(client, "closed");
-  assert.is(await shared.client.publish("closed", 1), 1);
+  assert.is(await cluster.client.publish("closed", 1), 1);
   await client.close();
-  await eventually("the end of the subscription", async () => (await shared.client.publish("closed", 1)) === 0);
+  await eventually("the end of the subscription", async () => (await cluster.client.publish("closed", 1)) === 0);
   assert.is(await codeOf(client.publish("closed", 1)), "CLOSED");
   assert.is(await codeOf(client.subscribe("closed", () => {})), "CLOSED");
 });
@@ -176,7 +178,7 @@ test("if a leader does not answer a subscriber, the next leader does, although t
     await subscribed;
   }));
 
-test("a subscriber that does not read loses messages, and learns of it when it reads again", () =>
+test.real("a subscriber that does not read loses messages, and learns of it when it reads again", () =>
   withKeyedCluster(1, async (cluster) => {
     const { client } = await cluster.start("n1");
     const { received } = await record(client, "rooms/7");
@@ -197,22 +199,26 @@ test("a subscriber that does not read loses messages, and learns of it when it r
     } finally {
       child.kill("SIGKILL");
     }
-  }));
+  }),
+);
 
-test("a key needs the right to publish or to subscribe, for this topic, and loses its subscriptions when it is revoked", () =>
-  withKeyedCluster(1, async (cluster) => {
-    const { client } = await cluster.start("n1");
-    const reader = await cluster.connect({ key: keyFor({ right: "read", id: "r1", allow: { topics: ["rooms/"] } }) });
-    const { received } = await record(reader, "rooms/7");
-    assert.is(await codeOf(reader.subscribe("news", () => {})), "FORBIDDEN");
-    assert.is(await codeOf(reader.publish("rooms/7", 1)), "FORBIDDEN");
-    const writer = await cluster.connect({ key: keyFor({ right: "write", allow: { topics: ["rooms/"] } }) });
-    assert.is(await codeOf(writer.publish("news", 1)), "FORBIDDEN");
-    assert.is(await writer.publish("rooms/7", "hello"), 1);
-    assert.equal(await received.first(1), ["hello"]);
-    await client.cluster.revokeKey("r1");
-    await eventually("the end of the subscription", async () => (await writer.publish("rooms/7", "secret")) === 0);
-    assert.equal(received.all, ["hello"]);
-  }));
+test.real(
+  "a key needs the right to publish or to subscribe, for this topic, and loses its subscriptions when it is revoked",
+  () =>
+    withKeyedCluster(1, async (cluster) => {
+      const { client } = await cluster.start("n1");
+      const reader = await cluster.connect({ key: keyFor({ right: "read", id: "r1", allow: { topics: ["rooms/"] } }) });
+      const { received } = await record(reader, "rooms/7");
+      assert.is(await codeOf(reader.subscribe("news", () => {})), "FORBIDDEN");
+      assert.is(await codeOf(reader.publish("rooms/7", 1)), "FORBIDDEN");
+      const writer = await cluster.connect({ key: keyFor({ right: "write", allow: { topics: ["rooms/"] } }) });
+      assert.is(await codeOf(writer.publish("news", 1)), "FORBIDDEN");
+      assert.is(await writer.publish("rooms/7", "hello"), 1);
+      assert.equal(await received.first(1), ["hello"]);
+      await client.cluster.revokeKey("r1");
+      await eventually("the end of the subscription", async () => (await writer.publish("rooms/7", "secret")) === 0);
+      assert.equal(received.all, ["hello"]);
+    }),
+);
 
 test.run();

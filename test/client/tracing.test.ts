@@ -5,7 +5,7 @@ import * as assert from "uvu/assert";
 import type { ConclaveError, TraceContexts } from "../../src/connect/index.ts";
 import { tracing } from "../../src/runtime/tracing.ts";
 import { codeOf } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { failing, scriptedError, times, withFakes } from "./fakes.ts";
 
 const TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
@@ -23,7 +23,7 @@ async function withSubscriber(
   }
 }
 
-const test = suite("client: tracing");
+const test = virtualSuite("client: tracing");
 
 test("the trace context that a subscriber sets is sent with its command, and nothing is sent without one", () =>
   withFakes(async ({ client, n1 }) => {

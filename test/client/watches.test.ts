@@ -4,12 +4,12 @@ import * as assert from "uvu/assert";
 import { type Change, type Client, ConclaveError } from "../../src/connect/index.ts";
 import { encodeChanges, type KeyValueQuery } from "../../src/key-value/payloads.ts";
 import { codeOf } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { type FakeNode, failing, once, type Poll, scriptedError, silent, times, withFakes } from "./fakes.ts";
 
 type Watch = AsyncIterator<Change>;
 
-const test = suite("client: watches");
+const test = virtualSuite("client: watches");
 
 /** Formats a change: `+a=1 @2` for a put, `-a @3` for a deletion. */
 const format = (change: Change): string =>

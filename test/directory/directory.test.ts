@@ -6,7 +6,6 @@ import { type DirectoryInput, type DirectoryParts, directoryActor } from "../../
 import type { DirectoryEvent } from "../../src/directory/index.ts";
 import { hasCode, retryAfterMs } from "../../src/errors.ts";
 import { realEnvironment } from "../../src/index.ts";
-import { freePorts } from "../../src/processes/ports.ts";
 import { CLIENT_ACTOR, clientProtocol } from "../../src/protocol/client.ts";
 import {
   DIRECTORY_ACTOR,
@@ -18,7 +17,8 @@ import {
 import type { LeaderView } from "../../src/protocol/leader.ts";
 import { withNodes } from "../node/in-process.ts";
 import { codeOf, Events } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { choosePorts } from "../support/virtual-time.ts";
 
 const ASK = { timeoutMs: 5_000 };
 const N1 = { name: "n1", url: "ws://127.0.0.1:7101" };
@@ -49,7 +49,7 @@ async function withDirectory(
   body: (setup: Setup) => Promise<void>,
   ownerOf: DirectoryParts["ownerOf"] = () => OWNER,
 ): Promise<void> {
-  const [port = 0] = await freePorts(1);
+  const [port = 0] = await choosePorts(1);
   const url = `ws://127.0.0.1:${port}`;
   const events = new Events<DirectoryEvent>();
   const participants: ActorSystem[] = [];
@@ -128,9 +128,9 @@ async function current(ref: DirectoryRef): Promise<LeaderView> {
   return answer.view;
 }
 
-const test = suite("directory");
+const test = virtualSuite("directory");
 
-test("a registered name can be looked up and is listed", () =>
+test.real("a registered name can be looked up and is listed", () =>
   withDirectory(async ({ participant }) => {
     const { directory } = participant();
     assert.is(await lookUp(directory, "n1"), null);
@@ -139,7 +139,8 @@ test("a registered name can be looked up and is listed", () =>
     assert.equal(await lookUp(directory, "n1"), N1);
     assert.is(await lookUp(directory, "n3"), null);
     assert.equal(await list(directory), [N1, N2]);
-  }));
+  }),
+);
 
 test("a name that is registered again has the new address", () =>
   withDirectory(async ({ participant }) => {

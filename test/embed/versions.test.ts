@@ -5,11 +5,11 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { type AnyMachine, type ClusterNode, ConclaveError, join, machine, type NodeEvent } from "../../src/index.ts";
-import { freePorts } from "../../src/processes/ports.ts";
 import { testCluster } from "../../src/testing/index.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { choosePorts } from "../support/virtual-time.ts";
 
-const test = suite("embed: versions");
+const test = virtualSuite("embed: versions");
 
 const notes1 = machine({
   name: "notes",
@@ -50,7 +50,7 @@ interface Cluster {
 
 async function withCluster(body: (cluster: Cluster) => Promise<void>): Promise<void> {
   const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-versions-"));
-  const [directoryPort, ...ports] = await freePorts(4);
+  const [directoryPort, ...ports] = await choosePorts(4);
   const config = {
     cluster: "versions",
     directories: [{ url: `ws://127.0.0.1:${directoryPort}` }], // No process runs it.

@@ -4,9 +4,9 @@ import * as assert from "uvu/assert";
 import { type Client, ConclaveError, type Transaction } from "../../src/connect/index.ts";
 import { type Fakes, withFakes } from "../client/fakes.ts";
 import { codeOf } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 
-const test = suite("client: transactions");
+const test = virtualSuite("client: transactions");
 
 /** Returns a client of a store that has text in "a", with revision 1, and bytes in "b", with revision 2. */
 async function connectWithData({ client, n1 }: Fakes, options: object = {}): Promise<Client> {

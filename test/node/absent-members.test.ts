@@ -8,10 +8,10 @@ import { AbsentMembers } from "../../src/node/absent-members.ts";
 import type { NodeAnswer } from "../../src/protocol/node.ts";
 import { testCluster } from "../../src/testing/index.ts";
 import { Events } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { connect, createContext, follow, lead } from "./context.ts";
 
-const test = suite("node: absent members");
+const test = virtualSuite("node: absent members");
 
 const DAY_MS = 86_400_000;
 

@@ -20,12 +20,12 @@ import { network } from "../../src/runtime/network.ts";
 import { Prng } from "../../src/simulation/engine/prng.ts";
 import { closed, connect, type End, Events, LISTEN, uncaught } from "../support/network.ts";
 import { frame, helloMessage, helloOf, shakeHands } from "../support/peers.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { CLUSTER, type InProcessCluster, withNodes } from "./in-process.ts";
 import { variantOf } from "./message-variants.ts";
 import { type Conversation, recordTraffic } from "./recorded-traffic.ts";
 
-const test = suite("node: adversarial peers");
+const test = virtualSuite("node: adversarial peers");
 
 const { SEED, RUNS = "4" } = process.env;
 /** With this seed, a message once raised the term to its maximum, so that no leader could be elected any more. */

@@ -11,11 +11,11 @@ import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
 import { IdentityFile, readIdentity } from "../../src/storage/index.ts";
 import { codeOf } from "../runtime/code-of.ts";
 import { helloOf } from "../support/peers.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { createContext, createPeer } from "./context.ts";
 import { CLUSTER, type InProcessCluster, withNodes } from "./in-process.ts";
 
-const test = suite("node: bootstrap");
+const test = virtualSuite("node: bootstrap");
 
 const folderOf = (cluster: InProcessCluster, id: string): string => path.join(cluster.folder, id);
 
@@ -80,25 +80,22 @@ test("a majority of the configured nodes starts if one of them was bootstrapped,
     { idle: true },
   ));
 
-test.slow(
-  "nodes that wait in their first start join the one that is bootstrapped, also if it has waited with them",
-  () =>
-    withNodes(
-      4,
-      async (cluster) => {
-        await Promise.all(["n1", "n2", "n3"].map((id) => cluster.start(id)));
-        await waitForElections(cluster);
-        assert.not(["n1", "n2", "n3"].some((id) => isLeader(cluster, id)));
-        await cluster.stop("n1");
-        await bootstrap(cluster, "n1");
-        await cluster.start("n1");
-        await waitForVoters(cluster, ["n1", "n2", "n3"]);
-      },
-      { idle: true },
-    ),
-);
+test("nodes that wait in their first start join the one that is bootstrapped, also if it has waited with them", () =>
+  withNodes(
+    4,
+    async (cluster) => {
+      await Promise.all(["n1", "n2", "n3"].map((id) => cluster.start(id)));
+      await waitForElections(cluster);
+      assert.not(["n1", "n2", "n3"].some((id) => isLeader(cluster, id)));
+      await cluster.stop("n1");
+      await bootstrap(cluster, "n1");
+      await cluster.start("n1");
+      await waitForVoters(cluster, ["n1", "n2", "n3"]);
+    },
+    { idle: true },
+  ));
 
-test.slow("if two nodes were bootstrapped by mistake, one cluster starts, and the other node says what to do", () =>
+test("if two nodes were bootstrapped by mistake, one cluster starts, and the other node says what to do", () =>
   withNodes(
     3,
     async (cluster) => {
@@ -117,10 +114,9 @@ test.slow("if two nodes were bootstrapped by mistake, one cluster starts, and th
       await waitForVoters(cluster, ["n1", "n2", "n3"]);
     },
     { idle: true },
-  ),
-);
+  ));
 
-test.slow("a member that has lost its data and is bootstrapped by mistake does not start a second cluster", () =>
+test("a member that has lost its data and is bootstrapped by mistake does not start a second cluster", () =>
   withNodes(3, async (cluster) => {
     const client = await cluster.client();
     await client.put("a", "1");
@@ -132,8 +128,7 @@ test.slow("a member that has lost its data and is bootstrapped by mistake does n
     await waitForElections(cluster);
     assert.not(isLeader(cluster, "n1"));
     assert.is((await client.get("a"))?.value, "1");
-  }),
-);
+  }));
 
 test("a node in its first start joins no bootstrapped node that it knows with earlier data", async () => {
   const environment = { ...realEnvironment, disk: new MemoryDisk(["n3"]) };

@@ -7,7 +7,7 @@ import { encodeList } from "../../src/protocol/entry.ts";
 import type { Consistency } from "../../src/protocol/node.ts";
 import { logIndex, type Message, term } from "../../src/raft/index.ts";
 import { codeOf, eventually, turns } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { FakeMember } from "./fake-member.ts";
 import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";
 import { ASK, flush, openSession, put, sendCommands } from "./requests.ts";
@@ -93,7 +93,7 @@ async function checkWaitsForRound(nodes: Nodes): Promise<void> {
   assert.is((await read).type, "results");
 }
 
-const test = suite("node: consistency");
+const test = virtualSuite("node: consistency");
 
 test("lease reads do not need a round of heartbeats, and linearizable reads do", () =>
   asLeader(LEASES, async (nodes) => {

@@ -1,6 +1,5 @@
 /** A node whose replicated state differs from that of the majority is detected, rejects reads, and is repaired. */
 
-import { readdirSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
@@ -17,7 +16,7 @@ import { encodeQuery } from "../../src/key-value/payloads.ts";
 import { encodeList } from "../../src/protocol/entry.ts";
 import type { Disk } from "../../src/runtime/environment.ts";
 import { codeOf, eventually, turns } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";
 import { ASK } from "./requests.ts";
 
@@ -123,8 +122,9 @@ class ComparingCluster {
     return this.client.machine(counter).value(undefined, { node, ...options });
   }
 
-  filesOf(id: string): string[] {
-    return readdirSync(path.join(this.cluster.folder, id)).filter((name) => /snap|suspect/.test(name));
+  async filesOf(id: string): Promise<string[]> {
+    const names = await realEnvironment.disk.list(path.join(this.cluster.folder, id));
+    return names.filter((name) => /snap|suspect/.test(name));
   }
 }
 
@@ -144,7 +144,7 @@ const withCluster = (nodes: number, body: (states: ComparingCluster) => Promise<
 
 const otherThan = (cluster: InProcessCluster, id: string): string => cluster.ids.find((one) => one !== id) ?? "";
 
-const test = suite("node: diverged states");
+const test = virtualSuite("node: diverged states");
 
 test("a follower whose state has diverged is detected and repaired", () =>
   withCluster(3, async (states) => {
@@ -204,7 +204,7 @@ test("a diverged node rejects reads and backups until another node can send its 
       if (!isRight) await states.corrupt(diverged);
       for await (const _ of client.cluster.backup({ node: diverged })) break;
     }
-    assert.ok(states.filesOf(diverged).some((name) => name.endsWith(".snap")));
+    assert.ok((await states.filesOf(diverged)).some((name) => name.endsWith(".snap")));
     for (const id of cluster.ids) states.fullDisks.add(id);
     states.forgetEvents();
     await client.cluster.compareStates();
@@ -227,7 +227,7 @@ test("a diverged node rejects reads and backups until another node can send its 
     states.fullDisks.clear();
     await states.waitFor(diverged, "repaired");
     assert.is(await states.value(diverged, { consistency: "stale" }), 2);
-    assert.is(states.filesOf(diverged).length, 1, "the wrong snapshots and the mark on the disk are removed");
+    assert.is((await states.filesOf(diverged)).length, 1, "the wrong snapshots and the mark on the disk are removed");
     await cluster.stop(diverged);
     await states.start(diverged);
     assert.is(await states.value(diverged), 2);
@@ -323,53 +323,55 @@ async function waitForAgreement(cluster: InProcessCluster): Promise<void> {
   }
 }
 
-test.slow("no divergence is reported under load, with snapshots, membership changes, restarts and an upgrade", () =>
-  withNodes(
-    4,
-    async (cluster) => {
-      const [joiner] = cluster.members.slice(-1);
-      const initial = cluster.members.slice(0, 3);
-      if (joiner === undefined) throw new Error("the cluster has four nodes");
-      const joining = { members: [], url: joiner.url, joinUrls: initial.map(({ url }) => url) };
-      const first = counterOf("client");
-      const second = machine({
-        ...first,
-        version: 2,
-        upgrade: { from: first, state: ({ value }: { value: number }) => ({ value: -value }) },
-      });
-      const version = (definition: AnyMachine): NodeChanges => ({
-        members: initial,
-        machine: new Machines(new KeyValueMachine(), [definition], { checkDeterminism: true }),
-      });
-      for (const { id } of initial) await cluster.start(id, version(first));
-      const client = await cluster.client();
-      const api = client.machine(first);
-      let isOver = false;
-      const work = Array.from({ length: 8 }, async (_, i) => {
-        while (!isOver) await Promise.all([api.add(1), client.put(`key-${i}`, "x".repeat(200))]).catch(() => {});
-      });
-      try {
-        await waitForAgreement(cluster);
-        await cluster.start(joiner.id, { ...version(first), ...joining });
-        await waitForAgreement(cluster);
-        for (const id of cluster.ids) {
-          await cluster.stop(id);
-          await cluster.start(id, { ...version(second), ...(id === joiner.id ? joining : {}) });
+test.virtual.slow(
+  "no divergence is reported under load, with snapshots, membership changes, restarts and an upgrade",
+  () =>
+    withNodes(
+      4,
+      async (cluster) => {
+        const [joiner] = cluster.members.slice(-1);
+        const initial = cluster.members.slice(0, 3);
+        if (joiner === undefined) throw new Error("the cluster has four nodes");
+        const joining = { members: [], url: joiner.url, joinUrls: initial.map(({ url }) => url) };
+        const first = counterOf("client");
+        const second = machine({
+          ...first,
+          version: 2,
+          upgrade: { from: first, state: ({ value }: { value: number }) => ({ value: -value }) },
+        });
+        const version = (definition: AnyMachine): NodeChanges => ({
+          members: initial,
+          machine: new Machines(new KeyValueMachine(), [definition], { checkDeterminism: true }),
+        });
+        for (const { id } of initial) await cluster.start(id, version(first));
+        const client = await cluster.client();
+        const api = client.machine(first);
+        let isOver = false;
+        const work = Array.from({ length: 8 }, async (_, i) => {
+          while (!isOver) await Promise.all([api.add(1), client.put(`key-${i}`, "x".repeat(200))]).catch(() => {});
+        });
+        try {
           await waitForAgreement(cluster);
+          await cluster.start(joiner.id, { ...version(first), ...joining });
+          await waitForAgreement(cluster);
+          for (const id of cluster.ids) {
+            await cluster.stop(id);
+            await cluster.start(id, { ...version(second), ...(id === joiner.id ? joining : {}) });
+            await waitForAgreement(cluster);
+          }
+          await client.cluster.transferLeadership(null, { timeoutMs: 10_000 }).catch(() => {});
+          await waitForAgreement(cluster);
+        } finally {
+          isOver = true;
+          await Promise.all(work);
         }
-        await client.cluster.transferLeadership(null, { timeoutMs: 10_000 }).catch(() => {});
-        await waitForAgreement(cluster);
-      } finally {
-        isOver = true;
-        await Promise.all(work);
-      }
-      const events = cluster.ids.flatMap((id) => cluster.eventsOf(id).all);
-      const count = (type: EventType): number => events.filter((event) => event.type === type).length;
-      assert.ok(count("snapshot-taken") > 3, `${count("snapshot-taken")} snapshots`);
-      assert.equal([count("diverged"), count("states-differ"), count("comparison-failed")], [0, 0, 0]);
-    },
-    { idle: true, limits: { logBytesMax: 64 * 1024, segmentBytesMax: 16 * 1024 } },
-  ),
+        const events = cluster.ids.flatMap((id) => cluster.eventsOf(id).all);
+        const count = (type: EventType): number => events.filter((event) => event.type === type).length;
+        assert.ok(count("snapshot-taken") > 3, `${count("snapshot-taken")} snapshots`);
+        assert.equal([count("diverged"), count("states-differ"), count("comparison-failed")], [0, 0, 0]);
+      },
+      { idle: true, limits: { logBytesMax: 64 * 1024, segmentBytesMax: 16 * 1024 } },
+    ),
 );
 
 test.run();

@@ -8,10 +8,10 @@ import { ElapsedClock } from "../../src/node/elapsed-clock.ts";
 import { encodePayload, stampTimes } from "../../src/protocol/entry.ts";
 import { RECIPES } from "../../src/recipes/machines.ts";
 import { eventually, ManualClock } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { withNodes } from "./in-process.ts";
 
-const test = suite("node: elapsed time");
+const test = virtualSuite("node: elapsed time");
 
 const newMachine = (): Machines => new Machines(new KeyValueMachine(), RECIPES, { checkDeterminism: true });
 

@@ -26,10 +26,10 @@ import {
 } from "../../src/storage/index.ts";
 import { codeOf } from "../runtime/code-of.ts";
 import { walOptions } from "../storage/plain-log.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
 
-const test = suite("node: force new cluster");
+const test = virtualSuite("node: force new cluster");
 
 const FOLDER = "n2";
 const FOUNDERS = ["n1", "n2", "n3"].map((id, i) => ({ id, url: `ws://127.0.0.1:${7101 + i}`, priority: i }));

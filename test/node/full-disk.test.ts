@@ -5,10 +5,10 @@ import * as assert from "uvu/assert";
 import { type Client, realEnvironment } from "../../src/index.ts";
 import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
 import { codeOf } from "../runtime/code-of.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";
 
-const test = suite("node: full disk");
+const test = virtualSuite("node: full disk");
 
 const on = (disk: MemoryDisk): NodeChanges => ({ directories: [], environment: { ...realEnvironment, disk } });
 

@@ -24,11 +24,10 @@ import {
   startNode,
   type Timing,
 } from "../../src/index.ts";
-import { freePorts } from "../../src/processes/ports.ts";
 import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../src/protocol/node.ts";
 import type { Raft } from "../../src/raft/index.ts";
 import { Events, eventually } from "../support/network.ts";
-import { virtualHost } from "../support/virtual-time.ts";
+import { choosePorts, virtualHost } from "../support/virtual-time.ts";
 
 export const CLUSTER = "test";
 const TIMING: Timing = { heartbeatMs: 50, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 };
@@ -48,12 +47,6 @@ export interface NodeChanges {
   readonly onEvent?: (event: NodeEvent) => void;
   readonly onStart?: (raft: Raft) => void;
 }
-
-let lastVirtualPort = 10_000;
-
-/** Returns ports on which nothing listens, in real or virtual time. */
-export const choosePorts = async (count: number): Promise<number[]> =>
-  virtualHost === null ? freePorts(count) : Array.from({ length: count }, () => ++lastVirtualPort);
 
 export class InProcessCluster {
   readonly folder = mkdtempSync(path.join(os.tmpdir(), "conclave-"));

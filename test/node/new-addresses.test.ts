@@ -2,10 +2,10 @@
 
 import * as assert from "uvu/assert";
 import type { Member } from "../../src/index.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
 
-const test = suite("node: new addresses");
+const test = virtualSuite("node: new addresses");
 
 /** Starts and stops three members. Returns a configuration in which they have new URLs. */
 async function moveAll(cluster: InProcessCluster): Promise<readonly Member[]> {
@@ -47,7 +47,7 @@ test("a directory accepts members with new URLs, and clients find them through i
     { idle: true },
   ));
 
-test.slow("a member does not join another cluster at the old URLs, even if the names are the same", () =>
+test("a member does not join another cluster at the old URLs, even if the names are the same", () =>
   withNodes(
     6,
     async (cluster) => {
@@ -79,7 +79,6 @@ test.slow("a member does not join another cluster at the old URLs, even if the n
       );
     },
     { idle: true },
-  ),
-);
+  ));
 
 test.run();

@@ -1,32 +1,31 @@
 /** Old snapshots are removed. */
 
-import { existsSync, readdirSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { Applier } from "../../src/node/applier.ts";
 import { Snapshots } from "../../src/node/snapshots.ts";
 import { logIndex, term } from "../../src/raft/index.ts";
 import { eventually, turns } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { createContext } from "./context.ts";
 import { withNodes } from "./in-process.ts";
 
-const test = suite("node: old snapshots");
+const test = virtualSuite("node: old snapshots");
 
-test("an old snapshot is removed after a restart, even if the log does not grow", () =>
+test("an old snapshot is removed after a restart, even if the log does not grow", ({ disk }) =>
   withNodes(
     1,
     async (cluster) => {
       const folder = path.join(cluster.folder, "n1");
-      const hasSnapshot = (): boolean => readdirSync(folder).some((name) => name.endsWith(".snap"));
+      const hasSnapshot = (): boolean => disk.paths().some((name) => name.endsWith(".snap"));
       const client = await cluster.client();
       for (let i = 0; !hasSnapshot(); i++) await client.put("k", `${i}`.repeat(1_000));
       await cluster.stop("n1");
       // It does not have to be valid, because a newer one exists.
       const old = path.join(folder, "snapshot-0000000000000001.snap");
-      writeFileSync(old, "old");
+      disk.putFile(old, Buffer.from("old"));
       await cluster.start("n1");
-      await eventually("the old snapshot to be removed", () => !existsSync(old));
+      await eventually("the old snapshot to be removed", () => !disk.paths().includes(old));
     },
     { limits: { logBytesMax: 64 * 1024, segmentBytesMax: 8 * 1024 } },
   ));

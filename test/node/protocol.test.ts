@@ -10,7 +10,7 @@ import { encodeMessage } from "../../src/protocol/raft-codec.ts";
 import { EntryKind, logIndex, term } from "../../src/raft/index.ts";
 import type { Disk } from "../../src/runtime/environment.ts";
 import { codeOf, eventually } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { FakeMember } from "./fake-member.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
 import { ASK, flush, openSession, put, sendCommands, typesOf } from "./requests.ts";
@@ -38,7 +38,7 @@ const withLeader = (body: (nodes: Nodes) => Promise<void>, limits: object = {}):
     { idle: true, limits },
   );
 
-const test = suite("node: protocol");
+const test = virtualSuite("node: protocol");
 
 test("a command is acknowledged once a majority has it, and not before", () =>
   withLeader(async ({ n2, n3, node }) => {

@@ -2,11 +2,11 @@ import { setTimeout } from "node:timers/promises";
 import * as assert from "uvu/assert";
 import { whyNotReady } from "../../src/node/readiness.ts";
 import { logIndex, term } from "../../src/raft/index.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { FakeMember } from "./fake-member.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
 
-const test = suite("node: readiness");
+const test = virtualSuite("node: readiness");
 
 const HEALTHY = { role: "follower", leader: "n1", state: "sound", isDiskFull: false, appliedIndex: 5_000 } as const;
 

@@ -5,7 +5,7 @@ import { hasCode } from "../../src/errors.ts";
 import { realEnvironment } from "../../src/index.ts";
 import { encodeList } from "../../src/protocol/entry.ts";
 import { codeOf, eventually, turns } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { HangingDisk } from "./hanging-disk.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
 import { ASK } from "./requests.ts";
@@ -61,7 +61,7 @@ async function isPending(call: Promise<unknown>, { cluster, behind }: Nodes): Pr
   return isOpen;
 }
 
-const test = suite("node: session guarantees");
+const test = virtualSuite("node: session guarantees");
 
 test("a stale read on a lagging follower waits for the last acknowledged write of its client", () =>
   withLaggingNode(async (nodes) => {

@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
 import { realEnvironment } from "../../src/index.ts";
 import type { Raft } from "../../src/raft/index.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { CloggedNetwork } from "./clogged-network.ts";
 import { FakeMember } from "./fake-member.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
@@ -76,7 +76,7 @@ async function waitForProbes({ node }: Nodes, session: number, from: number): Pr
   }
 }
 
-const test = suite("node: slow follower");
+const test = virtualSuite("node: slow follower");
 
 test("a follower that does not read keeps its link, and the data that waits for it is limited", () =>
   withLeader(async (nodes) => {
@@ -93,7 +93,7 @@ test("a follower that does not read keeps its link, and the data that waits for 
     assert.is(cluster.node("n1").status().term, 1);
   }));
 
-test.slow("a follower that reads again receives the missing entries", () =>
+test.virtual.slow("a follower that reads again receives the missing entries", () =>
   withLeader(async (nodes) => {
     const { clogged, n2, raft, node, commit } = nodes;
     const session = await openSession(node);
@@ -110,7 +110,7 @@ test.slow("a follower that reads again receives the missing entries", () =>
   }),
 );
 
-test.slow(
+test.virtual.slow(
   "a leader sends a limited amount to a follower that acknowledges nothing, and reads the log from its disk",
   () =>
     withLeader(async (nodes) => {

@@ -2,10 +2,10 @@
 
 import * as assert from "uvu/assert";
 import { type Change, type Client, hasCode } from "../../src/connect/index.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
 
-const test = suite("node: transactions");
+const test = virtualSuite("node: transactions");
 
 /** The sum of all accounts. */
 const TOTAL = 1_000;

@@ -20,7 +20,7 @@ import { sleep } from "./virtual-time.ts";
 export const runtime = "Deno" in globalThis ? "deno" : "Bun" in globalThis ? "bun" : "node";
 
 /** Enough to start processes on a busy host, and less than the time limit of a test. */
-const EVENT_LIMIT_MS = 20_000;
+const EVENT_LIMIT_MS = 60_000;
 
 /** Records events, and waits for them. */
 export class Events<E> {

@@ -3,7 +3,8 @@
 import { type Context, suite as uvuSuite } from "uvu";
 import { inVirtualTime, type VirtualHost } from "./virtual-time.ts";
 
-const TEST_TIMEOUT_MS = 30_000;
+/** Only ends tests that hang, so it allows for a very busy host. */
+const TEST_TIMEOUT_MS = 120_000;
 const VIRTUAL_TIMEOUT_MS = 300_000;
 
 /** True with `npm test`, which skips slow tests. A test file that is run directly runs all of its tests. */
@@ -15,18 +16,20 @@ const IS_SLOW_RUN = process.env["CONCLAVE_TESTS"] === "slow";
 /** Returns how often a property is tested with random values: with `npm test`, a tenth of `all`. */
 export const runs = (all: number): number => (IS_QUICK_RUN ? Math.ceil(all / 10) : all);
 
-/** `timeoutMs` is in the time of the test: real or virtual. */
+/** `timeoutMs` raises the time limit. It is in the time of the test: real or virtual. */
 type AddTest<Args extends unknown[] = []> = (
   name: string,
   body: (...args: Args) => void | Promise<void>,
   options?: { readonly timeoutMs?: number },
 ) => void;
 
+type AddVirtualTest = AddTest<[host: VirtualHost]>;
+
 export type Suite = AddTest & SuiteMethods;
 
 interface SuiteMethods {
-  /** Adds a test in virtual time: see virtual-time.ts. */
-  virtual: AddTest<[host: VirtualHost]>;
+  /** Adds a test in virtual time: see virtual-time.ts. With `slow`, `npm test` skips it. */
+  virtual: AddVirtualTest & { slow: AddVirtualTest };
   /** Adds a test in real time, with real sockets and files. */
   real: AddTest;
   /** Adds a test in real time that `npm test` skips, because faster tests cover the same. */
@@ -67,14 +70,16 @@ function withTimeout(body: () => void | Promise<void>, name: string, timeoutMs: 
 export function suite(title: string): Suite {
   const tests = uvuSuite<Context>(title);
   const add: AddTest = (name, body, options = {}) => {
-    tests(name, withTimeout(body, `${title}: ${name}`, options.timeoutMs ?? TEST_TIMEOUT_MS));
+    tests(name, withTimeout(body, `${title}: ${name}`, Math.max(options.timeoutMs ?? 0, TEST_TIMEOUT_MS)));
   };
   const leaveOut = (name: string): void => tests.skip(name);
-  const addVirtual: SuiteMethods["virtual"] = (name, body, { timeoutMs = VIRTUAL_TIMEOUT_MS } = {}) =>
-    add(name, () => inVirtualTime(body, timeoutMs), { timeoutMs: 4 * TEST_TIMEOUT_MS });
+  const addVirtual: AddVirtualTest = (name, body, { timeoutMs = 0 } = {}) =>
+    add(name, () => inVirtualTime(body, Math.max(timeoutMs, VIRTUAL_TIMEOUT_MS)));
   const real: AddTest = IS_SLOW_RUN ? leaveOut : add;
   return Object.assign<AddTest, SuiteMethods>((...test) => real(...test), {
-    virtual: IS_SLOW_RUN ? leaveOut : addVirtual,
+    virtual: Object.assign((IS_SLOW_RUN ? leaveOut : addVirtual).bind(null), {
+      slow: IS_QUICK_RUN ? leaveOut : addVirtual,
+    }),
     real,
     slow: IS_QUICK_RUN ? leaveOut : add,
     skip: (name: string, reason: string): void => {
@@ -88,7 +93,7 @@ export function suite(title: string): Suite {
 }
 
 /** Returns a suite whose tests run in virtual time, unless they are added with `real` or `slow`. */
-export function virtualSuite(title: string): SuiteMethods["virtual"] & SuiteMethods {
+export function virtualSuite(title: string): AddVirtualTest & SuiteMethods {
   const methods: SuiteMethods = suite(title);
-  return Object.assign<SuiteMethods["virtual"], SuiteMethods>((...test) => methods.virtual(...test), methods);
+  return Object.assign<AddVirtualTest, SuiteMethods>((...test) => methods.virtual(...test), methods);
 }

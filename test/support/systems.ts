@@ -1,6 +1,5 @@
-/** For tests of actors: several actor systems in one process, connected over real sockets. */
+/** For tests of actors: several actor systems in one process, in real or virtual time. */
 
-import * as net from "node:net";
 import * as v from "valibot";
 import {
   type ActorContext,
@@ -20,6 +19,7 @@ import { standardClock, standardRandom } from "../../src/runtime/clock.ts";
 import type { ClientEnvironment, Network } from "../../src/runtime/environment.ts";
 import { network } from "../../src/runtime/network.ts";
 import { Events } from "./network.ts";
+import { choosePorts } from "./virtual-time.ts";
 
 export const ASK = { timeoutMs: 5_000 } as const;
 
@@ -191,16 +191,7 @@ export class CountingNetwork implements Network {
 }
 
 /** A free port, for a process that has to know its URL before it listens. */
-export function freePort(): Promise<number> {
-  return new Promise((resolve, reject) => {
-    const server = net.createServer();
-    server.once("error", reject);
-    server.listen(0, "127.0.0.1", () => {
-      const address = server.address();
-      server.close(() => resolve(typeof address === "object" && address !== null ? address.port : 0));
-    });
-  });
-}
+export const freePort = async (): Promise<number> => (await choosePorts(1))[0] ?? 0;
 
 export interface TestSystem {
   readonly system: ActorSystem;

@@ -4,12 +4,13 @@
  *
  * While the test runs, `realEnvironment` has a virtual clock, seeded random numbers, and a network and a disk in
  * memory. So `testCluster`, `join`, `connect` and `withNodes` work as always, with any port and folder. The global
- * timers, `Date`, `performance.now` and `AbortSignal.timeout` are virtual too. The test must not wait for real I/O.
+ * timers, `Date`, `performance.now`, `AbortSignal.timeout` and `fetch` are virtual too. Real I/O fails the test.
  */
 
+import { freePorts } from "../../src/processes/ports.ts";
 import { standardClock, standardRandom } from "../../src/runtime/clock.ts";
 import { disk } from "../../src/runtime/disk.ts";
-import type { Clock, Disk, Random, Timer } from "../../src/runtime/environment.ts";
+import type { Clock, Disk, ListenOptions, Network, Random, Timer } from "../../src/runtime/environment.ts";
 import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
 import { MemoryNetwork } from "../../src/runtime/memory-network.ts";
 import { network } from "../../src/runtime/network.ts";
@@ -21,7 +22,8 @@ const SEED = Number(process.env["CONCLAVE_TEST_SEED"] ?? 1);
 /** The duration of a turn of the event loop, and so of a message. */
 const TURN_MS = 0.05;
 const SYNC_MS = 0.2;
-const EPOCH_MS = 1_700_000_000_000;
+const FIRST_PORT = 10_000;
+const EPOCH_MS = Date.UTC(2027, 0, 1);
 const ID_CHARACTERS = "0123456789abcdefghijklmnopqrstuv";
 
 const { setImmediate } = globalThis;
@@ -31,10 +33,18 @@ export interface VirtualHost {
   /** `realEnvironment` uses `network.at("host")`. A process with another name can be cut off, or killed. */
   readonly network: MemoryNetwork;
   readonly disk: MemoryDisk;
+  /** Advances the time without running anything, as a blocked event loop does. */
+  block(ms: number): void;
 }
 
 /** Null unless a test runs in virtual time. */
 export let virtualHost: VirtualHost | null = null;
+
+let lastVirtualPort = FIRST_PORT;
+
+/** Returns ports on which nothing listens, in real or virtual time. */
+export const choosePorts = async (count: number): Promise<number[]> =>
+  virtualHost === null ? freePorts(count) : Array.from({ length: count }, () => ++lastVirtualPort);
 
 /** Waits in the time of the test. In real time, wait for an event instead. */
 export const sleep = (ms: number): Promise<void> => new Promise((resolve) => void standardClock.setTimer(ms, resolve));
@@ -42,24 +52,29 @@ export const sleep = (ms: number): Promise<void> => new Promise((resolve) => voi
 /** Tests use `test.virtual` or `virtualSuite`. @throws Error if the body has not ended after `limitMs` of virtual time */
 export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<void>, limitMs: number): Promise<void> {
   const scheduler = new Scheduler();
-  const clock: Clock = {
-    nowMs: () => scheduler.nowMs,
-    timeMs: () => EPOCH_MS + Math.floor(scheduler.nowMs),
-    setTimer: (delayMs, fire) => scheduler.schedule(Math.max(delayMs, TURN_MS), "timer", null, fire),
-    defer: (run) => void scheduler.schedule(TURN_MS, "deferred", null, run),
+  const owner = { name: "host", isAlive: true, pausedUntilMs: 0, beforeEvent: () => {} };
+  const nowMs = (): number => Math.max(scheduler.nowMs, owner.pausedUntilMs);
+  const setTimer: Clock["setTimer"] = (delayMs, fire) =>
+    scheduler.schedule(nowMs() - scheduler.nowMs + Math.max(delayMs, TURN_MS), "timer", owner, fire);
+  const timeMs = (): number => EPOCH_MS + Math.floor(nowMs());
+  const clock: Clock = { nowMs, timeMs, setTimer, defer: (run) => void setTimer(0, run) };
+  const block = (ms: number): void => {
+    owner.pausedUntilMs = nowMs() + ms;
   };
-  const host = { network: new MemoryNetwork(), disk: new MemoryDisk() };
+  const host = { network: new MemoryNetwork(), disk: new MemoryDisk(), block };
+  const { listen, fetch } = withPages(host.network.at("host"));
   host.disk.delay = (operation) => (operation === "sync" ? sleep(SYNC_MS) : null);
   const restores = [
     replace(standardClock, clock),
     replace(standardRandom, createRandom(new Prng(SEED))),
-    replace(network, host.network.at("host")),
+    replace(network, { ...host.network.at("host"), listen }),
     replace(disk, methodsOf(host.disk)),
-    replace(globalThis, { ...createTimers(clock), Date: createDate(clock) }),
+    replace(globalThis, { ...createTimers(clock), Date: createDate(clock), fetch }),
     replace(performance, { now: clock.nowMs }),
     replace(AbortSignal, { timeout: (ms: number) => createTimeoutSignal(clock, ms) }),
   ];
   virtualHost = host;
+  lastVirtualPort = FIRST_PORT;
   try {
     const ioBefore = listRealIo();
     let isRunning = true;
@@ -108,6 +123,25 @@ function createRandom(prng: Prng): Random {
 function methodsOf(memory: Disk): object {
   const names = Object.keys(disk) as (keyof Disk)[];
   return Object.fromEntries(names.map((name) => [name, memory[name]?.bind(memory)]));
+}
+
+/** Returns a `fetch` that gets the pages of listeners, such as `/readyz`, without HTTP and without checking rights. */
+function withPages(memory: Network): Pick<Network, "listen"> & { fetch(url: string): Promise<Response> } {
+  const pages = new Map<number, ListenOptions["pages"]>();
+  return {
+    listen: async (options, accept) => {
+      const { port, close } = await memory.listen(options, accept);
+      pages.set(port, options.pages);
+      return { port, close: () => close().then(() => void pages.delete(port)) };
+    },
+    fetch: async (url) => {
+      const { host, port, pathname, searchParams: query } = new URL(url);
+      const page = pages.get(Number(port))?.[pathname];
+      if (page === undefined) throw new TypeError(`No listener serves ${url} in virtual time.`);
+      const { body, status = 200, headers = {} } = await page.answer({ query, host, origin: null, body: "" });
+      return new Response(typeof body === "string" ? body : new Uint8Array(body), { status, headers });
+    },
+  };
 }
 
 /** The result of the virtual `setTimeout` and `setInterval`, with the methods that it has on Node. */

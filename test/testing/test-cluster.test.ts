@@ -5,9 +5,9 @@ import { hasCode } from "../../src/errors.ts";
 import { createKey, machine } from "../../src/index.ts";
 import { testCluster } from "../../src/testing/index.ts";
 import { codeOf } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 
-const test = suite("testing: testCluster");
+const test = virtualSuite("testing: testCluster");
 
 const counter = machine({
   name: "counter",

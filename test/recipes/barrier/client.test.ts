@@ -4,10 +4,10 @@ import * as assert from "uvu/assert";
 import type { Client } from "../../../src/index.ts";
 import { barriers } from "../../../src/recipes/barrier/machine.ts";
 import { codeOf } from "../../support/network.ts";
-import { suite } from "../../support/suite.ts";
+import { virtualSuite } from "../../support/suite.ts";
 import { isolate, withClients } from "../clients.ts";
 
-const test = suite("barrier");
+const test = virtualSuite("barrier");
 
 /** Waits until this many clients wait at a barrier. */
 async function whenWaiting(client: Client, name: string, count: number): Promise<void> {

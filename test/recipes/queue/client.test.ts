@@ -4,10 +4,10 @@ import * as assert from "uvu/assert";
 import type { Job, Queue } from "../../../src/index.ts";
 import { queues } from "../../../src/recipes/queue/machine.ts";
 import { codeOf } from "../../support/network.ts";
-import { suite } from "../../support/suite.ts";
+import { virtualSuite } from "../../support/suite.ts";
 import { isolate, whenAborted, withClients } from "../clients.ts";
 
-const test = suite("queue: client");
+const test = virtualSuite("queue: client");
 
 const abortCodeOf = async (signal: AbortSignal): Promise<string> =>
   ((await whenAborted(signal)) as { code: string }).code;
@@ -81,7 +81,7 @@ test("the job of a disconnected client is given to another one, after the signal
     assert.is((await a.queue("work").status()).taken, 0);
   }));
 
-test.slow("a job can be extended several times, also after a change of leader", () =>
+test.virtual.slow("a job can be extended several times, also after a change of leader", () =>
   withClients(async ([a, b], cluster) => {
     await a.queue("work").push("item");
     const job = await a.queue("work", { visibleMs: 2_000 }).take();

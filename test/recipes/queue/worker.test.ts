@@ -3,10 +3,10 @@
 import * as assert from "uvu/assert";
 import type { Job, Queue, QueueEvent } from "../../../src/index.ts";
 import { codeOf } from "../../support/network.ts";
-import { suite } from "../../support/suite.ts";
+import { virtualSuite } from "../../support/suite.ts";
 import { isolate, whenAborted, withClients } from "../clients.ts";
 
-const test = suite("queue: worker");
+const test = virtualSuite("queue: worker");
 
 /** A function for workers whose calls end when the test says so. */
 class Calls {
@@ -117,24 +117,21 @@ test("a worker keeps a job that takes longer than `visibleMs`, and another one g
     await cutOff.close();
   }));
 
-test.slow(
-  "a worker that is closed with a time limit returns the jobs that still run, and the attempts do not count",
-  () =>
-    withClients(async ([a, b]) => {
-      const calls = new Calls();
-      const worker = a.queue<string>("work").work(calls.run);
-      await pushAll(b.queue<string>("work"), "long");
-      await calls.when(1);
-      await worker.close({ timeoutMs: 10 });
-      const [job] = calls.jobs;
-      assert.ok(job?.signal.aborted);
-      assert.is(((await whenAborted(job.signal)) as { code: string }).code, "RELEASED");
-      assert.is((await b.queue("work").take()).attempt, 1);
-      calls.endAll();
-    }),
-);
+test("a worker that is closed with a time limit returns the jobs that still run, and the attempts do not count", () =>
+  withClients(async ([a, b]) => {
+    const calls = new Calls();
+    const worker = a.queue<string>("work").work(calls.run);
+    await pushAll(b.queue<string>("work"), "long");
+    await calls.when(1);
+    await worker.close({ timeoutMs: 10 });
+    const [job] = calls.jobs;
+    assert.ok(job?.signal.aborted);
+    assert.is(((await whenAborted(job.signal)) as { code: string }).code, "RELEASED");
+    assert.is((await b.queue("work").take()).attempt, 1);
+    calls.endAll();
+  }));
 
-test.slow("a schedule adds one job for each time, although all processes create it, and the leader is killed", () =>
+test("a schedule adds one job for each time, although all processes create it, and the leader is killed", () =>
   withClients(async (clients, cluster) => {
     const ids: string[] = [];
     let onJob = (): void => {};
@@ -168,10 +165,9 @@ test.slow("a schedule adds one job for each time, although all processes create 
     assert.equal([schedule?.id, schedule?.timeZone, others], ["tick", "Asia/Tokyo", []]);
     assert.ok(await queue.unschedule("tick"));
     assert.is(await codeOf(queue.schedule("tick", "item", { cron: "often" })), "INVALID_ARGUMENT");
-  }),
-);
+  }));
 
-test.slow("a client can wait for the result of a job, also if the leader is killed, and learns why it has failed", () =>
+test("a client can wait for the result of a job, also if the leader is killed, and learns why it has failed", () =>
   withClients(async ([a, b, c], cluster) => {
     const queue = a.queue<string>("work", { attemptsMax: 1 });
     await pushAll(queue, "sum", "bad", "log");
@@ -190,8 +186,7 @@ test.slow("a client can wait for the result of a job, also if the leader is kill
     assert.is(await c.queue("work").result("log"), undefined);
     assert.equal(await c.queue("work").result("sum"), { sum: 7 }, "also after the job has ended");
     assert.is(await codeOf(c.queue("work").result("unknown")), "JOB_FAILED");
-  }),
-);
+  }));
 
 test("subscribers of a queue get the progress of its jobs, and how each attempt has ended", () =>
   withClients(async ([a, b]) => {

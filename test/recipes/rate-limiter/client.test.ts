@@ -2,10 +2,10 @@
 
 import * as assert from "uvu/assert";
 import { codeOf } from "../../support/network.ts";
-import { suite } from "../../support/suite.ts";
+import { virtualSuite } from "../../support/suite.ts";
 import { withClients } from "../clients.ts";
 
-const test = suite("rate limiter: client");
+const test = virtualSuite("rate limiter: client");
 
 test("all clients share one limit, also after a change of leader", () =>
   withClients(async (clients, cluster) => {

@@ -6,10 +6,10 @@ import { findLatest, ScheduledJob, type ScheduledJobOptions } from "../../../src
 import { schedules } from "../../../src/recipes/schedule/machine.ts";
 import { standardClock } from "../../../src/runtime/clock.ts";
 import { eventually } from "../../support/network.ts";
-import { suite } from "../../support/suite.ts";
+import { virtualSuite } from "../../support/suite.ts";
 import { withClients } from "../clients.ts";
 
-const test = suite("schedule: client");
+const test = virtualSuite("schedule: client");
 
 const HOUR_MS = 3_600_000;
 const START_MS = Date.UTC(2026, 0, 1);

@@ -2,10 +2,10 @@
 
 import * as assert from "uvu/assert";
 import { codeOf } from "../../support/network.ts";
-import { suite } from "../../support/suite.ts";
+import { virtualSuite } from "../../support/suite.ts";
 import { withClients } from "../clients.ts";
 
-const test = suite("settings");
+const test = virtualSuite("settings");
 
 test("a counter has the sum of what all clients have added, also after a change of leader", () =>
   withClients(async (clients, cluster) => {
