@@ -33,6 +33,11 @@ export class Endpoint {
     return this.#link;
   }
 
+  /** The link that this side has made or is making. */
+  get dialedLink(): Link | null {
+    return this.#dialer.link;
+  }
+
   /** Returns the link that carries the frame, this endpoint if the frame waits for a link, or null if it can't be sent. */
   send(frame: Uint8Array): Link | Endpoint | null {
     if (this.#link !== null) return this.#link.send(frame) ? this.#link : null;

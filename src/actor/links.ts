@@ -172,6 +172,14 @@ export class Links {
       if (isAffected(link)) link.close(CloseCode.keyExpired, "the key was revoked");
   }
 
+  /** Closes links, also those in their handshake. The ones that are needed are made again. */
+  replace(isAffected: (link: Link) => boolean): void {
+    const dialed = [...this.#endpoints.values()].flatMap(({ dialedLink }) => dialedLink ?? []);
+    for (const link of [...this.#links.keys(), ...dialed]) {
+      if (isAffected(link)) link.close(CloseCode.duplicate, "the link is replaced");
+    }
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true;
     for (const endpoint of this.#endpoints.values()) endpoint.stop(CloseCode.goingAway, STOPPING);

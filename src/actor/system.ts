@@ -67,8 +67,8 @@ export interface SystemOptions {
   readonly name: string;
   /** The id of the data directory. A process without data leaves it out and gets a random one. */
   readonly incarnation?: string;
-  /** The epoch of the cluster that the data belongs to. */
-  readonly epoch?: string | null;
+  /** The id of the cluster that the data belongs to. */
+  readonly clusterId?: string | null;
   /** The address at which others reach this process, if it listens. */
   readonly url?: string;
   readonly linkLimits?: Partial<LinkLimits>;
@@ -116,6 +116,8 @@ type Reply = (
 export class ActorSystem {
   readonly #options: SystemOptions;
   readonly #url: string | null;
+  /** All links share this object. */
+  readonly #hello: Hello & { clusterId: string | null };
   readonly #links: Links;
   readonly #asks: Asks;
   readonly #actors = new Map<string, Inbox>();
@@ -144,13 +146,14 @@ export class ActorSystem {
       process: environment.random.id(),
       name,
       incarnation: options.incarnation ?? environment.random.id(),
-      epoch: options.epoch ?? null,
+      clusterId: options.clusterId ?? null,
       url: this.#url,
     };
     if (decodeHello(encodeHello(hello)) === null) {
       const given = JSON.stringify([cluster, name, this.#url]);
       throw new ConclaveError("INVALID_ARGUMENT", `Names and URLs must have 1 to 255 characters: ${given}`);
     }
+    this.#hello = hello;
     this.#links = new Links({
       environment,
       backoff: options.backoff ?? DEFAULT_BACKOFF,
@@ -211,6 +214,22 @@ export class ActorSystem {
   /** An actor by its address, `ws://host:port/name`, for a caller that is not an actor itself. */
   ref<M, A>(address: string, protocol: Protocol<M, A>): ActorRef<M, A> {
     return this.#ref("", address, protocol);
+  }
+
+  /** See `Hello.process`. */
+  get processId(): string {
+    return this.#hello.process;
+  }
+
+  /** Changes the hello, and replaces all links: the other sides have accepted them for the old one. */
+  setClusterId(clusterId: string): void {
+    this.#hello.clusterId = clusterId;
+    this.replaceLinks(() => true);
+  }
+
+  /** Closes links, so that they are made and verified again. @param isAffected gets null if there is no hello yet */
+  replaceLinks(isAffected: (remote: Hello | null) => boolean): void {
+    this.#links.replace((link) => isAffected(link.claimed));
   }
 
   /** The number of open links. */

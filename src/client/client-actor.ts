@@ -16,6 +16,7 @@ import { callListener } from "./call-listener.ts";
 import { type ClusterAdmin, createClusterAdmin } from "./cluster-admin.ts";
 import { Commands } from "./commands.ts";
 import { invalidArgument } from "./errors.ts";
+import { KnownCluster } from "./known-cluster.ts";
 import { LastSeenIndex } from "./last-seen-index.ts";
 import { type LeaderInfo, LeaderTracker, type LinkFailure } from "./leader-tracker.ts";
 import { type MachineClient, type MachineClientOptions, machineClient } from "./machine-client.ts";
@@ -49,6 +50,7 @@ export class ClientActor implements StateMachineClient {
   readonly cluster: ClusterAdmin;
   readonly topics: Topics;
   readonly #system: ActorSystem;
+  readonly #knownCluster: KnownCluster;
   readonly #leaderTracker: LeaderTracker;
   readonly #commands: Commands;
   readonly #queries: Queries;
@@ -71,12 +73,14 @@ export class ClientActor implements StateMachineClient {
       cluster: options.cluster ?? ANY_CLUSTER,
       name: CLIENT_ACTOR,
       onConnectFailed: (url, closing) => this.#leaderTracker.linkFailed(url, closing),
+      verify: async (remote) => this.#knownCluster.verify(remote),
       mailboxMax: MAILBOX_MAX,
       linkLimits: {
         messageBytesMax: options.messageBytesMax ?? DEFAULT_LIMITS.messageBytesMax,
         silenceMaxMs: SILENCE_MAX_MS,
       },
     });
+    this.#knownCluster = new KnownCluster(this.#system);
     const context = this.#spawn();
     this.#leaderTracker = new LeaderTracker({
       environment,
@@ -84,6 +88,7 @@ export class ClientActor implements StateMachineClient {
       directories,
       nodes,
       ownNode: options.ownNode ?? null,
+      knownCluster: this.#knownCluster,
       openSinceMs: () =>
         Math.min(...[...this.#sessions, this.#queries, this.cluster, this.topics].map((calls) => calls.openSinceMs)),
       onConnected: (leader) => {

@@ -13,6 +13,7 @@ import { NODE_ACTOR, type NodeAnswer, nodeProtocol } from "../protocol/node.ts";
 import type { ClientEnvironment, Timer } from "../runtime/environment.ts";
 import { isRejectionCode, REJECTION_CODES, type RejectionCode } from "../security/security.ts";
 import { timeoutError } from "./errors.ts";
+import type { KnownCluster } from "./known-cluster.ts";
 
 export type NodeRef = ActorRef<NodeMessage, NodeAnswer>;
 
@@ -66,6 +67,7 @@ export interface LeaderTrackerOptions {
   readonly nodes: readonly string[];
   /** The URL of the node in this process, if there is one. */
   readonly ownNode: string | null;
+  readonly knownCluster: Pick<KnownCluster, "remember" | "isForeign">;
   /** The time at which the oldest open call has started; infinite if there is none. */
   readonly openSinceMs: () => number;
   /** A leader is connected: a new one, or the same one over a new link. */
@@ -211,8 +213,8 @@ export class LeaderTracker {
 
   start(): void {
     for (const url of this.#directories) this.#options.context.keepLink(url);
-    if (this.#directories.length === 0) this.#search();
-    else this.#scheduleSearch();
+    if (this.#ownNode !== null) this.#keepLink(this.#ownNode);
+    this.#resumeSearch();
   }
 
   close(): void {
@@ -226,6 +228,7 @@ export class LeaderTracker {
     const isDirectory = this.#directories.includes(url);
     // The link may have been released since. A message would open it again, and nothing would release it then.
     if (!isDirectory && !this.#keptLinks.has(url)) return;
+    if (url === this.#ownNode) this.#options.knownCluster.remember(peer);
     this.#linked.set(url, peer);
     this.#failures.delete(url);
     if (isDirectory) this.#subscribeToDirectory(url);
@@ -284,7 +287,7 @@ export class LeaderTracker {
   /** Handles a report of the leader, from a directory or a node. */
   update(view: LeaderView, from: Peer | null): void {
     const isFromDirectory = this.#directories.some((url) => this.#linked.get(url) === from);
-    if (this.#isClosed) return;
+    if (this.#isClosed || this.#options.knownCluster.isForeign(from)) return;
     const { term, leader } = view;
     if (leader === null) {
       // The election of a new term may fail, and the old leader go on: so it is only suspected.
@@ -306,8 +309,8 @@ export class LeaderTracker {
   }
 
   /**
-   * Reports of older terms are outdated. The exceptions: a directory stores whatever it was sent, and an empty cluster may have been
-   * started at the same addresses. If the known leader could not be connected before the next search, or does not lead, reports of
+   * Reports of older terms are outdated. The exceptions: a directory stores whatever it was sent, and the report may have been about
+   * another cluster. If the known leader could not be connected before the next search, or does not lead, reports of
    * nodes take precedence.
    */
   #isNewer(term: number, leader: string, isFromDirectory: boolean): boolean {
@@ -377,7 +380,8 @@ export class LeaderTracker {
 
   /** Behind a load balancer, a URL can lead to one node after the other. */
   #isLinkedTo({ id, url }: Pick<ConnectedLeader, "id" | "url">): boolean {
-    return this.#linked.get(url)?.hello.name === id;
+    const peer = this.#linked.get(url);
+    return peer?.hello.name === id && !this.#options.knownCluster.isForeign(peer);
   }
 
   /** Remembers a node. If there are too many, forgets the one whose last report is the oldest. */
@@ -443,6 +447,7 @@ export class LeaderTracker {
     }
     if (this.#leader?.url === leader.url && this.#leader.term === term) return;
     this.#leader = { term, ...leader, node: this.node(leader.url), lost: this.#lost.signal };
+    this.#options.knownCluster.remember(this.#linked.get(leader.url) ?? null);
     this.#hadLeader = true;
     this.#searchTimer?.cancel();
     this.#searchTimer = null;

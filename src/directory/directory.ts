@@ -5,7 +5,13 @@
 
 import { type ActorContext, type Behaviour, type Delivery, normalUrl, type Peer } from "../actor/index.ts";
 import { busy, ConclaveError, messageOf } from "../errors.ts";
-import type { DirectoryAnswer, DirectoryEntry, DirectoryMessage } from "../protocol/directory.ts";
+import { isSuccessor } from "../protocol/cluster-id.ts";
+import {
+  DIRECTORY_RIGHTS,
+  type DirectoryAnswer,
+  type DirectoryEntry,
+  type DirectoryMessage,
+} from "../protocol/directory.ts";
 import { type LeaderView, NO_LEADER } from "../protocol/leader.ts";
 import { Subscribers } from "../protocol/subscribers.ts";
 
@@ -48,10 +54,33 @@ export function directoryActor(
   /** The leader of the view's term, even after it has stepped down: a term has only one. */
   let leaderOfTerm: string | null = null;
 
+  /** The cluster that all of this is about, and the links of its nodes. */
+  let cluster: { readonly id: string; readonly peers: Set<Peer> } | null = null;
+
   const currentOwnerOf = (name: string): ProcessAddress | null => {
     if (nodes === null) return ownerOf(name);
     const url = nodes.urls.get(name);
     return url === undefined ? null : { name, url };
+  };
+
+  /**
+   * A directory serves one cluster at a time. It forgets that cluster for another one if none of its nodes is connected,
+   * or if the other was forced from its data.
+   */
+  const checkCluster = (peer: Peer | null): void => {
+    const id = peer?.hello.clusterId ?? null;
+    if (peer === null || id === null) return;
+    if (cluster !== null && cluster.id !== id) {
+      if (cluster.peers.size > 0 && !isSuccessor(id, cluster.id)) {
+        throw new ConclaveError("FORBIDDEN", "The directory serves another cluster of the same name.");
+      }
+      for (const old of cluster.peers) linkLost(old);
+      incarnations.clear();
+      [cluster, nodes, view, leaderOfTerm] = [null, null, NO_LEADER, null];
+    }
+    cluster ??= { id, peers: new Set() };
+    cluster.peers.add(peer);
+    context.watch(peer);
   };
 
   /**
@@ -126,6 +155,7 @@ export function directoryActor(
   };
 
   const answerTo = (message: DirectoryMessage, peer: Peer | null, sender: string): DirectoryAnswer => {
+    if (DIRECTORY_RIGHTS[message.type] === "node") checkCluster(peer);
     switch (message.type) {
       case "register":
         register(message, peer);
@@ -157,6 +187,7 @@ export function directoryActor(
 
   const linkLost = (peer: Peer): void => {
     subscribers.remove(peer);
+    cluster?.peers.delete(peer);
     for (const [name, { owner }] of entries) if (owner === peer) unregister(name);
   };
 

@@ -1,13 +1,15 @@
 /** Keeps a link to one address: connects, and after each loss connects again with exponential back-off. */
 
 import type { Environment, Timer } from "../runtime/environment.ts";
-import { type Closing, isRejection } from "./close.ts";
+import { CloseCode, type Closing, isRejection } from "./close.ts";
 import { Link, type LinkOwner } from "./link.ts";
 
 export interface Backoff {
   /** The longest delay after the first failure. It doubles with each further one, up to `longestMs`. */
   readonly firstMs: number;
   readonly longestMs: number;
+  /** The longest delay after a process of another cluster has answered. Default: as after any other rejection. */
+  readonly wrongClusterMs?: number;
 }
 
 export const DEFAULT_BACKOFF: Backoff = { firstMs: 20, longestMs: 1_000 };
@@ -52,6 +54,10 @@ export class Dialer {
     };
   }
 
+  get link(): Link | null {
+    return this.#link;
+  }
+
   /** True while a link is being made: until its handshake has finished. */
   get isDialing(): boolean {
     return this.#link !== null && this.#link.remote === null;
@@ -79,9 +85,10 @@ export class Dialer {
   /** Connects again after a delay, if that is wanted. The delay is random, so that not all clients of a server return at once. */
   retry(closing: Closing | null = null): void {
     if (this.#isStopped || this.#timer !== null || this.#link !== null || !this.#isWanted()) return;
-    const { firstMs, longestMs } = this.#backoff;
+    const { firstMs, longestMs, wrongClusterMs = REJECTED_MS } = this.#backoff;
+    const rejectedMs = closing?.code === CloseCode.wrongCluster ? wrongClusterMs : REJECTED_MS;
     const delayMaxMs =
-      closing !== null && isRejection(closing) ? REJECTED_MS : Math.min(longestMs, firstMs * 2 ** this.#failures);
+      closing !== null && isRejection(closing) ? rejectedMs : Math.min(longestMs, firstMs * 2 ** this.#failures);
     this.#failures = Math.min(this.#failures + 1, 30);
     const delayMs = delayMaxMs * (0.5 + this.#environment.random.next() / 2);
     this.#timer = this.#environment.clock.setTimer(delayMs, () => {

@@ -35,8 +35,8 @@ export interface Hello {
   readonly name: string;
   /** A random id of the data directory, which changes if the data is lost. */
   readonly incarnation: string;
-  /** The epoch of the cluster that the data belongs to; null for a process without data, or before it joins a cluster. */
-  readonly epoch: string | null;
+  /** The id of the cluster that the data belongs to; null for a process without data, or before it joins a cluster. */
+  readonly clusterId: string | null;
   /** The address of the process, if it listens. */
   readonly url: string | null;
 }
@@ -47,13 +47,13 @@ const Tag = {
   process: 3,
   name: 4,
   incarnation: 5,
-  epoch: 6,
+  clusterId: 6,
   url: 7,
   features: 8,
   /** Always the last field. */
   authentication: 9,
 } as const;
-const TEXTS = ["cluster", "process", "name", "incarnation", "epoch", "url"] as const;
+const TEXTS = ["cluster", "process", "name", "incarnation", "clusterId", "url"] as const;
 
 /** Matches every cluster: for a client that does not know the cluster's name. */
 export const ANY_CLUSTER = "*";
@@ -96,7 +96,7 @@ export function decodeHello(bytes: Uint8Array): Hello | null {
       process: textIn(fields, Tag.process),
       name: textIn(fields, Tag.name),
       incarnation: textIn(fields, Tag.incarnation),
-      epoch: fields.has(Tag.epoch) ? textIn(fields, Tag.epoch, 0) : null,
+      clusterId: fields.has(Tag.clusterId) ? textIn(fields, Tag.clusterId) : null,
       url: fields.has(Tag.url) ? textIn(fields, Tag.url, 0) : null,
     };
   } catch {

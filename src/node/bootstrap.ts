@@ -1,6 +1,6 @@
 /**
  * Bootstraps a cluster on one of its configured nodes. Without that, the first start needs all of them: a node that has lost its
- * data looks like a new one, and could vote twice. The bootstrapped cluster has an epoch, which the others adopt in their first
+ * data looks like a new one, and could vote twice. The bootstrapped cluster has an id at once, which the others adopt in their first
  * start. So they need no registration by all, and a majority is enough.
  *
  * While all disks are intact, at most one cluster starts, however many nodes are bootstrapped: each node joins only one. After a
@@ -8,7 +8,9 @@
  */
 
 import { ConclaveError } from "../errors.ts";
+import { createClusterId } from "../protocol/cluster-id.ts";
 import { IdentityFile, inspect } from "../storage/index.ts";
+import { isFounder } from "./context.ts";
 import type { NodeOptions } from "./options.ts";
 import { getInitialMembers, lockFolder } from "./start.ts";
 
@@ -32,13 +34,14 @@ export async function bootstrapNode(options: BootstrapNodeOptions): Promise<void
   try {
     const identity = await IdentityFile.open(environment, folder, cluster, id, getInitialMembers(options));
     const { state } = await inspect(disk, folder);
-    if (identity.epoch !== "" || (state !== null && state.term > 0)) {
+    if (identity.failure !== null) throw identity.failure;
+    if (!isFounder(identity) || (state !== null && state.term > 0)) {
       throw new ConclaveError(
         "INVALID_ARGUMENT",
         `${folder} has data of a cluster already. Start ${id} with it, and do not bootstrap again.`,
       );
     }
-    await identity.bootstrap(random.id());
+    await identity.bootstrap(createClusterId(random, []));
   } finally {
     await lock.release();
   }

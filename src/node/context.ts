@@ -3,7 +3,9 @@
 import type { ActorContext } from "../actor/index.ts";
 import type { Limits } from "../limits.ts";
 import type { Replica } from "../machine/index.ts";
+import { isFoundedBy } from "../protocol/cluster-id.ts";
 import type { LeaderView } from "../protocol/leader.ts";
+import type { NodeMessage } from "../protocol/node.ts";
 import {
   type Entry,
   findMember,
@@ -13,8 +15,8 @@ import {
   type Raft,
   type RaftInput,
 } from "../raft/index.ts";
-import type { Clock } from "../runtime/environment.ts";
-import type { IdentityFile, SnapshotStore, Wal } from "../storage/index.ts";
+import type { Clock, Random } from "../runtime/environment.ts";
+import type { Failure, IdentityFile, SnapshotStore, Wal } from "../storage/index.ts";
 import type { NodeEvent } from "./events.ts";
 import type { Peers } from "./peers.ts";
 import type { Recorder } from "./recorder.ts";
@@ -22,6 +24,7 @@ import type { Recorder } from "./recorder.ts";
 /** The resources with which `startNode` creates a node. */
 export interface NodeResources {
   readonly clock: Clock;
+  readonly random: Random;
   readonly limits: Limits;
   /** The name of the cluster. */
   readonly cluster: string;
@@ -40,11 +43,29 @@ export interface NodeResources {
   readonly replica: Replica;
   readonly wal: Wal;
   readonly store: SnapshotStore;
-  readonly identity: Pick<IdentityFile, "isRemoved" | "incarnationOf" | "markAdmitted" | "markRemoved">;
+  readonly identity: Pick<
+    IdentityFile,
+    "clusterId" | "initialMembers" | "isRemoved" | "incarnationOf" | "registerMember" | "markAdmitted" | "markRemoved"
+  >;
+  readonly system: NodeSystem;
   readonly onEvent: (event: NodeEvent) => void;
   readonly recorder: Recorder;
   /** Closes the links of clients whose key is one of these, and accepts no new ones. */
   readonly rejectKeys: (ids: ReadonlySet<string>) => void;
+}
+
+/** The actions that concern the process of a node, and not only its actor. */
+export interface NodeSystem {
+  /** See `Hello.process`. */
+  readonly processId: string;
+  /** Stores the first cluster id of this node, and replaces all links. @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
+  adoptClusterId(clusterId: string): Promise<void>;
+  /** Restarts this node, so that it leaves its first start and joins this cluster. */
+  joinExisting(clusterId: string): void;
+  /** Sends a request to a node with which this one has no link, unless another one is on its way there. */
+  tellOnce(url: string, message: NodeMessage): void;
+  /** Stops the node, and every later start with its data. */
+  stopForGood(failure: Failure): void;
 }
 
 export interface NodeContext extends NodeResources {
@@ -74,6 +95,17 @@ export interface StateHealth {
 
 /** Whether snapshots of the state may be written. */
 export const isStateRight = ({ divergedAt, isReplaced }: StateHealth): boolean => divergedAt === null || isReplaced;
+
+/** Whether this node is one of the initial members of a cluster that was neither bootstrapped nor forced. */
+export const isFounder = ({
+  clusterId,
+  initialMembers,
+}: Pick<IdentityFile, "clusterId" | "initialMembers">): boolean =>
+  clusterId === null ? initialMembers.length > 0 : isFoundedBy(clusterId, initialMembers);
+
+/** Whether this node waits for other initial members, and may join another cluster: it has promised nothing yet. */
+export const canLeaveFirstStart = ({ identity, raft }: Pick<NodeContext, "identity" | "raft">): boolean =>
+  isFounder(identity) && identity.initialMembers.length > 1 && raft.term === 0 && raft.log.lastIndex === 0;
 
 /** The leader as far as this node knows. */
 export function getLeaderView({ raft, peers, url }: Pick<NodeContext, "raft" | "peers" | "url">): LeaderView {

@@ -238,6 +238,10 @@ export class DeliveryHandler {
         if (peer !== null) membership.handleJoinRequest(peer);
         membershipChanges.join(message, peer, answer);
         return;
+      case "conflict":
+        answer.ok({ type: "done" });
+        this.#parts.conflicts.handleReport(message);
+        return;
       case "change":
         membershipChanges.change(message.changes, answer);
         return;

@@ -94,8 +94,8 @@ export type NodeProcessEvent =
 /** A new cluster was forced from the data of this node. */
 export interface NewClusterEvent {
   readonly type: "new-cluster-forced";
-  /** The epoch of the new cluster. */
-  readonly epoch: string;
+  /** The id of the new cluster. */
+  readonly clusterId: string;
   /** The other members of the old cluster. */
   readonly others: readonly string[];
   /** The end of this node's log, and the last entry that was known to be committed. */

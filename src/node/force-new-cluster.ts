@@ -1,11 +1,12 @@
 /**
  * Forces a new cluster from the data of one node, after the majority was lost for good. An operator requests that with an
- * option. The new cluster has an epoch of its own: nodes of the old one cannot connect to it, so their votes do not count.
+ * option. The new cluster has an id of its own: nodes of the old one cannot connect to it, so their votes do not count.
  */
 
 import { normalUrl } from "../actor/index.ts";
 import { ConclaveError } from "../errors.ts";
 import { Replica } from "../machine/index.ts";
+import { createSuccessorId, isForced } from "../protocol/cluster-id.ts";
 import {
   type Configuration,
   createConfiguration,
@@ -38,8 +39,8 @@ const LEAP = 1_000_000;
 const READ_BYTES_MAX = 1024 * 1024;
 
 /**
- * Checks the value of `--force-new-cluster`. It has to be the id of the node, followed by the epoch if a new cluster was forced
- * before. So an option that was left in a start script does not take effect again.
+ * Checks the value of `--force-new-cluster`. It has to be the id of the node, followed by that of the cluster if that
+ * was forced too. So an option that was left in a start script does not take effect again.
  *
  * @throws ConclaveError `INVALID_ARGUMENT` with the value that would be accepted, `DATA_CORRUPT`, `DISK_FAILED`
  */
@@ -50,13 +51,13 @@ export async function checkForceNewCluster(
   confirmation: string,
 ): Promise<void> {
   const identity = await readIdentity(disk, folder);
-  if (identity === null || identity.epoch === null) {
+  if (identity === null || identity.clusterId === null) {
     throw invalid(`${folder} contains no data of a cluster, so no new cluster can be created from it.`);
   }
-  const { epoch } = identity;
-  const expected = epoch === "" ? id : `${id}:${epoch}`;
+  const { clusterId } = identity;
+  const expected = isForced(clusterId) ? `${id}:${clusterId}` : id;
   if (confirmation === expected) return;
-  if (epoch === "") {
+  if (!isForced(clusterId)) {
     throw invalid(`To force a new cluster from the data of ${id} alone, use --force-new-cluster ${expected}.`);
   }
   throw invalid(
@@ -89,10 +90,11 @@ export async function forceNewCluster(
     if (snapshot.index > 0) await replica.restore(snapshot.index, store.read(snapshot.index));
     await applyAll(replica, log, wal);
     const { lastIndex, lastTerm } = log;
-    if (lastIndex === 0) throw invalid(`${folder} contains no log entries, so no new cluster can be created from it.`);
+    if (lastIndex === 0 || identity.clusterId === null)
+      throw invalid(`${folder} contains no log entries, so no new cluster can be created from it.`);
     const { configuration } = configurations.at(-1) ?? snapshot;
     const newCluster = {
-      epoch: random.id(),
+      clusterId: createSuccessorId(random, identity.clusterId),
       incarnation: random.id(),
       member: { id, url: normalUrl(url), priority: findMember(configuration, id)?.priority ?? 0 },
     };
@@ -101,11 +103,11 @@ export async function forceNewCluster(
     replica.skipTo(index);
     const header = { index, term, configuration: encodeConfiguration(getNewConfiguration(newCluster)) };
     const data = { disk, folder, salt: identity.clusterSalt };
-    await writeNewClusterSnapshot(data, newCluster.epoch, header, replica.snapshot().pieces);
+    await writeNewClusterSnapshot(data, newCluster.clusterId, header, replica.snapshot().pieces);
     await identity.forceNewCluster(newCluster);
     return {
       type: "new-cluster-forced",
-      epoch: newCluster.epoch,
+      clusterId: newCluster.clusterId,
       others: configuration.members.flatMap((member) => (member.id === id ? [] : [member.id])),
       lastTerm,
       lastIndex,

@@ -146,6 +146,7 @@ export class Maintenance {
     for (const input of peers.update()) submit(input);
     membershipChanges.recordIncarnations();
     membership.maintain();
+    this.#parts.linkVerifier.maintain();
     absentMembers.maintain();
     announcer.update();
     joiner.run();

@@ -19,6 +19,7 @@ import {
   type Member,
   type ProposalRejection,
 } from "../raft/index.ts";
+import { REJOIN_ADVICE } from "../storage/index.ts";
 import { type Admission, notLeader } from "./admission.ts";
 import { getLeaderView, type NodeContext } from "./context.ts";
 
@@ -134,10 +135,9 @@ export class MembershipChanges {
 
   /** Checks whether a new incarnation may take the place of this member. @throws ConclaveError `NAME_TAKEN`, `BUSY` */
   #checkReplaceable({ id, incarnation }: Member, isInOwnLog: boolean): void {
-    // After a change of addresses, a member of another cluster may ask here by mistake, and would lose its data.
     if (isInOwnLog) {
-      const reason = `${id} has the log of another cluster, or of a member that was replaced`;
-      throw new ConclaveError("NAME_TAKEN", `${reason}. To join this cluster, start it with an empty data directory.`);
+      const reason = `${id} has the log of a member that was replaced`;
+      throw new ConclaveError("NAME_TAKEN", `${reason}. To add it again, ${REJOIN_ADVICE}`);
     }
     if (this.#context.peers.isLinked(id)) {
       throw new ConclaveError("NAME_TAKEN", `${id} is a member and runs with other data. Choose another name.`);

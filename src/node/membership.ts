@@ -5,6 +5,7 @@
 
 import { normalUrl, type Peer } from "../actor/index.ts";
 import { ConclaveError, hasCode } from "../errors.ts";
+import { type Backoff, DEFAULT_BACKOFF } from "../link/index.ts";
 import { type MemberView, NODE_ACTOR, nodeProtocol } from "../protocol/node.ts";
 import {
   type ConfigurationEntry,
@@ -18,9 +19,11 @@ import {
   type Member,
 } from "../raft/index.ts";
 import type { Timer } from "../runtime/environment.ts";
-import type { NodeContext } from "./context.ts";
+import { REJOIN_ADVICE } from "../storage/index.ts";
+import { isFounder, type NodeContext } from "./context.ts";
 import type { UnreachableMember } from "./events.ts";
 import type { JoinRequest } from "./membership-changes.ts";
+import type { Timing } from "./options.ts";
 
 /**
  * The most by which the term of a message may be ahead of this node's: a single message must not use up all safe integers. It
@@ -28,6 +31,19 @@ import type { JoinRequest } from "./membership-changes.ts";
  */
 const TERM_LEAP_MAX = 100_000_000;
 const DISK_FULL_RETRY_MS = 500;
+
+/**
+ * A node that starts a cluster alone may have lost the data of one that has grown since. It leads only after this time,
+ * in which the members of that cluster reach it.
+ */
+const getLoneStartDelayMs = ({ electionTimeoutMinMs }: Timing): number => Math.min(electionTimeoutMinMs, 1_500);
+
+/** Members try to reach each other several times within that delay. */
+export const getBackoff = (timing: Timing): Backoff => ({
+  firstMs: DEFAULT_BACKOFF.firstMs,
+  longestMs: getLoneStartDelayMs(timing) / 3,
+  wrongClusterMs: (2 * getLoneStartDelayMs(timing)) / 3,
+});
 
 type MembershipContext = Omit<NodeContext, "health" | "replica" | "wal" | "store" | "readLog" | "limits">;
 
@@ -70,9 +86,11 @@ export class Membership {
   }
 
   start(): void {
-    const { raft, configured, onEvent } = this.#context;
+    const { raft, clock, identity, configured, submit, onEvent } = this.#context;
     this.updateLinks();
-    if (this.#isBootstrapping) onEvent({ type: "bootstrapped", nodes: configured.map(({ id }) => id) });
+    if (this.#isBootstrapping && isFounder(identity)) {
+      this.#timer = clock.setTimer(getLoneStartDelayMs(raft.config), () => submit({ type: "admitted" }));
+    } else if (this.#isBootstrapping) onEvent({ type: "bootstrapped", nodes: configured.map(({ id }) => id) });
     else if (!canCampaign(raft) && this.#own?.incarnation === null) {
       onEvent({ type: "first-start", waitsFor: this.others.map(({ id }) => id) });
     }
@@ -384,7 +402,4 @@ export class Membership {
 }
 
 export const removedError = (id: string): ConclaveError =>
-  new ConclaveError(
-    "REMOVED",
-    `${id} was removed from the cluster. To add it again, start it with an empty data directory and --join.`,
-  );
+  new ConclaveError("REMOVED", `${id} was removed from the cluster. To add it again, ${REJOIN_ADVICE}`);

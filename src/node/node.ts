@@ -7,6 +7,7 @@
 import type { ActorContext, Behaviour } from "../actor/index.ts";
 import { encodeMetrics } from "../codec/prometheus.ts";
 import { ConclaveError, hasCode, messageOf } from "../errors.ts";
+import { CloseCode, type Hello, type LinkRejection } from "../link/index.ts";
 import type { NodeAnswer, NodeMessage, NodeStatus } from "../protocol/node.ts";
 import {
   type Effects,
@@ -135,6 +136,12 @@ export class NodeActor {
     for (const peer of peers.all) peers.send(peer, { type: "disk-full", isFull });
     if (isFull && this.isLeader) this.transfer();
     this.#wake();
+  }
+
+  /** See `LinkVerifier.verify`. A node that has stopped only talks to clients, to tell them why. */
+  async verifyLink(hello: Hello, dialedUrl: string | null): Promise<LinkRejection | null> {
+    if (!this.#stopped || hello.url === null) return this.#parts.linkVerifier.verify(hello, dialedUrl);
+    return { code: CloseCode.goingAway, reason: `${this.#context.raft.config.id} has stopped` };
   }
 
   /** See `readiness.ts`. */

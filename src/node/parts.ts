@@ -5,6 +5,7 @@ import { Admission } from "./admission.ts";
 import { Announcer } from "./announcer.ts";
 import { Applier } from "./applier.ts";
 import { Captures } from "./captures.ts";
+import { Conflicts } from "./conflicts.ts";
 import type { NodeContext } from "./context.ts";
 import { ElapsedClock } from "./elapsed-clock.ts";
 import { Joiner } from "./joiner.ts";
@@ -23,6 +24,7 @@ import { StallDetector } from "./stall-detector.ts";
 import { StateCheck } from "./state-check.ts";
 import { StateRepair } from "./state-repair.ts";
 import { TransferRequests } from "./transfer-requests.ts";
+import { LinkVerifier } from "./verify-link.ts";
 
 export type NodeParts = ReturnType<typeof createParts>;
 
@@ -55,6 +57,8 @@ export function createParts(context: NodeContext) {
 
   // The cluster.
   const membership = new Membership(context);
+  const conflicts = new Conflicts(context);
+  const linkVerifier = new LinkVerifier(context, conflicts);
   const absentMembers = new AbsentMembers(context, membershipChanges);
   const announcer = new Announcer(context);
   const joiner = new Joiner(context, membership, announcer);
@@ -79,6 +83,8 @@ export function createParts(context: NodeContext) {
     machineTimers,
     machineActivation,
     membership,
+    conflicts,
+    linkVerifier,
     absentMembers,
     announcer,
     joiner,

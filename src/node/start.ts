@@ -2,10 +2,12 @@
 
 import { ActorSystem, harmless, normalUrl } from "../actor/index.ts";
 import { ConclaveError, hasCode } from "../errors.ts";
+import { CloseCode } from "../link/index.ts";
 import { Replica } from "../machine/index.ts";
+import { createClusterId } from "../protocol/cluster-id.ts";
 import { NODE_ACTOR, type NodeStatus, nodeProtocol } from "../protocol/node.ts";
 import { TOPICS_ACTOR, topicsProtocol } from "../protocol/topics.ts";
-import { type Configuration, createRaft, type RaftConfig } from "../raft/index.ts";
+import { createRaft, type RaftConfig } from "../raft/index.ts";
 import type { Clock, Disk, FolderLock } from "../runtime/environment.ts";
 import {
   IdentityFile,
@@ -18,15 +20,16 @@ import {
 } from "../storage/index.ts";
 import { getPage } from "../ui/page.ts";
 import { APPEND_HEADROOM_BYTES } from "./admission.ts";
+import { isFounder, type NodeSystem } from "./context.ts";
 import type { NodeEvent } from "./events.ts";
 import { checkForceNewCluster, forceNewCluster } from "./force-new-cluster.ts";
-import { removedError } from "./membership.ts";
+import { getBackoff, removedError } from "./membership.ts";
 import { NodeActor } from "./node.ts";
 import { checkNodeOptions, type NodeOptions } from "./options.ts";
 import { Recorder } from "./recorder.ts";
 import { getLatestSnapshot, Recovery } from "./recovery.ts";
+import { SingleRequests } from "./single-requests.ts";
 import { Topics } from "./topics.ts";
-import { type LinkOptions, verifyLink } from "./verify-link.ts";
 
 /**
  * A node in this process.
@@ -49,6 +52,7 @@ export interface RunningNode {
 /** After a lost link or a split vote, an election starts within this time. A longer one separates rival candidates better. */
 const EARLY_ELECTION_DELAY_MAX_MS = 30;
 const TRANSFER_POLL_MS = 2;
+const STARTING = { code: CloseCode.goingAway, reason: "the node is starting" };
 
 /**
  * Starts a node with explicit parts. Most programs use `join`, which chooses them.
@@ -77,13 +81,14 @@ const TRANSFER_POLL_MS = 2;
  * ```
  *
  * @throws ConclaveError `DATA_LOCKED`, `DATA_FOREIGN`, `DATA_CORRUPT`, `DATA_TOO_NEW`, `DISK_FAILED`, `DISK_FULL`,
- * `ADDRESS_IN_USE`, `LISTEN_FAILED`, `REMOVED`, `CONFIG_INVALID`, `INVALID_ARGUMENT` if a new cluster cannot be forced
+ * `ADDRESS_IN_USE`, `LISTEN_FAILED`, `REMOVED`, `WRONG_CLUSTER`, `CONFIG_INVALID`, `INVALID_ARGUMENT` if
+ * a new cluster cannot be forced
  */
 export async function startNode(given: NodeOptions): Promise<RunningNode> {
   checkNodeOptions(given);
   const options = { ...given, onEvent: harmless(given.onEvent) };
   const { environment, dataDir: folder, cluster, id, forceNewCluster: confirmation } = options;
-  const { disk } = environment;
+  const { disk, random } = environment;
   const lock = await lockFolder(disk, folder);
   try {
     if (confirmation !== undefined) await checkForceNewCluster(disk, folder, id, confirmation);
@@ -97,24 +102,27 @@ export async function startNode(given: NodeOptions): Promise<RunningNode> {
     );
     if (identity.isRemoved) throw removedError(id);
     if (confirmation !== undefined) options.onEvent(await forceNewCluster(options, identity, urlOf(options)));
-    const { epoch, clusterSalt: salt } = identity;
-    // Only a forced cluster starts with a snapshot.
-    if (epoch !== null && epoch !== "") await installNewClusterSnapshot({ disk, folder, salt }, epoch);
+    if (identity.failure !== null) throw identity.failure;
+    const { clusterId, initialMembers, clusterSalt: salt } = identity;
+    if (clusterId !== null) await installNewClusterSnapshot({ disk, folder, salt }, clusterId);
+    else if (initialMembers.length === 1) {
+      await identity.adoptClusterId(createClusterId(random, initialMembers)).catch(undoFirstStart(identity));
+    }
     let isClosed = false;
     let restart: Promise<void> | null = null;
-    const joinExisting = (newEpoch: string): void => {
+    const joinExisting = (newId: string): void => {
       if (isClosed) return;
-      restart ??= restartIn(newEpoch)
+      restart ??= restartIn(newId)
         .catch(options.onFatal)
         .finally(() => {
           restart = null;
         });
     };
-    const restartIn = async (newEpoch: string): Promise<void> => {
+    const restartIn = async (newId: string): Promise<void> => {
       await running.close();
       const { term, lastIndex } = running.status();
       // Until it was closed, it could still vote in its first start.
-      if (term === 0 && lastIndex === 0) await identity.joinExisting(newEpoch);
+      if (term === 0 && lastIndex === 0) await identity.joinExisting(newId);
       running = await openLog(options, identity, joinExisting);
     };
     let running = await openLog(options, identity, joinExisting);
@@ -136,6 +144,14 @@ export async function startNode(given: NodeOptions): Promise<RunningNode> {
     throw error;
   }
 }
+
+/** A first start that fails leaves no files. */
+const undoFirstStart =
+  (identity: IdentityFile) =>
+  async (error: unknown): Promise<never> => {
+    await identity.removeIfNew().catch(() => {});
+    throw error;
+  };
 
 export async function lockFolder(disk: Disk, folder: string): Promise<FolderLock> {
   try {
@@ -171,7 +187,7 @@ interface ActorHolder {
 async function openLog(
   options: NodeOptions,
   identity: IdentityFile,
-  joinExisting: LinkOptions["joinExisting"],
+  joinExisting: NodeSystem["joinExisting"],
 ): Promise<RunningNode> {
   const { environment, dataDir, limits, onEvent } = options;
   const { disk, clock } = environment;
@@ -188,10 +204,7 @@ async function openLog(
       holder.node?.setDiskFull(isFull);
     },
   };
-  const wal = await Wal.open(disk, dataDir, walOptions, recovery).catch(async (error: unknown) => {
-    await identity.removeIfNew().catch(() => {}); // A first start that fails leaves no files.
-    throw error;
-  });
+  const wal = await Wal.open(disk, dataDir, walOptions, recovery).catch(undoFirstStart(identity));
   try {
     return await startActor({ ...options, joinExisting }, identity, store, wal, recovery, holder);
   } catch (error) {
@@ -201,7 +214,7 @@ async function openLog(
 }
 
 async function startActor(
-  options: NodeOptions & Pick<LinkOptions, "joinExisting">,
+  options: NodeOptions & Pick<NodeSystem, "joinExisting">,
   identity: IdentityFile,
   store: SnapshotStore,
   wal: Wal,
@@ -222,8 +235,9 @@ async function startActor(
   const replica = new Replica(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));
   replica.setTracer({ node: id, afterIndex: log.lastIndex });
   if (snapshot.index > 0) await replica.restore(snapshot.index, store.read(snapshot.index));
-  // A bootstrapped node waits for others, although it is the only member.
-  const isAdmitted = identity.isAdmitted || (identity.epoch === "" && isOnlyMember(snapshot.configuration, id));
+  // No other member has to register a node that has started its cluster alone. See also `Membership.start`.
+  const isAlone = isFounder(identity) && identity.initialMembers.length === 1;
+  const isAdmitted = identity.isAdmitted || (isAlone && hardState.term > 0);
   const seed = Math.floor(random.next() * 2 ** 32);
   const raft = createRaft(getRaftConfig(options, identity), { ...recovered, isAdmitted }, clock.nowMs(), seed);
   options.onStart?.(raft);
@@ -238,31 +252,49 @@ async function startActor(
   });
 
   let hasFailed = false;
-  const onFatal = (error: ConclaveError): void => {
+  /** @param recorded the program learns of the error after this, because it may end the process */
+  const onFatal = (error: ConclaveError, recorded?: Promise<void>): void => {
     if (hasFailed) return;
     hasFailed = true;
     holder.node?.stop(error);
     holder.topics?.updateRole();
-    options.onFatal(error);
+    const report = (): void => options.onFatal(error);
+    if (recorded === undefined) report();
+    else recorded.then(report, report);
   };
-  const sentEpoch = identity.epoch;
+  /** With a full disk only the link is closed. The next attempt may find space. */
+  const checkDisk = (error: unknown): never => {
+    if (error instanceof ConclaveError && error.code !== "DISK_FULL") onFatal(error);
+    throw error;
+  };
   const system = new ActorSystem({
     environment,
     cluster,
     name: id,
     incarnation: identity.incarnation,
-    epoch: sentEpoch,
+    clusterId: identity.clusterId,
     url,
+    backoff: getBackoff(options.timing),
     linkLimits: { messageBytesMax: limits.messageBytesMax, sendBufferBytesMax: limits.sendBufferBytesMax },
     mailboxMax: limits.mailboxMax,
-    verify: (remote, dialedUrl) =>
-      verifyLink({ ...options, sentEpoch }, identity, raft, remote, dialedUrl).catch((error) => {
-        // With a full disk only the link is closed. The next attempt may find space.
-        if (error instanceof ConclaveError && error.code !== "DISK_FULL") onFatal(error);
-        throw error;
-      }),
+    verify: async (remote, dialedUrl) =>
+      holder.node === null ? STARTING : holder.node.verifyLink(remote, dialedUrl).catch(checkDisk),
     onEvent,
   });
+  const singleRequests = new SingleRequests({ environment, cluster, name: id });
+  const nodeSystem: NodeSystem = {
+    processId: system.processId,
+    adoptClusterId: async (clusterId) => {
+      await identity.adoptClusterId(clusterId).catch(checkDisk);
+      if (identity.clusterId === clusterId) system.setClusterId(clusterId);
+    },
+    joinExisting: options.joinExisting,
+    tellOnce: (to, message) => singleRequests.send(to, message),
+    stopForGood: (failure) => {
+      onFatal(new ConclaveError(failure.code, failure.message), identity.markFailed(failure));
+      system.replaceLinks((remote) => remote?.url !== null);
+    },
+  };
   try {
     const whyNotReady = (): string | null => holder.node?.whyNotReady() ?? null;
     const getMetrics = (): string => {
@@ -283,6 +315,7 @@ async function startActor(
   }
   const resources = {
     clock,
+    random,
     limits,
     cluster,
     url: normalUrl(url),
@@ -295,6 +328,7 @@ async function startActor(
     wal,
     store,
     identity,
+    system: nodeSystem,
     onEvent,
     recorder,
     rejectKeys: (ids: ReadonlySet<string>) => system.rejectKeys(ids),
@@ -319,7 +353,8 @@ async function startActor(
       await leave();
       node.stop();
       holder.topics?.stop();
-      await system.close();
+      await Promise.all([system.close(), singleRequests.close()]);
+      await identity.flush();
       await wal.close();
     },
   };
@@ -332,9 +367,6 @@ async function transferLeadership(node: NodeActor, clock: Clock, timeoutMs: numb
   if (isPossible()) node.transfer();
   while (isPossible()) await new Promise<void>((resolve) => void clock.setTimer(TRANSFER_POLL_MS, resolve));
 }
-
-/** No other member has to register a node that is alone. */
-const isOnlyMember = ({ members }: Configuration, id: string): boolean => members.length === 1 && members[0]?.id === id;
 
 function getRaftConfig(
   { id, timing, limits, clockDriftMax = null }: NodeOptions,

@@ -1,65 +1,90 @@
-/** Decides whether a link to another process is accepted. */
+/**
+ * Decides whether a link to another process is accepted, and with that which cluster this node belongs to.
+ *
+ * A node has a link only to nodes with the same cluster id, so clusters never merge. A node without an id has neither
+ * a term nor a log. It adopts the id of the first node that has one. If none of the initial members has one, and all
+ * are connected, the first of them by name draws it.
+ */
 
 import { normalUrl } from "../actor/index.ts";
 import { CloseCode, type Hello, type LinkRejection } from "../link/index.ts";
-import { findMember, getConfiguration, type Raft } from "../raft/index.ts";
-import type { IdentityFile } from "../storage/index.ts";
+import { createClusterId, isFoundedBy } from "../protocol/cluster-id.ts";
+import { findMember, getConfiguration } from "../raft/index.ts";
+import type { Conflicts } from "./conflicts.ts";
+import { canLeaveFirstStart, type NodeContext } from "./context.ts";
 
-export interface LinkOptions {
-  readonly id: string;
-  readonly directories: readonly string[];
-  /** The epoch that this node sends to others: the one at its start, which is null if it has joined its cluster since then. */
-  readonly sentEpoch: string | null;
-  /** Restarts this node, so that it joins the cluster with this epoch. */
-  joinExisting(epoch: string): void;
-}
+type VerifierContext = Pick<NodeContext, "raft" | "identity" | "peers" | "directories" | "random" | "system">;
 
-/**
- * Accepts clients, directories, and every node of the same cluster. A node does not have to be a known member: it may want to
- * join, or lead a configuration that this node does not know yet. The first incarnation of each member is stored on the disk,
- * so that a later one under the same name is detected.
- *
- * @throws ConclaveError `DISK_FULL`, `DISK_FAILED`
- */
-export async function verifyLink(
-  { id, directories, sentEpoch, joinExisting }: LinkOptions,
-  identity: IdentityFile,
-  raft: Raft,
-  { name, url, epoch, incarnation }: Hello,
-  dialedUrl: string | null,
-): Promise<LinkRejection | null> {
-  const isDirectory = directories.some((directory) => normalUrl(directory) === (dialedUrl ?? url));
-  if (url === null || isDirectory) return null;
-  if (name === id) return { code: CloseCode.wrongIdentity, reason: `${id} is the name of this node` };
-  if (epoch !== null) {
-    if (identity.epoch === null) {
-      // A joining node adopts the cluster that it contacts, not one that contacts it: its name may be known to an old cluster.
-      if (dialedUrl === null) return { code: CloseCode.wrongCluster, reason: `${id} has not joined its cluster yet` };
-      await identity.joinEpoch(epoch);
-    }
-    if (identity.epoch !== epoch) {
-      // The other node decides if it knows this epoch: in its first start it joins this cluster, otherwise it rejects the link.
-      if (epoch === "" && sentEpoch !== null) return null;
-      if (canJoinExisting(identity, raft, name, incarnation)) {
-        joinExisting(epoch);
-        return { code: CloseCode.goingAway, reason: `${id} restarts to join the cluster of ${name}` };
-      }
-      return { code: CloseCode.wrongCluster, reason: DIFFERENT_CLUSTERS };
-    }
+export class LinkVerifier {
+  readonly #context: VerifierContext;
+  readonly #conflicts: Pick<Conflicts, "reportOtherCluster">;
+  #isFounding = false;
+
+  constructor(context: VerifierContext, conflicts: Pick<Conflicts, "reportOtherCluster">) {
+    this.#context = context;
+    this.#conflicts = conflicts;
   }
-  if (findMember(getConfiguration(raft), name)?.incarnation === null) await identity.registerMember(name, incarnation);
-  return null;
+
+  /** Draws the id of a new cluster if that is due. Called at every maintenance. */
+  maintain(): void {
+    const { raft, identity, peers, random, system } = this.#context;
+    if (identity.clusterId !== null || this.#isFounding) return;
+    const founders = identity.initialMembers;
+    const [first, ...others] = founders.map(({ id }) => id).sort();
+    if (first !== raft.config.id || !others.every((id) => peers.isLinked(id))) return;
+    this.#isFounding = true;
+    // With a full disk, the next maintenance tries again.
+    system.adoptClusterId(createClusterId(random, founders)).catch(() => {
+      this.#isFounding = false;
+    });
+  }
+
+  /**
+   * Accepts clients, directories, and every node of the same cluster. A node does not have to be a known member: it may
+   * want to join, or lead a configuration that this node does not know yet. The first incarnation of each member is
+   * stored on the disk, so that a later one under the same name is detected.
+   *
+   * @throws ConclaveError `DISK_FULL`, `DISK_FAILED`
+   */
+  async verify(hello: Hello, dialedUrl: string | null): Promise<LinkRejection | null> {
+    const { raft, identity, directories } = this.#context;
+    const { name, url, clusterId, incarnation } = hello;
+    const { id } = raft.config;
+    if (url === null || directories.includes(dialedUrl ?? url)) return null;
+    if (name === id) return { code: CloseCode.wrongIdentity, reason: `${id} is the name of this node` };
+    if (clusterId !== null && clusterId !== identity.clusterId) {
+      return this.#handleOtherCluster(hello, clusterId, dialedUrl);
+    }
+    const isUnrecorded = findMember(getConfiguration(raft), name)?.incarnation === null;
+    if (isUnrecorded && identity.clusterId !== null) await identity.registerMember(name, incarnation);
+    return null;
+  }
+
+  /** Joins the cluster of the other node if this one may. In that case they connect again, with the same id. */
+  async #handleOtherCluster(hello: Hello, clusterId: string, dialedUrl: string | null): Promise<LinkRejection> {
+    const { raft, identity, system } = this.#context;
+    const { name, url, incarnation } = hello;
+    const { id } = raft.config;
+    const founders = identity.initialMembers;
+    const hasSameFounders = isFoundedBy(clusterId, founders);
+    if (identity.clusterId === null && (hasSameFounders || founders.length === 0)) {
+      // A joining node adopts the cluster that it contacts, not one that contacts it: an old one may know its name.
+      if (!hasSameFounders && dialedUrl === null) {
+        return { code: CloseCode.wrongCluster, reason: `${id} has not joined its cluster yet` };
+      }
+      await system.adoptClusterId(clusterId);
+      return { code: CloseCode.duplicate, reason: `${id} connects again as a node of the cluster` };
+    }
+    // A node that this one knows with earlier data may have lost the data of a cluster in which it has voted.
+    const isSameData = (identity.incarnationOf(name) ?? incarnation) === incarnation;
+    if (!hasSameFounders && isSameData && canLeaveFirstStart(this.#context)) {
+      system.joinExisting(clusterId);
+      return { code: CloseCode.goingAway, reason: `${id} restarts to join the cluster of ${name}` };
+    }
+    this.#conflicts.reportOtherCluster(hello, normalUrl(dialedUrl ?? url ?? ""));
+    return { code: CloseCode.wrongCluster, reason: DIFFERENT_CLUSTERS };
+  }
 }
 
 const DIFFERENT_CLUSTERS =
-  "these nodes are in different clusters since a bootstrap or --force-new-cluster: delete the data of the wrong one";
-
-/**
- * Whether this node can leave its first start, and join the cluster of another node. Without a term and a log it has promised
- * nothing. If it knows the other node with earlier data, that one may have lost the data of a cluster in which it has voted.
- */
-function canJoinExisting(identity: IdentityFile, { term, log }: Raft, name: string, incarnation: string): boolean {
-  const known = identity.incarnationOf(name);
-  const isFirstStart = identity.epoch === "" && term === 0 && log.lastIndex === 0;
-  return isFirstStart && (known === null || known === incarnation);
-}
+  "these nodes are in different clusters: delete the data of the wrong one, and start it with --join or joinUrls";

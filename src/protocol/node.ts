@@ -33,6 +33,7 @@ export type Consistency = "linearizable" | "lease" | "stale";
 export const QUERIES_MAX = 2_048;
 
 const name = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
+const text = v.pipe(v.string(), v.minLength(1), v.maxLength(255));
 const priority = v.pipe(v.number(), v.safeInteger());
 const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
 const bytes = v.custom<Uint8Array>((value) => value instanceof Uint8Array, "bytes");
@@ -243,6 +244,14 @@ const CHANGES_MAX = 64;
 /** Of a session: only its client knows it, so no other can use the session. */
 const secret = v.pipe(v.string(), v.maxLength(64));
 
+const conflictSchema = v.variant("type", [
+  /** The receiver is one of `memberCount` members of the sender's cluster, but has the id of another. */
+  v.object({ type: v.literal("other-cluster"), clusterId: text, memberCount: count, hasLeader: v.boolean() }),
+]);
+
+/** The reason why a node rejects the link to one of its members. */
+export type Conflict = v.InferOutput<typeof conflictSchema>;
+
 const controlSchema = v.variant("type", [
   /** Opens a session for commands. */
   v.object({ type: v.literal("open-session"), secret }),
@@ -273,6 +282,13 @@ const controlSchema = v.variant("type", [
     incarnation,
     wasMember: v.boolean(),
     isInOwnLog: v.boolean(),
+  }),
+  /** From a node that has rejected the link to this process, over a link for this message alone. */
+  v.object({
+    type: v.literal("conflict"),
+    process: text,
+    from: v.object({ id: name, url: address }),
+    conflict: conflictSchema,
   }),
   /** From a node that receives nothing from a leader: asks whether it was removed. */
   v.object({ type: v.literal("am-i-a-member") }),
@@ -359,6 +375,7 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   recognized: "node",
   unrecognized: "node",
   join: "node",
+  conflict: "node",
   "am-i-a-member": "node",
   "not-a-member": "node",
   "disk-full": "node",

@@ -233,12 +233,16 @@ export function createRaft(config: RaftConfig, recovered: RecoveredState, nowMs:
     persistsInFlight: [],
     durableIndex: log.lastIndex,
   };
-  // The only voter can start its election at once, unless an uncommitted change made it so: another may still lead.
-  const { index, configuration } = getConfigurationEntry(raft);
-  const isOnlyVoter = getVoters(configuration).every((voter) => voter === config.id);
-  const canStartNow = canCampaign(raft) && isOnlyVoter && index <= raft.commitIndex;
-  becomeFollower(raft, null, canStartNow ? nowMs : nowMs + randomElectionTimeoutMs(raft));
+  awaitFirstLeader(raft);
   return raft;
+}
+
+/** The only voter can start its election at once, unless an uncommitted change made it so: another may still lead. */
+export function awaitFirstLeader(raft: Raft): void {
+  const { index, configuration } = getConfigurationEntry(raft);
+  const isOnlyVoter = getVoters(configuration).every((voter) => voter === raft.config.id);
+  const canStartNow = canCampaign(raft) && isOnlyVoter && index <= raft.commitIndex;
+  becomeFollower(raft, null, canStartNow ? raft.nowMs : raft.nowMs + randomElectionTimeoutMs(raft));
 }
 
 /** Makes this server a follower: of `leader`, or until it hears from one. */

@@ -48,7 +48,7 @@ import {
   handleSnapshotLost,
   recordSnapshot,
 } from "./snapshots.ts";
-import { becomeFollower, getConfigurationAt, getLeader, type Raft } from "./state.ts";
+import { awaitFirstLeader, getConfigurationAt, getLeader, type Raft } from "./state.ts";
 import { checkTransferTimeout, continueTransfer, startTransfer, transferByPriority } from "./transfer.ts";
 import { EntryKind, type HardState, type LogIndex, logIndex, type NodeId } from "./types.ts";
 
@@ -137,7 +137,7 @@ function handleInput(raft: Raft, effects: Effects, input: RaftInput): void {
       return;
     case "admitted":
       raft.isAdmitted = true;
-      if (raft.role.name === "follower" && raft.role.leader === null) becomeFollower(raft);
+      if (raft.role.name === "follower" && raft.role.leader === null) awaitFirstLeader(raft);
       return;
     case "link-up":
       raft.linked.add(input.peer);

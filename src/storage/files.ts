@@ -55,13 +55,18 @@ export function dataError(file: string, offset: number, why: unknown, advice = "
   return new ConclaveError("DATA_CORRUPT", advice === "" ? message : `${message} ${advice}`, { details });
 }
 
+/** Without the URL of a member, a node whose configuration lists only itself would start a second cluster. */
+export const REJOIN_ADVICE =
+  "empty its data directory, and start it with the URL of a running member in --join or joinUrls: it copies the data " +
+  "from the others.";
+
 /**
  * The remedy if a node's own data is damaged or incomplete. With an older copy, the node could vote twice in one term, and
  * would lack entries that it has acknowledged.
  */
 export const DAMAGE_ADVICE =
-  "If a majority of the cluster runs without this node, empty its data directory and start it again: it copies the data " +
-  "from the other members. Do not restore an older copy of the directory.";
+  `If a majority of the cluster runs without this node, ${REJOIN_ADVICE} ` +
+  "Do not restore an older copy of the directory.";
 
 /** Returns `DATA_CORRUPT` for a file of a node that must exist. */
 export const missingFileError = (file: string): ConclaveError =>

@@ -1,8 +1,8 @@
 /**
  * Replaces the data of one node by that of a new cluster with this node as its only member.
  *
- * 1. `writeNewClusterSnapshot` writes the state of the new cluster to `new-cluster-EPOCH.snap`, which has no effect yet.
- * 2. `Identity.forceNewCluster` stores the epoch. From here on the directory belongs to the new cluster.
+ * 1. `writeNewClusterSnapshot` writes the state of the new cluster to `new-cluster-ID.snap`, which has no effect yet.
+ * 2. `Identity.forceNewCluster` stores its id. From here on the directory belongs to the new cluster.
  * 3. `installNewClusterSnapshot` deletes the old log and snapshots, and gives the new snapshot its final name. Every start
  *    calls it, so that it is completed after a crash.
  */
@@ -20,7 +20,7 @@ import { isSnapshotFile, snapshotName } from "./snapshot-store.ts";
 import { segmentName, segmentNumbers } from "./wal-format.ts";
 
 const DRAFT = /^new-cluster-.+\.snap$/;
-const draftName = (epoch: string): string => `new-cluster-${epoch}.snap`;
+const draftName = (clusterId: string): string => `new-cluster-${clusterId}.snap`;
 
 /**
  * Writes the first snapshot of a new cluster durably, and reads it back.
@@ -29,11 +29,11 @@ const draftName = (epoch: string): string => `new-cluster-${epoch}.snap`;
  */
 export async function writeNewClusterSnapshot(
   { disk, folder, salt }: DataFolder,
-  epoch: string,
+  clusterId: string,
   header: SnapshotHeader,
   pieces: Pieces,
 ): Promise<VerifiedSnapshot> {
-  const path = `${folder}/${draftName(epoch)}`;
+  const path = `${folder}/${draftName(clusterId)}`;
   try {
     for (const name of await disk.list(folder)) if (DRAFT.test(name)) await disk.remove(`${folder}/${name}`);
     const file = await disk.open(path, "create");
@@ -53,14 +53,14 @@ export async function writeNewClusterSnapshot(
 /**
  * Installs the first snapshot of a new cluster, if that has not been done yet.
  *
- * @param epoch the epoch in the identity of the node
+ * @param clusterId the one in the identity of the node
  * @throws ConclaveError `DATA_CORRUPT`, `DISK_FAILED`
  */
-export async function installNewClusterSnapshot({ disk, folder, salt }: DataFolder, epoch: string): Promise<void> {
-  const draft = `${folder}/${draftName(epoch)}`;
+export async function installNewClusterSnapshot({ disk, folder, salt }: DataFolder, clusterId: string): Promise<void> {
+  const draft = `${folder}/${draftName(clusterId)}`;
   try {
     const names = await disk.list(folder);
-    if (!names.includes(draftName(epoch))) return;
+    if (!names.includes(draftName(clusterId))) return;
     const { index } = await readSnapshotInfo(disk, draft, salt);
     const old = [...segmentNumbers(names).map(segmentName), ...names.filter(isSnapshotFile)];
     for (const name of old) await disk.remove(`${folder}/${name}`);

@@ -25,17 +25,15 @@ import { segmentNumbers } from "./wal-format.ts";
 
 const FILE = "identity.json";
 const FORMAT_VERSION = 1;
+const FAILURE_CODES = ["WRONG_CLUSTER"] as const;
 
 const identitySchema = v.strictObject({
   version: v.literal(FORMAT_VERSION),
   cluster: v.string(),
   node: v.string(),
   incarnation: v.string(),
-  /**
-   * Tells clusters of the same name apart: one that was bootstrapped, or forced from the data of one node, has a random epoch.
-   * "" for a cluster whose first members found each other; null if this node has not joined one yet.
-   */
-  epoch: v.nullable(v.string()),
+  /** Tells clusters of the same name apart. Null until this node has founded or joined one. */
+  clusterId: v.nullable(v.string()),
   /** Id, URL and priority of the members with which the cluster started; none if this node joins an existing cluster. */
   initialMembers: v.array(v.tuple([v.string(), v.string(), v.number()])),
   /** The last URL of this node. A node that is not in the configuration finds it here at its next start. */
@@ -44,6 +42,8 @@ const identitySchema = v.strictObject({
   admitted: v.boolean(),
   /** Whether this node was removed from the cluster. It must not start again with this data. */
   removed: v.boolean(),
+  /** Why this node has stopped for good: it has proof that its data is wrong. */
+  failure: v.nullable(v.strictObject({ code: v.picklist(FAILURE_CODES), message: v.string() })),
   /** Id and incarnation of the other members, as registered at the first contact. */
   members: v.array(v.tuple([v.string(), v.string()])),
   /** The CRC of the other fields. */
@@ -52,7 +52,12 @@ const identitySchema = v.strictObject({
 
 type Stored = v.InferOutput<typeof identitySchema>;
 
-export type NodeIdentity = Pick<Stored, "cluster" | "epoch" | "node" | "incarnation" | "url" | "admitted" | "removed">;
+export type Failure = NonNullable<Stored["failure"]>;
+
+export type NodeIdentity = Pick<
+  Stored,
+  "cluster" | "clusterId" | "node" | "incarnation" | "url" | "admitted" | "removed"
+>;
 
 /** A member with which the cluster starts. */
 export interface InitialMember {
@@ -63,7 +68,7 @@ export interface InitialMember {
 
 /** A new cluster that is forced from the data of one node, its only member. */
 export interface NewCluster {
-  readonly epoch: string;
+  readonly clusterId: string;
   readonly incarnation: string;
   readonly member: InitialMember;
 }
@@ -76,8 +81,8 @@ export interface NewCluster {
 export async function readIdentity(disk: Disk, folder: string): Promise<NodeIdentity | null> {
   const stored = await readStored(disk, folder);
   if (stored === null) return null;
-  const { cluster, epoch, node, incarnation, url, admitted, removed } = stored;
-  return { cluster, epoch, node, incarnation, url, admitted, removed };
+  const { cluster, clusterId, node, incarnation, url, admitted, removed } = stored;
+  return { cluster, clusterId, node, incarnation, url, admitted, removed };
 }
 
 /** Whether a folder holds data of a node, intact or not. */
@@ -159,13 +164,14 @@ export class IdentityFile {
       const identity = new IdentityFile(disk, folder, {
         version: FORMAT_VERSION,
         cluster,
-        epoch: initialMembers.length > 0 ? "" : null,
+        clusterId: null,
         node,
         incarnation: random.id(),
         initialMembers: initialMembers.map(({ id, url, priority }) => [id, url, priority]),
         url,
         admitted: false,
         removed: false,
+        failure: null,
         members: [],
         checksum: 0,
       });
@@ -177,7 +183,7 @@ export class IdentityFile {
       throw new ConclaveError(
         "DATA_FOREIGN",
         `${folder} holds the data of node ${stored.node} of cluster ${stored.cluster}, not of node ${node} of cluster ` +
-          `${cluster}. Choose another data directory.`,
+          `${cluster}. Start ${node} with its own data directory.`,
       );
     }
     if (stored.members.length > 0 && !(await hasWal(disk, folder))) {
@@ -224,7 +230,7 @@ export class IdentityFile {
 
   /** The registered incarnation of a member; null if there is none. */
   incarnationOf(member: string): string | null {
-    return new Map(this.#stored.members).get(member) ?? null;
+    return this.#stored.members.find(([id]) => id === member)?.[1] ?? null;
   }
 
   /** The members with which the cluster started. */
@@ -232,33 +238,33 @@ export class IdentityFile {
     return this.#stored.initialMembers.map(([id, url, priority]) => ({ id, url, priority }));
   }
 
-  /** The epoch of the cluster: "" for the original cluster, null if this node has not joined one yet. */
-  get epoch(): string | null {
-    return this.#stored.epoch;
+  /** Null until this node has founded or joined a cluster. */
+  get clusterId(): string | null {
+    return this.#stored.clusterId;
   }
 
-  /** Stores the epoch of the cluster that this node joins. Does nothing if it has joined one before. */
-  async joinEpoch(epoch: string): Promise<void> {
-    await this.#change((stored) => (stored.epoch === null ? { epoch } : null));
+  /** Stores the id of the cluster that this node founds or joins. Does nothing if it has one. */
+  async adoptClusterId(clusterId: string): Promise<void> {
+    await this.#change((stored) => (stored.clusterId === null ? { clusterId } : null));
   }
 
   /** Makes this node the first member of a new cluster. It must not have voted yet, nor have log entries. */
-  async bootstrap(epoch: string): Promise<void> {
+  async bootstrap(clusterId: string): Promise<void> {
     const { node, initialMembers } = this.#stored;
     const own = initialMembers.filter(([id]) => id === node);
-    await this.#change({ epoch, initialMembers: own, admitted: initialMembers.length === 1 });
+    await this.#change({ clusterId, initialMembers: own, admitted: initialMembers.length === 1 });
   }
 
   /** Lets this node join a cluster that exists already. The same conditions apply. */
-  async joinExisting(epoch: string): Promise<void> {
-    await this.#change({ epoch, initialMembers: [], members: [], admitted: false });
+  async joinExisting(clusterId: string): Promise<void> {
+    await this.#change({ clusterId, initialMembers: [], members: [], admitted: false });
   }
 
   /** Makes this node the only member of a new cluster, with a new incarnation. */
-  async forceNewCluster({ epoch, incarnation, member }: NewCluster): Promise<void> {
+  async forceNewCluster({ clusterId, incarnation, member }: NewCluster): Promise<void> {
     const { id, url, priority } = member;
     const initialMembers: Stored["initialMembers"] = [[id, url, priority]];
-    await this.#change({ epoch, incarnation, initialMembers, admitted: true, members: [] });
+    await this.#change({ clusterId, incarnation, initialMembers, admitted: true, members: [], failure: null });
   }
 
   /** Whether this node was removed from the cluster. */
@@ -271,6 +277,17 @@ export class IdentityFile {
     await this.#change({ removed: true });
   }
 
+  /** The error with which this node has stopped for good. It must not start again with this data. */
+  get failure(): ConclaveError | null {
+    const { failure } = this.#stored;
+    return failure === null ? null : new ConclaveError(failure.code, failure.message);
+  }
+
+  /** @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
+  async markFailed(failure: Failure): Promise<void> {
+    await this.#change({ failure });
+  }
+
   /** Whether every other member has registered this incarnation. */
   get isAdmitted(): boolean {
     return this.#stored.admitted;
@@ -279,6 +296,11 @@ export class IdentityFile {
   /** @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
   async markAdmitted(): Promise<void> {
     await this.#change({ admitted: true });
+  }
+
+  /** Resolves once no write is in progress. */
+  async flush(): Promise<void> {
+    await this.#writing.catch(() => {}); // The caller of the change has got the error.
   }
 
   /** Writes new values of some fields; a function may return null to write nothing. */

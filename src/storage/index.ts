@@ -7,7 +7,7 @@
  * | `wal-0000000001.log` … | log entries, term, vote, commit index | `wal-format.ts` |
  * | `snapshot-0000000000000042.snap` | the state of the state machine at entry 42 | `snapshot-format.ts` |
  * | `snapshot-0000000000000042-TAG.part` | a snapshot that is being received | `snapshot-format.ts` |
- * | `new-cluster-EPOCH.snap` | the first snapshot of a forced new cluster | `force-new-cluster.ts` |
+ * | `new-cluster-ID.snap` | the first snapshot of a forced new cluster | `force-new-cluster.ts` |
  * | `suspect-0000000000000042` | empty: the state of this node differed from that of the majority at entry 42 | `snapshot-store.ts` |
  * | `lock`, `lock.*` | the process that uses the directory | `runtime/data-lock.ts` |
  * | `*.new` | a file that is being written, or that a crash has left unfinished | |
@@ -21,9 +21,16 @@
  */
 
 export { encodeBackupHeader, readBackup, type VerifiedBackup, verifyBackup } from "./backup-file.ts";
-export { folderOf, isNotFoundError, toDiskError } from "./files.ts";
+export { folderOf, isNotFoundError, REJOIN_ADVICE, toDiskError } from "./files.ts";
 export { installNewClusterSnapshot, writeNewClusterSnapshot } from "./force-new-cluster.ts";
-export { IdentityFile, type InitialMember, isNodeFolder, type NewCluster, readIdentity } from "./identity.ts";
+export {
+  type Failure,
+  IdentityFile,
+  type InitialMember,
+  isNodeFolder,
+  type NewCluster,
+  readIdentity,
+} from "./identity.ts";
 export { IncidentWriter, readIncident } from "./incident-file.ts";
 export { type Inspection, inspect, type Range, type SnapshotReport } from "./inspect.ts";
 export {

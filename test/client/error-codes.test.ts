@@ -73,6 +73,7 @@ const OUTCOMES: Readonly<Record<ErrorCode, Outcomes>> = {
   ADDRESS_IN_USE: forChanges("ADDRESS_IN_USE"),
   LISTEN_FAILED: forChanges("LISTEN_FAILED"),
   DATA_LOCKED: forChanges("DATA_LOCKED"),
+  WRONG_CLUSTER: forChanges("WRONG_CLUSTER"),
   DATA_FOREIGN: forChanges("DATA_FOREIGN"),
   MACHINE_MISSING: forChanges("MACHINE_MISSING"),
   REMOVED: forChanges("REMOVED"),

@@ -176,6 +176,7 @@ function createTracker(context: ActorContext, clock: ManualClock): LeaderTracker
     directories: ["ws://directory:7000"],
     nodes: ["ws://n1:7100", "ws://n2:7100"],
     ownNode: null,
+    knownCluster: { remember: () => {}, isForeign: () => false },
     openSinceMs: () => Number.POSITIVE_INFINITY,
     onConnected: () => {},
     onLost: () => {},

@@ -20,7 +20,7 @@ const SAMPLES: Samples = {
   ],
   "new-cluster-forced": {
     type: "new-cluster-forced",
-    epoch: "e2",
+    clusterId: "e2",
     others: ["n2", "n3"],
     lastTerm: 4,
     lastIndex: 123,
@@ -153,7 +153,7 @@ export const FIELDS: Readonly<Record<FieldOf<ProcessEvent>, string>> = {
   count: "how many times, or how many sessions",
   directory: "the URL of the directory",
   divergedAt: "the index at which the state differed from the majority's, or null",
-  epoch: "the id of the new cluster",
+  clusterId: "the id of the new cluster",
   error: "the message of the error",
   exitCode: "the exit code, or null after a signal",
   expected: "whether the user or an orderly stop has ended the process",

@@ -102,6 +102,7 @@ async function withStableCluster(
         await cluster.startDirectory();
         const all = [cluster.directoryUrl, ...directories];
         await Promise.all(cluster.ids.map((id) => cluster.start(id, { directories: all })));
+        await cluster.leader(); // A node without a cluster joins any that has the same initial members.
         await body(cluster);
         await checkServes(cluster);
         assert.equal(cluster.fatal.all, []);

@@ -3,10 +3,11 @@
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { hasCode, realEnvironment } from "../../src/index.ts";
-import { CloseCode } from "../../src/link/index.ts";
+import { CloseCode, type Hello } from "../../src/link/index.ts";
 import { bootstrapNode } from "../../src/node/bootstrap.ts";
+import { Conflicts } from "../../src/node/conflicts.ts";
 import { Membership } from "../../src/node/membership.ts";
-import { verifyLink } from "../../src/node/verify-link.ts";
+import { LinkVerifier } from "../../src/node/verify-link.ts";
 import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
 import { IdentityFile, readIdentity } from "../../src/storage/index.ts";
 import { codeOf } from "../runtime/code-of.ts";
@@ -130,40 +131,42 @@ test("a member that has lost its data and is bootstrapped by mistake does not st
     assert.is((await client.get("a"))?.value, "1");
   }));
 
-test("a node in its first start joins no bootstrapped node that it knows with earlier data", async () => {
-  const environment = { ...realEnvironment, disk: new MemoryDisk(["n3"]) };
-  const founders = ["n1", "n2", "n3"].map((id) => ({ id, url: `ws://${id}:7000`, priority: 0 }));
-  const identity = await IdentityFile.open(environment, "n3", CLUSTER, "n3", founders);
-  const { raft } = createContext();
-  Object.assign(raft, { term: 0 });
-  await identity.registerMember("n1", "earlier data");
+/** Returns a function that verifies the link to a node for n1, and the clusters that n1 has restarted to join. */
+function createVerifier(identity: IdentityFile) {
+  const context = createContext();
+  Object.assign(context.raft, { term: 0 });
   const joined: string[] = [];
-  const options = {
-    id: "n3",
-    directories: [],
-    sentEpoch: "",
-    joinExisting: (epoch: string) => void joined.push(epoch),
+  const system = {
+    ...context.system,
+    adoptClusterId: (clusterId: string) => identity.adoptClusterId(clusterId),
+    joinExisting: (clusterId: string) => void joined.push(clusterId),
   };
-  const verify = async (incarnation: string): Promise<number | undefined> => {
-    const hello = { ...helloOf("n1", { incarnation, url: "ws://n1:7000" }), epoch: "e1" };
-    return (await verifyLink(options, identity, raft, hello, "ws://n1:7000"))?.code;
+  const verifier = new LinkVerifier({ ...context, identity, system }, new Conflicts(context));
+  const verify = async (name: string, changes: Partial<Hello>): Promise<number | undefined> => {
+    const url = `ws://${name}:7000`;
+    return (await verifier.verify(helloOf(name, { url, ...changes }), url))?.code;
   };
-  assert.is(await verify("new data"), CloseCode.wrongCluster);
+  return { verify, joined };
+}
+
+test("a node in its first start joins no bootstrapped node that it knows with earlier data", async () => {
+  const environment = { ...realEnvironment, disk: new MemoryDisk(["n1"]) };
+  const founders = ["n1", "n2", "n3"].map((id) => ({ id, url: `ws://${id}:7000`, priority: 0 }));
+  const identity = await IdentityFile.open(environment, "n1", CLUSTER, "n1", founders);
+  await identity.registerMember("n3", "earlier data");
+  const { verify, joined } = createVerifier(identity);
+  assert.is(await verify("n3", { clusterId: "c1", incarnation: "new data" }), CloseCode.wrongCluster);
   assert.equal(joined, []);
-  assert.is(await verify("earlier data"), CloseCode.goingAway);
-  assert.equal(joined, ["e1"]);
+  assert.is(await verify("n3", { clusterId: "c1", incarnation: "earlier data" }), CloseCode.goingAway);
+  assert.equal(joined, ["c1"]);
 });
 
-test("a node that has joined one cluster accepts no node of another, although that does not know its epoch", async () => {
-  const environment = { ...realEnvironment, disk: new MemoryDisk(["n4"]) };
-  const identity = await IdentityFile.open(environment, "n4", CLUSTER, "n4", []);
-  const options = { id: "n4", directories: [], sentEpoch: identity.epoch, joinExisting: () => assert.unreachable() };
-  const verify = async (name: string, epoch: string): Promise<number | undefined> => {
-    const url = `ws://${name}:7000`;
-    return (await verifyLink(options, identity, createContext().raft, { ...helloOf(name, { url }), epoch }, url))?.code;
-  };
-  assert.is(await verify("n1", "e1"), undefined);
-  assert.is(await verify("n3", ""), CloseCode.wrongCluster);
+test("a node that has joined one cluster accepts no node of another", async () => {
+  const environment = { ...realEnvironment, disk: new MemoryDisk(["n1"]) };
+  const { verify } = createVerifier(await IdentityFile.open(environment, "n1", CLUSTER, "n1", []));
+  assert.is(await verify("n2", { clusterId: "c1" }), CloseCode.duplicate);
+  assert.is(await verify("n2", { clusterId: "c1" }), undefined);
+  assert.is(await verify("n3", { clusterId: "c2" }), CloseCode.wrongCluster);
 });
 
 test("a bootstrapped node does not count a node that it knows with earlier data", async () => {

@@ -19,6 +19,7 @@ import {
   type RaftInput,
   term,
 } from "../../src/raft/index.ts";
+import { standardRandom } from "../../src/runtime/clock.ts";
 import { UNRESTRICTED } from "../../src/security/rights.ts";
 import type { SnapshotStore, Wal } from "../../src/storage/index.ts";
 import { ManualClock } from "../support/network.ts";
@@ -69,6 +70,9 @@ export function createContext(options: ContextOptions = {}): TestContext {
   const founders = members.map((id) => ({ id, url: urlOf(id) }));
   const raft = raftOf(options.configuration ?? createConfiguration(founders), options.configurations);
   const identity: NodeContext["identity"] = {
+    clusterId: "c1",
+    initialMembers: [],
+    registerMember: () => Promise.resolve(true),
     isRemoved: false,
     incarnationOf: (id) => id,
     markAdmitted: () => Promise.resolve(),
@@ -76,6 +80,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
   };
   const context: TestContext = {
     clock,
+    random: standardRandom,
     limits: { ...DEFAULT_LIMITS, ...options.limits },
     cluster: "test",
     url,
@@ -89,6 +94,13 @@ export function createContext(options: ContextOptions = {}): TestContext {
     wal: (options.wal ?? {}) as Wal,
     store: (options.store ?? {}) as SnapshotStore,
     identity,
+    system: {
+      processId: "n1",
+      adoptClusterId: () => Promise.resolve(),
+      joinExisting: () => {},
+      tellOnce: () => {},
+      stopForGood: (failure) => void context.failures.push(failure),
+    },
     peers: new Peers(raft, identity.incarnationOf),
     health: { divergedAt: null, isReplaced: false, divergences: 0 },
     actor: {

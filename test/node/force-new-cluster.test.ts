@@ -13,6 +13,7 @@ import { Replica } from "../../src/machine/index.ts";
 import { checkForceNewCluster, forceNewCluster } from "../../src/node/force-new-cluster.ts";
 import type { NodeOptions } from "../../src/node/options.ts";
 import { getLatestSnapshot, Recovery } from "../../src/node/recovery.ts";
+import { isForced } from "../../src/protocol/cluster-id.ts";
 import { encodePayload } from "../../src/protocol/entry.ts";
 import { createConfiguration, EntryKind, encodeConfiguration, logIndex } from "../../src/raft/index.ts";
 import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
@@ -66,6 +67,8 @@ function createEntries(count: number): StoredEntry[] {
   });
 }
 
+const OLD_ID = "old";
+
 const openIdentity = (disk: MemoryDisk): Promise<IdentityFile> =>
   IdentityFile.open(environmentOn(disk), FOLDER, "demo", "n2", FOUNDERS);
 
@@ -73,6 +76,7 @@ const openIdentity = (disk: MemoryDisk): Promise<IdentityFile> =>
 async function createDisk({ hasSnapshot = false } = {}): Promise<MemoryDisk> {
   const disk = new MemoryDisk([FOLDER]);
   const identity = await openIdentity(disk);
+  await identity.adoptClusterId(OLD_ID);
   for (const id of ["n1", "n3"]) await identity.registerMember(id, `incarnation of ${id}`);
   const store = await SnapshotStore.open(disk, FOLDER, { salt: identity.clusterSalt });
   const recovery = new Recovery(getLatestSnapshot(store, identity), 200);
@@ -94,12 +98,12 @@ async function forceOn(disk: MemoryDisk, confirmation = "n2") {
   await checkForceNewCluster(disk, FOLDER, "n2", confirmation);
   const identity = await openIdentity(disk);
   const event = await forceNewCluster(optionsOn(disk), identity, URL);
-  await installNewClusterSnapshot({ disk, folder: FOLDER, salt: identity.clusterSalt }, event.epoch);
+  await installNewClusterSnapshot({ disk, folder: FOLDER, salt: identity.clusterSalt }, event.clusterId);
   return event;
 }
 
 interface RecoveredNode {
-  readonly epoch: string | null;
+  readonly clusterId: string | null;
   readonly incarnation: string;
   readonly voters: readonly string[];
   readonly term: number;
@@ -111,8 +115,8 @@ interface RecoveredNode {
 /** Recovers a node from this disk as `startNode` does it. */
 async function recoverFrom(disk: MemoryDisk): Promise<RecoveredNode> {
   const identity = await openIdentity(disk);
-  const { epoch, incarnation, clusterSalt: salt } = identity;
-  if (epoch !== null && epoch !== "") await installNewClusterSnapshot({ disk, folder: FOLDER, salt }, epoch);
+  const { clusterId, incarnation, clusterSalt: salt } = identity;
+  if (clusterId !== null) await installNewClusterSnapshot({ disk, folder: FOLDER, salt }, clusterId);
   const store = await SnapshotStore.open(disk, FOLDER, { salt });
   const snapshot = getLatestSnapshot(store, identity);
   const recovery = new Recovery(snapshot, 1_000_000);
@@ -127,7 +131,7 @@ async function recoverFrom(disk: MemoryDisk): Promise<RecoveredNode> {
   await wal.close();
   const page = decodePage(replica.query(encodeQuery({ op: "list", prefix: "", after: "", limit: 100 })));
   return {
-    epoch,
+    clusterId,
     incarnation,
     voters: (configurations.at(-1) ?? snapshot).configuration.members.map(({ id }) => id),
     term: Math.max(hardState.term, snapshot.term),
@@ -145,11 +149,11 @@ for (const hasSnapshot of [false, true]) {
   test(`a node with ${data} becomes the only member of a new cluster, which has all of its data`, async () => {
     const disk = await createDisk({ hasSnapshot });
     const before = await recoverFrom(disk);
-    assert.equal([before.epoch, before.voters, before.keys], ["", ["n1", "n2", "n3"], KEYS]);
+    assert.equal([before.clusterId, before.voters, before.keys], [OLD_ID, ["n1", "n2", "n3"], KEYS]);
     const event = await forceOn(disk);
     assert.equal([event.others, event.lastIndex, event.lastTerm, event.commitIndex], [["n1", "n3"], 6, 3, 4]);
     const after = await recoverFrom(disk.crash());
-    assert.equal([after.epoch, after.voters, after.keys], [event.epoch, ["n2"], KEYS]);
+    assert.equal([after.clusterId, after.voters, after.keys], [event.clusterId, ["n2"], KEYS]);
     assert.is.not(after.incarnation, before.incarnation);
     assert.is(after.lastIndex, event.index);
     assert.ok(after.lastIndex > 1_000_000 && after.term > 1_000_000);
@@ -180,7 +184,7 @@ for (const hasSnapshot of [false, true]) {
         newCount++;
         assert.is(await codeOf(forceOn(one)), "INVALID_ARGUMENT");
       }
-      assert.is((await readIdentity(one, FOLDER))?.epoch === event.epoch, recovered === newCluster);
+      assert.is((await readIdentity(one, FOLDER))?.clusterId === event.clusterId, recovered === newCluster);
     }
     assert.ok(oldCount > 10 && newCount > 5, `${oldCount} old, ${newCount} new`);
   });
@@ -214,23 +218,23 @@ test("a disk error at any operation leaves the old cluster unchanged or the new 
       disk.clearFaults();
       const after = await recoverFrom(disk.crash());
       assert.equal(after.keys, KEYS, `${operation}, ${nth}`);
-      if (after.epoch === "") assert.equal(after, before);
+      if (after.clusterId === OLD_ID) assert.equal(after, before);
       else assert.equal(after.voters, ["n2"]);
     }
   }
 });
 
-test("forceNewCluster is rejected unless it names the node, and for another new cluster also the epoch of the last one", async () => {
+test("forceNewCluster is rejected unless it names the node, and for another new cluster also the id of the last one", async () => {
   const disk = await createDisk();
   for (const wrong of ["", "n1", "yes", "n2:"]) {
     const error = await forceOn(disk, wrong).catch((thrown: unknown) => thrown);
     assert.ok(hasCode(error, "INVALID_ARGUMENT") && error.message.endsWith("use --force-new-cluster n2."), wrong);
   }
-  const { epoch } = await forceOn(disk);
+  const { clusterId } = await forceOn(disk);
   const again = await forceOn(disk).catch((thrown: unknown) => thrown);
   assert.ok(hasCode(again, "INVALID_ARGUMENT") && again.message.startsWith("A new cluster was already forced"));
-  assert.is((await recoverFrom(disk)).epoch, epoch, "the data is unchanged");
-  assert.is.not((await forceOn(disk, `n2:${epoch}`)).epoch, epoch);
+  assert.is((await recoverFrom(disk)).clusterId, clusterId, "the data is unchanged");
+  assert.is.not((await forceOn(disk, `n2:${clusterId}`)).clusterId, clusterId);
 });
 
 test("no new cluster is created from an empty data directory or an empty log", async () => {
@@ -238,7 +242,7 @@ test("no new cluster is created from an empty data directory or an empty log", a
   const empty = new MemoryDisk([FOLDER]);
   await openIdentity(empty);
   assert.is(await codeOf(forceOn(empty)), "INVALID_ARGUMENT");
-  assert.is((await readIdentity(empty, FOLDER))?.epoch, "");
+  assert.is((await readIdentity(empty, FOLDER))?.clusterId, null);
 });
 
 test("no new cluster is created from a damaged log or snapshot", async () => {
@@ -326,7 +330,7 @@ test("no new cluster is created from the data of a running node", () =>
     await (await cluster.client()).put("a", "1");
     assert.is(await codeOf(cluster.start("n1", { forceNewCluster: "n1" })), "DATA_LOCKED");
     assert.equal(await getKeys(cluster, "n1"), ["a"]);
-    assert.is((await readIdentity(realEnvironment.disk, path.join(cluster.folder, "n1")))?.epoch, "");
+    assert.not(isForced((await readIdentity(realEnvironment.disk, path.join(cluster.folder, "n1")))?.clusterId ?? ""));
   }));
 
 test("a new cluster is created even from a state that has diverged, which is reported and no longer marked as suspect", async () => {

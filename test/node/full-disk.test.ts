@@ -35,7 +35,7 @@ test("a first start without enough space fails with DISK_FULL, leaves no files, 
     async (cluster) => {
       const disk = new MemoryDisk();
       const folder = path.join(cluster.folder, "n1");
-      for (let freeBytes = 0; freeBytes < 600; freeBytes += 25) {
+      for (let freeBytes = 0; freeBytes < 1_000; freeBytes += 25) {
         disk.freeBytes = freeBytes;
         const code = await codeOf(cluster.start("n1", on(disk)));
         if (code === "resolved") return;

@@ -13,7 +13,7 @@ import { createConfiguration, createRaft, logIndex, term } from "../../src/raft/
 import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
 import { SnapshotStore, Wal } from "../../src/storage/index.ts";
 import { suite } from "../support/suite.ts";
-import { createPeer } from "./context.ts";
+import { createContext, createPeer } from "./context.ts";
 
 const MEMBERS = ["n1", "n2", "n3"].map((id) => ({ id, url: `ws://${id}:7000` }));
 
@@ -60,14 +60,11 @@ async function startNode(): Promise<{ readonly node: NodeActor; deliver(delivery
     replica: new Replica(new KeyValueMachine(), () => {}),
     wal,
     store: await SnapshotStore.open(disk, "/n1", { salt: 1 }),
-    identity: {
-      isRemoved: false,
-      incarnationOf: (id: string) => id,
-      markAdmitted: () => Promise.resolve(),
-      markRemoved: () => Promise.resolve(),
-    },
+    identity: createContext().identity,
     onEvent: () => {},
     recorder: new Recorder(clock),
+    random: realEnvironment.random,
+    system: createContext().system,
   };
   const node = new NodeActor(actor, resources, (error) => {
     throw error;

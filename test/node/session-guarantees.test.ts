@@ -131,16 +131,20 @@ test("a restarted node that knows fewer committed entries than before answers a 
     assert.is((await again)?.value, "5");
   }));
 
-test("a client also reads from a new cluster with the same name and URLs, whose log is shorter", () =>
+test("only a new client uses a new cluster with the same name and URLs", () =>
   withNodes(3, async (cluster) => {
     const client = await cluster.client();
     for (let i = 0; i < 20; i++) await client.put("k", "1");
     await Promise.all(cluster.ids.map((id) => cluster.stop(id)));
     for (const id of cluster.ids) await cluster.wipe(id);
     await cluster.startAll();
-    assert.is(await client.get("k", { consistency: "stale" }), null);
-    const [first = ""] = cluster.ids;
-    assert.is(await client.get("k", staleAt(first)), null);
+    assert.is(await (await cluster.client()).get("k", staleAt("n1")), null);
+    const options = { timeoutMs: 500 };
+    for (const call of [client.get("k", { ...options, consistency: "stale" }), client.put("k", "2", options)].map(
+      codeOf,
+    )) {
+      assert.is(await call, "NO_LEADER");
+    }
   }));
 
 test.run();

@@ -59,6 +59,17 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
     wasMember: fc.boolean(),
     isInOwnLog: fc.boolean(),
   }),
+  conflict: fc.record({
+    type: literal("conflict"),
+    process: name,
+    from: fc.record({ id: name, url }),
+    conflict: fc.record({
+      type: literal("other-cluster"),
+      clusterId: name,
+      memberCount: count,
+      hasLeader: fc.boolean(),
+    }),
+  }),
   "am-i-a-member": fc.record({ type: literal("am-i-a-member") }),
   "not-a-member": fc.record({ type: literal("not-a-member"), index: count }),
   "disk-full": fc.record({ type: literal("disk-full"), isFull: fc.boolean() }),

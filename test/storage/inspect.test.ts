@@ -69,7 +69,7 @@ test("inspect reports the valid entries by term, the last vote, and the content 
     cluster: "cluster",
     node: "n1",
     incarnation: "incarnation",
-    epoch: null,
+    clusterId: null,
     admitted: false,
     url: null,
     removed: false,

@@ -33,7 +33,7 @@ export const helloOf = (name: string, changes: Partial<Hello> = {}): Hello => ({
   process: standardRandom.id(),
   name,
   incarnation: "incarnation",
-  epoch: null,
+  clusterId: null,
   url: null,
   ...changes,
 });

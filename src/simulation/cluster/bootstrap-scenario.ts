@@ -5,6 +5,7 @@
 
 import { hasCode } from "../../errors.ts";
 import { bootstrapNode } from "../../node/index.ts";
+import { isFoundedBy } from "../../protocol/cluster-id.ts";
 import type { CrashOptions } from "../../runtime/memory-disk.ts";
 import type { ServerDisks } from "../checkers/server-disks.ts";
 import type { Prng } from "../engine/prng.ts";
@@ -29,6 +30,8 @@ const RETRY_MS_MAX = 200;
 const CRASH_CHANCE = 0.3;
 const CRASH_MS_MAX = 5;
 const MISTAKE_CHANCE = 0.5;
+/** In place of the id of a cluster that has started without a bootstrap. */
+const FOUNDED = "founded";
 
 export class BootstrapScenario {
   readonly #context: ClusterContext;
@@ -36,8 +39,8 @@ export class BootstrapScenario {
   readonly #cluster: BootstrappedCluster;
   readonly #servers: Pick<ServerDisks, "revokeAdmission">;
   readonly #prng: Prng;
-  /** The epoch of the first leader; null before that. */
-  #epoch: string | null = null;
+  /** The cluster of the first leader; null before that. */
+  #clusterId: string | null = null;
   /** The processes of the command `bootstrap`. */
   readonly #commands = new WeakSet<Process>();
   #isStopped = false;
@@ -77,35 +80,36 @@ export class BootstrapScenario {
       if (process === null || !this.#commands.has(process)) continue;
       this.#cluster.kill(id);
       // Its last writes may reach the disk only after `#correct` has looked at it.
-      if (this.#epoch !== null) this.#deleteData(id);
+      if (this.#clusterId !== null) this.#deleteData(id);
     }
     this.#correct();
   }
 
   /** Reports a violation if nodes of two clusters are elected. */
   checkLeader(id: string): void {
-    const epoch = this.#getEpoch(id);
-    if (!this.#isStopped && this.#epoch === null && epoch === "" && this.#prng.chance(MISTAKE_CHANCE))
+    const clusterId = this.#getClusterId(id);
+    if (!this.#isStopped && this.#clusterId === null && clusterId === FOUNDED && this.#prng.chance(MISTAKE_CHANCE))
       this.#loseFirstLeader(id);
-    this.#epoch ??= epoch;
-    if (epoch !== this.#epoch) this.#context.report("one-cluster", `${id} leads a second cluster`);
+    this.#clusterId ??= clusterId;
+    if (clusterId !== this.#clusterId) this.#context.report("one-cluster", `${id} leads a second cluster`);
   }
 
   /** Whether no founding member can join another cluster any more. Until then, no node may lose its data. */
   get isComplete(): boolean {
-    const epochs = [...this.#hosts.values()]
+    const clusterIds = [...this.#hosts.values()]
       .filter((host) => host.isFoundingMember)
-      .map(({ id }) => this.#getEpoch(id));
+      .map(({ id }) => this.#getClusterId(id));
     // The members of a cluster that has started without a bootstrap know each other.
-    return this.#epoch !== null && epochs.every((epoch) => (epoch ?? "") === this.#epoch);
+    return this.#clusterId !== null && clusterIds.every((clusterId) => (clusterId ?? FOUNDED) === this.#clusterId);
   }
 
   /** Deletes the data of the nodes that belong to another cluster, as their log demands, and starts them again. */
   #correct(): void {
-    const epochs = new Map([...this.#hosts.keys()].map((id) => [id, this.#getEpoch(id)]));
-    if (this.#epoch !== null) {
-      for (const [id, epoch] of epochs) if (epoch !== null && epoch !== this.#epoch) this.#deleteData(id);
-    } else if (this.#isStopped && new Set([...epochs.values()].map((epoch) => epoch ?? "")).size > 1) {
+    const clusterIds = new Map([...this.#hosts.keys()].map((id) => [id, this.#getClusterId(id)]));
+    if (this.#clusterId !== null) {
+      for (const [id, clusterId] of clusterIds)
+        if (clusterId !== null && clusterId !== this.#clusterId) this.#deleteData(id);
+    } else if (this.#isStopped && new Set([...clusterIds.values()].map((clusterId) => clusterId ?? FOUNDED)).size > 1) {
       // No bootstrapped node has a majority. There is no data yet, so all nodes can start again.
       for (const [id, host] of this.#hosts) {
         this.#servers.revokeAdmission(host.durableLog); // Its votes no longer count.
@@ -120,12 +124,13 @@ export class BootstrapScenario {
     this.#cluster.loseDisk(id);
   }
 
-  /** The epoch of the cluster that a node belongs to; null if it has made no promises in its first start. */
-  #getEpoch(id: string): string | null {
+  /** The id of the cluster that a node belongs to, or `FOUNDED`; null if it has made no promises in its first start. */
+  #getClusterId(id: string): string | null {
     const host = this.#hosts.get(id);
-    const identity = host === undefined ? null : readIdentity(host.disk, id);
-    const isFirstStart = identity?.epoch === "" && host?.raft?.role.name !== "leader" && host?.durableLog.term === 0;
-    return identity === null || isFirstStart ? null : identity.epoch;
+    const clusterId = host === undefined ? null : (readIdentity(host.disk, id)?.clusterId ?? null);
+    const founders = [...this.#hosts.values()].filter(({ isFoundingMember }) => isFoundingMember);
+    if (clusterId === null || !isFoundedBy(clusterId, founders)) return clusterId;
+    return host?.raft?.role.name !== "leader" && host?.durableLog.term === 0 ? null : FOUNDED;
   }
 
   /** Some members do not hear of the first leader before it loses its disk. They must not join it when it is bootstrapped then. */

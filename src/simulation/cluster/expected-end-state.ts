@@ -65,7 +65,7 @@ export class ExpectedEndState {
       other.isFoundingMember &&
       !other.hasLostDisk &&
       other.dataState !== "corrupt" &&
-      readIdentity(other.disk, other.id)?.epoch === readIdentity(disk, id)?.epoch &&
+      readIdentity(other.disk, other.id)?.clusterId === readIdentity(disk, id)?.clusterId &&
       raft !== null &&
       findMember(getConfiguration(raft), other.id) !== undefined;
     return [...this.#hosts.values()]

@@ -93,7 +93,7 @@ export const createHost = (id: string, port: number, durableLog: DurableLog, isF
 
 interface StoredIdentity {
   readonly incarnation: string;
-  readonly epoch: string | null;
+  readonly clusterId: string | null;
   readonly admitted: boolean;
   /** The names and incarnations of the nodes that this one has registered. */
   readonly members: readonly (readonly [id: string, incarnation: string])[];

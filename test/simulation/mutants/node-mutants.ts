@@ -74,9 +74,9 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     profile: "bootstrapped",
     edits: [
       {
-        file: "node/start.ts",
-        find: `(identity.epoch === "" && isOnlyMember(snapshot.configuration, id))`,
-        replace: "isOnlyMember(snapshot.configuration, id)",
+        file: "node/membership.ts",
+        find: "this.#isBootstrapping && isFounder(identity)",
+        replace: "this.#isBootstrapping",
       },
     ],
   },
@@ -87,8 +87,9 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/verify-link.ts",
-        find: "if (identity.epoch !== epoch) {",
-        replace: `if (identity.epoch !== epoch && identity.epoch === "") {`,
+        find: "clusterId !== identity.clusterId) {",
+        replace:
+          "clusterId !== identity.clusterId && identity.initialMembers.length + Number(identity.clusterId === null) > 0) {",
       },
     ],
   },
@@ -98,9 +99,9 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     profile: "bootstrapped",
     edits: [
       {
-        file: "node/verify-link.ts",
-        find: "term === 0 && log.lastIndex === 0",
-        replace: "term >= 0 && log.lastIndex >= 0",
+        file: "node/context.ts",
+        find: "raft.term === 0 && raft.log.lastIndex === 0",
+        replace: "true",
       },
       { file: "node/start.ts", find: "term === 0 && lastIndex === 0", replace: "term >= 0 && lastIndex >= 0" },
     ],
@@ -113,8 +114,8 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/verify-link.ts",
-        find: "isFirstStart && (known === null || known === incarnation)",
-        replace: "isFirstStart",
+        find: "isSameData && ",
+        replace: "",
       },
     ],
   },
