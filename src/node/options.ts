@@ -13,6 +13,7 @@ import type { Recorder } from "./recorder.ts";
 
 /**
  * How often the leader sends heartbeats, and how long the others wait for them before they elect another leader.
+ * `electionTimeoutMinMs` must be longer than a round trip between the nodes, or each leader steps down at once.
  *
  * @example
  * ```ts

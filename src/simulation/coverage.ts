@@ -41,6 +41,8 @@ export const NO_COVERAGE = {
   /** Replicas whose state was found to differ from that of a majority. */
   divergences: 0,
   repairs: 0,
+  /** Times that faults were postponed, because an election or a call was late. */
+  livenessWaits: 0,
   /** Runs that ended early, because the faults had left no majority that could continue. */
   unrecoverable: 0,
 };

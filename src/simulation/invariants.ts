@@ -21,6 +21,8 @@ export const INVARIANTS = {
   "leader-completeness": "The log of a leader contains every entry committed in earlier terms (Figure 3).",
   "check-quorum": "A leader that has not heard from a majority for two election timeouts steps down (thesis, 6.2).",
   "stable-leader": "A healthy leader that reaches a healthy majority is not replaced (thesis, 9.6).",
+  "elections-end":
+    "Soon after a majority is reachable, it elects a leader. Slow disks and long round trips extend the time.",
   "messages-before-election":
     "A server that was paused reads the messages that it received from its leader before it starts an election.",
 
@@ -74,6 +76,7 @@ export const INVARIANTS = {
   "monotonic-stale-reads": "A stale read is never older than what its client has written or read before.",
   "watch-exact": "A watch yields every change of its keys, once and in order.",
   "calls-answered": "Every call ends with a result or an error.",
+  "calls-succeed": "Soon after a client can reach a majority, its calls succeed.",
   "deadline-kept": "A call ends within its timeout.",
 
   // Locks, leases, queues and timers

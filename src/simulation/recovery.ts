@@ -3,7 +3,6 @@
 import { getConfiguration } from "../raft/index.ts";
 import { formatConfiguration } from "./checkers/membership-checker.ts";
 import type { SimulatedCluster } from "./cluster/cluster.ts";
-import type { SimulatedClient } from "./cluster/external-clients.ts";
 import type { Count } from "./coverage.ts";
 import type { SimulatedNetwork } from "./engine/network.ts";
 import type { Scheduler } from "./engine/scheduler.ts";
@@ -19,6 +18,8 @@ export interface RecoveryOptions {
   readonly workers: Workers;
   readonly faultSchedule: FaultSchedule;
   readonly profile: Profile;
+  /** As in `ClusterSettings`. */
+  readonly timeScale: number;
   readonly report: ReportViolation;
   readonly count: Count;
   /** Runs events until the given time, or until `isDone` returns true. */
@@ -141,7 +142,7 @@ export class ClusterRecovery {
     if (hasViolation() || condition()) return;
     const lastEvent = scheduler.events + STEP_EVENTS_MAX;
     const isDone = (): boolean => hasViolation() || condition() || scheduler.events >= lastEvent;
-    const endMs = scheduler.nowMs + STEP_MS_MAX;
+    const endMs = scheduler.nowMs + STEP_MS_MAX * this.#options.timeScale;
     while (!isDone() && scheduler.nowMs < endMs) {
       // A change of the members may still be under way.
       workers.replaceLostClients();
@@ -178,19 +179,11 @@ export class ClusterRecovery {
       );
     });
     if (!isChangeComplete || !haveSameLog) return false;
-    const isLeaderKnown = this.#getClients().every(
+    const isLeaderKnown = cluster.allClients.every(
       ({ client }) => client.leader?.id === leader && client.leader.term === term,
     );
     const isLeaderAnnounced = announced?.term === term && announced.leader?.id === leader;
     return isLeaderKnown && (isLeaderAnnounced || !hasDirectory);
-  }
-
-  #getClients(): SimulatedClient[] {
-    const { cluster } = this.#options;
-    return [
-      ...cluster.clients.clients.values(),
-      ...cluster.endState.nodes.flatMap((id) => cluster.getClient(id) ?? []),
-    ];
   }
 
   #describeCluster(): string {
@@ -201,7 +194,7 @@ export class ClusterRecovery {
       ([id, { role, term, log, commitIndex, appliedIndex }]) =>
         `${id}: ${role.name} in term ${term}, last index ${log.lastIndex}, committed ${commitIndex}, applied ${appliedIndex}`,
     );
-    const views = this.#getClients().map(
+    const views = cluster.allClients.map(
       ({ name, client }) => `${name} knows ${client.leader?.id} of term ${client.leader?.term}`,
     );
     const leaderRaft = leader === null ? undefined : rafts.get(leader);

@@ -8,6 +8,7 @@ import type { Recorder } from "../node/recorder.ts";
 import { checkOptions, type OptionTypes } from "../options.ts";
 import { getLeader, type Raft } from "../raft/index.ts";
 import { RECIPES } from "../recipes/machines.ts";
+import { LivenessChecker } from "./checkers/liveness-checker.ts";
 import { RaftChecker } from "./checkers/raft-checker.ts";
 import { type ClusterEvent, SimulatedCluster } from "./cluster/cluster.ts";
 import { pickSettings } from "./cluster/settings.ts";
@@ -16,6 +17,7 @@ import { SimulatedNetwork } from "./engine/network.ts";
 import { Prng } from "./engine/prng.ts";
 import { type EventKind, Scheduler } from "./engine/scheduler.ts";
 import { FaultSchedule } from "./faults/fault-schedule.ts";
+import { IdlePeriods } from "./faults/idle-periods.ts";
 import { FAULTS, type FaultKind, PROFILES, type Profile } from "./faults/profiles.ts";
 import type { Invariant } from "./invariants.ts";
 import { ClusterRecovery } from "./recovery.ts";
@@ -42,7 +44,10 @@ export interface SimulationOptions {
   readonly nodes?: number;
   /** The selection of faults; default `adversarial`. */
   readonly profile?: Profile;
-  /** The number of events during which faults occur. Then the cluster has to recover. Default 10,000. */
+  /**
+   * The number of events during which faults occur. Then the cluster has to recover. Default 10,000.
+   * Events in idle periods do not count.
+   */
   readonly events?: number;
   /** Creates the workload: the state machine and its clients. By default the key-value store, locks, queues and others. */
   readonly workload?: (context: WorkloadContext) => Workload;
@@ -223,6 +228,8 @@ class Simulation {
   readonly #workload: Workload;
   readonly #workers: Workers;
   readonly #faultSchedule: FaultSchedule;
+  readonly #idle: IdlePeriods;
+  readonly #liveness: LivenessChecker;
   readonly #recovery: ClusterRecovery;
   readonly #coverage = { ...NO_COVERAGE };
   readonly #faults: number[] = [];
@@ -268,23 +275,27 @@ class Simulation {
     });
     this.#workload = workload;
     const createOldMachine = workload.oldMachine?.bind(workload) ?? null;
-    this.#cluster = new SimulatedCluster(
-      { ...settings, scheduler, network, report, prng: prng.fork() },
-      {
-        bootstrap: profile === "bootstrapped" ? prng.fork() : null,
-        raftChecker: this.#raftChecker,
-        createMachine: () => createMachine(workload),
-        createOldMachine: isUpgrade ? createOldMachine : null,
-        getActors: (client) => workload.actors?.(client) ?? [],
-        onClientStart: (client) => this.#workers.nodeStarted(client),
-        onClientStop: (client) => this.#workers.nodeStopped(client),
-        onEvent: (process, event) => this.#handleEvent(process, event),
-        onNodeDown: (id) => this.#faultSchedule.scheduleRestart(id),
-        onNodeStart: options.onNodeStart,
+    const context = { ...settings, scheduler, network, report, prng: prng.fork() };
+    const idle = new IdlePeriods(scheduler, settings.idleShare * DEFAULT_EVENTS);
+    this.#idle = idle;
+    this.#cluster = new SimulatedCluster(context, {
+      bootstrap: profile === "bootstrapped" ? prng.fork() : null,
+      raftChecker: this.#raftChecker,
+      createMachine: () => createMachine(workload),
+      createOldMachine: isUpgrade ? createOldMachine : null,
+      getActors: (client) => workload.actors?.(client) ?? [],
+      onClientStart: (client) => this.#workers.nodeStarted(client),
+      onClientStop: (client) => this.#workers.nodeStopped(client),
+      onEvent: (process, event) => this.#handleEvent(process, event),
+      onNodeDown: (id) => {
+        this.#liveness.disturb();
+        this.#faultSchedule.scheduleRestart(id);
       },
-    );
+      onNodeStart: options.onNodeStart,
+    });
     const cluster = this.#cluster;
-    this.#workers = new Workers({ scheduler, cluster, prng, workload, report, count, settings });
+    this.#workers = new Workers({ scheduler, cluster, prng, workload, report, count, settings, idle });
+    this.#liveness = new LivenessChecker({ context, cluster, idle, workload, count });
     this.#faultSchedule = new FaultSchedule({
       scheduler,
       network,
@@ -293,6 +304,11 @@ class Simulation {
       seed,
       profile,
       timing: settings.timing,
+      timeScale: settings.timeScale,
+      isLong: settings.timeScale > 1,
+      idle,
+      isPostponed: () => this.#liveness.isWaiting,
+      onStep: () => this.#liveness.disturb(),
       kinds: options.faultKinds ?? null,
       only: options.faults === undefined ? null : new Set(options.faults),
       onFault: (number, kind, detail) => this.#faultOccurred(number, kind, detail),
@@ -303,6 +319,7 @@ class Simulation {
       cluster,
       workers: this.#workers,
       faultSchedule: this.#faultSchedule,
+      timeScale: settings.timeScale,
       profile,
       report,
       count,
@@ -316,7 +333,9 @@ class Simulation {
     this.#workers.start();
     this.#faultSchedule.start();
     this.#scheduleComparison(this.#prng.fork());
+    this.#liveness.start();
     await this.#runWithFaults();
+    this.#liveness.stop();
     if (this.#violation === null) await this.#recovery.run();
     // In the diverging profile, clients may have read a wrong state before it was repaired.
     if (this.#violation === null && this.#profile !== "diverging") this.#checkWorkload();
@@ -337,7 +356,8 @@ class Simulation {
   async #runWithFaults(): Promise<void> {
     const { events = DEFAULT_EVENTS, onProgress } = this.#options;
     const scheduler = this.#scheduler;
-    const isDone = (): boolean => this.#violation !== null || scheduler.events >= events;
+    const isDone = (): boolean =>
+      this.#violation !== null || (scheduler.events - this.#idle.events >= events && !this.#liveness.isWaiting);
     while (!isDone()) {
       const nextProgress = scheduler.events + EVENTS_PER_PROGRESS;
       await this.#advance(Number.POSITIVE_INFINITY, () => isDone() || scheduler.events >= nextProgress);
@@ -369,7 +389,7 @@ class Simulation {
     this.#scheduler.schedule(prng.between(0, 2 * COMPARISON_INTERVAL_MS), "workload", null, () => {
       if (this.#workers.isStopped) return;
       this.#cluster.compareStates();
-      this.#scheduleComparison(prng);
+      this.#idle.afterPeriod(() => this.#scheduleComparison(prng));
     });
   }
 
@@ -405,6 +425,7 @@ class Simulation {
   }
 
   #faultOccurred(number: number, kind: FaultKind, detail: string): void {
+    this.#liveness.disturb();
     this.#faults.push(number);
     this.#faultCounts[kind] = (this.#faultCounts[kind] ?? 0) + 1;
     this.#trace({ atMs: this.#scheduler.nowMs, process: "", type: "fault", number, kind, detail });

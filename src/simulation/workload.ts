@@ -1,7 +1,7 @@
 /** The interface of a workload: the state machines of a simulated cluster, what its clients do, and how this is checked. */
 
 import type { AnyActor } from "../actors/definition.ts";
-import type { Client } from "../connect/index.ts";
+import type { CallOptions, Client } from "../connect/index.ts";
 import type { StateMachine } from "../machine/index.ts";
 import type { AnyMachine } from "../machine/typed/definition.ts";
 import type { Count } from "./coverage.ts";
@@ -102,6 +102,11 @@ export interface Workload {
   actors?(client: Pick<Worker, "name" | "process">): readonly AnyActor[];
   /** The names of the features that this run uses. */
   readonly features?: readonly string[];
+  /**
+   * Makes one call with these options, and throws its error. Each client does that now and then, and has to succeed soon
+   * after a majority is reachable. Without this method, only elections are checked for liveness.
+   */
+  probe?(client: Client, options: CallOptions): Promise<unknown>;
   /** Returns the clients for which it is risky now to be slow, for example because they hold a lock: faults prefer them. */
   clientsAtRisk?(): readonly string[];
   /** Performs the last operations, after all faults have ended and the cluster has recovered. Any error is a violation. */

@@ -12,19 +12,26 @@ import type { ReportViolation } from "../invariants.ts";
 import type { DurableSnapshot } from "./durable-snapshots.ts";
 import { doQuorumsOverlap, findVoter, getVoterSets } from "./quorums.ts";
 
+const texts = new WeakMap<Configuration, string>();
+
 /** Returns the same text for equal configurations. */
-export const formatConfiguration = (configuration: Configuration): string =>
-  JSON.stringify(
-    configuration.members.map(({ id, url, incarnation, role, priority, promotion, successor }) => [
-      id,
-      url,
-      incarnation,
-      role,
-      priority,
-      promotion && [promotion.replaces],
-      successor && [successor.url, successor.incarnation],
-    ]),
-  );
+export function formatConfiguration(configuration: Configuration): string {
+  const text =
+    texts.get(configuration) ??
+    JSON.stringify(
+      configuration.members.map(({ id, url, incarnation, role, priority, promotion, successor }) => [
+        id,
+        url,
+        incarnation,
+        role,
+        priority,
+        promotion && [promotion.replaces],
+        successor && [successor.url, successor.incarnation],
+      ]),
+    );
+  texts.set(configuration, text);
+  return text;
+}
 
 const isEqual = (one: Configuration, other: Configuration): boolean =>
   formatConfiguration(one) === formatConfiguration(other);

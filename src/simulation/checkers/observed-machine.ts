@@ -100,13 +100,16 @@ const PART_BYTES_MAX = 512;
 const LAST_PART = 1;
 const OTHER_PART = 0;
 
+const toPart = (kind: number, bytes: Uint8Array): Uint8Array =>
+  new ByteWriter(1 + bytes.byteLength).u8(kind).raw(bytes).finish();
+
 function* split(pieces: Iterable<Uint8Array>): Generator<Uint8Array> {
   for (const piece of pieces) {
     let offset = 0;
     for (; offset + PART_BYTES_MAX < piece.byteLength; offset += PART_BYTES_MAX) {
-      yield new Uint8Array([OTHER_PART, ...piece.subarray(offset, offset + PART_BYTES_MAX)]);
+      yield toPart(OTHER_PART, piece.subarray(offset, offset + PART_BYTES_MAX));
     }
-    yield new Uint8Array([LAST_PART, ...piece.subarray(offset)]);
+    yield toPart(LAST_PART, piece.subarray(offset));
   }
 }
 

@@ -21,9 +21,9 @@ export const isQuorum = (configuration: Configuration, counts: (member: Member) 
 
 /** Returns the member if it votes in either set. */
 export const findVoter = (configuration: Configuration, id: string): Member | undefined =>
-  getVoterSets(configuration)
-    .flat()
-    .find((member) => member.id === id);
+  configuration.members.find(
+    ({ id: own, role }) => own === id && (NEW_VOTERS.includes(role) || OLD_VOTERS.includes(role)),
+  );
 
 /**
  * Returns true if every quorum of the one configuration shares a server with every quorum of the other. Tries all sets of

@@ -42,7 +42,10 @@ export class ServerDisks {
 
   /** Returns the disks that a member may have: if its incarnation is unknown, those that were admitted, or else any. */
   disksOf({ id, incarnation }: Member): DurableLog[] {
-    if (incarnation !== null) return [this.#servers.get(incarnation)?.disk ?? []].flat();
+    if (incarnation !== null) {
+      const server = this.#servers.get(incarnation);
+      return server === undefined ? [] : [server.disk];
+    }
     const disks = [...this.#servers.values()].filter((server) => server.id === id).map(({ disk }) => disk);
     const admitted = disks.filter((disk) => this.#admitted.has(disk));
     return admitted.length > 0 ? admitted : disks;

@@ -9,9 +9,11 @@ import { type CrashOptions, MemoryDisk } from "../../runtime/memory-disk.ts";
 import { DurableLog } from "../checkers/durable-log.ts";
 import { EventChecker } from "../checkers/event-checker.ts";
 import { isQuorum } from "../checkers/quorums.ts";
+import type { Undo } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";
 import type { Process } from "../engine/process.ts";
 import { DiskFaults } from "../faults/disk-faults.ts";
+import { Availability } from "./availability.ts";
 import { BootstrapScenario } from "./bootstrap-scenario.ts";
 import { SimulatedDirectory } from "./directory.ts";
 import { ExpectedEndState } from "./expected-end-state.ts";
@@ -50,6 +52,7 @@ const isOutdated = ({ runsOldVersion }: Host, error: unknown): boolean =>
 
 export class SimulatedCluster {
   readonly endState: ExpectedEndState;
+  readonly availability: Availability;
   readonly clients: ExternalClients;
   readonly directory: SimulatedDirectory;
   readonly operator: Operator;
@@ -69,6 +72,7 @@ export class SimulatedCluster {
     this.#context = context;
     this.#options = options;
     this.endState = new ExpectedEndState(this.#hosts, raftChecker, limits.logBytesMax);
+    this.availability = new Availability(context, this.#hosts, raftChecker, this.endState);
     this.clients = new ExternalClients(context, options.getActors);
     const ids = Array.from({ length: nodes + ADDED_HOSTS_MAX }, (_, i) => `n${i + 1}`);
     this.directory = new SimulatedDirectory(context, {
@@ -134,9 +138,9 @@ export class SimulatedCluster {
     return this.#getHost(id).process;
   }
 
-  /** Returns the client that `join` has returned to a node; null while the node is down or starting. */
-  getClient(id: string): SimulatedClient | null {
-    return this.#getHost(id).client;
+  /** The running clients: those on hosts of their own, and those of the nodes that have to run. */
+  get allClients(): SimulatedClient[] {
+    return [...this.clients.clients.values(), ...this.endState.nodes.flatMap((id) => this.#getHost(id).client ?? [])];
   }
 
   /** Returns the name of a node with the number of its starts. */
@@ -208,7 +212,7 @@ export class SimulatedCluster {
   /** Starts a node, unless it is running or was removed from the cluster. */
   start(id: string): void {
     const host = this.#getHost(id);
-    if (host.process !== null || host.dataState === "removed") return;
+    if (host.process !== null || host.isSwitchedOff || host.dataState === "removed") return;
     this.#starter.start(host, this.#upgrade.createMachine(id), this.#upgrade.isOld(id));
   }
 
@@ -276,6 +280,18 @@ export class SimulatedCluster {
     this.#context.network.hostDown(id);
     this.#replaceDisk(host, host.disk.crash(remains));
     return true;
+  }
+
+  /** Crashes a host, and keeps it down until the returned function is called. */
+  switchOff(id: string, remains: CrashOptions): Undo {
+    const host = this.#getHost(id);
+    this.crash(id, remains);
+    this.#context.network.hostDown(id);
+    host.isSwitchedOff = true;
+    return () => {
+      host.isSwitchedOff = false;
+      this.#options.onNodeDown(id);
+    };
   }
 
   #stopProcess(host: Host, isHostUp: boolean): boolean {
@@ -394,6 +410,13 @@ export class SimulatedCluster {
       this.#upgrade.upgradeNow(id);
       if (runsOldVersion) this.kill(id);
     }
+  }
+
+  /** Restarts a node with the old version, and upgrades it again later. Returns false if that is not possible. */
+  rollBack(id: string, forMs: number): boolean {
+    const host = this.#getHost(id);
+    if (host.runsOldVersion || host.node === null) return false;
+    return this.#upgrade.useOldVersion(id, forMs, () => this.#upgradeNode(host)) && this.shutDown(id);
   }
 
   /** Shuts a node down that runs an old version. It restarts with the new one. */

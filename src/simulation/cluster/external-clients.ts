@@ -14,10 +14,12 @@ export interface SimulatedClient {
   readonly name: string;
   readonly process: Process;
   readonly client: Client;
+  /** The URLs of the nodes with which it was started. */
+  readonly nodes: readonly string[];
 }
 
 /** Returns the virtual actors that a client runs. */
-export type GetActors = (client: Omit<SimulatedClient, "client">) => readonly AnyActor[];
+export type GetActors = (client: Pick<SimulatedClient, "name" | "process">) => readonly AnyActor[];
 
 export interface ClientOptions {
   /** The timeout of calls that have none of their own. */
@@ -28,15 +30,15 @@ export interface ClientOptions {
 export class ExternalClients {
   readonly #context: ClusterContext;
   readonly #getActors: GetActors;
-  readonly #clients = new Map<string, SimulatedClient & { readonly nodes: readonly string[] }>();
+  readonly #clients = new Map<string, SimulatedClient>();
 
   constructor(context: ClusterContext, getActors: GetActors) {
     this.#context = context;
     this.#getActors = getActors;
   }
 
-  /** The clients that are running, by name, each with the URLs of the nodes with which it was started. */
-  get clients(): ReadonlyMap<string, SimulatedClient & { readonly nodes: readonly string[] }> {
+  /** The clients that are running, by name. */
+  get clients(): ReadonlyMap<string, SimulatedClient> {
     return this.#clients;
   }
 

@@ -40,6 +40,8 @@ export interface Host {
   starts: number;
   runsOldVersion: boolean;
   isShuttingDown: boolean;
+  /** The node does not start until a long outage ends. */
+  isSwitchedOff: boolean;
   dataState: DataState;
   corruptByte: CorruptByte | null;
   /** A flipped bit in a snapshot that is being received. It matters once the snapshot is complete. */
@@ -48,7 +50,7 @@ export interface Host {
   /** It has lost a disk that another node had registered. */
   hasLostRegisteredDisk: boolean;
   /** The active faults that slow down flushes. */
-  readonly slowdowns: Set<{ readonly syncMsMax: number }>;
+  readonly slowdowns: Set<{ readonly syncMsMin: number; readonly syncMsMax: number }>;
   /** The active faults that fill the disk. */
   readonly fillers: Set<object>;
   /** The longest time that the state machine needs for a command. */
@@ -77,6 +79,7 @@ export const createHost = (id: string, port: number, durableLog: DurableLog, isF
   starts: 0,
   runsOldVersion: false,
   isShuttingDown: false,
+  isSwitchedOff: false,
   dataState: "intact",
   corruptByte: null,
   corruptPartByte: null,
@@ -90,6 +93,16 @@ export const createHost = (id: string, port: number, durableLog: DurableLog, isF
   appliesTwice: false,
   onNextStart: null,
 });
+
+/** The longest flush of a disk without faults. */
+const SYNC_MS_MAX = 10;
+
+/** Returns the shortest and the longest time that a flush may take. The slowest fault counts. */
+export function getSyncMs({ slowdowns }: Host): readonly [min: number, max: number] {
+  let [min, max] = [0, SYNC_MS_MAX];
+  for (const { syncMsMin, syncMsMax } of slowdowns) [min, max] = [Math.max(min, syncMsMin), Math.max(max, syncMsMax)];
+  return [min, max];
+}
 
 interface StoredIdentity {
   readonly incarnation: string;

@@ -10,7 +10,7 @@ import { observeReplica } from "../checkers/observed-machine.ts";
 import type { RaftChecker } from "../checkers/raft-checker.ts";
 import { getVirtualClock, Process } from "../engine/process.ts";
 import type { GetActors, SimulatedClient } from "./external-clients.ts";
-import type { Host } from "./host.ts";
+import { getSyncMs, type Host } from "./host.ts";
 import { NODE_SECURITY } from "./keys.ts";
 import { CLUSTER, type ClusterContext, getUrl } from "./settings.ts";
 
@@ -40,7 +40,6 @@ export interface NodeStarterOptions {
   readonly onNodeStart?: ((recorder: Recorder, raft: Raft) => void) | undefined;
 }
 
-const SYNC_MS_MAX = 10;
 /** The probability that the state machine of a node is slow until its next restart. */
 const SLOW_MACHINE_CHANCE = 0.2;
 const SLOW_APPLY_MS_MAX = 4;
@@ -48,10 +47,14 @@ const SLOW_APPLY_MS_MAX = 4;
 export class NodeStarter {
   readonly #context: ClusterContext;
   readonly #options: NodeStarterOptions;
+  /** The nodes with which the cluster was founded, whatever the members and their addresses are now. */
+  readonly #peers: Readonly<Record<string, string>>;
 
   constructor(context: ClusterContext, options: NodeStarterOptions) {
     this.#context = context;
     this.#options = options;
+    const ids = Array.from({ length: context.nodes }, (_, i) => `n${i + 1}`);
+    this.#peers = Object.fromEntries(ids.map((id) => [id, getUrl(id)]));
   }
 
   start(host: Host, machine: StateMachine, isOldVersion: boolean): void {
@@ -63,7 +66,7 @@ export class NodeStarter {
       clockRates,
       memoryDisk: host.disk,
       disk: host.durableLog.observe(host.disk),
-      syncMsMax: () => Math.max(SYNC_MS_MAX, ...[...host.slowdowns].map(({ syncMsMax }) => syncMsMax)),
+      getSyncMs: () => getSyncMs(host),
     });
     host.process = process;
     host.machine = machine;
@@ -95,7 +98,8 @@ export class NodeStarter {
       async (node) => {
         if (!process.isAlive) return;
         host.node = node;
-        host.client = { name, process, client: node.client };
+        const nodes = [getUrl(host.id, host.port), ...Object.values(this.#peers)];
+        host.client = { name, process, client: node.client, nodes };
         onClientStart(host.client);
         const error = await node.stopped;
         if (error !== null && process.isAlive) onFailed(host, error);
@@ -108,18 +112,18 @@ export class NodeStarter {
 
   #getJoinOptions(host: Host, process: Process): JoinOptions {
     const { id, isJoining } = host;
-    const { nodes, directories, timing, clockDriftMax, hasKeys } = this.#context;
-    // The configuration with which the cluster was founded, whatever the members and their addresses are now.
-    const founders = Array.from({ length: nodes }, (_, i) => ({ id: `n${i + 1}`, url: getUrl(`n${i + 1}`) }));
+    const { directories, timing, clockDriftMax, hasKeys, hasDefaults } = this.#context;
+    const peers = this.#peers;
+    const config = {
+      cluster: CLUSTER,
+      nodes: Object.entries(peers).map(([id, url]) => ({ id, url })),
+      directories: directories.map((url) => ({ url })),
+      ...timing,
+      clockDriftMax,
+    };
     return {
       id,
-      config: {
-        cluster: CLUSTER,
-        nodes: founders,
-        directories: directories.map((url) => ({ url })),
-        ...timing,
-        clockDriftMax,
-      },
+      ...(hasDefaults ? { peers, cluster: CLUSTER } : { config }),
       url: getUrl(id, host.port),
       joinUrls: isJoining ? this.#options.getJoinUrls(id) : [],
       dataDir: "/",

@@ -26,11 +26,20 @@ export class RollingUpgrade {
 
   /** @param restart called when it is time to upgrade the node */
   schedule(id: string, restart: () => void): void {
-    const { scheduler, prng } = this.#context;
-    if (this.#createOldMachine === null) return;
-    const atMs = prng.between(0, UPGRADE_MS_MAX);
-    this.#upgradesMs.set(id, atMs);
-    scheduler.schedule(atMs, "workload", null, restart);
+    this.useOldVersion(id, this.#context.prng.between(0, UPGRADE_MS_MAX), restart);
+  }
+
+  /**
+   * Makes a node start with the old version for some time. Returns false if there is none.
+   *
+   * @param restart called when it is time to upgrade the node
+   */
+  useOldVersion(id: string, forMs: number, restart: () => void): boolean {
+    const { scheduler } = this.#context;
+    if (this.#createOldMachine === null) return false;
+    this.#upgradesMs.set(id, scheduler.nowMs + forMs);
+    scheduler.schedule(forMs, "workload", null, restart);
+    return true;
   }
 
   /** Makes a node use the new version from its next start on, even if it is not time yet. */

@@ -1,5 +1,6 @@
 /** The settings and objects that all parts of a simulated cluster share. */
 
+import { parseConfig } from "../../config/index.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../limits.ts";
 import type { Timing } from "../../node/index.ts";
 import type { SimulatedNetwork } from "../engine/network.ts";
@@ -20,7 +21,13 @@ export interface ClusterSettings {
   /** The number of nodes at the start. */
   readonly nodes: number;
   readonly timing: Timing;
+  /** The factor by which the timing is slower than usual. Faults and pauses of workers last longer by it. */
+  readonly timeScale: number;
   readonly limits: Limits;
+  /** The nodes get only `peers`, and so the default timing and limits. */
+  readonly hasDefaults: boolean;
+  /** The budget of the idle periods, as a multiple of the other events. */
+  readonly idleShare: number;
   /** How much faster than another a clock may run, if leaders use leases; null if they do not. */
   readonly clockDriftMax: number | null;
   /** The rates of the clocks of the nodes. */
@@ -41,6 +48,15 @@ export interface ClusterContext extends ClusterSettings {
 }
 
 const TIMING: Timing = { heartbeatMs: 50, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 };
+const DEFAULTS_CHANCE = 0.15;
+const IDLE_SHARE = 1;
+/** With a slow timing and a large budget for idle periods, a run lasts for virtual hours. */
+const LONG_RUN_CHANCE = 0.03;
+const LONG_RUN = {
+  timing: { heartbeatMs: 1_000, electionTimeoutMinMs: 3_000, electionTimeoutMaxMs: 6_000 },
+  timeScale: 10,
+  idleShare: 30,
+};
 /** The probability that leaders use leases. The clocks then respect the configured drift. */
 const LEASE_CHANCE = 0.5;
 const LEASE_CLOCKS = { clockDriftMax: 0.12, clockRates: { min: 0.95, max: 1.06 } };
@@ -75,9 +91,12 @@ const getSmallLimits = (logBytesMax: number): Limits => ({
 
 export function pickSettings(prng: Prng): ClusterSettings {
   const clocks = prng.chance(LEASE_CHANCE) ? LEASE_CLOCKS : OTHER_CLOCKS;
-  return {
+  const settings: ClusterSettings = {
     nodes: prng.pick([3, 3, 5]),
     timing: TIMING,
+    timeScale: 1,
+    hasDefaults: false,
+    idleShare: IDLE_SHARE,
     limits: getSmallLimits(prng.pick(LOG_BYTES_MAX)),
     clockDriftMax: clocks.clockDriftMax,
     clockRates: prng.chance(ACCURATE_CLOCKS_CHANCE) ? ACCURATE_CLOCKS : clocks.clockRates,
@@ -85,4 +104,9 @@ export function pickSettings(prng: Prng): ClusterSettings {
     directories: prng.chance(DIRECTORY_CHANCE) ? [getUrl(DIRECTORY)] : [],
     hasWorkersOnNodes: prng.chance(WORKERS_ON_NODES_CHANCE),
   };
+  if (prng.chance(LONG_RUN_CHANCE)) return { ...settings, ...LONG_RUN };
+  if (!prng.chance(DEFAULTS_CHANCE)) return settings;
+  const config = parseConfig({ cluster: CLUSTER, nodes: [{ id: "n1", url: getUrl("n1") }] }, "the defaults");
+  const { limits, clockDriftMax } = config;
+  return { ...settings, timing: config, limits, clockDriftMax, directories: [], hasDefaults: true };
 }

@@ -18,6 +18,14 @@ export interface LinkSpeed {
 
 export const FULL_SPEED: LinkSpeed = { delayMs: 0, jitterMs: 5, bytesPerMs: 100_000 };
 
+/** A proxy that accepts connections, and ends them early. */
+export interface BrokenProxy {
+  /** Returns the number of messages, of both directions together, that a new connection delivers. */
+  getMessageCount(): number;
+  /** The code of the close frames that it sends to both ends; `ABNORMAL_CLOSURE` for a reset. */
+  readonly closeCode: number;
+}
+
 /** One direction between two hosts. */
 export interface Route {
   readonly latencyMs: number;
@@ -25,6 +33,8 @@ export interface Route {
   readonly slowdowns: Set<LinkSpeed>;
   /** The active faults that interrupt it. */
   readonly cuts: Set<object>;
+  /** The active faults that end the connections that are opened in this direction. */
+  readonly proxies: Set<BrokenProxy>;
   /** The time at which it was last restored. */
   restoredMs: number;
 }
@@ -46,7 +56,7 @@ export interface ListeningProcess {
 type Handlers = Omit<SocketHandlers, "onOpen"> & Partial<Pick<SocketHandlers, "onOpen">>;
 
 /** The close code of a connection that ended without a close frame (RFC 6455, 7.1.5). */
-const ABNORMAL_CLOSURE = 1006;
+export const ABNORMAL_CLOSURE = 1006;
 const CLOSE_TIMEOUT_MS = 1_000;
 /** The socket buffers of both operating systems. The sender sees only what exceeds them as buffered. */
 const SOCKET_BUFFER_BYTES = 64 * 1024;
@@ -180,6 +190,8 @@ export class Connection {
   readonly #scheduler: Scheduler;
   readonly #routing: Routing;
   readonly #onClosed: () => void;
+  /** Null unless a proxy ends this connection. */
+  #proxy: { messagesLeft: number; readonly closeCode: number } | null = null;
 
   /** @param onClosed called when both ends are closed */
   constructor(
@@ -207,6 +219,8 @@ export class Connection {
   open(findListener: () => ListeningProcess | null): void {
     const client = this.#client;
     const server = this.#server;
+    const [proxy] = this.#routing.route(client.host, server.host).proxies;
+    if (proxy !== undefined) this.#proxy = { messagesLeft: proxy.getMessageCount(), closeCode: proxy.closeCode };
     client.outgoing.send(SYN_BYTES, () => {
       if (client.state === "closed" || this.#routing.isHostDown(server.host)) return;
       const listener = findListener();
@@ -298,7 +312,8 @@ export class Connection {
     const peer = this.#peerOf(end);
     const copy = message.slice(); // The sender may reuse its buffer, and the receiver may keep the message.
     end.outgoing.send(copy.byteLength, () => {
-      if (peer.state === "closed") this.#sendReset(peer);
+      if (this.#proxy !== null && this.#proxy.messagesLeft-- <= 0) this.#closeBoth(this.#proxy.closeCode);
+      else if (peer.state === "closed") this.#sendReset(peer);
       else if (peer.process?.isAlive === true) peer.handlers?.onMessage(copy);
     });
   }
@@ -341,6 +356,12 @@ export class Connection {
     if (this.#routing.isHostDown(end.host)) return;
     const peer = this.#peerOf(end);
     end.outgoing.send(0, () => this.#closed(peer, ABNORMAL_CLOSURE, ""));
+  }
+
+  #closeBoth(code: number): void {
+    for (const end of [this.#client, this.#server]) {
+      this.#peerOf(end).outgoing.send(0, () => this.#closed(end, code, ""));
+    }
   }
 
   #closeSoon(end: ConnectionEnd): void {

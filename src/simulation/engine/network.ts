@@ -14,6 +14,7 @@ import type {
   SocketHandlers,
 } from "../../runtime/environment.ts";
 import {
+  type BrokenProxy,
   Connection,
   FULL_SPEED,
   type LinkSpeed,
@@ -27,6 +28,8 @@ import type { Scheduler } from "./scheduler.ts";
 
 /** Ends a fault. Further calls have no effect. */
 export type Undo = () => void;
+
+export type Direction = "both-ways" | "one-way";
 
 export class SimulatedNetwork implements Routing {
   readonly #scheduler: Scheduler;
@@ -62,6 +65,32 @@ export class SimulatedNetwork implements Routing {
     };
   }
 
+  /** Interrupts the routes from some hosts to others, and by default the routes back. */
+  partition(side: readonly string[], others: readonly string[], direction: Direction = "both-ways"): Undo {
+    const cuts = side.flatMap((a) => others.map((b) => this.cut(a, b)));
+    if (direction === "both-ways") cuts.push(...side.flatMap((a) => others.map((b) => this.cut(b, a))));
+    return () => {
+      for (const undo of cuts) undo();
+    };
+  }
+
+  /** Breaks the connections between two hosts, and sends new ones from the first through a proxy that ends them early. */
+  addBrokenProxy(from: string, to: string, proxy: BrokenProxy): Undo {
+    const { proxies } = this.route(from, to);
+    proxies.add(proxy);
+    this.reset(from, to, true);
+    return () => void proxies.delete(proxy);
+  }
+
+  /** Twice the longest delay by which a fault slows down a route. */
+  get roundTripMsMax(): number {
+    let delayMs = 0;
+    for (const { slowdowns } of this.#routes.values()) {
+      for (const speed of slowdowns) delayMs = Math.max(delayMs, speed.delayMs + speed.jitterMs);
+    }
+    return 2 * delayMs;
+  }
+
   slowDown(from: string, to: string, speed: Partial<LinkSpeed>): Undo {
     const route = this.route(from, to);
     const slowdown = { ...FULL_SPEED, ...speed };
@@ -71,11 +100,12 @@ export class SimulatedNetwork implements Routing {
     };
   }
 
-  /** Ends all cuts and slowdowns. */
+  /** Ends all cuts, slowdowns and broken proxies. */
   heal(): void {
     for (const route of this.#routes.values()) {
       if (route.cuts.size > 0) route.restoredMs = this.#scheduler.nowMs;
       route.cuts.clear();
+      route.proxies.clear();
       route.slowdowns.clear();
       for (const connection of this.#connections) connection.speedUp(route);
     }
@@ -126,7 +156,7 @@ export class SimulatedNetwork implements Routing {
     const known = this.#routes.get(key);
     if (known !== undefined) return known;
     const latencyMs = this.#prng.between(0.05, 0.5);
-    const route: Route = { latencyMs, slowdowns: new Set(), cuts: new Set(), restoredMs: 0 };
+    const route: Route = { latencyMs, slowdowns: new Set(), cuts: new Set(), proxies: new Set(), restoredMs: 0 };
     this.#routes.set(key, route);
     return route;
   }

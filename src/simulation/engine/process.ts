@@ -14,8 +14,8 @@ export interface ProcessOptions {
   readonly memoryDisk?: MemoryDisk;
   /** A wrapper around `memoryDisk`, if its operations are observed. */
   readonly disk?: Disk;
-  /** The longest time that a flush may take. */
-  readonly syncMsMax?: () => number;
+  /** Returns the shortest and the longest time that a flush may take now. */
+  readonly getSyncMs?: () => readonly [min: number, max: number];
   readonly clockRates?: ClockRates;
   readonly security?: Security | undefined;
 }
@@ -31,10 +31,11 @@ export const INACCURATE_CLOCKS: ClockRates = { min: 0.6, max: 1.6 };
 const NEARLY_ACCURATE_CLOCKS: ClockRates = { min: 0.98, max: 1.02 };
 /** Exceeds the rounding error of a converted delay. A timer that fires too early would be set again for 0 ms. */
 const ROUNDING_MS = 1e-6;
-const SYNC_MS_MAX = 1;
-const READ_MS_MAX = 0.5;
+const SYNC_MS = [0, 1] as const;
+const READ_MS = [0, 0.5] as const;
 /** For disk operations other than flushes and reads. */
-const OPERATION_MS_MAX = 0.1;
+const OPERATION_MS = [0, 0.1] as const;
+const OPERATION_MS_MIN = 0.01;
 const ID_CHARACTERS = "0123456789abcdefghijklmnopqrstuv";
 /** The wall-clock time at which a simulation starts. */
 const EPOCH_MS = 1_700_000_000_000;
@@ -47,6 +48,8 @@ export class Process implements NetworkProcess {
   pausedUntilMs = 0;
   /** The total duration of all pauses, including the current one. */
   pausedMs = 0;
+  /** The end of the last pause. */
+  lastPauseEndMs = Number.NEGATIVE_INFINITY;
   /** The sum of all jumps of the wall clock. */
   #wallClockOffsetMs = 0;
   readonly #scheduler: Scheduler;
@@ -55,11 +58,11 @@ export class Process implements NetworkProcess {
   readonly #beforeEvent: (() => void)[] = [];
 
   constructor(scheduler: Scheduler, network: SimulatedNetwork, prng: Prng, options: ProcessOptions) {
-    const { name, memoryDisk = new MemoryDisk(), disk = memoryDisk, syncMsMax = () => SYNC_MS_MAX } = options;
+    const { name, memoryDisk = new MemoryDisk(), disk = memoryDisk, getSyncMs = () => SYNC_MS } = options;
     this.name = name;
     this.#scheduler = scheduler;
     this.#prng = prng;
-    memoryDisk.delay = (operation) => this.#delay(operation, syncMsMax);
+    memoryDisk.delay = (operation) => this.#delay(operation, getSyncMs);
     const startMs = prng.below(1e6);
     this.clockRate = randomClockRate(prng, options.clockRates ?? INACCURATE_CLOCKS);
     this.environment = {
@@ -98,6 +101,7 @@ export class Process implements NetworkProcess {
     const untilMs = Math.max(this.pausedUntilMs, nowMs + forMs);
     this.pausedMs += untilMs - Math.max(this.pausedUntilMs, nowMs);
     this.pausedUntilMs = untilMs;
+    this.lastPauseEndMs = untilMs;
   }
 
   /** Makes the current event take some time. Unlike a pause, it is not counted in `pausedMs`. */
@@ -132,10 +136,11 @@ export class Process implements NetworkProcess {
     };
   }
 
-  #delay(operation: DiskOperation, syncMsMax: () => number): Promise<void> {
+  #delay(operation: DiskOperation, getSyncMs: () => readonly [number, number]): Promise<void> {
     const isFlush = operation === "sync" || operation === "syncFolder";
-    const maxMs = isFlush ? syncMsMax() : operation === "read" ? READ_MS_MAX : OPERATION_MS_MAX;
-    return new Promise((resolve) => void this.#schedule(this.#prng.skewed(0.01, maxMs), "disk", resolve));
+    const [minMs, maxMs] = isFlush ? getSyncMs() : operation === "read" ? READ_MS : OPERATION_MS;
+    const delayMs = this.#prng.skewed(Math.max(minMs, OPERATION_MS_MIN), maxMs);
+    return new Promise((resolve) => void this.#schedule(delayMs, "disk", resolve));
   }
 }
 

@@ -12,9 +12,9 @@ export class DiskFaults {
     this.#getHost = getHost;
   }
 
-  slowDown(id: string, syncMsMax: number): Undo {
+  slowDown(id: string, syncMsMax: number, syncMsMin = 0): Undo {
     const { slowdowns } = this.#getHost(id);
-    const slowdown = { syncMsMax };
+    const slowdown = { syncMsMin, syncMsMax };
     slowdowns.add(slowdown);
     return () => void slowdowns.delete(slowdown);
   }

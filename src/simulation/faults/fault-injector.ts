@@ -1,13 +1,12 @@
 /** Injects faults into a simulated cluster. `FAULTS` describes each of them. */
 
-import type { Timing } from "../../node/index.ts";
-import type { SimulatedCluster } from "../cluster/cluster.ts";
 import type { CriticalMoment } from "../cluster/node-start.ts";
-import type { SimulatedNetwork, Undo } from "../engine/network.ts";
+import { ABNORMAL_CLOSURE } from "../engine/connection.ts";
+import type { Direction } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";
-import type { Scheduler } from "../engine/scheduler.ts";
-import type { Workers } from "../workloads/workers.ts";
-import { FAULT_PROFILES, type FaultKind, type FaultProfile, type Profile } from "./profiles.ts";
+import { LastingFaults } from "./lasting-faults.ts";
+import type { FaultInjectorOptions } from "./options.ts";
+import { FAULT_PROFILES, type FaultKind, type FaultProfile, formatMs } from "./profiles.ts";
 
 const RESTART_MS = 2;
 const DOUBLE_CRASH_MS_MAX = 600;
@@ -23,21 +22,17 @@ const HEARTBEATS_PER_RESPONSE = 4;
 /** Longer than the time to live of the locks in the workload: clients lose what they hold. */
 const CLIENT_FAULT_MS_MAX = 1_200;
 const CLIENT_DELAY_MS = { min: 30, max: 150 };
-
-const formatMs = (ms: number): string => `${ms.toFixed(0)} ms`;
-
-export interface FaultInjectorOptions {
-  readonly scheduler: Scheduler;
-  readonly network: SimulatedNetwork;
-  readonly cluster: SimulatedCluster;
-  readonly workers: Workers;
-  readonly profile: Profile;
-  readonly timing: Timing;
-}
+/** A handshake has four messages. */
+const PROXY_MESSAGES_MAX = 6;
+/** A reset, or a close frame: normal, going away, internal error, service restart. */
+const PROXY_CLOSE_CODES = [ABNORMAL_CLOSURE, ABNORMAL_CLOSURE, 1000, 1001, 1011, 1012];
+/** Longer than the timeouts of most calls. */
+const PROXY_MS_MAX = 6_000;
 
 export class FaultInjector {
   readonly #options: FaultInjectorOptions;
   readonly #profile: FaultProfile;
+  readonly #lasting: LastingFaults;
   /** Needless elections that have not happened yet. */
   readonly #pendingElections = new Set<object>();
   /** The number of scheduled steps: second parts of faults, and their ends. */
@@ -47,11 +42,13 @@ export class FaultInjector {
   constructor(options: FaultInjectorOptions) {
     this.#options = options;
     this.#profile = FAULT_PROFILES[options.profile];
+    this.#lasting = new LastingFaults(options);
   }
 
   /** Cancels what faults were still going to do. */
   stop(): void {
     this.#isStopped = true;
+    this.#lasting.stop();
     this.#pendingElections.clear();
     this.#options.cluster.removeListeners();
   }
@@ -63,13 +60,16 @@ export class FaultInjector {
 
   randomDurationMs(prng: Prng): number {
     const { durations, durationMsMax } = this.#profile;
-    return prng[durations](1, durationMsMax);
+    return prng[durations](1, durationMsMax * this.#options.timeScale);
   }
 
   /** Returns a description of what was done, or null if the fault is not possible now. */
   inject(kind: FaultKind, prng: Prng): string | null {
-    if (kind === "client-pause") return this.#pauseClient(prng);
-    if (kind === "slow-client") return this.#slowClient(prng);
+    if (kind === "client-pause" || kind === "slow-client") {
+      const name = this.#options.workers.pickClient(prng);
+      if (name === null) return null;
+      return kind === "client-pause" ? this.#pauseClient(name, prng) : this.#slowClient(name, prng);
+    }
     const id = this.#pickNode(prng);
     if (id === null) return null;
     return this.#injectAt(id, kind, prng, this.randomDurationMs(prng));
@@ -173,6 +173,22 @@ export class FaultInjector {
         return `${id} to ${cluster.getUrl(id)}`;
       case "double-apply":
         return cluster.applyTwice(id) ? id : null;
+      case "power-loss":
+        return cluster.ids.filter((one) => this.#crash(one, prng)).join(" ") || null;
+      case "broken-proxy":
+        return this.#breakProxy(id, prng);
+      case "rollback": {
+        const ids = (prng.chance(0.5) ? cluster.endState.nodes : [id]).filter((one) =>
+          cluster.rollBack(one, durationMs),
+        );
+        return ids.length === 0 ? null : `${ids.join(" ")} for ${formatMs(durationMs)}`;
+      }
+      case "slow-disks":
+      case "long-round-trips":
+      case "busy-program":
+      case "long-outage":
+      case "idle-period":
+        return this.#lasting.inject(kind, prng);
       case "client-pause":
       case "slow-client":
         return null; // Handled by `inject`.
@@ -245,20 +261,11 @@ export class FaultInjector {
     side: readonly string[],
     others: readonly string[],
     durationMs: number,
-    direction: "both-ways" | "one-way" = "both-ways",
+    direction: Direction = "both-ways",
   ): string | null {
     if (side.length === 0 || others.length === 0) return null;
-    this.#schedule(durationMs, this.#cut(side, others, direction));
+    this.#schedule(durationMs, this.#options.network.partition(side, others, direction));
     return `${side.join(" ")} ${direction === "one-way" ? ">" : "|"} ${others.join(" ")} for ${formatMs(durationMs)}`;
-  }
-
-  #cut(side: readonly string[], others: readonly string[], direction: "both-ways" | "one-way" = "both-ways"): Undo {
-    const { network } = this.#options;
-    const cuts = side.flatMap((a) => others.map((b) => network.cut(a, b)));
-    if (direction === "both-ways") cuts.push(...side.flatMap((a) => others.map((b) => network.cut(b, a))));
-    return () => {
-      for (const undo of cuts) undo();
-    };
   }
 
   #isolate(id: string, durationMs: number): void {
@@ -277,7 +284,7 @@ export class FaultInjector {
     if (leader === null) return null;
     const election = {};
     this.#pendingElections.add(election);
-    const reconnect = this.#cut([leader], this.#nodesExcept(leader));
+    const reconnect = this.#options.network.partition([leader], this.#nodesExcept(leader));
     cluster.onNextMoment("election-started", (id) => {
       reconnect();
       this.#isolate(id, durationMs);
@@ -356,17 +363,34 @@ export class FaultInjector {
     return `${id} > ${other}, by up to ${formatMs(jitterMs)}`;
   }
 
-  #pauseClient(prng: Prng): string {
-    const { cluster, workers } = this.#options;
-    const name = workers.pickClient(prng);
+  /** The proxy is in front of one node or of all, for one client or for all hosts. */
+  #breakProxy(id: string, prng: Prng): string {
+    const { cluster, network, workers } = this.#options;
+    const client = prng.chance(0.5) ? workers.pickClient(prng) : null;
+    const [from, to] = [client === null ? cluster.hosts : [client], prng.chance(0.5) ? cluster.ids : [id]];
+    const count = prng.chance(0.5) ? prng.below(PROXY_MESSAGES_MAX + 1) : null;
+    const proxy = {
+      getMessageCount: () => count ?? prng.below(PROXY_MESSAGES_MAX + 1),
+      closeCode: prng.pick(PROXY_CLOSE_CODES),
+    };
+    const forMs = prng.skewed(100, PROXY_MS_MAX);
+    const proxies = from.flatMap((a) => to.map((b) => network.addBrokenProxy(a, b, proxy)));
+    this.#schedule(forMs, () => {
+      for (const undo of proxies) undo();
+    });
+    const how = `code ${proxy.closeCode} after ${count ?? "some"} messages`;
+    return `${client ?? "all"} > ${to.join(" ")}, ${how}, for ${formatMs(forMs)}`;
+  }
+
+  #pauseClient(name: string, prng: Prng): string {
+    const { cluster } = this.#options;
     const forMs = prng.between(0, CLIENT_FAULT_MS_MAX);
     cluster.clients.pause(name, forMs);
     return `${name} for ${formatMs(forMs)}`;
   }
 
-  #slowClient(prng: Prng): string {
-    const { cluster, network, workers } = this.#options;
-    const name = workers.pickClient(prng);
+  #slowClient(name: string, prng: Prng): string {
+    const { cluster, network } = this.#options;
     const delayMs = prng.between(CLIENT_DELAY_MS.min, CLIENT_DELAY_MS.max);
     const slowMs = prng.between(0, CLIENT_FAULT_MS_MAX / 2);
     const cutMs = prng.chance(0.8) ? prng.between(0, CLIENT_FAULT_MS_MAX) : 0;
@@ -387,6 +411,7 @@ export class FaultInjector {
     this.#options.scheduler.schedule(delayMs, "fault", null, () => {
       this.#pendingSteps--;
       act();
+      this.#options.onStep();
     });
   }
 }

@@ -4,7 +4,8 @@
  */
 
 import { Prng } from "../engine/prng.ts";
-import { FaultInjector, type FaultInjectorOptions } from "./fault-injector.ts";
+import { FaultInjector } from "./fault-injector.ts";
+import type { FaultInjectorOptions } from "./options.ts";
 import { FAULT_PROFILES, FAULTS, type FaultKind, type FaultProfile } from "./profiles.ts";
 
 /** The number of the fault after recovery, however many there were before. */
@@ -14,6 +15,7 @@ const KINDS = Object.keys(FAULTS) as FaultKind[];
 
 /** The share of runs with all faults of their profile. Some mistakes need many kinds together. */
 const ALL_KINDS_CHANCE = 0.3;
+const IDLE_KINDS: readonly FaultKind[] = ["long-outage", "idle-period"];
 const PICKED_KINDS = { min: 2, max: 7 };
 
 export interface FaultScheduleOptions extends FaultInjectorOptions {
@@ -22,6 +24,10 @@ export interface FaultScheduleOptions extends FaultInjectorOptions {
   readonly only: ReadonlySet<number> | null;
   /** The kinds of faults that occur; null if the seed picks them. */
   readonly kinds: readonly FaultKind[] | null;
+  /** The run is meant to last for hours. */
+  readonly isLong: boolean;
+  /** Returns true while no fault may start. */
+  isPostponed(): boolean;
   onFault(number: number, kind: FaultKind, detail: string): void;
 }
 
@@ -51,11 +57,12 @@ export class FaultSchedule {
   start(): void {
     const { first, intervalMs } = this.#profile;
     const isFirst = this.#faults === 0 && first !== undefined;
-    const delayMs = isFirst ? 0 : this.#intervals.between(0, 2 * intervalMs);
-    this.#options.scheduler.schedule(delayMs, "fault", null, () => {
+    const { scheduler, timeScale, idle, isPostponed } = this.#options;
+    const delayMs = isFirst ? 0 : this.#intervals.between(0, 2 * intervalMs * timeScale);
+    scheduler.schedule(delayMs, "fault", null, () => {
       if (this.#isStopped) return;
-      this.#inject(++this.#faults, isFirst ? first : undefined);
-      this.start();
+      if (idle.elapsedMs === 0 && !isPostponed()) this.#inject(++this.#faults, isFirst ? first : undefined);
+      idle.afterPeriod(() => this.start());
     });
   }
 
@@ -101,8 +108,9 @@ export class FaultSchedule {
     if (prng.chance(ALL_KINDS_CHANCE)) return all;
     const count = Math.min(all.length, PICKED_KINDS.min + prng.below(PICKED_KINDS.max - PICKED_KINDS.min + 1));
     const picked = new Set<FaultKind>();
-    while (picked.size < count) picked.add(this.#pickKind(prng, all));
-    return [...picked];
+    // Rare kinds get more than their share.
+    while (picked.size < count) picked.add(prng.chance(0.5) ? prng.pick(all) : this.#pickKind(prng, all));
+    return [...picked, ...all.filter((kind) => this.#options.isLong && IDLE_KINDS.includes(kind))];
   }
 
   #pickKind(prng: Prng, kinds: readonly FaultKind[]): FaultKind {

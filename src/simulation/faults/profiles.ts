@@ -88,6 +88,14 @@ export const FAULTS = {
   "leadership-transfer": "The leader is asked to transfer its leadership.",
   "membership-change": "The operator adds, removes, replaces, promotes or demotes a member, or names the next leader.",
   "address-change": "A node restarts at another address.",
+  "power-loss": "The hosts of all nodes lose power at the same time.",
+  "broken-proxy": "A proxy accepts connections to nodes, and closes or resets them during the handshake or soon after.",
+  rollback: "Nodes that were upgraded restart with the old version, and are upgraded again later.",
+  "slow-disks": "Every flush takes up to a second, on some nodes or on all, for much of the run.",
+  "long-round-trips": "Round trips take up to 350 ms, for some nodes or for all, for much of the run.",
+  "busy-program": "The event loops of some nodes or of all are blocked again and again, for much of the run.",
+  "long-outage": "Nodes or a client are down or isolated, or all hosts are down, for seconds to hours.",
+  "idle-period": "The clients start no operations, for seconds to hours.",
   "double-apply": "A state machine applies a command twice, so that its state diverges.",
 };
 
@@ -104,6 +112,9 @@ export const FAULTS = {
  * ```
  */
 export type FaultKind = keyof typeof FAULTS;
+
+/** Formats a duration in the description of a fault. */
+export const formatMs = (ms: number): string => `${ms.toFixed(0)} ms`;
 
 export interface FaultProfile {
   /** The average time between two faults. */
@@ -134,6 +145,7 @@ export const FAULT_PROFILES: Readonly<Record<Profile, FaultProfile>> = {
       "client-pause": 3,
       "slow-client": 4,
       "directory-crash": 1,
+      "idle-period": 0.2,
     },
   },
   faulty: {
@@ -158,6 +170,14 @@ export const FAULT_PROFILES: Readonly<Record<Profile, FaultProfile>> = {
       "leadership-transfer": 2,
       "membership-change": 5,
       "address-change": 0.5,
+      "power-loss": 1,
+      "broken-proxy": 2,
+      rollback: 2,
+      "slow-disks": 1,
+      "long-round-trips": 1,
+      "busy-program": 1,
+      "long-outage": 1,
+      "idle-period": 0.3,
     },
   },
   partitioned: {
@@ -193,6 +213,9 @@ export const FAULT_PROFILES: Readonly<Record<Profile, FaultProfile>> = {
       "leadership-transfer": 1,
       "membership-change": 3,
       "address-change": 0.2,
+      "power-loss": 0.5,
+      "slow-disks": 0.3,
+      "long-round-trips": 0.3,
     },
   },
   diverging: {
@@ -217,6 +240,7 @@ export const FAULT_PROFILES: Readonly<Record<Profile, FaultProfile>> = {
       "full-disk": 0.5,
       "leadership-transfer": 2,
       "membership-change": 2,
+      "power-loss": 0.5,
     },
   },
   adversarial: {
@@ -254,6 +278,14 @@ export const FAULT_PROFILES: Readonly<Record<Profile, FaultProfile>> = {
       "leadership-transfer": 2,
       "membership-change": 5,
       "address-change": 0.5,
+      "power-loss": 0.7,
+      "broken-proxy": 1,
+      rollback: 1,
+      "slow-disks": 0.3,
+      "long-round-trips": 0.3,
+      "busy-program": 0.3,
+      "long-outage": 0.3,
+      "idle-period": 0.1,
     },
   },
   bootstrapped: {
@@ -276,6 +308,8 @@ export const FAULT_PROFILES: Readonly<Record<Profile, FaultProfile>> = {
       "full-disk": 0.5,
       "leadership-transfer": 1,
       "membership-change": 1,
+      "power-loss": 0.5,
+      "broken-proxy": 0.5,
     },
   },
 };

@@ -71,6 +71,7 @@ export function featuresWorkload(context: WorkloadContext): Workload {
     machine: () => featureContext.log.observe(createProgram(keyValue.machine())),
     oldMachine: () => featureContext.log.observe(createOldProgram(keyValue.machine())),
     work: usesKeyValue ? keyValue.work : work,
+    probe: keyValue.probe,
     groups: workloads.length > 0 ? [users] : [],
     clientsAtRisk: () => workloads.flatMap((workload) => workload.clientsAtRisk?.() ?? []),
     finish: async (worker) => {

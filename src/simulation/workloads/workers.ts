@@ -6,9 +6,11 @@ import type { SimulatedCluster } from "../cluster/cluster.ts";
 import type { SimulatedClient } from "../cluster/external-clients.ts";
 import type { ClusterSettings } from "../cluster/settings.ts";
 import type { Count } from "../coverage.ts";
+import type { Undo } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";
 import { type ClockRates, INACCURATE_CLOCKS } from "../engine/process.ts";
 import type { Scheduler } from "../engine/scheduler.ts";
+import type { IdlePeriods } from "../faults/idle-periods.ts";
 import type { ReportViolation } from "../invariants.ts";
 import type { Worker, WorkerGroup, Workload } from "../workload.ts";
 
@@ -20,6 +22,7 @@ export interface WorkersOptions {
   readonly report: ReportViolation;
   readonly count: Count;
   readonly settings: ClusterSettings;
+  readonly idle: IdlePeriods;
 }
 
 /** One of the clients of a group. Another client takes the place of one that has ended. */
@@ -117,10 +120,22 @@ export class Workers {
   }
 
   /** Kills a random client, and starts another one in its place. Returns the name of the first. */
-  replaceClient(prng: Prng): string {
-    const name = prng.pick([...this.#options.cluster.clients.clients.keys()]);
-    this.#replace(name);
+  replaceClient(prng: Prng): string | null {
+    const names = [...this.#options.cluster.clients.clients.keys()];
+    if (names.length === 0) return null;
+    const name = prng.pick(names);
+    this.switchOff(name)();
     return name;
+  }
+
+  /** Kills a client. The returned function starts another one in its place. */
+  switchOff(name: string): Undo {
+    this.#options.cluster.clients.kill(name);
+    this.#pending.delete(name);
+    const seat = this.#seats.find(({ client }) => client?.name === name);
+    return () => {
+      if (seat !== undefined) this.#startClient(seat);
+    };
   }
 
   /**
@@ -134,14 +149,15 @@ export class Workers {
     if (settings.directories.length > 0) return;
     const urls = nodes.map((id) => cluster.getUrl(id));
     for (const { name, nodes: known } of [...cluster.clients.clients.values()]) {
-      if (!known.some((url) => urls.includes(url))) this.#replace(name);
+      if (!known.some((url) => urls.includes(url))) this.switchOff(name)();
     }
   }
 
-  /** Returns a random client, preferably one that is at risk. */
-  pickClient(prng: Prng): string {
+  /** Returns a random client with a host of its own, preferably one that is at risk; null if all are down. */
+  pickClient(prng: Prng): string | null {
     const { cluster, workload } = this.#options;
     const { clients } = cluster.clients;
+    if (clients.size === 0) return null;
     const atRisk = (workload.clientsAtRisk?.() ?? []).filter((name) => clients.has(name));
     return prng.pick(atRisk.length > 0 && prng.chance(CLIENTS_AT_RISK) ? atRisk : [...clients.keys()]);
   }
@@ -149,13 +165,6 @@ export class Workers {
   get #nodeUrls(): string[] {
     const { cluster } = this.#options;
     return cluster.ids.map((id) => cluster.getUrl(id));
-  }
-
-  #replace(name: string): void {
-    this.#options.cluster.clients.kill(name);
-    this.#pending.delete(name);
-    const seat = this.#seats.find(({ client }) => client?.name === name);
-    if (seat !== undefined) this.#startClient(seat);
   }
 
   #startClient(seat: Seat): void {
@@ -193,14 +202,16 @@ export class Workers {
 
   /** Performs one operation after the other, until the client has ended or the workers are stopped. */
   #run(group: WorkerGroup, worker: Worker): void {
-    const { scheduler, report, count } = this.#options;
+    const { scheduler, report, count, idle, settings } = this.#options;
+    const schedule = (delayMs: number): void =>
+      idle.afterPeriod(() => scheduler.schedule(delayMs * settings.timeScale, "workload", worker.process, next));
     const next = (): void => {
       if (this.#isStopped || !this.#pending.has(worker.name)) return;
       this.#addPending(worker.name, 1);
       count("operations");
       const done = (): void => {
         this.#addPending(worker.name, -1);
-        scheduler.schedule(worker.prng.skewed(0, IDLE_MS_MAX), "workload", worker.process, next);
+        schedule(worker.prng.skewed(0, IDLE_MS_MAX));
       };
       group.work(worker).then(done, (error) => {
         const isClosed = !this.#pending.has(worker.name) && hasCode(error, "CLOSED");
@@ -208,7 +219,7 @@ export class Workers {
         else report("workload", String(error));
       });
     };
-    scheduler.schedule(worker.prng.between(0, IDLE_MS_MAX), "workload", worker.process, next);
+    schedule(worker.prng.between(0, IDLE_MS_MAX));
   }
 
   #addPending(client: string, count: number): void {

@@ -135,6 +135,8 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
     name: "elections-without-back-off",
     rule: "An election has time to end, however long its flushes take (paper, 5.6).",
     profile: "faulty",
+    faultKinds: ["slow-disks", "kill", "power-loss"],
+    caughtBy: ["elections-end", "calls-succeed"],
     edits: [
       { file: "raft/step.ts", find: "lastIndex: log.lastIndex, hasNewVote }", replace: "lastIndex: log.lastIndex }" },
       { file: "raft/election.ts", find: 'if (role.name === "candidate") raft.failedElections++;', replace: "" },

@@ -79,7 +79,7 @@ type TimedOptions = CallOptions & { readonly timeoutMs: number };
 export function keyValueWorkload({
   nowMs,
   report,
-}: WorkloadContext): Required<Pick<Workload, "machine" | "work" | "finish" | "check">> {
+}: WorkloadContext): Required<Pick<Workload, "machine" | "work" | "probe" | "finish" | "check">> {
   const history = new History<KeyValueOperation, KeyValueResult>(nowMs);
   const staleReads = new History<StaleRead, KeyValueResult>(nowMs);
   const probes = new ReadProbes();
@@ -88,6 +88,8 @@ export function keyValueWorkload({
   const readShares = new WeakMap<Worker, number>();
   let writes = 0;
   let lateCall: string | null = null;
+
+  const isReadOnly = (): boolean => nowMs() % READ_ONLY_INTERVAL_MS > READ_ONLY_FROM_MS;
 
   /** Checks that a call ends within its timeout. */
   const timed = async <T>({ name, process }: Worker, timeoutMs: number, call: () => Promise<T>): Promise<T> => {
@@ -153,8 +155,7 @@ export function keyValueWorkload({
       const isNewWorker = !readShares.has(worker);
       const readShare = readShares.get(worker) ?? (prng.chance(READER_SHARE) ? READS_OF_READERS : 0);
       readShares.set(worker, readShare);
-      const isReadOnly = nowMs() % READ_ONLY_INTERVAL_MS > READ_ONLY_FROM_MS;
-      const choice = isReadOnly || prng.chance(readShare) ? 0 : prng.next();
+      const choice = isReadOnly() || prng.chance(readShare) ? 0 : prng.next();
       const run = <T>(call: () => Promise<T>): Promise<T> => timed(worker, options.timeoutMs, call);
       try {
         if (isNewWorker && prng.chance(WATCH_SHARE)) await run(() => startWatch(worker, recorded, options.timeoutMs));
@@ -180,6 +181,7 @@ export function keyValueWorkload({
         if (!EXPECTED_ERRORS.includes(error.code)) report("workload", String(error));
       }
     },
+    probe: (client, options) => (isReadOnly() ? client.get("liveness", options) : client.put("liveness", "", options)),
     finish: async ({ client, name }) => {
       const recorded = new RecordedClient(client, name, history);
       for (const key of [...KEYS, "counter"]) {

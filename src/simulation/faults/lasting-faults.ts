@@ -1,0 +1,164 @@
+/** Faults that last for much of a run. The cluster has to work during most of them, if more slowly. */
+
+import type { Undo } from "../engine/network.ts";
+import type { Prng } from "../engine/prng.ts";
+import type { FaultInjectorOptions } from "./options.ts";
+import { formatMs } from "./profiles.ts";
+
+export type LastingFault = "slow-disks" | "long-round-trips" | "busy-program" | "long-outage" | "idle-period";
+
+/** The start of a fault. */
+interface Started {
+  readonly detail: string;
+  readonly undo: readonly Undo[];
+}
+
+/** The share of faults that concern all nodes. The others concern some of them. */
+const ALL_NODES_SHARE = 0.5;
+const UNTIL_RECOVERY_SHARE = 0.7;
+const DURATION_MS = { min: 1_000, max: 20_000 };
+/** From a solid-state disk to an overloaded network volume. */
+const FLUSH_MS = [1, 10, 30, 100, 100, 200, 300, 400, 400, 1_000];
+/** A flush takes at least this share of the longest one. */
+const FLUSH_SHARE_MIN = 0.8;
+const ROUND_TRIP_MS = { min: 20, max: 350 };
+const BLOCK_MS_MAX = [100, 400, 1_500];
+const IDLE_MS_MAX = [15_000, 120_000, 3_600_000, 4 * 3_600_000];
+/** Clients work for up to this time after an outage has started, and before it ends. */
+const ACTIVE_MS_MAX = 1_500;
+const OUTAGES = ["nodes-down", "nodes-down", "nodes-isolated", "client-isolated", "site-down"] as const;
+
+export class LastingFaults {
+  readonly #options: FaultInjectorOptions;
+  /** The end of each active fault. There is at most one of a kind. */
+  readonly #active = new Map<LastingFault, Undo>();
+
+  constructor(options: FaultInjectorOptions) {
+    this.#options = options;
+  }
+
+  /** Ends all faults. */
+  stop(): void {
+    for (const end of [...this.#active.values()]) end();
+    this.#options.idle.end();
+  }
+
+  /** Returns a description of what was done, or null if the fault is not possible now. */
+  inject(kind: LastingFault, prng: Prng): string | null {
+    if (this.#active.has(kind)) return null;
+    if (kind === "long-outage" || kind === "idle-period") return this.#injectWithIdlePeriod(kind, prng);
+    const ids = this.#pickNodes(prng);
+    const { detail, undo } =
+      kind === "slow-disks"
+        ? this.#slowDownDisks(ids, prng)
+        : kind === "long-round-trips"
+          ? this.#delayMessages(ids, prng)
+          : this.#blockRepeatedly(ids, prng);
+    const end = this.#register(kind, undo);
+    if (prng.chance(UNTIL_RECOVERY_SHARE)) return `${detail}, until recovery`;
+    const durationMs = prng.between(DURATION_MS.min, DURATION_MS.max);
+    this.#schedule(durationMs, end);
+    return `${detail}, for ${formatMs(durationMs)}`;
+  }
+
+  #register(kind: LastingFault, undo: readonly Undo[]): Undo {
+    const end = (): void => {
+      if (this.#active.get(kind) !== end) return;
+      this.#active.delete(kind);
+      for (const act of undo) act();
+      this.#options.onStep();
+    };
+    this.#active.set(kind, end);
+    return end;
+  }
+
+  #pickNodes(prng: Prng): readonly string[] {
+    const { nodes } = this.#options.cluster.endState;
+    if (prng.chance(ALL_NODES_SHARE)) return nodes;
+    const first = prng.pick(nodes);
+    return nodes.filter((id) => id === first || prng.chance(0.25));
+  }
+
+  #slowDownDisks(ids: readonly string[], prng: Prng): Started {
+    const syncMsMax = prng.pick(FLUSH_MS);
+    const undo = ids.map((id) => this.#options.cluster.disks.slowDown(id, syncMsMax, FLUSH_SHARE_MIN * syncMsMax));
+    return { detail: `${ids.join(" ")}, ${formatMs(syncMsMax)} per flush`, undo };
+  }
+
+  /** The nodes are far from each other, and from all other hosts. */
+  #delayMessages(ids: readonly string[], prng: Prng): Started {
+    const { network, cluster } = this.#options;
+    const roundTripMs = prng.between(ROUND_TRIP_MS.min, ROUND_TRIP_MS.max);
+    const speed = { delayMs: roundTripMs / 2 };
+    const undo = ids.flatMap((a) =>
+      cluster.hosts.flatMap((b) => (a === b ? [] : [network.slowDown(a, b, speed), network.slowDown(b, a, speed)])),
+    );
+    return { detail: `${ids.join(" ")}, ${formatMs(roundTripMs)} to every host and back`, undo };
+  }
+
+  #blockRepeatedly(ids: readonly string[], prng: Prng): Started {
+    const { cluster, idle } = this.#options;
+    const blockMsMax = prng.pick(BLOCK_MS_MAX);
+    let isActive = true;
+    const block = (id: string): void => {
+      if (!isActive) return;
+      const blockMs = prng.between(0, blockMsMax);
+      cluster.getProcess(id)?.pause(blockMs);
+      this.#schedule(blockMs + prng.between(0, 2 * blockMsMax), () => idle.afterPeriod(() => block(id)));
+    };
+    for (const id of ids) block(id);
+    const undo = (): void => {
+      isActive = false;
+    };
+    return { detail: `${ids.join(" ")}, again and again for up to ${formatMs(blockMsMax)}`, undo: [undo] };
+  }
+
+  #injectWithIdlePeriod(kind: "long-outage" | "idle-period", prng: Prng): string | null {
+    const { idle } = this.#options;
+    if (!idle.canStart) return null;
+    const idleMsMax = prng.pick(IDLE_MS_MAX);
+    const duration = `for up to ${formatMs(idleMsMax)}`;
+    if (kind === "idle-period") {
+      idle.start(idleMsMax);
+      return duration;
+    }
+    const { detail, undo } = this.#startOutage(prng);
+    const end = this.#register(kind, undo);
+    this.#schedule(prng.between(0, ACTIVE_MS_MAX), () => {
+      if (this.#active.get(kind) !== end) return;
+      idle.start(idleMsMax);
+      idle.afterPeriod(() => this.#schedule(prng.between(0, ACTIVE_MS_MAX), end));
+    });
+    return `${detail} ${duration}`;
+  }
+
+  #startOutage(prng: Prng): Started {
+    const { cluster, network, workers } = this.#options;
+    const { nodes } = cluster.endState;
+    const first = prng.pick(nodes);
+    const some = nodes.filter((id) => id === first || prng.chance(0.25));
+    const isolate = (side: readonly string[]): Started => {
+      const others = cluster.hosts.filter((host) => !side.includes(host));
+      return { detail: `${side.join(" ")} isolated`, undo: [network.partition(side, others)] };
+    };
+    const switchOff = (ids: readonly string[]): Undo[] =>
+      ids.map((id) => cluster.switchOff(id, cluster.disks.randomCrash(id, prng)));
+    switch (prng.pick(OUTAGES)) {
+      case "nodes-down":
+        return { detail: `${some.join(" ")} down`, undo: switchOff(some) };
+      case "nodes-isolated":
+        return isolate(some);
+      case "client-isolated":
+        return isolate([workers.pickClient(prng) ?? first]);
+      case "site-down": {
+        // Clients that wait for the nodes would use up the budget within minutes.
+        const resume = [...cluster.clients.clients.keys()].map((name) => workers.switchOff(name));
+        return { detail: "all nodes and clients down", undo: [...switchOff(nodes), ...resume] };
+      }
+    }
+  }
+
+  #schedule(delayMs: number, act: () => void): void {
+    this.#options.scheduler.schedule(delayMs, "fault", null, act);
+  }
+}
