@@ -62,8 +62,8 @@ export function checkOptions<Options extends object>(
 }
 
 /**
- * Returns the error of `checkOptions` as a rejected promise, or null if the options are valid or left out. For functions
- * that pass a promise on: `async` would add a promise to each call.
+ * Returns the error of `checkOptions` as a rejected promise, or null if the options are valid or left out. For
+ * functions that pass a promise on: `async` would add a promise to each call.
  */
 export function rejectInvalid<Options>(
   owner: string,

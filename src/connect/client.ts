@@ -3,26 +3,20 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { Actors } from "../actors/client.ts";
-import { ACTOR_OPTIONS, type Actor, type ActorClient, type AnyActor } from "../actors/definition.ts";
+import type { Actor, ActorClient } from "../actors/definition.ts";
 import { type ActorsStatus, actorsStatus } from "../actors/status.ts";
 import { ClientActor, type ClientEvents } from "../client/client-actor.ts";
 import type { ClusterAdmin } from "../client/cluster-admin.ts";
 import { checkBytes } from "../client/errors.ts";
 import type { LeaderInfo } from "../client/leader-tracker.ts";
 import { describeMachines, type MachineClient, queryMachine } from "../client/machine-client.ts";
-import {
-  CALL_OPTIONS,
-  type CallOptions,
-  type ConnectOptions as ClientOptions,
-  READ_OPTIONS,
-  type ReadOptions,
-} from "../client/options.ts";
+import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../client/options.ts";
 import { PRESENCE_OPTIONS, type Presence, type PresenceOptions } from "../client/presence.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../client/topics.ts";
 import { ConclaveError } from "../errors.ts";
 import { KeyValueClient } from "../key-value/client.ts";
 import type { Machine } from "../machine/typed/definition.ts";
-import { checkOptions, type OptionTypes, rejectInvalid } from "../options.ts";
+import { checkOptions, rejectInvalid } from "../options.ts";
 import type { MachineDescription } from "../protocol/machine-calls.ts";
 import { encodeBytesCall } from "../protocol/target.ts";
 import { actors } from "../recipes/actors/machine.ts";
@@ -41,70 +35,8 @@ import type { QueueOptions } from "../recipes/queue/options.ts";
 import { RATE_LIMIT_OPTIONS, type RateLimit, type RateLimiter, rateLimiter } from "../recipes/rate-limiter/client.ts";
 import { rateLimits } from "../recipes/rate-limiter/machine.ts";
 import type { ClientEnvironment } from "../runtime/environment.ts";
-import { TLS_OPTIONS } from "../security/encryption.ts";
-import type { Grant } from "../security/rights.ts";
 import { BaseClient } from "./base-client.ts";
-
-/**
- * Options of `connect`.
- *
- * @example
- * ```ts
- * import { type ConnectOptions, connect } from "conclave/client";
- *
- * const options: ConnectOptions = { nodes: ["ws://10.0.0.1:7101", "ws://10.0.0.2:7101"], timeoutMs: 10_000 };
- * await using client = await connect(options);
- * ```
- */
-export interface ConnectOptions extends ClientOptions {
-  /** The types of actors that this process runs, see `actor`. Default: none. */
-  readonly actors?: readonly AnyActor[] | undefined;
-  /** The zone of this process. Actors whose type has it as `prefer` run here. */
-  readonly zone?: string | undefined;
-}
-
-export const CONNECT_OPTIONS: OptionTypes<ConnectOptions> = {
-  nodes: "string[]?",
-  directories: "string[]?",
-  ownNode: "string?",
-  key: "string or function?",
-  tls: TLS_OPTIONS,
-  insecure: "boolean?",
-  cluster: "string?",
-  timeoutMs: "number?",
-  keyBytesMax: "number?",
-  valueBytesMax: "number?",
-  messageBytesMax: "number?",
-  callsMax: "number?",
-  environment: "object?",
-  actors: { "[]": ACTOR_OPTIONS },
-  zone: "string?",
-};
-
-/**
- * The options of `client.token`.
- *
- * @example
- * ```ts
- * import type { TokenOptions } from "conclave/client";
- *
- * const forReaders: TokenOptions = { right: "read", expiresInMs: 600_000 };
- * ```
- */
-export interface TokenOptions extends Omit<Grant, "right" | "expiresMs"> {
-  /** Default: `write`. */
-  readonly right?: Grant["right"];
-  /** After this time, the client that uses the token needs a new one. */
-  readonly expiresInMs: number;
-}
-
-const TOKEN_OPTIONS: OptionTypes<TokenOptions> = {
-  expiresInMs: "number",
-  right: ["read", "write", "admin"],
-  id: "string?",
-  subject: "string?",
-  allow: "object?",
-};
+import { type ConnectOptions, TOKEN_OPTIONS, type TokenOptions } from "./options.ts";
 
 /**
  * A connection to a cluster, as returned by `connect`.

@@ -15,7 +15,8 @@ import { createClientEnvironment } from "#environment";
 import { checkOptions } from "../options.ts";
 import type { ClientEnvironment } from "../runtime/environment.ts";
 import { hasSecurityOptions } from "../security/security.ts";
-import { Client, CONNECT_OPTIONS, type ConnectOptions } from "./client.ts";
+import { Client } from "./client.ts";
+import { CONNECT_OPTIONS, type ConnectOptions } from "./options.ts";
 
 export { type Actor, type ActorClient, type ActorContext, type ActorOptions, actor } from "../actors/definition.ts";
 export type { AwakeActorStatus } from "../actors/messages.ts";
@@ -37,7 +38,8 @@ export type { QueueWorker, WorkOptions } from "../recipes/queue/worker.ts";
 export type { RateLimit, RateLimiter, RateLimitResult } from "../recipes/rate-limiter/client.ts";
 export type { TraceContexts } from "../runtime/tracing.ts";
 export type { Grant } from "../security/rights.ts";
-export type { Client, ConnectOptions, TokenOptions } from "./client.ts";
+export type { Client } from "./client.ts";
+export type { ConnectOptions, TokenOptions } from "./options.ts";
 export * from "./shared.ts";
 
 /**
@@ -52,7 +54,7 @@ export * from "./shared.ts";
  * await client.close();
  * ```
  *
- * @throws ConclaveError `INVALID_ARGUMENT` if no address is given, or one can't be read; `KEY_INVALID`
+ * @throws ConclaveError `INVALID_ARGUMENT` if an option is wrong, or no address is given; `KEY_INVALID`
  */
 export async function connect(options: ConnectOptions): Promise<Client> {
   checkOptions("connect", options, CONNECT_OPTIONS);

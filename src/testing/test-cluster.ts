@@ -3,8 +3,8 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { parseConfig } from "../config/index.ts";
-import { CONNECT_OPTIONS } from "../connect/client.ts";
 import { type Client, type ConnectOptions, connect } from "../connect/index.ts";
+import { CONNECT_OPTIONS } from "../connect/options.ts";
 import { startDirectory } from "../directory/index.ts";
 import { type ClusterNode, type JoinOptions, join } from "../embed/index.ts";
 import { JOIN_OPTIONS, warnOfFailures } from "../embed/join.ts";

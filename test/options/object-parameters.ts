@@ -7,8 +7,8 @@ import { PROJECT } from "../package/packed.ts";
 import { withCompiler } from "../package/reference.ts";
 
 /**
- * Returns names such as `Queue.push(options)`, and for each whether its function returns a promise. Starts at the exports
- * of all entry points, and follows members, results and type arguments.
+ * Returns names such as `Queue.push(options)`, and for each whether its function returns a promise. Starts at the
+ * exports of all entry points, and follows members, results and type arguments.
  */
 export function findObjectParameters(): Map<string, boolean> {
   return withCompiler(path.join(PROJECT, "tsconfig.json"), ({ program, checker }) => {
