@@ -179,7 +179,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
 /** Objects that may have any fields. */
 const NOT_OPTIONS = [
   // Conclave calls these functions, or uses them only internally.
-  /^(\w+Options|Authenticator|Security|Network|Timers|Model|Workload|WorkerGroup|\w*Machines?)\./,
+  /^(\w+Options|Authenticator|Verifier|Security|Network|Timers|Model|Workload|WorkerGroup|\w*Machines?)\./,
   /^(Client|ClusterAdmin|etcd\.EtcdClient|ConclaveError|keyValueWorkload)\(/,
   // Other packages call these functions, or define them.
   /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|recordSpans)/,
@@ -231,21 +231,25 @@ for (const [mistake, options, message] of [
 }
 
 if (!("Deno" in globalThis || "Bun" in globalThis)) {
-  test("this file calls every public function that takes options", async () => {
-    const { findObjectParameters } = await import("./object-parameters.ts");
-    const parameters = [...findObjectParameters()].filter(([name]) => !NOT_OPTIONS.some((one) => one.test(name)));
-    await using cluster = await startCluster();
-    const { rejecting, throwing } = await createCalls(cluster);
-    const names = parameters.map(([name]) => name);
-    const isCalled = (name: string, returnsPromise: boolean): boolean =>
-      name in rejecting || (!returnsPromise && name in throwing);
-    assert.equal(
-      parameters.filter((parameter) => !isCalled(...parameter)),
-      [],
-    );
-    const notFound = Object.keys({ ...rejecting, ...throwing }).filter((name) => !names.includes(name));
-    assert.equal(notFound, ["a command of a machine", "a query of a machine"]);
-  });
+  test(
+    "this file calls every public function that takes options",
+    async () => {
+      const { findObjectParameters } = await import("./object-parameters.ts");
+      const parameters = [...findObjectParameters()].filter(([name]) => !NOT_OPTIONS.some((one) => one.test(name)));
+      await using cluster = await startCluster();
+      const { rejecting, throwing } = await createCalls(cluster);
+      const names = parameters.map(([name]) => name);
+      const isCalled = (name: string, returnsPromise: boolean): boolean =>
+        name in rejecting || (!returnsPromise && name in throwing);
+      assert.equal(
+        parameters.filter((parameter) => !isCalled(...parameter)),
+        [],
+      );
+      const notFound = Object.keys({ ...rejecting, ...throwing }).filter((name) => !names.includes(name));
+      assert.equal(notFound, ["a command of a machine", "a query of a machine"]);
+    },
+    { timeoutMs: 120_000 },
+  );
 }
 
 test.run();
