@@ -63,8 +63,8 @@ const UNCERTAIN: readonly number[] = [
 const OUTDATED_TOKEN = /invalid auth token|auth store is old/;
 /** The errors of requests without a token after users were enabled. */
 const NEEDS_TOKEN = /user name is empty|permission denied/;
-/** The member had no leader, and has done nothing. */
-const NO_LEADER = /no leader|proposal dropped/;
+/** The member had no leader, or is still starting, and has done nothing. */
+const NO_LEADER = /no leader|proposal dropped|not leader|not capable|not supported for learner/;
 const CERTIFICATE_WITH_NAME =
   "An etcd cluster with users rejects the certificate of this client, because it has a common name. Use one without, and the option `user`.";
 const RETRY_MS = 50;
@@ -305,32 +305,24 @@ export class Gateway {
 
   /** Decodes the response to a request with this token. @throws AttemptFailure, ConclaveError if it is an error */
   #read<Message>(text: string, token: string | null): Message {
-    let message: {
-      readonly result?: Message;
-      readonly error?: unknown;
-      readonly message?: string;
-      readonly code?: number;
-    };
-    try {
-      message = JSON.parse(text);
-    } catch {
-      if (/^CommonName/.test(text)) throw new ConclaveError("FORBIDDEN", CERTIFICATE_WITH_NAME);
-      throw new AttemptFailure(`The server did not answer like etcd: ${text.slice(0, 100)}`, true);
-    }
+    if (/^CommonName/.test(text)) throw new ConclaveError("FORBIDDEN", CERTIFICATE_WITH_NAME);
+    const message = parseAnswer<Message>(text);
     if (message.result !== undefined) {
       // A stream ends with such a result.
       const { cancel_reason: reason = "" } = message.result as { readonly cancel_reason?: string };
       if (this.#needsNewToken(reason, token)) this.#renewToken(reason);
       return message.result;
     }
-    if (message.error === undefined && message.code === undefined) return message as Message;
+    if (message.header !== undefined || message.token !== undefined) return message as Message;
     // Unary calls and streams have different errors, as have the versions of the gateway.
-    const inner = (typeof message.error === "object" ? message.error : message) as {
+    const inner = ((typeof message.error === "object" && message.error) || message) as {
       readonly code?: number;
       readonly grpc_code?: number;
       readonly message?: string;
     };
-    const reported = { code: inner.grpc_code ?? inner.code ?? Grpc.unknown, message: inner.message ?? "unknown error" };
+    const reported = { code: inner.grpc_code ?? inner.code ?? 0, message: inner.message ?? "unknown error" };
+    // Proxies report their errors as JSON, too: without a code, or with that of HTTP.
+    if (!(reported.code >= Grpc.canceled && reported.code <= Grpc.unauthenticated)) throw notFromEtcd(text);
     if (reported.code === Grpc.unauthenticated || this.#needsNewToken(reported.message, token)) {
       this.#renewToken(reported.message);
     }
@@ -353,6 +345,29 @@ export class Gateway {
     if (this.#current === member) this.#current = (this.#current + 1) % this.#options.urls.length;
   }
 }
+
+interface Answer<Message> {
+  /** A message of a stream. */
+  readonly result?: Message;
+  /** Every other response has a header, or the token of a user. */
+  readonly header?: unknown;
+  readonly token?: unknown;
+  readonly error?: unknown;
+  readonly message?: string;
+  readonly code?: number;
+}
+
+/** @throws AttemptFailure */
+function parseAnswer<Message>(text: string): Answer<Message> {
+  try {
+    return JSON.parse(text) ?? {};
+  } catch {
+    throw notFromEtcd(text);
+  }
+}
+
+const notFromEtcd = (text: string): AttemptFailure =>
+  new AttemptFailure(`The server did not answer like etcd: ${text.slice(0, 100)}`, true);
 
 /** Returns the gRPC code of an error that etcd has reported; null for other errors. */
 const grpcCodeOf = (error: unknown): unknown =>

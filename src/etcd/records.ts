@@ -10,6 +10,7 @@ import { decodeText, encodeText } from "../codec/bytes.ts";
 import { ConclaveError, hasCode } from "../errors.ts";
 import type { Value } from "../key-value/payloads.ts";
 import { compareValues } from "../key-value/value-operations.ts";
+import { isRetryable } from "../recipes/shared/retry.ts";
 import type { EntryPage } from "../recipes/shared/watch-state.ts";
 import type { ClientEnvironment } from "../runtime/environment.ts";
 import { decodeBase64, encodeBase64 } from "../runtime/http.ts";
@@ -207,7 +208,7 @@ export class Records {
             next = Math.max(next, Number(header?.revision ?? 0) + 1);
         }
       } catch (error) {
-        if (error instanceof ConclaveError || signal.aborted) throw error;
+        if ((error instanceof ConclaveError && !isRetryable(error)) || signal.aborted) throw error;
       }
       await sleep(this.#environment, RETRY_MS, signal);
     }

@@ -79,6 +79,31 @@ test("a write is uncertain if another server answers in place of etcd, such as a
     },
   ));
 
+test("an error of a proxy in JSON is neither a result nor final", async () => {
+  const errors = ['{"message":"no upstream"}', '{"code":503}', '{"error":{"code":502}}', '{"error":null}', "null"];
+  const learner = '{"code":9,"message":"etcdserver: rpc not supported for learner"}';
+  for (const error of [...errors, learner]) {
+    const answers = ['{"token":"t"}', error, '{"header":{"revision":"7"},"kvs":[{"key":"aw==","value":"dg=="}]}'];
+    await withServer(
+      () => answers.shift() ?? null,
+      async (client) => assert.is((await client.get("k", { timeoutMs: 20_000 }))?.value, "v", error),
+    );
+  }
+});
+
+test("a watch continues after etcd was too busy to accept it", () => {
+  const event = '{"result":{"events":[{"kv":{"key":"aw==","value":"dg==","mod_revision":"2"}}]}}';
+  const answers = ['{"token":"t"}', '{"error":{"grpc_code":8,"message":"etcdserver: too many requests"}}', event];
+  return withServer(
+    () => answers.shift() ?? null,
+    async (client) => {
+      const changes = client.watch("k", { fromRevision: 1 });
+      assert.is((await changes.next()).value?.revision, 2);
+      await changes.return?.();
+    },
+  );
+});
+
 test("a client gets a new token when etcd no longer accepts the old one", () => {
   let tokens = 0;
   const answer = ({ path, token }: Received): string => {
