@@ -49,6 +49,7 @@ export const ERROR_CODES = {
   FORBIDDEN: "The sender is not the node it claims to be, or does not have the required right. Nothing was changed.",
   NAME_TAKEN: "Another node with this name is already a member, with its own data.",
   STALE_CLAIM: "A claim to lead was rejected: there is a newer term, or another leader in this term.",
+  // If `details.isFinal` of one of these three is false, the same client may be accepted later.
   KEY_REQUIRED:
     "The cluster requires a key: set CONCLAVE_KEY, or the option `key`. `conclave key --client` creates one.",
   WRONG_KEY: "The key belongs to another cluster, or the other process could not prove that it has the cluster's key.",

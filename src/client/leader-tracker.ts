@@ -4,16 +4,21 @@
  */
 
 import { type ActorContext, type ActorRef, normalUrl, type Peer } from "../actor/index.ts";
-import { ConclaveError } from "../errors.ts";
+import type { ConclaveError } from "../errors.ts";
 import type { Closing } from "../link/index.ts";
 import { DIRECTORY_ACTOR, directoryProtocol } from "../protocol/directory.ts";
 import { type LeaderView, NO_LEADER } from "../protocol/leader.ts";
 import type { NodeMessage } from "../protocol/node.ts";
 import { NODE_ACTOR, type NodeAnswer, nodeProtocol } from "../protocol/node.ts";
 import type { ClientEnvironment, Timer } from "../runtime/environment.ts";
-import { isRejectionCode, REJECTION_CODES, type RejectionCode } from "../security/security.ts";
 import { timeoutError } from "./errors.ts";
+
+
 import type { KnownCluster } from "./known-cluster.ts";
+
+
+import { noLeaderError } from "./no-leader.ts";
+
 
 export type NodeRef = ActorRef<NodeMessage, NodeAnswer>;
 
@@ -99,8 +104,6 @@ const IDLE_CONNECT_MS_MAX = 10_000;
 const HANG_MS = 2_000;
 /** The most nodes that are remembered. */
 const NODES_MAX = 128;
-/** The most addresses that an error lists. */
-const LISTED_MAX = 10;
 
 export class LeaderTracker {
   readonly #options: LeaderTrackerOptions;
@@ -134,6 +137,7 @@ export class LeaderTracker {
   /** A call is open for longer than `HANG_MS`. */
   #isHanging = false;
   #hadLeader = false;
+  #hadLink = false;
   /** The number of searches since there was a leader. */
   #searches = 0;
   /** The leader of this view failed to act as one. Other nodes are asked before it is tried again. */
@@ -230,6 +234,7 @@ export class LeaderTracker {
     if (!isDirectory && !this.#keptLinks.has(url)) return;
     if (url === this.#ownNode) this.#options.knownCluster.remember(peer);
     this.#linked.set(url, peer);
+    this.#hadLink = true;
     this.#failures.delete(url);
     if (isDirectory) this.#subscribeToDirectory(url);
     else this.#subscribeToNode(url, peer);
@@ -259,29 +264,10 @@ export class LeaderTracker {
   /** The error of a call that has timed out. If there is no leader, it says why no address has led to one. */
   timeoutError(timeoutMs: number): ConclaveError {
     if (this.#leader !== null) return timeoutError(timeoutMs);
-    const attempts = [...new Set([...this.#directories, ...this.#nodes.keys()])].map((url): LinkFailure => {
-      const reason = this.#linked.has(url)
-        ? "it knows no leader"
-        : (this.#failures.get(url)?.reason ?? "it has not answered");
-      return { url, reason };
-    });
-    const listed = attempts.slice(0, LISTED_MAX).map(({ url, reason }) => `${url}: ${reason}`);
-    if (attempts.length > LISTED_MAX) listed.push(`and ${attempts.length - LISTED_MAX} more`);
-    const remedy = attempts.some(({ url }) => this.#linked.has(url))
-      ? "A leader needs a majority of the nodes, and the first start all of them: start those that do not run."
-      : "Check these URLs, and that the nodes run.";
-    const message = `No leader was found within ${timeoutMs} ms. Tried ${listed.join("; ")}. ${remedy}`;
-    return new ConclaveError(this.#keyError() ?? "NO_LEADER", message, { details: { attempts } });
-  }
-
-  /** The error code if all connections have failed for the same reason, and that is the client's key. */
-  #keyError(): RejectionCode | undefined {
-    const codes = new Set([...this.#failures.values()].map(({ code }) => code));
-    return codes.size === 1 && this.#linked.size === 0
-      ? Object.keys(REJECTION_CODES)
-          .filter(isRejectionCode)
-          .find((name) => codes.has(REJECTION_CODES[name]))
-      : undefined;
+    const urls = [...new Set([...this.#directories, ...this.#nodes.keys()])];
+    const attempts = urls.map((url) => ({ url, isLinked: this.#linked.has(url), failure: this.#failures.get(url) }));
+    const canChange = this.#options.environment.security?.authenticator.canChange === true;
+    return noLeaderError(timeoutMs, attempts, { wasAccepted: this.#hadLink, canChange });
   }
 
   /** Handles a report of the leader, from a directory or a node. */

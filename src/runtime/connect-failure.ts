@@ -2,39 +2,51 @@
 
 import { REJECTION_CODES } from "../security/security.ts";
 
-/** Matches errors of a TLS client whose server uses plain text. */
-export const IS_PLAIN_TEXT = /wrong.version.number|ECONNRESET|socket hang up|HPE_/i;
+/** Matches errors of a TLS client whose server has answered in plain text. */
+const IS_PLAIN_TEXT = /wrong.version.number|HPE_/i;
+/** Matches errors of a client whose connection was closed: by a proxy without a server, or by a server without TLS. */
+const IS_RESET = /ECONNRESET|socket hang up/i;
 /** Matches errors of a TLS client that does not trust the certificate. */
-export const IS_UNTRUSTED = /SELF_SIGNED|UNABLE_TO|ALTNAME/;
+const IS_UNTRUSTED = /SELF_SIGNED|UNABLE_TO|ALTNAME/;
+
+export const mayBePlainText = (error: Error): boolean => [IS_PLAIN_TEXT, IS_RESET].some((is) => is.test(textOf(error)));
+export const isUntrusted = (error: Error): boolean => IS_UNTRUSTED.test(textOf(error));
 
 interface ConnectFailure {
-  /** One of `REJECTION_CODES`, if the keys of the two sides are the reason. */
+  /** One of `REJECTION_CODES`, only if the server itself has shown that the keys of the two sides differ. */
   readonly closeCode?: number;
   readonly reason: string;
 }
 
-/**
- * @param error the event of `ws` that failed a connection to the URL
- * @param hasKey the client has a key, so it expects the TLS of a node
- */
-export function connectFailure(error: Error, url: string, hasKey: boolean): ConnectFailure {
+export interface FailedAttempt {
+  readonly url: string;
+  /** The client has a key, so it expects the TLS of a node. */
+  readonly expectsNode: boolean;
+  /** The client has tried another kind of encryption first. */
+  readonly isFallback: boolean;
+}
+
+/** @param error the event of `ws` that failed a connection */
+export function connectFailure(error: Error, { url, expectsNode, isFallback }: FailedAttempt): ConnectFailure {
   const text = textOf(error);
   if (/Unexpected server response: 426/.test(text)) {
-    const reason = "it requires the key of the cluster. Set CONCLAVE_KEY, or the option `key`";
+    if (isFallback) return { reason: "it requires TLS, and the connection with TLS was closed" };
+    const reason = "it requires TLS and a key. Set CONCLAVE_KEY, or the option `key`; with a token, write wss://";
     return { closeCode: REJECTION_CODES.KEY_REQUIRED, reason };
   }
-  if (hasKey && IS_PLAIN_TEXT.test(text)) {
-    const reason =
-      "it does not use TLS. Start it with the key of the cluster. If it shares an HTTP server, use HTTPS, or `insecure` on both sides";
-    return { closeCode: REJECTION_CODES.WRONG_KEY, reason };
-  }
-  if (hasKey && IS_UNTRUSTED.test(text)) {
+  if (expectsNode && isUntrusted(error)) {
     return { closeCode: REJECTION_CODES.WRONG_KEY, reason: "it has the key of another cluster" };
   }
+  // A proxy answers in plain text, too, while its server is away.
+  if (expectsNode && IS_PLAIN_TEXT.test(text)) return { reason: NO_TLS };
   return { reason: reasonOf(error, url) };
 }
 
-export const textOf = (error: Error): string => `${"code" in error ? error.code : ""} ${error.message}`;
+const NO_TLS =
+  "it does not use TLS. Start it with the key of the cluster. If it shares an HTTP server, use HTTPS, or `insecure` on " +
+  "both sides";
+
+const textOf = (error: Error): string => `${"code" in error ? error.code : ""} ${error.message}`;
 
 function reasonOf(error: Error, url: string): string {
   const isSecure = url.startsWith("wss:");
@@ -43,6 +55,9 @@ function reasonOf(error: Error, url: string): string {
   const message = error.message.trim() || code;
   const status = /^Unexpected server response: (\d+)/.exec(message)?.[1];
   if (status === "503") return "the server is stopping or has too many connections (HTTP status 503)";
+  if (status === "502" || status === "504") return `a proxy can't reach the server (HTTP status ${status})`;
+  if (status === "403")
+    return "the server rejects this host (HTTP status 403). A node without a key only accepts its own";
   if (status !== undefined) return `no WebSocket is served there (HTTP status ${status}). Check the port and the path`;
   if (isSecure && /wrong.version.number/i.test(message)) return "the server does not use TLS. Write ws:// for wss://";
   if (!isSecure && /^(ECONNRESET|HPE_)/.test(code)) {
@@ -54,6 +69,8 @@ function reasonOf(error: Error, url: string): string {
   switch (code) {
     case "ECONNREFUSED":
       return "nothing listens there (ECONNREFUSED)";
+    case "ECONNRESET":
+      return "the server, or a proxy before it, closed the connection (ECONNRESET)";
     case "ENOTFOUND":
     case "EAI_AGAIN":
       return `the host name has no address (${code})`;

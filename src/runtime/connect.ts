@@ -6,7 +6,7 @@ import { LOOPBACK } from "../security/admission.ts";
 import { CERTIFICATE_NAME, type Encryption } from "../security/encryption.ts";
 import type { Security } from "../security/security.ts";
 import { TokenAuthenticator } from "../security/token-authenticator.ts";
-import { connectFailure, IS_PLAIN_TEXT, IS_UNTRUSTED, textOf } from "./connect-failure.ts";
+import { connectFailure, isUntrusted, mayBePlainText } from "./connect-failure.ts";
 import type { Socket, SocketHandlers, SocketOptions } from "./environment.ts";
 import { attach, SOCKET_OPTIONS, wrap } from "./web-socket.ts";
 
@@ -44,7 +44,7 @@ function protectionsOf(url: string, security: Partial<Security>): readonly Prote
 
 /** Whether this kind of encryption may succeed after another one has failed with the error. */
 const canHelp = (protection: Protection, error: Error): boolean =>
-  (protection === "none" ? IS_PLAIN_TEXT : IS_UNTRUSTED).test(textOf(error));
+  protection === "none" ? mayBePlainText(error) : isUntrusted(error);
 
 export function connect(url: string, options: SocketOptions, handlers: SocketHandlers): Socket {
   const { security, messageBytesMax } = options;
@@ -53,7 +53,7 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
   let certificate: string | undefined;
   let current: Socket;
 
-  const open = (protection: Protection): void => {
+  const open = (protection: Protection, isFallback: boolean): void => {
     const tls = protection === "none" ? {} : tlsOptions(protection, encryption, (seen) => (certificate = seen));
     const address = protection === "none" ? url : url.replace(/^ws:/, "wss:");
     const mask = needsNoMask(address) ? { generateMask: leaveMaskAtZero } : {};
@@ -66,15 +66,19 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
     let rejectionCode: number | undefined;
     const explain = (error: Error): string => {
       if (hasOpened) return error.message;
-      const { closeCode, reason } = connectFailure(error, address, protection === "cluster");
+      const attempt = { url: address, expectsNode: protection === "cluster", isFallback };
+      const { closeCode, reason } = connectFailure(error, attempt);
       rejectionCode = closeCode;
       return reason;
     };
     const onClose = (code: number, reason: string): void => {
       const next = left.shift();
       if (hasOpened || next === undefined || failure === undefined || !canHelp(next, failure)) {
+        // The key of the cluster may have been replaced since the last token was fetched.
+        const authenticator = failure !== undefined && isUntrusted(failure) ? security?.authenticator : undefined;
+        if (authenticator instanceof TokenAuthenticator) authenticator.refresh();
         handlers.onClose(rejectionCode ?? code, reason);
-      } else open(next);
+      } else open(next, true);
     };
     attach(socket, { ...handlers, onClose }, explain);
     socket.once("open", () => {
@@ -83,7 +87,7 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
     });
     current = wrap(socket);
   };
-  open(left.shift() ?? "none");
+  open(left.shift() ?? "none", false);
 
   return {
     send: (message) => current.send(message),

@@ -19,7 +19,8 @@ const RETRYABLE = [
 ] as const;
 
 /** Returns true if the cluster did not answer, or may accept the same call later. */
-export const isRetryable = (error: unknown): boolean => hasCode(error, ...RETRYABLE);
+export const isRetryable = (error: unknown): boolean =>
+  hasCode(error, ...RETRYABLE) || (error instanceof ConclaveError && error.details["isFinal"] === false);
 
 export const waitForRetry = ({ clock }: Pick<ClientEnvironment, "clock">): Promise<void> =>
   new Promise((resolve) => void clock.setTimer(RETRY_MS, resolve));

@@ -1,0 +1,55 @@
+/** Explains why a client has found no leader, and decides whether its key is the reason. */
+
+import { ConclaveError } from "../errors.ts";
+import type { Closing } from "../link/index.ts";
+import { warnOnce } from "../runtime/warning.ts";
+import { isRejectionCode, REJECTION_CODES, type RejectionCode } from "../security/security.ts";
+
+/** The state of a directory or node that the client knows. */
+export interface Attempt {
+  readonly url: string;
+  readonly isLinked: boolean;
+  /** The end of the last attempt to connect, if that has failed. */
+  readonly failure: Closing | undefined;
+}
+
+export interface KeyState {
+  /** The cluster has accepted this client before. */
+  readonly wasAccepted: boolean;
+  /** The client fetches a token for each connection. */
+  readonly canChange: boolean;
+}
+
+/** The most addresses that an error lists. */
+const LISTED_MAX = 10;
+
+/** Returns `NO_LEADER`, or the error with which all addresses have rejected the key. */
+export function noLeaderError(timeoutMs: number, all: readonly Attempt[], key: KeyState): ConclaveError {
+  const attempts = all.map(({ url, isLinked, failure }) => ({
+    url,
+    reason: isLinked ? "it knows no leader" : (failure?.reason ?? "it has not answered"),
+  }));
+  const listed = attempts.slice(0, LISTED_MAX).map(({ url, reason }) => `${url}: ${reason}`);
+  if (attempts.length > LISTED_MAX) listed.push(`and ${attempts.length - LISTED_MAX} more`);
+  const tried = `Tried ${listed.join("; ")}.`;
+  const code = findRejection(all);
+  if (code === undefined) {
+    const remedy = all.some(({ isLinked }) => isLinked)
+      ? "A leader needs a majority of the nodes, and the first start all of them: start those that do not run."
+      : "Check these URLs, and that the nodes run.";
+    const message = `No leader was found within ${timeoutMs} ms. ${tried} ${remedy}`;
+    return new ConclaveError("NO_LEADER", message, { details: { attempts } });
+  }
+  // Only the cluster itself can report that a key has expired. Any process at its addresses can report a wrong one, such
+  // as a node that was started with the wrong key by mistake.
+  const isFinal = !key.canChange && (code === "KEY_EXPIRED" || !key.wasAccepted);
+  const message = `No address has accepted this client. ${tried} Check these URLs, and CONCLAVE_KEY or the option \`key\`.`;
+  // Workers and watches retry, so no caller may see the error.
+  if (!isFinal) warnOnce(`${message} The client keeps trying.`);
+  return new ConclaveError(code, message, { details: { attempts, isFinal } });
+}
+
+const findRejection = (all: readonly Attempt[]): RejectionCode | undefined =>
+  Object.keys(REJECTION_CODES)
+    .filter(isRejectionCode)
+    .find((code) => all.every(({ isLinked, failure }) => !isLinked && failure?.code === REJECTION_CODES[code]));
