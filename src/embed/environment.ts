@@ -1,10 +1,10 @@
 /** The environment of a node that `join` starts, with the keys and certificates that its options name. */
 
 import type { Server } from "node:http";
-import { Server as TlsServer } from "node:tls";
 import type { Config } from "../config/index.ts";
 import { ConclaveError } from "../errors.ts";
 import type { Environment } from "../runtime/environment.ts";
+import { usesTls } from "../runtime/exposure.ts";
 import { realEnvironment } from "../runtime/real-environment.ts";
 import { createSecurity, type SecurityOptions } from "../security/create-security.ts";
 import { hasSecurityOptions } from "../security/security.ts";
@@ -23,7 +23,7 @@ export function environmentOf(options: EnvironmentOptions, config: Config): Envi
   if (tls !== undefined && security?.deriveKey === undefined && !tls.requestCertificates && !options.insecure) {
     throw new ConclaveError("KEY_REQUIRED", TLS_WITHOUT_KEY);
   }
-  if (proxies.length > 0 && (server === undefined || server instanceof TlsServer)) {
+  if (proxies.length > 0 && (server === undefined || usesTls(server))) {
     throw new ConclaveError("INVALID_ARGUMENT", UNUSED_PROXIES);
   }
   const hasOwnPort = server === undefined || config.directories.some(({ node }) => node === id);

@@ -1,7 +1,9 @@
 /** Tells from where a connection comes, and checks when a process starts that it can accept those that it will get. */
 
-import type { IncomingMessage } from "node:http";
-import { TLSSocket } from "node:tls";
+import type { IncomingMessage, Server } from "node:http";
+import { Server as HttpsServer } from "node:https";
+import type { Socket } from "node:net";
+import { TLSSocket, Server as TlsServer } from "node:tls";
 import { ConclaveError } from "../errors.ts";
 import { type Channel, isLocalOnly, LOOPBACK, normalAddress } from "../security/admission.ts";
 import type { Security } from "../security/security.ts";
@@ -22,9 +24,18 @@ export function channelOf({ socket, headers }: IncomingMessage): Channel {
     address,
     isLoopback: address !== null && LOOPBACK.test(address),
     isForwarded: FORWARDING_HEADERS.some((name) => name in headers),
-    tls: !(socket instanceof TLSSocket) ? "none" : socket.authorized ? "mutual" : "server",
+    tls: tlsOf(socket),
   };
 }
+
+/** On Bun, the sockets of an HTTPS server are no `TLSSocket`. On Deno, one without a certificate can be `authorized`. */
+function tlsOf(socket: Socket): Channel["tls"] {
+  if (!("encrypted" in socket && socket.encrypted === true)) return "none";
+  return socket instanceof TLSSocket && socket.authorized && socket.getPeerCertificate()?.raw ? "mutual" : "server";
+}
+
+/** On Bun, an HTTPS server is no `tls.Server`. */
+export const usesTls = (server: Server): boolean => server instanceof TlsServer || server instanceof HttpsServer;
 
 /**
  * Returns why a process would reject the connections that reach a server, or null. This only helps the operator: `admit`

@@ -5,13 +5,13 @@ import { X509Certificate } from "node:crypto";
 import { createServer, type Server } from "node:http";
 import type { AddressInfo, Server as NetServer, Socket as NetSocket } from "node:net";
 import type { Duplex } from "node:stream";
-import { TLSSocket, Server as TlsServer } from "node:tls";
+import { TLSSocket } from "node:tls";
 import { type WebSocket, WebSocketServer } from "ws";
 import { ConclaveError } from "../errors.ts";
 import { admit } from "../security/admission.ts";
 import { connect } from "./connect.ts";
 import type { AcceptedSocket, Listener, ListenOptions, Network, SocketHandlers } from "./environment.ts";
-import { channelOf, findExposure } from "./exposure.ts";
+import { channelOf, findExposure, usesTls } from "./exposure.ts";
 import { guardPages, REJECTION_STATUS } from "./pages.ts";
 import { Router, shareServer, type UpgradeListener } from "./router.ts";
 import { Strangers } from "./strangers.ts";
@@ -199,7 +199,7 @@ export function networkOn(http: Server, path: string, onClose = async (): Promis
       const findProblem = (): ConclaveError | null => {
         const address = http.address();
         const host = typeof address === "string" ? address : (address?.address ?? options.host);
-        return findExposure(host, http instanceof TlsServer, options.security);
+        return findExposure(host, usesTls(http), options.security);
       };
       const exposure = findProblem();
       if (exposure !== null) throw exposure;

@@ -76,6 +76,14 @@ else {
     const tls = { ...createAuthority("mutual")("a"), requestCertificates: true };
     for (const keys of [[], [KEY, "none"]]) assert.is(await admitted({ keys, tls }), "mutual*");
     assert.is(await admitted({ keys: [KEY], tls }), "mutual");
+    const [port = 0] = await freePorts(1);
+    const url = `wss://127.0.0.1:${port}`;
+    await using _node = await join({ id: "a", peers: { a: url }, dataDir: path.join(folder, "mutual"), tls });
+    await using stranger = await connect({ nodes: [url], tls: { ca: tls.ca ?? "" } });
+    const failed = new Promise((resolve) => stranger.on("link-failed", () => resolve("rejected")));
+    assert.is(await Promise.race([failed, stranger.get("a", { timeoutMs: 20_000 })]), "rejected");
+    await using client = await connect({ nodes: [url], tls: { ...tls, requestCertificates: false } });
+    assert.is(await client.get("a", { timeoutMs: 20_000 }), null);
   });
 }
 

@@ -220,9 +220,7 @@ const PERMISSION = "a program that may not read CONCLAVE_KEY does not run as if 
 if (runtime !== "deno") test.skip(PERMISSION, "only Deno has this permission");
 else {
   test(PERMISSION, () => {
-    const source = JSON.stringify(sourceOf("security/create-security.ts"));
-    const input = `import { createSecurity } from ${source}; createSecurity({ keys: [] }); createSecurity({});`;
-    const args = ["run", "--allow-all", "--deny-env=CONCLAVE_KEY", fileWith("program.ts", input)];
+    const args = ["run", "--allow-all", "--deny-env=CONCLAVE_KEY", sourceOf("cli/main.ts"), "key", "--read"];
     assert.match(spawnSync(process.execPath, args, { encoding: "utf8" }).stderr, /Run it with --allow-env=/);
   });
 }
