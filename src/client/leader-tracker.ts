@@ -13,12 +13,9 @@ import { NODE_ACTOR, type NodeAnswer, nodeProtocol } from "../protocol/node.ts";
 import type { ClientEnvironment, Timer } from "../runtime/environment.ts";
 import { timeoutError } from "./errors.ts";
 
-
 import type { KnownCluster } from "./known-cluster.ts";
 
-
 import { noLeaderError } from "./no-leader.ts";
-
 
 export type NodeRef = ActorRef<NodeMessage, NodeAnswer>;
 
