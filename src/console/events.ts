@@ -253,6 +253,10 @@ function describe(event: ProcessEvent): LogMessage {
       return error("disk full: rejecting writes until there is space");
     case "disk-has-space":
       return info("disk has space again, accepting writes");
+    case "too-many-open-files":
+      return error("too many open files: waiting for a free descriptor; raise the limit of the process (ulimit -n)");
+    case "can-open-files":
+      return info("files can be opened again");
     case "stalled": {
       const count = event.count === 1 ? "" : `, the longest of ${event.count} times`;
       return warn(`event loop blocked for ${event.lagMs} ms${count}`);

@@ -86,6 +86,9 @@ export type NodeProcessEvent =
   /** Nothing is written until there is space again. Acknowledged writes are safe. */
   | { readonly type: "disk-full" }
   | { readonly type: "disk-has-space" }
+  /** The process has no free file descriptor. Writes that need a new file wait until `can-open-files`. */
+  | { readonly type: "too-many-open-files" }
+  | { readonly type: "can-open-files" }
   /** The event loop was blocked `count` times since the last event, for at most `lagMs`. */
   | { readonly type: "stalled"; readonly lagMs: number; readonly count: number }
   | { readonly type: "invalid-message"; readonly from: string; readonly reason: string }

@@ -17,6 +17,7 @@ import {
   SnapshotStore,
   toDiskError,
   Wal,
+  waitForDescriptors,
 } from "../storage/index.ts";
 import { getPage } from "../ui/page.ts";
 import { APPEND_HEADROOM_BYTES } from "./admission.ts";
@@ -86,9 +87,16 @@ const STARTING = { code: CloseCode.goingAway, reason: "the node is starting" };
  */
 export async function startNode(given: NodeOptions): Promise<RunningNode> {
   checkNodeOptions(given);
-  const options = { ...given, onEvent: harmless(given.onEvent) };
+  const onEvent = harmless(given.onEvent);
+  let isRunning = false;
+  const disk = waitForDescriptors(given.environment.disk, {
+    clock: given.environment.clock,
+    canWait: () => isRunning,
+    onWaiting: (isWaiting) => onEvent({ type: isWaiting ? "too-many-open-files" : "can-open-files" }),
+  });
+  const options = { ...given, environment: { ...given.environment, disk }, onEvent };
   const { environment, dataDir: folder, cluster, id, forceNewCluster: confirmation } = options;
-  const { disk, random } = environment;
+  const { random } = environment;
   const lock = await lockFolder(disk, folder);
   try {
     if (confirmation !== undefined) await checkForceNewCluster(disk, folder, id, confirmation);
@@ -126,11 +134,13 @@ export async function startNode(given: NodeOptions): Promise<RunningNode> {
       running = await openLog(options, identity, joinExisting);
     };
     let running = await openLog(options, identity, joinExisting);
+    isRunning = true;
     return {
       status: () => running.status(),
       transferLeadership: () => running.transferLeadership(),
       close: async () => {
         isClosed = true;
+        isRunning = false;
         try {
           await restart;
           await running.close();

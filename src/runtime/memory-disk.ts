@@ -117,6 +117,7 @@ class Content {
 }
 
 const EMPTY = new Uint8Array(0);
+const NEED_DESCRIPTOR: readonly DiskOperation[] = ["list", "create", "open", "syncFolder"];
 
 interface Inode {
   /** As a reader sees it. */
@@ -203,6 +204,8 @@ export class MemoryDisk implements Disk {
   delay: (operation: DiskOperation) => Promise<void> | null = () => null;
   /** By how many bytes the files may grow before the disk is full. */
   freeBytes = Number.POSITIVE_INFINITY;
+  /** While this is false, operations that need a file descriptor fail with EMFILE. */
+  hasFreeDescriptors = true;
   readonly #folders = new Set<string>();
   readonly #names = new Map<string, Inode>();
   readonly #durableNames = new Map<string, Inode>();
@@ -414,6 +417,7 @@ export class MemoryDisk implements Disk {
     gate?.reached();
     await gate?.open;
     await this.delay(operation);
+    if (!this.hasFreeDescriptors && NEED_DESCRIPTOR.includes(operation)) throw systemError("EMFILE", path);
     // These two may have an effect before they fail. They call `#fault` themselves.
     if (operation === "write" || operation === "sync") return;
     const fault = this.#fault(operation);

@@ -9,6 +9,9 @@ const hasSystemCode = (error: unknown, codes: readonly string[]): boolean =>
 /** The disk is full, or the user's quota is used up. */
 export const isNoSpaceError = (error: unknown): boolean => hasSystemCode(error, ["ENOSPC", "EDQUOT"]);
 
+/** The process or the system has too many open files. */
+export const isNoDescriptorError = (error: unknown): boolean => hasSystemCode(error, ["EMFILE", "ENFILE"]);
+
 export const isNotFoundError = (error: unknown): boolean => hasSystemCode(error, ["ENOENT"]);
 
 export const diskFailed = (what: string, cause: unknown): ConclaveError =>

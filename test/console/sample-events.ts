@@ -110,6 +110,8 @@ const SAMPLES: Samples = {
   removed: { type: "removed" },
   "disk-full": { type: "disk-full" },
   "disk-has-space": { type: "disk-has-space" },
+  "too-many-open-files": { type: "too-many-open-files" },
+  "can-open-files": { type: "can-open-files" },
   registered: { type: "registered", directory: "ws://127.0.0.1:7000" },
   "rejected-by-directory": {
     type: "rejected-by-directory",

@@ -1,0 +1,52 @@
+/**
+ * Waits while the process or the system has no free file descriptors, for example during a burst of connections. The
+ * operation that needs one has had no effect, so it can be repeated.
+ */
+
+import type { Clock, Disk } from "../runtime/environment.ts";
+import { isNoDescriptorError } from "./files.ts";
+
+const RETRY_MS = 100;
+
+export interface DescriptorOptions {
+  readonly clock: Pick<Clock, "setTimer">;
+  /** While this returns false, operations fail instead of waiting. */
+  canWait(): boolean;
+  /** Called when the first operation starts to wait, and when the last one no longer does. */
+  onWaiting(isWaiting: boolean): void;
+}
+
+/** Returns a disk whose operations wait for a free file descriptor. */
+export function waitForDescriptors(disk: Disk, { clock, canWait, onWaiting }: DescriptorOptions): Disk {
+  let waiting = 0;
+  const isPassing = (error: unknown): boolean => isNoDescriptorError(error) && canWait();
+
+  async function retry<T>(operation: () => Promise<T>): Promise<T> {
+    if (waiting++ === 0) onWaiting(true);
+    try {
+      for (;;) {
+        await new Promise<void>((resolve) => void clock.setTimer(RETRY_MS, resolve));
+        try {
+          return await operation();
+        } catch (error) {
+          if (!isPassing(error)) throw error;
+        }
+      }
+    } finally {
+      if (--waiting === 0 && canWait()) onWaiting(false);
+    }
+  }
+
+  const run = <T>(operation: () => Promise<T>): Promise<T> =>
+    operation().catch((error: unknown) => (isPassing(error) ? retry(operation) : Promise.reject(error)));
+
+  return {
+    makeFolder: (path) => disk.makeFolder(path),
+    list: (path) => run(() => disk.list(path)),
+    open: (path, mode) => run(() => disk.open(path, mode)),
+    rename: (from, to) => disk.rename(from, to),
+    remove: (path) => disk.remove(path),
+    syncFolder: (path) => run(() => disk.syncFolder(path)),
+    lock: (path) => disk.lock(path),
+  };
+}
