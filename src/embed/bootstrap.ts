@@ -32,5 +32,5 @@ export async function bootstrap(options: Omit<JoinOptions, "joinUrls">): Promise
   }
   const { id, environment = realEnvironment } = options;
   const { cluster, nodes } = await configOf(options);
-  await bootstrapNode({ environment, cluster, id, members: nodes, dataDir: path.join(options.dataDir, id) });
+  await bootstrapNode({ environment, cluster, id, members: nodes, dataDir: path.resolve(options.dataDir, id) });
 }

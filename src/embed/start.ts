@@ -31,7 +31,7 @@ export interface ConfiguredNode extends RunningNode {
 export async function startConfiguredNode(options: ConfiguredNodeOptions): Promise<ConfiguredNode> {
   const { config, id, environment, forceNewCluster } = options;
   const { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs } = config;
-  const dataDir = path.join(options.dataDir, id);
+  const dataDir = path.resolve(options.dataDir, id); // The program may change its working directory later.
   const { disk } = environment;
   const { url, joinUrls } = await resolveAddress({ ...options, disk, dataDir, members: config.nodes });
   const configuredHost = options.url === undefined ? config.nodes.find((node) => node.id === id)?.host : undefined;

@@ -8,7 +8,7 @@ import { createClusterId } from "../protocol/cluster-id.ts";
 import { NODE_ACTOR, type NodeStatus, nodeProtocol } from "../protocol/node.ts";
 import { TOPICS_ACTOR, topicsProtocol } from "../protocol/topics.ts";
 import { createRaft, type RaftConfig } from "../raft/index.ts";
-import type { Clock, Disk, FolderLock } from "../runtime/environment.ts";
+import type { Clock, Disk, FolderLock, Timer } from "../runtime/environment.ts";
 import {
   IdentityFile,
   type InitialMember,
@@ -18,6 +18,7 @@ import {
   toDiskError,
   Wal,
   waitForDescriptors,
+  watchForMissingFiles,
 } from "../storage/index.ts";
 import { getPage } from "../ui/page.ts";
 import { APPEND_HEADROOM_BYTES } from "./admission.ts";
@@ -262,10 +263,12 @@ async function startActor(
   });
 
   let hasFailed = false;
+  let fileWatch: Timer | null = null;
   /** @param recorded the program learns of the error after this, because it may end the process */
   const onFatal = (error: ConclaveError, recorded?: Promise<void>): void => {
     if (hasFailed) return;
     hasFailed = true;
+    fileWatch?.cancel();
     holder.node?.stop(error);
     holder.topics?.updateRole();
     const report = (): void => options.onFatal(error);
@@ -355,11 +358,14 @@ async function startActor(
     return holder.topics.behaviour;
   });
   node.start();
+  const getFiles = (): string[] => [identity, wal, store].flatMap(({ files }) => files);
+  fileWatch = watchForMissingFiles(environment, options.dataDir, getFiles, onFatal);
   const leave = (): Promise<void> => transferLeadership(node, clock, options.timing.electionTimeoutMaxMs);
   return {
     status: () => node.status(),
     transferLeadership: leave,
     close: async () => {
+      fileWatch?.cancel();
       await leave();
       node.stop();
       holder.topics?.stop();

@@ -85,10 +85,17 @@ const FLAGS: Readonly<Record<OpenMode, string>> = { existing: "r+", create: "wx+
 /** Logs and snapshots hold everything that the cluster stores: only their owner may read them. */
 const FILE_MODE = 0o600;
 const FOLDER_MODE = 0o700;
+/** Inode numbers can exceed the safe integers. */
+const EXACT = { bigint: true } as const;
 
 async function open(file: string, mode: OpenMode): Promise<DiskFile> {
   const handle = await fsp.open(file, FLAGS[mode], FILE_MODE);
   let unflushedBytes = 0;
+  let inode: bigint | undefined;
+  const checkSameFile = ({ ino }: fs.BigIntStats): void => {
+    inode ??= fs.fstatSync(handle.fd, EXACT).ino;
+    if (ino !== inode) throw Object.assign(new Error(`ENOENT: ${file} is another file now`), { code: "ENOENT" });
+  };
   return {
     size: async () => (await handle.stat()).size,
     read: async (offset, length) => {
@@ -106,13 +113,19 @@ async function open(file: string, mode: OpenMode): Promise<DiskFile> {
       return writeAll(handle, offset, chunks);
     },
     truncate: (length) => handle.truncate(length),
-    sync: () => {
+    sync: (expectedPath) => {
       const bytes = unflushedBytes;
       unflushedBytes = 0;
       return flusher.flush(
         bytes,
-        () => fs.fdatasyncSync(handle.fd),
-        () => handle.datasync(),
+        () => {
+          fs.fdatasyncSync(handle.fd);
+          if (expectedPath !== undefined) checkSameFile(fs.statSync(expectedPath, EXACT));
+        },
+        async () => {
+          const check = expectedPath === undefined ? null : fsp.stat(expectedPath, EXACT).then(checkSameFile);
+          await Promise.all([handle.datasync(), check]);
+        },
       );
     },
     close: () => handle.close(),

@@ -202,7 +202,12 @@ export interface DiskFile {
   /** Writes the chunks one after the other. */
   write(offset: number, chunks: readonly Uint8Array[]): Promise<void>;
   truncate(length: number): Promise<void>;
-  /** Makes everything that was written durable (fdatasync). */
-  sync(): Promise<void>;
+  /**
+   * Makes everything that was written durable (fdatasync).
+   *
+   * @param expectedPath rejects with ENOENT unless the file still has this path: the system also reports success for a
+   *   deleted file, whose data no restart can find
+   */
+  sync(expectedPath?: string): Promise<void>;
   close(): Promise<void>;
 }

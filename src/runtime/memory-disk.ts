@@ -460,7 +460,7 @@ export class MemoryDisk implements Disk {
         applyChange({ inode, type: "truncate", length });
         this.onOperation("truncate", path);
       },
-      sync: async () => {
+      sync: async (expectedPath) => {
         const covered = new Set(this.#changes.filter((change) => change.inode === inode));
         await begin("sync");
         // A later sync may have ended before, and covers them too.
@@ -470,6 +470,7 @@ export class MemoryDisk implements Disk {
         if (fault !== undefined) throw systemError(fault.code, path);
         for (const change of synced) apply(inode.durable, change);
         this.onOperation("sync", path);
+        if (expectedPath !== undefined && this.#names.get(expectedPath) !== inode) throw systemError("ENOENT", path);
       },
       close: async () => {
         await begin("close");

@@ -199,6 +199,10 @@ export class IdentityFile {
     if (this.#isNew && !(await hasWal(this.#disk, this.#folder))) await this.#disk.remove(`${this.#folder}/${FILE}`);
   }
 
+  get files(): string[] {
+    return [FILE];
+  }
+
   get incarnation(): string {
     return this.#stored.incarnation;
   }

@@ -34,6 +34,7 @@ export {
 } from "./identity.ts";
 export { IncidentWriter, readIncident } from "./incident-file.ts";
 export { type Inspection, inspect, type Range, type SnapshotReport } from "./inspect.ts";
+export { watchForMissingFiles } from "./missing-files.ts";
 export {
   type Chunks,
   type Pieces,

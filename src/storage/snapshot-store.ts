@@ -89,6 +89,11 @@ export class SnapshotStore {
     return this.all.at(-1) ?? null;
   }
 
+  /** The name of the snapshot with which the node would start, if there is one. */
+  get files(): string[] {
+    return this.all.slice(-1).map(({ index }) => snapshotName(index));
+  }
+
   /** The entry that `markSuspect` has recorded; null if the snapshots are not suspect. */
   get suspectSince(): number | null {
     return this.#suspectSince;

@@ -56,6 +56,10 @@ export class WalIndex implements RecordHandler {
     return this.#segments.at(-1)?.number ?? 0;
   }
 
+  get segmentsInUse(): number[] {
+    return this.#segments.map(({ number }) => number);
+  }
+
   /** The offset of the next frame in the newest segment. */
   get end(): number {
     return this.#segments.at(-1)?.end ?? 0;

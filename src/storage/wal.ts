@@ -11,7 +11,16 @@
 import { Histogram } from "../codec/prometheus.ts";
 import { ConclaveError, hasCode } from "../errors.ts";
 import type { Clock, Disk, DiskFile } from "../runtime/environment.ts";
-import { type DataFolder, diskFailed, diskFull, isNoSpaceError, removeIfExists, toDiskError } from "./files.ts";
+import {
+  type DataFolder,
+  diskFailed,
+  diskFull,
+  isNoSpaceError,
+  isNotFoundError,
+  missingFileError,
+  removeIfExists,
+  toDiskError,
+} from "./files.ts";
 import {
   type Batch,
   batchBytes,
@@ -19,6 +28,7 @@ import {
   encodeSegmentHeader,
   type LogHandler,
   type StoredEntry,
+  segmentName,
   segmentPath,
   visitRecords,
 } from "./wal-format.ts";
@@ -121,6 +131,11 @@ export class Wal {
     return bytes + Math.max(0, this.#reservedTo - end);
   }
 
+  /** The names of the segments that are in use. */
+  get files(): string[] {
+    return this.#index.segmentsInUse.map(segmentName);
+  }
+
   /** Estimates the size of the log after an entry; see `WalIndex.bytesAfter`. */
   bytesAfter(index: number): number {
     return this.#index.bytesAfter(index);
@@ -131,7 +146,8 @@ export class Wal {
    * space.
    *
    * @throws ConclaveError `DISK_FAILED`, also for every later call: after a failed flush, the content of the disk is uncertain.
-   * `DISK_FULL` if the log is closed before there is space. `CLOSED`. RangeError if an entry would leave a gap
+   * `DATA_CORRUPT` if another program has deleted the log. `DISK_FULL` if the log is closed before there is space.
+   * `CLOSED`. RangeError if an entry would leave a gap
    */
   append(batch: Batch): Promise<void> {
     if (this.#failure !== null) return Promise.reject(this.#failure);
@@ -213,7 +229,7 @@ export class Wal {
         for (const append of group) append.resolve();
       } catch (error) {
         const path = segmentPath(this.#data.folder, this.#index.newestSegment);
-        const failure = hasCode(error, "DISK_FULL") ? error : diskFailed(`A write to ${path} failed`, error);
+        const failure = toWriteError(error, path);
         if (failure !== error) this.#failure = failure;
         for (const append of [...group, ...this.#pendingAppends]) append.reject(failure);
         this.#pendingAppends = [];
@@ -268,7 +284,7 @@ export class Wal {
     try {
       await this.#write([]);
     } catch (error) {
-      if (!hasCode(error, "DISK_FULL")) throw error;
+      if (!hasCode(error, "DISK_FULL") && !isNotFoundError(error)) throw error;
     }
   }
 
@@ -283,8 +299,9 @@ export class Wal {
     const frame = encodeFrame(this.#options.salt, index.nextFrame, batches);
     await this.#writeIfSpace(file, end, frame);
     await this.#reserveAfter(file, end + frame.byteLength, frame.byteLength);
+    const path = segmentPath(this.#data.folder, index.newestSegment);
     const startMs = clock.nowMs();
-    await file.sync();
+    await file.sync(path);
     index.beginFrame(end);
     this.flushSeconds.observe((clock.nowMs() - startMs) / 1_000);
     for (const batch of batches) visitRecords(batch, index);
@@ -361,6 +378,11 @@ export class Wal {
       this.#index.forgetDropped();
     }
   }
+}
+
+function toWriteError(error: unknown, path: string): ConclaveError {
+  if (hasCode(error, "DISK_FULL")) return error;
+  return isNotFoundError(error) ? missingFileError(path) : diskFailed(`A write to ${path} failed`, error);
 }
 
 function throwDiskFull(error: unknown): never {

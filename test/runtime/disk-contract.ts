@@ -39,6 +39,27 @@ export function testDisk(test: Suite, disk: Disk, newFolder: () => Promise<strin
     assert.equal(await disk.list(folder), []);
   });
 
+  test("a sync fails if the file no longer has the expected path, because it was deleted, renamed or replaced", async () => {
+    const folder = await newFolder();
+    const path = `${folder}/a`;
+    const replace = async (): Promise<void> => {
+      await (await disk.open(`${folder}/new`, "create")).close();
+      await disk.rename(`${folder}/new`, path);
+    };
+    // Small and large writes are flushed on different threads.
+    for (const size of [1, 100_000]) {
+      for (const lose of [() => disk.remove(path), () => disk.rename(path, `${folder}/b`), replace]) {
+        const file = await disk.open(path, "create");
+        await file.sync(path);
+        await lose();
+        await file.write(0, [new Uint8Array(size)]);
+        assert.is(await codeOf(file.sync(path)), "ENOENT");
+        await file.close();
+      }
+      await disk.remove(path);
+    }
+  });
+
   test("a read returns fewer bytes only at the end of the file", async () => {
     const file = await disk.open(`${await newFolder()}/a`, "create");
     assert.is((await file.read(0, 10)).byteLength, 0);

@@ -253,10 +253,10 @@ export class DurableLog {
         }
         await file.write(offset, chunks);
       },
-      sync: async () => {
+      sync: async (expectedPath) => {
         const frames = this.#unsyncedFrames.filter((frame) => frame.path === path);
         try {
-          await file.sync();
+          await file.sync(expectedPath);
         } catch (error) {
           // A later flush does not write them (cockroach#37102), but a restart may find them.
           for (const frame of frames) this.#failedFrames.add(frame);

@@ -10,7 +10,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "storage/wal.ts",
-        find: "await file.sync();\n    index.beginFrame(end);",
+        find: "await file.sync(path);\n    index.beginFrame(end);",
         replace: "index.beginFrame(end);",
       },
     ],
@@ -22,7 +22,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "storage/wal.ts",
-        find: "await file.sync();\n    index.beginFrame(end);",
+        find: "await file.sync(path);\n    index.beginFrame(end);",
         replace: "await file.sync().catch(() => file.sync());\n    index.beginFrame(end);",
       },
     ],
