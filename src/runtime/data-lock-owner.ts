@@ -4,8 +4,11 @@
  * thread has ended. This also works between containers on one host, whose host names and process ids say nothing.
  *
  * Where a file system has no sockets, such as a Windows drive in WSL, the process id decides.
+ *
+ * An owner counts as dead only with proof. A check that is not permitted, as on Deno, or that fails, proves nothing.
  */
 
+import { Buffer } from "node:buffer";
 import * as fsp from "node:fs/promises";
 import * as net from "node:net";
 import * as os from "node:os";
@@ -40,6 +43,8 @@ const LOCAL_TYPES: ReadonlySet<number> = new Set([
 ]);
 /** The major device number of disks on macOS, where the types of file systems have no fixed numbers. */
 const MACOS_DISK = 1;
+/** The longest address of a socket on Linux. A path may be longer. */
+const ADDRESS_BYTES_MAX = 107;
 
 /**
  * Makes this process, or worker thread, the owner of a folder until `end` is called.
@@ -70,18 +75,22 @@ export async function claimOwnership(
 /** Returns "unknown" if this host can't determine whether the owner of a folder runs. */
 export async function ownerState(folder: string, owner: Owner): Promise<State> {
   const { socket, scope } = owner;
-  const isInScope = scope === (await scopeOf(folder, socket !== null));
-  if (socket === null) return isInScope ? ((await isRunning(owner)) ? "running" : "dead") : "unknown";
-  const state = await withSocketAddress(folder, socket, connect);
+  const isInScope = scope !== "" && scope === (await scopeOf(folder, socket !== null));
+  if (socket === null) return isInScope ? processState(owner) : "unknown";
+  const state = await withSocketAddress(folder, socket, connect).catch((): State => "unknown");
   if (state !== "dead" || isInScope) return state;
   return owner.isLocal && (await isLocal(folder)) ? "dead" : "unknown";
 }
 
-/** Returns the id of the running kernel, and that of the mount or, without a socket, of the PID namespace. */
+/** Returns the id of the running kernel, and that of the mount or, without a socket, of the PID namespace; or "". */
 async function scopeOf(folder: string, hasSocket: boolean): Promise<string> {
   const kernel = await fsp.readFile("/proc/sys/kernel/random/boot_id", "utf8").catch(() => os.hostname());
-  const part = hasSocket ? (await fsp.stat(folder)).dev : await fsp.readlink("/proc/self/ns/pid").catch(() => "");
-  return `${kernel.trim()} ${part}`;
+  if (hasSocket) return `${kernel.trim()} ${(await fsp.stat(folder)).dev}`;
+  if (process.platform !== "linux") return kernel;
+  return fsp.readlink("/proc/self/ns/pid").then(
+    (namespace) => `${kernel.trim()} ${namespace}`,
+    () => "",
+  );
 }
 
 async function isLocal(folder: string): Promise<boolean> {
@@ -96,8 +105,9 @@ async function isLocal(folder: string): Promise<boolean> {
 /** Calls `use` with the address of a socket in a folder. */
 async function withSocketAddress<T>(folder: string, name: string, use: (address: string) => Promise<T>): Promise<T> {
   if (process.platform === "win32") return use(`\\\\.\\pipe\\conclave-${name}`);
-  if (process.platform !== "linux") return use(path.join(folder, name));
-  // An address has at most 107 bytes. A path may be longer.
+  const file = path.join(folder, name);
+  if (process.platform !== "linux" || Buffer.byteLength(file) <= ADDRESS_BYTES_MAX) return use(file);
+  // Deno permits this only with --allow-all.
   const handle = await fsp.open(folder, "r");
   try {
     return await use(`/proc/self/fd/${handle.fd}/${name}`);
@@ -141,19 +151,21 @@ const connect = (address: string): Promise<State> =>
   });
 
 /** The process id may belong to another process by now, which started later. */
-async function isRunning({ pid, started }: Owner): Promise<boolean> {
+async function processState({ pid, started }: Owner): Promise<State> {
   try {
     process.kill(pid, 0);
   } catch (error) {
-    if (!(error instanceof Error && "code" in error && error.code === "EPERM")) return false;
+    const code = error instanceof Error && "code" in error ? error.code : null;
+    if (code !== "EPERM") return code === "ESRCH" ? "dead" : "unknown";
   }
-  return started === "" || (await processStart(pid)) === started;
+  const present = await processStart(pid);
+  return started === "" || present === "" || present === started ? "running" : "dead";
 }
 
-/** Returns the start time of a process; "" if it has ended, even if its parent has not waited for it yet. */
+/** Returns the start time of a process; "ended" if only its parent has not waited for it yet; "" if it is unknown. */
 async function processStart(pid: number): Promise<string> {
   const stat = await fsp.readFile(`/proc/${pid}/stat`, "utf8").catch(() => "");
   // Fields 3 and 22 of proc(5). The second field is in parentheses, and may contain spaces.
   const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-  return fields[0] === "Z" ? "" : (fields[19] ?? "");
+  return fields[0] === "Z" ? "ended" : (fields[19] ?? "");
 }

@@ -30,9 +30,10 @@ test.after(() => {
 async function startHolder(
   folder: string,
   wrapper: readonly string[] = [],
+  runtime: readonly string[] = [process.execPath, ...runtimeArguments],
 ): Promise<{ child: ChildProcess; result: string }> {
   const script = path.join(import.meta.dirname, "data-lock-holder.ts");
-  const [command = "", ...words] = [...wrapper, process.execPath, ...runtimeArguments, script, folder];
+  const [command = "", ...words] = [...wrapper, ...runtime, script, folder];
   const child = spawn(command, words, { stdio: ["pipe", "pipe", "inherit"] });
   children.push(child);
   const [chunk] = await once(child.stdout, "data");
@@ -188,6 +189,35 @@ test("without a socket, the lock of another container can't be taken over", asyn
   await fs.writeFile(path.join(folder, "lock"), JSON.stringify(owner));
   assert.is(await codeOf(lockFolder(folder)), "DATA_LOCKED");
 });
+
+const LIMITED_DENO = [
+  path.join(import.meta.dirname, "..", "..", "node_modules", ".bin", "deno"),
+  "run",
+  "--no-prompt",
+  ...["net", "read", "write", "env", "sys"].map((right) => `--allow-${right}`),
+];
+
+test.slow(
+  "Deno without --allow-run respects the lock of a running process, and takes over that of a killed one",
+  async () => {
+    const folder = await fresh();
+    const first = await startHolder(folder, [], LIMITED_DENO);
+    assert.is(first.result, "locked");
+    assert.is((await startHolder(folder, [], LIMITED_DENO)).result, "DATA_LOCKED");
+    await end(first.child, "SIGKILL");
+    assert.is((await startHolder(folder, [], LIMITED_DENO)).result, "locked");
+  },
+);
+
+test.slow(
+  "Deno without --allow-run respects a lock that it can check neither by socket nor by process id",
+  async () => {
+    const folder = path.join(await fresh(), "x".repeat(110));
+    await fs.mkdir(folder);
+    assert.is((await startHolder(folder, [], LIMITED_DENO)).result, "locked");
+    assert.is((await startHolder(folder, [], LIMITED_DENO)).result, "DATA_LOCKED");
+  },
+);
 
 test("an invalid lock file can be taken over", async () => {
   for (const content of ["", "{", "null", "7", '{"pid":"x"}', "\0\0\0\0"]) {
