@@ -19,7 +19,7 @@ export interface DescriptorOptions {
 /** Returns a disk whose operations wait for a free file descriptor. */
 export function waitForDescriptors(disk: Disk, { clock, canWait, onWaiting }: DescriptorOptions): Disk {
   let waiting = 0;
-  const isPassing = (error: unknown): boolean => isNoDescriptorError(error) && canWait();
+  const shouldWait = (error: unknown): boolean => isNoDescriptorError(error) && canWait();
 
   async function retry<T>(operation: () => Promise<T>): Promise<T> {
     if (waiting++ === 0) onWaiting(true);
@@ -29,7 +29,7 @@ export function waitForDescriptors(disk: Disk, { clock, canWait, onWaiting }: De
         try {
           return await operation();
         } catch (error) {
-          if (!isPassing(error)) throw error;
+          if (!shouldWait(error)) throw error;
         }
       }
     } finally {
@@ -38,7 +38,7 @@ export function waitForDescriptors(disk: Disk, { clock, canWait, onWaiting }: De
   }
 
   const run = <T>(operation: () => Promise<T>): Promise<T> =>
-    operation().catch((error: unknown) => (isPassing(error) ? retry(operation) : Promise.reject(error)));
+    operation().catch((error: unknown) => (shouldWait(error) ? retry(operation) : Promise.reject(error)));
 
   return {
     makeFolder: (path) => disk.makeFolder(path),
