@@ -18,6 +18,7 @@ import {
   type ActorCall,
   type AnswerMessage,
   broadcastTopic,
+  type CallMessage,
   callTopic,
   GAP,
   idOf,
@@ -25,6 +26,7 @@ import {
   isStatusRequest,
   type Messenger,
   MOVED,
+  REPEAT_MS,
   type StatusAnswer,
   sortByWork,
 } from "./messages.ts";
@@ -42,6 +44,8 @@ export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor"> {
 interface RunningSlot extends OwnedSlot {
   /** The awake actors, by id. */
   readonly actors: Map<string, AwakeActor>;
+  /** One for each call of its actors, until the answer is sent. */
+  readonly replies: Set<Promise<unknown>>;
   /** Resolves when another process can get the slot; null until this one hands it over. */
   released: Promise<void> | null;
   /** All actors have stopped, and none starts again. */
@@ -225,7 +229,17 @@ class Membership {
   }
 
   handle(call: ActorCall): Promise<ActorAnswer> {
-    return this.#attempts.handle(call);
+    return this.#keepSlotUntil(this.#attempts.handle(call), call);
+  }
+
+  /** A caller repeats its call when the slot has a new owner, so an answer that is not saved has to be sent before that. */
+  #keepSlotUntil<T>(reply: Promise<T>, { name, method }: ActorCall): Promise<T> {
+    const [type, id] = splitName(name);
+    const replies = this.#slots.get(`${type}/${slotOf(id)}`)?.replies;
+    if (replies === undefined || this.#definitions.get(type)?.interleave?.includes(method) === true) return reply;
+    replies.add(reply);
+    void reply.then(() => replies.delete(reply));
+    return reply;
   }
 
   async #run(call: ActorCall): Promise<ActorAnswer> {
@@ -240,9 +254,12 @@ class Membership {
       await this.#options.messenger.publish(message.replyTo, this.#statusOf(type)).catch(() => {});
       return;
     }
-    if (!isCallMessage(message, type)) return;
+    if (isCallMessage(message, type)) await this.#keepSlotUntil(this.#answer(message), message);
+  }
+
+  async #answer(message: CallMessage): Promise<void> {
     const { attempt, replyTo } = message;
-    const answer = await this.handle(message);
+    const answer = await this.#attempts.handle(message);
     const reply = (content: ActorAnswer): Promise<number> =>
       this.#options.messenger.publish(replyTo, {
         call: idOf(message),
@@ -329,7 +346,7 @@ class Membership {
       const key = `${type}/${number}`;
       let slot = this.#slots.get(key);
       if (slot === undefined || token > slot.token) {
-        slot = { type, slot: number, token, actors: new Map(), released: null, isDrained: false };
+        slot = { type, slot: number, token, actors: new Map(), replies: new Set(), released: null, isDrained: false };
         this.#slots.set(key, slot);
         hasNew = true;
       }
@@ -342,7 +359,7 @@ class Membership {
   /** Gives slots to other processes: at once, or after the present calls of their actors. */
   #release(slots: readonly RunningSlot[]): Promise<unknown> {
     const kept = slots.filter(({ released }) => released === null);
-    const idle = kept.filter(({ actors }) => actors.size === 0);
+    const idle = kept.filter(({ actors, replies }) => actors.size + replies.size === 0);
     for (const slot of idle) slot.isDrained = true;
     const released = idle.length > 0 ? this.#sendRelease(idle) : null;
     for (const slot of kept) {
@@ -364,6 +381,9 @@ class Membership {
     await this.#endCalls(slot.actors);
     slot.isDrained = true;
     for (const actor of [...slot.actors.values()]) actor.stop();
+    const ended = new AbortController();
+    await Promise.race([Promise.all(slot.replies), sleep(this.#options.environment, REPEAT_MS, ended.signal)]);
+    ended.abort();
   }
 
   /** Waits for the present calls of actors, and for the calls that these make. */

@@ -574,7 +574,7 @@ test("subscribers of an actor learn that messages may be missing after its proce
   );
 });
 
-test.slow("an orderly stop waits for the present call of an actor, and for the calls that it makes", async () => {
+test("an orderly stop waits for the present call of an actor, and for the calls that it makes", async () => {
   const runs: string[] = [];
   let end = (): void => {};
   const createJob = (node: string) =>
