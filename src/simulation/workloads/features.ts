@@ -10,6 +10,7 @@ import type { CreateFeatureWorkload, FeatureContext, FeatureWorkload } from "./f
 import { createLeaseWorkload } from "./features/lease-workload.ts";
 import { createLockWorkload } from "./features/lock-workload.ts";
 import { LogObserver } from "./features/log-observer.ts";
+import { createOnceWorkload } from "./features/once-workload.ts";
 import { createOldProgram, createProgram } from "./features/programs.ts";
 import { createQueueWorkload } from "./features/queue-workload.ts";
 import { keyValueWorkload } from "./key-value/workload.ts";
@@ -24,6 +25,7 @@ const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   leases: createLeaseWorkload,
   locks: createLockWorkload,
   [UPGRADED]: createBankWorkload,
+  once: createOnceWorkload,
   queues: createQueueWorkload,
 };
 

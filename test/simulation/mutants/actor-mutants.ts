@@ -1,4 +1,4 @@
-/** Mutants of virtual actors. */
+/** Mutants of virtual actors, and of `once`. */
 
 import type { Mutant } from "./mutant.ts";
 
@@ -6,9 +6,9 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
   {
     name: "former-owner-saves-actor",
     rule: "Only the present owner can save an actor.",
-    profile: "adversarial",
+    profile: "calm",
     features: ["actors"],
-    rare: "a host has to lose its lease while one of its calls is about to save; none of 60 runs detected it. A test of the state machine does",
+    faultKinds: ["slow-client"],
     caughtBy: ["actors-exact"],
     edits: [
       {
@@ -23,7 +23,6 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     rule: "Each owner of an actor has a new fencing token.",
     profile: "faulty",
     features: ["actors"],
-    rare: "the new owner has to save before the former one; none of 60 runs detected it. A test of the state machine does",
     caughtBy: ["actors-exact", "mutual-exclusion", "fencing-tokens", "resources-released"],
     edits: [
       {
@@ -46,6 +45,42 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
         replace: "",
       },
     ],
+  },
+  {
+    name: "late-attempt-runs-again",
+    rule: "An attempt that arrives after the next call of its caller does not take effect again.",
+    profile: "faulty",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "recipes/actors/calls.ts",
+        find: '  if (last !== undefined && last.number > call.number) return { type: "closed" };\n',
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "failed-call-takes-effect-late",
+    rule: "After a call has failed, none of its attempts takes effect.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "recipes/actors/machine.ts",
+        find: '      if (status.type === "new") saveCall(state, name, call, null);\n',
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "late-first-attempt-runs-method",
+    rule: "A host does not run the method for a first attempt that a later one has overtaken.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [{ file: "actors/attempts.ts", find: " || this.#repeated.has(id)", replace: "" }],
   },
   {
     name: "actor-answers-before-save",
@@ -198,6 +233,40 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
         file: "actors/awake-actor.ts",
         find: "this.#timers = actor?.timers ?? [];",
         replace: "this.#timers = [];",
+      },
+    ],
+  },
+  {
+    name: "former-holder-marks-job",
+    rule: "Only the holder of its lock can mark a job of `once` as done.",
+    profile: "adversarial",
+    features: ["once"],
+    faultKinds: ["slow-client", "client-pause", "isolation"],
+    caughtBy: ["once-exact"],
+    edits: [
+      {
+        file: "recipes/lock/machine.ts",
+        find: "      if (state.done.has(name)) return state.done.get(name) === token;\n",
+        replace: "",
+      },
+      {
+        file: "recipes/lock/machine.ts",
+        find: "      if (!holders.some((holder) => holder.token === token)) return false;\n",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "finished-job-runs-again",
+    rule: "A job of `once` that is done does not run again within `rememberMs`.",
+    profile: "calm",
+    features: ["once"],
+    caughtBy: ["once-exact"],
+    edits: [
+      {
+        file: "recipes/lock/machine.ts",
+        find: 'Math.min(leftMs, STEP_MS_MAX), "forget", mark)',
+        replace: '0, "forget", { ...mark, endMs: 0 })',
       },
     ],
   },

@@ -1,30 +1,28 @@
-/** The owners of actors, and what they have saved, according to the log. */
+/** The owners of actors, and the calls that have taken effect, according to the log. */
 
 import { decodeValue } from "../../../codec/value-codec.ts";
 import type { SaveRequest } from "../../../recipes/actors/machine.ts";
 import { decodeSlots, type SlotChange, type SlotOwner, slotOf, splitName } from "../../../recipes/actors/state.ts";
+import { DESTROYED_ID, type Entry, type JournalState, NAMES } from "./actor-journal.ts";
 import type { FeatureContext } from "./feature.ts";
 import type { GrantLog } from "./grant-checker.ts";
 import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
 
-/** The state of the simulated actors: the calls that have taken effect, in order. */
-export interface ActorState {
-  readonly calls: string[];
-}
-
 export class ActorLog implements GrantLog {
   onEnd: (name: string) => void = () => {};
   readonly #context: FeatureContext;
-  readonly #names: readonly string[];
   readonly #owners = new Map<number, SlotOwner>();
   /** The tokens of each slot, in the order of its owners. */
   readonly #tokens = new Map<number, number[]>();
-  readonly #saved = new Map<string, readonly string[]>();
+  /** The calls of each actor since it was destroyed. */
+  readonly #journals = new Map<string, string[]>();
+  /** The position at which each call has taken effect. */
+  readonly #positions = new Map<string, number>();
+  /** The id of the last save of each actor. A save that is sent again changes nothing. */
+  readonly #saveIds = new Map<string, number>();
 
-  /** @param names the actors that clients call */
-  constructor(context: FeatureContext, names: readonly string[]) {
+  constructor(context: FeatureContext) {
     this.#context = context;
-    this.#names = names;
     context.log.on("actors", (event, machine) => this.#applied(event, machine));
   }
 
@@ -37,9 +35,20 @@ export class ActorLog implements GrantLog {
     return 1 + (this.#tokens.get(slotOf(splitName(name)[1]))?.indexOf(token) ?? -1);
   }
 
-  /** Returns the calls that have taken effect. */
-  getCalls(name: string): readonly string[] {
-    return this.#saved.get(name) ?? [];
+  /** Returns the number of calls that an actor has saved. */
+  getLength(name: string): number {
+    return this.#journals.get(name)?.length ?? 0;
+  }
+
+  /** Returns the position at which a call has taken effect; null if it has not. */
+  findCall(call: string): number | null {
+    return this.#positions.get(call) ?? null;
+  }
+
+  /** Returns true if a state agrees with the saved calls, as far as both go. */
+  agrees(name: string, { dropped, calls }: JournalState): boolean {
+    const saved = this.#journals.get(name) ?? [];
+    return dropped <= saved.length && calls.every((call, i) => (saved[dropped + i] ?? call) === call);
   }
 
   #applied(event: ObservedMachineEvent, machine: MachineReader): void {
@@ -47,41 +56,56 @@ export class ActorLog implements GrantLog {
       if (event.result.type === "done") this.#checkSave(event.args as SaveRequest);
       return;
     }
-    if (event.type === "command" && event.name === "renew") return;
-    const slots = machine.query("placement", { name: this.#names[0] }) as SlotChange;
+    if (event.type === "command" && ["renew", "closeCall"].includes(event.name)) return;
+    const slots = machine.query("placement", { name: NAMES[0] }) as SlotChange;
     for (const slot of decodeSlots(slots)) this.#updateOwner(slot);
   }
 
   #updateOwner(slot: SlotOwner): void {
     const before = this.#owners.get(slot.slot);
     this.#owners.set(slot.slot, slot);
-    if (before?.token === slot.token) return;
-    if (before !== undefined && slot.token < before.token) {
-      this.#report("fencing-tokens", `slot ${slot.slot} has token ${slot.token} after ${before.token}`);
+    if (before?.token === slot.token && [before.owner, null].includes(slot.owner)) return;
+    if (before !== undefined && slot.token <= before.token) {
+      this.#context.report("fencing-tokens", `slot ${slot.slot} has token ${slot.token} after ${before.token}`);
     }
     this.#tokens.set(slot.slot, [...(this.#tokens.get(slot.slot) ?? []), slot.token]);
-    for (const name of this.#names) {
+    for (const name of NAMES) {
       if (slotOf(splitName(name)[1]) !== slot.slot) continue;
       if (before?.owner != null && slot.owner !== null) this.#context.count("actorMoves");
       this.onEnd(name);
     }
   }
 
-  /** A save comes from the owner, keeps all earlier calls, and contains none twice. */
-  #checkSave({ name, token, actor }: SaveRequest): void {
-    if (!this.isHolder(name, token)) {
-      this.#report("actors-exact", `${name} is saved with token ${token}, which is not that of its owner`);
+  /** A save comes from the owner, keeps all earlier calls, and adds none that has taken effect before. */
+  #checkSave({ name, token, saveId, actor, results }: SaveRequest): void {
+    if (!this.isHolder(name, token))
+      this.#report(`${name} is saved with token ${token}, which is not that of its owner`);
+    if (this.#saveIds.get(name) === saveId) return;
+    this.#saveIds.set(name, saveId);
+    // The state does not show the calls before a `destroy`.
+    for (const [, result] of splitName(name)[1] === DESTROYED_ID ? results : []) {
+      const { call, position } = decodeValue(result) as Entry;
+      if (position === 0) this.#journals.delete(name);
+      this.#add(name, call, position);
     }
-    const { calls } = decodeValue(actor?.state ?? new Uint8Array()) as ActorState;
-    const before = this.getCalls(name);
-    const lost = before.find((call, i) => calls[i] !== call);
-    if (lost !== undefined) this.#report("actors-exact", `a save of ${name} drops the call ${lost}`);
-    if (new Set(calls).size < calls.length)
-      this.#report("actors-exact", `${name} has a call twice: ${calls.join(" ")}`);
-    this.#saved.set(name, calls);
+    const state = actor === null ? { dropped: 0, calls: [] } : (decodeValue(actor.state) as JournalState);
+    const length = this.getLength(name);
+    if (!this.agrees(name, state) || state.dropped + state.calls.length < length) {
+      this.#report(`a save of ${name} drops some of its ${length} calls: ${JSON.stringify(state)}`);
+    }
+    for (const call of state.calls.slice(length - state.dropped)) this.#add(name, call, this.getLength(name) + 1);
   }
 
-  #report(invariant: "actors-exact" | "fencing-tokens", detail: string): void {
-    this.#context.report(invariant, detail);
+  #add(name: string, call: string, position: number): void {
+    if (this.#positions.has(call)) this.#report(`the call ${call} of ${name} takes effect twice`);
+    this.#positions.set(call, position);
+    if (position === 0) return;
+    const journal = this.#journals.get(name) ?? [];
+    this.#journals.set(name, journal);
+    if (journal.push(call) !== position) this.#report(`${name} has the call ${call} at ${position}, not at its end`);
+  }
+
+  #report(detail: string): void {
+    this.#context.report("actors-exact", detail);
   }
 }

@@ -1,164 +1,283 @@
-/** Clients that run virtual actors, and call those of each other. */
+/** Clients that run virtual actors, and call those of each other: one call after the other, or many at once. */
 
 import { Actors } from "../../../actors/client.ts";
-import { type ActorContext, actor } from "../../../actors/definition.ts";
+import type { ActorClient } from "../../../actors/definition.ts";
+import type { Messenger } from "../../../actors/messages.ts";
 import { hasCode } from "../../../errors.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { actors } from "../../../recipes/actors/machine.ts";
 import { isRetryable } from "../../../recipes/shared/retry.ts";
 import type { Worker } from "../../workload.ts";
-import { ActorLog, type ActorState } from "./actor-log.ts";
-import type { CreateFeatureWorkload } from "./feature.ts";
+import {
+  createJournal,
+  DESTROYED_ID,
+  type Entry,
+  type Journal,
+  KEPT_IDS,
+  LAST_ID,
+  NAMES,
+  nameOf,
+} from "./actor-journal.ts";
+import { ActorLog } from "./actor-log.ts";
+import type { CreateFeatureWorkload, FeatureContext, FeatureWorkload } from "./feature.ts";
 import { GrantChecker } from "./grant-checker.ts";
 
-const TYPE = "journal";
-const IDS = ["a", "b"];
-const IDLE_MS = 300;
 const DURATION_MS_MAX = 200;
-const TIMEOUTS_MS = [600, 3_000];
-const REFUSED_SHARE = 0.1;
-const SCHEDULED_SHARE = 0.15;
-const READ_SHARE = 0.15;
-const FORWARDED_SHARE = 0.15;
-/** The share of clients that run no actors. */
-const CALLERS_SHARE = 0.2;
-const LEAVE_SHARE = 0.05;
+const SLOW_SHARE = 0.05;
+const TIMEOUTS_MS = [150, 600, 3_000, 3_000];
+/** Each run picks one of these values, and of the following ones. */
+const REFUSED_SHARES = [0.05, 0.1, 0.5];
+const ACTOR_COUNTS = [2, 3, KEPT_IDS.length];
+const HOST_COUNTS = [2, 2, 3, 5];
+/** The share of messages that are late without a fault, as if they had waited at a former leader. */
+const LATE_SHARES = [0, 0, 0.03, 0.2];
+/** The most calls of one operation. */
+const CALLS_MAX = 12;
+/** The share of operations after which a client leaves. Until a caller leaves, its next calls supersede late attempts. */
+const HOST_LEAVE_SHARE = 0.03;
+const CALLER_LEAVE_SHARE = 0.3;
+/** The share of runs in which some processes have a second version of the type. */
+const VERSIONS_CHANCE = 0.15;
+const LATE_MS_MAX = 2_500;
+/** Some are so late that the cluster has forgotten their calls, if the run lasts that long. */
+const VERY_LATE_SHARE = 0.1;
+const VERY_LATE_MS_MAX = 600_000;
+/** The share of runs that list the actors at their end, which takes a query for each slot. */
+const LIST_CHANCE = 0.3;
 
-/** The type as its own methods call it. */
-const JOURNAL = actor({
-  name: TYPE,
-  state: (): ActorState => ({ calls: [] }),
-  methods: { add: (_context, _call: string, _durationMs: number): number => 0 },
-});
+type JournalClient = ActorClient<Journal["methods"]>;
 
-export const createActorWorkload: CreateFeatureWorkload = (context) => {
-  const names = IDS.map((id) => `${TYPE}/${id}`);
-  const log = new ActorLog(context, names);
-  const grants = new GrantChecker(context, log);
-  const observedSignals = new WeakSet<AbortSignal>();
-  const clients = new Map<Worker["client"], { readonly actors: Actors; readonly worker: Worker }>();
-  let created = 0;
-  /** Calls that were refused, or have failed before they were sent. */
-  const failed = new Set<string>();
-  /** Calls that were scheduled, by actor. */
-  const scheduled = new Map<string, string>();
+/** The actors of a client. They are apart from those of `Client`, so that a host can leave while its client continues. */
+interface Member {
+  readonly worker: Worker;
+  readonly journal: Journal;
+  readonly actors: Actors;
+  readonly isHost: boolean;
+}
 
-  const createType = (worker: Worker) => {
-    const observe = ({ id, token, signal }: ActorContext<ActorState>): void => {
-      const grant = { name: `${TYPE}/${id}`, token, signal };
-      if (!observedSignals.has(signal)) grants.granted(worker, grant);
-      observedSignals.add(signal);
-      grants.write(worker, grant);
-    };
-    return actor({
-      name: TYPE,
-      state: (): ActorState => ({ calls: [] }),
-      methods: {
-        async add(of, call: string, durationMs: number) {
-          observe(of);
-          of.state.calls.push(call);
-          if (durationMs > 0) await worker.sleep(durationMs);
-          if (worker.prng.chance(REFUSED_SHARE)) throw new Rejection("REFUSED");
-          return of.state.calls.length;
-        },
-        schedule(of, call: string) {
-          observe(of);
-          of.schedule(0, "addScheduled", call);
-        },
-        /** Never fails: the clocks of the processes differ by minutes, and with them the time of a repetition. */
-        addScheduled(of, call: string) {
-          observe(of);
-          of.state.calls.push(call);
-        },
-        /** Adds a call to the last actor. If it runs again, that still happens once. */
-        async forward(of, call: string) {
-          observe(of);
-          return of.actor(JOURNAL, IDS.at(-1) ?? "").add(call, 0);
-        },
-        read: ({ state }) => state.calls,
-      },
-      idleAfterMs: IDLE_MS,
-    });
-  };
-  type JournalType = ReturnType<typeof createType>;
+export const createActorWorkload: CreateFeatureWorkload = (context) => new ActorWorkload(context);
 
-  const actorsOf = (worker: Worker, runsActors: boolean): Actors => {
-    const known = clients.get(worker.client);
-    if (known !== undefined) return known.actors;
-    const { client, process } = worker;
-    const options = { environment: process.environment, messenger: client, zone: null };
-    const definitions = runsActors ? [createType(worker)] : [];
-    const started = new Actors({ ...options, definitions, machine: () => client.machine(actors) });
-    clients.set(client, { actors: started, worker });
-    return started;
-  };
+class ActorWorkload implements FeatureWorkload {
+  readonly #context: FeatureContext;
+  readonly #log: ActorLog;
+  readonly #grants: GrantChecker;
+  readonly #hasVersions: boolean;
+  readonly #refusedShare: number;
+  readonly #lateShare: number;
+  readonly #hostCount: number;
+  readonly #ids: readonly string[];
+  readonly #observedSignals = new WeakSet<AbortSignal>();
+  readonly #members = new Map<Worker["client"], Member>();
+  #created = 0;
+  /** How often each method has started, by its call. */
+  readonly #runs = new Map<string, number>();
+  /** Calls that must never take effect. */
+  readonly #failed = new Set<string>();
+  /** Calls that an actor makes. */
+  readonly #forwarded = new Set<string>();
+  /** Calls that have to take effect later. */
+  readonly #scheduled = new Set<string>();
 
-  const work = async (worker: Worker): Promise<void> => {
+  constructor(context: FeatureContext) {
+    this.#context = context;
+    this.#log = new ActorLog(context);
+    this.#grants = new GrantChecker(context, this.#log);
+    this.#hasVersions = context.prng.chance(VERSIONS_CHANCE);
+    this.#refusedShare = context.prng.pick(REFUSED_SHARES);
+    this.#lateShare = context.prng.pick(LATE_SHARES);
+    this.#hostCount = context.prng.pick(HOST_COUNTS);
+    this.#ids = KEPT_IDS.slice(0, context.prng.pick(ACTOR_COUNTS));
+  }
+
+  async work(worker: Worker): Promise<void> {
     const { client, prng } = worker;
-    const own = actorsOf(worker, !prng.chance(CALLERS_SHARE));
-    if (prng.chance(LEAVE_SHARE)) {
-      clients.delete(client);
-      await own.close();
-      return;
+    const hosts = [...this.#members.values()].filter((one) => one.isHost && one.worker.process.isAlive);
+    const lacksHost = hosts.length < this.#hostCount;
+    const member = this.#members.get(client) ?? this.#join(worker, lacksHost);
+    if (member.isHost || !lacksHost) {
+      await this.#operate(worker, member);
+      if (!prng.chance(member.isHost ? HOST_LEAVE_SHARE : CALLER_LEAVE_SHARE)) return;
     }
-    const definition: JournalType = createType(worker);
-    const choice = prng.next();
-    const isForwarded = choice > 1 - FORWARDED_SHARE;
-    const id = isForwarded ? (IDS[0] ?? "") : prng.pick(IDS);
-    const journal = own.get(definition, id, { timeoutMs: prng.pick(TIMEOUTS_MS) });
-    const name = `${TYPE}/${isForwarded ? IDS.at(-1) : id}`;
-    if (choice < READ_SHARE) {
-      const before = log.getCalls(name);
-      const calls = await journal.read();
-      const missed = before.find((call, i) => calls[i] !== call);
-      if (missed !== undefined) context.report("actors-exact", `a read of ${name} does not see the call ${missed}`);
-      return;
-    }
-    const call = `${++created}`;
-    try {
-      if (choice < READ_SHARE + SCHEDULED_SHARE) {
-        await journal.schedule(call);
-        scheduled.set(call, name);
-        return;
-      }
-      const position = isForwarded
-        ? await journal.forward(call)
-        : await journal.add(call, prng.chance(0.5) ? 0 : prng.between(0, DURATION_MS_MAX));
-      if (log.getCalls(name)[position - 1] !== call) {
-        context.report("actors-exact", `${name} has answered that it has the call ${call} at ${position}, and has not`);
-      }
-      context.count("actorCalls");
-    } catch (error) {
-      if (!hasCode(error, "UNKNOWN_OUTCOME", "CLOSED")) failed.add(call);
-      if (!(error instanceof Rejection && error.code === "REFUSED")) throw error;
-    }
-  };
+    if (this.#members.get(client) === member) this.#members.delete(client);
+    await member.actors.close();
+  }
 
+  clientsAtRisk(): readonly string[] {
+    return this.#grants.holders;
+  }
+
+  async findUnreleased(worker: Worker): Promise<string | null> {
+    const pending = [...this.#scheduled].find((call) => this.#log.findCall(call) === null);
+    if (pending !== undefined) {
+      if (!this.#members.has(worker.client)) this.#join(worker, true, this.#hasVersions ? 2 : 1);
+      return `the scheduled call ${pending} has not run`;
+    }
+    for (const member of this.#members.values()) if (member.worker.process.isAlive) await member.actors.close();
+    const hosts = await worker.client.machine(actors).hosts();
+    return hosts.length === 0 ? null : `${hosts.length} processes still run actors`;
+  }
+
+  async finish(worker: Worker): Promise<void> {
+    const wrong = [...this.#failed].find((call) => this.#log.findCall(call) !== null);
+    if (wrong !== undefined) this.#report(`the call ${wrong} has failed, and has taken effect`);
+    if (!worker.prng.chance(LIST_CHANCE)) return;
+    const listed = new Set<string>();
+    for await (const id of worker.client.actors.list(this.#createJournal(worker, 1))) listed.add(nameOf(id));
+    const missing = NAMES.find((name) => this.#log.getLength(name) > 0 && !listed.has(name));
+    if (missing !== undefined) this.#report(`${missing} has saved its state, and is not listed`);
+  }
+
+  async #operate(worker: Worker, member: Member): Promise<void> {
+    const choice = worker.prng.next();
+    const count = 1 + worker.prng.below(CALLS_MAX);
+    if (choice < 0.03) await this.#checkStatus(worker);
+    else if (choice < 0.1) await this.#subscribe(worker, member);
+    else if (choice < 0.5) await Promise.all(Array.from({ length: count }, () => this.#call(worker, member)));
+    else for (let i = 0, isAnswered = true; i < count && isAnswered; i++) isAnswered = await this.#call(worker, member);
+  }
+
+  #join(worker: Worker, isHost: boolean, version = this.#hasVersions ? 1 + worker.prng.below(2) : 1): Member {
+    const { client, process } = worker;
+    const journal = this.#createJournal(worker, version);
+    const started = new Actors({
+      environment: process.environment,
+      messenger: createLateMessenger(worker, this.#lateShare),
+      definitions: isHost ? [journal] : [],
+      zone: null,
+      machine: () => client.machine(actors),
+    });
+    const member = { worker, journal, actors: started, isHost };
+    this.#members.set(client, member);
+    return member;
+  }
+
+  #createJournal(worker: Worker, version: number): Journal {
+    return createJournal({
+      version,
+      onRun: ({ id, token, signal }, call) => {
+        const grant = { name: nameOf(id), token, signal };
+        if (!this.#observedSignals.has(signal)) {
+          this.#grants.granted(worker, grant);
+          this.#grants.write(worker, grant);
+        }
+        this.#observedSignals.add(signal);
+        this.#runs.set(call, (this.#runs.get(call) ?? 0) + 1);
+        // A former owner can't know of a save, nor can an actor that a former owner calls.
+        const mayBeSaved = !this.#log.isHolder(grant.name, token) || this.#forwarded.has(call);
+        if (!mayBeSaved && this.#log.findCall(call) !== null) this.#report(`the call ${call} is saved, and runs again`);
+      },
+      getSavedLength: (id) => this.#log.getLength(nameOf(id)),
+      shouldRefuse: () => worker.prng.chance(this.#refusedShare),
+      sleep: worker.sleep,
+    });
+  }
+
+  /** Makes a random call. Returns false if it has no answer. */
+  async #call(worker: Worker, member: Member): Promise<boolean> {
+    const { client, prng } = worker;
+    const options = { timeoutMs: prng.pick(TIMEOUTS_MS) };
+    const isOwn = prng.chance(0.8);
+    const get = (id: string): JournalClient =>
+      isOwn ? member.actors.get(member.journal, id, options) : client.actor(member.journal, id, options);
+    const call = `${++this.#created}`;
+    try {
+      await this.#callMethod(worker, get, call);
+      this.#context.count("actorCalls");
+      return true;
+    } catch (error) {
+      // A call from an earlier run of a method may take effect although the same call of a later run has failed.
+      const hasRunAgain = (this.#runs.get(`forward ${call}`) ?? 0) > 1;
+      if (!hasCode(error, "UNKNOWN_OUTCOME") && !hasRunAgain) this.#failed.add(call);
+      if (error instanceof Rejection && error.code === "REFUSED") return true;
+      if (isRetryable(error) || hasCode(error, "CLOSED")) return false;
+      if (this.#hasVersions && hasCode(error, "MACHINE_MISSING")) return false; // All hosts of the new version have left.
+      throw error;
+    }
+  }
+
+  async #callMethod({ prng }: Worker, get: (id: string) => JournalClient, call: string): Promise<void> {
+    const id = prng.pick(this.#ids);
+    const callerId = prng.pick(this.#ids.filter((other) => other !== LAST_ID));
+    const durationMs = prng.chance(SLOW_SHARE) ? prng.between(0, DURATION_MS_MAX) : 0;
+    const choice = prng.next();
+    if (choice < 0.5) this.#checkEntry(call, await get(id).add(call, durationMs));
+    else if (choice < 0.6) this.#checkEntry(call, await get(DESTROYED_ID).add(call, durationMs));
+    else if (choice < 0.63) this.#checkEntry(call, await get(DESTROYED_ID).end(call));
+    else if (choice < 0.75) {
+      this.#forwarded.add(call);
+      this.#checkEntry(call, await get(callerId).forward(call));
+    } else if (choice < 0.81) {
+      const isCancelled = prng.chance(0.2);
+      if (isCancelled) this.#failed.add(call);
+      await get(id).schedule("addScheduled", call, isCancelled);
+      if (!isCancelled) this.#scheduled.add(call);
+    } else if (choice < 0.85) {
+      this.#forwarded.add(call);
+      await get(callerId).schedule("forwardScheduled", call, false);
+    } else if (choice < 0.97) await this.#read(get(id), nameOf(id), prng.chance(0.3));
+    else await this.#callWrongly(get(id), call, prng.below(3));
+  }
+
+  #checkEntry(call: string, entry: Entry): void {
+    if (entry.call === call && entry.position === this.#log.findCall(call)) return;
+    this.#report(`the call ${call} returns ${JSON.stringify(entry)}, but is saved at ${this.#log.findCall(call)}`);
+  }
+
+  /** A read sees only saved calls. Unless it interleaves, it sees all that were saved before it. */
+  async #read(journal: JournalClient, name: string, interleaves: boolean): Promise<void> {
+    const lengthMin = interleaves ? 0 : this.#log.getLength(name);
+    const state = await (interleaves ? journal.peek() : journal.read());
+    const length = state.dropped + state.calls.length;
+    if (length >= lengthMin && length <= this.#log.getLength(name) && this.#log.agrees(name, state)) return;
+    this.#report(`a read of ${name}, which had saved ${lengthMin} calls, returns ${JSON.stringify(state)}`);
+  }
+
+  async #callWrongly(journal: JournalClient, call: string, kind: number): Promise<void> {
+    this.#failed.add(call);
+    try {
+      await (kind === 0 ? journal.loop(call) : kind === 1 ? journal.flood(call) : journal.cheat());
+      this.#report(`the call ${call} should fail, and returns`);
+    } catch (error) {
+      if (!hasCode(error, "CALL_CYCLE", "TOO_LARGE", "INVALID_ARGUMENT")) throw error;
+    }
+  }
+
+  /** A subscriber gets only saved calls, and each at most once. */
+  async #subscribe(worker: Worker, member: Member): Promise<void> {
+    const id = worker.prng.pick(this.#ids);
+    const heard = new Set<string>();
+    const hear = (call: string): void => {
+      if (heard.has(call)) this.#report(`a subscriber of ${id} gets the call ${call} twice`);
+      if (this.#log.findCall(call) === null) this.#report(`a subscriber of ${id} gets the unsaved call ${call}`);
+      heard.add(call);
+    };
+    const subscription = await worker.client.actor(member.journal, id).subscribe(hear, { onGap: () => {} });
+    await this.#call(worker, member);
+    await worker.sleep(worker.prng.between(0, DURATION_MS_MAX));
+    await subscription.close();
+  }
+
+  async #checkStatus({ client }: Worker): Promise<void> {
+    for (const { id, awake, busiest } of await client.actors.status()) {
+      const isPossible = busiest.length === (awake ?? 0) && busiest.every(({ name }) => NAMES.includes(name));
+      if (!isPossible) this.#report(`the process ${id} reports ${awake} actors: ${JSON.stringify(busiest)}`);
+    }
+  }
+
+  #report(detail: string): void {
+    this.#context.report("actors-exact", detail);
+  }
+}
+
+/** Returns a messenger that delays some messages, so that later ones overtake them. */
+function createLateMessenger({ client, prng, sleep }: Worker, lateShare: number): Messenger {
   return {
-    work: async (worker) => {
-      try {
-        await work(worker);
-      } catch (error) {
-        if (!isRetryable(error) && !hasCode(error, "CLOSED")) throw error;
+    subscribe: (topic, onMessage, options) => client.subscribe(topic, onMessage, options),
+    publish: async (topic, message) => {
+      if (prng.chance(lateShare)) {
+        await sleep(prng.between(0, prng.chance(VERY_LATE_SHARE) ? VERY_LATE_MS_MAX : LATE_MS_MAX));
       }
-    },
-    clientsAtRisk: () => grants.holders,
-    findUnreleased: async (worker) => {
-      if (clients.size === 0) return null;
-      const pending = [...scheduled].find(([call, name]) => !log.getCalls(name).includes(call));
-      if (pending !== undefined) {
-        actorsOf(worker, true);
-        return `${pending[1]} has not run the scheduled call ${pending[0]}`;
-      }
-      for (const one of clients.values()) if (one.worker.process.isAlive) await one.actors.close();
-      const hosts = await worker.client.machine(actors).hosts();
-      return hosts.length === 0 ? null : `${hosts.length} processes still run actors`;
-    },
-    finish: async () => {
-      for (const name of names) {
-        const wrong = log.getCalls(name).find((call) => failed.has(call));
-        if (wrong !== undefined) context.report("actors-exact", `${name} has the call ${wrong}, which has failed`);
-      }
+      return client.publish(topic, message);
     },
   };
-};
+}
