@@ -24,13 +24,14 @@ interface Connection {
 }
 
 /** Connects `a` to `b`. */
-async function connect(): Promise<Connection> {
+async function connect(prepare: (network: SimulatedNetwork) => void = () => {}): Promise<Connection> {
   const scheduler = new Scheduler();
   const network = new SimulatedNetwork(scheduler, new Prng(1));
   const [a, b] = [
     new Process(scheduler, network, new Prng(2), { name: "a" }),
     new Process(scheduler, network, new Prng(2), { name: "b" }),
   ];
+  prepare(network);
   const arrivals: number[] = [];
   const closeCodes: Connection["closeCodes"] = {};
   await b.environment.network.listen(
@@ -193,6 +194,16 @@ test("time that a process spends in an event advances its clock and delays its t
   assert.ok(clock.nowMs() > beforeMs + 50);
   await scheduler.run(startMs + 1_000);
   assert.is(firedMs, startMs + 100);
+});
+
+test("a broken proxy accepts a connection, delivers some messages, and then closes both ends with its code", async () => {
+  const proxy = { getMessageCount: () => 2, closeCode: 1011 };
+  const { scheduler, socket, arrivals, closeCodes } = await connect((network) =>
+    network.addBrokenProxy("a", "b", proxy),
+  );
+  for (let i = 0; i < 4; i++) socket.send(bytes(1));
+  await scheduler.run(scheduler.nowMs + 1_000);
+  assert.equal([arrivals.length, closeCodes], [2, { a: 1011, b: 1011 }]);
 });
 
 test.run();

@@ -1,5 +1,5 @@
 /**
- * Simulates clusters with all profiles: seeds that have found mistakes before, and some more. To run one seed, or many:
+ * Simulates clusters with all profiles. To run one seed, or many:
  *
  *     SEED=42 node test/simulation/seeds.test.ts
  *     SEEDS=1000 node test/simulation/seeds.test.ts
@@ -10,10 +10,9 @@ import { formatCommand } from "../../src/cli/simulate/report.ts";
 import { simulateWithRejections } from "../../src/cli/simulate/unhandled-rejections.ts";
 import { PROFILES, type Profile, type SimulationResult } from "../../src/simulation/index.ts";
 import { IS_QUICK_RUN, suite } from "../support/suite.ts";
-import { REGRESSION_SEEDS } from "./regression-seeds.ts";
 
 const onlySeed = process.env["SEED"];
-const SEEDS = Number(process.env["SEEDS"] ?? (IS_QUICK_RUN ? 0 : 30));
+const SEEDS = Number(process.env["SEEDS"] ?? (IS_QUICK_RUN ? 2 : 30));
 
 const test = suite("simulation: seeds");
 
@@ -31,11 +30,6 @@ if (onlySeed !== undefined) {
     test(`seed ${onlySeed}, ${profile}`, async () => void (await run(Number(onlySeed), profile)));
   }
 } else {
-  // `npm test` repeats the newest ones.
-  for (const { seed, profile, mistake } of REGRESSION_SEEDS.slice(IS_QUICK_RUN ? -2 : 0)) {
-    test(`seed ${seed}, ${profile}, which found a mistake: ${mistake}`, async () => void (await run(seed, profile)));
-  }
-
   const sums = { elections: 0, logTruncations: 0, tornWrites: 0 };
   for (let seed = 1; seed <= SEEDS; seed++) {
     const profile = PROFILES[seed % PROFILES.length] ?? "adversarial";

@@ -15,7 +15,9 @@ const KINDS = Object.keys(FAULTS) as FaultKind[];
 
 /** The share of runs with all faults of their profile. Some mistakes need many kinds together. */
 const ALL_KINDS_CHANCE = 0.3;
+/** Long runs always have these kinds if their profile has them, and with this weight. */
 const IDLE_KINDS: readonly FaultKind[] = ["long-outage", "idle-period"];
+const IDLE_WEIGHT = 4;
 const PICKED_KINDS = { min: 2, max: 7 };
 
 export interface FaultScheduleOptions extends FaultInjectorOptions {
@@ -114,8 +116,10 @@ export class FaultSchedule {
   }
 
   #pickKind(prng: Prng, kinds: readonly FaultKind[]): FaultKind {
-    // A kind that the profile does not have can be requested.
-    const weightOf = (kind: FaultKind): number => this.#profile.weights[kind] ?? 1;
+    const weightOf = (kind: FaultKind): number => {
+      if (this.#options.isLong && IDLE_KINDS.includes(kind)) return IDLE_WEIGHT;
+      return this.#profile.weights[kind] ?? 1; // A kind that the profile does not have can be requested.
+    };
     let remaining = prng.next() * kinds.reduce((sum, kind) => sum + weightOf(kind), 0);
     for (const kind of kinds) {
       remaining -= weightOf(kind);

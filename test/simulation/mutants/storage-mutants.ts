@@ -76,4 +76,17 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: "start-error-without-code",
+    rule: "A disk error during the start of a node is an error with a code.",
+    profile: "adversarial",
+    faultKinds: ["disk-error", "kill"],
+    edits: [
+      {
+        file: "storage/wal.ts",
+        find: "      throw toDiskError(error, what);\n    });",
+        replace: "      throw error;\n    });",
+      },
+    ],
+  },
 ];
