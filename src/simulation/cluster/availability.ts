@@ -63,8 +63,9 @@ export class Availability {
     return a === b || (!network.isCut(a, b) && !network.isCut(b, a));
   }
 
-  #isHealthy({ process, isShuttingDown, fillers }: Host): boolean {
-    return process !== null && !isShuttingDown && fillers.size === 0 && this.isResponsive(process);
+  #isHealthy({ process, isShuttingDown, fillers, disk }: Host): boolean {
+    const canWrite = fillers.size === 0 && disk.hasFreeDescriptors;
+    return process !== null && !isShuttingDown && canWrite && this.isResponsive(process);
   }
 
   /** Leaves out the node with the most interrupted links, until none is left. */

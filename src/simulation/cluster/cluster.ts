@@ -44,7 +44,9 @@ export interface SimulatedClusterOptions
 const UPGRADE_RETRY_MS = 50;
 const ADDED_HOSTS_MAX = 20;
 
-const isDiskError = (error: unknown): boolean => hasCode(error, "DISK_FAILED", "DISK_FULL");
+/** A running node waits for a file descriptor. Only one that starts or shuts down may fail without it. */
+const isDiskError = ({ node, isShuttingDown }: Host, error: unknown): boolean =>
+  hasCode(error, "DISK_FAILED", "DISK_FULL") && (node === null || isShuttingDown || !error.message.includes("EMFILE"));
 
 /** The cluster uses a version of a state machine that an old program does not have. */
 const isOutdated = ({ runsOldVersion }: Host, error: unknown): boolean =>
@@ -228,7 +230,7 @@ export class SimulatedCluster {
       // As an operator would do: the node starts again with an empty disk.
       this.crash(id, {});
       this.loseDisk(id);
-    } else if (isDiskError(error) || hasCode(error, "REMOVED") || isOutdated(host, error)) {
+    } else if (isDiskError(host, error) || hasCode(error, "REMOVED") || isOutdated(host, error)) {
       this.#failed(host, error);
     } else this.#context.report("no-unexpected-error", `${id} did not start: ${String(error)}`);
   }
@@ -240,7 +242,7 @@ export class SimulatedCluster {
     const hasDetectedCorruption = host.dataState === "latent-corruption" && hasCode(error, "DATA_CORRUPT");
     const isRemoved = hasCode(error, "REMOVED");
     if (isOutdated(host, error)) this.#upgrade.upgradeNow(id);
-    else if (!isDiskError(error) && !hasDetectedCorruption && !isRemoved) {
+    else if (!isDiskError(host, error) && !hasDetectedCorruption && !isRemoved) {
       this.#context.report("no-unexpected-error", `${id} stopped: ${String(error)}`);
     }
     this.kill(id);

@@ -30,6 +30,16 @@ export class DiskFaults {
     };
   }
 
+  /** Ends with the process at the latest. Returns null unless the node has started. */
+  useUpDescriptors(id: string): Undo | null {
+    const { node, disk, isShuttingDown } = this.#getHost(id);
+    if (node === null || isShuttingDown) return null;
+    disk.hasFreeDescriptors = false;
+    return () => {
+      disk.hasFreeDescriptors = true;
+    };
+  }
+
   failNext(id: string, operation: DiskOperation): void {
     this.#getHost(id).disk.failNext(operation, "EIO");
   }
@@ -40,6 +50,7 @@ export class DiskFaults {
     slowdowns.clear();
     fillers.clear();
     disk.freeBytes = Number.POSITIVE_INFINITY;
+    disk.hasFreeDescriptors = true;
     disk.clearFaults();
   }
 

@@ -155,6 +155,12 @@ export class FaultInjector {
       }
       case "full-disk":
         return this.#fillDisk(id, prng, durationMs);
+      case "no-descriptors": {
+        const undo = cluster.disks.useUpDescriptors(id);
+        if (undo === null) return null;
+        this.#schedule(durationMs, undo);
+        return `${id} for ${formatMs(durationMs)}`;
+      }
       case "directory-crash":
         if (!cluster.directory.kill()) return null;
         this.#schedule(durationMs, () => cluster.directory.start());

@@ -19,6 +19,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: "flush-tried-again",
     rule: "After a failed flush, a later one does not make the same data durable.",
     profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["disk-error"],
     edits: [
       {
         file: "storage/wal.ts",
@@ -32,6 +34,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     rule: "A frame whose checksum does not match is not replayed.",
     caughtBy: ["corruption-detected", "no-unexpected-error", "state-machine-safety", "log-matching"],
     profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["crash", "power-loss", "slow-disk", "disk-corruption"],
     edits: [
       {
         file: "storage/wal-format.ts",
@@ -65,9 +69,18 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "stops-without-descriptors",
+    rule: "A node waits for a free file descriptor.",
+    profile: "adversarial",
+    faultKinds: ["no-descriptors"],
+    edits: [{ file: "storage/descriptors.ts", find: "isNoDescriptorError(error) && canWait()", replace: "false" }],
+  },
+  {
     name: "void-entries-read",
     rule: "Overwritten entries in the log's files are not read (paper, 5.3).",
     profile: "partitioned",
+    features: ["key-value"],
+    faultKinds: ["stale-leader", "election-isolation", "slow-disk"],
     edits: [
       {
         file: "storage/wal-read.ts",
