@@ -43,10 +43,10 @@ async function detect({ mutant: name, profile, firstSeeds, seedsMax, events }: T
     while (seeds < seedsMax && violation === null) {
       const seed = firstSeed + seeds++;
       const result = await simulateWithRejections({ seed, profile, events, ...options });
-      if (result.violation !== null) {
-        const { invariant, detail } = result.violation;
-        violation = { seed, invariant, detail };
-      }
+      if (result.violation === null) continue;
+      const { invariant, detail } = result.violation;
+      // A mutant may also break something else, which does not show that its own rule is checked.
+      if (mutant?.caughtBy?.includes(invariant) ?? true) violation = { seed, invariant, detail };
     }
     const detection: Detection = { seeds, violation, ms: performance.now() - startMs };
     console.log(JSON.stringify(detection));

@@ -43,7 +43,7 @@ interface Settings {
 }
 
 const SEEDS_FILE = path.join(import.meta.dirname, "seeds.json");
-const knownSeeds: Record<string, number> = JSON.parse(readFileSync(SEEDS_FILE, "utf8"));
+const readSeeds = (): Record<string, number> => JSON.parse(readFileSync(SEEDS_FILE, "utf8"));
 
 /** The distance between the first seeds of two searches. */
 const START_STEP = 1_000_000;
@@ -58,9 +58,9 @@ export async function runMutants(args: readonly string[]): Promise<number> {
     const result = await testMutant(mutant, settings);
     results.push(result);
     console.log(formatResult(result));
+    if (settings.save) saveSeed(result);
   }
   if (settings.markdown) console.log(`\n${formatTable(results)}`);
-  if (settings.save) saveSeeds(results);
   const missed = results.filter((result) => !isDetected(result));
   for (const { mutant } of missed) console.log(`NOT CAUGHT: ${mutant.name}`);
   console.log(`${results.length - missed.length} of ${results.length} mutants caught`);
@@ -109,20 +109,21 @@ function readSettings(args: readonly string[]): Settings {
   };
 }
 
-function saveSeeds(results: readonly MutantResult[]): void {
-  for (const { mutant, detections } of results) {
-    const seed = detections.find(({ violation }) => violation !== null)?.violation?.seed;
-    if (seed !== undefined) knownSeeds[mutant.name] = seed;
-  }
-  const sorted = Object.fromEntries(Object.entries(knownSeeds).sort(([a], [b]) => (a < b ? -1 : 1)));
-  writeFileSync(SEEDS_FILE, `${JSON.stringify(sorted, null, 2)}\n`);
+/** Reads the file again, because the process of another part may have changed it. */
+function saveSeed(result: MutantResult): void {
+  const seed = result.detections[0]?.violation?.seed;
+  if (seed === undefined || !isDetected(result)) return;
+  const seeds = Object.entries({ ...readSeeds(), [result.mutant.name]: seed })
+    .filter(([name]) => MUTANTS.some((mutant) => mutant.name === name))
+    .sort(([a], [b]) => (a < b ? -1 : 1));
+  writeFileSync(SEEDS_FILE, `${JSON.stringify(Object.fromEntries(seeds), null, 2)}\n`);
 }
 
 async function testMutant(given: Mutant, settings: Settings): Promise<MutantResult> {
   const { starts, seedsMax, events, known } = settings;
   const mutant = { ...given, profile: settings.profile ?? given.profile };
   const { name, profile } = mutant;
-  const first = known ? (knownSeeds[name] ?? 1) : 1;
+  const first = known ? (readSeeds()[name] ?? 1) : 1;
   const firstSeeds = Array.from({ length: starts }, (_, i) => first + i * START_STEP);
   return { mutant, detections: await runTask({ mutant: name, profile, firstSeeds, seedsMax, events }) };
 }
@@ -160,8 +161,7 @@ async function runTask(task: Task): Promise<Detection[]> {
   throw new Error(`the test of ${task.mutant ?? "the real code"} exited with code ${code}`);
 }
 
-const isDetected = ({ mutant: { caughtBy }, detections }: MutantResult): boolean =>
-  detections.every(({ violation }) => violation !== null && (caughtBy?.includes(violation.invariant) ?? true));
+const isDetected = ({ detections }: MutantResult): boolean => detections.every(({ violation }) => violation !== null);
 
 function getMedian({ detections }: MutantResult): number {
   const seeds = detections.map((detection) => detection.seeds).sort((a, b) => a - b);
