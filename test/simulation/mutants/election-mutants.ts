@@ -7,6 +7,8 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
     name: "vote-not-persisted",
     rule: "A server writes its vote to disk, also if its term is unchanged (paper, Figure 2, persistent state).",
     profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["kill", "power-loss", "leadership-transfer", "connection-reset"],
     edits: [
       {
         file: "raft/step.ts",
@@ -39,6 +41,8 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
     name: "two-votes-in-a-term",
     rule: "A server votes for at most one candidate in a term (paper, 5.2).",
     profile: "partitioned",
+    features: ["key-value"],
+    faultKinds: ["long-round-trips", "slow-disk", "kill", "pause", "leadership-transfer"],
     edits: [
       {
         file: "raft/election.ts",
@@ -122,6 +126,8 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
     name: "pre-vote-ignores-leader",
     rule: "A server that hears from a leader rejects pre-votes, so a returning server cannot disrupt the leader (thesis, 9.6).",
     profile: "calm",
+    features: ["key-value"],
+    faultKinds: ["lost-heartbeats", "isolation"],
     caughtBy: ["stable-leader"],
     edits: [
       {

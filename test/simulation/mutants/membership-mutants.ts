@@ -7,6 +7,8 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
     name: "configuration-not-rolled-back",
     rule: "If a configuration is removed from the log, the previous one applies again (thesis, 4.1).",
     profile: "partitioned",
+    features: ["key-value"],
+    faultKinds: ["membership-change", "stale-leader", "slow-disk"],
     edits: [{ file: "raft/replication.ts", find: "rollBackConfigurations(raft, effects, lastKept);", replace: "" }],
   },
   {
@@ -27,6 +29,8 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
     name: "new-majority-suffices",
     rule: "In a joint configuration, each decision needs a majority of the old voters and one of the new voters (thesis, 4.3).",
     profile: "partitioned",
+    features: ["key-value"],
+    faultKinds: ["membership-change", "stale-leader", "slow-disk"],
     edits: [
       {
         file: "raft/configuration.ts",
@@ -39,6 +43,8 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
     name: "no-joint-configuration",
     rule: "A change of the voters goes through a joint configuration (thesis, 4.3).",
     profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["membership-change", "slow-disk"],
     caughtBy: ["quorums-overlap"],
     edits: [
       {
@@ -75,6 +81,8 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
     name: "overlapping-changes",
     rule: "A leader starts a change of the members only once the previous one is committed (thesis, 4.1).",
     profile: "faulty",
+    features: ["key-value"],
+    faultKinds: ["membership-change", "slow-disk"],
     caughtBy: ["one-change-at-a-time", "quorums-overlap"],
     edits: [
       {
@@ -88,6 +96,8 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
     name: "learner-counted",
     rule: "A learner does not count towards a majority (thesis, 4.2.1).",
     profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["membership-change", "slow-disk"],
     edits: [
       {
         file: "raft/configuration.ts",
@@ -101,6 +111,8 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
     name: "wiped-server-acknowledges",
     rule: "Responses of a server that has lost its disk do not count as those of the member (paper, Figure 2, persistent state).",
     profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["disk-loss"],
     edits: [
       {
         file: "node/peers.ts",
@@ -113,6 +125,8 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
     name: "wiped-voter-keeps-vote",
     rule: "A voter that has lost its disk is a learner until it has caught up (paper, Figure 2, persistent state).",
     profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["disk-loss"],
     edits: [
       {
         file: "raft/configuration.ts",
@@ -140,6 +154,8 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
     name: "removed-leader-stays",
     rule: "A leader that is removed steps down once the configuration without it is committed (thesis, 4.2.2).",
     profile: "faulty",
+    features: ["key-value"],
+    faultKinds: ["membership-change", "slow-disk"],
     caughtBy: ["leader-is-voter"],
     edits: [
       {

@@ -20,6 +20,8 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     rule: "Entries and the hard state that refers to them are written together.",
     caughtBy: ["no-unexpected-error"],
     profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["slow-disks", "kill", "isolation"],
     edits: [
       {
         file: "node/node.ts",
@@ -97,6 +99,8 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     name: "member-joins-bootstrapped-cluster",
     rule: "Only a node without a term and a log leaves its first start for a bootstrapped cluster.",
     profile: "bootstrapped",
+    features: ["key-value"],
+    faultKinds: ["disk-loss", "isolation", "kill"],
     edits: [
       {
         file: "node/context.ts",

@@ -7,6 +7,8 @@ export const READ_MUTANTS: readonly Mutant[] = [
     name: "read-not-confirmed",
     rule: "A leader serves a read only once a majority has confirmed that it still leads (thesis, 6.4, step 3).",
     profile: "partitioned",
+    features: ["key-value"],
+    faultKinds: ["stale-leader"],
     edits: [
       {
         file: "raft/read-index.ts",
@@ -19,12 +21,16 @@ export const READ_MUTANTS: readonly Mutant[] = [
     name: "read-before-no-op",
     rule: "A leader serves reads only once it has committed an entry of its own term (thesis, 6.4, step 1).",
     profile: "partitioned",
+    features: ["key-value"],
+    faultKinds: ["leadership-transfer", "slow-disks", "kill"],
     edits: [{ file: "raft/read-index.ts", find: "if (!hasCommittedInTerm(raft, role)) return;", replace: "" }],
   },
   {
     name: "earlier-round-confirms-read",
     rule: "Only responses to heartbeats that were sent after a read arrived confirm it (thesis, 6.4, step 3).",
     profile: "partitioned",
+    features: ["key-value"],
+    faultKinds: ["stale-leader"],
     edits: [
       {
         file: "raft/read-index.ts",
@@ -37,6 +43,8 @@ export const READ_MUTANTS: readonly Mutant[] = [
     name: "lease-kept-across-transfer",
     rule: "A leader gives up its lease when it asks another server to start an election (thesis, 6.4.1).",
     profile: "partitioned",
+    features: ["key-value"],
+    faultKinds: ["stale-leader-after-transfer"],
     edits: [
       {
         file: "raft/transfer.ts",
@@ -49,6 +57,8 @@ export const READ_MUTANTS: readonly Mutant[] = [
     name: "lease-starts-at-response",
     rule: "A lease starts when the heartbeat is sent, not when the response arrives (thesis, 6.4.1).",
     profile: "partitioned",
+    features: ["key-value"],
+    faultKinds: ["stale-leader"],
     edits: [
       {
         file: "raft/read-index.ts",
@@ -81,6 +91,8 @@ export const READ_MUTANTS: readonly Mutant[] = [
     name: "follower-reads-without-leader",
     rule: "A follower serves a read only once it has applied the index that the leader returned for it (thesis, end of 6.4).",
     profile: "faulty",
+    features: ["key-value"],
+    faultKinds: ["slow-link", "long-round-trips"],
     caughtBy: ["linearizable"],
     edits: [
       {
@@ -94,6 +106,8 @@ export const READ_MUTANTS: readonly Mutant[] = [
     name: "read-index-id-ignored",
     rule: "A ReadIndex response answers only the reads of its own request, not later ones (thesis, end of 6.4).",
     profile: "faulty",
+    features: ["key-value"],
+    faultKinds: ["slow-link", "long-round-trips"],
     caughtBy: ["linearizable", "no-unexpected-error"],
     edits: [
       {

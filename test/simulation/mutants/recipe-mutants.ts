@@ -7,6 +7,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "lock-renewed-at-response",
     rule: "A lock is renewed from the time at which the request was sent, not from its response.",
     profile: "calm",
+    features: ["locks"],
+    faultKinds: ["slow-client"],
     caughtBy: ["mutual-exclusion"],
     edits: [
       {
@@ -19,7 +21,9 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
   {
     name: "signal-depends-on-timer",
     rule: "A signal checks the clock when it is read, because a paused process runs its timers late.",
-    profile: "adversarial",
+    profile: "calm",
+    features: ["locks"],
+    faultKinds: ["client-pause"],
     caughtBy: ["mutual-exclusion"],
     edits: [
       {
@@ -33,6 +37,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "renewal-ignored",
     rule: "A renewal gives a lock its full time to live again.",
     profile: "faulty",
+    features: ["locks"],
     caughtBy: ["mutual-exclusion"],
     edits: [
       {
@@ -46,6 +51,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "lock-granted-twice",
     rule: "The next client gets a lock only after its holder has released it.",
     profile: "faulty",
+    features: ["locks"],
     caughtBy: ["permit-limit"],
     edits: [
       {
@@ -59,6 +65,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "former-holder-acknowledges-job",
     rule: "Only the client that has taken a job last can acknowledge it.",
     profile: "faulty",
+    features: ["queues"],
     caughtBy: ["queue-exact", "mutual-exclusion"],
     edits: [
       {
@@ -72,6 +79,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "abandoned-job-lost",
     rule: "A job that is not acknowledged in time can be taken again.",
     profile: "faulty",
+    features: ["queues"],
     caughtBy: ["resources-released"],
     edits: [
       {
@@ -86,6 +94,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "timers-fire-after-election",
     rule: "A new leader restarts every timer with its full delay, because it does not know when the timer was set.",
     profile: "faulty",
+    features: ["locks", "machines"],
+    faultKinds: ["leadership-transfer", "kill", "client-crash"],
     caughtBy: ["timer-safety"],
     edits: [
       {
@@ -100,6 +110,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "timers-lost-after-election",
     rule: "A new leader takes over the timers that were set before its election.",
     profile: "faulty",
+    features: ["locks", "machines"],
+    faultKinds: ["leadership-transfer", "kill", "client-crash"],
     caughtBy: ["resources-released"],
     edits: [
       {
@@ -113,6 +125,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "replaced-timer-fires",
     rule: "A timer that was replaced does not fire.",
     profile: "adversarial",
+    features: ["locks", "machines"],
+    faultKinds: ["slow-disks", "slow-disk", "slow-client"],
     edits: [
       {
         file: "machine/typed/typed-machine.ts",
@@ -125,6 +139,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "snapshot-without-timers",
     rule: "Snapshots contain the timers.",
     profile: "adversarial",
+    features: ["locks", "machines"],
+    faultKinds: ["kill", "isolation"],
     edits: [
       {
         file: "machine/typed/typed-machine-snapshot.ts",
@@ -137,6 +153,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "snapshot-without-tokens",
     rule: "Snapshots contain the newest fencing token, so that none is used twice.",
     profile: "adversarial",
+    features: ["locks"],
     edits: [
       {
         file: "machine/typed/typed-machine-snapshot.ts",
@@ -149,6 +166,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "change-revisions-lost-in-snapshot",
     rule: "Snapshots contain the revisions of the changes, so that no subscriber receives one twice.",
     profile: "adversarial",
+    features: ["machines"],
     edits: [
       {
         file: "machine/typed/typed-machine-snapshot.ts",
@@ -161,6 +179,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "changes-lost-in-upgrade",
     rule: "The changes of a state machine continue after an upgrade.",
     profile: "faulty",
+    features: ["machines"],
     edits: [
       {
         file: "machine/typed/typed-machine.ts",
@@ -173,6 +192,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "rejected-command-not-rolled-back",
     rule: "A rejected command leaves the state unchanged.",
     profile: "faulty",
+    features: ["machines"],
     caughtBy: ["command-atomic"],
     edits: [
       {
@@ -188,6 +208,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "rejected-command-emits-changes",
     rule: "A rejected command emits no changes.",
     profile: "faulty",
+    features: ["machines"],
     caughtBy: ["changes-exact", "command-atomic"],
     edits: [
       {
@@ -218,6 +239,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "elapsed-time-goes-back",
     rule: "The elapsed time does not go back when a new leader has not applied the last entries yet.",
     profile: "adversarial",
+    features: ["machines"],
+    faultKinds: ["leadership-transfer", "slow-disks", "kill"],
     caughtBy: ["elapsed-time-monotonic"],
     edits: [
       {
@@ -231,6 +254,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "elapsed-time-by-wall-clock",
     rule: "The elapsed time follows the monotonic clock of the leader, not the wall clock.",
     profile: "adversarial",
+    features: ["machines"],
+    faultKinds: ["clock-jump", "leadership-transfer"],
     caughtBy: ["elapsed-time-rate"],
     edits: [
       {
@@ -244,6 +269,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "elapsed-time-restarts-at-wall-clock",
     rule: "The elapsed time of a new leader continues that of the log, whatever its wall clock shows.",
     profile: "faulty",
+    features: ["machines"],
+    faultKinds: ["clock-jump", "leadership-transfer"],
     caughtBy: ["elapsed-time-rate"],
     edits: [
       {
@@ -258,6 +285,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "random-numbers-differ",
     rule: "The random numbers of a command depend only on its position in the log.",
     profile: "faulty",
+    features: ["machines"],
     caughtBy: ["state-machine-safety"],
     edits: [
       {
@@ -276,6 +304,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "activated-too-early",
     rule: "A leader activates a version of a state machine only if all connected members support it.",
     profile: "partitioned",
+    features: ["machines"],
     caughtBy: ["activation-supported"],
     edits: [
       {
@@ -289,6 +318,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     name: "new-clients-wait-for-upgrade",
     rule: "Clients of a new version can use what the old version supports while that is active.",
     profile: "faulty",
+    features: ["machines"],
     caughtBy: ["upgrade-without-outage"],
     edits: [
       {

@@ -53,6 +53,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: "no-previous-entry-check",
     rule: "A follower rejects entries if its log does not contain the previous entry (paper, 5.3).",
     profile: "partitioned",
+    features: ["key-value"],
+    faultKinds: ["stale-leader", "election-isolation", "slow-disk"],
     edits: [
       {
         file: "raft/replication.ts",
@@ -65,6 +67,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: "matching-entries-removed",
     rule: "A follower removes entries only if they conflict with new ones (paper, Figure 2, AppendEntries 3).",
     profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["slow-disks", "slow-link", "connection-reset", "half-open-connection"],
     edits: [
       {
         file: "raft/replication.ts",
@@ -92,6 +96,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: "commit-past-last-new-entry",
     rule: "The last new entry is the last one in the request; later ones in the log may conflict with the leader's (paper, 5.3).",
     profile: "partitioned",
+    features: ["key-value"],
+    faultKinds: ["stale-leader", "election-isolation", "slow-disk"],
     edits: [
       {
         file: "raft/replication.ts",
@@ -120,6 +126,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: "more-acknowledged-than-received",
     rule: "A follower acknowledges only the entries in the request, not those after them in its log (paper, Figure 2, matchIndex).",
     profile: "partitioned",
+    features: ["key-value"],
+    faultKinds: ["stale-leader", "election-isolation", "slow-disk"],
     edits: [
       {
         file: "raft/replication.ts",

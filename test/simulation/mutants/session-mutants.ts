@@ -29,6 +29,8 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
     name: "retry-applied-twice",
     rule: "A command is applied once, even if its client retries it (thesis, 6.3).",
     profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["kill", "leadership-transfer", "slow-client", "slow-disk"],
     edits: [
       {
         file: "machine/replica.ts",

@@ -7,6 +7,8 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     name: "snapshot-without-configuration",
     rule: "A snapshot contains the configuration (paper, section 7; thesis, 5.1).",
     profile: "faulty",
+    features: ["key-value"],
+    faultKinds: ["membership-change", "slow-disk"],
     caughtBy: ["snapshot-exact", "configuration-in-log"],
     edits: [
       {
@@ -20,6 +22,8 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     name: "snapshot-with-later-configuration",
     rule: "A snapshot contains the configuration at its last index, not the current one (thesis, 5.1).",
     profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["membership-change", "slow-disk"],
     caughtBy: ["snapshot-exact"],
     edits: [
       {
@@ -59,6 +63,8 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     name: "conflicting-log-kept",
     rule: "A log that does not contain the last entry of a received snapshot is discarded (paper, Figure 13, step 7).",
     profile: "partitioned",
+    features: ["key-value"],
+    faultKinds: ["stale-leader", "isolation"],
     edits: [
       {
         file: "raft/snapshots.ts",
@@ -135,6 +141,8 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     name: "base-term-wrong",
     rule: "The term of the last deleted entry is kept, to match it with the next entries (paper, 5.3 and section 7).",
     profile: "faulty",
+    features: ["key-value"],
+    faultKinds: ["leadership-transfer", "kill", "isolation"],
     caughtBy: ["log-matching"],
     edits: [
       {
@@ -148,6 +156,8 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     name: "damaged-chunk-taken",
     rule: "A snapshot whose checksums do not match is neither restored nor sent.",
     profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["disk-corruption", "bit-rot"],
     edits: [
       {
         file: "storage/snapshot-format.ts",
@@ -186,6 +196,8 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     name: "full-disk-taken-for-written",
     rule: "A write that fails on a full disk is not reported as durable.",
     profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["full-disk", "kill"],
     edits: [
       {
         file: "storage/wal.ts",

@@ -7,6 +7,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     name: "rejected-transaction-partly-applied",
     rule: "A rejected transaction changes nothing.",
     profile: "faulty",
+    features: ["key-value"],
     caughtBy: ["linearizable", "watch-exact"],
     edits: [
       {
@@ -23,6 +24,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     name: "one-comparison-suffices",
     rule: "A transaction succeeds only if all of its comparisons do.",
     profile: "faulty",
+    features: ["key-value"],
     caughtBy: ["linearizable"],
     edits: [
       {
@@ -36,6 +38,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     name: "earlier-operations-ignored",
     rule: "An operation of a transaction sees the changes of the operations before it.",
     profile: "faulty",
+    features: ["key-value"],
     caughtBy: ["linearizable"],
     edits: [
       {
@@ -49,6 +52,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     name: "transaction-partly-compacted",
     rule: "The changes of a transaction are discarded together.",
     profile: "partitioned",
+    features: ["key-value"],
     caughtBy: ["watch-exact"],
     edits: [
       {

@@ -7,6 +7,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     name: "watch-skips-revision",
     rule: "A watch continues with the first revision that it has not received.",
     profile: "faulty",
+    features: ["key-value"],
     caughtBy: ["watch-exact"],
     edits: [
       {
@@ -20,6 +21,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     name: "compaction-not-reported",
     rule: "A watch receives an error if changes that it has not received were discarded.",
     profile: "partitioned",
+    features: ["key-value"],
     caughtBy: ["watch-exact"],
     edits: [
       {
@@ -33,6 +35,8 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     name: "watch-starts-with-stale-read",
     rule: "A watch for new changes starts after all changes that were acknowledged before it.",
     profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["lost-heartbeats", "slow-link", "client-crash", "isolation"],
     caughtBy: ["watch-exact"],
     edits: [
       {
