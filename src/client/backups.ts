@@ -187,7 +187,7 @@ export class Backups {
   /** @throws the error if it ends the backup */
   #recordError(error: unknown, backup: BackupCall): void {
     if (backup.signal.aborted || !(error instanceof ConclaveError) || hasCode(error, "FORBIDDEN")) throw error;
-    if (!hasCode(error, "UNREACHABLE", "TIMEOUT")) backup.rejection = error;
+    if (!hasCode(error, "UNREACHABLE", "TIMEOUT", "NOT_LEADER", "UNKNOWN_ACTOR")) backup.rejection = error;
   }
 
   #askOptions({ deadlineMs, signal }: BackupCall, timeoutMsMax: number) {

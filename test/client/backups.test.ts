@@ -138,6 +138,14 @@ test("busy nodes are asked again, and the backup ends with BUSY at its deadline"
     assert.is(await codeOf(fileOf(reader.cluster.backup({ timeoutMs: 100 }))), "BUSY");
   }));
 
+test("a backup ends with TIMEOUT, and not with an internal code, while its node knows no leader", () =>
+  withFakes(async ({ client, n1 }) => {
+    const reader = await client({ nodes: [n1.url] });
+    await reader.put("a", "1");
+    n1.otherScript = [scripted("take-snapshot", (answer) => answer.fail(scriptedError("NOT_LEADER")))];
+    assert.is(await codeOf(fileOf(reader.cluster.backup({ node: "n1", timeoutMs: 100 }))), "TIMEOUT");
+  }));
+
 test("a backup fails at once if the key of the client does not allow it", () =>
   withFakes(async ({ client, n1 }) => {
     const reader = await client({ nodes: [n1.url] });
