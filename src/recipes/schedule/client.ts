@@ -7,7 +7,7 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import { hasCode } from "../../errors.ts";
 import type { OptionTypes } from "../../options.ts";
 import { standardClock, standardRandom } from "../../runtime/clock.ts";
-import type { Clock } from "../../runtime/environment.ts";
+import type { Clock, Random } from "../../runtime/environment.ts";
 import type { Lock } from "../lock/client.ts";
 import type { RateLimit, RateLimiter } from "../rate-limiter/client.ts";
 import { isRetryable, retryUntilAvailable, translateRejections, waitForRetry } from "../shared/retry.ts";
@@ -83,6 +83,7 @@ export interface ScheduledJobOptions extends OneProcessOptions {
   /** If false, a run is skipped while another one lasts, in whichever process. Default: true. */
   readonly mayOverlap?: boolean;
   readonly clock?: Clock;
+  readonly random?: Random;
 }
 
 /** The most runs for which a process waits because its clock is ahead of the leader's. */
@@ -130,7 +131,7 @@ const lockName = (name: string): string => `${name}:schedule`;
 
 export class ScheduledJob {
   readonly #options: ScheduledJobOptions;
-  readonly #environment: { readonly clock: Clock };
+  readonly #environment: { readonly clock: Clock; readonly random: Random };
   /** The last run for which `runDue` was called. */
   #latestMs = Number.NEGATIVE_INFINITY;
   /** The last run that `#runInTurn` has to make. */
@@ -141,7 +142,7 @@ export class ScheduledJob {
 
   constructor(options: ScheduledJobOptions) {
     this.#options = options;
-    this.#environment = { clock: options.clock ?? standardClock };
+    this.#environment = { clock: options.clock ?? standardClock, random: options.random ?? standardRandom };
   }
 
   /**
@@ -163,7 +164,7 @@ export class ScheduledJob {
     const { client, name, run, missed, repeat = false, mayOverlap = true } = this.#options;
     this.#latestMs = Math.max(this.#latestMs, timeMs);
     const isInTurn = repeat || missed === "all";
-    const claim = await this.#claim(timeMs, isInTurn ? null : standardRandom.id(), mayBeFirst);
+    const claim = await this.#claim(timeMs, isInTurn ? null : this.#environment.random.id(), mayBeFirst);
     if (claim.type !== "due") return;
     if (isInTurn) {
       this.#dueMs = Math.max(this.#dueMs, timeMs);
@@ -246,7 +247,7 @@ export class ScheduledJob {
     if (claim.type !== "due") return;
     /** Both return false if another process may have continued. */
     const begin = async (timeMs: number): Promise<boolean> => {
-      const request = { name, timeMs, owner: standardRandom.id(), mayBeFirst: true };
+      const request = { name, timeMs, owner: this.#environment.random.id(), mayBeFirst: true };
       return !signal.aborted && (await this.#retry(() => client.machine(schedules).claim(request)))?.type === "due";
     };
     const finish = async (timeMs: number): Promise<boolean> =>
