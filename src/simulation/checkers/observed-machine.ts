@@ -2,7 +2,7 @@
 
 import { crc32 } from "node:zlib";
 import { ByteWriter } from "../../codec/bytes.ts";
-import type { ApplyContext, StateMachine } from "../../machine/index.ts";
+import type { ApplyContext, StateLoader, StateMachine } from "../../machine/index.ts";
 
 /** Returns a state machine that forwards to `machine` everything except the given methods. */
 export function overrideMachine(machine: StateMachine, overrides: Partial<StateMachine>): StateMachine {
@@ -43,6 +43,8 @@ export interface ReplicaObserver {
   diverged(): void;
   /** Called after a snapshot was restored, with the digest of its state. */
   restored(digest: number): void;
+  /** A backup has replaced the state. */
+  replaced(): void;
 }
 
 /** Observes a replica. Splits its snapshots into small pieces, so that even a small state is transferred in several. */
@@ -50,7 +52,8 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
   const beforeCommand = (index: number): void => {
     if (observer.needsState(index)) observer.checkState(digestOf(machine));
   };
-  const observed = overrideMachine(machine, {
+  const loadBackup = machine.loadBackup?.bind(machine);
+  return overrideMachine(machine, {
     apply: (command, context) => {
       beforeCommand(context.index);
       const result = machine.apply(command, context);
@@ -81,10 +84,30 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
       await machine.restore(joinParts(parts));
       observer.restored(digestOf(machine));
     },
+    checkBackup: (part) => machine.checkBackup?.(part.subarray(1)),
+    ...(loadBackup && { loadBackup: () => loadParts(loadBackup(), observer) }),
   });
-  // The wrapped machine could not read the parts.
-  const { loadBackup: _, ...withoutBackups } = observed;
-  return withoutBackups;
+}
+
+/** Loads a backup whose pieces were split into parts. */
+function loadParts(loader: StateLoader, observer: ReplicaObserver): StateLoader {
+  let parts: Uint8Array[] = [];
+  return {
+    add: (part) => {
+      parts.push(part.slice());
+      if (part[0] !== LAST_PART) return;
+      loader.add(concatParts(parts));
+      parts = [];
+    },
+    snapshot: () => [...split(loader.snapshot()), ...parts],
+    finish: () => {
+      const replace = loader.finish();
+      return () => {
+        replace();
+        observer.replaced();
+      };
+    },
+  };
 }
 
 /** Returns the CRC of a snapshot. Equal states have equal snapshots. */
@@ -113,12 +136,14 @@ function* split(pieces: Iterable<Uint8Array>): Generator<Uint8Array> {
   }
 }
 
-async function* joinParts(parts: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-  let piece: number[] = [];
+const concatParts = (parts: readonly Uint8Array[]): Uint8Array =>
+  parts.reduce((piece, part) => piece.raw(part.subarray(1)), new ByteWriter()).finish();
+
+/** Returns the pieces of a snapshot of an observed replica. */
+export async function* joinParts(parts: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  const pending: Uint8Array[] = [];
   for await (const part of parts) {
-    piece.push(...part.subarray(1));
-    if (part[0] !== LAST_PART) continue;
-    yield new Uint8Array(piece);
-    piece = [];
+    pending.push(part.slice());
+    if (part[0] === LAST_PART) yield concatParts(pending.splice(0));
   }
 }

@@ -7,7 +7,7 @@ import { DIRECTORY_ACTOR, directoryProtocol } from "../../protocol/directory.ts"
 import type { LeaderView } from "../../protocol/leader.ts";
 import { Process } from "../engine/process.ts";
 import { createActorSystem, startClientProcess } from "./external-clients.ts";
-import { NODE_SECURITY } from "./keys.ts";
+import { createNodeSecurity } from "./keys.ts";
 import { CLUSTER, type ClusterContext, DIRECTORY, getUrl, PORT } from "./settings.ts";
 
 export interface SimulatedDirectoryOptions extends Pick<DirectoryOptions, "onEvent"> {
@@ -41,7 +41,7 @@ export class SimulatedDirectory {
     const { scheduler, network, prng, report, hasKeys, limits } = this.#context;
     const process = new Process(scheduler, network, prng.fork(), {
       name: DIRECTORY,
-      security: hasKeys ? NODE_SECURITY : undefined,
+      security: hasKeys ? createNodeSecurity() : undefined,
     });
     this.#process = process;
     startDirectory({

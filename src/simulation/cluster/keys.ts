@@ -7,8 +7,16 @@ import type { Security } from "../../security/security.ts";
 /** Every run has the same key, because a run must be repeatable. */
 const KEY = parseKey("conclave-key-AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA");
 
-const nodeAuthenticator = new KeyAuthenticator({ keys: [KEY] });
-const clientKey = parseKey(deriveKey(KEY, { right: "admin", id: "clients" }));
+/** Each process has its own list of revoked keys. */
+export function createNodeSecurity(): Security {
+  const revokedKeys = new Set<string>();
+  const authenticator = new KeyAuthenticator({ keys: [KEY], revokedKeys });
+  return { authenticator, verifier: authenticator, revokedKeys, deriveKey: (grant) => deriveKey(KEY, grant) };
+}
 
-export const NODE_SECURITY: Security = { authenticator: nodeAuthenticator, verifier: nodeAuthenticator };
-export const CLIENT_SECURITY: Security = { authenticator: new KeyAuthenticator({ keys: [clientKey] }) };
+export function createClientSecurity(text: string): Security {
+  const key = parseKey(text);
+  return { authenticator: new KeyAuthenticator({ keys: [key] }), deriveKey: (grant) => deriveKey(key, grant) };
+}
+
+export const CLIENT_SECURITY: Security = createClientSecurity(deriveKey(KEY, { right: "admin", id: "clients" }));

@@ -11,7 +11,7 @@ import type { RaftChecker } from "../checkers/raft-checker.ts";
 import { getVirtualClock, Process } from "../engine/process.ts";
 import type { GetActors, SimulatedClient } from "./external-clients.ts";
 import { getSyncMs, type Host } from "./host.ts";
-import { NODE_SECURITY } from "./keys.ts";
+import { createNodeSecurity } from "./keys.ts";
 import { CLUSTER, type ClusterContext, getUrl } from "./settings.ts";
 
 /**
@@ -62,7 +62,7 @@ export class NodeStarter {
     const { scheduler, network, prng, hasKeys, clockRates } = this.#context;
     const process = new Process(scheduler, network, prng.fork(), {
       name: id,
-      security: hasKeys ? NODE_SECURITY : undefined,
+      security: hasKeys ? createNodeSecurity() : undefined,
       clockRates,
       memoryDisk: host.disk,
       disk: host.durableLog.observe(host.disk),
@@ -152,6 +152,7 @@ export class NodeStarter {
         host.appliesTwice = false;
         replicas.diverged(id);
       },
+      replaced: () => replicas.replaced(id),
       restored: (digest) => {
         if (process.isAlive) this.#stateRestored(host, digest);
       },
