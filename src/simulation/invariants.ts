@@ -93,7 +93,21 @@ export const INVARIANTS = {
   "resources-released":
     "After recovery, everything that disconnected clients held or waited for is released, and every timer has fired.",
 
+  // Other features
+  "lock-order": "Clients get a lock in the order of their requests.",
+  "barrier-complete": "A barrier opens only for as many calls as it has parties, and only these pass.",
+  "rate-limit": "A rate limiter allows what its limit and its rate allow, and nothing more.",
+  "registry-exact": "An instance that believes to be registered is listed, with its newest data.",
+  "schedule-exact": "Each time of a schedule has one run, not before it is due. Missed ones follow if they should.",
+  "topics-exact": "Subscribers get each message at most once and in the same order, and miss none without a gap.",
+  "presence-exact": "A member joins and leaves in turn, and sees itself.",
+  "backup-exact":
+    "A backup holds the state of all machines at one moment of the call, and a restore yields exactly it.",
+  "status-exact": "Nodes and clients report the same leader for a term, and a status that is possible.",
+  "access-limited": "A key does only what it allows, and nothing after it was revoked.",
+
   // State machines of users
+  "drafts-exact": "A command does to the state what it would do to plain objects, arrays, Maps and Sets.",
   "changes-exact": "A subscriber gets every change that a state machine emits, once and in order.",
   "command-atomic": "A rejected command leaves no trace in the state.",
   "elapsed-time-monotonic": "The elapsed time that commands see never decreases.",

@@ -3,6 +3,7 @@
 import { ACTOR_MUTANTS } from "./actor-mutants.ts";
 import { COMPARISON_MUTANTS } from "./comparison-mutants.ts";
 import { ELECTION_MUTANTS } from "./election-mutants.ts";
+import { FEATURE_MUTANTS } from "./feature-mutants.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership-mutants.ts";
 import type { Mutant } from "./mutant.ts";
 import { NODE_MUTANTS } from "./node-mutants.ts";
@@ -28,5 +29,6 @@ export const MUTANTS: readonly Mutant[] = [
   ...MEMBERSHIP_MUTANTS,
   ...NODE_MUTANTS,
   ...RECIPE_MUTANTS,
+  ...FEATURE_MUTANTS,
   ...ACTOR_MUTANTS,
 ];

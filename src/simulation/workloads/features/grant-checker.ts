@@ -4,9 +4,8 @@
  */
 
 import { hasCode } from "../../../errors.ts";
-import { CLOCK_DRIFT_MAX } from "../../../recipes/shared/keep-alive.ts";
 import type { Worker } from "../../workload.ts";
-import type { FeatureContext } from "./feature.ts";
+import { type FeatureContext, hasAllowedClock } from "./feature.ts";
 
 /** A lock, lease or job that a client was given. */
 export interface ObservedGrant {
@@ -26,7 +25,6 @@ export interface GrantLog {
   onEnd: (name: string) => void;
 }
 
-const ROUNDING = 1e-9;
 const WRITE_DELAY_MS_MAX = 500;
 
 export class GrantChecker {
@@ -97,10 +95,9 @@ export class GrantChecker {
   }
 
   /** A client whose clock is slower than is allowed may notice the loss too late. Only the fencing token protects then. */
-  #checkHolder({ name: client, process }: Worker, { name, token }: ObservedGrant): void {
-    const clockLag = Math.max(0, 1 - process.clockRate / this.#context.fastestClock);
-    if (clockLag > CLOCK_DRIFT_MAX + ROUNDING || this.#log.isHolder(name, token)) return;
-    const belief = `${client} believes to hold ${name} with token ${token}`;
+  #checkHolder(worker: Worker, { name, token }: ObservedGrant): void {
+    if (!hasAllowedClock(this.#context, worker) || this.#log.isHolder(name, token)) return;
+    const belief = `${worker.name} believes to hold ${name} with token ${token}`;
     this.#context.report("mutual-exclusion", `${belief}, but no longer holds it according to the log`);
   }
 

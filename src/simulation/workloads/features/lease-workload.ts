@@ -1,11 +1,9 @@
 /** Clients that hold leases with keys, and others that watch the keys. */
 
-import type { LeasedChange } from "../../../connect/index.ts";
-import { hasCode } from "../../../errors.ts";
+import type { Lease, LeasedChange } from "../../../connect/index.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
-import { isRetryable } from "../../../recipes/shared/retry.ts";
 import type { Worker } from "../../workload.ts";
-import type { CreateFeatureWorkload } from "./feature.ts";
+import { type CreateFeatureWorkload, hasAllowedClock, runInBackground } from "./feature.ts";
 import { GrantChecker } from "./grant-checker.ts";
 import { LEASE, LeaseLog } from "./lease-log.ts";
 
@@ -26,7 +24,6 @@ interface Watcher {
 
 export const createLeaseWorkload: CreateFeatureWorkload = (context) => {
   const grants = new GrantChecker(context, new LeaseLog(context));
-  const knownClients = new WeakSet<Worker["client"]>();
   const watchers: Watcher[] = [];
 
   const receive = (watcher: Watcher, change: LeasedChange): void => {
@@ -51,6 +48,15 @@ export const createLeaseWorkload: CreateFeatureWorkload = (context) => {
     for await (const change of client.leased.watch(PREFIX)) receive(watcher, change);
   };
 
+  /** A key that no other lease uses stays for as long as its lease is held. */
+  const checkOwnKey = async (worker: Worker, lease: Lease): Promise<void> => {
+    const [key, value] = [`${PREFIX}${lease.token}`, worker.prng.below(1_000)];
+    await lease.put(key, value);
+    const entry = await worker.client.leased.get(key);
+    if (!lease.isHeld || !hasAllowedClock(context, worker) || entry?.value === value) return;
+    context.report("mutual-exclusion", `${worker.name} holds its lease, but "${key}" is ${JSON.stringify(entry)}`);
+  };
+
   const hold = async (worker: Worker): Promise<void> => {
     const { client, prng, sleep } = worker;
     const lease = await client.lease({ ttlMs: prng.pick(TTLS_MS) });
@@ -61,6 +67,7 @@ export const createLeaseWorkload: CreateFeatureWorkload = (context) => {
       for (let writes = prng.below(WRITES_MAX); writes > 0 && !lease.signal.aborted; writes--) {
         if (prng.chance(0.5)) await lease.put(key, prng.below(1_000));
         else if (prng.chance(0.2)) await lease.delete(key);
+        else if (prng.chance(0.3)) await checkOwnKey(worker, lease);
         grants.write(worker, grant);
         await sleep(prng.between(0, WRITE_INTERVAL_MS_MAX));
       }
@@ -72,22 +79,13 @@ export const createLeaseWorkload: CreateFeatureWorkload = (context) => {
   };
 
   return {
-    work: async (worker) => {
-      const { client, name, prng } = worker;
-      if (!knownClients.has(client)) {
-        knownClients.add(client);
-        if (prng.chance(WATCHER_SHARE)) {
-          watch(worker).catch((error) => {
-            if (!hasCode(error, "CLOSED")) context.report("changes-exact", `the watch of ${name} fails: ${error}`);
-          });
-        }
-      }
-      try {
-        await hold(worker);
-      } catch (error) {
-        if (!isRetryable(error) && !hasCode(error, "LOST") && !(error instanceof Rejection)) throw error;
-      }
+    start: (worker) => {
+      if (worker.prng.chance(WATCHER_SHARE)) runInBackground(context, worker, watch(worker));
     },
+    work: (worker) =>
+      hold(worker).catch((error: unknown) => {
+        if (!(error instanceof Rejection && error.code === "TAKEN")) throw error;
+      }),
     clientsAtRisk: () => grants.holders,
     findUnreleased: async ({ client }) => {
       const [entry] = await client.leased.list(PREFIX);

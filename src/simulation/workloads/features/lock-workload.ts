@@ -1,11 +1,10 @@
 /** Clients that use locks, semaphores and elections, and observers of an election. */
 
-import type { ElectedLeader, Lock } from "../../../connect/index.ts";
-import { hasCode } from "../../../errors.ts";
+import type { ElectedLeader, Lock, LockOptions } from "../../../connect/index.ts";
 import { locks } from "../../../recipes/lock/machine.ts";
-import { isRetryable } from "../../../recipes/shared/retry.ts";
+import { RENEWALS_PER_TTL } from "../../../recipes/shared/retry.ts";
 import type { Worker } from "../../workload.ts";
-import type { CreateFeatureWorkload } from "./feature.ts";
+import { abortAfter, type CreateFeatureWorkload, runInBackground } from "./feature.ts";
 import { GrantChecker, type ObservedGrant } from "./grant-checker.ts";
 import { LockLog } from "./lock-log.ts";
 
@@ -15,6 +14,8 @@ const SEMAPHORE = "s";
 const PERMITS = 2;
 const ELECTION = "e";
 const SINGLETON = "r";
+const REENTRANT = "n";
+const ORDERED_TTL_MS = 3_000;
 /** Some expire before a new leader is elected. */
 const TTLS_MS = [200, 400, 800];
 /** The share of clients that stop waiting after some time. */
@@ -30,7 +31,6 @@ const getPermits = (lock: string): number => (lock.endsWith(":semaphore") ? PERM
 export const createLockWorkload: CreateFeatureWorkload = (context) => {
   const log = new LockLog(context, getPermits);
   const grants = new GrantChecker(context, log);
-  const knownClients = new WeakSet<Worker["client"]>();
   const observers: { readonly process: Worker["process"]; last: ElectedLeader | null | undefined }[] = [];
 
   const use = async (worker: Worker, grant: ObservedGrant): Promise<void> => {
@@ -49,6 +49,43 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     const release = held.release();
     grants.released(worker, grant);
     await release;
+  };
+
+  /** A reentrant lock stays with its client until its last release. */
+  const reenter = async (worker: Worker, options: LockOptions): Promise<void> => {
+    const lock = (): Promise<Lock> => worker.client.lock(REENTRANT, { ...options, reentrant: true });
+    const outer = await lock();
+    const grant = { name: `${REENTRANT}:lock`, token: outer.token, signal: outer.signal };
+    grants.granted(worker, grant);
+    try {
+      const inner = await lock();
+      const wasHeld = outer.isHeld;
+      const released = inner.release();
+      const isKept = inner.token === outer.token && outer.isHeld;
+      await released;
+      if (wasHeld && !isKept) {
+        context.report("mutual-exclusion", `${worker.name} has lost its reentrant lock by entering it again`);
+      }
+      await use(worker, grant);
+    } finally {
+      await outer.release();
+    }
+  };
+
+  /** Two requests get the lock in their order, unless they took so long that the first may have been repeated. */
+  const checkOrder = async ({ client, name: clientName }: Worker, name: string): Promise<void> => {
+    const getPassedMs = context.log.startStopwatch();
+    const pass = async (): Promise<number> => {
+      const held = await client.lock(name, { ttlMs: ORDERED_TTL_MS });
+      await held.release();
+      return held.token;
+    };
+    const [first, second] = await Promise.all([pass(), pass()]);
+    if (first < second || getPassedMs() > ORDERED_TTL_MS / RENEWALS_PER_TTL) return;
+    context.report(
+      "lock-order",
+      `${clientName} gets ${name} with token ${first}, and by a later request with ${second}`,
+    );
   };
 
   /** Checks that an observer sees the states of the election in order. It may miss some. */
@@ -71,15 +108,15 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
   };
 
   const work = async (worker: Worker): Promise<void> => {
-    const { client, prng, process } = worker;
+    const { client, prng } = worker;
     const ttlMs = prng.pick(TTLS_MS);
     const name = prng.pick(LOCKS);
-    const waiting = new AbortController();
-    const isAborted = prng.chance(ABORTED_SHARE);
-    if (isAborted) process.environment.clock.setTimer(prng.between(0, WAIT_MS_MAX), () => waiting.abort());
-    const options = isAborted ? { ttlMs, signal: waiting.signal } : { ttlMs };
+    const signal = prng.chance(ABORTED_SHARE) ? abortAfter(worker, prng.between(0, WAIT_MS_MAX)) : undefined;
+    const options = signal === undefined ? { ttlMs } : { ttlMs, signal };
     const choice = prng.next();
-    if (choice < 0.35) await hold(worker, `${name}:lock`, await client.lock(name, options));
+    if (choice < 0.05) await checkOrder(worker, name);
+    else if (choice < 0.15) await reenter(worker, options);
+    else if (choice < 0.35) await hold(worker, `${name}:lock`, await client.lock(name, options));
     else if (choice < 0.5) await hold(worker, `${name}:lock`, await client.tryLock(name, options));
     else if (choice < 0.65) {
       const permit = await client.semaphore(SEMAPHORE, { ...options, permits: PERMITS });
@@ -99,22 +136,10 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
   };
 
   return {
-    work: async (worker) => {
-      const { client, name, prng } = worker;
-      if (!knownClients.has(client)) {
-        knownClients.add(client);
-        if (prng.chance(OBSERVER_SHARE)) {
-          observe(worker).catch((error) => {
-            if (!hasCode(error, "CLOSED")) context.report("changes-exact", `the observer ${name} fails: ${error}`);
-          });
-        }
-      }
-      try {
-        await work(worker);
-      } catch (error) {
-        if (!isRetryable(error) && !hasCode(error, "ABORTED", "LOST")) throw error;
-      }
+    start: (worker) => {
+      if (worker.prng.chance(OBSERVER_SHARE)) runInBackground(context, worker, observe(worker));
     },
+    work,
     clientsAtRisk: () => grants.holders,
     findUnreleased: async ({ client }) => {
       for (const lock of log.names) {

@@ -38,6 +38,7 @@ const findDefinition = (machine: string): Pick<AnyMachine, "name" | "key" | "key
 const CHANGES_MAX = 1_000;
 /** A leader that is busy reads the time at which it will be done. */
 const ELAPSED_TOLERANCE_MS = 100;
+const ROUNDING_MS = 1;
 
 export class LogObserver {
   readonly timers: TimerChecker;
@@ -46,10 +47,28 @@ export class LogObserver {
   readonly #listeners = new Map<string, ObserverListener[]>();
   /** The newest command or timer that any replica has applied. */
   #last = { index: 0, position: 0, elapsedMs: 0 };
+  #latestTimeMs = 0;
 
   constructor(context: WorkloadContext) {
     this.#context = context;
     this.timers = new TimerChecker(context);
+  }
+
+  /** The elapsed time of the newest command. That of a call is between the values at its start and at its end. */
+  get elapsedMs(): number {
+    return this.#last.elapsedMs;
+  }
+
+  /** The latest time of day that any leader has given to a command. */
+  get latestTimeMs(): number {
+    return this.#latestTimeMs;
+  }
+
+  /** Returns a function that returns the longest time that may have passed since now, by any clock of the cluster. */
+  startStopwatch(): () => number {
+    const { nowMs, fastestClock } = this.#context;
+    const [startMs, elapsedMs] = [nowMs(), this.elapsedMs];
+    return () => Math.max((nowMs() - startMs) * fastestClock, this.elapsedMs - elapsedMs) + ROUNDING_MS;
   }
 
   /** Calls the listener for each command and timer of a state machine. */
@@ -81,7 +100,7 @@ export class LogObserver {
   }
 
   /** Returns true for the first replica that applies an entry. */
-  #isNew({ index, position, elapsedMs }: ApplyContext): boolean {
+  #isNew({ index, position, elapsedMs, timeMs }: ApplyContext): boolean {
     const { nowMs, fastestClock, report } = this.#context;
     const last = this.#last;
     if (index < last.index || (index === last.index && position <= last.position)) return false;
@@ -98,6 +117,7 @@ export class LogObserver {
       report("elapsed-time-rate", `the elapsed time of entry ${index} is ${elapsedMs} ms, ${limit}`);
     }
     this.#last = { index, position, elapsedMs };
+    this.#latestTimeMs = Math.max(this.#latestTimeMs, timeMs);
     return true;
   }
 

@@ -16,8 +16,9 @@ const NEW_MACHINES: readonly AnyMachine[] = [...RECIPES.map(limitChanges), bank]
 /** An old program has no recipes. */
 const OLD_MACHINES: readonly AnyMachine[] = [oldBank];
 
-export const createProgram = (keyValueStore: StateMachine): StateMachine =>
-  new Machines(keyValueStore, NEW_MACHINES, { checkDeterminism: false });
+/** @param others further machines of users. With them, commands are checked for determinism, as during development. */
+export const createProgram = (keyValueStore: StateMachine, others: readonly AnyMachine[] = []): StateMachine =>
+  new Machines(keyValueStore, [...NEW_MACHINES, ...others], { checkDeterminism: others.length > 0 });
 
 export const createOldProgram = (keyValueStore: StateMachine): StateMachine =>
   new Machines(keyValueStore, OLD_MACHINES, { checkDeterminism: false });

@@ -8,6 +8,7 @@ import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
 
 /** The arguments of a command that concerns a job. */
 interface JobArgs {
+  readonly queue?: string;
   readonly id?: string;
   readonly token?: number;
 }
@@ -55,9 +56,9 @@ export class QueueLog implements GrantLog {
 
   #applied(event: ObservedMachineEvent, machine: MachineReader): void {
     if (event.type === "command") {
-      if (event.result.type === "done") {
-        this.#commandApplied(event.name, (event.args ?? {}) as JobArgs, event.result.value);
-      }
+      const args = (event.args ?? {}) as JobArgs;
+      if (args.queue !== this.#queue) return;
+      if (event.result.type === "done") this.#commandApplied(event.name, args, event.result.value);
     } else {
       // The job was not acknowledged in time, or its delay has passed.
       const [start = "", end = ""] = `job ${joinNames(this.#queue, "\n")}`.split("\n");

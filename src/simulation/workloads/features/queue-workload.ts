@@ -1,10 +1,8 @@
 /** Clients that add jobs to a queue, and clients that take them. */
 
 import type { Job, Queue } from "../../../connect/index.ts";
-import { hasCode } from "../../../errors.ts";
-import { isRetryable } from "../../../recipes/shared/retry.ts";
 import type { Worker } from "../../workload.ts";
-import type { CreateFeatureWorkload } from "./feature.ts";
+import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 import { GrantChecker, type ObservedGrant } from "./grant-checker.ts";
 import { getJobName, QueueLog } from "./queue-log.ts";
 
@@ -39,10 +37,8 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
   };
 
   const take = async (worker: Worker, queue: Queue<number>): Promise<void> => {
-    const { prng, sleep, process } = worker;
-    const waiting = new AbortController();
-    process.environment.clock.setTimer(prng.between(0, WAIT_MS_MAX), () => waiting.abort());
-    const job = await queue.take({ signal: waiting.signal });
+    const { prng, sleep } = worker;
+    const job = await queue.take({ signal: abortAfter(worker, prng.between(0, WAIT_MS_MAX)) });
     const grant = { name: getJobName(job.id), token: job.token, signal: job.signal };
     grants.granted(worker, grant);
     await use(worker, job, grant);
@@ -61,14 +57,10 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
     work: async (worker) => {
       const { client, prng } = worker;
       const queue = client.queue<number>(QUEUE, { visibleMs: prng.pick(VISIBLE_MS), attemptsMax: ATTEMPTS_MAX });
-      try {
-        if (prng.chance(0.5)) await take(worker, queue);
-        else {
-          const delayMs = prng.chance(0.7) ? 0 : prng.between(0, DELAY_MS_MAX);
-          await queue.push(++pushed, { delayMs, priority: prng.pick(PRIORITIES) });
-        }
-      } catch (error) {
-        if (!isRetryable(error) && !hasCode(error, "ABORTED", "LOST")) throw error;
+      if (prng.chance(0.5)) await take(worker, queue);
+      else {
+        const delayMs = prng.chance(0.7) ? 0 : prng.between(0, DELAY_MS_MAX);
+        await queue.push(++pushed, { delayMs, priority: prng.pick(PRIORITIES) });
       }
     },
     clientsAtRisk: () => grants.holders,
