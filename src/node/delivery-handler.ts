@@ -27,8 +27,6 @@ const isAdminRequest = (type: NodeMessage["type"]): boolean =>
 const REVOKED_KEYS_MAX = 10_000;
 
 export class DeliveryHandler {
-  /** The commit index that the last leader has sent; 0 if there was none. */
-  leaderCommit = 0;
   readonly #context: NodeContext;
   readonly #parts: NodeParts;
   readonly #getStatus: () => NodeStatus;
@@ -173,16 +171,13 @@ export class DeliveryHandler {
   /** @throws RangeError if no node could have sent the message */
   #handleRaft(bytes: Uint8Array, peer: Peer): void {
     const { peers, recorder, submit } = this.#context;
-    const { membership, roundTrips } = this.#parts;
+    const { membership, roundTrips, readiness } = this.#parts;
     const message = decodeMessage(bytes);
     membership.checkTerm(message.term);
     const isAccepted = isResponse(message) ? peers.isTrusted(peer) : membership.acceptsRequestsOf(peer);
-    if (isAccepted && message.type === "append-entries") this.leaderCommit = message.leaderCommit;
-    if (isAccepted && message.type === "install-snapshot") {
-      this.leaderCommit = Math.max(this.leaderCommit, message.lastIndex);
-    }
-    if (isAccepted && message.type === "heartbeat-response") roundTrips.handleResponse(peer.hello.name, message);
     if (!isAccepted) return;
+    if (message.type === "heartbeat-response") roundTrips.handleResponse(peer.hello.name, message);
+    readiness.handleMessage(peer, message);
     recorder.recordReceived(peer.hello.name, message);
     submit({ type: "message", from: peer.hello.name, message });
   }

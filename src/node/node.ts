@@ -30,7 +30,6 @@ import { isRoutineInput, Maintenance } from "./maintenance.ts";
 import { getMetrics, type Measured } from "./metrics.ts";
 import { createParts, type NodeParts } from "./parts.ts";
 import { Peers } from "./peers.ts";
-import { LEADER_SEARCH_MS, whyNotReady } from "./readiness.ts";
 import { getRecording, httpUrlOf } from "./recording.ts";
 import { toEntry } from "./recovery.ts";
 import { VERSION } from "./version.ts";
@@ -49,8 +48,6 @@ export class NodeActor {
   #isAwake = false;
   #hasDelayedApplying = false;
   #stoppedMs: number | null = null;
-  /** A time of the monotonic clock. */
-  readonly #startMs: number;
   #stopped = false;
   #failure: ConclaveError | null = null;
 
@@ -59,7 +56,6 @@ export class NodeActor {
     const { clock, raft, identity } = resources;
     this.#actor = actor;
     this.#onFatal = onFatal;
-    this.#startMs = clock.nowMs();
     this.#context = {
       ...resources,
       actor,
@@ -146,17 +142,14 @@ export class NodeActor {
 
   /** See `readiness.ts`. */
   whyNotReady(): string | null {
-    const { clock, joinUrls } = this.#context;
-    const status = this.status();
-    const isFirstStart = status.role === "joining" && joinUrls.length === 0;
-    const isSearching = !isFirstStart && clock.nowMs() < this.#startMs + LEADER_SEARCH_MS;
-    return whyNotReady(status, this.#deliveries.leaderCommit, isSearching);
+    if (!this.#stopped) return this.#parts.readiness.whyNotReady();
+    return this.#failure === null ? "it has stopped" : `it has stopped with ${this.#failure.code}`;
   }
 
   /** The text that Prometheus reads. */
   metrics(others: Pick<Measured, "connections" | "topics">): string {
     const { leaderChanges } = this.#maintenance;
-    const { leaderCommit } = this.#deliveries;
+    const { leaderCommit } = this.#parts.readiness;
     const measured = { status: this.status(), leaderChanges, leaderCommit, ...others };
     return encodeMetrics(getMetrics(this.#context, this.#parts, measured));
   }
@@ -249,6 +242,7 @@ export class NodeActor {
     this.#answer();
     snapshots.run();
     announcer.run();
+    this.#parts.readiness.run();
     this.#tickAlarm.setFor(effects.deadlineMs);
     this.#record();
   }

@@ -16,6 +16,7 @@ import { MembershipChanges } from "./membership-changes.ts";
 import { Outbox } from "./outbox.ts";
 import { Polls } from "./polls.ts";
 import { Proposals } from "./proposals.ts";
+import { Readiness } from "./readiness.ts";
 import { Reads } from "./reads.ts";
 import { RoundTrips } from "./round-trips.ts";
 import { Sessions } from "./sessions.ts";
@@ -62,6 +63,7 @@ export function createParts(context: NodeContext) {
   const absentMembers = new AbsentMembers(context, membershipChanges);
   const announcer = new Announcer(context);
   const joiner = new Joiner(context, membership, announcer);
+  const readiness = new Readiness(context, admission, applier);
   const stallDetector = new StallDetector(context);
   const captures = new Captures(context);
 
@@ -88,6 +90,7 @@ export function createParts(context: NodeContext) {
     absentMembers,
     announcer,
     joiner,
+    readiness,
     stallDetector,
     captures,
   };

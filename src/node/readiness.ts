@@ -1,28 +1,144 @@
-/** Whether a node is ready, for Kubernetes' readiness probe and similar checks before the next node is restarted. */
-
-import type { NodeStatus } from "../protocol/node.ts";
-
-/** A node that has this many entries less than the leader has caught up: it receives the rest within milliseconds. */
-const LAG_MAX = 1_000;
-
-/** A node that has started finds the leader of a running cluster within this time. */
-export const LEADER_SEARCH_MS = 3_000;
-
-type CheckedStatus = Pick<NodeStatus, "role" | "leader" | "state" | "isDiskFull" | "appliedIndex">;
-
 /**
- * Returns why a node is not ready, or null if it is. A node that finds no leader is ready: at the first start, and after all
- * nodes have stopped, the others may only be started once this one is ready.
- *
- * @param leaderCommit the last commit index that a leader has sent; 0 if there was none
- * @param isSearching whether the node has just started, and may still find a leader
+ * Decides whether a node is ready: it does its part for the majority, so that the next node can be stopped, and even
+ * lose its disk. There is no exception for a first start, which a node cannot tell from the loss of its disk.
  */
-export function whyNotReady(status: CheckedStatus, leaderCommit: number, isSearching = false): string | null {
-  if (status.role === "stopped") return "the node has stopped";
-  if (status.state === "diverged") return "its state differs from that of the majority";
-  if (status.isDiskFull) return "its disk is full";
-  if (status.leader === null) return isSearching ? "it has not found the leader yet" : null;
-  if (status.role === "joining") return "it has not joined the cluster yet";
-  const lag = leaderCommit - status.appliedIndex;
-  return lag > LAG_MAX ? `it is ${lag} entries behind` : null;
+
+import type { Peer } from "../actor/index.ts";
+import {
+  type Configuration,
+  findMember,
+  getConfiguration,
+  getConfigurationAt,
+  getLeader,
+  hasQuorum,
+  type Message,
+} from "../raft/index.ts";
+import type { Admission } from "./admission.ts";
+import type { Applier } from "./applier.ts";
+import type { NodeContext } from "./context.ts";
+
+/** A node keeps up if it stores and applies entries within this time, or an election timeout if that is longer. */
+const LAG_MAX_MS = 2_000;
+
+type ReadinessContext = Pick<NodeContext, "clock" | "raft" | "peers" | "health">;
+
+export class Readiness {
+  readonly #context: ReadinessContext;
+  readonly #admission: Pick<Admission, "isDiskFull" | "canCommit">;
+  readonly #applier: Pick<Applier, "appliedIndex">;
+  /** The last commit index that a leader has sent. Over a new link, it starts with an AppendEntries or a snapshot. */
+  #sent: { readonly peer: Peer; readonly term: number; commitIndex: number } | null = null;
+  /** Catching up takes rounds. Each ends at the entry that was the last one at its start; null without a leader. */
+  #roundIndex: number | null = null;
+  #roundStartMs = 0;
+  #wasRoundShort = false;
+
+  constructor(
+    context: ReadinessContext,
+    admission: Pick<Admission, "isDiskFull" | "canCommit">,
+    applier: Pick<Applier, "appliedIndex">,
+  ) {
+    this.#context = context;
+    this.#admission = admission;
+    this.#applier = applier;
+  }
+
+  /** The commit index that the last leader has sent; 0 if there was none. */
+  get leaderCommit(): number {
+    return this.#sent?.commitIndex ?? 0;
+  }
+
+  handleMessage(peer: Peer, message: Message): void {
+    const { type, term } = message;
+    if ((type !== "append-entries" && type !== "install-snapshot") || term < this.#context.raft.term) return;
+    if (this.#sent?.peer !== peer || this.#sent.term !== term) {
+      this.#sent = { peer, term, commitIndex: 0 };
+      this.#roundIndex = null;
+    }
+    const commitIndex = type === "append-entries" ? message.leaderCommit : message.lastIndex;
+    this.#sent.commitIndex = Math.max(this.#sent.commitIndex, commitIndex);
+  }
+
+  /** Called after every step. */
+  run(): void {
+    const reached = this.#reachedIndex;
+    const wanted = this.#getWantedIndex();
+    if (wanted !== null && this.#roundIndex !== null && reached < this.#roundIndex) return;
+    const { nowMs } = this.#context.raft;
+    const isShort = this.#roundIndex !== null && nowMs - this.#roundStartMs < this.#lagMaxMs;
+    this.#wasRoundShort = wanted !== null && (reached >= wanted || isShort);
+    this.#roundIndex = wanted;
+    this.#roundStartMs = nowMs;
+  }
+
+  /** Returns why the node is not ready, or null if it is. Requests without a key get the text, so it has no names. */
+  whyNotReady(): string | null {
+    const { raft, health } = this.#context;
+    if (health.divergedAt !== null) return "its state differs from that of the majority";
+    if (this.#admission.isDiskFull()) return "its disk is full";
+    if (!this.#admission.canCommit) return "the disks of a majority are full";
+    return (
+      this.#whyNoLeader() ??
+      this.#whyBehind() ??
+      this.#whyNoMember(getConfiguration(raft)) ??
+      this.#whyNoMember(getConfigurationAt(raft, raft.commitIndex))
+    );
+  }
+
+  #whyNoLeader(): string | null {
+    const { raft, clock, peers } = this.#context;
+    const { role, config } = raft;
+    const sinceMs = clock.nowMs() - config.electionTimeoutMaxMs;
+    const configuration = getConfiguration(raft);
+    if (role.name === "leader") {
+      const hasContact = (id: string): boolean =>
+        id === config.id || (peers.isLinked(id) && (role.followers.get(id)?.lastContactMs ?? -Infinity) >= sinceMs);
+      return hasQuorum(configuration, hasContact) ? null : "it leads, but has no contact with a majority";
+    }
+    if (getLeader(raft) !== null && raft.leaderContactMs >= sinceMs) return null;
+    if (configuration.members.length === 0) return "it has not joined the cluster yet";
+    const others = configuration.members.filter(({ id }) => id !== config.id);
+    const linked = others.filter(({ id }) => peers.isLinked(id));
+    return `it has no contact with a leader, and is connected to ${linked.length} of ${others.length} other members`;
+  }
+
+  #whyBehind(): string | null {
+    const { raft, clock } = this.#context;
+    const wanted = this.#getWantedIndex();
+    if (wanted === null) return "it does not know yet which entries are committed";
+    const lag = wanted - this.#reachedIndex;
+    if (lag <= 0 || (this.#wasRoundShort && clock.nowMs() - this.#roundStartMs < this.#lagMaxMs)) return null;
+    const isWriting = raft.durableIndex < Math.min(wanted, raft.log.lastIndex);
+    return `it is ${lag} entries behind${isWriting ? ", and waits for its disk" : ""}`;
+  }
+
+  /** A learner that is to stay one is ready: the majority does not need it. */
+  #whyNoMember(configuration: Configuration): string | null {
+    const { id, incarnation } = this.#context.raft.config;
+    const member = findMember(configuration, id);
+    if (member === undefined) return "it is not a member";
+    if (member.incarnation !== incarnation) return "it has not joined the cluster with its present data yet";
+    if (member.role === "voter" || (member.role === "learner" && member.promotion === null)) return null;
+    return member.role === "learner" || member.role === "incoming" ? "it does not vote yet" : "it gives up its vote";
+  }
+
+  /** The last entry of the leader, as far as this node knows. Null until the leader has committed one of its own. */
+  #getWantedIndex(): number | null {
+    const { raft, peers } = this.#context;
+    const { role, log, term, commitIndex, matchedIndex } = raft;
+    if (role.name === "leader") return commitIndex >= role.noopIndex ? log.lastIndex : null;
+    const leader = getLeader(raft);
+    const sent = this.#sent;
+    if (leader === null || sent?.term !== term || sent.peer !== peers.get(leader)) return null;
+    if (commitIndex >= sent.commitIndex && log.termAt(commitIndex) !== term) return null;
+    return Math.max(sent.commitIndex, matchedIndex);
+  }
+
+  get #reachedIndex(): number {
+    return Math.min(this.#context.raft.durableIndex, this.#applier.appliedIndex);
+  }
+
+  get #lagMaxMs(): number {
+    return Math.max(LAG_MAX_MS, this.#context.raft.config.electionTimeoutMaxMs);
+  }
 }

@@ -309,7 +309,7 @@ async function startActor(
     },
   };
   try {
-    const whyNotReady = (): string | null => holder.node?.whyNotReady() ?? null;
+    const whyNotReady = (): string | null => (holder.node === null ? STARTING.reason : holder.node.whyNotReady());
     const getMetrics = (): string => {
       const { node, topics } = holder;
       return node === null || topics === null ? "" : node.metrics({ connections: system.connectionCount, topics });

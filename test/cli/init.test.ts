@@ -124,7 +124,7 @@ function podAfterFirstStart(): Pod {
 }
 
 test.slow(
-  "the pods of the StatefulSet start in order, are updated and added while the cluster runs, and the CronJob saves a backup",
+  "the pods of the StatefulSet start at once, are updated and added while the cluster runs, and the CronJob saves a backup",
   async () => {
     const objects = parseYaml(textOf("kubernetes.yaml"));
     const ports = await freePorts(4);
@@ -148,7 +148,8 @@ test.slow(
     };
     try {
       const first = find(objects, "StatefulSet").spec.template.spec;
-      for (const i of [0, 1, 2]) await startPod(first, i);
+      assert.match(textOf("kubernetes.yaml"), "podManagementPolicy: Parallel");
+      await Promise.all([0, 1, 2].map((i) => startPod(first, i)));
       const updated = podAfterFirstStart();
       for (const i of [2, 1, 0]) {
         const startMs = performance.now();
@@ -176,6 +177,7 @@ test.slow("the health check of the compose file succeeds only while the node is 
     const program = line.replace("7101", new URL(peers["n1"] ?? "").port);
     const check = (): Promise<{ readonly code: number | null }> => new Running("node", ["--eval", program]).exited;
     const node = await start("n1");
+    await node.client.put("k", "1");
     assert.is((await check()).code, 0);
     await node.close();
     assert.is((await check()).code, 1);

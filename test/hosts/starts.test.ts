@@ -8,17 +8,15 @@ import { hostSuite } from "./hosts.ts";
 const test = hostSuite("hosts: starts");
 
 test.slow(
-  "nodes that start in order, each once the one before is ready, form a cluster, and do so again after all have lost their power",
+  "nodes that start at the same time form a cluster, and do so again after all have lost their power",
   () =>
     withIdleHosts(3, async (cluster) => {
       const { failures } = await runUnderLoad(cluster, async (load) => {
-        for (const id of cluster.ids) await cluster.start(id);
+        await Promise.all(cluster.ids.map((id) => cluster.start(id)));
         await load.untilSuccesses(CALLS);
         await Promise.all(cluster.ids.map((id) => cluster.kill(id)));
-        for (const id of cluster.ids) {
-          cluster.host(id).move(id);
-          await cluster.start(id);
-        }
+        for (const id of cluster.ids) cluster.host(id).move(id);
+        await Promise.all(cluster.ids.map((id) => cluster.start(id)));
       });
       assert.ok(
         failures.every((failure) => WITHOUT_MAJORITY.test(failure)),

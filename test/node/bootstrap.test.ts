@@ -56,7 +56,7 @@ test("a majority of the configured nodes starts if one of them was bootstrapped,
       await bootstrap(cluster, "n1");
       await cluster.start("n1");
       const { status } = await fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/readyz`);
-      assert.is(status, 200, "Kubernetes starts the next node only then");
+      assert.is(status, 503);
       await waitForElections(cluster);
       assert.not(isLeader(cluster, "n1"), "one of three nodes is not a majority");
       await cluster.start("n2");

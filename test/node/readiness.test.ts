@@ -1,42 +1,134 @@
-import { setTimeout } from "node:timers/promises";
+/** A node is ready only if the next one can be stopped. */
+
 import * as assert from "uvu/assert";
-import { whyNotReady } from "../../src/node/readiness.ts";
 import { logIndex, term } from "../../src/raft/index.ts";
-import { virtualSuite } from "../support/suite.ts";
+import { eventually } from "../support/network.ts";
+import { suite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { FakeMember } from "./fake-member.ts";
-import { type InProcessCluster, withNodes } from "./in-process.ts";
+import { type Hosts, peersOf, urlOf, withHosts } from "./hosts.ts";
+import { withNodes } from "./in-process.ts";
 
-const test = virtualSuite("node: readiness");
+const test = suite("node: readiness");
 
-const HEALTHY = { role: "follower", leader: "n1", state: "sound", isDiskFull: false, appliedIndex: 5_000 } as const;
+const ABC = ["a", "b", "c"];
 
-test("a follower is ready once it has applied nearly everything that the leader has committed", () => {
-  assert.is(whyNotReady(HEALTHY, 5_900), null);
-  assert.is(whyNotReady(HEALTHY, 9_000), "it is 4000 entries behind");
-});
+const until = (hosts: Hosts, host: string, text: RegExp): Promise<void> =>
+  eventually(`${text} from ${host}`, async () => text.test(await hosts.readyz(host)));
+const untilReady = (hosts: Hosts, host: string): Promise<void> => until(hosts, host, /^ok$/);
 
-test("a node is ready without a leader, because the others may have to wait until it is", () => {
-  assert.is(whyNotReady({ ...HEALTHY, role: "joining", leader: null }, 0), null);
-  assert.is(whyNotReady({ ...HEALTHY, role: "candidate", leader: null }, 90_000), null);
-});
+async function foundReady(hosts: Hosts): Promise<[leader: string, follower: string, other: string]> {
+  await hosts.found(ABC);
+  for (const id of ABC) await untilReady(hosts, id);
+  return hosts.byRole();
+}
 
-test("a node that has restarted is not ready before it has found the leader, so that the next one is not stopped too early", () =>
-  withNodes(3, async (cluster) => {
-    const leader = await cluster.leader();
-    const id = cluster.ids.find((other) => other !== leader) ?? "";
-    await cluster.stop(id);
-    const node = await cluster.start(id);
-    const page = `${cluster.urlOf(id).replace(/^ws/, "http")}/readyz`;
-    while (!(await fetch(page)).ok) await new Promise((resolve) => setImmediate(resolve));
-    assert.is(node.status().leader, leader);
-  }));
+test.virtual(
+  "a rollout that replaces each node by one with an empty disk, once the one before is ready, loses no data",
+  withHosts(async (hosts) => {
+    await foundReady(hosts);
+    await hosts.node("a").client.put("k", "old");
+    for (const id of [...ABC, ...ABC]) {
+      const node = await hosts.replaceDisk(id);
+      await untilReady(hosts, id);
+      assert.match(node.status().role, /follower|leader/);
+    }
+    assert.is((await hosts.node("a").client.get("k"))?.value, "old");
+  }),
+);
 
-test("a node is not ready if it can't do its part for a majority", () => {
-  assert.match(whyNotReady({ ...HEALTHY, role: "joining" }, 0) ?? "", /not joined/);
-  assert.match(whyNotReady({ ...HEALTHY, isDiskFull: true, leader: null }, 0) ?? "", /disk/);
-  assert.match(whyNotReady({ ...HEALTHY, state: "diverged" }, 0) ?? "", /state/);
-  assert.match(whyNotReady({ ...HEALTHY, role: "stopped", leader: null }, 0) ?? "", /stopped/);
-});
+test.virtual(
+  "a node that cannot reach the others never gets ready: at the first start, with its data, or with an empty disk",
+  withHosts(async (hosts) => {
+    const expectAlone = async (): Promise<void> => {
+      await sleep(10_000);
+      assert.match(await hosts.readyz("a"), "no contact with a leader, and is connected to 0 of 2");
+    };
+    await hosts.start("a", { peers: peersOf(...ABC) });
+    await expectAlone();
+    await hosts.stop("a");
+    await foundReady(hosts);
+    hosts.cut("a", "b", "c");
+    await expectAlone();
+    await hosts.replaceDisk("a");
+    await expectAlone();
+    hosts.network.heal();
+    await untilReady(hosts, "a");
+  }),
+);
+
+test.virtual(
+  "a leader is not ready as soon as it has lost the links to a majority",
+  withHosts(async (hosts) => {
+    const [leader, ...followers] = await foundReady(hosts);
+    await hosts.stop(...followers);
+    await sleep(1);
+    assert.match(await hosts.readyz(leader), "no contact with a majority");
+  }),
+);
+
+test.virtual(
+  "a restarted node is not ready before it has stored and applied what it has missed",
+  withHosts(async (hosts) => {
+    const [leader, follower] = await foundReady(hosts);
+    await hosts.stop(follower);
+    for (let i = 0; i < 20; i++) await hosts.node(leader).client.put("k", `${i}`);
+    const { commitIndex } = hosts.node(leader).status();
+    const node = await hosts.start(follower);
+    await untilReady(hosts, follower);
+    assert.ok(Math.min(node.status().durableIndex, node.status().appliedIndex) >= commitIndex);
+  }),
+);
+
+for (const [position, role] of ["leader", "follower"].entries()) {
+  test.virtual(
+    `a ${role} stays ready under load, but not while its disk hangs`,
+    withHosts(async (hosts) => {
+      const id = (await foundReady(hosts))[position] ?? "";
+      const { client } = hosts.node(id);
+      for (let i = 0; i < 50; i++) {
+        const written = client.put("k", `${i}`);
+        assert.is(await hosts.readyz(id), "ok");
+        await written;
+      }
+      const gate = hosts.disks.get(id)?.hold("sync");
+      await client.put("k", "last");
+      await until(hosts, id, /waits for its disk/);
+      gate?.release();
+      await untilReady(hosts, id);
+    }),
+  );
+}
+
+test.virtual(
+  "a node with a full disk is not ready, nor one that was removed",
+  withHosts(async (hosts) => {
+    const [leader, follower, other] = await foundReady(hosts);
+    const { client } = hosts.node(leader);
+    Object.assign(hosts.disks.get(follower) ?? {}, { freeBytes: 0 });
+    while (!hosts.node(follower).status().isDiskFull) await client.put("k", "x".repeat(100_000));
+    assert.match(await hosts.readyz(follower), "disk is full");
+    Object.assign(hosts.disks.get(follower) ?? {}, { freeBytes: Number.POSITIVE_INFINITY });
+    await untilReady(hosts, follower);
+    await client.cluster.change([{ type: "remove", id: other }]);
+    await hosts.node(other).stopped;
+    assert.match(await hosts.readyz(other), "stopped with REMOVED");
+  }),
+);
+
+test.virtual(
+  "a learner is ready if it is to stay one, and a joining node only once it votes",
+  withHosts(async (hosts) => {
+    const [leader] = await foundReady(hosts);
+    const { cluster } = hosts.node(leader).client;
+    await cluster.change([{ type: "add", id: "d", url: urlOf("d"), votes: false, priority: 0 }]);
+    for (const [id, role] of Object.entries({ d: "learner", e: "follower" })) {
+      const node = await hosts.start(id, { peers: peersOf(...ABC), url: urlOf(id), joinUrls: [urlOf(leader)] });
+      await untilReady(hosts, id);
+      assert.is(node.status().role, role);
+    }
+  }),
+);
 
 test("a node is not ready while it needs the snapshot of the leader", () =>
   withNodes(
@@ -50,55 +142,17 @@ test("a node is not ready while it needs the snapshot of the leader", () =>
       await cluster.eventsOf("n1").when("the leader", ({ type }) => type === "following");
       assert.is(node.status().leader, "n2");
       const response = await fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/readyz`);
-      assert.match(await response.text(), "5000 entries behind");
+      assert.equal([response.status, await response.text()], [503, "not ready: it is 5000 entries behind\n"]);
       await Promise.all([n2.system.close(), n3.system.close()]);
     },
-    { idle: true, timing: { heartbeatMs: 500, electionTimeoutMinMs: 3_000, electionTimeoutMaxMs: 4_000 } },
+    { idle: true, timing: { heartbeatMs: 500, electionTimeoutMinMs: 30_000, electionTimeoutMaxMs: 40_000 } },
   ));
 
 test("/livez and /readyz answer on the port of a node", () =>
   withNodes(1, async (cluster) => {
-    await cluster.leader();
-    for (const { url } of cluster.members) {
-      for (const page of ["livez", "readyz"]) {
-        const response = await fetch(`${url.replace(/^ws/, "http")}/${page}`);
-        assert.equal([response.status, await response.text()], [200, "ok\n"]);
-      }
-    }
+    const get = (page: string): Promise<Response> => fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/${page}`);
+    await eventually("readiness", async () => (await get("readyz")).ok);
+    for (const page of ["livez", "readyz"]) assert.is(await (await get(page)).text(), "ok\n");
   }));
-
-const isReady = async (url: string): Promise<boolean> => {
-  const response = await fetch(`${url.replace(/^ws/, "http")}/readyz`);
-  return response.status === 200;
-};
-
-/** Starts the nodes as a StatefulSet does by default: each only once the one before is ready. */
-async function startInOrder(cluster: InProcessCluster, ids: readonly string[]): Promise<void> {
-  for (const id of ids) {
-    await cluster.start(id);
-    while (!(await isReady(cluster.urlOf(id)))) await setTimeout(20);
-  }
-}
-
-test("a StatefulSet, which starts a node once the one before is ready, starts a cluster, and starts it again after all nodes have stopped", () =>
-  withNodes(
-    3,
-    async (cluster) => {
-      await startInOrder(cluster, cluster.ids);
-      const client = await cluster.client();
-      await client.put("a", "1");
-      await Promise.all(cluster.ids.map((id) => cluster.stop(id)));
-      await startInOrder(cluster, cluster.ids);
-      assert.is((await client.get("a"))?.value, "1");
-
-      // A rolling update, in the opposite order.
-      for (const id of cluster.ids.toReversed()) {
-        await cluster.stop(id);
-        await startInOrder(cluster, [id]);
-      }
-      assert.is((await client.get("a"))?.value, "1");
-    },
-    { idle: true },
-  ));
 
 test.run();

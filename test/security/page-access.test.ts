@@ -52,7 +52,7 @@ async function statusOf(url: string, headers: Record<string, string> = {}): Prom
 
 test("/metrics of a node with a key requires a key that can read, over TLS", () =>
   withKeyedCluster(1, async (cluster) => {
-    await cluster.start("n1");
+    await (await cluster.start("n1")).client.put("k", "1");
     const address = new URL(cluster.peers["n1"] ?? "").host;
     const authorization = `Bearer ${keyFor({ right: "read" })}`;
     assert.is(await statusOf(`https://${address}/metrics`, { authorization }), 200);

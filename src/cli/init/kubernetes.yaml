@@ -41,7 +41,7 @@ metadata:
 spec:
   serviceName: shop
   replicas: 3
-  podManagementPolicy: Parallel # Otherwise a pod that is not ready would keep Kubernetes from starting the next ones.
+  podManagementPolicy: Parallel # No pod is ready without a majority, so Kubernetes has to start all at once.
   selector:
     matchLabels: { app: shop }
   template:
@@ -86,7 +86,7 @@ spec:
           livenessProbe:
             httpGet: { path: /livez, port: conclave, scheme: HTTPS }
             timeoutSeconds: 5
-          # A node that waits for the others at the first start is ready.
+          # A node is ready once it has caught up and votes. A rolling update stops the next pod only then.
           readinessProbe:
             httpGet: { path: /readyz, port: conclave, scheme: HTTPS }
             periodSeconds: 2
