@@ -62,6 +62,11 @@ export const ERROR_CODES = {
   DATA_LOCKED: "Another process uses the data directory.",
   DATA_FOREIGN: "The data directory belongs to another node or cluster.",
   WRONG_CLUSTER: "The node is a member of one cluster, and has the data of another. It does not start with that data.",
+  DATA_ROLLED_BACK:
+    "The data directory is older than what the node has acknowledged. It does not start with that data.",
+  DATA_COPIED: "The data directory is a copy of that of a running node. No node starts with that copy.",
+  ENTRIES_LOST:
+    "The leader lacks entries that this node knows to be committed. The node keeps them, and stays stopped.",
   MACHINE_MISSING: "The cluster uses a state machine, or a version of one, that this program does not have.",
   REMOVED: "The node was removed from its cluster. To add it again, it needs an empty data directory and `joinUrls`.",
   DATA_CORRUPT: "The log or a snapshot is damaged. The message names the file and the offset.",

@@ -69,6 +69,7 @@ export interface SystemOptions {
   readonly incarnation?: string;
   /** The id of the cluster that the data belongs to. */
   readonly clusterId?: string | null;
+  readonly watermark?: Hello["watermark"];
   /** The address at which others reach this process, if it listens. */
   readonly url?: string;
   readonly linkLimits?: Partial<LinkLimits>;
@@ -147,6 +148,7 @@ export class ActorSystem {
       name,
       incarnation: options.incarnation ?? environment.random.id(),
       clusterId: options.clusterId ?? null,
+      watermark: options.watermark ?? null,
       url: this.#url,
     };
     if (decodeHello(encodeHello(hello)) === null) {

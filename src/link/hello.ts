@@ -22,6 +22,9 @@ export interface VersionRange {
   readonly highest: number;
 }
 
+/** How far the disk of a node has come, see `node/watermarks.ts`. */
+export type Watermark = readonly [term: number, entryTerm: number, entryIndex: number];
+
 /** Texts have 1 to 255 characters. */
 export interface Hello {
   readonly versions: VersionRange;
@@ -37,6 +40,8 @@ export interface Hello {
   readonly incarnation: string;
   /** The id of the cluster that the data belongs to; null for a process without data, or before it joins a cluster. */
   readonly clusterId: string | null;
+  /** The term and the last entry with which a node has started; null for other processes. */
+  readonly watermark: Watermark | null;
   /** The address of the process, if it listens. */
   readonly url: string | null;
 }
@@ -50,6 +55,7 @@ const Tag = {
   clusterId: 6,
   url: 7,
   features: 8,
+  watermark: 10,
   /** Always the last field. */
   authentication: 9,
 } as const;
@@ -67,6 +73,11 @@ export function encodeHello(hello: Hello): Uint8Array {
   };
   for (const name of TEXTS) if (hello[name] !== null) field(Tag[name], hello[name]);
   if (hello.features.length > 0) field(Tag.features, hello.features.join(" "));
+  if (hello.watermark !== null) {
+    const [term, entryTerm, entryIndex] = hello.watermark;
+    const bytes = new ByteWriter().u53(term).u53(entryTerm).u53(entryIndex).finish();
+    writer.u8(Tag.watermark).u16(bytes.byteLength).raw(bytes);
+  }
   return writer.finish();
 }
 
@@ -89,6 +100,7 @@ export function decodeHello(bytes: Uint8Array): Hello | null {
   try {
     const fields = fieldsIn(bytes);
     const versions = new ByteReader(fields.get(Tag.versions) ?? new Uint8Array(0));
+    const mark = new ByteReader(fields.get(Tag.watermark) ?? new Uint8Array(0));
     return {
       versions: { lowest: versions.u16(), highest: versions.u16() },
       features: fields.has(Tag.features) ? textIn(fields, Tag.features).split(" ") : [],
@@ -97,6 +109,7 @@ export function decodeHello(bytes: Uint8Array): Hello | null {
       name: textIn(fields, Tag.name),
       incarnation: textIn(fields, Tag.incarnation),
       clusterId: fields.has(Tag.clusterId) ? textIn(fields, Tag.clusterId) : null,
+      watermark: mark.remaining === 0 ? null : [mark.u53(), mark.u53(), mark.u53()],
       url: fields.has(Tag.url) ? textIn(fields, Tag.url, 0) : null,
     };
   } catch {

@@ -3,22 +3,42 @@
  * and reports it to the other node, which stops for good if the report proves that its data is wrong.
  */
 
-import { normalUrl } from "../actor/index.ts";
+import { normalUrl, type Peer } from "../actor/index.ts";
 import type { Hello } from "../link/index.ts";
 import { isSuccessor } from "../protocol/cluster-id.ts";
-import type { Conflict, NodeMessage } from "../protocol/node.ts";
-import { getConfiguration, getConfigurationAt, getLeader } from "../raft/index.ts";
+import { type Conflict, NODE_ACTOR, type NodeMessage, nodeProtocol } from "../protocol/node.ts";
+import {
+  findMember,
+  getConfiguration,
+  getConfigurationAt,
+  getLeader,
+  type LogIndex,
+  type Message,
+  type Raft,
+} from "../raft/index.ts";
 import { REJOIN_ADVICE } from "../storage/index.ts";
 import { canLeaveFirstStart, type NodeContext } from "./context.ts";
+import type { Watermarks } from "./watermarks.ts";
 
-type ConflictsContext = Pick<NodeContext, "raft" | "identity" | "peers" | "url" | "system">;
+type ConflictsContext = Pick<NodeContext, "raft" | "identity" | "peers" | "url" | "actor" | "system">;
 type OtherCluster = Extract<Conflict, { type: "other-cluster" }>;
+
+/** A node that has not answered for this long at its old URL has moved. */
+const TWIN_TIMEOUT_MS = 2_000;
 
 export class Conflicts {
   readonly #context: ConflictsContext;
+  readonly #watermarks: Pick<Watermarks, "findForgotten">;
 
-  constructor(context: ConflictsContext) {
+  constructor(context: ConflictsContext, watermarks: Pick<Watermarks, "findForgotten">) {
     this.#context = context;
+    this.#watermarks = watermarks;
+  }
+
+  /** A node with a new URL connects to its old one, where the original of its data may still run. */
+  start(): void {
+    const url = this.#oldUrl;
+    if (url !== null) this.#context.actor.ref(`${url}/${NODE_ACTOR}`, nodeProtocol).tell({ type: "status" });
   }
 
   /** A node of another cluster has answered at this URL. That is a conflict if it has taken the place of a member. */
@@ -38,18 +58,100 @@ export class Conflicts {
     system.tellOnce(url, { type: "conflict", process, from: { id: raft.config.id, url: ownUrl }, conflict });
   }
 
+  /** Returns why a node of this cluster must not speak for the member whose data it has; null if it may. */
+  async findInData(hello: Hello, url: string): Promise<string | null> {
+    const { name } = hello;
+    const twin = await this.#findTwin(hello);
+    if (twin?.url != null) {
+      // Every node has to choose the same one of the two.
+      const isOriginal = hello.url === this.#getRecordedUrl(name);
+      if (isOriginal) this.#report(twin.hello, twin.url, { type: "copied", original: url });
+      else {
+        this.#report(hello, url, { type: "copied", original: twin.url });
+        return `${name} runs at another URL with the same data`;
+      }
+    }
+    const watermark = this.#watermarks.findForgotten(hello);
+    if (watermark === null) return null;
+    this.#report(hello, url, { type: "rolled-back", watermark });
+    return `the data of ${name} is older than what it has acknowledged`;
+  }
+
+  /** Returns another process with the same data that still runs. The link to a node that has moved may look open. */
+  async #findTwin({ name, incarnation, process, url }: Hello): Promise<Peer | null> {
+    const twin = this.#context.peers.all.find(
+      ({ hello }) => hello.name === name && hello.incarnation === incarnation && hello.process !== process,
+    );
+    if (twin === undefined || twin.hello.url === url) return null;
+    const asked = twin.ref(NODE_ACTOR, nodeProtocol).ask({ type: "status" }, { timeoutMs: TWIN_TIMEOUT_MS });
+    const answer = await asked.catch(() => null);
+    return answer?.type === "status" && answer.status.role !== "stopped" ? twin : null;
+  }
+
+  /** A process with the name of this node has answered. */
+  stopIfCopyOf({ incarnation, process }: Hello, dialedUrl: string | null): void {
+    const { raft, system } = this.#context;
+    const isTwin = incarnation === raft.config.incarnation && process !== system.processId;
+    if (isTwin && dialedUrl !== null && dialedUrl === this.#oldUrl) this.#stopAsCopy(dialedUrl);
+  }
+
+  /** The URL of this node in its log, if it has another one now. */
+  get #oldUrl(): string | null {
+    const { raft, url } = this.#context;
+    const recorded = this.#getRecordedUrl(raft.config.id);
+    return recorded === url ? null : recorded;
+  }
+
+  #getRecordedUrl(id: string): string | null {
+    const member = findMember(getConfiguration(this.#context.raft), id);
+    return member === undefined ? null : normalUrl(member.url);
+  }
+
+  /** A leader that lacks a committed entry was elected by a node whose rollback was not detected. Returns whether it does. */
+  stopIfEntriesLost({ hello }: Peer, message: Message): boolean {
+    const { raft, identity, system } = this.#context;
+    const index = message.term < raft.term ? null : findContradiction(raft, message);
+    if (index === null || hello.clusterId !== identity.clusterId) return false;
+    const { id } = raft.config;
+    const text =
+      `ACKNOWLEDGED WRITES ARE LOST: the leader ${hello.name} lacks entry ${index}, which ${id} knows to be committed. ` +
+      "Likely cause: another node was restored from an older copy of its disk. Keep a copy of the data directory of " +
+      `${id}. To continue with that data, and lose what was written since, stop the others and use ` +
+      `--force-new-cluster. To continue with the leader's, ${REJOIN_ADVICE}`;
+    system.stopForGood({ code: "ENTRIES_LOST", message: text });
+    return true;
+  }
+
   handleReport({ process, from, conflict }: Extract<NodeMessage, { type: "conflict" }>): void {
     const { raft, system } = this.#context;
-    if (process !== system.processId || !this.#yieldsTo(conflict)) return;
-    if (canLeaveFirstStart(this.#context)) {
-      system.joinExisting(conflict.clusterId);
-      return;
+    const { id } = raft.config;
+    if (process !== system.processId) return;
+    if (conflict.type === "copied") this.#stopAsCopy(conflict.original);
+    else if (conflict.type === "rolled-back") {
+      const [term, , index] = conflict.watermark;
+      const message =
+        `The data of ${id} is older than what it has acknowledged: ${from.id} has seen it in term ${term}` +
+        `${index > 0 ? ` with entry ${index}` : ""}. Likely cause: its disk was restored from a copy. If a majority ` +
+        `of the cluster runs without this node, ${REJOIN_ADVICE} Otherwise use --force-new-cluster on the node with ` +
+        "the newest data.";
+      system.stopForGood({ code: "DATA_ROLLED_BACK", message });
+    } else if (!this.#yieldsTo(conflict)) return;
+    else if (canLeaveFirstStart(this.#context)) system.joinExisting(conflict.clusterId);
+    else {
+      const message =
+        `${id} is a member of the cluster of ${from.id} at ${from.url}, but its data belongs to another cluster. ` +
+        "Likely cause: it has started a new one after its disk was lost, or it has the wrong data directory. Start it " +
+        `with the right directory if that exists. Otherwise ${REJOIN_ADVICE}`;
+      system.stopForGood({ code: "WRONG_CLUSTER", message });
     }
+  }
+
+  #stopAsCopy(original: string): void {
+    const { raft, system } = this.#context;
     const message =
-      `${raft.config.id} is a member of the cluster of ${from.id} at ${from.url}, but its data belongs to another ` +
-      "cluster. Likely cause: it has started a new one after its disk was lost, or it has the wrong data directory. " +
-      `Start it with the right directory if that exists. Otherwise ${REJOIN_ADVICE}`;
-    system.stopForGood({ code: "WRONG_CLUSTER", message });
+      `This is a copy of the data of ${raft.config.id}, which still runs at ${original}. Delete the copy. To move the ` +
+      "node, stop it before you copy its data. To add a node, start it with another id, and --join or joinUrls.";
+    system.stopForGood({ code: "DATA_COPIED", message });
   }
 
   /**
@@ -65,4 +167,19 @@ export class Conflicts {
     if (memberCount > ownCount) return true;
     return ownCount > 1 && raft.quorum !== "present" && (memberCount === ownCount || isSuccessor(clusterId, own));
   }
+}
+
+/** Returns the index of a committed entry that has another term in this message of a leader; null if there is none. */
+function findContradiction({ log, commitIndex }: Raft, message: Message): LogIndex | null {
+  const check = (index: LogIndex, term: number): LogIndex | null => {
+    if (index > commitIndex) return null;
+    const own = log.termAt(index);
+    return (own === null ? term > log.base.term : term !== own) ? index : null;
+  };
+  if (message.type === "install-snapshot") return check(message.lastIndex, message.lastTerm);
+  if (message.type !== "append-entries") return null;
+  // Logs that have the same entry are equal before it.
+  const last =
+    message.prevLogIndex < commitIndex ? message.entries.findLast(({ index }) => index <= commitIndex) : null;
+  return last == null ? check(message.prevLogIndex, message.prevLogTerm) : check(last.index, last.term);
 }

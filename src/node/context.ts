@@ -21,6 +21,19 @@ import type { NodeEvent } from "./events.ts";
 import type { Peers } from "./peers.ts";
 import type { Recorder } from "./recorder.ts";
 
+type NodeIdentityFile = Pick<
+  IdentityFile,
+  | "clusterId"
+  | "initialMembers"
+  | "isRemoved"
+  | "incarnationOf"
+  | "registerMember"
+  | "markAdmitted"
+  | "markRemoved"
+  | "observed"
+  | "storeObserved"
+>;
+
 /** The resources with which `startNode` creates a node. */
 export interface NodeResources {
   readonly clock: Clock;
@@ -43,10 +56,7 @@ export interface NodeResources {
   readonly replica: Replica;
   readonly wal: Wal;
   readonly store: SnapshotStore;
-  readonly identity: Pick<
-    IdentityFile,
-    "clusterId" | "initialMembers" | "isRemoved" | "incarnationOf" | "registerMember" | "markAdmitted" | "markRemoved"
-  >;
+  readonly identity: NodeIdentityFile;
   readonly system: NodeSystem;
   readonly onEvent: (event: NodeEvent) => void;
   readonly recorder: Recorder;

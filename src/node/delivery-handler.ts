@@ -89,6 +89,7 @@ export class DeliveryHandler {
     peers.add(peer);
     this.#updateLinks();
     membership.sendRecognition(peer);
+    this.#parts.watermarks.handleLinkUp(peer);
     machineActivation.handleLinkUp(peer);
     stateCheck.sendAll(peer);
     if (admission.isDiskFull()) peers.send(peer, { type: "disk-full", isFull: true });
@@ -142,6 +143,9 @@ export class DeliveryHandler {
       case "raft":
         this.#handleRaft(message.packed, peer);
         return;
+      case "watermark":
+        this.#parts.watermarks.observe(peer, message.watermark);
+        return;
       case "recognized":
         membership.handleRecognized(peer);
         return;
@@ -171,13 +175,14 @@ export class DeliveryHandler {
   /** @throws RangeError if no node could have sent the message */
   #handleRaft(bytes: Uint8Array, peer: Peer): void {
     const { peers, recorder, submit } = this.#context;
-    const { membership, roundTrips, readiness } = this.#parts;
+    const { membership, roundTrips, readiness, watermarks, conflicts } = this.#parts;
     const message = decodeMessage(bytes);
     membership.checkTerm(message.term);
     const isAccepted = isResponse(message) ? peers.isTrusted(peer) : membership.acceptsRequestsOf(peer);
-    if (!isAccepted) return;
+    if (!isAccepted || conflicts.stopIfEntriesLost(peer, message)) return;
     if (message.type === "heartbeat-response") roundTrips.handleResponse(peer.hello.name, message);
     readiness.handleMessage(peer, message);
+    watermarks.handleMessage(peer, message);
     recorder.recordReceived(peer.hello.name, message);
     submit({ type: "message", from: peer.hello.name, message });
   }

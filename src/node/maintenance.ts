@@ -24,6 +24,7 @@ import { getRole } from "./role.ts";
 
 const ROUTINE_MESSAGES: ReadonlySet<NodeMessage["type"]> = new Set<NodeMessage["type"]>([
   "raft",
+  "watermark",
   "commands",
   "queries",
   "poll",

@@ -78,8 +78,10 @@ export class NodeActor {
   }
 
   start(): void {
-    const { membership, announcer, stallDetector, stateRepair } = this.#parts;
+    const { membership, watermarks, conflicts, announcer, stallDetector, stateRepair } = this.#parts;
     membership.start();
+    watermarks.start();
+    conflicts.start();
     announcer.start();
     stallDetector.start();
     stateRepair.resume();

@@ -26,6 +26,7 @@ import { StateCheck } from "./state-check.ts";
 import { StateRepair } from "./state-repair.ts";
 import { TransferRequests } from "./transfer-requests.ts";
 import { LinkVerifier } from "./verify-link.ts";
+import { Watermarks } from "./watermarks.ts";
 
 export type NodeParts = ReturnType<typeof createParts>;
 
@@ -58,7 +59,8 @@ export function createParts(context: NodeContext) {
 
   // The cluster.
   const membership = new Membership(context);
-  const conflicts = new Conflicts(context);
+  const watermarks = new Watermarks(context);
+  const conflicts = new Conflicts(context, watermarks);
   const linkVerifier = new LinkVerifier(context, conflicts);
   const absentMembers = new AbsentMembers(context, membershipChanges);
   const announcer = new Announcer(context);
@@ -85,6 +87,7 @@ export function createParts(context: NodeContext) {
     machineTimers,
     machineActivation,
     membership,
+    watermarks,
     conflicts,
     linkVerifier,
     absentMembers,

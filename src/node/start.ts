@@ -32,6 +32,7 @@ import { Recorder } from "./recorder.ts";
 import { getLatestSnapshot, Recovery } from "./recovery.ts";
 import { SingleRequests } from "./single-requests.ts";
 import { Topics } from "./topics.ts";
+import { getStartWatermark } from "./watermarks.ts";
 
 /**
  * A node in this process.
@@ -83,8 +84,8 @@ const STARTING = { code: CloseCode.goingAway, reason: "the node is starting" };
  * ```
  *
  * @throws ConclaveError `DATA_LOCKED`, `DATA_FOREIGN`, `DATA_CORRUPT`, `DATA_TOO_NEW`, `DISK_FAILED`, `DISK_FULL`,
- * `ADDRESS_IN_USE`, `LISTEN_FAILED`, `REMOVED`, `WRONG_CLUSTER`, `CONFIG_INVALID`, `INVALID_ARGUMENT` if
- * a new cluster cannot be forced
+ * `ADDRESS_IN_USE`, `LISTEN_FAILED`, `REMOVED`, `WRONG_CLUSTER`, `DATA_ROLLED_BACK`, `DATA_COPIED`, `ENTRIES_LOST`,
+ * `CONFIG_INVALID`, `INVALID_ARGUMENT` if a new cluster cannot be forced
  */
 export async function startNode(given: NodeOptions): Promise<RunningNode> {
   checkNodeOptions(given);
@@ -286,6 +287,7 @@ async function startActor(
     name: id,
     incarnation: identity.incarnation,
     clusterId: identity.clusterId,
+    watermark: getStartWatermark(raft),
     url,
     backoff: getBackoff(options.timing),
     linkLimits: { messageBytesMax: limits.messageBytesMax, sendBufferBytesMax: limits.sendBufferBytesMax },

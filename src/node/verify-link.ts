@@ -17,10 +17,10 @@ type VerifierContext = Pick<NodeContext, "raft" | "identity" | "peers" | "direct
 
 export class LinkVerifier {
   readonly #context: VerifierContext;
-  readonly #conflicts: Pick<Conflicts, "reportOtherCluster">;
+  readonly #conflicts: Conflicts;
   #isFounding = false;
 
-  constructor(context: VerifierContext, conflicts: Pick<Conflicts, "reportOtherCluster">) {
+  constructor(context: VerifierContext, conflicts: Conflicts) {
     this.#context = context;
     this.#conflicts = conflicts;
   }
@@ -51,10 +51,15 @@ export class LinkVerifier {
     const { name, url, clusterId, incarnation } = hello;
     const { id } = raft.config;
     if (url === null || directories.includes(dialedUrl ?? url)) return null;
-    if (name === id) return { code: CloseCode.wrongIdentity, reason: `${id} is the name of this node` };
+    if (name === id) {
+      this.#conflicts.stopIfCopyOf(hello, dialedUrl);
+      return { code: CloseCode.wrongIdentity, reason: `${id} is the name of this node` };
+    }
     if (clusterId !== null && clusterId !== identity.clusterId) {
       return this.#handleOtherCluster(hello, clusterId, dialedUrl);
     }
+    const conflict = await this.#conflicts.findInData(hello, normalUrl(dialedUrl ?? url));
+    if (conflict !== null) return { code: CloseCode.wrongIdentity, reason: conflict };
     const isUnrecorded = findMember(getConfiguration(raft), name)?.incarnation === null;
     if (isUnrecorded && identity.clusterId !== null) await identity.registerMember(name, incarnation);
     return null;

@@ -36,6 +36,7 @@ const name = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
 const text = v.pipe(v.string(), v.minLength(1), v.maxLength(255));
 const priority = v.pipe(v.number(), v.safeInteger());
 const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
+const watermark = v.pipe(v.tuple([count, count, count]), v.readonly());
 const bytes = v.custom<Uint8Array>((value) => value instanceof Uint8Array, "bytes");
 
 /**
@@ -247,6 +248,10 @@ const secret = v.pipe(v.string(), v.maxLength(64));
 const conflictSchema = v.variant("type", [
   /** The receiver is one of `memberCount` members of the sender's cluster, but has the id of another. */
   v.object({ type: v.literal("other-cluster"), clusterId: text, memberCount: count, hasLeader: v.boolean() }),
+  /** The receiver has started with less than an earlier process with the same data had on its disk. */
+  v.object({ type: v.literal("rolled-back"), watermark }),
+  /** Another process with the same data runs at this URL. */
+  v.object({ type: v.literal("copied"), original: address }),
 ]);
 
 /** The reason why a node rejects the link to one of its members. */
@@ -290,6 +295,8 @@ const controlSchema = v.variant("type", [
     from: v.object({ id: name, url: address }),
     conflict: conflictSchema,
   }),
+  /** How far the disk of the sender has come. */
+  v.object({ type: v.literal("watermark"), watermark }),
   /** From a node that receives nothing from a leader: asks whether it was removed. */
   v.object({ type: v.literal("am-i-a-member") }),
   /** The receiver was removed by the entry `index`. */
@@ -376,6 +383,7 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   unrecognized: "node",
   join: "node",
   conflict: "node",
+  watermark: "node",
   "am-i-a-member": "node",
   "not-a-member": "node",
   "disk-full": "node",

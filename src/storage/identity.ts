@@ -25,7 +25,17 @@ import { segmentNumbers } from "./wal-format.ts";
 
 const FILE = "identity.json";
 const FORMAT_VERSION = 1;
-const FAILURE_CODES = ["WRONG_CLUSTER"] as const;
+const FAILURE_CODES = ["WRONG_CLUSTER", "DATA_ROLLED_BACK", "DATA_COPIED", "ENTRIES_LOST"] as const;
+
+const observedSchema = v.strictObject({
+  id: v.string(),
+  incarnation: v.string(),
+  process: v.string(),
+  watermark: v.pipe(v.tuple([v.number(), v.number(), v.number()]), v.readonly()),
+});
+
+/** The highest watermark of another member, and the process that has reached it. See `node/watermarks.ts`. */
+export type ObservedMember = v.InferOutput<typeof observedSchema>;
 
 const identitySchema = v.strictObject({
   version: v.literal(FORMAT_VERSION),
@@ -46,6 +56,7 @@ const identitySchema = v.strictObject({
   failure: v.nullable(v.strictObject({ code: v.picklist(FAILURE_CODES), message: v.string() })),
   /** Id and incarnation of the other members, as registered at the first contact. */
   members: v.array(v.tuple([v.string(), v.string()])),
+  observed: v.array(observedSchema),
   /** The CRC of the other fields. */
   checksum: v.number(),
 });
@@ -173,6 +184,7 @@ export class IdentityFile {
         removed: false,
         failure: null,
         members: [],
+        observed: [],
         checksum: 0,
       });
       await identity.#change({});
@@ -237,6 +249,15 @@ export class IdentityFile {
     return this.#stored.members.find(([id]) => id === member)?.[1] ?? null;
   }
 
+  get observed(): readonly ObservedMember[] {
+    return this.#stored.observed;
+  }
+
+  /** @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
+  async storeObserved(observed: ObservedMember[]): Promise<void> {
+    await this.#change({ observed });
+  }
+
   /** The members with which the cluster started. */
   get initialMembers(): readonly InitialMember[] {
     return this.#stored.initialMembers.map(([id, url, priority]) => ({ id, url, priority }));
@@ -268,7 +289,15 @@ export class IdentityFile {
   async forceNewCluster({ clusterId, incarnation, member }: NewCluster): Promise<void> {
     const { id, url, priority } = member;
     const initialMembers: Stored["initialMembers"] = [[id, url, priority]];
-    await this.#change({ clusterId, incarnation, initialMembers, admitted: true, members: [], failure: null });
+    await this.#change({
+      clusterId,
+      incarnation,
+      initialMembers,
+      admitted: true,
+      members: [],
+      observed: [],
+      failure: null,
+    });
   }
 
   /** Whether this node was removed from the cluster. */

@@ -30,6 +30,7 @@ export {
   type InitialMember,
   isNodeFolder,
   type NewCluster,
+  type ObservedMember,
   readIdentity,
 } from "./identity.ts";
 export { IncidentWriter, readIncident } from "./incident-file.ts";

@@ -234,7 +234,7 @@ test("a port on which no process listens closes the link with 1006", async () =>
 });
 
 test("the fields of a hello that only a later version knows are skipped", () => {
-  const hello = helloOf("left", { clusterId: "c1", url: "ws://left:1", features: ["a", "b"] });
+  const hello = helloOf("left", { clusterId: "c1", watermark: [3, 2, 9], url: "ws://left:1", features: ["a", "b"] });
   assert.equal(decodeHello(Uint8Array.from([200, 3, 0, 1, 2, 3, ...encodeHello(hello), 201, 0, 0])), hello);
 });
 

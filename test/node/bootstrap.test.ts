@@ -8,6 +8,7 @@ import { bootstrapNode } from "../../src/node/bootstrap.ts";
 import { Conflicts } from "../../src/node/conflicts.ts";
 import { Membership } from "../../src/node/membership.ts";
 import { LinkVerifier } from "../../src/node/verify-link.ts";
+import { Watermarks } from "../../src/node/watermarks.ts";
 import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
 import { IdentityFile, readIdentity } from "../../src/storage/index.ts";
 import { codeOf } from "../runtime/code-of.ts";
@@ -141,7 +142,7 @@ function createVerifier(identity: IdentityFile) {
     adoptClusterId: (clusterId: string) => identity.adoptClusterId(clusterId),
     joinExisting: (clusterId: string) => void joined.push(clusterId),
   };
-  const verifier = new LinkVerifier({ ...context, identity, system }, new Conflicts(context));
+  const verifier = new LinkVerifier({ ...context, identity, system }, new Conflicts(context, new Watermarks(context)));
   const verify = async (name: string, changes: Partial<Hello>): Promise<number | undefined> => {
     const url = `ws://${name}:7000`;
     return (await verifier.verify(helloOf(name, { url, ...changes }), url))?.code;

@@ -72,6 +72,8 @@ export function createContext(options: ContextOptions = {}): TestContext {
   const identity: NodeContext["identity"] = {
     clusterId: "c1",
     initialMembers: [],
+    observed: [],
+    storeObserved: () => Promise.resolve(),
     registerMember: () => Promise.resolve(true),
     isRemoved: false,
     incarnationOf: (id) => id,

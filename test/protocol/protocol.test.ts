@@ -70,6 +70,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
       hasLeader: fc.boolean(),
     }),
   }),
+  watermark: fc.record({ type: literal("watermark"), watermark: fc.tuple(count, count, count) }),
   "am-i-a-member": fc.record({ type: literal("am-i-a-member") }),
   "not-a-member": fc.record({ type: literal("not-a-member"), index: count }),
   "disk-full": fc.record({ type: literal("disk-full"), isFull: fc.boolean() }),

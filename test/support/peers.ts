@@ -34,6 +34,7 @@ export const helloOf = (name: string, changes: Partial<Hello> = {}): Hello => ({
   name,
   incarnation: "incarnation",
   clusterId: null,
+  watermark: null,
   url: null,
   ...changes,
 });
