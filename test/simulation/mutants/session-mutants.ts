@@ -42,6 +42,21 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "reset-taken-for-wrong-key",
+    rule: "A connection that breaks says nothing about the key of a client, and does not end its loops.",
+    profile: "faulty",
+    features: ["key-value"],
+    faultKinds: ["broken-proxy"],
+    edits: [
+      {
+        file: "client/no-leader.ts",
+        find: "failure?.code === REJECTION_CODES[code]",
+        replace: 'failure?.code === (code === "WRONG_KEY" ? 1006 : REJECTION_CODES[code])',
+      },
+      { file: "client/no-leader.ts", find: '(code === "KEY_EXPIRED" || !key.wasAccepted)', replace: "true" },
+    ],
+  },
+  {
     name: "sent-command-reported-as-unsent",
     rule: "A client that has sent a command does not report that it had no effect (thesis, 6.3).",
     profile: "adversarial",
