@@ -40,10 +40,11 @@ export function noLeaderError(timeoutMs: number, all: readonly Attempt[], key: K
     const message = `No leader was found within ${timeoutMs} ms. ${tried} ${remedy}`;
     return new ConclaveError("NO_LEADER", message, { details: { attempts } });
   }
-  // Only the cluster itself can report that a key has expired. Any process at its addresses can report a wrong one, such
-  // as a node that was started with the wrong key by mistake.
+  // Only the cluster itself can report that a key has expired. Any process at its addresses can report a wrong one,
+  // such as a node that was started with the wrong key by mistake.
   const isFinal = !key.canChange && (code === "KEY_EXPIRED" || !key.wasAccepted);
-  const message = `No address has accepted this client. ${tried} Check these URLs, and CONCLAVE_KEY or the option \`key\`.`;
+  const remedy = "Check these URLs, and CONCLAVE_KEY or the option `key`.";
+  const message = `No address has accepted this client. ${tried} ${remedy}`;
   // Workers and watches retry, so no caller may see the error.
   if (!isFinal) warnOnce(`${message} The client keeps trying.`);
   return new ConclaveError(code, message, { details: { attempts, isFinal } });

@@ -43,8 +43,8 @@ export function connectFailure(error: Error, { url, expectsNode, isFallback }: F
 }
 
 const NO_TLS =
-  "it does not use TLS. Start it with the key of the cluster. If it shares an HTTP server, use HTTPS, or `insecure` on " +
-  "both sides";
+  "it does not use TLS. Start it with the key of the cluster. If it shares an HTTP server, use HTTPS, or `insecure` " +
+  "on both sides";
 
 const textOf = (error: Error): string => `${"code" in error ? error.code : ""} ${error.message}`;
 

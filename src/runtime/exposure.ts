@@ -28,18 +28,18 @@ export function channelOf({ socket, headers }: IncomingMessage): Channel {
   };
 }
 
-/** On Bun, the sockets of an HTTPS server are no `TLSSocket`. On Deno, one without a certificate can be `authorized`. */
+/** On Bun, an HTTPS server has sockets of another class. On Deno, one without a certificate can be `authorized`. */
 function tlsOf(socket: Socket): Channel["tls"] {
   if (!("encrypted" in socket && socket.encrypted === true)) return "none";
   return socket instanceof TLSSocket && socket.authorized && socket.getPeerCertificate()?.raw ? "mutual" : "server";
 }
 
-/** On Bun, an HTTPS server is no `tls.Server`. */
+/** On Bun, an HTTPS server is not a `tls.Server`. */
 export const usesTls = (server: Server): boolean => server instanceof TlsServer || server instanceof HttpsServer;
 
 /**
- * Returns why a process would reject the connections that reach a server, or null. This only helps the operator: `admit`
- * decides for each connection.
+ * Returns why a process would reject the connections that reach a server, or null. This only helps the operator:
+ * `admit` decides for each connection.
  *
  * @param host the address on which the server listens, or the path of its Unix socket
  */
@@ -60,8 +60,8 @@ const SET_KEY = 'Set CONCLAVE_KEY on every node to the output of "npx conclave k
 const REMOVE_NONE = 'Remove "none" from the keys, or allow this with `insecure`.';
 
 const PLAIN_SERVER =
-  "Other hosts can reach this server, and it does not use TLS. Pass an HTTPS server, name the proxy that encrypts its " +
-  "connections with `proxies`, or allow plain text with `insecure`.";
+  "Other hosts can reach this server, and it does not use TLS. Pass an HTTPS server, name the proxy that encrypts " +
+  "its connections with `proxies`, or allow plain text with `insecure`.";
 
 const NEEDS_CLUSTER_KEY =
   "This process has the key of a client. Nodes and directories need the key of the cluster: CONCLAVE_KEY.";

@@ -1,6 +1,6 @@
 /**
- * Decides for each accepted connection whether it may speak, and how it has to prove who it is. Links and HTTP pages get
- * their `Verifier` from `admit`, and only this file grants rights to a connection without a key.
+ * Decides for each accepted connection whether it may speak, and how it has to prove who it is. Links and HTTP pages
+ * get their `Verifier` from `admit`, and only this file grants rights to a connection without a key.
  */
 
 import { ConclaveError } from "../errors.ts";

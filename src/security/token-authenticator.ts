@@ -9,7 +9,7 @@ export class TokenAuthenticator implements Authenticator {
   readonly #getToken: () => Promise<string>;
 
   /**
-   * @param token a function is called for each connection, so that it can return a new token when the last one has expired
+   * @param token a function is called for each connection, so that it can replace a token that has expired
    * @throws ConclaveError `KEY_INVALID`
    */
   constructor(token: string | (() => Promise<string>)) {

@@ -1,4 +1,4 @@
-/** Each accepted connection needs a key, the loopback interface, a certificate or `insecure`, wherever the server listens. */
+/** Each accepted connection needs a key, the loopback interface, a certificate or `insecure`. */
 
 import { once } from "node:events";
 import { mkdtempSync } from "node:fs";
