@@ -71,7 +71,8 @@ export class PlainSnapshot implements IterableIterator<Uint8Array> {
     let piece: ByteWriter | null = null;
     for (const write of this.#items(root)) {
       if (piece === null) {
-        piece = new ByteWriter(this.#pieceBytesMax + LAST_VALUE_BYTES);
+        // Most states are far smaller than a piece.
+        piece = pieces === 0 ? new ByteWriter() : new ByteWriter(this.#pieceBytesMax + LAST_VALUE_BYTES);
         piece.count(pieces++);
       }
       write(piece);
