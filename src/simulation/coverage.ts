@@ -1,5 +1,8 @@
 /** Counts the situations that a run went through: a run without elections or truncated logs proves little. */
 
+import type { DirectoryEvent } from "../directory/index.ts";
+import type { NodeEvent } from "../node/index.ts";
+
 /** The counters at the start of a run. */
 export const NO_COVERAGE = {
   /** Operations that clients have started. */
@@ -63,3 +66,34 @@ export type Coverage = Readonly<typeof NO_COVERAGE>;
 
 /** Increments a counter. */
 export type Count = (counter: keyof Coverage) => void;
+
+/** The events of nodes that are counted. */
+const COUNTED_EVENTS: Partial<Record<(NodeEvent | DirectoryEvent)["type"], keyof Coverage>> = {
+  "leadership-transfer-started": "leadershipTransfers",
+  "states-agree": "comparisons",
+  diverged: "divergences",
+  repaired: "repairs",
+  "snapshot-taken": "snapshotsTaken",
+  "snapshot-installed": "snapshotsInstalled",
+  "snapshot-damaged": "snapshotsCorrupted",
+  compacted: "logCompactions",
+  removed: "nodesRemoved",
+  unrecognized: "rejoins",
+  "disk-full": "fullDisks",
+};
+
+/** Counts an event that a node or the directory has reported. */
+export function countEvent(
+  coverage: typeof NO_COVERAGE,
+  event: NodeEvent | DirectoryEvent,
+  isFromLeader: boolean,
+): void {
+  if (event.type === "recovered" && event.tornBytes > 0) coverage.tornWrites++;
+  if (event.type === "sessions-expired") coverage.sessionsExpired += event.count;
+  if (event.type === "fetching-snapshot" && event.resumedAt > 0) coverage.snapshotsResumed++;
+  if (event.type === "configuration-changed" && event.isCommitted && isFromLeader) {
+    coverage.promotions += event.configuration.members.filter(({ role }) => role === "incoming").length;
+  }
+  const counter = COUNTED_EVENTS[event.type];
+  if (counter !== undefined) coverage[counter]++;
+}

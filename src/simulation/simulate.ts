@@ -12,7 +12,7 @@ import { LivenessChecker } from "./checkers/liveness-checker.ts";
 import { RaftChecker } from "./checkers/raft-checker.ts";
 import { type ClusterEvent, SimulatedCluster } from "./cluster/cluster.ts";
 import { pickSettings } from "./cluster/settings.ts";
-import { type Coverage, NO_COVERAGE } from "./coverage.ts";
+import { type Coverage, countEvent, NO_COVERAGE } from "./coverage.ts";
 import { SimulatedNetwork } from "./engine/network.ts";
 import { Prng } from "./engine/prng.ts";
 import { type EventKind, Scheduler } from "./engine/scheduler.ts";
@@ -173,21 +173,6 @@ const RECENT_LINES = 60;
 const EVENTS_PER_PROGRESS = 2_000;
 /** Enough to complete all promise chains before `onProgress`, so that its duration has no effect on the run. */
 const MICROTASK_TURNS_BEFORE_PROGRESS = 1_000;
-
-/** The events of nodes that are counted. */
-const COUNTED_EVENTS: Partial<Record<ClusterEvent["type"], keyof Coverage>> = {
-  "leadership-transfer-started": "leadershipTransfers",
-  "states-agree": "comparisons",
-  diverged: "divergences",
-  repaired: "repairs",
-  "snapshot-taken": "snapshotsTaken",
-  "snapshot-installed": "snapshotsInstalled",
-  "snapshot-damaged": "snapshotsCorrupted",
-  compacted: "logCompactions",
-  removed: "nodesRemoved",
-  unrecognized: "rejoins",
-  "disk-full": "fullDisks",
-};
 
 /**
  * Simulates a cluster until an invariant is violated, or until it has recovered from all faults. The same options give the
@@ -411,16 +396,8 @@ class Simulation {
   }
 
   #handleEvent(process: string, event: ClusterEvent): void {
-    const coverage = this.#coverage;
-    if (event.type === "recovered" && event.tornBytes > 0) coverage.tornWrites++;
-    if (event.type === "sessions-expired") coverage.sessionsExpired += event.count;
-    if (event.type === "fetching-snapshot" && event.resumedAt > 0) coverage.snapshotsResumed++;
-    if (event.type === "configuration-changed" && event.isCommitted && process === this.#cluster.leader) {
-      coverage.promotions += event.configuration.members.filter(({ role }) => role === "incoming").length;
-    }
+    countEvent(this.#coverage, event, process === this.#cluster.leader);
     if (event.type === "states-agree") this.#recovery.stateConfirmed(process, event.index);
-    const counter = COUNTED_EVENTS[event.type];
-    if (counter !== undefined) coverage[counter]++;
     this.#trace({ atMs: this.#scheduler.nowMs, process, type: "log", event });
   }
 

@@ -1,8 +1,8 @@
 /**
  * Checks during a run that elections end, and that calls succeed, soon after a majority is reachable.
  *
- * Faults usually follow each other too closely for that. So if there is no leader for a while, or a call is late, further
- * faults wait. A correct cluster catches up soon and the faults continue; a stuck one exceeds the time limit.
+ * Faults usually follow each other too closely for that. So if there is no leader for a while, or a call is late,
+ * further faults wait. A correct cluster catches up soon and the faults continue; a stuck one exceeds the time limit.
  */
 
 import { isRetryable } from "../../recipes/shared/retry.ts";
@@ -41,8 +41,8 @@ const IDLE_CHECK_SHARE = 0.05;
 /**
  * The time limits: a fixed time, election timeouts, and steps of one flush and one round trip.
  *
- * That of an election starts when the nodes are linked. That of a call includes the start of nodes, and new links: one that
- * has gone silent is closed after 8 s, and the next one takes up to 3 s if the first attempt gets no answer.
+ * That of an election starts when the nodes are linked. That of a call includes the start of nodes, and new links: one
+ * that has gone silent is closed after 8 s, and the next one takes up to 3 s if the first attempt gets no answer.
  */
 const ELECTION_LIMIT = { ms: 0, timeouts: 12, steps: 15 };
 const CALL_LIMIT = { ms: 11_000, timeouts: 15, steps: 50 };

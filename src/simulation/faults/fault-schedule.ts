@@ -104,7 +104,7 @@ export class FaultSchedule {
     if (detail !== null) onFault(number, chosen, detail);
   }
 
-  /** Picks a few kinds, which then occur often (swarm testing): frequent faults of one kind hide the effects of others. */
+  /** Picks a few kinds, which then occur often (swarm testing): faults of one kind can hide the effects of others. */
   #pickKinds(prng: Prng): FaultKind[] {
     const all = KINDS.filter((kind) => kind in this.#profile.weights);
     if (prng.chance(ALL_KINDS_CHANCE)) return all;

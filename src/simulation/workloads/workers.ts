@@ -139,8 +139,8 @@ export class Workers {
   }
 
   /**
-   * Does what an operator has to do after changes of the members: restarts the clients that were given no address that is
-   * still in use, and stops removed nodes that cannot learn of their removal.
+   * Does what an operator has to do after changes of the members: restarts the clients that were given no address that
+   * is still in use, and stops removed nodes that cannot learn of their removal.
    */
   replaceLostClients(): void {
     const { cluster, settings } = this.#options;
