@@ -3,7 +3,10 @@
 import { standardClock } from "../../src/runtime/clock.ts";
 import { ASK, echo, protocol, testActor, withSystems } from "../support/systems.ts";
 
-let closingMs = 0;
+// Timeouts outlast the test, which therefore fails if closing waits for one, or does not cancel one.
+const { setTimer } = standardClock;
+standardClock.setTimer = (delayMs, fire) => setTimer(delayMs < 800 ? delayMs : 200_000, fire);
+
 await withSystems(async (start) => {
   const [home, caller] = [await start("home", { announcesUrl: true }), await start("caller", { announcesUrl: true })];
   const actor = testActor(home.system);
@@ -14,9 +17,6 @@ await withSystems(async (start) => {
   await ref.ask(echo(1), ASK);
   actor.context.keepLink(caller.url);
   const open = ref.ask({ do: "keep", value: 2 }, { timeoutMs: 60_000 }).catch((error) => error.code);
-  const startMs = standardClock.nowMs();
   await caller.system.close();
-  closingMs = standardClock.nowMs() - startMs;
   console.log(`open question: ${await open}`);
 });
-console.log(`closed in ${closingMs} ms`);

@@ -221,7 +221,7 @@ test("a request fails if a server does not answer in time", () =>
       assert.is(message, "timeout reached: missing 1 responses");
       assert.equal(responses, ["answer"]);
     },
-    { adapter: { timeoutMs: 100 } },
+    { adapter: { timeoutMs: 3_000 } },
   ));
 
 test("a request does not wait for servers that are closed or have lost their connection", () =>

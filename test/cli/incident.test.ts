@@ -90,7 +90,7 @@ async function replaceLeader(cluster: InProcessCluster, logs: ReadonlyMap<string
   return leader;
 }
 
-test("a replay has the state of every node after every step, although the leader was replaced", () =>
+test.virtual("a replay has the state of every node after every step, although the leader was replaced", () =>
   withNodes(
     3,
     async (cluster) => {
@@ -127,7 +127,7 @@ test("a replay has the state of every node after every step, although the leader
     { idle: true },
   ));
 
-test("the live page shows a recording on one time axis, although the clocks of the hosts differ", () =>
+test.virtual("the live page shows a recording on one time axis, although the clocks of the hosts differ", () =>
   withNodes(
     3,
     async (cluster) => {

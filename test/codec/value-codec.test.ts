@@ -8,6 +8,7 @@ import * as assert from "uvu/assert";
 import { ByteReader, ByteWriter } from "../../src/codec/bytes.ts";
 import { decodeUntrusted, decodeValue, encodeValue, readValue, writeValue } from "../../src/codec/value-codec.ts";
 import { runs, suite } from "../support/suite.ts";
+import { cpuMs } from "../support/cpu-time.ts";
 import { assertHandlesRandomBytes, assertInvalid, assertTruncationsInvalid } from "./invalid-bytes.ts";
 import { formatValue, plainValue } from "./plain-values.ts";
 
@@ -226,7 +227,7 @@ test("damaged bytes are decoded or rejected, and a decoded value can be encoded 
 
 test("forged counts take no time or memory, and deep nesting does not overflow the stack", () => {
   const count = [0xff, 0xff, 0xff, 0xff, 0x7f];
-  const started = performance.now();
+  const started = cpuMs();
   for (let i = 0; i < 1_000; i++) {
     for (const tag of [7, 8, 9, 10, 11, 12, 13, 15])
       assertInvalid(decodeValue, new Uint8Array([tag, ...count, 1, 1, 1]));
@@ -244,7 +245,7 @@ test("forged counts take no time or memory, and deep nesting does not overflow t
     }
   }
   // Without a check of the counts this takes minutes.
-  assert.ok(performance.now() - started < 20_000);
+  assert.ok(cpuMs() - started < 20_000);
 });
 
 test("typed arrays of unknown types or incomplete elements are rejected", () => {
@@ -300,9 +301,9 @@ test.slow("an array of 200,000 records is decoded", () => {
 test("bigints with colliding hashes are rejected quickly", () => {
   const colliding = new Uint8Array(encodeValue(Array.from({ length: 12_000 }, (_, i) => (BigInt(i + 1) << 64n) + 5n)));
   colliding[0] = 13; // The same members in a Set.
-  const startMs = performance.now();
+  const startMs = cpuMs();
   assertInvalid(decodeUntrusted, colliding);
-  assert.ok(performance.now() - startMs < 500);
+  assert.ok(cpuMs() - startMs < 500);
 });
 
 test("untrusted Maps and Sets can have 16,384 numbers or 1,024 bigints as keys, and any number of texts", () => {

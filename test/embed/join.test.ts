@@ -20,11 +20,11 @@ import {
   Rejection,
   realEnvironment,
 } from "../../src/index.ts";
-import { freePorts } from "../../src/processes/ports.ts";
 import { codeOf, Events } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { choosePorts, sleep } from "../support/virtual-time.ts";
 
-const test = suite("embed: join");
+const test = virtualSuite("embed: join");
 
 /** Returns the answer of a server to an upgrade request for a path. */
 async function requestUpgrade(port: number, at: string): Promise<string> {
@@ -78,7 +78,7 @@ interface Cluster {
 
 async function withCluster(count: number, body: (cluster: Cluster) => Promise<void>): Promise<void> {
   const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-join-"));
-  const ports = await freePorts(count);
+  const ports = await choosePorts(count);
   const peers = Object.fromEntries(ports.map((port, i) => [`n${i + 1}`, `ws://127.0.0.1:${port}`]));
   const nodes = new Map<string, ClusterNode>();
   const cluster: Cluster = {
@@ -94,7 +94,7 @@ async function withCluster(count: number, body: (cluster: Cluster) => Promise<vo
       for (;;) {
         const found = [...nodes.values()].find(({ isLeader }) => isLeader);
         if (found !== undefined) return found;
-        await new Promise<void>((resolve) => setImmediate(resolve));
+        await sleep(1);
       }
     },
   };
@@ -106,7 +106,7 @@ async function withCluster(count: number, body: (cluster: Cluster) => Promise<vo
   }
 }
 
-test("three nodes in one program replicate a state machine of the program", () =>
+test.real("three nodes in one program replicate a state machine of the program", () =>
   withCluster(3, async ({ start, leader }) => {
     const [a, b, c] = await Promise.all(["n1", "n2", "n3"].map((id) => start(id)));
     if (a === undefined || b === undefined || c === undefined) throw new Error("three nodes were started");
@@ -133,7 +133,7 @@ test("three nodes in one program replicate a state machine of the program", () =
 test("a node that has joined a cluster restarts without `url` and `joinUrls`", () =>
   withCluster(1, async ({ start, peers }) => {
     const { client } = await start("n1");
-    const [port] = await freePorts(1);
+    const [port] = await choosePorts(1);
     const url = `ws://127.0.0.1:${port}`;
     assert.is(await codeOf(start("n2")), "CONFIG_INVALID");
     assert.is(await codeOf(start("n2", { url })), "INVALID_ARGUMENT", "a new node joins by a member");
@@ -240,7 +240,7 @@ test("a closed node does not report itself as leader", () =>
     assert.equal([node.status().role, node.status().leader], ["stopped", null]);
   }));
 
-test("a node shares a server and its port with the program", () =>
+test.real("a node shares a server and its port with the program", () =>
   withCluster(1, async ({ start, peers }) => {
     const port = Number(new URL(peers["n1"] ?? "").port);
     const server = createServer((_request, response) => response.end("hello"));
@@ -258,7 +258,7 @@ test("a node shares a server and its port with the program", () =>
     await client.close();
   }));
 
-test("a node that shares a server joins a bootstrapped cluster, without the third node", () =>
+test.real("a node that shares a server joins a bootstrapped cluster, without the third node", () =>
   withCluster(3, async ({ start, peers: { n1 = "", n2 = "", n3 = "" }, folder }) => {
     const server = createServer();
     await new Promise<void>((resolve) => server.listen(Number(new URL(n2).port), "127.0.0.1", resolve));
@@ -273,7 +273,7 @@ test("a node that shares a server joins a bootstrapped cluster, without the thir
     await new Promise<void>((resolve) => server.close(() => resolve()));
   }));
 
-test("a program can close its server before the node that shares it", () =>
+test.real("a program can close its server before the node that shares it", () =>
   withCluster(1, async ({ start, peers }) => {
     const port = Number(new URL(peers["n1"] ?? "").port);
     const server = createServer();
@@ -289,7 +289,7 @@ test("a program can close its server before the node that shares it", () =>
     await client.close();
   }));
 
-test("when the leader's program closes its server, requests in progress succeed, and another node leads at once", () =>
+test.real("when the leader's program closes its server, requests in progress succeed, and another node leads at once", () =>
   withCluster(3, async ({ start, peers, leader }) => {
     const servers = new Map<string, Server>();
     const urls = Object.fromEntries(Object.entries(peers).map(([id, url]) => [id, `${url}/conclave`]));
@@ -342,7 +342,7 @@ test("an error of a state machine becomes one process warning if there is no onE
     assert.is(warnings.all.length, 1);
   }));
 
-test("a node does not affect other WebSockets of the server", () =>
+test.real("a node does not affect other WebSockets of the server", () =>
   withCluster(1, async ({ start, peers }) => {
     const port = Number(new URL(peers["n1"] ?? "").port);
     const server = createServer();
@@ -370,7 +370,7 @@ test("a node runs the directory that the configuration assigns to it", () =>
     await client.close();
   }));
 
-test("a second node with the same data directory or port is rejected, and the error says that this process uses it", () =>
+test.real("a second node with the same data directory or port is rejected, and the error says that this process uses it", () =>
   withCluster(1, async ({ start, folder }) => {
     await start("n1");
     const errorOf = async (dataDir: string): Promise<string> =>
@@ -382,13 +382,13 @@ test("a second node with the same data directory or port is rejected, and the er
     );
   }));
 
-test("a URL with wss:// is rejected without a server that has TLS", () =>
+test.real("a URL with wss:// is rejected without a server that has TLS", () =>
   withCluster(1, async ({ start }) => {
     const starting = start("n1", { peers: { n1: "wss://127.0.0.1:7101" } });
     assert.is(await codeOf(starting), "LISTEN_FAILED");
   }));
 
-test("join rejects invalid options", async () => {
+test.real("join rejects invalid options", async () => {
   const dataDir = "nowhere";
   assert.is(await codeOf(join({ id: "a", dataDir })), "INVALID_ARGUMENT");
   const other = { peers: { a: "ws://127.0.0.1:1" }, url: "ws://127.0.0.1:2", joinUrls: ["ws://127.0.0.1:1"], dataDir };

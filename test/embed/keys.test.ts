@@ -5,7 +5,7 @@ import { type Client, createKey, type NodeEvent } from "../../src/index.ts";
 import { locks } from "../../src/recipes/lock/machine.ts";
 import { ScheduledJob } from "../../src/recipes/schedule/client.ts";
 import { deriveKey, parseKey } from "../../src/security/key.ts";
-import { KEY, keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
+import { codeAfterRejection, KEY, keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
 import { codeOf } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
 
@@ -154,8 +154,8 @@ test("a client without a key, or with another one, learns why it can't connect",
       [createKey(), "WRONG_KEY"],
       [keyFor({ right: "read", expiresMs: 1 }), "KEY_EXPIRED"],
     ] as const) {
-      const client = await connect({ timeoutMs: 500, ...(key === undefined ? {} : { key }) });
-      assert.is(await codeOf(client.get("a")), expected);
+      const client = await connect(key === undefined ? {} : { key });
+      assert.is(await codeAfterRejection(client), expected);
     }
   }));
 
@@ -200,7 +200,7 @@ test("a revoked key is rejected by all nodes, at once and after they were restar
     assert.is(await codeOf(client.get("a", soon)), "KEY_EXPIRED");
     await first?.close();
     await start("n1");
-    assert.is(await codeOf((await connect(options)).get("a", soon)), "KEY_EXPIRED");
+    assert.is(await codeAfterRejection(await connect(options)), "KEY_EXPIRED");
     await other.put("b", "2");
   }));
 

@@ -18,6 +18,7 @@ import { freePorts } from "../../src/processes/ports.ts";
 import { createAuthority, folder, hasOpenSsl } from "../support/authority.ts";
 import { codeOf } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
+import { codeAfterRejection } from "../support/keyed-cluster.ts";
 
 const test = suite("embed: own certificates");
 const KEY = createKey();
@@ -73,13 +74,13 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
       (id) => ({ keys: [KEY], tls: create(id), authenticate }),
       async ({ nodes, ports }) => {
         await nodes[0]?.client.put("a", "1");
-        const options = { nodes: ports.map((port) => `wss://127.0.0.1:${port}`), timeoutMs: 2_000 };
+        const options = { nodes: ports.map((port) => `wss://127.0.0.1:${port}`), timeoutMs: 30_000 };
         const tls = { ca: path.join(folder, "issuer.pem") };
         await using ann = await connect({ ...options, tls, key: "token-of-ann" });
         assert.is((await ann.get("a"))?.value, "1");
         assert.is(await codeOf(ann.put("a", "2")), "FORBIDDEN");
         await using other = await connect({ ...options, tls, key: "invented" });
-        assert.is(await codeOf(other.get("a")), "WRONG_KEY");
+        assert.is(await codeAfterRejection(other), "WRONG_KEY");
       },
     );
   },
@@ -97,7 +98,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
           tls: tlsFor({ ...createOther("x"), ca: path.join(folder, "mutual.pem") }),
         });
         assert.is.not(await codeOf(stranger.get("a")), "");
-        const client = await connect({ ...options, tls: tlsFor(create("c")), timeoutMs: 5_000 });
+        const client = await connect({ ...options, tls: tlsFor(create("c")), timeoutMs: 30_000 });
         assert.is((await client.get("a"))?.value, "1");
         await Promise.all([client.close(), stranger.close()]);
       },

@@ -12,6 +12,7 @@ import { freePorts } from "../../src/processes/ports.ts";
 import { CERTIFICATE } from "../support/certificate.ts";
 import { codeOf, runtime } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
+import { codeAfterRejection } from "../support/keyed-cluster.ts";
 
 const test = suite("embed: servers and keys");
 
@@ -74,8 +75,8 @@ test("nodes with keys can share HTTP servers if `insecure` allows plain text, an
       await node?.client.put("a", "1");
       await using client = await connect({ nodes: urls, key: KEY, insecure: true });
       assert.is((await client.get("a"))?.value, "1");
-      await using other = await connect({ nodes: urls, timeoutMs: 500 });
-      assert.is(await codeOf(other.get("a")), "KEY_REQUIRED");
+      await using other = await connect({ nodes: urls });
+      assert.is(await codeAfterRejection(other), "KEY_REQUIRED");
     },
   ));
 

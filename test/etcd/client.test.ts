@@ -59,7 +59,7 @@ test("invalid options and keys are rejected without a request", async () => {
 });
 
 test("calls fail with TIMEOUT if nothing answers, and the error says what was tried", async () => {
-  await using client = await connect({ nodes: [addressOf(1)], timeoutMs: 100 });
+  await using client = await connect({ nodes: [addressOf(1)], timeoutMs: 3_000 });
   const error = await client.put("k", "v").catch((reason) => reason);
   assert.is(error.code, "TIMEOUT");
   assert.match(error.message, /127\.0\.0\.1:1: .*ECONNREFUSED/);

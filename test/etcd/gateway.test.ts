@@ -1,42 +1,46 @@
-/** The errors of etcd's gateway, in the formats of etcd 3.4 and 3.6. A server of the test answers the requests. */
+/** The errors of etcd's gateway, in the formats of etcd 3.4 and 3.6. The test answers the requests. */
 
 import { once } from "node:events";
-import { createServer } from "node:http";
+import { createServer, type IncomingMessage } from "node:http";
 import type { AddressInfo } from "node:net";
+import { Readable } from "node:stream";
 import * as assert from "uvu/assert";
 import { connect, type EtcdClient } from "../../src/etcd/index.ts";
+import { HttpClient, HttpFailure } from "../../src/runtime/http.ts";
+import { whenAborted } from "../recipes/clients.ts";
 import { codeOf, eventually } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 
-const test = suite("etcd: gateway");
+const test = virtualSuite("etcd: gateway");
 
 interface Received {
   readonly path: string;
   readonly token: string | undefined;
 }
 
-/** Runs a test with a client of a server that answers as `answer` says; not at all if that is null. */
+/** Runs a test with a client whose HTTP requests are answered as `answer` says; not at all if that is null. */
 async function withServer(
   answer: (request: Received) => string | null,
   body: (client: EtcdClient, received: Received[]) => Promise<void>,
 ): Promise<void> {
   const received: Received[] = [];
-  const server = createServer((request, response) => {
-    const one = { path: request.url?.replace("/v3/", "") ?? "", token: request.headers.authorization };
-    received.push(one);
-    request.resume().once("end", () => {
-      const text = answer(one);
-      if (text !== null) response.end(text);
-    });
-  }).listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const nodes = [`http://127.0.0.1:${(server.address() as AddressInfo).port}`];
-  const client = await connect({ nodes, timeoutMs: 500, user: { name: "ann", password: "a" } });
+  const { post } = HttpClient.prototype;
+  HttpClient.prototype.post = async (url, { headers, signal }) => {
+    const request = { path: url.pathname.replace("/v3/", ""), token: headers["authorization"] };
+    received.push(request);
+    await sleep(1);
+    const text = answer(request);
+    if (text !== null) return Object.assign(Readable.from([Buffer.from(text)]), { statusCode: 200 }) as IncomingMessage;
+    await whenAborted(signal);
+    throw new HttpFailure(new Error("The request was aborted."), true);
+  };
   try {
+    const options = { nodes: ["http://127.0.0.1:2379"], timeoutMs: 500, user: { name: "ann", password: "a" } };
+    await using client = await connect(options);
     await body(client, received);
   } finally {
-    await client.close();
-    server.close().closeAllConnections();
+    HttpClient.prototype.post = post;
   }
 }
 
@@ -154,7 +158,7 @@ test("a call ends at its own deadline also while the client waits for a token", 
     },
   ));
 
-test("calls that fail together leave a member that does not answer once", async () => {
+test.real("calls that fail together leave a member that does not answer once", async () => {
   const isSilent = [false, false];
   const received: number[] = [];
   const servers = isSilent.map((_, i) =>

@@ -19,6 +19,7 @@ import {
 } from "../../src/key-value/payloads.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { runs, suite } from "../support/suite.ts";
+import { cpuMs } from "../support/cpu-time.ts";
 
 const test = suite("key-value: machine");
 const bytes = (...values: number[]): Uint8Array => new Uint8Array(values);
@@ -117,10 +118,10 @@ test("deletePrefix deletes at most 10,000 keys, and none if there are more", () 
 test("thousands of attempts to delete too many keys in one log entry do not block a node for seconds", () => {
   const store = new Store();
   for (let i = 0; i <= 10_000; i++) store.put(`a/${i}`, "");
-  const startMs = performance.now();
+  const startMs = cpuMs();
   const results = Array.from({ length: 4_096 }, () => store.deletePrefix("a/"));
   assert.equal([results[0], results.at(-1)], ["TOO_LARGE", "BUSY"]);
-  assert.ok(performance.now() - startMs < 1_000);
+  assert.ok(cpuMs() - startMs < 1_000);
 });
 
 test("cas by value swaps only a key that has this value, of the same type", () => {
@@ -212,13 +213,13 @@ test("thousands of appends to large values in one log entry do not block a node 
   const length = 1_000_000;
   store.put("text", "€".repeat(length / 4));
   store.put("bytes", new Uint8Array(length));
-  const startMs = performance.now();
+  const startMs = cpuMs();
   for (let i = 1; i <= 4_096; i++) {
     assert.equal(store.append("text", "ü", length), { bytes: (length / 4) * 3 + 2 * i, revision: 2 + i });
   }
   const results = Array.from({ length: 4_096 }, () => store.append("bytes", bytes(1), 2 * length));
   assert.is(results.at(-1), "BUSY");
-  assert.ok(performance.now() - startMs < 1_000);
+  assert.ok(cpuMs() - startMs < 1_000);
   const append = encodeCommand({ op: "append", key: "bytes", value: bytes(1), valueBytesMax: 2 * length });
   assert.not("code" in decodeResult("append", store.machine.apply(append, { index: 1 })), "the next entry");
 });

@@ -7,7 +7,7 @@ import { realEnvironment } from "../../src/index.ts";
 import { encodeList, encodePayload } from "../../src/protocol/entry.ts";
 import type { Raft } from "../../src/raft/index.ts";
 import { codeOf } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { FakeMember } from "./fake-member.ts";
 import { HangingDisk } from "./hanging-disk.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
@@ -79,7 +79,7 @@ async function flood(node: NodeRef, session: number, bytes: number, countMax = 1
   return { accepted, rejection: rejection as ConclaveError | null };
 }
 
-const test = suite("node: back-pressure");
+const test = virtualSuite("node: back-pressure");
 
 test("a connection with as many commands as it may have does not block another one", () =>
   withLeader(

@@ -5,10 +5,10 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { VERSION } from "../../src/node/version.ts";
 import { PROJECT } from "../end-to-end/cluster.ts";
-import { suite } from "../support/suite.ts";
+import { virtualSuite } from "../support/suite.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
 
-const test = suite("node: metrics");
+const test = virtualSuite("node: metrics");
 
 type Metrics = ReadonlyMap<string, number>;
 
@@ -23,7 +23,7 @@ async function read(cluster: InProcessCluster, id: string): Promise<Metrics> {
 const growth = (before: Metrics, after: Metrics, name: string): number =>
   (after.get(`conclave_${name}`) ?? Number.NaN) - (before.get(`conclave_${name}`) ?? Number.NaN);
 
-test("the metrics of a leader change with a command and a message", () =>
+test.real("the metrics of a leader change with a command and a message", () =>
   withNodes(1, async (cluster) => {
     const client = await cluster.client();
     await client.put("a", "1");

@@ -18,6 +18,7 @@ import {
 } from "../../src/protocol/entry.ts";
 import { assertHandlesRandomBytes, assertInvalid, assertTruncationsInvalid, record } from "../codec/invalid-bytes.ts";
 import { runs, suite } from "../support/suite.ts";
+import { cpuMs } from "../support/cpu-time.ts";
 
 const test = suite("protocol: entries");
 
@@ -155,13 +156,13 @@ test("a count that exceeds the message is rejected", () => {
 test("rejecting a count that exceeds the message takes no memory and little time", () => {
   // An array for this many items would take 240 MB each time.
   const forged = new ByteWriter().u32(30_000_000).raw(new Uint8Array(99)).finish();
-  const started = performance.now();
+  const started = cpuMs();
   for (let i = 0; i < 200; i++) {
     assertInvalid(anyList, forged);
     assertInvalid(decodeOutcomes, forged);
     assertInvalid(decodePayload, Buffer.concat([new Uint8Array(17).fill(3, 0, 1), forged]));
   }
-  assert.ok(performance.now() - started < 1000);
+  assert.ok(cpuMs() - started < 1000);
 });
 
 test("a batch with an invalid trace context is rejected", () => {

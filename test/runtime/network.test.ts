@@ -36,6 +36,7 @@ import {
   upgradeFrom,
 } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
+import { cpuMs } from "../support/cpu-time.ts";
 
 const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values);
 
@@ -509,9 +510,9 @@ listening("a request path with 200,000 slashes is handled in linear time", async
   const listener = await networkOn(http, "/node").listen(LISTEN, () => {});
   let received = 0;
   http.on("upgrade", () => received++);
-  const startMs = performance.now();
+  const startMs = cpuMs();
   http.emit("upgrade", { url: `${"/".repeat(200_000)}x` }, new PassThrough(), new Uint8Array(0));
-  assert.ok(performance.now() - startMs < 1_000);
+  assert.ok(cpuMs() - startMs < 1_000);
   assert.is(received, 1);
   await listener.close();
 });

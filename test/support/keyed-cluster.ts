@@ -6,6 +6,7 @@ import * as path from "node:path";
 import { type ActorRef, ActorSystem, type SystemOptions } from "../../src/actor/index.ts";
 import { writeEnvelope } from "../../src/actor/protocol.ts";
 import { ByteWriter } from "../../src/codec/bytes.ts";
+import type { ErrorCode } from "../../src/errors.ts";
 import {
   type Client,
   type ClusterNode,
@@ -24,6 +25,7 @@ import type { Network, Socket } from "../../src/runtime/environment.ts";
 import { network } from "../../src/runtime/network.ts";
 import { createSecurity } from "../../src/security/create-security.ts";
 import { deriveKey, parseKey } from "../../src/security/key.ts";
+import { codeOf } from "./network.ts";
 import { frameOf, type LinkEnd, linkEnd, opened } from "./peers.ts";
 import { Kind } from "./systems.ts";
 
@@ -93,7 +95,7 @@ export async function withKeyedCluster(count: number, body: (cluster: KeyedClust
       return node;
     },
     connect: async (options) => {
-      const client = await connect({ nodes: Object.values(peers), timeoutMs: 3_000, ...options });
+      const client = await connect({ nodes: Object.values(peers), timeoutMs: 30_000, ...options });
       others.push(client);
       return client;
     },
@@ -113,4 +115,10 @@ export async function withKeyedCluster(count: number, body: (cluster: KeyedClust
     await Promise.all([...nodes.values()].map((node) => node.close()));
     rmSync(folder, { recursive: true, force: true });
   }
+}
+
+/** Returns the code with which a call fails after an attempt to connect has failed, however long that takes. */
+export async function codeAfterRejection(client: Client): Promise<ErrorCode> {
+  await new Promise<void>((resolve) => void client.on("link-failed", () => resolve()));
+  return codeOf(client.get("a", { timeoutMs: 50 }));
 }

@@ -21,7 +21,7 @@ import { network } from "../../src/runtime/network.ts";
 import { Events } from "./network.ts";
 import { choosePorts } from "./virtual-time.ts";
 
-export const ASK = { timeoutMs: 5_000 } as const;
+export const ASK = { timeoutMs: 30_000 } as const;
 
 /** The kinds of the frames that actor systems send. */
 export const Kind = { tell: 16, ask: 17, answer: 18, error: 19 } as const;

@@ -76,7 +76,7 @@ export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<
   virtualHost = host;
   lastVirtualPort = FIRST_PORT;
   try {
-    const ioBefore = listRealIo();
+    let earlierIo = listRealIo().length; // Of earlier tests.
     let isRunning = true;
     const ended = (async () => body(host))();
     const stop = (): void => {
@@ -87,7 +87,8 @@ export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<
       await new Promise((resolve) => setImmediate(resolve));
       if (!isRunning) return await ended;
       const io = listRealIo();
-      if (io.length > ioBefore.length) throw new Error(`A test in virtual time has started real I/O: ${io}.`);
+      if (io.length > earlierIo) throw new Error(`A test in virtual time has started real I/O: ${io}.`);
+      earlierIo = io.length;
       if (scheduler.nowMs >= limitMs) throw new Error(`The test did not end within ${limitMs} ms of virtual time.`);
       await scheduler.run(limitMs, () => true);
     }

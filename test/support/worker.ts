@@ -7,6 +7,7 @@
  */
 
 import { readSync, writeSync } from "node:fs";
+import module from "node:module";
 import { setTimeout } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 
@@ -34,6 +35,7 @@ async function runNextFile(): Promise<void> {
   if (file === "") return;
   queue[0] = [null];
   await import(pathToFileURL(file).href);
+  module.flushCompileCache?.(); // For child processes. Otherwise Node writes the cache only when it exits.
   await exec();
   if (process.exitCode) return; // A failed test may have left anything behind.
   process.once("beforeExit", () => {

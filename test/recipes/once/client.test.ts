@@ -1,4 +1,4 @@
-/** Jobs that run once, with clients over real sockets, one of them in a process that is killed. */
+/** Jobs that run once, with clients in this process, and one in a process that is killed. */
 
 import { spawn } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -6,18 +6,18 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { type Client, connect, join } from "../../../src/index.ts";
-import { freePorts } from "../../../src/processes/ports.ts";
 import { testCluster } from "../../../src/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
-import { suite } from "../../support/suite.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { choosePorts } from "../../support/virtual-time.ts";
 import { isolate } from "../clients.ts";
 
-const test = suite("recipes: once");
+const test = virtualSuite("recipes: once");
 
 /** Runs a test with two clients of a node that listens on a port of this host. */
 async function withClients(body: (first: Client, second: Client, url: string) => Promise<void>): Promise<void> {
   const dataDir = mkdtempSync(path.join(os.tmpdir(), "conclave-once-"));
-  const [port] = await freePorts(1);
+  const [port] = await choosePorts(1);
   const url = `ws://127.0.0.1:${port}`;
   const node = await join({ id: "a", peers: { a: url }, dataDir });
   const clients = await Promise.all([connect({ nodes: [url] }), connect({ nodes: [url] })]);
@@ -92,7 +92,7 @@ test("an invalid name or time is rejected before the job runs", () =>
     for (const name of ["", undefined]) assert.is(await codeOf(first.once(name as string, run)), "INVALID_ARGUMENT");
   }));
 
-test("another client runs the job again if the process that runs it is killed", () =>
+test.real("another client runs the job again if the process that runs it is killed", () =>
   withClients(async (first, _second, url) => {
     const program = path.join(import.meta.dirname, "program.ts");
     const args = "Deno" in globalThis ? ["run", "--allow-all", program, url] : [program, url];
@@ -104,7 +104,7 @@ test("another client runs the job again if the process that runs it is killed", 
     assert.is(await call, true);
   }));
 
-test.virtual("a caller that loses its connection before its run is recorded gets false, like all but one", async () => {
+test("a caller that loses its connection before its run is recorded gets false, like all but one", async () => {
   await using cluster = await testCluster();
   const { id: leader } = await cluster.leader();
   const follower = cluster.ids.find((id) => id !== leader) ?? "";
