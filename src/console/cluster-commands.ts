@@ -1,6 +1,5 @@
 /** Commands about the cluster: its leader, its members, and backups. */
 
-import { restoreBackup, saveBackup } from "../backup/index.ts";
 import type { MembershipChange, MemberView, NodeReport } from "../connect/index.ts";
 import {
   type Arguments,
@@ -11,6 +10,9 @@ import {
   parseInteger,
 } from "./command.ts";
 import { byteSize, colourOf, colours, leaderText, table } from "./text.ts";
+
+/** Backups need the storage and all state machines, which would double the time that each command takes to start. */
+const loadBackups = () => import("../backup/index.ts");
 
 const leader: ConsoleCommand = {
   name: "leader",
@@ -228,6 +230,7 @@ const backup: ConsoleCommand = {
   run: async (args, context) => {
     const { client, disk, signal, print } = context;
     const [file = ""] = args.words;
+    const { saveBackup } = await loadBackups();
     const saved = await saveBackup(client, file, { disk, signal, ...(await nodeOption(args, context)) });
     print(`saved ${byteSize(saved.bytes)} of cluster "${saved.cluster}", up to index ${saved.index}`);
     return { file, cluster: saved.cluster, index: saved.index, bytes: saved.bytes };
@@ -241,6 +244,7 @@ const restore: ConsoleCommand = {
   words: [1, 1],
   options: { "--force": null },
   run: async ({ words: [file = ""], options }, { client, disk, signal, print }) => {
+    const { restoreBackup } = await loadBackups();
     const { cluster, index } = await restoreBackup(client, file, { disk, signal, force: options.has("--force") });
     print(`restored the data of cluster "${cluster}" up to index ${index}`);
     return { file, cluster, index };
