@@ -14,8 +14,7 @@ import * as path from "node:path";
 import { parseArgs } from "node:util";
 import { type FileRun, TestProcess } from "./support/test-process.ts";
 
-/** More than there are processors, because most tests wait for sockets, disks and timers. */
-const FILES_AT_ONCE = 2 * os.availableParallelism();
+const PROCESSORS = os.availableParallelism();
 
 interface Result {
   readonly passed: number;
@@ -24,7 +23,7 @@ interface Result {
 }
 
 /** Their files take longest, so they start first. */
-const SLOW_FOLDERS = /^(end-to-end|scripts|simulation)/;
+const SLOW_FOLDERS = /^(end-to-end|scripts|simulation|security|runtime|cli\/)/;
 
 /** Their slow tests use all processors or a browser, so each of these files runs alone. */
 const RUN_ALONE = /^hosts|^end-to-end\/page/;
@@ -114,7 +113,8 @@ async function runFiles(queue: string[], atOnce: number): Promise<void> {
 const isAlone = (file: string): boolean => values.full && RUN_ALONE.test(file);
 await runFiles(
   files.filter((file) => !isAlone(file)),
-  FILES_AT_ONCE,
+  // Slow tests mostly wait for sockets, disks and timers; the others mostly compute.
+  values.full ? 2 * PROCESSORS : PROCESSORS + 1,
 );
 await runFiles(files.filter(isAlone), 1);
 
