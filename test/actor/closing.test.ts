@@ -59,7 +59,8 @@ test.real("messages that were sent right before closing arrive", () =>
     for (let i = 1; i <= 50; i++) ref.tell(echo(i));
     await caller.system.close();
     await actor.received.first(51);
-  }));
+  }),
+);
 
 test.real("closing does not wait for peers that do not answer", () =>
   withSystems(async (start) => {
@@ -74,7 +75,8 @@ test.real("closing does not wait for peers that do not answer", () =>
     await home.network.changes.until("two connections", () => home.network.open === 2);
     assert.ok((await timed(() => home.system.close())) < 20_000, "the package ws would wait for 30 s");
     for (const raw of [linked, silent]) raw.destroy();
-  }));
+  }),
+);
 
 test("closing does not wait for a handshake", () =>
   withSystems(async (start) => {

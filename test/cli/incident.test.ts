@@ -125,7 +125,8 @@ test.virtual("a replay has the state of every node after every step, although th
       assert.ok(summary.leaders.length >= 1);
     },
     { idle: true },
-  ));
+  ),
+);
 
 test.virtual("the live page shows a recording on one time axis, although the clocks of the hosts differ", () =>
   withNodes(
@@ -161,7 +162,8 @@ test.virtual("the live page shows a recording on one time axis, although the clo
       }
     },
     { idle: true },
-  ));
+  ),
+);
 
 test("votes show how much clocks differ more exactly than slow requests for the recordings", () => {
   const request: RecordedMessage = { type: "request-vote", term: 2, isPreVote: false };

@@ -7,8 +7,8 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { ByteReader, ByteWriter } from "../../src/codec/bytes.ts";
 import { decodeUntrusted, decodeValue, encodeValue, readValue, writeValue } from "../../src/codec/value-codec.ts";
-import { runs, suite } from "../support/suite.ts";
 import { cpuMs } from "../support/cpu-time.ts";
+import { runs, suite } from "../support/suite.ts";
 import { assertHandlesRandomBytes, assertInvalid, assertTruncationsInvalid } from "./invalid-bytes.ts";
 import { formatValue, plainValue } from "./plain-values.ts";
 

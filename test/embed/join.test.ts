@@ -106,7 +106,7 @@ async function withCluster(count: number, body: (cluster: Cluster) => Promise<vo
   }
 }
 
-test.real("three nodes in one program replicate a state machine of the program", () =>
+test("three nodes in one program replicate a state machine of the program", () =>
   withCluster(3, async ({ start, leader }) => {
     const [a, b, c] = await Promise.all(["n1", "n2", "n3"].map((id) => start(id)));
     if (a === undefined || b === undefined || c === undefined) throw new Error("three nodes were started");
@@ -256,7 +256,8 @@ test.real("a node shares a server and its port with the program", () =>
     server.closeAllConnections();
     await new Promise<void>((resolve) => server.close(() => resolve()));
     await client.close();
-  }));
+  }),
+);
 
 test.real("a node that shares a server joins a bootstrapped cluster, without the third node", () =>
   withCluster(3, async ({ start, peers: { n1 = "", n2 = "", n3 = "" }, folder }) => {
@@ -271,7 +272,8 @@ test.real("a node that shares a server joins a bootstrapped cluster, without the
     await other.close();
     server.closeAllConnections();
     await new Promise<void>((resolve) => server.close(() => resolve()));
-  }));
+  }),
+);
 
 test.real("a program can close its server before the node that shares it", () =>
   withCluster(1, async ({ start, peers }) => {
@@ -287,41 +289,47 @@ test.real("a program can close its server before the node that shares it", () =>
     assert.is((await node.client.get("a"))?.value, "1");
     await node.close();
     await client.close();
-  }));
+  }),
+);
 
-test.real("when the leader's program closes its server, requests in progress succeed, and another node leads at once", () =>
-  withCluster(3, async ({ start, peers, leader }) => {
-    const servers = new Map<string, Server>();
-    const urls = Object.fromEntries(Object.entries(peers).map(([id, url]) => [id, `${url}/conclave`]));
-    const startOn = async (id: string): Promise<void> => {
-      const server = createServer(async ({ url }, response) => {
-        if (url !== "/") return void response.end(); // Another node connects before this one has started.
-        await finished.promise;
-        response.end(String(await nodes.get(id)?.client.counter("visits").add()));
-      });
-      servers.set(id, server);
-      await new Promise<void>((resolve) => server.listen(Number(new URL(peers[id] ?? "").port), "127.0.0.1", resolve));
-      nodes.set(id, await start(id, { peers: urls, server }));
-    };
-    const nodes = new Map<string, ClusterNode>();
-    const finished = Promise.withResolvers<void>();
-    await Promise.all(Object.keys(peers).map(startOn));
-    const first = await leader();
-    const other = [...nodes.values()].find((node) => node !== first);
-    await other?.client.put("a", "1");
-    const response = fetch(peers[first.id]?.replace("ws", "http") ?? "");
-    const server = servers.get(first.id);
-    await once(server ?? createServer(), "request");
-    server?.close();
-    while (first.isLeader) await new Promise<void>((resolve) => setImmediate(resolve));
-    await other?.client.put("a", "2");
-    finished.resolve();
-    assert.is(await (await response).text(), "1");
-    for (const [id, node] of nodes) {
-      await node.close();
-      servers.get(id)?.close().closeAllConnections();
-    }
-  }));
+test.real(
+  "when the leader's program closes its server, requests in progress succeed, and another node leads at once",
+  () =>
+    withCluster(3, async ({ start, peers, leader }) => {
+      const servers = new Map<string, Server>();
+      const urls = Object.fromEntries(Object.entries(peers).map(([id, url]) => [id, `${url}/conclave`]));
+      const startOn = async (id: string): Promise<void> => {
+        const server = createServer(async ({ url }, response) => {
+          if (url !== "/") return void response.end(); // Another node connects before this one has started.
+          await finished.promise;
+          response.end(String(await nodes.get(id)?.client.counter("visits").add()));
+        });
+        servers.set(id, server);
+        await new Promise<void>((resolve) =>
+          server.listen(Number(new URL(peers[id] ?? "").port), "127.0.0.1", resolve),
+        );
+        nodes.set(id, await start(id, { peers: urls, server }));
+      };
+      const nodes = new Map<string, ClusterNode>();
+      const finished = Promise.withResolvers<void>();
+      await Promise.all(Object.keys(peers).map(startOn));
+      const first = await leader();
+      const other = [...nodes.values()].find((node) => node !== first);
+      await other?.client.put("a", "1");
+      const response = fetch(peers[first.id]?.replace("ws", "http") ?? "");
+      const server = servers.get(first.id);
+      await once(server ?? createServer(), "request");
+      server?.close();
+      while (first.isLeader) await new Promise<void>((resolve) => setImmediate(resolve));
+      await other?.client.put("a", "2");
+      finished.resolve();
+      assert.is(await (await response).text(), "1");
+      for (const [id, node] of nodes) {
+        await node.close();
+        servers.get(id)?.close().closeAllConnections();
+      }
+    }),
+);
 
 test("an error of a state machine becomes one process warning if there is no onEvent", () =>
   withCluster(1, async ({ start }) => {
@@ -358,7 +366,8 @@ test.real("a node does not affect other WebSockets of the server", () =>
     assert.equal(own, ["/own"]);
     server.closeAllConnections();
     server.close();
-  }));
+  }),
+);
 
 test("a node runs the directory that the configuration assigns to it", () =>
   withCluster(2, async ({ folder, nodes, peers }) => {
@@ -370,23 +379,27 @@ test("a node runs the directory that the configuration assigns to it", () =>
     await client.close();
   }));
 
-test.real("a second node with the same data directory or port is rejected, and the error says that this process uses it", () =>
-  withCluster(1, async ({ start, folder }) => {
-    await start("n1");
-    const errorOf = async (dataDir: string): Promise<string> =>
-      start("n1", { dataDir }).then(String, (error: ConclaveError) => `${error.code}: ${error.message}`);
-    assert.match(await errorOf(folder), /^DATA_LOCKED: This process .* already uses the data directory/);
-    assert.match(
-      await errorOf(path.join(folder, "other")),
-      /^ADDRESS_IN_USE: .*This process uses it itself: close that node/,
-    );
-  }));
+test.real(
+  "a second node with the same data directory or port is rejected, and the error says that this process uses it",
+  () =>
+    withCluster(1, async ({ start, folder }) => {
+      await start("n1");
+      const errorOf = async (dataDir: string): Promise<string> =>
+        start("n1", { dataDir }).then(String, (error: ConclaveError) => `${error.code}: ${error.message}`);
+      assert.match(await errorOf(folder), /^DATA_LOCKED: This process .* already uses the data directory/);
+      assert.match(
+        await errorOf(path.join(folder, "other")),
+        /^ADDRESS_IN_USE: .*This process uses it itself: close that node/,
+      );
+    }),
+);
 
 test.real("a URL with wss:// is rejected without a server that has TLS", () =>
   withCluster(1, async ({ start }) => {
     const starting = start("n1", { peers: { n1: "wss://127.0.0.1:7101" } });
     assert.is(await codeOf(starting), "LISTEN_FAILED");
-  }));
+  }),
+);
 
 test.real("join rejects invalid options", async () => {
   const dataDir = "nowhere";

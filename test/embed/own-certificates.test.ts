@@ -16,9 +16,9 @@ import {
 } from "../../src/index.ts";
 import { freePorts } from "../../src/processes/ports.ts";
 import { createAuthority, folder, hasOpenSsl } from "../support/authority.ts";
+import { codeAfterRejection } from "../support/keyed-cluster.ts";
 import { codeOf } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
-import { codeAfterRejection } from "../support/keyed-cluster.ts";
 
 const test = suite("embed: own certificates");
 const KEY = createKey();

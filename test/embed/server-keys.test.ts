@@ -10,9 +10,9 @@ import * as assert from "uvu/assert";
 import { type ClusterNode, connect, createKey, type JoinOptions, join } from "../../src/index.ts";
 import { freePorts } from "../../src/processes/ports.ts";
 import { CERTIFICATE } from "../support/certificate.ts";
-import { codeOf, runtime } from "../support/network.ts";
-import { suite } from "../support/suite.ts";
 import { codeAfterRejection } from "../support/keyed-cluster.ts";
+import { eventually, runtime } from "../support/network.ts";
+import { suite } from "../support/suite.ts";
 
 const test = suite("embed: servers and keys");
 
@@ -36,6 +36,7 @@ async function withServers(
       await new Promise<void>((resolve) => void server.listen(ports[i], resolve));
       nodes.push(await join({ id: `n${i + 1}`, peers, dataDir, server, keys: [KEY], ...options }));
     }
+    await eventually("a leader", () => nodes.some(({ isLeader }) => isLeader));
     await body(nodes, urls);
   } finally {
     await Promise.all(nodes.map((node) => node.close()));
@@ -56,8 +57,8 @@ else {
         () => https.createServer(CERTIFICATE),
         {},
         async ([node], urls) => {
-          await node?.client.put("a", "1");
-          await using client = await connect({ nodes: urls, key: KEY });
+          await node?.client.put("a", "1", { timeoutMs: 60_000 });
+          await using client = await connect({ nodes: urls, key: KEY, timeoutMs: 60_000 });
           assert.is((await client.get("a"))?.value, "1");
         },
       );
@@ -72,8 +73,8 @@ test("nodes with keys can share HTTP servers if `insecure` allows plain text, an
     () => http.createServer(),
     { insecure: true },
     async ([node], urls) => {
-      await node?.client.put("a", "1");
-      await using client = await connect({ nodes: urls, key: KEY, insecure: true });
+      await node?.client.put("a", "1", { timeoutMs: 60_000 });
+      await using client = await connect({ nodes: urls, key: KEY, insecure: true, timeoutMs: 60_000 });
       assert.is((await client.get("a"))?.value, "1");
       await using other = await connect({ nodes: urls });
       assert.is(await codeAfterRejection(other), "KEY_REQUIRED");

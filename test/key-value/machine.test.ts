@@ -17,9 +17,9 @@ import {
   LIST_LIMIT_MAX,
   type Value,
 } from "../../src/key-value/payloads.ts";
+import { cpuMs } from "../support/cpu-time.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { runs, suite } from "../support/suite.ts";
-import { cpuMs } from "../support/cpu-time.ts";
 
 const test = suite("key-value: machine");
 const bytes = (...values: number[]): Uint8Array => new Uint8Array(values);

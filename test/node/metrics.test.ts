@@ -43,7 +43,8 @@ test.real("the metrics of a leader change with a command and a message", () =>
     assert.is(after.get("conclave_server_reads_pending"), 0);
     assert.is(after.get("conclave_disk_snapshot_bytes"), 0);
     assert.is(after.get(`conclave_info{cluster="test",node="${leader}",version="${VERSION}"}`), 1);
-  }));
+  }),
+);
 
 test("the metrics of a follower change with an election", () =>
   withNodes(3, async (cluster) => {

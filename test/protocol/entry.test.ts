@@ -17,8 +17,8 @@ import {
   timesOf,
 } from "../../src/protocol/entry.ts";
 import { assertHandlesRandomBytes, assertInvalid, assertTruncationsInvalid, record } from "../codec/invalid-bytes.ts";
-import { runs, suite } from "../support/suite.ts";
 import { cpuMs } from "../support/cpu-time.ts";
+import { runs, suite } from "../support/suite.ts";
 
 const test = suite("protocol: entries");
 

@@ -16,6 +16,7 @@ import type { ListenOptions, Network, Page } from "../../src/runtime/environment
 import { networkOn, network as ws } from "../../src/runtime/network.ts";
 import { createSecurity } from "../../src/security/create-security.ts";
 import { createKey } from "../../src/security/key.ts";
+import { cpuMs } from "../support/cpu-time.ts";
 import {
   closed,
   closeServers,
@@ -36,7 +37,6 @@ import {
   upgradeFrom,
 } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
-import { cpuMs } from "../support/cpu-time.ts";
 
 const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values);
 

@@ -136,6 +136,7 @@ function withPages(memory: Network): Pick<Network, "listen"> & { fetch(url: stri
       return { port, close: () => close().then(() => void pages.delete(port)) };
     },
     fetch: async (url) => {
+      await sleep(1);
       const { host, port, pathname, searchParams: query } = new URL(url);
       const page = pages.get(Number(port))?.[pathname];
       if (page === undefined) throw new TypeError(`No listener serves ${url} in virtual time.`);

@@ -102,7 +102,8 @@ test.real("another client runs the job again if the process that runs it is kill
     const call = first.once("report", () => assert.ok(isKilled, "the first process no longer runs it"));
     isKilled = child.kill("SIGKILL");
     assert.is(await call, true);
-  }));
+  }),
+);
 
 test("a caller that loses its connection before its run is recorded gets false, like all but one", async () => {
   await using cluster = await testCluster();
