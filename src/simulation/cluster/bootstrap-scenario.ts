@@ -94,6 +94,12 @@ export class BootstrapScenario {
     if (clusterId !== this.#clusterId) this.#context.report("one-cluster", `${id} leads a second cluster`);
   }
 
+  /** Returns true if a node has the data of another cluster than that of the first leader. It may stop for that. */
+  isInOtherCluster(id: string): boolean {
+    const clusterId = this.#getClusterId(id);
+    return this.#clusterId !== null && clusterId !== null && clusterId !== this.#clusterId;
+  }
+
   /** Whether no founding member can join another cluster any more. Until then, no node may lose its data. */
   get isComplete(): boolean {
     const clusterIds = [...this.#hosts.values()]
@@ -107,8 +113,7 @@ export class BootstrapScenario {
   #correct(): void {
     const clusterIds = new Map([...this.#hosts.keys()].map((id) => [id, this.#getClusterId(id)]));
     if (this.#clusterId !== null) {
-      for (const [id, clusterId] of clusterIds)
-        if (clusterId !== null && clusterId !== this.#clusterId) this.#deleteData(id);
+      for (const id of clusterIds.keys()) if (this.isInOtherCluster(id)) this.#deleteData(id);
     } else if (this.#isStopped && new Set([...clusterIds.values()].map((clusterId) => clusterId ?? FOUNDED)).size > 1) {
       // No bootstrapped node has a majority. There is no data yet, so all nodes can start again.
       for (const [id, host] of this.#hosts) {

@@ -230,7 +230,7 @@ export class SimulatedCluster {
       // As an operator would do: the node starts again with an empty disk.
       this.crash(id, {});
       this.loseDisk(id);
-    } else if (isDiskError(host, error) || hasCode(error, "REMOVED") || isOutdated(host, error)) {
+    } else if (isDiskError(host, error) || hasCode(error, "REMOVED") || isOutdated(host, error) || this.#isMisplaced(id, error)) {
       this.#failed(host, error);
     } else this.#context.report("no-unexpected-error", `${id} did not start: ${String(error)}`);
   }
@@ -242,11 +242,16 @@ export class SimulatedCluster {
     const hasDetectedCorruption = host.dataState === "latent-corruption" && hasCode(error, "DATA_CORRUPT");
     const isRemoved = hasCode(error, "REMOVED");
     if (isOutdated(host, error)) this.#upgrade.upgradeNow(id);
-    else if (!isDiskError(host, error) && !hasDetectedCorruption && !isRemoved) {
+    else if (!isDiskError(host, error) && !hasDetectedCorruption && !isRemoved && !this.#isMisplaced(id, error)) {
       this.#context.report("no-unexpected-error", `${id} stopped: ${String(error)}`);
     }
     this.kill(id);
     if (isRemoved) host.dataState = "removed";
+  }
+
+  /** The node was bootstrapped by mistake, and the members have reported it. */
+  #isMisplaced(id: string, error: unknown): boolean {
+    return hasCode(error, "WRONG_CLUSTER") && this.#bootstrap?.isInOtherCluster(id) === true;
   }
 
   /** Shuts a node down in an orderly way. Returns false if it is not running. */
