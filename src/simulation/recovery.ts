@@ -84,7 +84,7 @@ export class ClusterRecovery {
     network.heal();
     for (const id of cluster.ids) cluster.disks.heal(id);
     cluster.completeFirstStart();
-    cluster.upgradeAll();
+    cluster.upgrade.complete();
     cluster.startAll();
   }
 

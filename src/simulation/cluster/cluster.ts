@@ -2,7 +2,6 @@
 
 import type { DirectoryEvent } from "../../directory/index.ts";
 import { hasCode } from "../../errors.ts";
-import type { StateMachine } from "../../machine/index.ts";
 import type { NodeEvent } from "../../node/index.ts";
 import { findMember, type Raft } from "../../raft/index.ts";
 import { type CrashOptions, MemoryDisk } from "../../runtime/memory-disk.ts";
@@ -21,19 +20,17 @@ import { ExternalClients, type SimulatedClient } from "./external-clients.ts";
 import { checkReceivedSnapshot, createHost, type Host, readIdentity, wouldReadCorruptByte } from "./host.ts";
 import { type CriticalMoment, NodeStarter, type NodeStarterOptions } from "./node-start.ts";
 import { Operator } from "./operator.ts";
-import { RollingUpgrade } from "./rolling-upgrade.ts";
+import { RollingUpgrade, type RollingUpgradeOptions } from "./rolling-upgrade.ts";
 import { CLUSTER, type ClusterContext, DIRECTORY, getUrl, PORT } from "./settings.ts";
 
 /** An event that a node or the directory reports. */
 export type ClusterEvent = NodeEvent | DirectoryEvent;
 
 export interface SimulatedClusterOptions
-  extends Pick<NodeStarterOptions, "raftChecker" | "getActors" | "onClientStart" | "onNodeStart"> {
+  extends RollingUpgradeOptions,
+    Pick<NodeStarterOptions, "raftChecker" | "getActors" | "onClientStart" | "onNodeStart"> {
   /** Determines the first start of a cluster that is bootstrapped; null if all nodes start together. */
   readonly bootstrap: Prng | null;
-  createMachine(): StateMachine;
-  /** Creates the state machine of an old version, with which the cluster starts; null for the newest version. */
-  readonly createOldMachine: (() => StateMachine) | null;
   onEvent(process: string, event: ClusterEvent): void;
   /** Called when the process of a node has exited. */
   onNodeDown(id: string): void;
@@ -41,7 +38,6 @@ export interface SimulatedClusterOptions
   onClientStop(client: SimulatedClient): void;
 }
 
-const UPGRADE_RETRY_MS = 50;
 const ADDED_HOSTS_MAX = 20;
 
 /** A running node waits for a file descriptor. Only one that starts or shuts down may fail without it. */
@@ -58,13 +54,13 @@ export class SimulatedCluster {
   readonly clients: ExternalClients;
   readonly directory: SimulatedDirectory;
   readonly operator: Operator;
+  readonly upgrade: RollingUpgrade;
   readonly disks = new DiskFaults((id) => this.#getHost(id));
   readonly eventChecker: EventChecker;
   readonly #context: ClusterContext;
   readonly #options: SimulatedClusterOptions;
   readonly #starter: NodeStarter;
   readonly #hosts = new Map<string, Host>();
-  readonly #upgrade: RollingUpgrade;
   readonly #bootstrap: BootstrapScenario | null;
   #momentListeners: { readonly moment: CriticalMoment; readonly act: (id: string) => void }[] = [];
 
@@ -99,7 +95,7 @@ export class SimulatedCluster {
       onStartFailed: (host, error) => this.#startFailed(host, error),
       onFailed: (host, error) => this.#failed(host, error),
     });
-    this.#upgrade = new RollingUpgrade(context, () => options.createMachine(), options.createOldMachine);
+    this.upgrade = new RollingUpgrade(context, this.#hosts, this, options);
     const { bootstrap } = options;
     this.#bootstrap =
       bootstrap === null ? null : new BootstrapScenario(context, this.#hosts, this, raftChecker.disks, bootstrap);
@@ -215,7 +211,7 @@ export class SimulatedCluster {
   start(id: string): void {
     const host = this.#getHost(id);
     if (host.process !== null || host.isSwitchedOff || host.dataState === "removed") return;
-    this.#starter.start(host, this.#upgrade.createMachine(id), this.#upgrade.isOld(id));
+    this.#starter.start(host, this.upgrade.createMachine(id), this.upgrade.isOld(id));
   }
 
   #reached(moment: CriticalMoment, id: string): void {
@@ -230,7 +226,12 @@ export class SimulatedCluster {
       // As an operator would do: the node starts again with an empty disk.
       this.crash(id, {});
       this.loseDisk(id);
-    } else if (isDiskError(host, error) || hasCode(error, "REMOVED") || isOutdated(host, error) || this.#isMisplaced(id, error)) {
+    } else if (
+      isDiskError(host, error) ||
+      hasCode(error, "REMOVED") ||
+      isOutdated(host, error) ||
+      this.#isMisplaced(id, error)
+    ) {
       this.#failed(host, error);
     } else this.#context.report("no-unexpected-error", `${id} did not start: ${String(error)}`);
   }
@@ -241,7 +242,7 @@ export class SimulatedCluster {
     checkReceivedSnapshot(host);
     const hasDetectedCorruption = host.dataState === "latent-corruption" && hasCode(error, "DATA_CORRUPT");
     const isRemoved = hasCode(error, "REMOVED");
-    if (isOutdated(host, error)) this.#upgrade.upgradeNow(id);
+    if (isOutdated(host, error)) this.upgrade.upgradeNow(id);
     else if (!isDiskError(host, error) && !hasDetectedCorruption && !isRemoved && !this.#isMisplaced(id, error)) {
       this.#context.report("no-unexpected-error", `${id} stopped: ${String(error)}`);
     }
@@ -411,32 +412,10 @@ export class SimulatedCluster {
     return this.endState.nodes.every((id) => this.#getHost(id).node?.status().state === "sound");
   }
 
-  /** Restarts all nodes that run an old version. */
-  upgradeAll(): void {
-    for (const { id, runsOldVersion } of this.#hosts.values()) {
-      this.#upgrade.upgradeNow(id);
-      if (runsOldVersion) this.kill(id);
-    }
-  }
-
-  /** Restarts a node with the old version, and upgrades it again later. Returns false if that is not possible. */
-  rollBack(id: string, forMs: number): boolean {
-    const host = this.#getHost(id);
-    if (host.runsOldVersion || host.node === null) return false;
-    return this.#upgrade.useOldVersion(id, forMs, () => this.#upgradeNode(host)) && this.shutDown(id);
-  }
-
-  /** Shuts a node down that runs an old version. It restarts with the new one. */
-  #upgradeNode(host: Host): void {
-    if (!host.runsOldVersion || host.process === null || host.isShuttingDown) return;
-    if (this.shutDown(host.id)) return;
-    this.#context.scheduler.schedule(UPGRADE_RETRY_MS, "workload", null, () => this.#upgradeNode(host));
-  }
-
   #createHost(id: string, isFoundingMember: boolean): void {
     const host = createHost(id, PORT, this.#createLog(id), isFoundingMember);
     this.#hosts.set(id, host);
-    if (isFoundingMember) this.#upgrade.schedule(id, () => this.#upgradeNode(host));
+    if (isFoundingMember) this.upgrade.schedule(host);
   }
 
   #createLog(id: string): DurableLog {

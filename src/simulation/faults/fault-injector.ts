@@ -185,7 +185,7 @@ export class FaultInjector {
         return this.#breakProxy(id, prng);
       case "rollback": {
         const ids = (prng.chance(0.5) ? cluster.endState.nodes : [id]).filter((one) =>
-          cluster.rollBack(one, durationMs),
+          cluster.upgrade.rollBack(one, durationMs),
         );
         return ids.length === 0 ? null : `${ids.join(" ")} for ${formatMs(durationMs)}`;
       }
