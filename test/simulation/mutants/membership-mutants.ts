@@ -28,9 +28,9 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
   {
     name: "new-majority-suffices",
     rule: "In a joint configuration, each decision needs a majority of the old voters and one of the new voters (thesis, 4.3).",
-    profile: "partitioned",
+    profile: "adversarial",
+    faultKinds: ["membership-change", "slow-disk"],
     features: ["key-value"],
-    faultKinds: ["membership-change", "stale-leader", "slow-disk"],
     edits: [
       {
         file: "raft/configuration.ts",

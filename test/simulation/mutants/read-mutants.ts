@@ -106,8 +106,8 @@ export const READ_MUTANTS: readonly Mutant[] = [
     name: "read-index-id-ignored",
     rule: "A ReadIndex response answers only the reads of its own request, not later ones (thesis, end of 6.4).",
     profile: "faulty",
+    faultKinds: ["slow-link"],
     features: ["key-value"],
-    faultKinds: ["slow-link", "long-round-trips"],
     caughtBy: ["linearizable", "no-unexpected-error"],
     edits: [
       {

@@ -3,13 +3,13 @@
 import type { Edit, Mutant } from "./mutant.ts";
 
 /**
- * Breaks no rule: leaders send slow followers the same entries again, as the paper allows. This one sends an empty probe, so
- * that followers rarely receive entries that they have.
+ * Breaks no rule: a new leader sends its log from the first entry that it has. The real code starts at the end, so that
+ * followers rarely receive entries that they have, and the leader rarely reads its log from the disk.
  */
-const RESEND: Edit = {
-  file: "raft/replication.ts",
-  find: "if (follower.nextIndex > raft.log.base.index) sendAppendEntries(raft, effects, follower, []);",
-  replace: "follower.nextIndex = logIndex(follower.matchIndex + 1);",
+export const RESEND: Edit = {
+  file: "raft/election.ts",
+  find: "createProgress(raft, peer, noopIndex)",
+  replace: "createProgress(raft, peer, logIndex(raft.log.base.index + 1))",
 };
 
 export const REPLICATION_MUTANTS: readonly Mutant[] = [
@@ -96,8 +96,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: "commit-past-last-new-entry",
     rule: "The last new entry is the last one in the request; later ones in the log may conflict with the leader's (paper, 5.3).",
     profile: "partitioned",
+    faultKinds: ["stale-leader"],
     features: ["key-value"],
-    faultKinds: ["stale-leader", "election-isolation", "slow-disk"],
     edits: [
       {
         file: "raft/replication.ts",
@@ -126,8 +126,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: "more-acknowledged-than-received",
     rule: "A follower acknowledges only the entries in the request, not those after them in its log (paper, Figure 2, matchIndex).",
     profile: "partitioned",
+    faultKinds: ["stale-leader"],
     features: ["key-value"],
-    faultKinds: ["stale-leader", "election-isolation", "slow-disk"],
     edits: [
       {
         file: "raft/replication.ts",

@@ -1,6 +1,7 @@
 /** Mutants of the log and the identity on disk. */
 
 import type { Mutant } from "./mutant.ts";
+import { RESEND } from "./replication-mutants.ts";
 
 export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
@@ -79,14 +80,15 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: "void-entries-read",
     rule: "Overwritten entries in the log's files are not read (paper, 5.3).",
     profile: "partitioned",
+    faultKinds: ["stale-leader", "leadership-transfer"],
     features: ["key-value"],
-    faultKinds: ["stale-leader", "election-isolation", "slow-disk"],
     edits: [
       {
         file: "storage/wal-read.ts",
         find: "entry.index !== this.#next || entry.term !== termAt(entry.index)) return;",
         replace: "entry.index !== this.#next) return;",
       },
+      RESEND,
     ],
   },
   {
