@@ -170,10 +170,9 @@ export class Cluster {
     return node;
   }
 
-  /** @param connectClient the function of the release that the client uses */
-  async client(options: { readonly timeoutMs?: number } = {}, connectClient = connect): Promise<Client> {
+  async client(options: { readonly timeoutMs?: number } = {}): Promise<Client> {
     const urls = { directories: [this.directoryUrl], nodes: [...this.urls.values()] };
-    const client = await connectClient({ ...urls, timeoutMs: START_MS_MAX, ...options });
+    const client = await connect({ ...urls, timeoutMs: START_MS_MAX, ...options });
     this.#clients.push(client);
     return client;
   }

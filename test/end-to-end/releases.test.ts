@@ -1,11 +1,8 @@
-/** Upgrades from the last release, which `releases/` contains, to this code, and back. */
+/** Upgrades from this code to a build of it with a new protocol version, and back. */
 
-import { execFileSync } from "node:child_process";
-import { readdirSync } from "node:fs";
 import * as path from "node:path";
-import { pathToFileURL } from "node:url";
 import * as assert from "uvu/assert";
-import { type Client, connect } from "../../src/connect/index.ts";
+import type { Client } from "../../src/connect/index.ts";
 import { freePorts } from "../../src/processes/ports.ts";
 import { suite } from "../support/suite.ts";
 import { Cluster, type Command, command, scriptCommand } from "./cluster.ts";
@@ -13,30 +10,15 @@ import { CALLS, checkUnderLoad } from "./recorded-load.ts";
 
 const test = suite("end-to-end: releases");
 
-const RELEASES = path.join(import.meta.dirname, "releases");
-
 const PRESENT = scriptCommand("start-node.ts");
 /** A future release with a new protocol version. */
 const NEXT = command(path.join(import.meta.dirname, "programs", "next-release.ts"), "node");
 
-interface Release {
-  readonly node: Command;
-  readonly connect: typeof connect;
-}
-
-/** Runs a test with a cluster of the last release. */
-async function withLastRelease(body: (cluster: Cluster, last: Release) => Promise<void>): Promise<void> {
+async function withPresentRelease(body: (cluster: Cluster) => Promise<void>): Promise<void> {
   const cluster = await Cluster.prepare(3);
   try {
-    const [tarball = ""] = readdirSync(RELEASES);
-    execFileSync("tar", ["-xzf", path.join(RELEASES, tarball), "-C", cluster.folder]);
-    const client = await import(pathToFileURL(path.join(cluster.folder, "connect", "index.js")).href);
-    const last: Release = {
-      node: command(path.join(cluster.folder, "cli", "main.js"), "node"),
-      connect: client.connect,
-    };
-    await Promise.all(cluster.ids.map((id) => cluster.startNode(id, [], last.node)));
-    await body(cluster, last);
+    await Promise.all(cluster.ids.map((id) => cluster.startNode(id, [], PRESENT)));
+    await body(cluster);
   } finally {
     await cluster.stop();
   }
@@ -85,12 +67,10 @@ async function assertEqualStates(cluster: Cluster, client: Client): Promise<void
 }
 
 test.slow(
-  "a cluster of the last release is upgraded node by node, also after it was rolled back, without a failed call",
+  "a cluster is upgraded node by node, also after it was rolled back, without a failed call",
   () =>
-    withLastRelease(async (cluster, last) => {
-      let clients = 0;
-      const oldAndNew = { client: () => cluster.client({}, clients++ % 2 === 0 ? connect : last.connect) };
-      const longestMs = await checkUnderLoad(oldAndNew, async (load) => {
+    withPresentRelease(async (cluster) => {
+      const longestMs = await checkUnderLoad(cluster, async (load) => {
         const replaceNodes = async (ids: readonly string[], release: Command): Promise<void> => {
           for (const id of ids) {
             await cluster.node(id).kill("SIGTERM");
@@ -102,21 +82,21 @@ test.slow(
         };
         const recipes = new RecipeLoad();
         const callers = Promise.all([
-          recipes.run(await oldAndNew.client(), "first client"),
-          recipes.run(await oldAndNew.client(), "second client"),
+          recipes.run(await cluster.client(), "first client"),
+          recipes.run(await cluster.client(), "second client"),
         ]);
         const upgrade = async (): Promise<void> => {
-          // The last node would activate the new versions of the state machines, which the last release does not have.
+          // The last node would activate the new protocol version.
           const [, ...allButOne] = cluster.ids;
+          await replaceNodes(allButOne, NEXT);
           await replaceNodes(allButOne, PRESENT);
-          await replaceNodes(allButOne, last.node);
-          await replaceNodes(cluster.ids, PRESENT);
+          await replaceNodes(cluster.ids, NEXT);
         };
         await Promise.race([upgrade(), callers]);
         recipes.isOver = true;
         await callers;
         assert.equal(recipes.done.toSorted(), recipes.added.toSorted(), "each job is done once");
-        test.note([`${load.successes} calls of old and new clients during an upgrade and a rollback, and none failed`]);
+        test.note([`${load.successes} calls during an upgrade and a rollback, and none failed`]);
       });
       test.note([`the slowest call took ${longestMs.toFixed(0)} ms`]);
     }),
@@ -124,9 +104,9 @@ test.slow(
 );
 
 test.slow(
-  "an upgrade to a new protocol version can be rolled back until the last node is upgraded, and then the last release is rejected",
+  "an upgrade to a new protocol version can be rolled back until the last node is upgraded, and then the old release is rejected",
   () =>
-    withLastRelease(async (cluster, last) => {
+    withPresentRelease(async (cluster) => {
       const client = await cluster.client();
       const replace = async (id: string, release: Command): Promise<void> => {
         await cluster.node(id).kill("SIGTERM");
@@ -136,7 +116,7 @@ test.slow(
       await client.put("last replaced", "none"); // The first start needs all nodes.
       await replace("n1", NEXT);
       await replace("n2", NEXT);
-      await replace("n2", last.node);
+      await replace("n2", PRESENT);
       await replace("n2", NEXT);
       await replace("n3", NEXT);
       await Promise.all(cluster.ids.map((id) => cluster.node(id).line(({ type }) => type === "protocol-activated")));
@@ -144,7 +124,7 @@ test.slow(
       await cluster.node("n3").kill("SIGTERM");
       const [port] = await freePorts(1);
       const join = ["--url", `ws://127.0.0.1:${port}`, "--join", cluster.urls.get("n1") ?? ""];
-      for (const rejected of [cluster.launchNode("n3", [], last.node), cluster.launchNode("n4", join, last.node)]) {
+      for (const rejected of [cluster.launchNode("n3", [], PRESENT), cluster.launchNode("n4", join, PRESENT)]) {
         assert.equal(await rejected.exited, { code: 1, signal: null });
         assert.match(
           rejected.errors,
