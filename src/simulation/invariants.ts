@@ -66,7 +66,11 @@ export const INVARIANTS = {
     "A server is elected only if it is a voter, and steps down once its removal is committed (thesis, 4.2.2).",
   "admission-complete":
     "A node with an empty disk votes only once every founding member has registered it, or the log names its disk (thesis, 4.1).",
-  "one-cluster": "Nodes with the same configuration never form two clusters, however many of them were bootstrapped.",
+  "one-cluster":
+    "Nodes that reach each other never form two clusters, even if several were bootstrapped, or one has lost its disk.",
+  "wrong-disk-detected":
+    "A node with an older copy of its disk, or with a copy of a running node's, stops and never leads.",
+  "ready-means-safe": "A ready node is a member with its present disk, and has all entries committed before its start.",
   "admission-durable": "A node that was admitted, and has voted, stays admitted for as long as it keeps its disk.",
 
   // Clients

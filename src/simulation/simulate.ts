@@ -383,6 +383,7 @@ class Simulation {
     this.#options.onTrace?.({ atMs: this.#scheduler.nowMs, process, type: "event", kind });
     if (process === "") return;
     this.#raftChecker.check(process);
+    this.#cluster.readinessChecker.check(process);
     if (this.#profile === "calm") this.#checkStableLeader();
   }
 

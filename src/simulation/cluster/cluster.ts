@@ -8,6 +8,7 @@ import { type CrashOptions, MemoryDisk } from "../../runtime/memory-disk.ts";
 import { DurableLog } from "../checkers/durable-log.ts";
 import { EventChecker } from "../checkers/event-checker.ts";
 import { isQuorum } from "../checkers/quorums.ts";
+import { ReadinessChecker } from "../checkers/readiness-checker.ts";
 import type { Undo } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";
 import type { Process } from "../engine/process.ts";
@@ -22,6 +23,7 @@ import { type CriticalMoment, NodeStarter, type NodeStarterOptions } from "./nod
 import { Operator } from "./operator.ts";
 import { RollingUpgrade, type RollingUpgradeOptions } from "./rolling-upgrade.ts";
 import { CLUSTER, type ClusterContext, DIRECTORY, getUrl, PORT } from "./settings.ts";
+import { WrongDisks } from "./wrong-disks.ts";
 
 /** An event that a node or the directory reports. */
 export type ClusterEvent = NodeEvent | DirectoryEvent;
@@ -57,6 +59,8 @@ export class SimulatedCluster {
   readonly upgrade: RollingUpgrade;
   readonly disks = new DiskFaults((id) => this.#getHost(id));
   readonly eventChecker: EventChecker;
+  readonly readinessChecker: ReadinessChecker;
+  readonly wrongDisks: WrongDisks;
   readonly #context: ClusterContext;
   readonly #options: SimulatedClusterOptions;
   readonly #starter: NodeStarter;
@@ -86,9 +90,11 @@ export class SimulatedCluster {
       timing,
       getLeader: () => this.leader,
     });
+    this.readinessChecker = new ReadinessChecker(this.#hosts, raftChecker, report);
     this.#starter = new NodeStarter(context, {
       ...options,
       eventChecker: this.eventChecker,
+      readinessChecker: this.readinessChecker,
       getJoinUrls: (id) => this.endState.nodes.filter((other) => other !== id).map((other) => this.getUrl(other)),
       onLeader: (id) => this.#bootstrap?.checkLeader(id),
       onMoment: (moment, id) => this.#reached(moment, id),
@@ -96,6 +102,14 @@ export class SimulatedCluster {
       onFailed: (host, error) => this.#failed(host, error),
     });
     this.upgrade = new RollingUpgrade(context, this.#hosts, this, options);
+    this.wrongDisks = new WrongDisks(context, {
+      getHost: (id) => this.#getHost(id),
+      getJoinOptions: (host, process) => this.#starter.getJoinOptions(host, process),
+      createMachine: () => options.createMachine(),
+      kill: (id) => this.kill(id),
+      start: (id) => this.start(id),
+      write: () => this.compareStates(),
+    });
     const { bootstrap } = options;
     this.#bootstrap =
       bootstrap === null ? null : new BootstrapScenario(context, this.#hosts, this, raftChecker.disks, bootstrap);

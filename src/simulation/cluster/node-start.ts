@@ -8,6 +8,7 @@ import type { Raft } from "../../raft/index.ts";
 import type { EventChecker } from "../checkers/event-checker.ts";
 import { observeReplica } from "../checkers/observed-machine.ts";
 import type { RaftChecker } from "../checkers/raft-checker.ts";
+import type { ReadinessChecker } from "../checkers/readiness-checker.ts";
 import { getVirtualClock, Process } from "../engine/process.ts";
 import type { GetActors, SimulatedClient } from "./external-clients.ts";
 import { getSyncMs, type Host } from "./host.ts";
@@ -25,6 +26,7 @@ export type CriticalMoment = "election-started" | "leader-elected" | "snapshot-w
 export interface NodeStarterOptions {
   readonly raftChecker: RaftChecker;
   readonly eventChecker: EventChecker;
+  readonly readinessChecker: ReadinessChecker;
   readonly getActors: GetActors;
   /** Returns the URLs through which a new node joins. */
   getJoinUrls(id: string): readonly string[];
@@ -89,7 +91,8 @@ export class NodeStarter {
     const { scheduler, limits } = this.#context;
     const recorder = onNodeStart === undefined ? undefined : new Recorder(getVirtualClock(scheduler));
     const name = `${host.id}.${host.starts}`;
-    const options = { ...this.#getJoinOptions(host, process), actors: getActors({ name, process }) };
+    const environment = this.#options.readinessChecker.observe(host.id, process.environment);
+    const options = { ...this.getJoinOptions(host, process), environment, actors: getActors({ name, process }) };
     const onStart = (raft: Raft): void => {
       if (process.isAlive) this.#recovered(host, raft);
       if (recorder !== undefined) onNodeStart?.(recorder, raft);
@@ -110,7 +113,7 @@ export class NodeStarter {
     );
   }
 
-  #getJoinOptions(host: Host, process: Process): JoinOptions {
+  getJoinOptions(host: Host, process: Process): JoinOptions {
     const { id, isJoining } = host;
     const { directories, timing, clockDriftMax, hasKeys, hasDefaults } = this.#context;
     const peers = this.#peers;

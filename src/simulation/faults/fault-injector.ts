@@ -189,6 +189,12 @@ export class FaultInjector {
         );
         return ids.length === 0 ? null : `${ids.join(" ")} for ${formatMs(durationMs)}`;
       }
+      case "empty-seed":
+      case "rolled-back-disk":
+      case "cloned-disk":
+        if (!this.#isStopped || !cluster.canLoseData(id)) return null;
+        cluster.wrongDisks.inject(kind, id, (delayMs, act) => this.#schedule(delayMs, act));
+        return id;
       case "slow-disks":
       case "long-round-trips":
       case "busy-program":

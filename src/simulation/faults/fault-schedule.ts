@@ -3,6 +3,7 @@
  * repeated without some of them, and the others stay the same.
  */
 
+import { isWrongDiskFault } from "../cluster/wrong-disks.ts";
 import { Prng } from "../engine/prng.ts";
 import { FaultInjector } from "./fault-injector.ts";
 import type { FaultInjectorOptions } from "./options.ts";
@@ -78,9 +79,10 @@ export class FaultSchedule {
     return this.#injector.isIdle;
   }
 
-  /** Injects the last fault of the profile. Returns false if it has none, or it is not possible. */
+  /** Injects a wrong disk, or the last fault of the profile. Returns false if there is none, or it is not possible. */
   injectLast(): boolean {
-    const { last } = this.#profile;
+    const wrongDisks = this.kinds.filter(isWrongDiskFault);
+    const last = wrongDisks.length > 0 ? this.#intervals.pick(wrongDisks) : this.#profile.last;
     const { cluster } = this.#options;
     // It isolates the leader: the others need a majority to elect another one.
     if (last === undefined || !cluster.endState.canContinueWithout(cluster.leader)) return false;

@@ -4,6 +4,7 @@ import { ACTOR_MUTANTS } from "./actor-mutants.ts";
 import { COMPARISON_MUTANTS } from "./comparison-mutants.ts";
 import { ELECTION_MUTANTS } from "./election-mutants.ts";
 import { FEATURE_MUTANTS } from "./feature-mutants.ts";
+import { IDENTITY_MUTANTS } from "./identity-mutants.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership-mutants.ts";
 import type { Mutant } from "./mutant.ts";
 import { NODE_MUTANTS } from "./node-mutants.ts";
@@ -28,6 +29,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...COMPARISON_MUTANTS,
   ...MEMBERSHIP_MUTANTS,
   ...NODE_MUTANTS,
+  ...IDENTITY_MUTANTS,
   ...RECIPE_MUTANTS,
   ...FEATURE_MUTANTS,
   ...ACTOR_MUTANTS,
