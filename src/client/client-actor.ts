@@ -73,14 +73,14 @@ export class ClientActor implements StateMachineClient {
       cluster: options.cluster ?? ANY_CLUSTER,
       name: CLIENT_ACTOR,
       onConnectFailed: (url, closing) => this.#leaderTracker.linkFailed(url, closing),
-      verify: async (remote) => this.#knownCluster.verify(remote),
+      verify: async (remote, dialedUrl) => this.#knownCluster.verify(remote, dialedUrl),
       mailboxMax: MAILBOX_MAX,
       linkLimits: {
         messageBytesMax: options.messageBytesMax ?? DEFAULT_LIMITS.messageBytesMax,
         silenceMaxMs: SILENCE_MAX_MS,
       },
     });
-    this.#knownCluster = new KnownCluster(this.#system);
+    this.#knownCluster = new KnownCluster(this.#system, options.ownNode ?? null);
     const context = this.#spawn();
     this.#leaderTracker = new LeaderTracker({
       environment,

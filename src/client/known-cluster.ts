@@ -4,7 +4,7 @@
  * its own, in which they either continue or end with an error.
  */
 
-import type { ActorSystem, Peer } from "../actor/index.ts";
+import { type ActorSystem, normalUrl, type Peer } from "../actor/index.ts";
 import { CloseCode, type Hello, type LinkRejection } from "../link/index.ts";
 import { isSuccessor } from "../protocol/cluster-id.ts";
 
@@ -15,29 +15,38 @@ const OTHER_CLUSTER: LinkRejection = {
 
 export class KnownCluster {
   readonly #system: Pick<ActorSystem, "replaceLinks">;
+  readonly #ownNode: string | null;
   #id: string | null = null;
+  #hadLeader = false;
 
-  constructor(system: Pick<ActorSystem, "replaceLinks">) {
+  /** @param ownNode the URL of the node in this process, if there is one */
+  constructor(system: Pick<ActorSystem, "replaceLinks">, ownNode: string | null) {
     this.#system = system;
+    this.#ownNode = ownNode === null ? null : normalUrl(ownNode);
   }
 
-  /** The client uses this node. Closes the links to nodes of other clusters. */
-  remember(peer: Peer | null): void {
-    const id = peer?.hello.clusterId ?? null;
-    if (id === null || id === this.#id || this.isForeign(peer)) return;
-    this.#id = id;
-    this.#system.replaceLinks((remote) => remote !== null && this.verify(remote) !== null);
-  }
-
-  isForeign(peer: Peer | null): boolean {
-    return peer !== null && this.verify(peer.hello) !== null;
+  /** The client uses this leader. */
+  remember(leader: Peer | null): void {
+    this.#hadLeader = true;
+    this.#setId(leader?.hello.clusterId ?? null);
   }
 
   /** Accepts directories and nodes without a cluster too. */
-  verify({ clusterId }: Hello): LinkRejection | null {
+  verify(hello: Hello, dialedUrl: string | null): LinkRejection | null {
+    // In its first start, a node may leave one cluster for another.
+    if (!this.#hadLeader && dialedUrl !== null && dialedUrl === this.#ownNode) this.#setId(hello.clusterId);
+    return this.isForeign(hello) ? OTHER_CLUSTER : null;
+  }
+
+  isForeign({ clusterId }: Hello): boolean {
     const own = this.#id;
-    return own === null || clusterId === null || clusterId === own || isSuccessor(clusterId, own)
-      ? null
-      : OTHER_CLUSTER;
+    return own !== null && clusterId !== null && clusterId !== own && !isSuccessor(clusterId, own);
+  }
+
+  /** Closes the links to nodes of other clusters. */
+  #setId(id: string | null): void {
+    if (id === null || id === this.#id) return;
+    this.#id = id;
+    this.#system.replaceLinks((remote) => remote !== null && this.isForeign(remote));
   }
 }

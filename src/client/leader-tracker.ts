@@ -229,7 +229,6 @@ export class LeaderTracker {
     const isDirectory = this.#directories.includes(url);
     // The link may have been released since. A message would open it again, and nothing would release it then.
     if (!isDirectory && !this.#keptLinks.has(url)) return;
-    if (url === this.#ownNode) this.#options.knownCluster.remember(peer);
     this.#linked.set(url, peer);
     this.#hadLink = true;
     this.#failures.delete(url);
@@ -270,7 +269,7 @@ export class LeaderTracker {
   /** Handles a report of the leader, from a directory or a node. */
   update(view: LeaderView, from: Peer | null): void {
     const isFromDirectory = this.#directories.some((url) => this.#linked.get(url) === from);
-    if (this.#isClosed || this.#options.knownCluster.isForeign(from)) return;
+    if (this.#isClosed || (from !== null && this.#options.knownCluster.isForeign(from.hello))) return;
     const { term, leader } = view;
     if (leader === null) {
       // The election of a new term may fail, and the old leader go on: so it is only suspected.
@@ -364,7 +363,7 @@ export class LeaderTracker {
   /** Behind a load balancer, a URL can lead to one node after the other. */
   #isLinkedTo({ id, url }: Pick<ConnectedLeader, "id" | "url">): boolean {
     const peer = this.#linked.get(url);
-    return peer?.hello.name === id && !this.#options.knownCluster.isForeign(peer);
+    return peer?.hello.name === id && !this.#options.knownCluster.isForeign(peer.hello);
   }
 
   /** Remembers a node. If there are too many, forgets the one whose last report is the oldest. */

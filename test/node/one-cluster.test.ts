@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import {
+  bootstrap,
   DEFAULT_LIMITS,
   hasCode,
   type NodeEvent,
@@ -209,6 +210,21 @@ test.virtual(
     await hosts.stop("a");
     await eventually("the second cluster", () => announced.includes("b"));
     await directory.close();
+  }),
+);
+
+test.virtual(
+  "the client of a node follows it when it leaves its first start for a bootstrapped cluster",
+  withHosts(async (hosts) => {
+    const peers = peersOf(...ABC);
+    hosts.cut("b", "c"); // They get a cluster id, but are not admitted.
+    for (const id of ABC) await hosts.start(id, { peers });
+    await sleep(1_000);
+    await hosts.stop("a");
+    const environment = { ...realEnvironment, disk: hosts.disks.get("a") ?? new MemoryDisk() };
+    await bootstrap({ id: "a", peers, dataDir: "/data", environment });
+    await hosts.start("a");
+    await hosts.node("b").client.put("k", "new");
   }),
 );
 
