@@ -28,6 +28,8 @@ export class Readiness {
   readonly #applier: Pick<Applier, "appliedIndex">;
   /** The last commit index that a leader has sent. Over a new link, it starts with an AppendEntries or a snapshot. */
   #sent: { readonly peer: Peer; readonly term: number; commitIndex: number } | null = null;
+  /** The leader may have entries after its snapshot. It has none if it sends only heartbeats once that is installed. */
+  #awaitedHeartbeats = 0;
   /** Catching up takes rounds. Each ends at the entry that was the last one at its start; null without a leader. */
   #roundIndex: number | null = null;
   #roundStartMs = 0;
@@ -50,11 +52,13 @@ export class Readiness {
 
   handleMessage(peer: Peer, message: Message): void {
     const { type, term } = message;
+    if (type === "heartbeat" && message.commitIndex >= this.leaderCommit) this.#awaitedHeartbeats--;
     if ((type !== "append-entries" && type !== "install-snapshot") || term < this.#context.raft.term) return;
     if (this.#sent?.peer !== peer || this.#sent.term !== term) {
       this.#sent = { peer, term, commitIndex: 0 };
       this.#roundIndex = null;
     }
+    this.#awaitedHeartbeats = type === "install-snapshot" ? 2 : 0;
     const commitIndex = type === "append-entries" ? message.leaderCommit : message.lastIndex;
     this.#sent.commitIndex = Math.max(this.#sent.commitIndex, commitIndex);
   }
@@ -130,7 +134,8 @@ export class Readiness {
     const leader = getLeader(raft);
     const sent = this.#sent;
     if (leader === null || sent?.term !== term || sent.peer !== peers.get(leader)) return null;
-    if (commitIndex >= sent.commitIndex && log.termAt(commitIndex) !== term) return null;
+    const mayHaveMore = log.termAt(commitIndex) !== term || this.#awaitedHeartbeats > 0;
+    if (commitIndex >= sent.commitIndex && mayHaveMore) return null;
     return Math.max(sent.commitIndex, matchedIndex);
   }
 
