@@ -162,6 +162,6 @@ function locked(folder: string, file: string, { pid, host }: Owner, state: "runn
       : isThisProcess
         ? `This process (${pid}) already uses the data directory ${folder}. Close the node that uses it before you start ` +
           "another one, also when your program reloads its modules."
-        : `The data directory ${folder} is used by ${owner}. Stop that process, or choose another directory.`;
+        : `The data directory ${folder} is used by ${owner}. Stop that process first: each node has one directory, and runs once.`;
   return new ConclaveError("DATA_LOCKED", message);
 }
