@@ -9,6 +9,7 @@ import type { ErrorCode } from "../../errors.ts";
 import type { StateMachine } from "../../machine/index.ts";
 import type { NodeEvent } from "../../node/index.ts";
 import { MemoryDisk } from "../../runtime/memory-disk.ts";
+import { observeReplica, type ReplicaObserver } from "../checkers/observed-machine.ts";
 import { Process } from "../engine/process.ts";
 import type { Invariant } from "../invariants.ts";
 import type { Host } from "./host.ts";
@@ -42,6 +43,16 @@ const STOP_MS_MAX = 5_000;
 /** Within this time, a node with the slowest clock has reported how far its disk has come. */
 const WATERMARK_MS = 500;
 const ACCURATE_CLOCK = { min: 1, max: 1 };
+/** The snapshots on the disk are those of an observed replica, which have their own format. */
+const NO_OBSERVER: ReplicaObserver = {
+  needsState: () => false,
+  checkState: () => {},
+  applied: () => {},
+  shouldApplyTwice: () => false,
+  diverged: () => {},
+  restored: () => {},
+  replaced: () => {},
+};
 
 export class WrongDisks {
   readonly #context: ClusterContext;
@@ -92,7 +103,7 @@ export class WrongDisks {
     const setOutcome = (value: unknown): void => {
       outcome = value;
     };
-    joinWithHooks(options, { machine: this.#options.createMachine(), limits })
+    joinWithHooks(options, { machine: observeReplica(this.#options.createMachine(), NO_OBSERVER), limits })
       .then(async ({ stopped }) => (await stopped)?.code)
       .then(setOutcome, setOutcome);
     const endMs = scheduler.nowMs + STOP_MS_MAX;
