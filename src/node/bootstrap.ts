@@ -1,7 +1,7 @@
 /**
- * Bootstraps a cluster on one of its configured nodes. Without that, the first start needs all of them: a node that has lost its
- * data looks like a new one, and could vote twice. The bootstrapped cluster has an id at once, which the others adopt in their first
- * start. So they need no registration by all, and a majority is enough.
+ * Bootstraps a cluster on one of its configured nodes. Without that, the first start needs all of them: a node that has
+ * lost its data looks like a new one, and could vote twice. The bootstrapped cluster has an id at once, which the
+ * others adopt in their first start. So they need no registration by all, and a majority is enough.
  *
  * While all disks are intact, at most one cluster starts, however many nodes are bootstrapped: each node joins only one. After a
  * disk was lost, a second bootstrap may find a majority of nodes that have not joined the first cluster, or have lost their data.

@@ -107,17 +107,17 @@ export class Conflicts {
     return member === undefined ? null : normalUrl(member.url);
   }
 
-  /** A leader that lacks a committed entry was elected by a node whose rollback was not detected. Returns whether it does. */
+  /** Returns whether the leader lacks a committed entry: a node whose rollback was not detected has elected it. */
   stopIfEntriesLost({ hello }: Peer, message: Message): boolean {
     const { raft, identity, system } = this.#context;
     const index = message.term < raft.term ? null : findContradiction(raft, message);
     if (index === null || hello.clusterId !== identity.clusterId) return false;
     const { id } = raft.config;
     const text =
-      `ACKNOWLEDGED WRITES ARE LOST: the leader ${hello.name} lacks entry ${index}, which ${id} knows to be committed. ` +
-      "Likely cause: another node was restored from an older copy of its disk. Keep a copy of the data directory of " +
-      `${id}. To continue with that data, and lose what was written since, stop the others and use ` +
-      `--force-new-cluster. To continue with the leader's, ${REJOIN_ADVICE}`;
+      `ACKNOWLEDGED WRITES ARE LOST: the leader ${hello.name} lacks entry ${index}, which ${id} knows to be ` +
+      "committed. Likely cause: another node was restored from an older copy of its disk. Keep a copy of the data " +
+      `directory of ${id}. To continue with that data, and lose what was written since, stop the others and ` +
+      `use --force-new-cluster. To continue with the leader's, ${REJOIN_ADVICE}`;
     system.stopForGood({ code: "ENTRIES_LOST", message: text });
     return true;
   }
@@ -140,8 +140,8 @@ export class Conflicts {
     else {
       const message =
         `${id} is a member of the cluster of ${from.id} at ${from.url}, but its data belongs to another cluster. ` +
-        "Likely cause: it has started a new one after its disk was lost, or it has the wrong data directory. Start it " +
-        `with the right directory if that exists. Otherwise ${REJOIN_ADVICE}`;
+        "Likely cause: it has started a new one after its disk was lost, or it has the wrong data directory. " +
+        `Start it with the right directory if that exists. Otherwise ${REJOIN_ADVICE}`;
       system.stopForGood({ code: "WRONG_CLUSTER", message });
     }
   }
@@ -149,8 +149,8 @@ export class Conflicts {
   #stopAsCopy(original: string): void {
     const { raft, system } = this.#context;
     const message =
-      `This is a copy of the data of ${raft.config.id}, which still runs at ${original}. Delete the copy. To move the ` +
-      "node, stop it before you copy its data. To add a node, start it with another id, and --join or joinUrls.";
+      `This is a copy of the data of ${raft.config.id}, which still runs at ${original}. Delete the copy. ` +
+      "To move the node, stop it before you copy its data. To add a node, use another id, and --join or joinUrls.";
     system.stopForGood({ code: "DATA_COPIED", message });
   }
 

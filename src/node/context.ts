@@ -68,7 +68,7 @@ export interface NodeResources {
 export interface NodeSystem {
   /** See `Hello.process`. */
   readonly processId: string;
-  /** Stores the first cluster id of this node, and replaces all links. @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
+  /** Stores the cluster id, and replaces all links. @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
   adoptClusterId(clusterId: string): Promise<void>;
   /** Restarts this node, so that it leaves its first start and joins this cluster. */
   joinExisting(clusterId: string): void;

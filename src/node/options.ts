@@ -66,8 +66,8 @@ export interface NodeOptions {
   /**
    * Forces a new cluster from the data of this node alone, after the majority was lost for good. The value is the id of the
    * node, as a confirmation. Entries that this node does not have are lost, and all that it has count as committed. The other
-   * nodes have to delete their data, and join the new cluster with `joinUrls`. Remove the option after the start: a second one is
-   * rejected.
+   * nodes have to delete their data, and join the new cluster with `joinUrls`. Remove the option after the start:
+   * a second one is rejected.
    */
   readonly forceNewCluster?: string | undefined;
   /** The URLs of the directories. */

@@ -1,4 +1,4 @@
-/** Sends requests to nodes that have no link with this one. Each request connects like a client, with the node's key. */
+/** Sends requests to nodes that have no link with this one. Each connects like a client, with the node's key. */
 
 import { ActorSystem, type SystemOptions } from "../actor/index.ts";
 import { NODE_ACTOR, type NodeMessage, nodeProtocol } from "../protocol/node.ts";

@@ -2,8 +2,8 @@
  * Remembers how far the disk of each other member has come, to detect one that was restored from an older copy. Such a
  * member has the same incarnation, but has forgotten votes and entries.
  *
- * A watermark is a durable term, and the term and index of a durable entry that is not replaced in that term. Compared in
- * this order, the term and the end of the log of a node never fall below one of its watermarks.
+ * A watermark is a durable term, and the term and index of a durable entry that is not replaced in that term. Compared
+ * in this order, the term and the end of the log of a node never fall below one of its watermarks.
  */
 
 import { normalUrl, type Peer } from "../actor/index.ts";
