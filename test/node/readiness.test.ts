@@ -1,6 +1,7 @@
 /** A node is ready only if the next one can be stopped. */
 
 import * as assert from "uvu/assert";
+import type { NodeEvent } from "../../src/index.ts";
 import { logIndex, term } from "../../src/raft/index.ts";
 import { eventually } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
@@ -77,6 +78,32 @@ test.virtual(
     const node = await hosts.start(follower);
     await untilReady(hosts, follower);
     assert.ok(Math.min(node.status().durableIndex, node.status().appliedIndex) >= commitIndex);
+  }),
+);
+
+test.virtual(
+  "a node that has installed a snapshot is ready only once it has the entries after it",
+  withHosts(async (hosts) => {
+    const nodes = ABC.map((id) => ({ id, url: urlOf(id) }));
+    const limits = { logBytesMax: 65_536, segmentBytesMax: 16_384 };
+    let answerAtSnapshot = "";
+    const onEvent = async ({ type }: NodeEvent): Promise<void> => {
+      if (type !== "snapshot-installed") return;
+      hosts.cut("c", "a", "b");
+      await sleep(100);
+      answerAtSnapshot = await hosts.readyz("c");
+    };
+    const options = { config: { cluster: "conclave", nodes, limits } };
+    await hosts.found(ABC, options);
+    await hosts.stop("c");
+    for (let i = 0; i < 40; i++) await hosts.node("a").client.put("k", "x".repeat(8_000));
+    await hosts.node("a").client.cluster.transferLeadership("a");
+    await sleep(100);
+    await hosts.start("c", { ...options, onEvent });
+    await eventually("the snapshot", () => answerAtSnapshot !== "");
+    assert.match(answerAtSnapshot, "not ready");
+    hosts.network.heal();
+    await untilReady(hosts, "c");
   }),
 );
 
