@@ -12,21 +12,15 @@ import { rateLimitClient } from "../../src/adapters/rate-limiter-flexible.ts";
 import type { Client } from "../../src/index.ts";
 import { type TestCluster, testCluster } from "../../src/testing/index.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 
 const { default: express } = await import("express" as string); // It has no types.
 
 const test = virtualSuite("adapters: rate limits");
 
-let starting: Promise<TestCluster> | null = null;
 /** Connects two clients, as two processes would do. */
-async function connectTwo(): Promise<readonly [Client, Client]> {
-  starting ??= testCluster();
-  const cluster = await starting;
-  return Promise.all([cluster.connect(), cluster.connect()]);
-}
-test.after(async () => (await starting)?.close());
-
-const sleep = (delayMs: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, delayMs));
+const connectTwo = (cluster: TestCluster): Promise<readonly [Client, Client]> =>
+  Promise.all([cluster.connect({ timeoutMs: 60_000 }), cluster.connect({ timeoutMs: 60_000 })]);
 
 /** Returns the status codes of requests that are sent one after the other, to each address in turn. */
 async function statusesOf(count: number, urls: readonly string[]): Promise<number[]> {
@@ -39,8 +33,9 @@ async function statusesOf(count: number, urls: readonly string[]): Promise<numbe
   return statuses;
 }
 
-test("two Express apps share the limit of express-rate-limit", async () => {
-  const clients = await connectTwo();
+test.real("two Express apps share the limit of express-rate-limit", async () => {
+  await using cluster = await testCluster();
+  const clients = await connectTwo(cluster);
   const stores = clients.map((client) => new RateLimitStore(client));
   const servers = await Promise.all(
     stores.map(async (store) => {
@@ -76,8 +71,9 @@ async function startFastify(client: Client, name: string, options: object = {}):
   return app;
 }
 
-test("two Fastify apps share the limits of @fastify/rate-limit, and routes with own limits count by themselves", async () => {
-  const apps = await Promise.all((await connectTwo()).map((client) => startFastify(client, "shared")));
+test.real("two Fastify apps share the limits of @fastify/rate-limit, and routes with own limits count by themselves", async () => {
+  await using cluster = await testCluster();
+  const apps = await Promise.all((await connectTwo(cluster)).map((client) => startFastify(client, "shared")));
   const urls = apps.map((app) => app.listeningOrigin);
   assert.equal(await statusesOf(5, urls), [200, 200, 200, 429, 429]);
   assert.equal(
@@ -91,7 +87,8 @@ test("two Fastify apps share the limits of @fastify/rate-limit, and routes with 
 });
 
 test("the options `continueExceeding` and `exponentialBackoff` of @fastify/rate-limit extend the window", async () => {
-  const [client] = await connectTwo();
+  await using cluster = await testCluster();
+  const [client] = await connectTwo(cluster);
   const ttls = async (options: object): Promise<number[]> => {
     const store = new (rateLimitStore(client, JSON.stringify(options)))(options);
     const results: number[] = [];
@@ -111,7 +108,8 @@ test("the options `continueExceeding` and `exponentialBackoff` of @fastify/rate-
 });
 
 test("@fastify/rate-limit can read a counter, and take back a request", async () => {
-  const [client] = await connectTwo();
+  await using cluster = await testCluster();
+  const [client] = await connectTwo(cluster);
   const store = new (rateLimitStore(client, "refund"))({});
   const call = (method: "incr" | "read" | "decr"): Promise<number | undefined> =>
     new Promise((resolve) => store[method]("key", (_error, result) => resolve(result?.current), 60_000, 5));
@@ -122,7 +120,8 @@ test("@fastify/rate-limit can read a counter, and take back a request", async ()
 });
 
 test("the methods of rate-limiter-flexible work with shared counters", async () => {
-  const [one, other] = (await connectTwo()).map(
+  await using cluster = await testCluster();
+  const [one, other] = (await connectTwo(cluster)).map(
     (client) =>
       new RateLimiterRedis({ storeClient: rateLimitClient(client), points: 5, duration: 60, blockDuration: 600 }),
   );

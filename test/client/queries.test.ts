@@ -1,6 +1,5 @@
 /** Reads: they share messages, and are sent again until there is an answer or their deadline has passed. */
 
-import { createServer, type Socket as TcpSocket } from "node:net";
 import * as assert from "uvu/assert";
 import { ConclaveError } from "../../src/connect/index.ts";
 import { decodeQuery, encodePage } from "../../src/key-value/payloads.ts";
@@ -9,7 +8,7 @@ import { NO_LEADER } from "../../src/protocol/leader.ts";
 import type { Socket } from "../../src/runtime/environment.ts";
 import { realEnvironment } from "../../src/runtime/real-environment.ts";
 import { withNodes } from "../node/in-process.ts";
-import { codeOf, eventually } from "../support/network.ts";
+import { codeOf, eventually, serve } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { failing, once, scriptedError, silent, times, withFakes } from "./fakes.ts";
 
@@ -171,16 +170,9 @@ test("a stale read is sent to another node if the first one hangs", () =>
 
 /** Runs a test with the URL of a server that accepts connections and never answers. */
 async function withSilentServer(body: (url: string) => Promise<void>): Promise<void> {
-  const sockets = new Set<TcpSocket>();
-  const server = createServer((socket) => void sockets.add(socket.on("error", () => {})));
-  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-  const at = server.address();
-  try {
-    await body(`ws://127.0.0.1:${typeof at === "object" ? at?.port : 0}`);
-  } finally {
-    for (const socket of sockets) socket.destroy();
-    await new Promise((resolve) => server.close(resolve));
-  }
+  const { url, listener } = await serve();
+  await body(url);
+  await listener.close();
 }
 
 test("a stale read is sent to another node if the first one accepts the connection and does not answer", () =>

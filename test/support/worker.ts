@@ -37,7 +37,8 @@ async function runNextFile(): Promise<void> {
   await import(pathToFileURL(file).href);
   module.flushCompileCache?.(); // For child processes. Otherwise Node writes the cache only when it exits.
   await exec();
-  if (process.exitCode) return; // A failed test may have left anything behind.
+  // A failed test may have left anything behind, also a server that would keep the process running.
+  if (process.exitCode) return void process.stdout.write("\n", () => process.exit());
   process.once("beforeExit", () => {
     for (const output of [1, 2]) writeSync(output, endMarker);
     void setTimeout(0).then(runNextFile);
