@@ -1,6 +1,6 @@
 /**
- * Decides which attempts of calls a host runs. The state machine guarantees that a call is saved at most once. This keeps the
- * method from running again, and an answer that was not saved from being contradicted by a late attempt.
+ * Decides which attempts of calls a host runs. The state machine guarantees that a call is saved at most once. This
+ * keeps the method from running again, and an answer that was not saved from being contradicted by a late attempt.
  */
 
 import type { ClientOf } from "../client/machine-client.ts";
@@ -26,7 +26,10 @@ export class Attempts {
   /** Calls in progress, by id. */
   readonly #running = new Map<string, Promise<ActorAnswer>>();
   readonly #recentAnswers: RecentAnswers;
-  /** The `sinceMs` of the calls of which a later attempt has arrived, by id, oldest first. Their first attempts may still arrive. */
+  /**
+   * The `sinceMs` of the calls of which a later attempt has arrived, by id, oldest first. Their first attempts may
+   * still arrive.
+   */
   readonly #repeated = new Map<string, number>();
   /** The highest `sinceMs` that was removed from `#repeated`. */
   #forgottenMs = Number.NEGATIVE_INFINITY;
@@ -69,7 +72,9 @@ export class Attempts {
     return (await answerOf(call, status)) ?? run(call);
   }
 
-  /** Before the caller learns that its call has changed nothing, ensures that no earlier attempt can change anything. */
+  /**
+   * Before the caller learns that its call has changed nothing, ensures that no earlier attempt can change anything.
+   */
   async #close(call: ActorCall, answer: ActorAnswer): Promise<ActorAnswer> {
     const status = this.#options.machine().closeCall({ name: call.name, call: attemptOf(call) });
     return (await answerOf(call, status)) ?? answer;

@@ -212,7 +212,9 @@ export class ActorCalls {
     } else void this.#publish(call, owner, { ...request, replyTo: answerTopic(splitName(name)[0], this.#id) });
   }
 
-  /** Reads the generation, and sends the calls that wait for it. After an error, they ask again when they are repeated. */
+  /**
+   * Reads the generation, and sends the calls that wait for it. After an error, they ask again when they are repeated.
+   */
   async #readGeneration(name: string): Promise<void> {
     if (this.#isReadingGeneration) return;
     this.#isReadingGeneration = true;

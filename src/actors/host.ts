@@ -232,7 +232,9 @@ class Membership {
     return this.#keepSlotUntil(this.#attempts.handle(call), call);
   }
 
-  /** A caller repeats its call when the slot has a new owner, so an answer that is not saved has to be sent before that. */
+  /**
+   * A caller repeats its call when the slot has a new owner, so an answer that is not saved has to be sent before that.
+   */
   #keepSlotUntil<T>(reply: Promise<T>, { name, method }: ActorCall): Promise<T> {
     const [type, id] = splitName(name);
     const replies = this.#slots.get(`${type}/${slotOf(id)}`)?.replies;

@@ -44,7 +44,10 @@ export class Lanes {
     return { lane: this.#free.pop() ?? `${this.#id}-${number}`, number };
   }
 
-  /** Frees the lane of a call that has its answer. A call without one may still run, and the next in its lane would reject it. */
+  /**
+   * Frees the lane of a call that has its answer. A call without one may still run, and the next in its lane would
+   * reject it.
+   */
   free(lane: string): void {
     this.#free.push(lane);
   }

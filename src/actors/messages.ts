@@ -54,7 +54,10 @@ export type ActorAnswer =
   | { readonly type: "done"; readonly result: Uint8Array; readonly isSaved: boolean }
   /** The method threw an error, or the call is invalid. It has changed nothing. */
   | { readonly type: "failed"; readonly error: FailedCall }
-  /** This process does not run the actor, or this attempt. If the call has changed something, the cluster knows its result. */
+  /**
+   * This process does not run the actor, or this attempt. If the call has changed something, the cluster knows its
+   * result.
+   */
   | { readonly type: "moved" };
 
 export const MOVED: ActorAnswer = { type: "moved" };

@@ -235,12 +235,13 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Runs a job once for each name, in one of all the processes that call this. The others wait until it is done. Returns true in
-   * the one call whose run the cluster has recorded, and false in all others, until `rememberMs` has passed.
+   * Runs a job once for each name, in one of all the processes that call this. The others wait until it is done.
+   * Returns true in the one call whose run the cluster has recorded, and false in all others, until `rememberMs` has
+   * passed.
    *
-   * If the job throws, this call throws the same error, and the next caller runs the job. If the process fails, pauses or
-   * loses its connection for `ttlMs` before the run is recorded, that run does not count, and the job runs again. So it must not
-   * harm to do the job, or parts of it, twice.
+   * If the job throws, this call throws the same error, and the next caller runs the job. If the process fails, pauses
+   * or loses its connection for `ttlMs` before the run is recorded, that run does not count, and the job runs again. So
+   * it must not harm to do the job, or parts of it, twice.
    *
    * @example
    * ```ts
@@ -360,8 +361,9 @@ export class Client extends BaseClient {
    * ]);
    * ```
    *
-   * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if others pass another number of parties; `LOST` if this client
-   * was disconnected while 20,000 others passed barriers, so that the cluster no longer knows whether it has passed
+   * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if others pass another number of parties; `LOST` if
+   * this client was disconnected while 20,000 others passed barriers, so that the cluster no longer knows whether it
+   * has passed
    */
   barrier(name: string, options: BarrierOptions): Promise<{ readonly token: number }> {
     return barrier(this.#barriers, name, options);

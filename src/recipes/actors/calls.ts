@@ -1,9 +1,10 @@
 /**
  * The saved calls of actors. They make a call take effect at most once, however often and however late it arrives.
  *
- * A caller sends its calls in lanes: one after the other in each, with rising numbers. The last saved call of a lane replaces the
- * earlier ones, and its number still rejects them. Lanes are kept in two generations, and forgotten with the older one. Each call
- * names a generation that had begun before its first attempt, so a call that may have been forgotten is rejected as well.
+ * A caller sends its calls in lanes: one after the other in each, with rising numbers. The last saved call of a lane
+ * replaces the earlier ones, and its number still rejects them. Lanes are kept in two generations, and forgotten with
+ * the older one. Each call names a generation that had begun before its first attempt, so a call that may have been
+ * forgotten is rejected as well.
  *
  * A scheduled method can be repeated at any later time, so its calls enter a generation only when its timer is deleted.
  */

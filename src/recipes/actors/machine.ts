@@ -135,7 +135,7 @@ export const actors = machine({
       const before = slot.actors.get(id);
       // Without a last save any revision fits: a destroyed actor can stay awake until its deletion is forgotten.
       const last = before ?? findDeleted(state, name);
-      if (last?.revision === revision + 1 && last.saveId === saveId) return last.revision; // The client has sent it again.
+      if (last?.revision === revision + 1 && last.saveId === saveId) return last.revision; // A repeated save.
       if (last !== undefined && last.revision !== revision) {
         throw new Rejection("LOST", undefined, `"${name}" has revision ${last.revision}, not ${revision}.`);
       }
@@ -159,7 +159,10 @@ export const actors = machine({
       return save.revision;
     },
 
-    /** Returns the status of a call that has changed nothing. If it is new, this attempt and earlier ones can no longer be saved. */
+    /**
+     * Returns the status of a call that has changed nothing. If it is new, this attempt and earlier ones can no longer
+     * be saved.
+     */
     closeCall(state, { name, call }: CallRequest, { elapsedMs }): CallStatus {
       checkCall(call);
       forgetOldCalls(state, elapsedMs);

@@ -64,7 +64,10 @@ export interface TypeState {
 /** The last call of a lane. */
 export interface SavedCall {
   readonly number: number;
-  /** The encoded result. Null if the call has changed nothing: then the attempts up to `failures` and `attempt` are closed. */
+  /**
+   * The encoded result. Null if the call has changed nothing: then the attempts up to `failures` and `attempt` are
+   * closed.
+   */
   readonly result: Uint8Array | null;
   readonly failures: number;
   readonly attempt: number;

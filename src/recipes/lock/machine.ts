@@ -197,7 +197,10 @@ export const locks = machine({
   commands: {
     ...locksVersion1.commands,
 
-    /** Marks the job of a lock as done. False if the token is not that of a holder, or another holder has finished the job. */
+    /**
+     * Marks the job of a lock as done. False if the token is not that of a holder, or another holder has finished the
+     * job.
+     */
     finish(state, { name, token, rememberMs }: FinishRequest, context): boolean {
       if (!(rememberMs > 0 && rememberMs <= Number.MAX_SAFE_INTEGER)) throw invalid("rememberMs must be positive.");
       // The client may not have received the first answer.

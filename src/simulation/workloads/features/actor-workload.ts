@@ -33,7 +33,9 @@ const HOST_COUNTS = [2, 2, 3, 5];
 const LATE_SHARES = [0, 0, 0.03, 0.2];
 /** The most calls of one operation. */
 const CALLS_MAX = 12;
-/** The share of operations after which a client leaves. Until a caller leaves, its next calls supersede late attempts. */
+/**
+ * The share of operations after which a client leaves. Until a caller leaves, its next calls supersede late attempts.
+ */
 const HOST_LEAVE_SHARE = 0.03;
 const CALLER_LEAVE_SHARE = 0.3;
 /** The share of runs in which some processes have a second version of the type. */
@@ -47,7 +49,9 @@ const LIST_CHANCE = 0.3;
 
 type JournalClient = ActorClient<Journal["methods"]>;
 
-/** The actors of a client. They are apart from those of `Client`, so that a host can leave while its client continues. */
+/**
+ * The actors of a client. They are apart from those of `Client`, so that a host can leave while its client continues.
+ */
 interface Member {
   readonly worker: Worker;
   readonly journal: Journal;
@@ -190,7 +194,8 @@ class ActorWorkload implements FeatureWorkload {
       if (!hasCode(error, "UNKNOWN_OUTCOME") && !hasRunAgain) this.#failed.add(call);
       if (error instanceof Rejection && error.code === "REFUSED") return true;
       if (isRetryable(error) || hasCode(error, "CLOSED")) return false;
-      if (this.#hasVersions && hasCode(error, "MACHINE_MISSING")) return false; // All hosts of the new version have left.
+      // All hosts of the new version have left.
+      if (this.#hasVersions && hasCode(error, "MACHINE_MISSING")) return false;
       throw error;
     }
   }
