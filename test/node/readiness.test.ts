@@ -97,8 +97,8 @@ test.virtual(
     await hosts.found(ABC, options);
     await hosts.stop("c");
     for (let i = 0; i < 40; i++) await hosts.node("a").client.put("k", "x".repeat(8_000));
-    await hosts.node("a").client.cluster.transferLeadership("a");
     await sleep(100);
+    await hosts.node("a").client.put("k", "after the snapshot");
     await hosts.start("c", { ...options, onEvent });
     await eventually("the snapshot", () => answerAtSnapshot !== "");
     assert.match(answerAtSnapshot, "not ready");
