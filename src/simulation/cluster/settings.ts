@@ -50,12 +50,13 @@ export interface ClusterContext extends ClusterSettings {
 const TIMING: Timing = { heartbeatMs: 50, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 };
 const DEFAULTS_CHANCE = 0.15;
 const IDLE_SHARE = 1;
-/** With a slow timing and a large budget for idle periods, a run lasts for virtual hours. */
-const LONG_RUN_CHANCE = 0.03;
+/** An idle hour of three nodes has about 300,000 events, even with a slow timing. So few runs last for hours. */
+const LONG_RUN_CHANCE = 0.015;
 const LONG_RUN = {
+  nodes: 3,
   timing: { heartbeatMs: 1_000, electionTimeoutMinMs: 3_000, electionTimeoutMaxMs: 6_000 },
   timeScale: 10,
-  idleShare: 30,
+  idleShare: 70,
 };
 /** The probability that leaders use leases. The clocks then respect the configured drift. */
 const LEASE_CHANCE = 0.5;

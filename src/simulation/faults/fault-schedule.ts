@@ -61,7 +61,8 @@ export class FaultSchedule {
     const { first, intervalMs } = this.#profile;
     const isFirst = this.#faults === 0 && first !== undefined;
     const { scheduler, timeScale, idle, isPostponed } = this.#options;
-    const delayMs = isFirst ? 0 : this.#intervals.between(0, 2 * intervalMs * timeScale);
+    // Operations take no longer with a slow timing, and use up the events of a run. So faults slow down less.
+    const delayMs = isFirst ? 0 : this.#intervals.between(0, 2 * intervalMs * Math.sqrt(timeScale));
     scheduler.schedule(delayMs, "fault", null, () => {
       if (this.#isStopped) return;
       if (idle.elapsedMs === 0 && !isPostponed()) this.#inject(++this.#faults, isFirst ? first : undefined);

@@ -23,6 +23,7 @@ const FLUSH_MS = [1, 10, 30, 100, 100, 200, 300, 400, 400, 1_000];
 const FLUSH_SHARE_MIN = 0.8;
 const ROUND_TRIP_MS = { min: 20, max: 350 };
 const BLOCK_MS_MAX = [100, 400, 1_500];
+/** Unless all hosts are down, the budget ends the longer periods first. */
 const IDLE_MS_MAX = [15_000, 120_000, 3_600_000, 4 * 3_600_000];
 /** Clients work for up to this time after an outage has started, and before it ends. */
 const ACTIVE_MS_MAX = 1_500;
@@ -114,9 +115,9 @@ export class LastingFaults {
   }
 
   #injectWithIdlePeriod(kind: "long-outage" | "idle-period", prng: Prng): string | null {
-    const { idle } = this.#options;
+    const { idle, timeScale } = this.#options;
     if (!idle.canStart) return null;
-    const idleMsMax = prng.pick(IDLE_MS_MAX);
+    const idleMsMax = prng.pick(IDLE_MS_MAX) * timeScale;
     const duration = `for up to ${formatMs(idleMsMax)}`;
     if (kind === "idle-period") {
       idle.start(idleMsMax);
