@@ -207,7 +207,10 @@ export class NodeStarter {
       this.#options.onLeader(id);
     }
     if (event.type === "leader-elected" || event.type === "election-started") this.#options.onMoment(event.type, id);
-    if (event.type === "handler-failed") report("no-unexpected-error", `an actor of ${id} failed: ${event.error}`);
+    // If the node has stopped for the error, `onFailed` decides whether it was expected.
+    if (event.type === "handler-failed" && (host.node?.status().failure ?? null) === null) {
+      report("no-unexpected-error", `an actor of ${id} failed: ${event.error}`);
+    }
     if (event.type === "activation-failed") report("no-unexpected-error", `${id} can't activate: ${event.reason}`);
     if (event.type === "machine-failed") {
       report("no-unexpected-error", `the state machine of ${id} failed at entry ${event.index}: ${event.error}`);
