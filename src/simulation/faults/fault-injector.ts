@@ -22,6 +22,8 @@ const HEARTBEATS_PER_RESPONSE = 4;
 /** Longer than the time to live of the locks in the workload: clients lose what they hold. */
 const CLIENT_FAULT_MS_MAX = 1_200;
 const CLIENT_DELAY_MS = { min: 30, max: 150 };
+/** Longer than most restarts. */
+const ROLLBACK_MS = { min: 500, max: 4_000 };
 /** A handshake has four messages. */
 const PROXY_MESSAGES_MAX = 6;
 /** A reset, or a close frame: normal, going away, internal error, service restart. */
@@ -183,18 +185,8 @@ export class FaultInjector {
         return cluster.ids.filter((one) => this.#crash(one, prng)).join(" ") || null;
       case "broken-proxy":
         return this.#breakProxy(id, prng);
-      case "rollback": {
-        const ids = (prng.chance(0.5) ? cluster.endState.nodes : [id]).filter((one) =>
-          cluster.upgrade.rollBack(one, durationMs),
-        );
-        return ids.length === 0 ? null : `${ids.join(" ")} for ${formatMs(durationMs)}`;
-      }
-      case "empty-seed":
-      case "rolled-back-disk":
-      case "cloned-disk":
-        if (!this.#isStopped || !cluster.canLoseData(id)) return null;
-        cluster.wrongDisks.inject(kind, id, (delayMs, act) => this.#schedule(delayMs, act));
-        return id;
+      case "rollback":
+        return this.#rollBack(prng.chance(0.5) ? cluster.endState.nodes : [id], prng);
       case "slow-disks":
       case "long-round-trips":
       case "busy-program":
@@ -373,6 +365,13 @@ export class FaultInjector {
     const speed = { jitterMs, bytesPerMs: prng.between(1, 100) };
     this.#schedule(durationMs, this.#options.network.slowDown(id, other, speed));
     return `${id} > ${other}, by up to ${formatMs(jitterMs)}`;
+  }
+
+  #rollBack(ids: readonly string[], prng: Prng): string | null {
+    const { cluster, timeScale } = this.#options;
+    const forMs = prng.between(ROLLBACK_MS.min, ROLLBACK_MS.max) * timeScale;
+    const restarted = ids.filter((id) => cluster.upgrade.rollBack(id, forMs));
+    return restarted.length === 0 ? null : `${restarted.join(" ")} for ${formatMs(forMs)}`;
   }
 
   /** The proxy is in front of one node or of all, for one client or for all hosts. */
