@@ -108,6 +108,7 @@ export const INVARIANTS = {
   "backup-exact":
     "A backup holds the state of all machines at one moment of the call, and a restore yields exactly it.",
   "status-exact": "Nodes and clients report the same leader for a term, and a status that is possible.",
+  "invalid-rejected": "An invalid call fails with the documented code, and changes nothing.",
   "access-limited": "A key does only what it allows, and nothing after it was revoked.",
 
   // State machines of users

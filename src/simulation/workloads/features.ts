@@ -21,9 +21,11 @@ import {
   type FeatureWorkload,
   isExpected,
 } from "./features/feature.ts";
+import { createInvalidCallWorkload } from "./features/invalid-call-workload.ts";
 import { createLeaseWorkload } from "./features/lease-workload.ts";
 import { createLockWorkload } from "./features/lock-workload.ts";
 import { LogObserver } from "./features/log-observer.ts";
+import { createNewClusterWorkload } from "./features/new-cluster-workload.ts";
 import { createOnceWorkload } from "./features/once-workload.ts";
 import { createPresenceWorkload } from "./features/presence-workload.ts";
 import { createOldProgram, createProgram } from "./features/programs.ts";
@@ -53,9 +55,11 @@ const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   counters: createCounterWorkload,
   cron: createCronWorkload,
   drafts: createDraftWorkload,
+  "invalid-calls": createInvalidCallWorkload,
   leases: createLeaseWorkload,
   locks: createLockWorkload,
   [UPGRADED]: createBankWorkload,
+  "new-clusters": createNewClusterWorkload,
   once: createOnceWorkload,
   presence: createPresenceWorkload,
   "queue-schedules": createQueueScheduleWorkload,

@@ -239,4 +239,26 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: "invalid-priority-accepted",
+    rule: "A queue rejects a job whose priority is out of range.",
+    profile: "calm",
+    features: ["invalid-calls"],
+    caughtBy: ["invalid-rejected"],
+    edits: [
+      {
+        file: "recipes/queue/machine.ts",
+        find: 'checkInteger("priority", priority, 0, PRIORITY_MAX);\n      checkInteger("itemsMax"',
+        replace: 'checkInteger("itemsMax"',
+      },
+    ],
+  },
+  {
+    name: "new-cluster-ignores-restored-keys",
+    rule: "A new cluster has the keys of the backup that it has restored.",
+    profile: "calm",
+    features: ["new-clusters"],
+    caughtBy: ["backup-exact"],
+    edits: [{ file: "key-value/machine.ts", find: "own === 0 ? state :", replace: "own === 0 ? this.#state :" }],
+  },
 ];

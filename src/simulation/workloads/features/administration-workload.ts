@@ -60,7 +60,7 @@ export const createAdministrationWorkload: CreateFeatureWorkload = ({ report, pr
       const choice = prng.next();
       if (choice < TRANSFER_SHARE && profile !== "calm") await transfer(worker);
       else if (choice < 0.1) await client.cluster.compareStates();
-      else if (choice < 0.2) await listMachines(worker);
+      else if (choice < 0.3) await listMachines(worker);
       else if (choice < 0.6) await checkMembers(worker);
       else for (const status of await client.cluster.status()) checkReport(status);
       await sleep(prng.between(0, PAUSE_MS_MAX));

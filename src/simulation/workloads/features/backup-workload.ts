@@ -27,6 +27,7 @@ const PADDING = " ".repeat(2_000);
 const TIMEOUT_MS = 2_000;
 const AGE_MS_MAX = 500;
 const BACKUP_SHARE = 0.06;
+const DAMAGED_SHARE = 0.01;
 const CHECK_STEPS_MAX = 100_000_000;
 
 const cell = {
@@ -132,6 +133,16 @@ export const createBackupWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     for (const register of REGISTERS) await read(worker, register);
   };
 
+  /** Changes nothing, so it is not recorded. */
+  const restoreDamaged = async ({ client }: Worker): Promise<void> => {
+    try {
+      await client.cluster.restore([Uint8Array.of(1, 255)], { force: true, timeoutMs: TIMEOUT_MS });
+      report("backup-exact", "a damaged backup is restored");
+    } catch (error) {
+      if (!hasCode(error, "DATA_CORRUPT")) throw error;
+    }
+  };
+
   return {
     machines: CELLS,
     work: async (worker) => {
@@ -139,6 +150,7 @@ export const createBackupWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
       const force = prng.chance(0.9);
       try {
         if (prng.chance(BACKUP_SHARE)) await saveAndRestore(worker, force);
+        else if (prng.chance(DAMAGED_SHARE)) await restoreDamaged(worker);
         else await prng.pick([read, write])(worker, prng.pick(REGISTERS));
       } catch (error) {
         if (!hasCode(error, "RESTORE_ABANDONED") && (force || !hasCode(error, "NOT_EMPTY"))) throw error;

@@ -1,4 +1,4 @@
-/** Programs that connect, hold a lock and close their client. If there are keys, theirs is limited, and then revoked. */
+/** Programs that connect, hold a lock and close their client. Their key, if any, is limited, and then revoked. */
 
 import { type Client, connect } from "../../../connect/index.ts";
 import { hasCode } from "../../../errors.ts";

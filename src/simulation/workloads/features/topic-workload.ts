@@ -74,7 +74,7 @@ export const createTopicWorkload: CreateFeatureWorkload = ({ report }) => {
     return { subscriber, close };
   };
 
-  /** Returns a message that the subscriber has to receive, because its leader has acknowledged it since the last gap. */
+  /** Describes a missing message that the leader of the subscriber has acknowledged since the last gap. */
   const findMissed = ({ worker, received, since }: Subscriber, candidates: readonly Message[]): string | null => {
     const isMissed = ({ number, term }: Message): boolean =>
       number >= since.number && term !== null && term >= (since.term ?? term + 1) && !received.has(number);
