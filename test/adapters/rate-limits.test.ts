@@ -71,20 +71,23 @@ async function startFastify(client: Client, name: string, options: object = {}):
   return app;
 }
 
-test.real("two Fastify apps share the limits of @fastify/rate-limit, and routes with own limits count by themselves", async () => {
-  await using cluster = await testCluster();
-  const apps = await Promise.all((await connectTwo(cluster)).map((client) => startFastify(client, "shared")));
-  const urls = apps.map((app) => app.listeningOrigin);
-  assert.equal(await statusesOf(5, urls), [200, 200, 200, 429, 429]);
-  assert.equal(
-    await statusesOf(
-      2,
-      urls.map((url) => `${url}/own`),
-    ),
-    [200, 429],
-  );
-  for (const app of apps) await app.close();
-});
+test.real(
+  "two Fastify apps share the limits of @fastify/rate-limit, and routes with own limits count by themselves",
+  async () => {
+    await using cluster = await testCluster();
+    const apps = await Promise.all((await connectTwo(cluster)).map((client) => startFastify(client, "shared")));
+    const urls = apps.map((app) => app.listeningOrigin);
+    assert.equal(await statusesOf(5, urls), [200, 200, 200, 429, 429]);
+    assert.equal(
+      await statusesOf(
+        2,
+        urls.map((url) => `${url}/own`),
+      ),
+      [200, 429],
+    );
+    for (const app of apps) await app.close();
+  },
+);
 
 test("the options `continueExceeding` and `exponentialBackoff` of @fastify/rate-limit extend the window", async () => {
   await using cluster = await testCluster();

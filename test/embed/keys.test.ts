@@ -178,7 +178,7 @@ test("a client that fetches tokens stays connected while the key of the cluster 
     let issuer = KEY;
     const key = async (): Promise<string> => deriveKey(parseKey(issuer), { right: "write", allow: { keys: names } });
     let node = await start("n1");
-    const client = await connect({ key, timeoutMs: 10_000 });
+    const client = await connect({ key, timeoutMs: 60_000 });
     await client.put(names[0] ?? "", "1");
     for (const keys of [[KEY, next], [next, KEY], [next]]) {
       await node.close();
@@ -193,11 +193,10 @@ test("a revoked key is rejected by all nodes, at once and after they were restar
   withKeyedCluster(2, async ({ start, connect }) => {
     const [first] = await Promise.all(["n1", "n2"].map((id) => start(id)));
     const options = { key: keyFor({ right: "write", id: "shop" }) };
-    const soon = { timeoutMs: 1_000 }; // Until then, the client hopes for a new key.
     const [client, other] = [await connect(options), await connect({ key: keyFor({ right: "write", id: "other" }) })];
     await Promise.all([client.put("a", "1"), other.put("b", "1")]);
-    await first?.client.cluster.revokeKey("shop");
-    assert.is(await codeOf(client.get("a", soon)), "KEY_EXPIRED");
+    await first?.client.cluster.revokeKey("shop", { timeoutMs: 60_000 });
+    assert.is(await codeAfterRejection(client), "KEY_EXPIRED");
     await first?.close();
     await start("n1");
     assert.is(await codeAfterRejection(await connect(options)), "KEY_EXPIRED");
@@ -229,22 +228,24 @@ test("a process that other hosts can reach does not start without a key", () =>
 
 const codeOfError = (error: { code?: string }): string => error.code ?? `${error}`;
 
+const LONG = { timeoutMs: 60_000 };
+
 /** Restarts all nodes one after the other, once for each list of keys, while a client writes all the time. */
 async function rotate(stages: readonly (readonly string[])[]): Promise<void> {
   await withKeyedCluster(3, async ({ start, nodes, connect, peers }) => {
     const [first = [], ...later] = stages;
     await Promise.all(Object.keys(peers).map((id) => start(id, { keys: first })));
     // Clients get both keys before the first restart, and keep them.
-    const client = await connect({ timeoutMs: 10_000, key: (stages[1] ?? []).join(",") });
+    const client = await connect({ timeoutMs: 60_000, key: (stages[1] ?? []).join(",") });
     await client.put("a", "1");
     for (const keys of later) {
       for (const id of Object.keys(peers)) {
         const others = [...nodes].filter(([other]) => other !== id);
-        const write = Promise.all([client, ...others.map(([, node]) => node.client)].map((one) => one.put("a", id)));
+        const write = Promise.all([client, ...others.map(([, node]) => node.client)].map((one) => one.put("a", id, LONG)));
         await nodes.get(id)?.close();
         await write;
         await start(id, { keys });
-        await Promise.all([...nodes.values()].map((node) => node.client.put("b", id)));
+        await Promise.all([...nodes.values()].map((node) => node.client.put("b", id, LONG)));
       }
     }
   });

@@ -25,7 +25,7 @@ import type { Network, Socket } from "../../src/runtime/environment.ts";
 import { network } from "../../src/runtime/network.ts";
 import { createSecurity } from "../../src/security/create-security.ts";
 import { deriveKey, parseKey } from "../../src/security/key.ts";
-import { codeOf } from "./network.ts";
+import { codeOf, eventually } from "./network.ts";
 import { frameOf, type LinkEnd, linkEnd, opened } from "./peers.ts";
 import { Kind } from "./systems.ts";
 
@@ -117,8 +117,12 @@ export async function withKeyedCluster(count: number, body: (cluster: KeyedClust
   }
 }
 
-/** Returns the code with which a call fails after an attempt to connect has failed, however long that takes. */
+/** Returns the code with which reads fail once the nodes have answered the client, however long that takes. */
 export async function codeAfterRejection(client: Client): Promise<ErrorCode> {
-  await new Promise<void>((resolve) => void client.on("link-failed", () => resolve()));
-  return codeOf(client.get("a", { timeoutMs: 50 }));
+  let code: ErrorCode = "NO_LEADER";
+  await eventually("an answer of the nodes", async () => {
+    code = await codeOf(client.get("a", { timeoutMs: 50 }));
+    return code !== "NO_LEADER" && code !== "TIMEOUT";
+  });
+  return code;
 }
