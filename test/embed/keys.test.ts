@@ -241,7 +241,9 @@ async function rotate(stages: readonly (readonly string[])[]): Promise<void> {
     for (const keys of later) {
       for (const id of Object.keys(peers)) {
         const others = [...nodes].filter(([other]) => other !== id);
-        const write = Promise.all([client, ...others.map(([, node]) => node.client)].map((one) => one.put("a", id, LONG)));
+        const write = Promise.all(
+          [client, ...others.map(([, node]) => node.client)].map((one) => one.put("a", id, LONG)),
+        );
         await nodes.get(id)?.close();
         await write;
         await start(id, { keys });

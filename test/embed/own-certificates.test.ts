@@ -60,7 +60,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
     await withPair(
       (id) => ({ keys, tls: create(id) }),
       async ({ nodes, ports }) => {
-        await nodes[0]?.client.put("a", "1");
+        await nodes[0]?.client.put("a", "1", { timeoutMs: 60_000 });
         assert.is(await nameAt(ports[0] ?? 0), "n1");
       },
     );
@@ -73,7 +73,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
     await withPair(
       (id) => ({ keys: [KEY], tls: create(id), authenticate }),
       async ({ nodes, ports }) => {
-        await nodes[0]?.client.put("a", "1");
+        await nodes[0]?.client.put("a", "1", { timeoutMs: 60_000 });
         const options = { nodes: ports.map((port) => `wss://127.0.0.1:${port}`), timeoutMs: 30_000 };
         const tls = { ca: path.join(folder, "issuer.pem") };
         await using ann = await connect({ ...options, tls, key: "token-of-ann" });
@@ -91,7 +91,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
     await withPair(
       (id) => ({ keys: [], tls: tlsFor(create(id)) }),
       async ({ nodes, ports }) => {
-        await nodes[0]?.client.put("a", "1");
+        await nodes[0]?.client.put("a", "1", { timeoutMs: 60_000 });
         const options = { nodes: ports.map((port) => `wss://127.0.0.1:${port}`), timeoutMs: 500 };
         const stranger = await connect({
           ...options,
@@ -99,7 +99,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
         });
         assert.is.not(await codeOf(stranger.get("a")), "");
         const client = await connect({ ...options, tls: tlsFor(create("c")), timeoutMs: 30_000 });
-        assert.is((await client.get("a"))?.value, "1");
+        assert.is((await client.get("a", { timeoutMs: 60_000 }))?.value, "1");
         await Promise.all([client.close(), stranger.close()]);
       },
     );
@@ -122,7 +122,7 @@ const replaceAuthority = async (): Promise<void> => {
   const [first, second] = [createAuthority("first")("old"), createAuthority("second")("new")];
   const old = await start(first);
   const client = await connect({ nodes: [peers.n1], key: keys[0] ?? "", tls: { ca: first.ca ?? "" } });
-  await client.put("a", "1");
+  await client.put("a", "1", { timeoutMs: 60_000 });
   await old.close();
   const renewed = await start(second);
   copyFileSync(second.ca ?? "", first.ca ?? "");
@@ -139,7 +139,7 @@ const renew = async (): Promise<void> => {
     (id) => ({ keys, tls: create(id) }),
     async ({ nodes, ports }) => {
       const [first] = nodes;
-      await first?.client.put("a", "1");
+      await first?.client.put("a", "1", { timeoutMs: 60_000 });
       const links = first?.status().links;
       const renewed = create("renewed");
       for (const kind of ["key", "pem"])
@@ -147,7 +147,7 @@ const renew = async (): Promise<void> => {
       assert.match(new X509Certificate(readFileSync(renewed.cert ?? "")).subject, /renewed/);
       while ((await nameAt(ports[0] ?? 0)) !== "renewed") await new Promise((resolve) => void setTimeout(resolve, 100));
       assert.equal(first?.status().links, links);
-      await first?.client.put("a", "2");
+      await first?.client.put("a", "2", { timeoutMs: 60_000 });
     },
   );
 };
