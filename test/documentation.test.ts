@@ -11,7 +11,7 @@ import { COMMAND_NAMES } from "../src/cli/command-line.ts";
 import { freePorts } from "../src/processes/ports.ts";
 import { PROJECT, Running, scriptCommand, withCluster } from "./end-to-end/cluster.ts";
 import { closeTerminals, hasTerminal, onTerminal } from "./end-to-end/terminal.ts";
-import { MUTANTS } from "./simulation/mutants/mutants.ts";
+import { DETECTED_MUTANTS, MUTANTS } from "./simulation/mutants/mutants.ts";
 import { suite } from "./support/suite.ts";
 
 const test = suite("documentation");
@@ -48,8 +48,8 @@ test("every command in a document exists", () => {
 });
 
 test("the front page has the right number of mutants", () => {
-  const [, count] = /finds each of (\d+) deliberately/.exec(textOf("README.md")) ?? [];
-  assert.is(Number(count), MUTANTS.length);
+  const [, detected, all] = /finds (\d+) of (\d+)\s+deliberately/.exec(textOf("README.md")) ?? [];
+  assert.equal([Number(detected), Number(all)], [DETECTED_MUTANTS.length, MUTANTS.length]);
 });
 
 /** Two runs never print the same times, ports, sizes and leaders. */

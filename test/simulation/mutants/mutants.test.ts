@@ -6,7 +6,7 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { suite } from "../../support/suite.ts";
 import { applyEdits } from "./mutant.ts";
-import { MUTANTS } from "./mutants.ts";
+import { DETECTED_MUTANTS, MUTANTS } from "./mutants.ts";
 
 const test = suite("simulation: mutants");
 
@@ -53,7 +53,10 @@ else {
 const README = path.join(import.meta.dirname, "README.md");
 
 function describeMutants(): string {
-  const rows = MUTANTS.map(({ name, rule, profile }) => `| \`${name}\` | ${rule} | ${profile} |`);
+  const rows = DETECTED_MUTANTS.map(({ name, rule, profile }) => `| \`${name}\` | ${rule} | ${profile} |`);
+  const others = MUTANTS.filter((mutant) => !DETECTED_MUTANTS.includes(mutant)).map(
+    ({ name, rule, redundant, rare }) => `| \`${name}\` | ${rule} | ${redundant ?? rare} |`,
+  );
   return `# Mutants
 
 Each mutant is the real code with one rule broken. The simulator has to detect it, in the given profile of failures:
@@ -62,6 +65,14 @@ Each mutant is the real code with one rule broken. The simulator has to detect i
 | mutant | broken rule | profile |
 | --- | --- | --- |
 ${rows.join("\n")}
+
+## Mutants that the simulator does not detect
+
+Another rule makes up for the broken one, or the situation is too rare. They run only with \`--only\`.
+
+| mutant | broken rule | reason |
+| --- | --- | --- |
+${others.join("\n")}
 `;
 }
 

@@ -34,3 +34,6 @@ export const MUTANTS: readonly Mutant[] = [
   ...FEATURE_MUTANTS,
   ...ACTOR_MUTANTS,
 ];
+
+/** The mutants that the simulator has to detect. The others run only if they are named. */
+export const DETECTED_MUTANTS = MUTANTS.filter(({ redundant, rare }) => redundant === undefined && rare === undefined);

@@ -19,7 +19,7 @@ import { parseArgs } from "node:util";
 import { PROFILES, type Profile } from "../../../src/simulation/faults/profiles.ts";
 import type { Detection, Task } from "./detect.ts";
 import type { Mutant } from "./mutant.ts";
-import { MUTANTS } from "./mutants.ts";
+import { DETECTED_MUTANTS, MUTANTS } from "./mutants.ts";
 
 interface MutantResult {
   readonly mutant: Mutant;
@@ -90,9 +90,7 @@ function readSettings(args: readonly string[]): Settings {
   if (profile !== values.profile) throw new RangeError(`there is no profile ${values.profile}: ${PROFILES.join(", ")}`);
   const unknown = only?.find((name) => !MUTANTS.some((mutant) => mutant.name === name));
   if (unknown !== undefined) throw new RangeError(`there is no mutant ${unknown}`);
-  const selected = MUTANTS.filter(({ name, redundant, rare }) =>
-    only === undefined ? redundant === undefined && rare === undefined : only.includes(name),
-  );
+  const selected = only === undefined ? DETECTED_MUTANTS : MUTANTS.filter(({ name }) => only.includes(name));
   // `--part 1/2` and `--part 2/2` can run at the same time, one on each core.
   const [part = 1, parts = 1] = values.part.split("/").map(Number);
   return {
