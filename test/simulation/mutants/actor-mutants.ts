@@ -199,6 +199,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     rule: "After a process has crashed, other processes run its actors.",
     profile: "faulty",
     features: ["actors"],
+    faultKinds: ["client-crash"],
     caughtBy: ["resources-released", "calls-answered"],
     edits: [
       {
@@ -213,6 +214,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     rule: "If a method runs again, the calls that it makes take effect once.",
     profile: "adversarial",
     features: ["actors"],
+    faultKinds: ["client-crash", "client-pause"],
     caughtBy: ["actors-exact"],
     edits: [
       {
@@ -227,6 +229,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     rule: "The next owner of an actor makes its scheduled calls.",
     profile: "faulty",
     features: ["actors"],
+    faultKinds: ["client-crash", "client-pause"],
     caughtBy: ["resources-released"],
     edits: [
       {
