@@ -187,6 +187,12 @@ export class FaultInjector {
         return this.#breakProxy(id, prng);
       case "rollback":
         return this.#rollBack(prng.chance(0.5) ? cluster.endState.nodes : [id], prng);
+      case "empty-seed":
+      case "rolled-back-disk":
+      case "cloned-disk":
+        if (!this.#isStopped || !cluster.canLoseData(id)) return null;
+        cluster.wrongDisks.inject(kind, id, (delayMs, act) => this.#schedule(delayMs, act));
+        return id;
       case "slow-disks":
       case "long-round-trips":
       case "busy-program":
