@@ -36,8 +36,9 @@ test("a node stops if it cannot carry out a step of its core, which would then b
       const failingClock: ClientEnvironment["clock"] = {
         ...clock,
         setTimer: (delayMs, fire) => {
-          // The stall detector sets its timer outside of a step.
-          if (isBroken && delayMs !== cluster.timing.heartbeatMs) throw new Error("no timer is available");
+          const error = new Error("no timer is available");
+          // Other parts of the node set their timers outside of a step.
+          if (isBroken && error.stack?.includes("node/node.ts")) throw error;
           return clock.setTimer(delayMs, fire);
         },
       };
