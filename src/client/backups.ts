@@ -186,7 +186,8 @@ export class Backups {
 
   /** @throws the error if it ends the backup */
   #recordError(error: unknown, backup: BackupCall): void {
-    if (backup.signal.aborted || !(error instanceof ConclaveError) || hasCode(error, "FORBIDDEN")) throw error;
+    if (backup.signal.aborted || !(error instanceof ConclaveError)) throw error;
+    if (hasCode(error, "FORBIDDEN", "ANSWER_TOO_LARGE")) throw error; // Every other node would answer the same.
     if (!hasCode(error, "UNREACHABLE", "TIMEOUT", "NOT_LEADER", "UNKNOWN_ACTOR")) backup.rejection = error;
   }
 

@@ -122,9 +122,13 @@ export const createBackupWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     const { client, prng, sleep } = worker;
     const options = { disk: new MemoryDisk(), timeoutMs: TIMEOUT_MS };
     await options.disk.makeFolder(FOLDER);
-    const values = await record(worker, { type: "backup", values: [] }, async () =>
-      readContent(options.disk, (await saveBackup(client, PATH, options)).index),
-    );
+    const save = async () => readContent(options.disk, (await saveBackup(client, PATH, options)).index);
+    const values = await record(worker, { type: "backup", values: [] }, save).catch((error: unknown) => {
+      // Simulated nodes have smaller messages than a configuration allows, so a chunk of a snapshot may not fit.
+      if (hasCode(error, "ANSWER_TOO_LARGE")) return null;
+      throw error;
+    });
+    if (values === null) return;
     await sleep(prng.between(0, AGE_MS_MAX));
     await record(worker, { type: force ? "restore" : "restore if empty", values }, async () => {
       await restoreBackup(client, PATH, { ...options, force });
