@@ -3,7 +3,13 @@
 import * as assert from "uvu/assert";
 import { ConclaveError } from "../../src/errors.ts";
 import { pickSettings } from "../../src/simulation/cluster/settings.ts";
-import { Prng, type SimulationOptions, simulate, type Workload } from "../../src/simulation/index.ts";
+import {
+  Prng,
+  type SimulationOptions,
+  simulate,
+  type Workload,
+  type WorkloadContext,
+} from "../../src/simulation/index.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("simulation: liveness");
@@ -32,6 +38,14 @@ test("a call that only times out is a violation while a majority is reachable", 
   const { violation } = await simulate({ ...RUN, workload });
   assert.is(violation?.invariant, "calls-succeed");
   assert.match(violation?.detail ?? "", "has only failed");
+});
+
+test.slow("a run ends although every call is late", async () => {
+  const workload = (context: WorkloadContext): Workload =>
+    withProbe(() => new Promise<void>((resolve) => context.schedule(10_000, resolve)))();
+  const onProgress = async ({ virtualMs }: { readonly virtualMs: number }): Promise<void> =>
+    assert.ok(virtualMs < 60_000, "the run does not end");
+  assert.is((await simulate({ ...RUN, workload, onProgress })).violation, null);
 });
 
 test.slow("seeds with a slow timing last for virtual hours, and recover from their outages", async () => {

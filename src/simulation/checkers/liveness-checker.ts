@@ -128,7 +128,8 @@ export class LivenessChecker {
   /** Makes a call without a time limit, and repeats it until it succeeds. */
   #probe(client: SimulatedClient): void {
     const { context, workload } = this.#options;
-    if (workload.probe === undefined || this.#calls.has(client)) return;
+    // On slow disks one of several clients is always late, so with new calls the wait would never end.
+    if (workload.probe === undefined || this.#calls.has(client) || this.#isWaiting) return;
     const wait = this.#createWait();
     this.#calls.set(client, wait);
     const call = (): void => {
