@@ -11,7 +11,8 @@ export const help = (command: string): string =>
     command,
     [
       "[--seed N] [--seeds N] [--minutes M] [--events N] [--nodes N] [--profile NAME]",
-      "[--features LIST] [--fault-kinds LIST] [--faults LIST] [--shrink] [--trace] [--json] [--ui]",
+      "[--features LIST] [--fault-kinds LIST] [--faults LIST]",
+      "[--shrink] [--trace] [--json] [--ui]",
     ],
     `  --seed N        the first seed, random by default; without --seeds and --minutes the only one
   --seeds N       the number of seeds
