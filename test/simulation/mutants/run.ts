@@ -45,6 +45,9 @@ interface Settings {
 const SEEDS_FILE = path.join(import.meta.dirname, "seeds.json");
 const readSeeds = (): Record<string, number> => JSON.parse(readFileSync(SEEDS_FILE, "utf8"));
 
+/** Saves each process most of the time for loading the sources. */
+const COMPILE_CACHE = path.join(import.meta.dirname, "..", "..", "..", "node_modules", ".cache", "conclave");
+
 /** The distance between the first seeds of two searches. */
 const START_STEP = 1_000_000;
 /** The first seed for the real code, which no mutant uses. */
@@ -150,6 +153,7 @@ async function testRealCode(results: readonly MutantResult[], settings: Settings
 async function runTask(task: Task): Promise<Detection[]> {
   const child = spawn(process.execPath, [path.join(import.meta.dirname, "detect.ts"), JSON.stringify(task)], {
     stdio: ["ignore", "pipe", "inherit"],
+    env: { ...process.env, NODE_COMPILE_CACHE: COMPILE_CACHE },
   });
   const closed = once(child, "close");
   const detections: Detection[] = [];
