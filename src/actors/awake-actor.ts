@@ -251,7 +251,7 @@ export class AwakeActor {
     this.#calls++;
     this.#running = call;
     const context = this.#contextOf(
-      new Caller(call, deadlineMs, sent?.sinceMs ?? null),
+      new Caller(call, deadlineMs, sent?.sinceMs ?? null, () => this.#getSignal()),
       this.#state,
       this.#timers.filter((other) => other !== timer),
     );
@@ -302,11 +302,9 @@ export class AwakeActor {
       state,
       timers,
       methods: definition.methods,
-      getSignal: () => this.#getSignal(),
+      getSignal: caller.getSignal,
       createId: () => environment.random.id(),
-      // The next owner runs the method again, which continues its calls.
-      getActor: (other, otherId, options) =>
-        getActor(other, otherId, { signal: this.#getSignal(), ...options }, caller),
+      getActor: (other, otherId, options) => getActor(other, otherId, options, caller),
     });
   }
 
@@ -331,7 +329,7 @@ export class AwakeActor {
 
   /** Runs a method that can't change the state, beside others. */
   async #interleave(call: ActorCall): Promise<ActorAnswer> {
-    const caller = new Caller(call, this.#usedMs + call.timeoutMs, call.sinceMs);
+    const caller = new Caller(call, this.#usedMs + call.timeoutMs, call.sinceMs, () => this.#getSignal());
     this.#busy++;
     try {
       await this.#loading;

@@ -19,17 +19,20 @@ export class Caller {
   /** The generation for the calls of this method. Null for a scheduled method, whose calls are kept with its timer. */
   readonly sinceMs: number | null;
   readonly timer: CallingTimer | null;
+  /** Returns the signal that is aborted before the method can run elsewhere, where it continues its calls. */
+  readonly getSignal: () => AbortSignal;
   readonly #id: string;
   /** How often this method has made each call, by its content. */
   readonly #counts = new Map<string, number>();
 
-  constructor(call: ActorCall, deadlineMs: number, sinceMs: number | null) {
+  constructor(call: ActorCall, deadlineMs: number, sinceMs: number | null, getSignal: () => AbortSignal) {
     this.#id = idOf(call);
     this.chain = [...call.chain, this.#id];
     this.attempt = call.attempt;
     this.deadlineMs = deadlineMs;
     this.sinceMs = sinceMs;
     this.timer = call.timer;
+    this.getSignal = getSignal;
   }
 
   /** Returns the place of a call of this method: a lane of its own, because each run of the method needs the result. */

@@ -46,7 +46,8 @@ interface Method extends Pick<ActorCall, "name" | "version" | "method"> {
 
 interface OpenCall extends Omit<ActorCall, "attempt" | "sinceMs" | "token" | "timeoutMs"> {
   readonly id: string;
-  readonly signal: AbortSignal | undefined;
+  /** That of the options, and that of the method that makes the call. */
+  readonly signals: readonly AbortSignal[];
   readonly timeoutMs: number;
   readonly deadlineMs: number;
   attempt: number;
@@ -107,7 +108,8 @@ export class ActorCalls {
     const nowMs = environment.clock.nowMs();
     const timeoutMs = Math.min(requestedMs, Math.max(0, (caller?.deadlineMs ?? Number.POSITIVE_INFINITY) - nowMs));
     if (this.#isClosed) throw closedError();
-    if (signal?.aborted === true) throw abortedError(signal);
+    const signals = [signal, caller?.getSignal()].filter((one) => one !== undefined);
+    for (const one of signals) if (one.aborted) throw abortedError(one);
     if (!(timeoutMs >= 0 && timeoutMs <= TIMEOUT_MS_MAX)) {
       throw invalidArgument(
         `The timeout of a call to an actor must be from 0 to ${TIMEOUT_MS_MAX} ms, not ${timeoutMs}.`,
@@ -128,7 +130,7 @@ export class ActorCalls {
         number: place.number,
         sinceMs: caller?.sinceMs ?? null,
         timer: caller?.timer ?? null,
-        signal,
+        signals,
         name,
         version,
         method,
@@ -147,15 +149,13 @@ export class ActorCalls {
         reject: (error) => end() && reject(error),
       };
       const end = (): boolean => {
-        removeListener?.();
+        for (const removeListener of removeListeners) removeListener();
         return this.#open.get(id) === call && this.#open.delete(id);
       };
       this.#open.set(call.id, call);
-      const removeListener =
-        signal &&
-        onAbort(signal, () => {
-          call.reject(call.sent > 0 ? unknownOutcome(call, "it was aborted") : abortedError(signal));
-        });
+      const removeListeners = signals.map((one) =>
+        onAbort(one, () => call.reject(call.sent > 0 ? unknownOutcome(call, "it was aborted") : abortedError(one))),
+      );
       this.#send(call);
       this.#checkLater();
     });
@@ -185,7 +185,7 @@ export class ActorCalls {
       return;
     }
     // After a pause the event of a signal is late, and another process may have made this call minutes ago.
-    if (call.signal?.aborted === true) return;
+    if (call.signals.some(({ aborted }) => aborted)) return;
     const attempt = ++call.attempt;
     call.token = token;
     call.repeatMs = nowMs + REPEAT_MS * attempt;

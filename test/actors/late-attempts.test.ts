@@ -13,7 +13,7 @@ import { standardClock } from "../../src/runtime/clock.ts";
 import { testCluster } from "../../src/testing/index.ts";
 import { codeOf } from "../runtime/code-of.ts";
 import { virtualSuite } from "../support/suite.ts";
-import { sleep } from "../support/virtual-time.ts";
+import { sleep, virtualHost } from "../support/virtual-time.ts";
 
 const test = virtualSuite("actors: late attempts");
 
@@ -157,6 +157,35 @@ test(
     await sleep(2 * GENERATION_MS + 5_000);
     const sumOf = (id: string): Promise<number> => cluster.client.actor(counter, id).sum();
     assert.equal([runs, await sumOf("a"), await sumOf("c")], [2, 1, 1]);
+  },
+  LONG,
+);
+
+test(
+  "a scheduled method that has lost its actor makes no calls, also with a signal of its own",
+  async () => {
+    const { counter } = createCounter();
+    const resumed = Promise.withResolvers<void>();
+    let runs = 0;
+    const job = actor({
+      name: "job",
+      state: () => ({}),
+      methods: {
+        start: ({ schedule }) => void schedule(0, "run"),
+        async run(context) {
+          if (++runs === 1) await resumed.promise;
+          await context.actor(counter, "a", { signal: AbortSignal.timeout(5_000) }).add();
+        },
+      },
+    });
+    await using cluster = await testCluster({ nodes: 1, actors: [counter, job] });
+    await cluster.client.actor(job, "1").start();
+    await sleep(100);
+    virtualHost?.block(1_000);
+    await passGenerations(() => cluster.client.actor(counter, "b").add());
+    resumed.resolve();
+    await sleep(1_000);
+    assert.equal([runs, await cluster.client.actor(counter, "a").sum()], [2, 1]);
   },
   LONG,
 );
