@@ -99,6 +99,8 @@ export const actors = machine({
       const present = state.hosts.get(host);
       if (present === undefined) return false;
       setTimer(host, present, context);
+      // Saves are not enough: one that is rejected because there are too many calls changes nothing.
+      forgetOldCalls(state, context.elapsedMs);
       return true;
     },
 

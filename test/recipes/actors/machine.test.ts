@@ -261,4 +261,15 @@ test("a host that leaves keeps its slots until it has released them, whatever ot
   assert.equal(slotsOf(machine), []);
 });
 
+test("old calls are forgotten without a save, which may be rejected because there are too many", () => {
+  const machine = newMachine();
+  save(machine, [callOf()]);
+  for (let i = 0; i < 2; i++) {
+    machine.advance(GENERATION_MS);
+    join(machine, "a");
+    machine.command("renew", { host: "a" });
+  }
+  assert.is(statusOf(machine, callOf()), "forgotten");
+});
+
 test.run();
