@@ -47,6 +47,8 @@ export type CallStatus =
 export const GENERATION_MS = 120_000;
 /** The largest size of all saved calls. */
 const BYTES_MAX = 512 * 1024 * 1024;
+/** The part of that for scheduled methods. Their calls do not expire, so they have to leave room for others. */
+const TIMER_BYTES_MAX = BYTES_MAX / 2;
 /** The size that a call counts without its result. */
 const CALL_BYTES = 512;
 /** The longest lane, and the longest id of a timer, in UTF-16 units. */
@@ -106,6 +108,7 @@ export function saveCall(state: State, name: string, call: CallAttempt, result: 
   if (timer !== null && isScheduled(state, timer)) {
     const calls = timerCalls.get(timer.id) ?? new Map<string, SavedCall>();
     state.timerCallBytes += sizeOf(saved) - sizeOf(calls.get(key));
+    if (state.timerCallBytes > TIMER_BYTES_MAX) throw full("results for scheduled methods", { bytes: TIMER_BYTES_MAX });
     timerCalls.set(timer.id, calls.set(key, saved));
   } else {
     old.bytes -= sizeOf(old.calls.get(key));

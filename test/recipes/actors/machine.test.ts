@@ -1,9 +1,9 @@
 /** The state machine that places and stores virtual actors. */
 
 import * as assert from "uvu/assert";
-import { type CallAttempt, GENERATION_MS } from "../../../src/recipes/actors/calls.ts";
+import { type CallAttempt, GENERATION_MS, saveCall } from "../../../src/recipes/actors/calls.ts";
 import { actors, type SaveRequest, TIMERS_PAGE_MAX } from "../../../src/recipes/actors/machine.ts";
-import { decodeSlots, SLOTS, type SlotOwner, slotOf } from "../../../src/recipes/actors/state.ts";
+import { decodeSlots, newType, SLOTS, type SlotOwner, slotOf } from "../../../src/recipes/actors/state.ts";
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
 
@@ -270,6 +270,21 @@ test("old calls are forgotten without a save, which may be rejected because ther
     machine.command("renew", { host: "a" });
   }
   assert.is(statusOf(machine, callOf()), "forgotten");
+});
+
+test("the calls of scheduled methods leave room for others, such as the one that cancels them", () => {
+  const state = actors.state();
+  const type = newType();
+  const bytes = new Uint8Array(1024 * 1024);
+  const timers = [{ id: "t", atMs: 0, method: "run", args: bytes, failures: 0 }];
+  type.slots.get(slotOf("lobby"))?.actors.set("lobby", { version: 1, state: bytes, timers, revision: 1, saveId: 1 });
+  state.types.set("room", type);
+  const timer = { name, id: "t", failures: 0 };
+  const fill = (): void => {
+    for (let i = 0; i < 1_000; i++) saveCall(state, name, callOf({ lane: `${i}`, timer }), bytes);
+  };
+  assert.throws(fill, ({ code }: { code: string }) => code === "BUSY");
+  saveCall(state, name, callOf(), bytes);
 });
 
 test.run();
