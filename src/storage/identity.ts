@@ -198,9 +198,8 @@ export class IdentityFile {
           `${cluster}. Start ${node} with its own data directory.`,
       );
     }
-    if (stored.members.length > 0 && !(await hasWal(disk, folder))) {
-      throw missingFileError(`${folder}/wal-*.log`);
-    }
+    const hasMetMembers = stored.members.length > 0 || stored.observed.length > 0;
+    if (hasMetMembers && !(await hasWal(disk, folder))) throw missingFileError(`${folder}/wal-*.log`);
     const identity = new IdentityFile(disk, folder, stored);
     if (url !== null && url !== stored.url) await identity.#change({ url });
     return identity;

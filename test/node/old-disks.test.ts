@@ -156,4 +156,23 @@ test.virtual(
   }),
 );
 
+async function deleteLog(hosts: Hosts, host: string): Promise<void> {
+  await hosts.stop(host);
+  const disk = hosts.disks.get(host);
+  for (const path of disk?.paths() ?? []) if (path.endsWith(".log")) await disk?.remove(path);
+}
+
+test.virtual(
+  "neither the first node of a grown cluster nor one that has joined starts without its log",
+  withHosts(async (hosts) => {
+    await hosts.found(["a"]);
+    for (const id of ["b", "c"]) await hosts.add(id, "a");
+    await sleep(500);
+    for (const id of ["a", "c"]) {
+      await deleteLog(hosts, id);
+      assert.is(await codeOf(hosts.start(id)), "DATA_CORRUPT", id);
+    }
+  }),
+);
+
 test.run();
