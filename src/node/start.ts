@@ -218,6 +218,7 @@ async function openLog(
   };
   const wal = await Wal.open(disk, dataDir, walOptions, recovery).catch(undoFirstStart(identity));
   try {
+    await identity.markLogCreated();
     return await startActor({ ...options, joinExisting }, identity, store, wal, recovery, holder);
   } catch (error) {
     await wal.close();

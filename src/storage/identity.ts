@@ -52,6 +52,8 @@ const identitySchema = v.strictObject({
   admitted: v.boolean(),
   /** Whether this node was removed from the cluster. It must not start again with this data. */
   removed: v.boolean(),
+  /** Whether this node has created its log. Stored only if it starts a cluster alone: see `markLogCreated`. */
+  hasLog: v.boolean(),
   /** Why this node has stopped for good: it has proof that its data is wrong. */
   failure: v.nullable(v.strictObject({ code: v.picklist(FAILURE_CODES), message: v.string() })),
   /** Id and incarnation of the other members, as registered at the first contact. */
@@ -182,6 +184,7 @@ export class IdentityFile {
         url,
         admitted: false,
         removed: false,
+        hasLog: false,
         failure: null,
         members: [],
         observed: [],
@@ -198,8 +201,8 @@ export class IdentityFile {
           `${cluster}. Start ${node} with its own data directory.`,
       );
     }
-    const hasMetMembers = stored.members.length > 0 || stored.observed.length > 0;
-    if (hasMetMembers && !(await hasWal(disk, folder))) throw missingFileError(`${folder}/wal-*.log`);
+    const hadLog = stored.hasLog || stored.members.length > 0 || stored.observed.length > 0;
+    if (hadLog && !(await hasWal(disk, folder))) throw missingFileError(`${folder}/wal-*.log`);
     const identity = new IdentityFile(disk, folder, stored);
     if (url !== null && url !== stored.url) await identity.#change({ url });
     return identity;
@@ -208,6 +211,19 @@ export class IdentityFile {
   /** Deletes the identity if `open` has created it, and there is no log yet. */
   async removeIfNew(): Promise<void> {
     if (this.#isNew && !(await hasWal(this.#disk, this.#folder))) await this.#disk.remove(`${this.#folder}/${FILE}`);
+  }
+
+  /**
+   * A node that is alone has no records of other members, which would show that a missing log was lost. With a full
+   * disk, the next start tries again.
+   *
+   * @throws ConclaveError `DISK_FAILED`
+   */
+  async markLogCreated(): Promise<void> {
+    if (this.#stored.hasLog || this.#stored.initialMembers.length !== 1) return;
+    await this.#change({ hasLog: true }).catch((error: unknown) => {
+      if (!hasCode(error, "DISK_FULL")) throw error;
+    });
   }
 
   get files(): string[] {
@@ -293,6 +309,7 @@ export class IdentityFile {
       incarnation,
       initialMembers,
       admitted: true,
+      hasLog: false,
       members: [],
       observed: [],
       failure: null,

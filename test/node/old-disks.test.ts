@@ -175,4 +175,13 @@ test.virtual(
   }),
 );
 
+test.virtual(
+  "the only node of a cluster does not start without its log",
+  withHosts(async (hosts) => {
+    await hosts.found(["a"]);
+    await deleteLog(hosts, "a");
+    assert.is(await codeOf(hosts.start("a")), "DATA_CORRUPT");
+  }),
+);
+
 test.run();
