@@ -9,8 +9,9 @@ const test = suite("simulation: diverging replicas");
 
 test.slow("nodes detect and repair diverged replicas while other faults occur", async () => {
   const sums = { faults: 0, divergences: 0, repairs: 0, comparisons: 0 };
+  const faultKinds = ["double-apply", "kill", "crash", "partition"] as const;
   for (const seed of [1, 2, 3]) {
-    const { violation, coverage, faultCounts } = await simulate({ seed, profile: "diverging" });
+    const { violation, coverage, faultCounts } = await simulate({ seed, profile: "diverging", faultKinds });
     assert.is(violation, null, JSON.stringify(violation));
     sums.faults += faultCounts["double-apply"] ?? 0;
     sums.divergences += coverage.divergences;

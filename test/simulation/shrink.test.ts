@@ -144,7 +144,8 @@ const failsAfterRestarts: SimulationOptions["workload"] = (context) => {
 };
 
 test.slow("a simulated failure shrinks to fewer faults and events, and always to the same run", async () => {
-  let options: SimulationOptions = { seed: 0, nodes: NODES, events: 1_500, workload: failsAfterRestarts };
+  const faultKinds = ["kill", "clock-jump"] as const; // The failure does not need the second kind.
+  let options: SimulationOptions = { seed: 0, nodes: NODES, events: 1_500, faultKinds, workload: failsAfterRestarts };
   let failing: SimulationResult;
   do {
     options = { ...options, seed: options.seed + 1 };
