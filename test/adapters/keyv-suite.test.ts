@@ -11,7 +11,7 @@ import * as assert from "uvu/assert";
 import { type KeyvStore, keyvStore } from "../../src/adapters/keyv.ts";
 import { testCluster } from "../../src/testing/index.ts";
 import { createProject, npmInstall, removeAll, SKIP_REASON } from "../package/packed.ts";
-import { virtualSuite } from "../support/suite.ts";
+import { suite } from "../support/suite.ts";
 
 const SUITE = "@keyv/test-suite@2.1.2";
 /** Replaces the packages that the tests do not import by a small one that they do. */
@@ -59,7 +59,7 @@ function expect(actual: unknown) {
 
 type Tests = (runner: Runner, keyv: typeof Keyv, store: () => KeyvStore) => void;
 
-const test = virtualSuite("adapters: Keyv's own tests");
+const test = suite("adapters: Keyv's own tests");
 const TITLE = "the store passes the package @keyv/test-suite";
 if (SKIP_REASON !== null) test.skip(TITLE, SKIP_REASON);
 else {
