@@ -173,7 +173,7 @@ export function join(options: JoinOptions): Promise<ClusterNode> {
   return joinWithHooks(options, {});
 }
 
-/** Lets the simulator observe a node, and gives it settings that programs cannot choose. */
+/** @internal Lets the simulator observe a node, and gives it settings that programs cannot choose. */
 export interface JoinHooks extends Pick<NodeOptions, "onStart" | "recorder"> {
   /** Replaces all state machines. */
   readonly machine?: StateMachine;
@@ -181,6 +181,7 @@ export interface JoinHooks extends Pick<NodeOptions, "onStart" | "recorder"> {
   readonly limits?: Limits;
 }
 
+/** @internal */
 export async function joinWithHooks(options: JoinOptions, hooks: JoinHooks): Promise<ClusterNode> {
   checkJoinOptions(options);
   const { id, server, onEvent = warnOfFailures } = options;
