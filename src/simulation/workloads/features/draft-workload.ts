@@ -47,7 +47,9 @@ const SET_OPERATIONS = {
 const combineSets = ({ set }: State, key: number): unknown[] =>
   (Object.keys(SET_OPERATIONS) as (keyof typeof SET_OPERATIONS)[]).map((name) => {
     const other = [key, key + 1];
-    const result = name in Object(set) ? set[name](new Set(other)) : SET_OPERATIONS[name]([...set], other);
+    // Node 20 does not have these methods.
+    const method: ((other: Set<number>) => Set<number> | boolean) | undefined = Reflect.get(set, name);
+    const result = method?.call(set, new Set(other)) ?? SET_OPERATIONS[name]([...set], other);
     return typeof result === "boolean" ? result : [...result].sort();
   });
 
