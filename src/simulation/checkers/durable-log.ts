@@ -153,6 +153,11 @@ export class DurableLog {
     return lastIndex === index ? term : (this.#log.entries.get(lastIndex)?.term ?? 0);
   }
 
+  /** Whole segments have entries that a new leader has overwritten. They are deleted once the log has passed them again. */
+  get hasSegmentsPastEnd(): boolean {
+    return this.#disk.paths().some((path) => (this.#segmentBases.get(path)?.index ?? 0) > this.#log.lastIndex);
+  }
+
   /** The newest durable configuration, in the log or in the snapshot. */
   get configuration(): Configuration {
     const snapshot = this.#snapshots.newest;

@@ -45,11 +45,14 @@ export class ExpectedEndState {
   /** Returns a description of a node that uses too much disk space, or null. */
   findExcessiveDiskUse(): string | null {
     for (const id of this.nodes) {
-      const { logBytes, snapshotBytes } = measureFiles(this.#getHost(id).disk);
+      const { disk, durableLog } = this.#getHost(id);
+      const { logBytes, snapshotBytes } = measureFiles(disk);
       // The log may grow to twice the size of the snapshot before the next one is taken.
       const logBytesMax = Math.max(this.#logBytesMax, 2 * Math.max(0, ...snapshotBytes)) + LOG_BYTES_TOLERANCE;
       const count = snapshotBytes.length;
-      if (logBytes > logBytesMax) return `${id} keeps ${logBytes} bytes of log, more than ${logBytesMax}`;
+      if (logBytes > logBytesMax && !durableLog.hasSegmentsPastEnd) {
+        return `${id} keeps ${logBytes} bytes of log, more than ${logBytesMax}`;
+      }
       if (count > SNAPSHOTS_MAX) return `${id} keeps ${count} snapshots, more than ${SNAPSHOTS_MAX}`;
     }
     return null;
