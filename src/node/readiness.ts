@@ -65,10 +65,11 @@ export class Readiness {
 
   /** Called after every step. */
   run(): void {
+    const { nowMs, log, commitIndex, term } = this.#context.raft;
     const reached = this.#reachedIndex;
-    const wanted = this.#getWantedIndex();
+    // Before an entry of its term is committed, a leader may send a lower commit index than the last leader had.
+    const wanted = log.termAt(commitIndex) === term ? this.#getWantedIndex() : null;
     if (wanted !== null && this.#roundIndex !== null && reached < this.#roundIndex) return;
-    const { nowMs } = this.#context.raft;
     const isShort = this.#roundIndex !== null && nowMs - this.#roundStartMs < this.#lagMaxMs;
     this.#wasRoundShort = wanted !== null && (reached >= wanted || isShort);
     this.#roundIndex = wanted;

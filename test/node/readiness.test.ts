@@ -3,6 +3,7 @@
 import * as assert from "uvu/assert";
 import type { NodeEvent } from "../../src/index.ts";
 import { logIndex, term } from "../../src/raft/index.ts";
+import { appendEntries } from "../raft/messages.ts";
 import { eventually } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -174,6 +175,27 @@ test("a node is not ready while it needs the snapshot of the leader", () =>
     },
     { idle: true, timing: { heartbeatMs: 500, electionTimeoutMinMs: 30_000, electionTimeoutMaxMs: 40_000 } },
   ));
+
+test.virtual("a node is not ready with the commit index of a new leader, which may be outdated", () =>
+  withNodes(
+    3,
+    async (cluster) => {
+      const [n2, n3] = [new FakeMember(cluster, "n2"), new FakeMember(cluster, "n3")];
+      await cluster.start("n1");
+      await cluster.eventsOf("n1").when("the admission", ({ type }) => type === "admitted");
+      n2.send(appendEntries({ term: 9, prev: [0, 0], entries: [1], commit: 0 }));
+      await sleep(10);
+      n2.send(appendEntries({ term: 9, prev: [2, 1], entries: [9], commit: 1 }));
+      await sleep(10);
+      n2.send(appendEntries({ term: 9, prev: [1, 1], commit: 3 }));
+      await sleep(10);
+      const response = await fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/readyz`);
+      assert.is(await response.text(), "not ready: it is 2 entries behind\n");
+      await Promise.all([n2.system.close(), n3.system.close()]);
+    },
+    { idle: true, timing: { heartbeatMs: 500, electionTimeoutMinMs: 30_000, electionTimeoutMaxMs: 40_000 } },
+  ),
+);
 
 test("/livez and /readyz answer on the port of a node", () =>
   withNodes(1, async (cluster) => {
