@@ -22,8 +22,8 @@ import { createProgram } from "./programs.ts";
 const KEY = "backed-up";
 const FOLDER = "/backups";
 const PATH = `${FOLDER}/1`;
-/** Makes a backup large enough to be sent in several parts. */
-const PADDING = " ".repeat(2_000);
+/** A backup has to be sent in several parts, but the results in all sessions have to fit into one simulated message. */
+const PADDING = " ".repeat(500);
 const TIMEOUT_MS = 2_000;
 const AGE_MS_MAX = 500;
 const BACKUP_SHARE = 0.06;
