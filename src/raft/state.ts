@@ -23,7 +23,7 @@ export interface Progress {
   inFlightBytes: number;
   /** The next entries are being read from the disk. */
   isReadingDisk: boolean;
-  /** When the last response of this term arrived; at first, when this leader was elected or the follower was added. */
+  /** When the last response of this term arrived. At first, when the first heartbeat is due: entries wait for a flush. */
   lastContactMs: number;
   /** The last heartbeat round that the follower has responded to. */
   heartbeatRound: number;
@@ -263,7 +263,7 @@ export const createProgress = (raft: Raft, id: NodeId, nextIndex: LogIndex): Pro
   inFlight: [],
   inFlightBytes: 0,
   isReadingDisk: false,
-  lastContactMs: raft.nowMs,
+  lastContactMs: raft.nowMs + raft.config.heartbeatMs,
   heartbeatRound: 0,
   hasCaughtUp: false,
   pendingSnapshot: null,

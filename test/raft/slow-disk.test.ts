@@ -88,4 +88,16 @@ test("a candidate waits twice as long after each election that has timed out, up
   }
 });
 
+test("a new leader whose followers are still writing stays until its first heartbeat could be answered", () => {
+  const a = serverA();
+  startElection(a);
+  a.receive("b", requestVoteResponse({ term: 1 }));
+  a.clock.nowMs += DEFAULTS.electionTimeoutMinMs + 1; // Real timers are late.
+  a.tick();
+  assert.is(a.role, "leader");
+
+  pass(a, DEFAULTS.electionTimeoutMinMs);
+  assert.is(a.role, "follower");
+});
+
 test.run();
