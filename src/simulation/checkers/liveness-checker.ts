@@ -110,7 +110,10 @@ export class LivenessChecker {
       context.report("elections-end", `there was no leader ${this.#describe(election, majority)}`);
     }
     for (const [client, wait] of late) {
-      if (!this.#isOverdue(wait, majority !== null && this.#canCall(client, majority), CALL_LIMIT)) continue;
+      // If a step takes longer than commands may wait, the leader admits one at a time, and rejects the others as `BUSY`.
+      const steps = CALL_LIMIT.steps * Math.max(1, wait.stepMs / context.limits.proposalWaitMsMax);
+      const canCall = majority !== null && this.#canCall(client, majority);
+      if (!this.#isOverdue(wait, canCall, { ...CALL_LIMIT, steps })) continue;
       const outcome = wait.error === undefined ? "has not ended" : `has only failed (${String(wait.error)})`;
       context.report("calls-succeed", `a call of ${client.name} ${outcome} ${this.#describe(wait, majority)}`);
     }
