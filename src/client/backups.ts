@@ -67,6 +67,8 @@ interface BackupCall {
   deadlineMs: number;
   /** Why the last node rejected a request. */
   rejection: ConclaveError | null;
+  /** No part has arrived since the last snapshot was taken, so taking another one is no progress. */
+  awaitsPart: boolean;
 }
 
 type ChunksAnswer = Extract<NodeAnswer, { type: "chunks" }>;
@@ -89,6 +91,7 @@ export class Backups {
       stallMs: timeoutMs,
       deadlineMs: this.#nowMs + timeoutMs,
       rejection: null,
+      awaitsPart: false,
     };
     this.#open.add(controller);
     try {
@@ -132,7 +135,8 @@ export class Backups {
       const options = this.#askOptions(backup, Number.POSITIVE_INFINITY);
       const answer = await node.ask({ type: "take-snapshot" }, options);
       if (answer.type !== "snapshot") throw invalidResponse();
-      this.#madeProgress(backup);
+      if (!backup.awaitsPart) this.#madeProgress(backup);
+      backup.awaitsPart = true;
       return { node, url, ...answer };
     } catch (error) {
       this.#recordError(error, backup);
@@ -152,6 +156,7 @@ export class Backups {
       const bytes = offset === 0 ? concat(origin, part.bytes) : part.bytes;
       yield { bytes, offset: offset === 0 ? 0 : origin.byteLength + offset, total, index, url };
       this.#madeProgress(backup);
+      backup.awaitsPart = false;
       ({ source } = part);
       offset += part.bytes.byteLength;
     }
@@ -188,7 +193,7 @@ export class Backups {
   #recordError(error: unknown, backup: BackupCall): void {
     if (backup.signal.aborted || !(error instanceof ConclaveError)) throw error;
     if (hasCode(error, "FORBIDDEN", "ANSWER_TOO_LARGE")) throw error; // Every other node would answer the same.
-    if (!hasCode(error, "UNREACHABLE", "TIMEOUT", "NOT_LEADER", "UNKNOWN_ACTOR")) backup.rejection = error;
+    if (!hasCode(error, "UNREACHABLE", "TIMEOUT", "NOT_LEADER", "UNKNOWN_ACTOR", "COMPACTED")) backup.rejection = error;
   }
 
   #askOptions({ deadlineMs, signal }: BackupCall, timeoutMsMax: number) {

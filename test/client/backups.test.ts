@@ -146,6 +146,16 @@ test("a backup ends with TIMEOUT, and not with an internal code, while its node 
     assert.is(await codeOf(fileOf(reader.cluster.backup({ node: "n1", timeoutMs: 100 }))), "TIMEOUT");
   }));
 
+test("a backup ends with TIMEOUT if each new snapshot is lost before its first part", () =>
+  withFakes(async ({ client, n1 }) => {
+    const reader = await client({ nodes: [n1.url] });
+    serveSnapshot(n1);
+    const [serve] = n1.otherScript;
+    const reject = scripted("read-snapshot", (answer) => answer.fail(scriptedError("COMPACTED")));
+    n1.otherScript = [(message, answer) => reject(message, answer) || serve?.(message, answer) === true];
+    assert.is(await codeOf(fileOf(reader.cluster.backup({ timeoutMs: 5_000 }))), "TIMEOUT");
+  }));
+
 test("a backup fails, and does not start again forever, if a part is too large for the link", () =>
   withFakes(async ({ client, n1 }) => {
     const reader = await client({ nodes: [n1.url] });
