@@ -126,8 +126,8 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
     name: "pre-vote-ignores-leader",
     rule: "A server that hears from a leader rejects pre-votes, so a returning server cannot disrupt the leader (thesis, 9.6).",
     profile: "calm",
+    faultKinds: ["lost-heartbeats"],
     features: ["key-value"],
-    faultKinds: ["lost-heartbeats", "isolation"],
     caughtBy: ["stable-leader"],
     edits: [
       {

@@ -104,7 +104,8 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
   {
     name: "lost-instance-not-registered-again",
     rule: "An instance that the cluster has removed is registered again.",
-    profile: "adversarial",
+    profile: "calm",
+    faultKinds: ["client-pause", "slow-client"],
     features: ["registry"],
     caughtBy: ["resources-released", "registry-exact"],
     edits: [

@@ -35,8 +35,8 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     name: "watch-starts-with-stale-read",
     rule: "A watch for new changes starts after all changes that were acknowledged before it.",
     profile: "adversarial",
+    faultKinds: ["lost-heartbeats", "slow-disk", "slow-link", "client-crash"],
     features: ["key-value"],
-    faultKinds: ["lost-heartbeats", "slow-link", "client-crash", "isolation"],
     caughtBy: ["watch-exact"],
     edits: [
       {
