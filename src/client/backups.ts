@@ -67,7 +67,7 @@ interface BackupCall {
   deadlineMs: number;
   /** Why the last node rejected a request. */
   rejection: ConclaveError | null;
-  /** No part has arrived since the last snapshot was taken, so taking another one is no progress. */
+  /** No part has arrived since the last snapshot was taken, so another one does not count as progress. */
   awaitsPart: boolean;
 }
 
