@@ -119,12 +119,14 @@ interface MemberList {
 /** After a change of leader, members have this time to connect to the new one. */
 const REJOIN_MS = 5_000;
 
+type Requests = Pick<TopicRequests, "ask" | "restore" | "tell" | "connectingMs">;
+
 export class MemberLists {
   readonly #environment: ClientEnvironment;
-  readonly #requests: TopicRequests;
+  readonly #requests: Requests;
   readonly #lists = new Map<string, MemberList>();
 
-  constructor(environment: ClientEnvironment, requests: TopicRequests) {
+  constructor(environment: ClientEnvironment, requests: Requests) {
     this.#environment = environment;
     this.#requests = requests;
   }
@@ -216,9 +218,13 @@ export class MemberLists {
     const { topic } = list;
     const joins = [...participants].map(async (participant) => {
       const { own } = participant;
-      if (own !== null) await ask({ type: "join", topic, ...own });
-      // It may have left before this request was sent.
-      if (own !== null && !list.participants.has(participant)) this.#requests.tell("leave", topic, own.id);
+      if (own === null) return;
+      try {
+        await ask({ type: "join", topic, ...own });
+      } finally {
+        // It may have left before this request was sent. An aborted request may have been sent, too.
+        if (!list.participants.has(participant)) this.#requests.tell("leave", topic, own.id);
+      }
     });
     await Promise.all([...joins, ask({ type: "watch-members", topic })]);
     // The members were received before the answer, and are handled at the end of this turn.

@@ -1,11 +1,14 @@
 /** Presence, with whole clusters in memory, and with a process that is killed. */
 
 import * as assert from "uvu/assert";
+import { MemberLists } from "../../src/client/presence.ts";
 import type { Client, Presence, PresenceOptions } from "../../src/connect/index.ts";
+import { realEnvironment } from "../../src/index.ts";
 import { testCluster } from "../../src/testing/index.ts";
 import { keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
 import { codeOf, Events } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { startMember } from "./member-process.ts";
 
 const test = virtualSuite("client: presence");
@@ -74,6 +77,24 @@ test("after a change of leader, members do not appear to leave, except those tha
   assert.equal(watcher.changes.all, ["joined ann", "joined bob", "left bob"]);
   const late = await record(await cluster.connect());
   assert.equal(valuesOf(late.presence), ["ann"], "the next leader knows the others");
+});
+
+test("a member that leaves while it joins a new leader leaves again, even if the answer never arrives", async () => {
+  const told: string[] = [];
+  const lists = new MemberLists(realEnvironment, {
+    connectingMs: 0,
+    ask: async () => 0,
+    restore: (_request, signal) => new Promise((_, reject) => signal.addEventListener("abort", reject)),
+    tell: (type) => void told.push(type),
+  });
+  const presence = await lists.open("rooms/7", new Uint8Array(1), {});
+  const restoring = new AbortController();
+  lists.restore(restoring.signal);
+  await presence.close();
+  told.length = 0; // The request to join may still be sent after these.
+  restoring.abort();
+  await sleep(1);
+  assert.equal(told, ["leave"]);
 });
 
 test.real("a member whose process is killed disappears at once, and so do its subscriptions", () =>
