@@ -91,7 +91,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
         file: "node/verify-link.ts",
         find: "clusterId !== identity.clusterId) {",
         replace:
-          "clusterId !== identity.clusterId && identity.initialMembers.length + Number(identity.clusterId === null) > 0) {",
+          "clusterId !== identity.clusterId && (identity.clusterId === null || identity.initialMembers.length > 1)) {",
       },
     ],
   },
