@@ -4,6 +4,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import { inspect } from "node:util";
 import * as assert from "uvu/assert";
+import { hasCode } from "../../src/errors.ts";
 import { createKey } from "../../src/index.ts";
 import { parseKey } from "../../src/security/key.ts";
 import { KEY, keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
@@ -26,27 +27,32 @@ test("events, errors, reports, snapshots and files contain no key and no secret 
   withKeyedCluster(2, async ({ start, connect, system, ref, folder }) => {
     const seen: string[] = [];
     const see = (value: unknown): void => void seen.push(inspect(value, { depth: 10, showHidden: true }));
-    const [first] = await Promise.all(["n1", "n2"].map((id) => start(id, { onEvent: see })));
+    const nodes = await Promise.all(["n1", "n2"].map((id) => start(id, { onEvent: see })));
     const keys = (["read", "write", "admin"] as const).map((right) => keyFor({ right, subject: right }));
     const [reader = "", , admin = ""] = keys;
     const invalid = [createKey(), KEY.slice(0, -1), reader.slice(0, -5), keyFor({ right: "read", expiresMs: 1 })];
-    for (const key of [...keys, ...invalid]) {
-      await connect({ key, timeoutMs: 1_000 })
-        .then(async (client) => {
-          see(client);
-          see(await client.cluster.status());
-          await client.put("a", "1");
-        })
-        .catch(see);
-    }
-    await first?.client.put("a", "1");
-    const options = { timeoutMs: 5_000 };
+    const options = { timeoutMs: 60_000 };
+    await nodes[0]?.client.put("a", "1", options);
+    /** A rejected key is reported at the deadline of a call, if all nodes have answered by then. */
+    const tryKey = async (key: string, timeoutMs: number): Promise<void> => {
+      try {
+        const client = await connect({ key, timeoutMs });
+        see(client);
+        see(await client.cluster.status());
+        await client.put("a", "1");
+      } catch (error) {
+        see(error);
+        if (hasCode(error, "NO_LEADER", "TIMEOUT", "UNKNOWN_OUTCOME")) await tryKey(key, 2 * timeoutMs);
+      }
+    };
+    await Promise.all([...keys, ...invalid].map((key) => tryKey(key, 1_000)));
     const node = ref(system(admin), "n1");
     const snapshot = await node.ask({ type: "take-snapshot" }, options);
     const index = snapshot.type === "snapshot" ? snapshot.index : 0;
     const chunks = await node.ask({ type: "read-snapshot", index, offset: 0 }, options);
     assert.is(chunks.type, "chunks");
     if (chunks.type === "chunks") seen.push(Buffer.from(chunks.bytes).toString("latin1"));
+    await Promise.all(nodes.map((one) => one.close())); // Running nodes replace files.
     for (const entry of readdirSync(folder, { recursive: true, withFileTypes: true })) {
       if (entry.isFile()) seen.push(readFileSync(path.join(entry.parentPath, entry.name), "latin1"));
     }
