@@ -80,21 +80,21 @@ test("after a change of leader, members do not appear to leave, except those tha
 });
 
 test("a member that leaves while it joins a new leader leaves again, even if the answer never arrives", async () => {
-  const told: string[] = [];
+  const sent: string[] = [];
   const lists = new MemberLists(realEnvironment, {
     connectingMs: 0,
     ask: async () => 0,
     restore: (_request, signal) => new Promise((_, reject) => signal.addEventListener("abort", reject)),
-    tell: (type) => void told.push(type),
+    tell: (type) => void sent.push(type),
   });
   const presence = await lists.open("rooms/7", new Uint8Array(1), {});
   const restoring = new AbortController();
   lists.restore(restoring.signal);
   await presence.close();
-  told.length = 0; // The request to join may still be sent after these.
+  sent.length = 0; // The request to join may still be sent after these.
   restoring.abort();
   await sleep(1);
-  assert.equal(told, ["leave"]);
+  assert.equal(sent, ["leave"]);
 });
 
 test.real("a member whose process is killed disappears at once, and so do its subscriptions", () =>
