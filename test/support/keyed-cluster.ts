@@ -19,7 +19,6 @@ import {
   realEnvironment,
 } from "../../src/index.ts";
 import { DEFAULT_LINK_LIMITS, type Hello, Link } from "../../src/link/index.ts";
-import { freePorts } from "../../src/processes/ports.ts";
 import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../src/protocol/node.ts";
 import type { Network, Socket } from "../../src/runtime/environment.ts";
 import { network } from "../../src/runtime/network.ts";
@@ -28,6 +27,7 @@ import { deriveKey, parseKey } from "../../src/security/key.ts";
 import { codeOf, eventually } from "./network.ts";
 import { frameOf, type LinkEnd, linkEnd, opened } from "./peers.ts";
 import { Kind } from "./systems.ts";
+import { choosePorts } from "./virtual-time.ts";
 
 export const KEY = createKey();
 export const keyFor = (grant: Grant): string => deriveKey(parseKey(KEY), grant);
@@ -81,7 +81,7 @@ export async function openLink(url: string, key: string, hello: Partial<Hello> =
 /** Runs a test with a cluster whose nodes the test starts. */
 export async function withKeyedCluster(count: number, body: (cluster: KeyedCluster) => Promise<void>): Promise<void> {
   const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-keys-"));
-  const ports = await freePorts(count);
+  const ports = await choosePorts(count);
   const peers = Object.fromEntries(ports.map((port, i) => [`n${i + 1}`, `ws://127.0.0.1:${port}`]));
   const nodes = new Map<string, ClusterNode>();
   const others: { close(): Promise<void> }[] = [];
