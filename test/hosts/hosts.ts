@@ -54,7 +54,7 @@ export function hostSuite(title: string): Suite {
     return Object.assign(test, { slow: (name: string) => test.skip(name, reason) });
   }
   const run = (): void => {
-    const [runtime, args] = command(process.argv[1] ?? "");
+    const [runtime, args] = command(process.env["CONCLAVE_TEST_FILE"] ?? process.argv[1] ?? "");
     process.exitCode = runInNamespaces([runtime, ...args], "inherit").status ?? 1;
   };
   return Object.assign(test, { run });

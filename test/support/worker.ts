@@ -34,6 +34,7 @@ async function runNextFile(): Promise<void> {
   const file = await readPath();
   if (file === "") return;
   queue[0] = [null];
+  process.env["CONCLAVE_TEST_FILE"] = file; // For a file that starts itself again.
   await import(pathToFileURL(file).href);
   module.flushCompileCache?.(); // For child processes. Otherwise Node writes the cache only when it exits.
   await exec();
