@@ -61,21 +61,23 @@ export async function requestGrant<T>(
   const request = create(environment.random.id());
   const closing = new AbortController();
   let mayBeQueued = false;
-  let removeWait = (): void => {};
+  const removeWait = handles.addWait(closing);
   try {
     for (;;) {
       if (isAborted(signal)) throw abortedError(signal);
+      closing.signal.throwIfAborted();
       const requestedMs = environment.clock.nowMs();
       try {
         const { granted, revision } = await request.submit(signal === undefined ? {} : { signal });
         if (granted === null && !wait) return null;
         mayBeQueued = true;
-        if (granted === null) removeWait = handles.addWait(closing);
+        closing.signal.throwIfAborted();
         const grant =
           granted !== null
             ? { granted, requestedMs }
             : await waitInQueue(options, request, revision + 1, requestedMs, closing.signal);
         const renewed = grant === null ? null : await renewIfOld(options, request, grant);
+        closing.signal.throwIfAborted();
         if (renewed !== null) return renewed;
         // The request has expired: sends it again.
       } catch (error) {
@@ -85,16 +87,12 @@ export async function requestGrant<T>(
         if (!hasCode(error, "BUSY")) await waitForRetry(environment);
         else {
           // The queue may be full. Each request is written to the log, so thousands of clients must not repeat theirs at once.
-          removeWait();
-          removeWait = handles.addWait(closing);
           const delayMs = BUSY_RETRY_MS * (0.5 + environment.random.next());
           const ended = new AbortController();
           await sleep(environment, delayMs, linkAbort(ended, closing.signal, signal)).catch(() => {});
           ended.abort();
-          closing.signal.throwIfAborted();
         }
       }
-      removeWait();
     }
   } catch (error) {
     if (mayBeQueued) handles.addRelease(releaseBeforeExpiry(environment, ttlMs, request.cancel));

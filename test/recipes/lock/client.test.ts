@@ -5,6 +5,7 @@ import type { Client, Lock } from "../../../src/index.ts";
 import { locks } from "../../../src/recipes/lock/machine.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
 import { isolate, nextOf, whenAborted, withClients } from "../clients.ts";
 
 const test = virtualSuite("lock: client");
@@ -77,6 +78,23 @@ test("a lock is held across changes of the leader", () =>
     }
     assert.ok(lock.isHeld);
     assert.is(await b.tryLock("door"), null);
+  }));
+
+test("a client that is closed before the answer to its request has arrived does not get the lock", () =>
+  withClients(async ([other], cluster) => {
+    for (let turns = 0; turns < 8; turns++) {
+      const held = await other.lock("door");
+      const client = await cluster.connect();
+      await (await client.lock("first")).release(); // The first call takes more turns.
+      const ended = Promise.allSettled([client.lock("door"), client.lock("gate"), client.tryLock("window")]);
+      for (let turn = 0; turn < turns; turn++) await sleep(0);
+      await client.close();
+      await Promise.all([ended, held.release()]);
+      for (const name of ["door", "gate", "window"]) {
+        await using lock = await other.tryLock(name);
+        assert.ok(lock, `${name} is held after ${turns} turns`);
+      }
+    }
   }));
 
 test("a client that is closed while it waits leaves the queue of the lock", () =>
