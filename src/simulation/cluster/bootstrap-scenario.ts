@@ -172,8 +172,9 @@ export class BootstrapScenario {
       (error: unknown) => {
         if (!process.isAlive) return;
         this.#cluster.kill(id);
+        const hasConflict = hasCode(error, "WRONG_CLUSTER") && this.isInOtherCluster(id);
         if (hasCode(error, "DISK_FULL", "DISK_FAILED")) retry();
-        else if (!hasCode(error, "INVALID_ARGUMENT")) {
+        else if (!hasConflict && !hasCode(error, "INVALID_ARGUMENT")) {
           this.#context.report("no-unexpected-error", `${id} was not bootstrapped: ${String(error)}`);
         }
       },
