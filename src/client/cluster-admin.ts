@@ -206,7 +206,7 @@ export class ClusterAdmin {
 
   /**
    * Revokes a key that was derived from the key of the cluster: its connections are closed, and it can't be used again. Logs
-   * and `conclave key` show the ids of keys.
+   * and `conclave key` show the ids of keys. If the call fails, some nodes may reject the key already: repeat it.
    *
    * @example
    * ```ts

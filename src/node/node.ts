@@ -31,7 +31,7 @@ import { getMetrics, type Measured } from "./metrics.ts";
 import { createParts, type NodeParts } from "./parts.ts";
 import { Peers } from "./peers.ts";
 import { getRecording, httpUrlOf } from "./recording.ts";
-import { toEntry } from "./recovery.ts";
+import { addRevokedKey, toEntry } from "./recovery.ts";
 import { VERSION } from "./version.ts";
 
 export class NodeActor {
@@ -42,6 +42,8 @@ export class NodeActor {
   readonly #maintenance: Maintenance;
   readonly #onFatal: (error: ConclaveError) => void;
   readonly #tickAlarm: Alarm;
+  /** The keys that new entries of the log revoke, see `#rejectRevokedKeys`. */
+  readonly #revokedKeys = new Set<string>();
   /** The inputs for the next step. */
   #inputs: RaftInput[] = [];
   /** A turn was requested, or is collecting inputs. Then no other one has to be requested. */
@@ -223,6 +225,7 @@ export class NodeActor {
     const { outbox, proposals, reads, membershipChanges, transfers, applier, snapshots, announcer } = this.#parts;
     // The write has to start first, because the core already counts it as started.
     if (effects.persist !== null) this.#persist(effects.persist);
+    this.#rejectRevokedKeys();
     for (const event of effects.events) onEvent(event);
 
     proposals.handleOutcomes(effects.proposals);
@@ -273,6 +276,7 @@ export class NodeActor {
     const { admission, outbox } = this.#parts;
     const startMs = clock.nowMs();
     admission.addWrite(seq, entries);
+    for (const entry of entries) addRevokedKey(this.#revokedKeys, entry);
     wal.append({ reset, entries, state: hardState }).then(
       () => {
         if (this.#stopped) return;
@@ -283,6 +287,16 @@ export class NodeActor {
       },
       (error) => this.#fail(error),
     );
+  }
+
+  /**
+   * A follower rejects a key as soon as its log has the revocation: it may be elected, and accept commands, before it applies
+   * that entry. The leader waits until it has applied it, so that a client that revokes its own key gets the answer.
+   */
+  #rejectRevokedKeys(): void {
+    if (this.#revokedKeys.size === 0 || this.isLeader) return;
+    this.#context.rejectKeys(this.#revokedKeys);
+    this.#revokedKeys.clear();
   }
 
   /** Applies committed entries. A follower that writes does so in the next turn, because the cluster waits for its disk. */

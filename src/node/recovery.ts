@@ -1,5 +1,6 @@
 /** Builds the state of the core from the files of a node, and converts stored entries and snapshots to those of the core. */
 
+import { revokedKeyOf } from "../protocol/entry.ts";
 import {
   type ConfigurationEntry,
   createConfiguration,
@@ -23,6 +24,12 @@ import type { IdentityFile, LogHandler, SnapshotInfo, SnapshotStore, StoredEntry
 export function toEntry({ index, term: entryTerm, kind, payload }: StoredEntry): Entry {
   if (!isEntryKind(kind)) throw new RangeError(`unknown entry kind ${kind}`);
   return { index: logIndex(index), term: term(entryTerm), kind, payload };
+}
+
+/** Adds the id of the key that the entry revokes, if it does. */
+export function addRevokedKey(ids: Set<string>, { kind, payload }: Entry): void {
+  const id = kind === EntryKind.command ? revokedKeyOf(payload) : null;
+  if (id !== null) ids.add(id);
 }
 
 /** @throws RangeError if the configuration cannot be decoded */
@@ -49,6 +56,8 @@ const toPosition = (index: number, positionTerm: number): Position => ({
  * written a received snapshot, and before it reset the log. Then the entries of the log are dropped.
  */
 export class Recovery implements LogHandler {
+  /** The keys that entries after the snapshot revoke, committed or not. */
+  readonly revokedKeys = new Set<string>();
   readonly #snapshot: Snapshot;
   readonly #log: Log;
   readonly #cacheBytesMax: number;
@@ -88,6 +97,7 @@ export class Recovery implements LogHandler {
     while ((this.#configurations.at(-1)?.index ?? 0) >= entry.index) this.#configurations.pop();
     this.#log.append(entry);
     this.#log.evict(this.#log.lastIndex, this.#cacheBytesMax);
+    addRevokedKey(this.revokedKeys, entry);
     if (entry.kind === EntryKind.configuration) {
       this.#configurations.push({ index: entry.index, configuration: decodeConfiguration(entry.payload) });
     }

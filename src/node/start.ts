@@ -349,7 +349,7 @@ async function startActor(
     recorder,
     rejectKeys: (ids: ReadonlySet<string>) => system.rejectKeys(ids),
   };
-  system.rejectKeys(replica.revokedKeys);
+  system.rejectKeys(new Set([...replica.revokedKeys, ...recovery.revokedKeys]));
   system.spawn(NODE_ACTOR, nodeProtocol, (context) => {
     holder.node = new NodeActor(context, resources, onFatal);
     return holder.node.behaviour;

@@ -125,6 +125,12 @@ const EMPTY_TYPES: ReadonlyMap<number, "compare" | "record-time"> = new Map([
   [PayloadKind.recordTime, "record-time"],
 ]);
 
+/** Returns the id of the key that a payload revokes; null for all other payloads, which are not decoded. */
+export function revokedKeyOf(bytes: Uint8Array): string | null {
+  const payload = bytes[0] === PayloadKind.revokeKey ? decodePayload(bytes) : null;
+  return payload?.type === "revoke-key" ? payload.id : null;
+}
+
 /** @throws RangeError if the bytes are not a valid payload */
 export function decodePayload(bytes: Uint8Array): Payload {
   const reader = new ByteReader(bytes);
