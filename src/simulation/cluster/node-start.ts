@@ -208,7 +208,8 @@ export class NodeStarter {
     }
     if (event.type === "leader-elected" || event.type === "election-started") this.#options.onMoment(event.type, id);
     // If the node has stopped for the error, `onFailed` decides whether it was expected.
-    if (event.type === "handler-failed" && (host.node?.status().failure ?? null) === null) {
+    // An old program may meet a machine that it lacks before `join` has returned.
+    if (event.type === "handler-failed" && !(host.node === null ? host.runsOldVersion : host.node.status().failure)) {
       report("no-unexpected-error", `an actor of ${id} failed: ${event.error}`);
     }
     if (event.type === "activation-failed") report("no-unexpected-error", `${id} can't activate: ${event.reason}`);
