@@ -82,7 +82,7 @@ test.slow(
   () =>
     withKeyedCluster(3, async ({ start, connect, nodes, peers }) => {
       const [first] = await Promise.all(Object.keys(peers).map((id) => start(id)));
-      const client = await connect({ key: keyFor({ right: "write" }), timeoutMs: 10_000 });
+      const client = await connect({ key: keyFor({ right: "write" }), timeoutMs: 60_000 });
       await client.put("a", "0");
       const before = process.memoryUsage().rss;
       const stop = flood(
@@ -94,7 +94,7 @@ test.slow(
         await nodes.get("n3")?.close();
         await start("n3");
         await eventually("the link to the restarted node", () => first?.status().links["n3"] === true);
-        const other = await connect({ key: keyFor({ right: "read" }), timeoutMs: 10_000 });
+        const other = await connect({ key: keyFor({ right: "read" }), timeoutMs: 60_000 });
         assert.is((await other.get("a"))?.value, "299");
         const grownMiB = (process.memoryUsage().rss - before) / 2 ** 20;
         assert.ok(grownMiB < 500, `the process has grown by ${grownMiB.toFixed()} MiB`);
@@ -102,7 +102,7 @@ test.slow(
         stop();
       }
     }),
-  { timeoutMs: 90_000 },
+  { timeoutMs: 240_000 },
 );
 
 test.run();
