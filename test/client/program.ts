@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { codeOf } from "../support/network.ts";
+import { skipStalls } from "../support/steady-clock.ts";
 import { type Fakes, silent, withFakes } from "./fakes.ts";
 
 const PROGRAMS: Readonly<Record<string, (fakes: Fakes) => Promise<unknown>>> = {
@@ -61,7 +62,8 @@ const PROGRAMS: Readonly<Record<string, (fakes: Fakes) => Promise<unknown>>> = {
   },
 };
 
+const countStalls = skipStalls();
 await withFakes(async (fakes) => {
   const result = await PROGRAMS[process.argv.at(-1) ?? ""]?.(fakes);
   console.log(`result: ${JSON.stringify(result)}`);
-});
+}).finally(countStalls);

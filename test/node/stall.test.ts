@@ -5,11 +5,14 @@ import * as path from "node:path";
 import { createInterface } from "node:readline";
 import * as assert from "uvu/assert";
 import { Events } from "../support/network.ts";
+import { block } from "../support/steady-clock.ts";
 import { suite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { CLUSTER, type InProcessCluster, withNodes } from "./in-process.ts";
 
+const TIMING = { electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 1_800 };
 /** Longer than any election timeout. */
-const STALL_MS = 1_500;
+const STALL_MS = 2_000;
 
 /** Starts n1 in this process, and its leader in another one, which sends messages of `bytes` bytes. */
 const withRemoteLeader = (
@@ -34,13 +37,8 @@ const withRemoteLeader = (
         child.kill("SIGKILL");
       }
     },
-    { idle: true },
+    { idle: true, timing: TIMING },
   );
-
-function block(ms: number): void {
-  const untilMs = performance.now() + ms;
-  while (performance.now() < untilMs);
-}
 
 const test = suite("node: stall");
 
@@ -55,12 +53,15 @@ for (const [what, bytes] of [
       for (let round = 1; round <= 3; round++) {
         const [before, answered] = [all.length, answers.all.length];
         block(STALL_MS);
-        await answers.first(answered + 3); // The leader has received responses again.
+        const responses = answers.first(answered + 3); // The leader has received responses again.
+        // A later election is correct: on a busy host, the process of the leader may stall as well.
+        await Promise.race([responses, sleep(TIMING.electionTimeoutMinMs - 100)]);
         const elections = all
           .slice(before)
           .filter(({ type }) => type === "pre-vote-started" || type === "election-started");
         assert.equal(elections, [], `round ${round}`);
         assert.is(cluster.node("n1").status().leader, "n2");
+        await responses;
       }
     }),
   );

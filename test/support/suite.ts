@@ -1,10 +1,12 @@
 /** Test suites on top of uvu: a test that hangs fails after a time limit, and slow tests can be left out. */
 
 import { type Context, suite as uvuSuite } from "uvu";
+import { skipStalls } from "./steady-clock.ts";
 import { inVirtualTime, type VirtualHost } from "./virtual-time.ts";
 
 /** Only ends tests that hang, so it allows for a very busy host. */
 const TEST_TIMEOUT_MS = 120_000;
+const SLOW_TIMEOUT_MS = 240_000;
 const VIRTUAL_TIMEOUT_MS = 300_000;
 
 /** True with `npm test`, which skips slow tests. A test file that is run directly runs all of its tests. */
@@ -30,9 +32,9 @@ export type Suite = AddTest & SuiteMethods;
 interface SuiteMethods {
   /** Adds a test in virtual time: see virtual-time.ts. With `slow`, `npm test` skips it. */
   virtual: AddVirtualTest & { slow: AddVirtualTest };
-  /** Adds a test in real time, with real sockets and files. */
+  /** Adds a test in real time, with real sockets and files. Its clock skips stalls: see steady-clock.ts. */
   real: AddTest;
-  /** Adds a test in real time that `npm test` skips, because faster tests cover the same. */
+  /** Adds a test in real time that `npm test` skips, because faster tests cover the same. Its clock counts stalls. */
   slow: AddTest;
   /** Adds a test that cannot run here, and prints the reason. */
   skip(name: string, reason: string): void;
@@ -75,13 +77,22 @@ export function suite(title: string): Suite {
   const leaveOut = (name: string): void => tests.skip(name);
   const addVirtual: AddVirtualTest = (name, body, { timeoutMs = 0 } = {}) =>
     add(name, () => inVirtualTime(body, Math.max(timeoutMs, VIRTUAL_TIMEOUT_MS)));
-  const real: AddTest = IS_SLOW_RUN ? leaveOut : add;
+  const addSlow: AddTest = (name, body, { timeoutMs = 0 } = {}) =>
+    add(name, body, { timeoutMs: Math.max(timeoutMs, SLOW_TIMEOUT_MS) });
+  const addSteady: AddTest = (name, body, options) => {
+    const run = (): void | Promise<void> => {
+      afterTest(skipStalls());
+      return body();
+    };
+    add(name, run, options);
+  };
+  const real: AddTest = IS_SLOW_RUN ? leaveOut : addSteady;
   return Object.assign<AddTest, SuiteMethods>((...test) => real(...test), {
     virtual: Object.assign((IS_SLOW_RUN ? leaveOut : addVirtual).bind(null), {
       slow: IS_QUICK_RUN ? leaveOut : addVirtual,
     }),
     real,
-    slow: IS_QUICK_RUN ? leaveOut : add,
+    slow: IS_QUICK_RUN ? leaveOut : addSlow,
     skip: (name: string, reason: string): void => {
       console.log(`skipped: ${title}: ${name} (${reason})`);
       tests.skip(name);
