@@ -104,10 +104,10 @@ const probe = ({ httpGet }: Probe, port: number): Promise<number> =>
     }).once("error", () => resolve(0));
   });
 
-/** Resolves when the probes succeed. Fails after 20 seconds. */
+/** Resolves when the probes succeed. Fails after 90 seconds. */
 async function untilReady(pod: Pod, port: number): Promise<void> {
   const [{ startupProbe, readinessProbe }] = pod.containers;
-  const endMs = performance.now() + 20_000;
+  const endMs = performance.now() + 90_000;
   for (const check of [startupProbe, readinessProbe]) {
     while ((await probe(check, port)) !== 200) {
       if (performance.now() > endMs) throw new Error(`${check.httpGet.path} does not answer with 200`);

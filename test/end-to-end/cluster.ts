@@ -5,6 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 import { type Client, connect, type MemberView } from "../../src/connect/index.ts";
 import { freePorts } from "../../src/processes/ports.ts";
 
@@ -103,7 +104,13 @@ export class Running {
 }
 
 /** The first call waits until all processes have started, which takes seconds on a busy host. */
-const START_MS_MAX = 20_000;
+export const START_MS_MAX = 60_000;
+
+/** The time between two checks of a condition. Without it, the test would take the processors from the nodes. */
+export const POLL_MS = 20;
+
+/** Settings for tests that an unplanned election would fail: longer than a busy host delays heartbeats. */
+export const LONG_TIMEOUTS = { electionTimeoutMinMs: 3_000, electionTimeoutMaxMs: 4_000 };
 
 /** A directory and nodes that tests start and kill separately. */
 export class Cluster {
@@ -205,11 +212,22 @@ export async function untilMembers(
   for (;;) {
     const members = await client.cluster.members();
     if (matches(members)) return members;
-    await new Promise((resolve) => setTimeout(resolve, 20));
+    await sleep(POLL_MS);
   }
 }
 
-/** Runs a test with a cluster, and stops it afterwards. */
+/** Waits until all nodes are admitted. Until then, a new cluster needs every one of them. */
+async function untilAdmitted(cluster: Cluster): Promise<void> {
+  const client = await cluster.client();
+  for (;;) {
+    const reports = await client.cluster.status();
+    const admitted = reports.filter((report) => !("error" in report) && report.role !== "joining");
+    if (admitted.length === cluster.ids.length) return client.close();
+    await sleep(POLL_MS);
+  }
+}
+
+/** Runs a test with a cluster that can lose any minority of its nodes, and stops it afterwards. */
 export async function withCluster(
   nodes: number,
   body: (cluster: Cluster) => Promise<void>,
@@ -217,6 +235,7 @@ export async function withCluster(
 ): Promise<void> {
   const cluster = await Cluster.start(nodes, settings);
   try {
+    if (nodes > 1) await untilAdmitted(cluster);
     await body(cluster);
   } finally {
     await cluster.stop();

@@ -5,10 +5,11 @@ import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 import { type Client, type ConnectOptions, connect } from "../../src/connect/index.ts";
 import { freePorts } from "../../src/processes/ports.ts";
 import type { NodeStatus } from "../../src/protocol/node.ts";
-import { command, type LogLine, Running } from "./cluster.ts";
+import { command, type LogLine, POLL_MS, Running, START_MS_MAX } from "./cluster.ts";
 import type { MemberSettings } from "./programs/member.ts";
 
 /** A process that runs one of the programs in `programs/`. */
@@ -86,12 +87,16 @@ export class EmbeddedCluster {
     return program;
   }
 
-  startMembers(version: MemberSettings["version"]): Promise<Program[]> {
-    return Promise.all([...this.urls.keys()].map((id) => this.startMember(id, version)));
+  /** Resolves when all nodes are admitted. Until then, a new cluster needs every one of them. */
+  async startMembers(version: MemberSettings["version"]): Promise<Program[]> {
+    const members = await Promise.all([...this.urls.keys()].map((id) => this.startMember(id, version)));
+    for (const member of members)
+      while ((await member.call<NodeStatus>("status")).role === "joining") await sleep(POLL_MS);
+    return members;
   }
 
   async client(options: Partial<ConnectOptions> = {}): Promise<Client> {
-    const client = await connect({ nodes: [...this.urls.values()], ...options });
+    const client = await connect({ nodes: [...this.urls.values()], timeoutMs: START_MS_MAX, ...options });
     this.#clients.push(client);
     return client;
   }
@@ -142,6 +147,6 @@ export async function withEmbeddedCluster(
 export async function entriesOf<T>(members: readonly Program[]): Promise<T[][]> {
   const status = (member: Program): Promise<NodeStatus> => member.call("status");
   const endIndex = Math.max(...(await Promise.all(members.map(status))).map(({ lastIndex }) => lastIndex));
-  for (const member of members) while ((await status(member)).appliedIndex < endIndex);
+  for (const member of members) while ((await status(member)).appliedIndex < endIndex) await sleep(POLL_MS);
   return Promise.all(members.map((member) => member.call<T[]>("entries")));
 }

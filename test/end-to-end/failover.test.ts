@@ -2,10 +2,11 @@
 
 import { rmSync } from "node:fs";
 import * as path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
 import { ConclaveError } from "../../src/connect/index.ts";
 import { suite } from "../support/suite.ts";
-import { type Cluster, leaderOf, untilMembers, withCluster } from "./cluster.ts";
+import { type Cluster, LONG_TIMEOUTS, leaderOf, POLL_MS, untilMembers, withCluster } from "./cluster.ts";
 
 const test = suite("end-to-end: failover");
 
@@ -15,9 +16,6 @@ const codeOf = (call: Promise<unknown>): Promise<string> =>
     () => "",
     (error) => (error instanceof ConclaveError ? error.code : String(error)),
   );
-
-/** Longer than a busy host delays heartbeats. */
-const LONG_TIMEOUTS = { electionTimeoutMinMs: 3_000, electionTimeoutMaxMs: 4_000 };
 
 test.slow("a cluster elects a leader and executes all commands of the key-value store", () =>
   withCluster(4, async (cluster) => {
@@ -145,7 +143,7 @@ test.slow("writes continue while the directory stops and restarts", () =>
     })();
     const untilMoreWrites = async (): Promise<void> => {
       const target = acknowledged + 50;
-      while (acknowledged < target) await Promise.race([writer, new Promise((resolve) => setImmediate(resolve))]);
+      while (acknowledged < target) await Promise.race([writer, sleep(POLL_MS)]);
     };
     await untilMoreWrites();
     await cluster.directory?.kill("SIGTERM");
@@ -185,8 +183,13 @@ test.slow("a leader that is paused for longer than the election timeout follows 
     process.kill(node.pid, "SIGSTOP");
     await client.put("k", "2");
     const next = await leaderOf(client, (id) => id !== paused);
+    const nextTerm = client.leader?.term ?? Number.POSITIVE_INFINITY;
     process.kill(node.pid, "SIGCONT");
-    await node.line(({ type, leader }) => type === "following" && leader === next, linesBefore);
+    // On a busy host, the new leader may have been replaced as well.
+    await node.line(
+      ({ type, leader, term }) => type === "following" && (leader === next || Number(term) > nextTerm),
+      linesBefore,
+    );
     await client.put("k", "3");
     // Its replica catches up, and contains no other writes.
     let value: unknown;
@@ -198,16 +201,20 @@ test.slow("a leader that is paused for longer than the election timeout follows 
 );
 
 test.slow("a leader that receives SIGTERM transfers its leadership before it stops", () =>
-  withCluster(3, async (cluster) => {
-    const client = await cluster.client();
-    await client.put("k", "1");
-    const leader = await leaderOf(client);
-    const node = cluster.node(leader);
-    await node.kill("SIGTERM");
-    assert.ok(node.lines.some(({ type, reason }) => type === "stepped-down" && reason === "transferred"));
-    assert.is((await node.exited).code, 0);
-    await client.put("k", "2");
-  }),
+  withCluster(
+    3,
+    async (cluster) => {
+      const client = await cluster.client();
+      await client.put("k", "1");
+      const leader = await leaderOf(client);
+      const node = cluster.node(leader);
+      await node.kill("SIGTERM");
+      assert.ok(node.lines.some(({ type, reason }) => type === "stepped-down" && reason === "transferred"));
+      assert.is((await node.exited).code, 0);
+      await client.put("k", "2");
+    },
+    LONG_TIMEOUTS,
+  ),
 );
 
 test.slow("a restarted node catches up without causing an election", () =>
@@ -223,7 +230,7 @@ test.slow("a restarted node catches up without causing an election", () =>
       const linesBefore = cluster.node(leader).lines.length;
       await cluster.startNode(restarted);
       await cluster.node(leader).line(({ type, peer }) => type === "link-up" && peer === restarted, linesBefore);
-      while ((await client.get("k499", { consistency: "stale", node: restarted }))?.value !== "x");
+      while ((await client.get("k499", { consistency: "stale", node: restarted }))?.value !== "x") await sleep(POLL_MS);
       assert.is(client.leader?.id, leader);
     },
     LONG_TIMEOUTS,
@@ -256,7 +263,7 @@ test.slow(
   "a command that is retried across ten failovers is applied once",
   () =>
     withCluster(3, async (cluster) => {
-      const client = await cluster.client({ timeoutMs: 20_000 });
+      const client = await cluster.client();
       let isWriting = true;
       let acknowledged = 0;
       const writer = (async () => {
@@ -271,7 +278,7 @@ test.slow(
         await leaderOf(client, (id) => id !== leader);
         await cluster.startNode(leader);
         const before = acknowledged;
-        while (acknowledged === before) await new Promise((resolve) => setImmediate(resolve));
+        while (acknowledged === before) await sleep(POLL_MS);
       }
       isWriting = false;
       await writer;

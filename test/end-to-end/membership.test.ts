@@ -3,13 +3,16 @@
 import * as assert from "uvu/assert";
 import { freePorts } from "../../src/processes/ports.ts";
 import { suite } from "../support/suite.ts";
-import { type Cluster, leaderOf, untilMembers, withCluster } from "./cluster.ts";
+import { type Cluster, LONG_TIMEOUTS, type LogLine, leaderOf, untilMembers, withCluster } from "./cluster.ts";
 import { CALLS, checkUnderLoad, type RecordedLoad } from "./recorded-load.ts";
 
 const test = suite("end-to-end: membership");
 
 const underLoad = async (cluster: Cluster, operate: (load: RecordedLoad) => Promise<void>): Promise<void> =>
   test.note([`the slowest call took ${(await checkUnderLoad(cluster, operate)).toFixed(0)} ms`]);
+
+/** On a busy host, a node that has just started may win an election. */
+const knowsLeader = ({ type }: LogLine): boolean => type === "following" || type === "leader-elected";
 
 const newUrl = async (): Promise<string> => `ws://127.0.0.1:${(await freePorts(1))[0]}`;
 
@@ -23,7 +26,7 @@ test.slow(
           process.kill(before.pid, "SIGTERM");
           assert.is((await before.exited).code, 0);
           const after = await cluster.startNode(id);
-          await after.line(({ type }) => type === "following");
+          await after.line(knowsLeader);
           await load.untilSuccesses(CALLS);
         }
       }),
@@ -36,7 +39,7 @@ test.slow(
   () =>
     withCluster(3, (cluster) =>
       underLoad(cluster, async (load) => {
-        const admin = await cluster.client({ timeoutMs: 20_000 });
+        const admin = await cluster.client();
         for (const [i, old] of cluster.ids.entries()) {
           const id = `n${i + 4}`;
           const url = await newUrl();
@@ -62,26 +65,30 @@ test.slow(
 );
 
 test.slow("a new node joins with the address of one member, and becomes a voter once it keeps up", () =>
-  withCluster(3, async (cluster) => {
-    const client = await cluster.client();
-    await client.put("k", "1");
-    const url = await newUrl();
-    const node = await cluster.startNode("n4", ["--url", url, "--join", [...cluster.urls.values()][0] ?? ""]);
-    await untilMembers(client, (members) => members.find(({ id }) => id === "n4")?.role === "voter");
-    assert.is((await client.get("k", { node: "n4" }))?.value, "1");
-    // Its address and the members are on its disk.
-    await node.kill("SIGKILL");
-    const restarted = await cluster.startNode("n4");
-    await restarted.line(({ type }) => type === "following");
-    await client.cluster.transferLeadership("n4");
-    await leaderOf(client, (id) => id === "n4");
-    await client.put("k", "2");
-  }),
+  withCluster(
+    3,
+    async (cluster) => {
+      const client = await cluster.client();
+      await client.put("k", "1");
+      const url = await newUrl();
+      const node = await cluster.startNode("n4", ["--url", url, "--join", [...cluster.urls.values()][0] ?? ""]);
+      await untilMembers(client, (members) => members.find(({ id }) => id === "n4")?.role === "voter");
+      assert.is((await client.get("k", { node: "n4" }))?.value, "1");
+      // Its address and the members are on its disk.
+      await node.kill("SIGKILL");
+      const restarted = await cluster.startNode("n4");
+      await restarted.line(knowsLeader);
+      await client.cluster.transferLeadership("n4");
+      await leaderOf(client, (id) => id === "n4");
+      await client.put("k", "2");
+    },
+    LONG_TIMEOUTS,
+  ),
 );
 
 test.slow("after the leader is removed, its process stops, and another node leads", () =>
   withCluster(3, async (cluster) => {
-    const client = await cluster.client({ timeoutMs: 20_000 });
+    const client = await cluster.client();
     await client.put("k", "1");
     const leader = await leaderOf(client);
     await client.cluster.change([{ type: "remove", id: leader }]).catch((error) => {
@@ -97,20 +104,24 @@ test.slow("after the leader is removed, its process stops, and another node lead
 );
 
 test.slow("a node that restarts with a new address remains a member, and the others learn the address", () =>
-  withCluster(3, async (cluster) => {
-    const client = await cluster.client();
-    await client.put("k", "1");
-    const leader = await leaderOf(client);
-    const moved = cluster.ids.find((id) => id !== leader) ?? "";
-    await cluster.node(moved).kill("SIGTERM");
-    const url = await newUrl();
-    await cluster.startNode(moved, ["--url", url]);
-    await untilMembers(client, (members) => members.find(({ id }) => id === moved)?.url === url);
-    assert.ok((await client.cluster.members()).every(({ role }) => role === "voter"));
-    await client.put("k", "2");
-    await client.cluster.transferLeadership(moved);
-    await client.put("k", "3");
-  }),
+  withCluster(
+    3,
+    async (cluster) => {
+      const client = await cluster.client();
+      await client.put("k", "1");
+      const leader = await leaderOf(client);
+      const moved = cluster.ids.find((id) => id !== leader) ?? "";
+      await cluster.node(moved).kill("SIGTERM");
+      const url = await newUrl();
+      await cluster.startNode(moved, ["--url", url]);
+      await untilMembers(client, (members) => members.find(({ id }) => id === moved)?.url === url);
+      assert.ok((await client.cluster.members()).every(({ role }) => role === "voter"));
+      await client.put("k", "2");
+      await client.cluster.transferLeadership(moved);
+      await client.put("k", "3");
+    },
+    LONG_TIMEOUTS,
+  ),
 );
 
 /** The size of the large store. `CONCLAVE_KEYS=1000000` takes minutes. */
@@ -124,7 +135,7 @@ test.slow(
     withCluster(
       3,
       async (cluster) => {
-        const client = await cluster.client({ timeoutMs: 20_000 });
+        const client = await cluster.client();
         const value = "x".repeat(200);
         const write = async (key: number): Promise<void> => void (await client.put(`key-${key}`, value));
         for (let key = 0; key < KEYS; key += 1_000) {

@@ -19,7 +19,7 @@ type PromptTest = (
 const onTerminalWith =
   (add: typeof tests.slow): PromptTest =>
   (name, body, env) => {
-    if (hasTerminal) add(name, () => onTerminal(4, body, env));
+    if (hasTerminal) add(name, () => onTerminal(3, body, env));
     else tests.skip(name, "this computer has no `script` command, which creates a pseudo-terminal");
   };
 const test = onTerminalWith(tests);

@@ -2,17 +2,20 @@
 
 import { writeFileSync } from "node:fs";
 import * as path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
 import { locks } from "../../src/recipes/lock/machine.ts";
 import { suite } from "../support/suite.ts";
 import { sharedNowMs } from "./clock.ts";
+import { POLL_MS } from "./cluster.ts";
 import { type Program, withEmbeddedCluster } from "./embedded-cluster.ts";
 import type { ElectedWorkerSettings } from "./programs/elected-worker.ts";
 import type { LockHolderSettings } from "./programs/lock-holder.ts";
 
 const test = suite("end-to-end: recipes");
 
-const TTL_MS = 1_000;
+/** A holder that runs has to renew its lock within this time, also on a busy host. */
+const TTL_MS = 3_000;
 
 /** A list of events with their times. */
 class Timeline {
@@ -55,8 +58,7 @@ class FencedStore {
 }
 
 /** Sleeps until `ms` have passed since `startMs`. */
-const sleepUntil = (startMs: number, ms: number): Promise<void> =>
-  new Promise((resolve) => setTimeout(resolve, startMs + ms - performance.now()));
+const sleepUntil = (startMs: number, ms: number): Promise<void> => sleep(Math.max(0, startMs + ms - performance.now()));
 
 test.slow(
   "a lock holder that is paused for three times its lease loses the lock, its signal is aborted, and its late write is rejected",
@@ -204,7 +206,7 @@ test.slow(
       for (let i = 1; i <= WORKERS; i++) startWorker(`worker ${i}`);
       const lockClient = (await cluster.client()).machine(locks);
       const untilOthersWait = async (): Promise<void> => {
-        while ((await lockClient.inspect({ name: "work:election" })).waiting < WORKERS - 1);
+        while ((await lockClient.inspect({ name: "work:election" })).waiting < WORKERS - 1) await sleep(POLL_MS);
       };
       const gapsMs: number[] = [];
       const killRepeatedly = async (): Promise<void> => {

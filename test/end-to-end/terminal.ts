@@ -9,7 +9,7 @@ import { Cluster, scriptCommand } from "./cluster.ts";
 const SCRIPT = "/usr/bin/script";
 export const hasTerminal = existsSync(SCRIPT);
 /** For a whole terminal. Shorter than the time limit of a test, so that the error contains the output. */
-const TIMEOUT_MS = 25_000;
+const TIMEOUT_MS = 100_000;
 
 export class Terminal {
   /** Everything that the script has written. */

@@ -1,9 +1,10 @@
 /** A rolling upgrade to the next version of a state machine, under load. */
 
+import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
 import { codeOf } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
-import { leaderOf } from "./cluster.ts";
+import { leaderOf, POLL_MS } from "./cluster.ts";
 import { entriesOf, withEmbeddedCluster } from "./embedded-cluster.ts";
 import { type LedgerEntry, ledger1, ledger2, type Origin } from "./programs/ledger.ts";
 
@@ -35,7 +36,7 @@ test.slow(
       const writers = Promise.all(Array.from({ length: WRITERS }, (_, i) => write(i)));
       const untilMoreWrites = async (): Promise<void> => {
         const target = written.size + WRITES;
-        while (written.size < target) await Promise.race([writers, new Promise((resolve) => setImmediate(resolve))]);
+        while (written.size < target) await Promise.race([writers, sleep(POLL_MS)]);
       };
 
       /** Returns the error code of a command that only version 2 has. */

@@ -62,7 +62,7 @@ test("each file in scripts/examples has fewer than 80 lines", () => {
 
 test.slow("bank: the sum of all balances stays the same when the leader leaves", () =>
   withExamples(async (run) => {
-    const [port = 0] = await freePorts(3);
+    const port = await consecutivePorts(3);
     const bank = run("bank.mjs", [], { PORT: String(port) });
     assert.is((await bank.exited).code, 0, bank.errors);
     const output = stripVTControlCharacters(bank.output);

@@ -166,7 +166,8 @@ export class InProcessCluster {
 
   /** Connects a client through the nodes, without the directory. */
   async client(options: Partial<ConnectOptions> = {}): Promise<Client> {
-    const client = await connect({ nodes: this.members.map(({ url }) => url), ...options });
+    const onBusyHost = virtualHost === null ? { timeoutMs: 60_000 } : {};
+    const client = await connect({ nodes: this.members.map(({ url }) => url), ...onBusyHost, ...options });
     this.#closing.push(() => client.close());
     return client;
   }

@@ -18,7 +18,7 @@ const SCRIPT = `
 import * as conclave from "./client.js";
 
 async function open(directory) {
-  const client = await conclave.connect({ directories: [directory] });
+  const client = await conclave.connect({ directories: [directory], timeoutMs: 60_000 });
   const leaders = [];
   const changes = [];
   const waiting = new Set();

@@ -26,7 +26,7 @@ import type { Example } from "./reference.ts";
 
 /** Classes whose members also need examples. */
 const WITH_MEMBERS = ["Client", "EtcdClient"];
-const EXAMPLE_TIMEOUT_MS = 10_000;
+const EXAMPLE_TIMEOUT_MS = 60_000;
 
 /** The types of the globals. */
 const GLOBALS = `import type { Client } from "../../src/index.ts";

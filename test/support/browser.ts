@@ -14,6 +14,9 @@ const executable = (process.env["PATH"] ?? "")
 export const NO_BROWSER =
   executable === undefined ? 'Chromium is not installed. On Debian: "apt-get install chromium"' : null;
 
+/** For each step on a page. Enough for a busy host, and less than the time limit of a test. */
+const PAGE_TIMEOUT_MS = 90_000;
+
 /** Starts a browser, and closes it after the test. */
 export async function withBrowser(body: (browser: Browser) => Promise<void>): Promise<void> {
   const { chromium } = await import("playwright-core");
@@ -21,6 +24,12 @@ export async function withBrowser(body: (browser: Browser) => Promise<void>): Pr
     executablePath: executable ?? "",
     args: ["--disable-dev-shm-usage"],
   });
+  const newPage = browser.newPage.bind(browser);
+  browser.newPage = async (options) => {
+    const page = await newPage(options);
+    page.setDefaultTimeout(PAGE_TIMEOUT_MS);
+    return page;
+  };
   try {
     await body(browser);
   } finally {

@@ -11,7 +11,7 @@ export interface ElectedWorkerSettings {
 const REPORT_INTERVAL_MS = 5;
 
 serveCalls({});
-const client = await connect({ nodes: readSettings<ElectedWorkerSettings>().nodes }).catch(fail);
+const client = await connect({ nodes: readSettings<ElectedWorkerSettings>().nodes, timeoutMs: 60_000 }).catch(fail);
 await client.runOnLeader("work", async ({ signal, token }) => {
   for (let type = "elected"; !signal.aborted; type = "working") {
     report(type, { token, atMs: sharedNowMs() });

@@ -12,7 +12,7 @@ export interface LockHolderSettings {
 const WRITE_INTERVAL_MS = 20;
 
 const { nodes, ttlMs } = readSettings<LockHolderSettings>();
-const client = await connect({ nodes }).catch(fail);
+const client = await connect({ nodes, timeoutMs: 60_000 }).catch(fail);
 /** Blocks the event loop before the next write until this file exists. */
 let gate: string | null = null;
 /** Delays the next write until this promise resolves. */

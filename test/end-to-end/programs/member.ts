@@ -1,5 +1,6 @@
 /** A program with an embedded node. */
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { join } from "../../../src/index.ts";
 import { blockUntilExists, codeOf, fail, readSettings, report, serveCalls } from "./common.ts";
 import { ledger1, ledger2 } from "./ledger.ts";
@@ -24,6 +25,8 @@ export interface Stall {
   readonly leaseRead: readonly string[];
 }
 
+const LONG = { timeoutMs: 60_000 };
+
 const { id, config, dataDir, version } = readSettings<MemberSettings>();
 const machines = [[], [ledger1], [ledger2]][version];
 const node = await join({ id, config, dataDir, machines, onEvent: (event) => report(event.type, event) }).catch(fail);
@@ -39,7 +42,7 @@ let writer = Promise.resolve();
 async function writeOne(): Promise<void> {
   const entry = { id: `${id} of version ${version}: ${++written}`, euros: written };
   try {
-    await ledger.add(entry, { timeoutMs: 20_000 });
+    await ledger.add(entry, LONG);
     report("acknowledged", { id: entry.id });
   } catch (error) {
     report("write-failed", { id: entry.id, code: codeOf(error) });
@@ -49,7 +52,7 @@ async function writeOne(): Promise<void> {
 serveCalls({
   status: () => node.status(),
   /** The entries of this replica. */
-  entries: () => ledger.entries(undefined, { consistency: "stale", node: id }),
+  entries: () => ledger.entries(undefined, { consistency: "stale", node: id, ...LONG }),
 
   /** Starts a continuous writer. */
   async startWriting() {
@@ -61,7 +64,7 @@ serveCalls({
 
   /** Waits for this number of further writes. */
   async waitForWrites(count: number) {
-    for (const until = written + count; written < until; ) await new Promise((resolve) => setImmediate(resolve));
+    for (const until = written + count; written < until; ) await sleep(10);
   },
 
   /** Stops the writer after its current write. */
@@ -83,7 +86,7 @@ serveCalls({
     blockUntilExists(gate, parse);
     const stalledMs = performance.now() - startMs;
     const wasLeader = node.isLeader;
-    const reads = [ledger.entries(), ledger.entries(undefined, { consistency: "lease" })];
+    const reads = [ledger.entries(undefined, LONG), ledger.entries(undefined, { consistency: "lease", ...LONG })];
     const [linearizable = [], lease = []] = await Promise.all(reads);
     await last;
     return { ms: stalledMs, term, wasLeader, linearizableRead: idsOf(linearizable), leaseRead: idsOf(lease) };
