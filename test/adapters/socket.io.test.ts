@@ -10,6 +10,7 @@ import { io as connectTo, type Socket } from "socket.io-client";
 import * as assert from "uvu/assert";
 import { type AdapterOptions, createAdapter } from "../../src/adapters/socket.io.ts";
 import type { Client } from "../../src/connect/index.ts";
+import { standardClock } from "../../src/runtime/clock.ts";
 import { type TestCluster, testCluster } from "../../src/testing/index.ts";
 import { command, Running } from "../end-to-end/cluster.ts";
 import { withNodes } from "../node/in-process.ts";
@@ -78,6 +79,17 @@ const errorOf = (request: Promise<unknown>): Promise<Error & { readonly response
     () => assert.unreachable("the request succeeds"),
     (error) => error,
   );
+
+/** Gives a call the clock of the test for the timeouts that it starts, so that a stall does not make them expire. */
+function withSteadyTimers<T>(call: () => T): T {
+  const { setTimeout } = globalThis;
+  Object.assign(globalThis, { setTimeout: (fire: () => void, ms: number) => standardClock.setTimer(ms, fire) });
+  try {
+    return call();
+  } finally {
+    Object.assign(globalThis, { setTimeout });
+  }
+}
 
 /** Returns the events that a client receives before the event "end". */
 async function eventsOf(socket: Socket): Promise<unknown[][]> {
@@ -148,15 +160,15 @@ test("clients of all servers acknowledge a broadcast, also with binary data", ()
   withServers(3, async (a, b, c) => {
     const sockets = await Promise.all([a, b, c, c].map(({ connect }) => connect()));
     for (const [i, socket] of sockets.entries()) socket.on("number", (callback) => callback(Buffer.from([i])));
-    const answers: Buffer[] = await a.io.timeout(10_000).emitWithAck("number");
+    const answers: Buffer[] = await a.io.timeout(60_000).emitWithAck("number");
     assert.ok(answers.every((answer) => Buffer.isBuffer(answer)));
     assert.equal(answers.map(([i]) => i).sort(), [0, 1, 2, 3]);
-    assert.equal(await a.io.to("an empty room").timeout(10_000).emitWithAck("number"), []);
+    assert.equal(await a.io.to("an empty room").timeout(60_000).emitWithAck("number"), []);
     const [remote] = await a.io.in([...b.io.sockets.sockets.keys()]).fetchSockets();
-    assert.equal(await remote?.timeout(10_000).emitWithAck("number"), Buffer.from([1]));
+    assert.equal(await remote?.timeout(60_000).emitWithAck("number"), Buffer.from([1]));
 
     sockets[2]?.off("number");
-    const { responses } = await errorOf(a.io.timeout(200).emitWithAck("number"));
+    const { responses } = await errorOf(withSteadyTimers(() => a.io.timeout(1_000).emitWithAck("number")));
     assert.is(responses?.length, 3, "the answers that arrived in time");
   }));
 

@@ -26,9 +26,10 @@ const tally = machine({
 const withPage = (
   name: string,
   body: (url: string, cluster: Awaited<ReturnType<typeof testCluster>>) => Promise<void>,
+  nodes = 1,
 ) =>
   test(name, async () => {
-    await using cluster = await testCluster({ machines: [tally] });
+    await using cluster = await testCluster({ nodes, machines: [tally] });
     const page = await serveLivePage({ client: cluster.client, urls: [], supervisor: null });
     try {
       await body(page.url, cluster);
@@ -109,25 +110,29 @@ withPage("queries of a program's own machine run with arguments as JSON, and com
   assert.match(await run("count", "{"), /JSON/);
 });
 
-withPage("actions are accepted only from the page itself, and only with a bounded body", async (url, { client }) => {
-  const { origin } = new URL(url);
-  const post = async (from: string | null, body: string): Promise<string> => {
-    const headers = from === null ? {} : { origin: from };
-    const response = await fetch(`${url}/actions`, { method: "POST", headers, body });
-    return `${response.status} ${(await response.text()).trim()}`;
-  };
-  const demotion = JSON.stringify({ type: "remove", id: "n3" });
-  for (const foreign of [null, "null", "https://example.org", origin.replace("127.0.0.1", "localhost")]) {
-    assert.is(await post(foreign, demotion), "403 Only this page may send actions.");
-  }
-  assert.match(await post(origin, "{}"), /^502 This is not an action/);
-  assert.match(await post(origin, '{"type":"kill","id":"n1"}'), /^502 Only "conclave start" can kill a node/);
-  assert.match(await post(origin, " ".repeat(70_000)), /^413 /);
-  assert.is((await fetch(`${url}/actions`)).status, 405);
-  assert.is((await client.cluster.members()).length, 3);
-  assert.is(await post(origin, demotion), "200 ");
-  assert.is((await client.cluster.members()).length, 2);
-});
+withPage(
+  "actions are accepted only from the page itself, and only with a bounded body",
+  async (url, { client }) => {
+    const { origin } = new URL(url);
+    const post = async (from: string | null, body: string): Promise<string> => {
+      const headers = from === null ? {} : { origin: from };
+      const response = await fetch(`${url}/actions`, { method: "POST", headers, body });
+      return `${response.status} ${(await response.text()).trim()}`;
+    };
+    const demotion = JSON.stringify({ type: "remove", id: "n3" });
+    for (const foreign of [null, "null", "https://example.org", origin.replace("127.0.0.1", "localhost")]) {
+      assert.is(await post(foreign, demotion), "403 Only this page may send actions.");
+    }
+    assert.match(await post(origin, "{}"), /^502 This is not an action/);
+    assert.match(await post(origin, '{"type":"kill","id":"n1"}'), /^502 Only "conclave start" can kill a node/);
+    assert.match(await post(origin, " ".repeat(70_000)), /^413 /);
+    assert.is((await fetch(`${url}/actions`)).status, 405);
+    assert.is((await client.cluster.members()).length, 3);
+    assert.is(await post(origin, demotion), "200 ");
+    assert.is((await client.cluster.members()).length, 2);
+  },
+  3,
+);
 
 withPage("a web site that gives its own name the address of this computer reads nothing", async (url) => {
   const { port } = new URL(url);
@@ -151,17 +156,21 @@ withPage("no other web site can load an answer as a script", async (url) => {
   }
 });
 
-withPage("an open page continues after `conclave ui` was restarted", async (_, { client }) => {
-  const urls = (await client.cluster.members()).map((member) => member.url);
-  const restarted = await serveLivePage({ client, urls, supervisor: null });
-  try {
-    const { id } = (await (await fetch(`${restarted.url}/recording?node=n2&after=0`)).json()) as Recording;
-    assert.is(id, "n2");
-    assert.is(await (await fetch(`${restarted.url}/recording?node=n9`)).text(), "n9 is not a member.");
-  } finally {
-    await restarted.close();
-  }
-});
+withPage(
+  "an open page continues after `conclave ui` was restarted",
+  async (_, { client }) => {
+    const urls = (await client.cluster.members()).map((member) => member.url);
+    const restarted = await serveLivePage({ client, urls, supervisor: null });
+    try {
+      const { id } = (await (await fetch(`${restarted.url}/recording?node=n2&after=0`)).json()) as Recording;
+      assert.is(id, "n2");
+      assert.is(await (await fetch(`${restarted.url}/recording?node=n9`)).text(), "n9 is not a member.");
+    } finally {
+      await restarted.close();
+    }
+  },
+  3,
+);
 
 test("a limited key reads only the names that each of its grants allows", () => {
   const prefixes = (prefix: string, ...allowed: readonly Grant["allow"][]): readonly string[] => {

@@ -4,6 +4,7 @@ import * as assert from "uvu/assert";
 import { MemberLists } from "../../src/client/presence.ts";
 import type { Client, Presence, PresenceOptions } from "../../src/connect/index.ts";
 import { realEnvironment } from "../../src/index.ts";
+import type { Clock } from "../../src/runtime/environment.ts";
 import { testCluster } from "../../src/testing/index.ts";
 import { keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
 import { codeOf, Events } from "../support/network.ts";
@@ -99,17 +100,20 @@ test("a member that leaves while it joins a new leader leaves again, even if the
 
 test.real("a member whose process is killed disappears at once, and so do its subscriptions", () =>
   withKeyedCluster(1, async (cluster) => {
-    const { client } = await cluster.start("n1");
+    let isKilled = false;
+    // After the kill, no timeout of the node expires.
+    const setTimer: Clock["setTimer"] = (delayMs, fire) =>
+      realEnvironment.clock.setTimer(delayMs, () => (isKilled && delayMs >= 1_000) || fire());
+    const environment = { ...realEnvironment, clock: { ...realEnvironment.clock, setTimer } };
+    const { client } = await cluster.start("n1", { environment });
     const { changes } = await record(client);
     const { child } = await startMember(
       cluster.peers["n1"] ?? "",
       keyFor({ right: "write", allow: { topics: ["rooms/"] } }),
     );
     assert.is(await client.publish("rooms/7", "hello"), 1);
-    const killedMs = performance.now();
-    child.kill("SIGKILL");
+    isKilled = child.kill("SIGKILL");
     assert.equal(await changes.first(2), ["joined other process", "left other process"]);
-    assert.ok(performance.now() - killedMs < 2_000, "before any timeout");
     assert.is(await client.publish("rooms/7", "hello"), 0);
   }),
 );

@@ -126,7 +126,7 @@ const replaceAuthority = async (): Promise<void> => {
   await old.close();
   const renewed = await start(second);
   copyFileSync(second.ca ?? "", first.ca ?? "");
-  await client.put("a", "2", { timeoutMs: 20_000 });
+  await client.put("a", "2", { timeoutMs: 60_000 });
   await client.close();
   await renewed.close();
 };

@@ -35,7 +35,7 @@ async function startCopy(source: BaseClient, target: CopyOptions["target"], opti
   return { keys, finish };
 }
 
-test("a copy has all keys, and the changes that programs make while it runs", async () => {
+test.virtual("a copy has all keys, and the changes that programs make while it runs", async () => {
   await using source = await testCluster({ nodes: 1 });
   await using target = await testCluster({ nodes: 1 });
   const { client } = source;
@@ -59,7 +59,7 @@ test("a copy has all keys, and the changes that programs make while it runs", as
   assert.equal(await contentOf(target.client), await contentOf(client));
 });
 
-test("of a key that changes faster than the target writes, a copy writes only the newest values", async () => {
+test.virtual("of a key that changes faster than the target writes, a copy writes only the newest values", async () => {
   await using source = await testCluster({ nodes: 1 });
   await using target = await testCluster({ nodes: 1 });
   let writes = 0;
@@ -80,7 +80,7 @@ test("of a key that changes faster than the target writes, a copy writes only th
   assert.ok(writes < 100, `${writes} writes`);
 });
 
-test("a copy into a store with other keys fails, unless they are to be replaced", async () => {
+test.virtual("a copy into a store with other keys fails, unless they are to be replaced", async () => {
   await using source = await testCluster({ nodes: 1 });
   await using target = await testCluster({ nodes: 1 });
   await source.client.put("new", "1");

@@ -267,7 +267,7 @@ async function takeInTurns(folder: string, durationMs: number): Promise<number> 
   let count = 0;
   const endMs = performance.now() + durationMs;
   const takeRepeatedly = async (): Promise<void> => {
-    while (performance.now() < endMs) {
+    while (count === 0 || performance.now() < endMs) {
       const lock = await lockFolder(folder).catch(() => null);
       if (lock === null) continue;
       count++;

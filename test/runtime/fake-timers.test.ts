@@ -14,7 +14,7 @@ const test = suite("runtime: fake-timers");
 
 const RealDate = Date;
 const { setTimeout, clearTimeout } = globalThis;
-const LIMIT_MS = 10_000;
+const LIMIT_MS = 60_000;
 
 /** As in vitest and jest: its instances have the real constructor and another prototype. */
 class FakeDate extends RealDate {

@@ -372,6 +372,7 @@ listening(
     // Bun does not report connections to an HTTP server, but those to the TLS server in front of it.
     const server = await serve({
       connectionsMax: 1,
+      upgradeTimeoutMs: 60_000,
       security: createSecurity({ keys: [createKey()], insecure: true }),
     });
     const { port } = server.listener;

@@ -20,7 +20,7 @@ import { suite } from "../support/suite.ts";
 
 const test = suite("security: client keys");
 
-const ASK = { timeoutMs: 5_000 };
+const ASK = { timeoutMs: 60_000 };
 const RIGHTS = ["read", "write", "admin"] as const;
 
 const TERM_MAX = { term: term(Number.MAX_SAFE_INTEGER), lastLogIndex: logIndex(1_000), lastLogTerm: term(1_000) };

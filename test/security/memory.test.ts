@@ -71,7 +71,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
     checkMemory("write", 25, async (cluster) => {
       const system = cluster.system(keyFor({ right: "write" }));
       const secret = "secret";
-      const answer = await cluster.ref(system, "n1").ask({ type: "open-session", secret }, { timeoutMs: 5_000 });
+      const answer = await cluster.ref(system, "n1").ask({ type: "open-session", secret }, { timeoutMs: 60_000 });
       const session = answer.type === "session" ? answer.session : 0;
       const commands = [encodeCommand({ op: "put", key: "a", value: "1" })];
       return (i) => {

@@ -23,7 +23,8 @@ const MESSAGE_BYTES_MAX = 8 * 1024 * 1024;
 
 /** The code with which a client fails that reaches the cluster only through the attacker. */
 async function codeThrough(url: string, options: ConnectOptions = {}): Promise<string> {
-  const client = await connect({ nodes: [url], key: CLIENT_KEY, timeoutMs: 2_000, ...options });
+  const client = await connect({ nodes: [url], key: CLIENT_KEY, timeoutMs: 200, ...options });
+  await new Promise((resolve) => client.on("link-failed", resolve));
   const code = await codeOf(client.put("a", "stolen"));
   await client.close();
   return code;

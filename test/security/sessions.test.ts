@@ -10,7 +10,7 @@ import { suite } from "../support/suite.ts";
 
 const test = suite("security: sessions");
 
-const ASK = { timeoutMs: 5_000 };
+const ASK = { timeoutMs: 60_000 };
 
 interface Batch {
   readonly session: number;

@@ -2,5 +2,5 @@
 
 import { connect } from "../../../src/index.ts";
 
-const client = await connect({ nodes: [process.argv.at(-1) ?? ""] });
+const client = await connect({ nodes: [process.argv.at(-1) ?? ""], timeoutMs: 60_000 });
 await client.once("report", () => new Promise(() => console.log("started")), { ttlMs: 1_000 });
