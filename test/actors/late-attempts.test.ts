@@ -18,6 +18,12 @@ import { sleep, virtualHost } from "../support/virtual-time.ts";
 const test = virtualSuite("actors: late attempts");
 
 const LONG = { timeoutMs: 10 * GENERATION_MS };
+/** A cluster that takes little CPU time while minutes pass. */
+const MOSTLY_IDLE = {
+  nodes: 1,
+  checkDeterminism: false,
+  config: { heartbeatMs: 1_000, electionTimeoutMinMs: 3_000, electionTimeoutMaxMs: 4_000 },
+};
 
 /** Returns a type of actors, and how often its method `add` has run. */
 function createCounter(idleAfterMs = 60_000) {
@@ -110,7 +116,7 @@ test(
   "an attempt does not run after the cluster has forgotten its caller, and the next call of that caller does",
   async () => {
     const { counter, seen } = createCounter();
-    await using cluster = await testCluster({ nodes: 1, actors: [counter] });
+    await using cluster = await testCluster({ ...MOSTLY_IDLE, actors: [counter] });
     const { caller, deliver } = await createDelayedCaller(cluster.client);
     assert.is(await caller.get(counter, "a", {}).add(), 1);
     await passGenerations(() => cluster.client.actor(counter, "b").add());
@@ -124,7 +130,7 @@ test(
   "an actor that was destroyed and then only read for minutes runs its next call once",
   async () => {
     const { counter, seen } = createCounter(Number.POSITIVE_INFINITY);
-    await using cluster = await testCluster({ nodes: 1, actors: [counter] });
+    await using cluster = await testCluster({ ...MOSTLY_IDLE, actors: [counter] });
     await cluster.client.actor(counter, "a").end();
     await passGenerations(() => cluster.client.actor(counter, "b").add());
     assert.equal([await cluster.client.actor(counter, "a").add(), seen.runs], [1, 3]);
@@ -152,7 +158,7 @@ test(
         },
       },
     });
-    await using cluster = await testCluster({ nodes: 1, actors: [counter, job] });
+    await using cluster = await testCluster({ ...MOSTLY_IDLE, actors: [counter, job] });
     await cluster.client.actor(job, "1").start();
     await sleep(2 * GENERATION_MS + 5_000);
     const sumOf = (id: string): Promise<number> => cluster.client.actor(counter, id).sum();
@@ -178,7 +184,7 @@ test(
         },
       },
     });
-    await using cluster = await testCluster({ nodes: 1, actors: [counter, job] });
+    await using cluster = await testCluster({ ...MOSTLY_IDLE, actors: [counter, job] });
     await cluster.client.actor(job, "1").start();
     await sleep(100);
     virtualHost?.block(1_000);

@@ -241,7 +241,7 @@ test("forged counts take no time or memory, and deep nesting does not overflow t
       [tag, 2, 65],
       [tag, 1, 1, 97],
     ]) {
-      assertInvalid(decodeValue, new Uint8Array(Array(100_000).fill(step).flat()));
+      assertInvalid(decodeValue, new Uint8Array(Buffer.alloc(100_000 * step.length, Uint8Array.from(step))));
     }
   }
   // Without a check of the counts this takes minutes.
@@ -280,15 +280,15 @@ test("detached Maps and Sets are encoded without their content, and decoded empt
 /** Returns the bytes of a collection with `count` equal members. */
 const collectionOf = (tag: number, count: number, member: readonly number[]): Uint8Array => {
   const writer = new ByteWriter().u8(tag).count(count);
-  for (let i = 0; i < count; i++) writer.raw(Uint8Array.from(member));
-  return writer.finish();
+  return writer.raw(Buffer.alloc(count * member.length, Uint8Array.from(member))).finish();
 };
 
 const EMPTY_OBJECTS = { Maps: [12, 0], Sets: [13, 0], arrays: [10, 0], objects: [11, 0], ArrayBuffers: [15, 0] };
 
 for (const [name, member] of Object.entries(EMPTY_OBJECTS)) {
   test(`a message with a million empty ${name} is rejected, because they would take 100 times its size in memory`, () => {
-    for (const decode of [decodeValue, decodeUntrusted]) assertInvalid(decode, collectionOf(10, 1_000_000, member));
+    const bytes = collectionOf(10, 1_000_000, member);
+    for (const decode of [decodeValue, decodeUntrusted]) assertInvalid(decode, bytes);
     assert.is((decodeUntrusted(collectionOf(10, 100_000, member)) as unknown[]).length, 100_000);
   });
 }

@@ -4,14 +4,14 @@ import * as path from "node:path";
 import { type Symbol as Named, SignatureKind, SymbolFlags, type Type } from "typescript/unstable/sync";
 import { EXPORTS } from "../package/from-sources.ts";
 import { PROJECT } from "../package/packed.ts";
-import { withCompiler } from "../package/reference.ts";
+import { SOURCES_CONFIG, withCompiler } from "../package/reference.ts";
 
 /**
  * Returns names such as `Queue.push(options)`, and for each whether its function returns a promise. Starts at the
  * exports of all entry points, and follows members, results and type arguments.
  */
 export function findObjectParameters(): Map<string, boolean> {
-  return withCompiler(path.join(PROJECT, "tsconfig.json"), ({ program, checker }) => {
+  return withCompiler(SOURCES_CONFIG, ({ program, checker }) => {
     const found = new Map<string, boolean>();
     const visited = new Set<unknown>();
 

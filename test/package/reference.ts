@@ -39,6 +39,9 @@ export function readGuide(file: string): Example {
   return { file, line: 1, code: lines.join("\n") };
 }
 
+/** The project without its tests and scripts, which the compiler would have to read as well. */
+export const SOURCES_CONFIG = path.join(import.meta.dirname, "tsconfig.sources.json");
+
 /** Opens a project in the compiler for the duration of `use`. */
 export function withCompiler<T>(configFile: string, use: (project: Project) => T): T {
   const compiler = new API({ cwd: PROJECT });
@@ -56,7 +59,7 @@ export function withCompiler<T>(configFile: string, use: (project: Project) => T
  * in `withMembers`, it also returns the members.
  */
 export function findPublicNames(entries: readonly string[], withMembers: readonly string[]): PublicName[] {
-  return withCompiler(path.join(PROJECT, "tsconfig.json"), ({ program, checker }) => {
+  return withCompiler(SOURCES_CONFIG, ({ program, checker }) => {
     const found = new Map<string, PublicName>();
     for (const entry of entries) {
       const file = program.getSourceFile(path.join(PROJECT, entry));

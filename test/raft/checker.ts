@@ -43,6 +43,8 @@ export class Checker {
   readonly #lastConfigurationIndex = new Map<string, number>();
   /** Consecutive configurations whose quorums are known to overlap. */
   readonly #checkedPairs = new Set<string>();
+  /** The same by identity, which is faster: the configuration before each one. Configurations are immutable. */
+  readonly #checkedAfter = new WeakMap<Configuration, Configuration>();
   /** All servers that have ever run, by incarnation. */
   readonly #servers = new Map<string, Server>();
 
@@ -91,6 +93,8 @@ export class Checker {
     raft.configurations.forEach(({ configuration }, i) => {
       const before = raft.configurations[i - 1]?.configuration;
       if (before === undefined || before.members.length === 0) return;
+      if (this.#checkedAfter.get(configuration) === before) return;
+      this.#checkedAfter.set(configuration, before);
       const pair = JSON.stringify([before, configuration]);
       if (this.#checkedPairs.has(pair)) return;
       this.#checkedPairs.add(pair);

@@ -134,7 +134,7 @@ export class Cluster {
   get busyLinks(): [from: NodeId, to: NodeId][] {
     this.#collect();
     return this.ids.flatMap((from) =>
-      this.ids.filter((to) => this.queuedMessages(from, to).length > 0).map((to): [NodeId, NodeId] => [from, to]),
+      this.ids.filter((to) => this.#queues.get(`${from}>${to}`)?.length).map((to): [NodeId, NodeId] => [from, to]),
     );
   }
 
@@ -353,7 +353,8 @@ export class Cluster {
 
   /** Moves the messages that the servers have sent to the queues. */
   #collect(): void {
-    for (const { id, config, outbox } of this.servers) {
+    for (const { id, config, outbox } of this.#servers.values()) {
+      if (outbox.length === 0) continue;
       for (const { to, message } of outbox.splice(0)) {
         const openLink = pair(id, to);
         if (this.#cut.has(openLink) || this.#blocked.has(openLink) || this.#servers.get(to)?.isRunning !== true)
@@ -367,7 +368,7 @@ export class Cluster {
   }
 }
 
-const pair = (one: NodeId, other: NodeId): string => [one, other].sort().join("-");
+const pair = (one: NodeId, other: NodeId): string => (one < other ? `${one}-${other}` : `${other}-${one}`);
 
 /** @param disk 1 for the first disk of a server */
 export const incarnationOf = (id: NodeId, disk: number): string => `${id}-disk${disk === 1 ? "" : `-${disk}`}`;

@@ -105,7 +105,7 @@ test("the state has limits, and invalid arguments are rejected", () => {
   for (let i = 0; i < 1_000; i++) machine.command("put", { owner: "a", key: `k/${i}`, value: i });
   assert.throws(() => machine.command("put", { owner: "a", key: "one more", value: 1 }), /BUSY/);
   assert.ok(machine.command("put", { owner: "a", key: "k/0", value: "again" }));
-  const value = "x".repeat(60_000);
+  const value = new Uint8Array(60_000);
   const fill = (): void => {
     machine.command("grant", { owner: "full", ttlMs: TTL_MS });
     for (let i = 0; i < 1_000; i++) machine.command("put", { owner: "full", key: `full/${i}`, value });
