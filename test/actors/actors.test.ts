@@ -16,6 +16,7 @@ import { isolate } from "../recipes/clients.ts";
 import { codeOf } from "../runtime/code-of.ts";
 import { keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 
 const test = virtualSuite("actors");
 
@@ -124,7 +125,7 @@ test("an actor whose state has many small objects can be loaded again", async ()
   });
   await withNode({ actors: [grid] }, async (client) => {
     await client.actor(grid, "a").fill();
-    while ((await client.actors.status()).some(({ awake }) => awake !== 0)) await new Promise(setImmediate);
+    while ((await client.actors.status()).some(({ awake }) => awake !== 0)) await sleep(10);
     assert.is(await client.actor(grid, "a").size(), 120_000);
   });
 });

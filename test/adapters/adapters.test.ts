@@ -6,6 +6,7 @@ import { keyvStore } from "../../src/adapters/keyv.ts";
 import { testCluster } from "../../src/testing/index.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 
 const test = virtualSuite("adapters");
 
@@ -79,6 +80,7 @@ test("values of Keyv that have expired are deleted from the cluster", async () =
       assert.equal(keys, ["keyv:long", "keyv:renewed"]);
       return;
     }
+    await sleep(10);
   }
 });
 
@@ -113,7 +115,7 @@ test("Keyv's time to live must be a number of milliseconds, and values with 0 do
   assert.not(await store.has("key"));
   await store.set("key", "value", 0);
   await store.set("other", "value", 20);
-  while (await store.has("other"));
+  while (await store.has("other")) await sleep(10);
   assert.is(await store.get("key"), "value");
 });
 

@@ -14,6 +14,7 @@ import { IdentityFile, readIdentity } from "../../src/storage/index.ts";
 import { codeOf } from "../runtime/code-of.ts";
 import { helloOf } from "../support/peers.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { createContext, createPeer } from "./context.ts";
 import { CLUSTER, type InProcessCluster, withNodes } from "./in-process.ts";
 
@@ -33,7 +34,7 @@ const bootstrap = (cluster: InProcessCluster, id: string): Promise<void> =>
 /** Waits until these nodes are the members, and all of them vote, also one that has lost its data. */
 async function waitForVoters(cluster: InProcessCluster, ids: readonly string[]): Promise<void> {
   const client = await cluster.client();
-  for (;;) {
+  for (; ; await sleep(10)) {
     const haveJoined = ids.every((id) => cluster.node(id).status().role !== "joining");
     const members = await client.cluster.members();
     if (!haveJoined) continue;

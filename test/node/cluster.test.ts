@@ -6,6 +6,7 @@ import { encodeList, encodePayload } from "../../src/protocol/entry.ts";
 import type { ClientEnvironment, Disk, DiskFile, Network, Socket } from "../../src/runtime/environment.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
 import { ASK, openSession, put, sendCommands, typesOf } from "./requests.ts";
 
@@ -191,7 +192,7 @@ test("a member with a new address finds the others through the directory, althou
       }
       const url = cluster.urlOf("n6");
       await cluster.start("n1", { members, url });
-      while ((await client.cluster.members()).find(({ id }) => id === "n1")?.url !== url);
+      while ((await client.cluster.members()).find(({ id }) => id === "n1")?.url !== url) await sleep(10);
       assert.is((await client.get("k", { node: "n1" }))?.value, "1");
     },
     { idle: true },
@@ -214,7 +215,7 @@ test("a leader records the incarnation of a node that was connected before it be
       await client.cluster.change([{ type: "add", id: "n4", url, votes: true, priority: 0 }]);
       assert.is(await incarnation(), null, "the leader is not connected to it");
       await client.cluster.transferLeadership(other);
-      while ((await incarnation()) === null);
+      while ((await incarnation()) === null) await sleep(10);
       assert.is(await incarnation(), "early");
     },
     { idle: true },

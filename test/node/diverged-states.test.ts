@@ -17,6 +17,7 @@ import { encodeList } from "../../src/protocol/entry.ts";
 import type { Disk } from "../../src/runtime/environment.ts";
 import { codeOf, eventually, turns } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";
 import { ASK } from "./requests.ts";
 
@@ -91,7 +92,7 @@ class ComparingCluster {
     for (;;) {
       const event = this.newEvents(id).find((one) => one.type === type);
       if (event !== undefined) return event;
-      await turns(1);
+      await sleep(1);
     }
   }
 

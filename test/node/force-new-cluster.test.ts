@@ -28,6 +28,7 @@ import {
 import { codeOf } from "../runtime/code-of.ts";
 import { walOptions } from "../storage/plain-log.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
 
 const test = virtualSuite("node: force new cluster");
@@ -268,7 +269,7 @@ test("nodes of the old cluster cannot connect to the new one, and can join it on
     const { revision } = await client.put("last", "1");
     const watch = client.watch("", { fromRevision: revision + 1 });
     // Waits until n2 has applied all writes.
-    while ((await client.get("last", { node: "n2", consistency: "linearizable" })) === null);
+    while ((await client.get("last", { node: "n2", consistency: "linearizable" })) === null) await sleep(10);
     await Promise.all(cluster.ids.map((id) => cluster.stop(id)));
 
     await cluster.start("n2", { forceNewCluster: "n2" });
@@ -322,6 +323,7 @@ async function waitForVoters(cluster: InProcessCluster, ids: readonly string[]):
     const members = await client.cluster.members();
     const voting = members.filter(({ role }) => role === "voter").map(({ id }) => id);
     if (JSON.stringify(voting.sort()) === JSON.stringify(ids)) return;
+    await sleep(10);
   }
 }
 

@@ -6,6 +6,7 @@ import * as assert from "uvu/assert";
 import { VERSION } from "../../src/node/version.ts";
 import { PROJECT } from "../end-to-end/cluster.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
 
 const test = virtualSuite("node: metrics");
@@ -68,7 +69,7 @@ test("the leader measures how long each member takes to respond", () =>
     const leader = await cluster.leader();
     const other = cluster.ids.find((id) => id !== leader);
     const name = `conclave_network_peer_round_trip_time_seconds_count{To="${other}"}`;
-    while (!(((await read(cluster, leader)).get(name) ?? 0) > 0));
+    while (!(((await read(cluster, leader)).get(name) ?? 0) > 0)) await sleep(10);
   }));
 
 test("the version in the metrics is that of the package", () => {

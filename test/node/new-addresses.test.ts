@@ -3,6 +3,7 @@
 import * as assert from "uvu/assert";
 import type { Member } from "../../src/index.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
 
 const test = virtualSuite("node: new addresses");
@@ -26,7 +27,7 @@ test("members whose URLs have all changed find each other through the configurat
       const client = await cluster.client();
       assert.is((await client.get("k"))?.value, "1");
       const urls = async (): Promise<string[]> => (await client.cluster.members()).map(({ url }) => url);
-      while (JSON.stringify(await urls()) !== JSON.stringify(members.map(({ url }) => url)));
+      while (JSON.stringify(await urls()) !== JSON.stringify(members.map(({ url }) => url))) await sleep(10);
     },
     { idle: true },
   ));
@@ -61,7 +62,7 @@ test("a member does not join another cluster at the old URLs, even if the names 
           await otherClient.put("k", "of the other cluster");
           const isRecorded = async () =>
             (await otherClient.cluster.members()).every(({ incarnation }) => incarnation !== null);
-          while (!(await isRecorded()));
+          while (!(await isRecorded())) await sleep(10);
           // The other cluster would accept a new incarnation of a node that is down.
           await other.stop("n1");
           const before = await otherClient.cluster.members();
@@ -71,7 +72,7 @@ test("a member does not join another cluster at the old URLs, even if the names 
           assert.is((await client.get("k"))?.value, "1");
           const isCorrected = async () =>
             (await client.cluster.members()).every(({ url }, i) => url === members[i]?.url);
-          while (!(await isCorrected()));
+          while (!(await isCorrected())) await sleep(10);
           assert.equal(await otherClient.cluster.members(), before);
           assert.is((await otherClient.get("k"))?.value, "of the other cluster");
         },

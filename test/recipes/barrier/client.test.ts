@@ -5,13 +5,14 @@ import type { Client } from "../../../src/index.ts";
 import { barriers } from "../../../src/recipes/barrier/machine.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
 import { isolate, withClients } from "../clients.ts";
 
 const test = virtualSuite("barrier");
 
 /** Waits until this many clients wait at a barrier. */
 async function whenWaiting(client: Client, name: string, count: number): Promise<void> {
-  while ((await client.machine(barriers).inspect({ name })).waiting !== count);
+  while ((await client.machine(barriers).inspect({ name })).waiting !== count) await sleep(10);
 }
 
 test("clients pass a barrier together when all parties have arrived, also after a change of leader", () =>

@@ -6,6 +6,7 @@ import { leases } from "../../../src/recipes/lease/machine.ts";
 import { MemoryDisk } from "../../../src/runtime/memory-disk.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
 import { isolate, nextOf, whenAborted, withClients } from "../clients.ts";
 
 const test = virtualSuite("lease: client");
@@ -68,7 +69,7 @@ test("a disconnected instance is not registered again if another process has reg
     const old = await cluster.node("n1").client.register("search", { id: "1", address: "ws://old", ttlMs: 300 });
     isolate(cluster, "n1");
     const next = await a.register("search", { id: "1", address: "ws://new" });
-    while (old.isListed) await a.get("key");
+    while (old.isListed) await sleep(10);
     cluster.heal();
     assert.is(((await whenAborted(old.signal)) as { code: string }).code, "LOST");
     await next.update("updated");

@@ -101,9 +101,9 @@ test("a client that is closed while it waits leaves the queue of the lock", () =
   withClients(async ([a, b, c], cluster) => {
     const lock = await a.lock("door");
     const closed = codeOf(b.lock("door", { ttlMs: 60_000 }));
-    while ((await inspect(cluster.client, "door:lock")).waiting < 1);
+    while ((await inspect(cluster.client, "door:lock")).waiting < 1) await sleep(10);
     const next = c.lock("door");
-    while ((await inspect(cluster.client, "door:lock")).waiting < 2);
+    while ((await inspect(cluster.client, "door:lock")).waiting < 2) await sleep(10);
     await b.close();
     assert.is(await closed, "CLOSED");
     await lock.release();
@@ -115,7 +115,7 @@ test("aborting one of several reentrant requests does not affect the others, unt
     const lock = await b.lock("door");
     const controllers = [1, 2, 3].map(() => new AbortController());
     const requests = controllers.map(({ signal }) => a.lock("door", { reentrant: true, signal }));
-    while ((await inspect(cluster.client, "door:lock")).waiting < 1);
+    while ((await inspect(cluster.client, "door:lock")).waiting < 1) await sleep(10);
     for (const i of [0, 2]) {
       controllers[i]?.abort();
       assert.is(await codeOf(requests[i] ?? Promise.resolve()), "ABORTED");
@@ -130,10 +130,10 @@ test("aborting one of several reentrant requests does not affect the others, unt
     const second = await b.lock("door");
     const last = new AbortController();
     const lastRequest = codeOf(a.lock("door", { reentrant: true, signal: last.signal }));
-    while ((await inspect(cluster.client, "door:lock")).waiting < 1);
+    while ((await inspect(cluster.client, "door:lock")).waiting < 1) await sleep(10);
     last.abort();
     assert.is(await lastRequest, "ABORTED");
-    while ((await inspect(cluster.client, "door:lock")).waiting > 0);
+    while ((await inspect(cluster.client, "door:lock")).waiting > 0) await sleep(10);
     const next = a.lock("door", { reentrant: true });
     await second.release();
     assert.ok((await next).token > second.token);
@@ -189,10 +189,10 @@ test("runOnLeader runs a function in one process, and in another one if that is 
     const end = new AbortController();
     const options = { ttlMs: 1_000, signal: end.signal };
     const disconnected = codeOf(cluster.node("n1").client.runOnLeader("job", run("n1"), options));
-    while (started.length === 0) await cluster.client.get("key");
+    while (started.length === 0) await sleep(10);
     const next = a.runOnLeader("job", run("a"), options);
     isolate(cluster, "n1");
-    while (started.length === 1) await b.get("key");
+    while (started.length === 1) await sleep(10);
     assert.equal(started, ["n1", "a"]);
     end.abort();
     assert.is(await next, undefined);
@@ -218,12 +218,12 @@ test("when a client is closed, its function of runOnLeader ends before another p
         events.push(`${name} ends`);
       };
     const first = a.runOnLeader("job", run("a"), { ttlMs: 5_000 });
-    while (events.length < 1) await c.get("key");
+    while (events.length < 1) await sleep(10);
     const second = b.runOnLeader("job", run("b"));
     const third = c.runOnLeader("job", run("c"));
-    while ((await inspect(c, "job:election")).waiting < 2);
+    while ((await inspect(c, "job:election")).waiting < 2) await sleep(10);
     await a.close();
-    while (events.length < 3) await c.get("key");
+    while (events.length < 3) await sleep(10);
     assert.equal(events, ["a starts", "a ends", "b starts"]);
     await Promise.all([b.close(), c.close()]);
     assert.equal(await Promise.all([first, second, third]), [undefined, undefined, undefined]);

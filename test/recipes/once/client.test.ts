@@ -9,7 +9,7 @@ import { type Client, connect, join } from "../../../src/index.ts";
 import { testCluster } from "../../../src/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
-import { choosePorts } from "../../support/virtual-time.ts";
+import { choosePorts, sleep } from "../../support/virtual-time.ts";
 import { isolate } from "../clients.ts";
 
 const test = virtualSuite("recipes: once");
@@ -79,7 +79,7 @@ test("a job runs again after `rememberMs`", () =>
   withClients(async (first, second) => {
     const options = { rememberMs: 50 };
     assert.is(await first.once("report", () => {}, options), true);
-    while (!(await second.once("report", () => {}, options)));
+    while (!(await second.once("report", () => {}, options))) await sleep(10);
   }));
 
 test("an invalid name or time is rejected before the job runs", () =>

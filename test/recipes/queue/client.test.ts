@@ -5,6 +5,7 @@ import type { Job, Queue } from "../../../src/index.ts";
 import { queues } from "../../../src/recipes/queue/machine.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
 import { isolate, whenAborted, withClients } from "../clients.ts";
 
 const test = virtualSuite("queue: client");
@@ -14,7 +15,7 @@ const abortCodeOf = async (signal: AbortSignal): Promise<string> =>
 
 /** Waits until this many clients wait for a job. */
 async function whenWaiting(queue: Queue<unknown>, count: number): Promise<void> {
-  while ((await queue.status()).waiting < count);
+  while ((await queue.status()).waiting < count) await sleep(10);
 }
 
 test("each job is done once, also after a change of leader", () =>
@@ -92,7 +93,7 @@ test.virtual.slow("a job can be extended several times, also after a change of l
       // Waits until a job of another queue expires, to let time pass.
       await b.queue("clock").push("tick");
       await b.queue("clock", { visibleMs: 1_000, attemptsMax: 1 }).take();
-      while ((await b.queue("clock").status()).dead === i);
+      while ((await b.queue("clock").status()).dead === i) await sleep(10);
       await job.extend();
     }
     await job.nack();
@@ -207,7 +208,7 @@ test("a client can stop waiting for a job", () =>
     await whenWaiting(queue, 1);
     await jobs.return?.();
     assert.is((await next).done, true);
-    while ((await queue.status()).waiting > 0);
+    while ((await queue.status()).waiting > 0) await sleep(10);
     await queue.push("item");
     assert.is((await queue.status()).ready, 1);
   }));

@@ -4,6 +4,7 @@ import * as assert from "uvu/assert";
 import type { Job, Queue, QueueEvent } from "../../../src/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
 import { isolate, whenAborted, withClients } from "../clients.ts";
 
 const test = virtualSuite("queue: worker");
@@ -82,7 +83,7 @@ test("a job that fails is tried again after a delay that doubles, and then becom
     );
     await queue.push("item");
     await failed;
-    while ((await queue.status()).dead === 0);
+    while ((await queue.status()).dead === 0) await sleep(10);
     const [first = 0, second = 0, third = 0, ...others] = startsMs;
     assert.ok(second - first >= 39, `${second - first} ms`);
     assert.ok(third - second >= 79, `${third - second} ms`);
@@ -173,7 +174,7 @@ test("a client can wait for the result of a job, also if the leader is killed, a
     await pushAll(queue, "sum", "bad", "log");
     const waiting = queue.result("sum");
     const failing = queue.result("bad");
-    while ((await c.queue("work").status()).ready < 3);
+    while ((await c.queue("work").status()).ready < 3) await sleep(10);
     cluster.kill((await cluster.leader()).id);
     await using _worker = b.queue<string>("work", { attemptsMax: 1 }).work(({ item }) => {
       if (item === "bad") throw new Error("out of paper");

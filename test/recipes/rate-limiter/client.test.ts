@@ -3,6 +3,7 @@
 import * as assert from "uvu/assert";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
 import { withClients } from "../clients.ts";
 
 const test = virtualSuite("rate limiter: client");
@@ -41,6 +42,7 @@ test("a call is allowed after the retryAfterMs of its rejection", () =>
     assert.ok(retryAfterMs <= 400);
     for (let answer = await api.take("", 2); !answer.allowed; answer = await api.take("", 2)) {
       assert.ok(answer.retryAfterMs <= retryAfterMs);
+      await sleep(10);
     }
   }));
 
