@@ -15,7 +15,7 @@ import {
 import { encodeQuery } from "../../src/key-value/payloads.ts";
 import { encodeList } from "../../src/protocol/entry.ts";
 import type { Disk } from "../../src/runtime/environment.ts";
-import { codeOf, eventually, turns } from "../support/network.ts";
+import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";
