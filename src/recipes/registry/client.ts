@@ -117,8 +117,8 @@ class ActiveRegistration implements Registration {
   readonly #controller = new AbortController();
   #meta: unknown;
   #lease: RawLease | null = null;
-  /** The instance was put with the current lease. */
-  #isPut = false;
+  /** The lease with which the instance was put. The answer to a put may arrive after its lease was replaced. */
+  #putWith: RawLease | null = null;
 
   constructor(
     { environment, leases }: RegistryOptions,
@@ -146,7 +146,7 @@ class ActiveRegistration implements Registration {
   }
 
   get isListed(): boolean {
-    return this.#lease?.isHeld === true && this.#isPut;
+    return this.#lease?.isHeld === true && this.#putWith === this.#lease;
   }
 
   get signal(): AbortSignal {
@@ -177,10 +177,9 @@ class ActiveRegistration implements Registration {
   }
 
   async #acquireLease({ signal = this.signal }: CallOptions): Promise<void> {
-    this.#isPut = false;
     this.#lease = await this.#leases.rawLease({ ttlMs: this.#ttlMs, signal }, (keys) => {
       // The key is gone: another process may have registered the id. Putting it again finds out.
-      if (this.#isPut && keys === 0) this.update(this.#meta).catch(() => {});
+      if (this.isListed && keys === 0) this.update(this.#meta).catch(() => {});
     });
   }
 
@@ -188,8 +187,9 @@ class ActiveRegistration implements Registration {
   async #put(ifUnclaimed: boolean, options: CallOptions): Promise<void> {
     const value = { address: this.address, meta: this.#meta };
     const key = prefixOf(this.service) + this.id;
-    await this.#lease?.put(key, value, options, { author: this.#author, ifUnclaimed });
-    this.#isPut = true;
+    const lease = this.#lease;
+    await lease?.put(key, value, options, { author: this.#author, ifUnclaimed });
+    if (lease === this.#lease) this.#putWith = lease;
   }
 
   async #registerAgainWhenLost(): Promise<void> {
