@@ -25,10 +25,10 @@ export class KnownCluster {
     this.#ownNode = ownNode === null ? null : normalUrl(ownNode);
   }
 
-  /** The client uses this leader. */
-  remember(leader: Peer | null): void {
+  /** This node has reported that it leads. */
+  remember(leader: Peer): void {
     this.#hadLeader = true;
-    this.#setId(leader?.hello.clusterId ?? null);
+    this.#setId(leader.hello.clusterId);
   }
 
   /** Accepts directories and nodes without a cluster too. */

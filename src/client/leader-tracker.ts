@@ -12,9 +12,7 @@ import type { NodeMessage } from "../protocol/node.ts";
 import { NODE_ACTOR, type NodeAnswer, nodeProtocol } from "../protocol/node.ts";
 import type { ClientEnvironment, Timer } from "../runtime/environment.ts";
 import { timeoutError } from "./errors.ts";
-
 import type { KnownCluster } from "./known-cluster.ts";
-
 import { noLeaderError } from "./no-leader.ts";
 
 export type NodeRef = ActorRef<NodeMessage, NodeAnswer>;
@@ -276,6 +274,8 @@ export class LeaderTracker {
       if (this.#announced !== null && term > this.#announced.term) this.#suspectLeader();
       return;
     }
+    // Not when it is connected: a link that looks open may lead to an earlier process, of another cluster.
+    if (!isFromDirectory && from?.hello.name === leader.id) this.#options.knownCluster.remember(from);
     if (!this.#isNewer(term, leader.id, isFromDirectory)) return;
     const known = { id: leader.id, url: normalUrl(leader.url) };
     this.#view = { term, leader: known };
@@ -429,7 +429,6 @@ export class LeaderTracker {
     }
     if (this.#leader?.url === leader.url && this.#leader.term === term) return;
     this.#leader = { term, ...leader, node: this.node(leader.url), lost: this.#lost.signal };
-    this.#options.knownCluster.remember(this.#linked.get(leader.url) ?? null);
     this.#hadLeader = true;
     this.#searchTimer?.cancel();
     this.#searchTimer = null;
