@@ -4,6 +4,7 @@
  */
 
 import type { Peer } from "../actor/index.ts";
+import { NODE_ACTOR, nodeProtocol } from "../protocol/node.ts";
 import {
   type Configuration,
   findMember,
@@ -34,6 +35,10 @@ export class Readiness {
   #roundIndex: number | null = null;
   #roundStartMs = 0;
   #wasRoundShort = false;
+  /** The commit index of a leader after the start of this node; null until it has links to the same voters. */
+  #startIndex: number | null = null;
+  #lacksLink = false;
+  #isAskingLeader = false;
 
   constructor(
     context: ReadinessContext,
@@ -65,6 +70,11 @@ export class Readiness {
 
   /** Called after every step. */
   run(): void {
+    this.#updateRound();
+    if (this.#startIndex === null && this.#wasRoundShort && !this.#isAskingLeader) void this.#askLeader();
+  }
+
+  #updateRound(): void {
     const { nowMs, log, commitIndex, term } = this.#context.raft;
     const reached = this.#reachedIndex;
     // Before an entry of its term is committed, a leader may send a lower commit index than the last leader had.
@@ -74,6 +84,27 @@ export class Readiness {
     this.#wasRoundShort = wanted !== null && (reached >= wanted || isShort);
     this.#roundIndex = wanted;
     this.#roundStartMs = nowMs;
+  }
+
+  /**
+   * Raft does not tell a follower the commit index while it installs a snapshot, nor which voters run. One that reaches
+   * only the leader cannot elect another one.
+   */
+  async #askLeader(): Promise<void> {
+    const { raft, peers } = this.#context;
+    if (raft.role.name === "leader") this.#startIndex = raft.commitIndex;
+    const leader = peers.get(getLeader(raft) ?? "");
+    if (leader === null) return;
+    this.#isAskingLeader = true;
+    const asked = leader.ref(NODE_ACTOR, nodeProtocol).ask({ type: "status" }, { timeoutMs: this.#lagMaxMs });
+    const answer = await asked.catch(() => null);
+    this.#isAskingLeader = false;
+    if (answer?.type !== "status" || answer.status.term !== raft.term) return;
+    const { links, commitIndex } = answer.status;
+    this.#lacksLink = getConfiguration(raft).members.some(
+      ({ id, role }) => id !== raft.config.id && role !== "learner" && links[id] === true && !peers.isLinked(id),
+    );
+    if (!this.#lacksLink) this.#startIndex = commitIndex;
   }
 
   /** Returns why the node is not ready, or null if it is. Requests without a key get the text, so it has no names. */
@@ -86,8 +117,15 @@ export class Readiness {
       this.#whyNoLeader() ??
       this.#whyBehind() ??
       this.#whyNoMember(getConfiguration(raft)) ??
-      this.#whyNoMember(getConfigurationAt(raft, raft.commitIndex))
+      this.#whyNoMember(getConfigurationAt(raft, raft.commitIndex)) ??
+      this.#whyNotStarted()
     );
+  }
+
+  #whyNotStarted(): string | null {
+    if (this.#startIndex !== null && this.#reachedIndex >= this.#startIndex) return null;
+    if (this.#startIndex === null && this.#lacksLink) return "it cannot reach a voter that the leader reaches";
+    return "it does not have all entries yet that were committed before its start";
   }
 
   #whyNoLeader(): string | null {

@@ -60,6 +60,20 @@ test.virtual(
 );
 
 test.virtual(
+  "a follower that has started is not ready while it reaches only the leader, unless the third node is down",
+  withHosts(async (hosts) => {
+    const [, follower, other] = await foundReady(hosts);
+    await hosts.stop(follower);
+    hosts.cut(follower, other);
+    await hosts.start(follower);
+    await sleep(3_000);
+    assert.match(await hosts.readyz(follower), "cannot reach a voter that the leader reaches");
+    await hosts.stop(other);
+    await untilReady(hosts, follower);
+  }),
+);
+
+test.virtual(
   "a leader is not ready as soon as it has lost the links to a majority",
   withHosts(async (hosts) => {
     const [leader, ...followers] = await foundReady(hosts);
