@@ -15,7 +15,10 @@ import type { ObservedMember } from "../storage/index.ts";
 import type { NodeContext } from "./context.ts";
 
 const SEND_INTERVAL_MS = 250;
-const WRITE_INTERVAL_MS = 1_000;
+const WRITE_INTERVAL_MS_MIN = 1_000;
+const WRITE_INTERVAL_MS_MAX = 30_000;
+/** Writes take at most this share of the time, so that a slow disk is left to the log. */
+const WRITE_SHARE = 0.05;
 
 type WatermarksContext = Pick<NodeContext, "clock" | "raft" | "peers" | "identity" | "fail">;
 
@@ -29,8 +32,8 @@ export class Watermarks {
   /** By the id of the member. */
   readonly #observed: Map<string, ObservedMember>;
   #isWritten = true;
-  #isWriting = false;
-  #writtenMs = Number.NEGATIVE_INFINITY;
+  /** Infinite during a write. */
+  #nextWriteMs = Number.NEGATIVE_INFINITY;
   #sent: Watermark = [0, 0, 0];
   #timer: Timer | null = null;
 
@@ -43,7 +46,7 @@ export class Watermarks {
     const { clock } = this.#context;
     this.#timer = clock.setTimer(SEND_INTERVAL_MS, () => {
       this.#send();
-      if (!this.#isWriting && clock.nowMs() - this.#writtenMs >= WRITE_INTERVAL_MS) this.#write();
+      if (clock.nowMs() >= this.#nextWriteMs) this.#write();
       this.start();
     });
   }
@@ -107,8 +110,8 @@ export class Watermarks {
     const configuration = getConfiguration(raft);
     for (const id of this.#observed.keys()) if (findMember(configuration, id) === undefined) this.#observed.delete(id);
     this.#isWritten = true;
-    this.#isWriting = true;
-    this.#writtenMs = clock.nowMs();
+    this.#nextWriteMs = Number.POSITIVE_INFINITY;
+    const startMs = clock.nowMs();
     identity
       .storeObserved([...this.#observed.values()])
       .catch((error: unknown) => {
@@ -116,7 +119,8 @@ export class Watermarks {
         if (!hasCode(error, "DISK_FULL")) fail(error);
       })
       .finally(() => {
-        this.#isWriting = false;
+        const intervalMs = Math.min((clock.nowMs() - startMs) / WRITE_SHARE, WRITE_INTERVAL_MS_MAX);
+        this.#nextWriteMs = startMs + Math.max(intervalMs, WRITE_INTERVAL_MS_MIN);
       });
   }
 }
