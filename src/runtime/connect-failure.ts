@@ -8,6 +8,8 @@ const IS_PLAIN_TEXT = /wrong.version.number|HPE_/i;
 const IS_RESET = /ECONNRESET|socket hang up/i;
 /** Matches errors of a TLS client that does not trust the certificate. */
 const IS_UNTRUSTED = /SELF_SIGNED|UNABLE_TO|ALTNAME/;
+/** A node sends its certificate without that of its authority. Those of proxies are self-signed, or have a chain. */
+const IS_OF_OTHER_CLUSTER = /UNABLE_TO_VERIFY_LEAF_SIGNATURE/;
 
 export const mayBePlainText = (error: Error): boolean => [IS_PLAIN_TEXT, IS_RESET].some((is) => is.test(textOf(error)));
 export const isUntrusted = (error: Error): boolean => IS_UNTRUSTED.test(textOf(error));
@@ -34,7 +36,7 @@ export function connectFailure(error: Error, { url, expectsNode, isFallback }: F
     const reason = "it requires TLS and a key. Set CONCLAVE_KEY, or the option `key`; with a token, write wss://";
     return { closeCode: REJECTION_CODES.KEY_REQUIRED, reason };
   }
-  if (expectsNode && isUntrusted(error)) {
+  if (expectsNode && IS_OF_OTHER_CLUSTER.test(text)) {
     return { closeCode: REJECTION_CODES.WRONG_KEY, reason: "it has the key of another cluster" };
   }
   // A proxy answers in plain text, too, while its server is away.

@@ -74,8 +74,9 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
     const onClose = (code: number, reason: string): void => {
       const next = left.shift();
       if (hasOpened || next === undefined || failure === undefined || !canHelp(next, failure)) {
-        // The key of the cluster may have been replaced since the last token was fetched.
-        const authenticator = failure !== undefined && isUntrusted(failure) ? security?.authenticator : undefined;
+        // The last token may have named no authority, or one that was replaced since.
+        const needsToken = rejectionCode !== undefined || (failure !== undefined && isUntrusted(failure));
+        const authenticator = needsToken ? security?.authenticator : undefined;
         if (authenticator instanceof TokenAuthenticator) authenticator.refresh();
         handlers.onClose(rejectionCode ?? code, reason);
       } else open(next, true);
