@@ -292,7 +292,8 @@ export class ActorCalls {
     try {
       call.resolve(readAnswer(answer));
     } catch (error) {
-      call.reject(error);
+      const isSaved = answer.type === "done" && answer.isSaved;
+      call.reject(isSaved ? unknownOutcome(call, `its result can't be read (${messageOf(error)})`) : error);
     }
   }
 
@@ -324,7 +325,13 @@ export class ActorCalls {
 
   #timedOut(call: OpenCall): void {
     const [type] = splitName(call.name);
-    const isRunning = this.#options.placement.find(call.name)?.owner != null;
+    const { placement } = this.#options;
+    const error = placement.errorOf(type);
+    if (call.sent === 0 && hasCode(error, "NO_LEADER", "FORBIDDEN", "KEY_REQUIRED", "WRONG_KEY", "KEY_EXPIRED")) {
+      call.reject(error);
+      return;
+    }
+    const isRunning = placement.find(call.name)?.owner != null;
     const waited = `within ${Math.round(call.timeoutMs)} ms`;
     const reason = isRunning
       ? `"${call.name}" could not be reached`

@@ -21,6 +21,8 @@ export class Placement {
   readonly #options: PlacementOptions;
   /** The owners of the slots, by type. */
   readonly #types = new Map<string, Map<number, SlotOwner>>();
+  /** Why the owners of a type cannot be watched, by type. */
+  readonly #errors = new Map<string, unknown>();
   readonly #listeners = new Set<(isReset: boolean) => void>();
 
   constructor(options: PlacementOptions) {
@@ -52,6 +54,11 @@ export class Placement {
     return slots;
   }
 
+  /** Returns why the owners of a type are not known, or may be outdated; undefined if they are watched. */
+  errorOf(type: string): unknown {
+    return this.#errors.get(type);
+  }
+
   async #watch(type: string, slots: Map<number, SlotOwner>): Promise<void> {
     const { environment, signal } = this.#options;
     while (!signal.aborted) {
@@ -63,9 +70,11 @@ export class Placement {
           }
           const isReset = update.type === "current" && !isFirst;
           isFirst = false;
+          this.#errors.delete(type);
           for (const listener of [...this.#listeners]) listener(isReset);
         }
-      } catch {
+      } catch (error) {
+        this.#errors.set(type, error);
         await sleep(environment, RETRY_MS, signal).catch(() => {});
       }
     }

@@ -50,6 +50,10 @@ export function noLeaderError(timeoutMs: number, all: readonly Attempt[], key: K
   return new ConclaveError(code, message, { details: { attempts, isFinal } });
 }
 
+/** Whether all addresses have rejected a key that cannot change. Then loops end instead of retrying. */
+export const isFinalRejection = (error: unknown): error is ConclaveError =>
+  error instanceof ConclaveError && error.details["isFinal"] === true;
+
 const findRejection = (all: readonly Attempt[]): RejectionCode | undefined =>
   Object.keys(REJECTION_CODES)
     .filter(isRejectionCode)

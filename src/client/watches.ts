@@ -10,6 +10,7 @@ import { closableIterator } from "./closable-iterator.ts";
 import type { Commands } from "./commands.ts";
 import { closedError, compactedError, decodeResponse, endReason, invalidResponse } from "./errors.ts";
 import type { LeaderTracker } from "./leader-tracker.ts";
+import { isFinalRejection } from "./no-leader.ts";
 import { RETRY_DELAY_MS, type WatchOptions } from "./options.ts";
 import { isPermanent, type Queries } from "./queries.ts";
 import { sleep } from "./sleep.ts";
@@ -134,7 +135,7 @@ export class Watches {
         const answer = await this.#options.queries.query(source.newestQuery, { signal, timeoutMs: START_TIMEOUT_MS });
         return decodeResponse("BAD_MESSAGE", () => source.newest(answer)) + 1;
       } catch (error) {
-        if (isPermanent(error) || hasCode(error, "CLOSED") || signal.aborted) throw error;
+        if (isPermanent(error) || isFinalRejection(error) || hasCode(error, "CLOSED") || signal.aborted) throw error;
         await this.#sleep(RETRY_DELAY_MS_MAX, signal);
       }
     }
@@ -157,6 +158,8 @@ export class Watches {
       }
       // A single node may run an old version. If no node can answer, a retry would fail as well.
       if (errors.length > 0 && errors.every(isPermanent)) throw errors[0];
+      const noLeader = this.#options.leaderTracker.timeoutError(0);
+      if (isFinalRejection(noLeader)) throw noLeader;
       await this.#sleep(Math.min(RETRY_DELAY_MS * 2 ** round, RETRY_DELAY_MS_MAX), watch.signal);
     }
   }

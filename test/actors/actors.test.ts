@@ -323,7 +323,7 @@ test("a token can be limited to one type of actors", () =>
     const allow = { actors: ["room/"], topics: ["actors/room/"] };
     const limited = await connect({ key: keyFor({ right: "write", allow }) });
     assert.is(await limited.actor(room, "lobby").say("hello"), 1);
-    assert.is(await codeOf(limited.actor(counter, "a", { timeoutMs: 300 }).add(1)), "TIMEOUT");
+    assert.is(await codeOf(limited.actor(counter, "a", { timeoutMs: 300 }).add(1)), "FORBIDDEN");
     const [host] = await node.client.actors.status();
     const call = {
       number: 1,

@@ -2,9 +2,11 @@
 
 import { once } from "node:events";
 import { type AddressInfo, createServer, type Socket } from "node:net";
+import { createServer as createTlsServer } from "node:tls";
 import * as assert from "uvu/assert";
-import { type Client, type ClusterNode, connect, createKey, join } from "../../src/index.ts";
+import { actor, type Client, type ClusterNode, connect, createKey, join } from "../../src/index.ts";
 import { deriveKey, parseKey } from "../../src/security/key.ts";
+import { CERTIFICATE } from "../support/certificate.ts";
 import { KEY, keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
 import { codeOf, Events } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
@@ -52,6 +54,25 @@ test("a client that was away while the key of the cluster was replaced connects 
     await start("n1", { keys: [issuer] });
     await client.put("a", "1", { timeoutMs: 20_000 });
   }));
+
+test("a client whose first token is the error text of a server fetches the next one", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    await start("n1");
+    let fetches = 0;
+    const client = await connect({ key: async () => (++fetches === 1 ? "Bad Gateway" : keyFor({ right: "write" })) });
+    await client.put("a", "1", { timeoutMs: 20_000 });
+  }));
+
+test("a call fails with NO_LEADER if a proxy answers with its own self-signed certificate", async () => {
+  const server = createTlsServer(CERTIFICATE, answer("503 Service Unavailable"));
+  await once(server.listen(0, "127.0.0.1").unref(), "listening");
+  await using client = await connect({ nodes: [`ws://127.0.0.1:${(server.address() as AddressInfo).port}`], key: KEY });
+  await new Promise((resolve) => client.on("link-failed", resolve));
+  assert.is(await codeOf(client.get("a", { timeoutMs: 1 })), "NO_LEADER");
+  server.close();
+});
+
+const room = actor({ name: "room", state: () => ({}), methods: { enter: () => {} } });
 
 const PEERS = { a: "ws://127.0.0.1:7001" };
 const OUTAGE_MS = 30_000;
@@ -125,12 +146,15 @@ test.virtual("loops end with the reason if their key was never accepted, or was 
   ] as const) {
     await using client = await connect({ nodes: [PEERS.a], key });
     assert.is(await codeOf(client.runOnLeader("mailer", () => {})), code);
+    for (const options of [{}, { fromRevision: 1 }]) assert.is(await codeOf(client.watch("a", options).next()), code);
+    assert.is(await codeOf(client.actor(room, "a").enter()), code);
   }
   await using client = await connect({ nodes: [PEERS.a], key: keyFor({ right: "write", id: "shop" }) });
   await client.put("a", "1");
-  const taken = codeOf(client.queue("mails").take());
+  const ended = [client.queue("mails").take(), client.watch("b").next()].map(codeOf);
+  await client.put("a", "2");
   await node.client.cluster.revokeKey("shop");
-  assert.is(await taken, "KEY_EXPIRED");
+  assert.equal(await Promise.all(ended), ["KEY_EXPIRED", "KEY_EXPIRED"]);
 });
 
 test.run();
