@@ -7,6 +7,7 @@ import type { Environment } from "../runtime/environment.ts";
 import { usesTls } from "../runtime/exposure.ts";
 import { realEnvironment } from "../runtime/real-environment.ts";
 import { createSecurity, type SecurityOptions } from "../security/create-security.ts";
+import { readKeyVariables } from "../security/key-variables.ts";
 import { hasSecurityOptions } from "../security/security.ts";
 
 interface EnvironmentOptions extends SecurityOptions {
@@ -18,6 +19,9 @@ interface EnvironmentOptions extends SecurityOptions {
 /** @throws ConclaveError `KEY_INVALID`, `KEY_REQUIRED`, `INVALID_ARGUMENT` if a security option can't take effect */
 export function environmentOf(options: EnvironmentOptions, config: Config): Environment {
   const { id, server, tls, proxies = [] } = options;
+  if (options.keys?.length === 0 && readKeyVariables().some((value) => value !== undefined)) {
+    throw new ConclaveError("KEY_INVALID", EMPTY_KEYS);
+  }
   const existing = options.environment?.security;
   const security = hasSecurityOptions(options, existing) || !existing ? createSecurity(options) : existing;
   if (tls !== undefined && security?.deriveKey === undefined && !tls.requestCertificates && !options.insecure) {
@@ -32,6 +36,10 @@ export function environmentOf(options: EnvironmentOptions, config: Config): Envi
   const { clock, random, network, disk } = options.environment ?? realEnvironment;
   return { clock, random, network, disk, security };
 }
+
+const EMPTY_KEYS =
+  "`keys` is empty, and would replace the key in CONCLAVE_KEY or CONCLAVE_KEY_FILE. Leave it out to use that key, or " +
+  'pass ["none"] to run without one.';
 
 const TLS_WITHOUT_KEY =
   "A certificate encrypts connections, but everyone could connect. Set CONCLAVE_KEY, or `requestCertificates` for " +

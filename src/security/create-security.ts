@@ -74,6 +74,7 @@ export function createSecurity(options: SecurityOptions): Security | undefined {
   }
   const authorities = keys.map(({ authority }) => authority);
   const allowsNoKey = texts.includes(NO_KEY);
+  if (allowsNoKey && proxies.length > 0) throw new ConclaveError("INVALID_ARGUMENT", PROXIES_WITHOUT_KEY);
   const revokedKeys = new Set<string>();
   const authenticator = new KeyAuthenticator({ keys, allowsNoKey, revokedKeys, authenticate });
   // With a derived key, a process would take every other holder of that key for a node.
@@ -89,6 +90,9 @@ export function createSecurity(options: SecurityOptions): Security | undefined {
     encryption: encryptionWith(tls, authorities, allowsNoKey || isInsecure),
   };
 }
+
+const PROXIES_WITHOUT_KEY =
+  '`proxies` has no effect while "none" is among the keys: everyone who can connect may do everything. Leave out one of them.';
 
 /** Returns why an option can't take effect, or null. */
 function findProblem({ tls, proxies = [], insecure }: SecurityOptions): string | null {

@@ -177,7 +177,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
       machine: machine?.(),
       checkDeterminism: options.checkDeterminism,
       dataDir: "/data",
-      keys: [], // Otherwise CONCLAVE_KEY would apply to the nodes, but not to the clients.
+      keys: ["none"], // Otherwise CONCLAVE_KEY would apply to the nodes, but not to the clients.
       onEvent: (event) => {
         if (event.type === "leader-elected" || event.type === "admitted") resume();
         onEvent(id, event);

@@ -225,4 +225,10 @@ else {
   });
 }
 
+test("an empty list of keys does not replace CONCLAVE_KEY, and a declared proxy never gets all rights", async () => {
+  await withVariables({ CONCLAVE_KEY: KEY }, () => rejects(start({ keys: [] }), "KEY_INVALID", /`keys` is empty/));
+  const options = { keys: [KEY, "none"], server: createServer(), proxies: ["127.0.0.1"] };
+  await rejects(start(options), "INVALID_ARGUMENT", /`proxies` has no effect while "none"/);
+});
+
 test.run();
