@@ -78,6 +78,16 @@ export function rejectInvalid<Options>(
   }
 }
 
+/**
+ * For functions without options, to which callers may pass some because similar functions have them.
+ *
+ * @param rest the arguments after the last parameter
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
+export function checkNoOptions(owner: string, [options]: readonly unknown[]): void {
+  if (typeOf(options) === "object") throw invalid(`${owner} has no options.`);
+}
+
 /** @param prefix the path of nested options, such as "tls." */
 function checkTable(owner: string, prefix: string, options: unknown, types: Table): void {
   if (typeOf(options) !== "object") {
@@ -145,7 +155,7 @@ export function nearestName(word: string, names: readonly string[]): string | nu
   const [nearest] = names
     .map((name) => ({ name, distance: distanceTo(name.toLowerCase()) }))
     .sort((a, b) => a.distance - b.distance);
-  return nearest !== undefined && nearest.distance <= word.length / 2 ? nearest.name : null;
+  return nearest !== undefined && nearest.distance < word.length / 2 ? nearest.name : null;
 }
 
 /** The number of characters to insert, delete or replace (Levenshtein distance). */

@@ -14,6 +14,7 @@
  */
 
 import type { Client } from "../connect/index.ts";
+import { checkOptions } from "../options.ts";
 import { rateWindows, type Window } from "../recipes/rate-limiter/windows.ts";
 
 type Callback = (error: Error | null, result?: { readonly current: number; readonly ttl: number }) => void;
@@ -55,6 +56,7 @@ interface Store {
  * ```
  */
 export function rateLimitStore(client: Client, name = "fastify-rate-limit"): new (options: StoreOptions) => Store {
+  checkOptions("rateLimitStore", { name }, { name: "string" });
   return class ClusterStore implements Store {
     readonly #options: StoreOptions;
 

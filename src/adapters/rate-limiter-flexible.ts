@@ -13,6 +13,7 @@
  */
 
 import type { Client } from "../connect/index.ts";
+import { checkOptions } from "../options.ts";
 import { rateWindows, type Window } from "../recipes/rate-limiter/windows.ts";
 
 /** The results of a Redis transaction, each with an error: a count, and its time to live in milliseconds. */
@@ -55,6 +56,7 @@ interface StoreClient {
  * ```
  */
 export function rateLimitClient(client: Client, name = "rate-limiter-flexible"): StoreClient {
+  checkOptions("rateLimitClient", { name }, { name: "string" });
   const windows = () => client.machine(rateWindows);
   return {
     status: "ready",

@@ -7,6 +7,7 @@ import { type ActorContext, ActorSystem, type Behaviour } from "../actor/index.t
 import { DEFAULT_LIMITS } from "../limits.ts";
 import { ANY_CLUSTER } from "../link/index.ts";
 import type { AnyMachine, Machine } from "../machine/typed/definition.ts";
+import { suggestName } from "../options.ts";
 import { CLIENT_ACTOR, type ClientMessage, clientProtocol } from "../protocol/client.ts";
 import { describeCall } from "../protocol/target.ts";
 import type { ClientEnvironment } from "../runtime/environment.ts";
@@ -132,6 +133,11 @@ export class ClientActor implements StateMachineClient {
 
   /** See `Client.on`. */
   on<Name extends keyof ClientEvents>(name: Name, listener: (value: ClientEvents[Name]) => void): () => void {
+    if (!Object.hasOwn(this.#listeners, name)) {
+      throw invalidArgument(
+        `A client has no event "${name}". ${suggestName(String(name), Object.keys(this.#listeners))}`,
+      );
+    }
     const listeners: Set<(value: ClientEvents[Name]) => void> = this.#listeners[name];
     listeners.add(listener);
     if (name === "leader" && this.leader !== null) callListener(listener, this.leader as ClientEvents[Name]);

@@ -2,7 +2,7 @@
 
 import { normalUrl } from "../actor/index.ts";
 import { ConclaveError, type ErrorCode, hasCode, retryAfterMs } from "../errors.ts";
-import { checkOptions, type OptionTypes, suggestName } from "../options.ts";
+import { checkNoOptions, checkOptions, type OptionTypes, suggestName } from "../options.ts";
 import type { MembershipChange, MemberView, NodeAnswer, NodeMessage, NodeStatus } from "../protocol/node.ts";
 import type { ClientEnvironment } from "../runtime/environment.ts";
 import type { BackupPart, Backups } from "./backups.ts";
@@ -168,7 +168,8 @@ export class ClusterAdmin {
    * }
    * ```
    */
-  async status(): Promise<NodeReport[]> {
+  async status(...rest: []): Promise<NodeReport[]> {
+    checkNoOptions("cluster.status", rest);
     if (this.#closing.signal.aborted) throw closedError();
     const members = await this.members({ timeoutMs: STATUS_TIMEOUT_MS }).catch(() => null);
     const nodes = members?.map(({ id, url }) => [normalUrl(url), id] as const) ?? [

@@ -17,7 +17,7 @@ import {
 import type { KeyValueStore } from "../key-value/client.ts";
 import type { Change, Expected, KeyValueEntry, KeyValuePage, KeyValueResults, Value } from "../key-value/payloads.ts";
 import type { Transaction, TransactionOperation, TransactionResult } from "../key-value/transactions.ts";
-import { checkOptions, rejectInvalid } from "../options.ts";
+import { checkNoOptions, checkOptions, rejectInvalid } from "../options.ts";
 import { type Counter, counter } from "../recipes/counter/client.ts";
 import type { LeaseBackend } from "../recipes/lease/backend.ts";
 import { LEASE_OPTIONS, type Lease, type LeasedKeys, type LeaseOptions, Leases } from "../recipes/lease/client.ts";
@@ -251,7 +251,8 @@ export abstract class BaseClient implements KeyValueStore {
    * const visits = await client.counter("visits").add();
    * ```
    */
-  counter(key: string): Counter {
+  counter(key: string, ...rest: []): Counter {
+    checkNoOptions("counter", rest);
     return counter(this, key);
   }
 
@@ -268,7 +269,8 @@ export abstract class BaseClient implements KeyValueStore {
    * }
    * ```
    */
-  settings<T = Readonly<Record<string, unknown>>>(prefix: string): Settings<T> {
+  settings<T = Readonly<Record<string, unknown>>>(prefix: string, ...rest: []): Settings<T> {
+    checkNoOptions("settings", rest);
     return settings(this, this.#environment, prefix);
   }
 

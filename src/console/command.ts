@@ -2,6 +2,7 @@
 
 import type { Client } from "../connect/index.ts";
 import { ConclaveError } from "../errors.ts";
+import { nearestName } from "../options.ts";
 import type { Clock, Disk } from "../runtime/environment.ts";
 
 export interface ConsoleCommand {
@@ -72,7 +73,9 @@ export function parseArguments(command: Omit<ConsoleCommand, "run">, given: read
     }
     const valueName = Object.hasOwn(known, word) ? known[word] : undefined;
     if (valueName === undefined) {
-      throw invalidArgument(`"${name}" has no option ${word}. Put -- before an argument that begins with --.`);
+      const nearest = nearestName(word, Object.keys(known));
+      const hint = nearest === null ? "Put -- before an argument that begins with --." : `Did you mean ${nearest}?`;
+      throw invalidArgument(`"${name}" has no option ${word}. ${hint}`);
     }
     const value = valueName === null ? "" : given[++i];
     if (value === undefined) throw invalidArgument(`${word} needs ${valueName}.`);

@@ -24,11 +24,14 @@ import { configOf, JOIN_OPTIONS, type JoinOptions } from "./join.ts";
  * @throws ConclaveError `INVALID_ARGUMENT` if the node has data already, `CONFIG_INVALID`, `DATA_LOCKED`, `DATA_FOREIGN`,
  * `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`
  */
-export async function bootstrap(options: Omit<JoinOptions, "joinUrls">): Promise<void> {
+export async function bootstrap(options: Omit<JoinOptions, "joinUrls" | "forceNewCluster">): Promise<void> {
   checkOptions<JoinOptions>("bootstrap", options, JOIN_OPTIONS);
   if ("joinUrls" in options && options.joinUrls !== undefined) {
     const message = 'bootstrap starts a new cluster, and "joinUrls" names an existing one. To join it, call only join.';
     throw new ConclaveError("INVALID_ARGUMENT", message);
+  }
+  if ("forceNewCluster" in options && options.forceNewCluster !== undefined) {
+    throw new ConclaveError("INVALID_ARGUMENT", 'bootstrap starts an empty cluster. Pass "forceNewCluster" to join.');
   }
   const { id, environment = realEnvironment } = options;
   const { cluster, nodes } = await configOf(options);

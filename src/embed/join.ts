@@ -60,6 +60,11 @@ export interface JoinOptions extends SecurityOptions, Pick<ConnectOptions, "acto
   readonly host?: string;
   /** URLs of running members through which a new node joins the cluster. Later starts need none. */
   readonly joinUrls?: readonly string[];
+  /**
+   * After the majority is lost for good: starts a new cluster from the data of this node alone, as `--force-new-cluster`
+   * does. Writes that this node did not have are lost. The value is the id of the node. Remove the option afterwards.
+   */
+  readonly forceNewCluster?: string | undefined;
   /** The data directory. Each node keeps its data in a folder of its own in it, named after its id. */
   readonly dataDir: string;
   /** The state machines that the cluster replicates in addition to the key-value store. */
@@ -93,6 +98,7 @@ export const JOIN_OPTIONS: OptionTypes<JoinOptions> = {
   url: "string?",
   host: "string?",
   joinUrls: "string[]?",
+  forceNewCluster: "string?",
   machines: { "[]": MACHINE_OPTIONS },
   machine: "object?",
   actors: { "[]": ACTOR_OPTIONS },
@@ -209,6 +215,7 @@ export async function joinWithHooks(options: JoinOptions, hooks: JoinHooks): Pro
     url: options.url,
     host: options.host,
     joinUrls: options.joinUrls,
+    forceNewCluster: options.forceNewCluster,
     dataDir: options.dataDir,
     environment,
     createNetwork: (url) =>
@@ -278,6 +285,9 @@ function checkJoinOptions(options: JoinOptions): void {
     if (invalid === undefined) continue;
     throw invalidArgument(`"${invalid}" in the option "${name}" of join is not a URL such as ws://10.0.0.5:7101.`);
   }
+  if (server !== undefined && options.host !== undefined) {
+    throw invalidArgument('The option "host" of join has no effect beside "server". Pass it to `server.listen`.');
+  }
   if (server !== undefined && typeof server.on !== "function") {
     throw invalidArgument(
       'The option "server" of join must be a server of node:http. With Fastify, pass `app.server`.',
@@ -315,6 +325,8 @@ export function warnOfFailures(event: NodeEvent): void {
       ? `A state machine has failed: ${event.error}`
       : event.type === "activation-failed"
         ? `Version ${event.version} of machine ${event.name} can't be activated: ${event.reason}`
-        : null;
+        : event.type === "join-rejected"
+          ? `${event.by} does not let this node join: ${event.reason}`
+          : null;
   if (text !== null) warnOnce(text);
 }

@@ -10,6 +10,7 @@
 
 import { createHash, createHmac, createPublicKey, hkdfSync, type KeyObject, randomBytes } from "node:crypto";
 import { ConclaveError } from "../errors.ts";
+import { checkNoOptions } from "../options.ts";
 import { KEY_LENGTH_MAX } from "./authenticator.ts";
 import { derivePrivateKey } from "./certificate.ts";
 import { parseGrant } from "./grant.ts";
@@ -53,7 +54,10 @@ export interface Key {
  * console.log(key.startsWith("conclave-")); // true
  * ```
  */
-export const createKey = (): string => CLUSTER_PREFIX + randomBytes(SECRET_BYTES).toString("base64url");
+export function createKey(...rest: []): string {
+  checkNoOptions("createKey", rest);
+  return CLUSTER_PREFIX + randomBytes(SECRET_BYTES).toString("base64url");
+}
 
 /** Whether a text is meant to be a key of Conclave, and not a token of another issuer. It may be malformed. */
 export const hasKeyPrefix = (text: string): boolean =>

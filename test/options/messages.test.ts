@@ -1,9 +1,20 @@
 /** The errors for wrong options name the option, and say what to do. */
 
 import * as assert from "uvu/assert";
+import { rateLimitStore } from "../../src/adapters/fastify-rate-limit.ts";
+import { rateLimitClient } from "../../src/adapters/rate-limiter-flexible.ts";
 import { Redlock } from "../../src/adapters/redlock.ts";
 import * as etcd from "../../src/etcd/index.ts";
-import { bootstrap, type Client, ConclaveError, connect, join, machine, parseConfig } from "../../src/index.ts";
+import {
+  bootstrap,
+  type Client,
+  ConclaveError,
+  connect,
+  createKey,
+  join,
+  machine,
+  parseConfig,
+} from "../../src/index.ts";
 import { testCluster } from "../../src/testing/index.ts";
 import { virtualSuite } from "../support/suite.ts";
 
@@ -36,6 +47,19 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
   [joinWith({ peers: undefined, config, cluster: "b" }), 'The option "cluster" has no effect beside "config".'],
   [joinWith({ peers: undefined, config, removeAbsentMs: 1 }), 'The option "removeAbsentMs" has no effect'],
   [joinWith({ peers: undefined, config: Promise.resolve(config) }), "string or object, not Promise."],
+  [
+    joinWith({ server: { on: () => {} }, host: "127.0.0.1" }),
+    'The option "host" of join has no effect beside "server".',
+  ],
+  [joinWith({ port: 1 }), 'Unknown option "port" of join. The known names are id,'],
+  [() => Reflect.apply(createKey, null, [{ right: "read" }]), "createKey has no options."],
+  [(client) => Reflect.apply(client.counter, client, ["a", { ttlMs: 1 }]), "counter has no options."],
+  [(client) => Reflect.apply(client.settings, client, ["a", { ttlMs: 1 }]), "settings has no options."],
+  [({ cluster }) => Reflect.apply(cluster.status, cluster, [{ timeoutMs: 1 }]), "cluster.status has no options."],
+  [(client) => client.on(wrong("leaders"), () => {}), 'A client has no event "leaders". Did you mean "leader"?'],
+  [(client) => rateLimitStore(client, wrong({ name: "a" })), '"name" of rateLimitStore must have the type string'],
+  [(client) => rateLimitClient(client, wrong({ name: "a" })), '"name" of rateLimitClient must have the type string'],
+  [() => bootstrap(wrong({ ...node, forceNewCluster: "a" })), "bootstrap starts an empty cluster."],
   [() => bootstrap(wrong({ ...node, joinUrls: [url] })), 'bootstrap starts a new cluster, and "joinUrls" names'],
   [() => connect(wrong(url)), "The options of connect must be an object { nodes, directories,"],
   [() => connect(wrong(undefined)), "The options of connect must be an object"],

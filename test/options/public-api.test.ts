@@ -128,6 +128,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Queue.status(options)": (o) => queue.status(o),
     "Job.ack(options)": (o) => job.ack(o),
     "Job.nack(options)": (o) => job.nack(o),
+    "Leadership.proclaim(options)": async (o) => (await client.elect("proclaimed")).proclaim(1, o),
     "Job.extend(options)": (o) => job.extend(o),
     "Job.progress(options)": (o) => job.progress(1, o),
     "QueueWorker.close(options)": (o) => worker.close(o),

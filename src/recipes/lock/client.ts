@@ -3,9 +3,9 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { abortedError } from "../../client/errors.ts";
-import type { CallOptions } from "../../client/options.ts";
+import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import { ConclaveError, hasCode } from "../../errors.ts";
-import type { OptionTypes } from "../../options.ts";
+import { type OptionTypes, rejectInvalid } from "../../options.ts";
 import { onAbort } from "../../runtime/abort.ts";
 import type { ClientEnvironment } from "../../runtime/environment.ts";
 import { tracing } from "../../runtime/tracing.ts";
@@ -133,7 +133,7 @@ export const ELECT_OPTIONS: OptionTypes<ElectOptions> = { value: "unknown?", ...
  */
 export interface Leadership extends Lock {
   /** Changes the value for observers. @throws ConclaveError `LOST` */
-  proclaim(value: unknown): Promise<void>;
+  proclaim(value: unknown, options?: CallOptions): Promise<void>;
 }
 
 /**
@@ -202,7 +202,9 @@ export class Locks {
 
   async elect(name: string, options: ElectOptions): Promise<Leadership> {
     const held = await this.#elect(name, options);
-    return Object.assign(toLock(held, name), { proclaim: (next: unknown) => held.update(next) });
+    const proclaim: Leadership["proclaim"] = (next, callOptions) =>
+      rejectInvalid("proclaim", callOptions, CALL_OPTIONS) ?? held.update(next, callOptions);
+    return Object.assign(toLock(held, name), { proclaim });
   }
 
   #elect(name: string, { value = null, ttlMs = ELECTION_TTL_MS, signal }: ElectOptions): Promise<HeldLock> {
