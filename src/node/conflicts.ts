@@ -11,6 +11,7 @@ import {
   findMember,
   getConfiguration,
   getConfigurationAt,
+  getConfigurationEntry,
   getLeader,
   type LogIndex,
   type Message,
@@ -29,10 +30,14 @@ const TWIN_TIMEOUT_MS = 2_000;
 export class Conflicts {
   readonly #context: ConflictsContext;
   readonly #watermarks: Pick<Watermarks, "findForgotten">;
+  /** The URL that the log had for this node at its start, if it has another one now. */
+  readonly #oldUrl: string | null;
 
   constructor(context: ConflictsContext, watermarks: Pick<Watermarks, "findForgotten">) {
     this.#context = context;
     this.#watermarks = watermarks;
+    const recorded = this.#getRecordedUrl(context.raft.config.id);
+    this.#oldUrl = recorded === context.url ? null : recorded;
   }
 
   /** A node with a new URL connects to its old one, where the original of its data may still run. */
@@ -42,15 +47,27 @@ export class Conflicts {
   }
 
   /** A node of another cluster has answered at this URL. That is a conflict if it has taken the place of a member. */
-  reportOtherCluster(hello: Hello, url: string): void {
+  handleOtherCluster(hello: Hello, url: string): void {
     const { raft, identity, peers } = this.#context;
     const { clusterId } = identity;
     // Members without an incarnation have never been reached: any name and URL can be added.
     const members = getConfigurationAt(raft, raft.commitIndex).members.filter((one) => one.incarnation !== null);
     const isMember = members.some((member) => member.id === hello.name && normalUrl(member.url) === url);
     if (clusterId === null || !isMember || peers.isLinked(hello.name)) return;
-    const hasLeader = getLeader(raft) !== null;
-    this.#report(hello, url, { type: "other-cluster", clusterId, memberCount: members.length, hasLeader });
+    if (isSuccessor(hello.clusterId ?? "", clusterId)) this.#stopAsSuperseded(hello.name, url);
+    else {
+      const hasLeader = getLeader(raft) !== null;
+      this.#report(hello, url, { type: "other-cluster", clusterId, memberCount: members.length, hasLeader });
+    }
+  }
+
+  #stopAsSuperseded(name: string, url: string): void {
+    const { raft, system } = this.#context;
+    const message =
+      `${name} at ${url} belongs to a new cluster that was forced from the data of this one, so ${raft.config.id} must ` +
+      `not continue. To add it to the new cluster, ${REJOIN_ADVICE} If that was forced by mistake, stop its nodes, and ` +
+      "use --force-new-cluster on the node with the newest data.";
+    system.stopForGood({ code: "WRONG_CLUSTER", message });
   }
 
   #report({ process }: Hello, url: string, conflict: Conflict): void {
@@ -65,9 +82,10 @@ export class Conflicts {
     if (twin?.url != null) {
       // Every node has to choose the same one of the two.
       const isOriginal = hello.url === this.#getRecordedUrl(name);
-      if (isOriginal) this.#report(twin.hello, twin.url, { type: "copied", original: url });
+      const { index } = getConfigurationEntry(this.#context.raft);
+      if (isOriginal) this.#report(twin.hello, twin.url, { type: "copied", original: url, index });
       else {
-        this.#report(hello, url, { type: "copied", original: twin.url });
+        this.#report(hello, url, { type: "copied", original: twin.url, index });
         return `${name} runs at another URL with the same data`;
       }
     }
@@ -95,13 +113,6 @@ export class Conflicts {
     if (isTwin && dialedUrl !== null && dialedUrl === this.#oldUrl) this.#stopAsCopy(dialedUrl);
   }
 
-  /** The URL of this node in its log, if it has another one now. */
-  get #oldUrl(): string | null {
-    const { raft, url } = this.#context;
-    const recorded = this.#getRecordedUrl(raft.config.id);
-    return recorded === url ? null : recorded;
-  }
-
   #getRecordedUrl(id: string): string | null {
     const member = findMember(getConfiguration(this.#context.raft), id);
     return member === undefined ? null : normalUrl(member.url);
@@ -126,8 +137,9 @@ export class Conflicts {
     const { raft, system } = this.#context;
     const { id } = raft.config;
     if (process !== system.processId) return;
-    if (conflict.type === "copied") this.#stopAsCopy(conflict.original);
-    else if (conflict.type === "rolled-back") {
+    if (conflict.type === "copied") {
+      if (!this.#hasMovedAfter(conflict.index)) this.#stopAsCopy(conflict.original);
+    } else if (conflict.type === "rolled-back") {
       const [term, , index] = conflict.watermark;
       const message =
         `The data of ${id} is older than what it has acknowledged: ${from.id} has seen it in term ${term}` +
@@ -141,9 +153,18 @@ export class Conflicts {
       const message =
         `${id} is a member of the cluster of ${from.id} at ${from.url}, but its data belongs to another cluster. ` +
         "Likely cause: it has started a new one after its disk was lost, or it has the wrong data directory. " +
-        `Start it with the right directory if that exists. Otherwise ${REJOIN_ADVICE}`;
+        "Start it with the right directory if that exists. If the other cluster is the outdated one, stop its nodes " +
+        "for good, and use --force-new-cluster on this one. Otherwise keep a copy of its data, " +
+        REJOIN_ADVICE;
       system.stopForGood({ code: "WRONG_CLUSTER", message });
     }
+  }
+
+  /** Whether the reporter has missed the entry that confirms the URL of this node. */
+  #hasMovedAfter(reportedIndex: number): boolean {
+    const { raft, url } = this.#context;
+    const { index } = getConfigurationEntry(raft);
+    return reportedIndex < index && index <= raft.commitIndex && this.#getRecordedUrl(raft.config.id) === url;
   }
 
   #stopAsCopy(original: string): void {
@@ -156,16 +177,16 @@ export class Conflicts {
 
   /**
    * Whether the other cluster, which has this node as a member, is the right one. Nodes of a wrong cluster report
-   * conflicts too, so the larger one wins. It needs a leader for that, except against a node that is alone.
+   * conflicts too, so it must not be the smaller one. It also needs a leader, except against a node that is alone or
+   * has no data yet.
    */
   #yieldsTo({ clusterId, memberCount, hasLeader }: OtherCluster): boolean {
     const { raft, identity } = this.#context;
     const own = identity.clusterId;
     const ownCount = getConfiguration(raft).members.length;
     if (own === null || own === clusterId || ownCount === 0 || isSuccessor(own, clusterId)) return false;
-    if (!hasLeader) return ownCount === 1 && memberCount > 1;
-    if (memberCount > ownCount) return true;
-    return ownCount > 1 && raft.quorum !== "present" && (memberCount === ownCount || isSuccessor(clusterId, own));
+    if (canLeaveFirstStart(this.#context) || isSuccessor(clusterId, own)) return true;
+    return memberCount >= ownCount && (hasLeader || ownCount === 1);
   }
 }
 

@@ -20,7 +20,7 @@ import {
 } from "../raft/index.ts";
 import type { Timer } from "../runtime/environment.ts";
 import { REJOIN_ADVICE } from "../storage/index.ts";
-import { isFounder, type NodeContext } from "./context.ts";
+import { canLeaveFirstStart, type NodeContext } from "./context.ts";
 import type { UnreachableMember } from "./events.ts";
 import type { JoinRequest } from "./membership-changes.ts";
 import type { Timing } from "./options.ts";
@@ -33,10 +33,10 @@ const TERM_LEAP_MAX = 100_000_000;
 const DISK_FULL_RETRY_MS = 500;
 
 /**
- * A node that starts a cluster alone may have lost the data of one that has grown since. It leads only after this time,
- * in which the members of that cluster reach it.
+ * A node that starts as the only voter may have lost the data of a cluster that has grown since, or have an old copy of
+ * it. It leads only after this time, in which the members of that cluster reach it.
  */
-const getLoneStartDelayMs = ({ electionTimeoutMinMs }: Timing): number => Math.min(electionTimeoutMinMs, 1_500);
+export const getLoneStartDelayMs = ({ electionTimeoutMinMs }: Timing): number => Math.min(electionTimeoutMinMs, 1_500);
 
 /** Members try to reach each other several times within that delay. */
 export const getBackoff = (timing: Timing): Backoff => ({
@@ -86,11 +86,9 @@ export class Membership {
   }
 
   start(): void {
-    const { raft, clock, identity, configured, submit, onEvent } = this.#context;
+    const { raft, configured, onEvent } = this.#context;
     this.updateLinks();
-    if (this.#isBootstrapping && isFounder(identity)) {
-      this.#timer = clock.setTimer(getLoneStartDelayMs(raft.config), () => submit({ type: "admitted" }));
-    } else if (this.#isBootstrapping) onEvent({ type: "bootstrapped", nodes: configured.map(({ id }) => id) });
+    if (this.#isBootstrapping) onEvent({ type: "bootstrapped", nodes: configured.map(({ id }) => id) });
     else if (!canCampaign(raft) && this.#own?.incarnation === null) {
       onEvent({ type: "first-start", waitsFor: this.others.map(({ id }) => id) });
     }
@@ -203,10 +201,15 @@ export class Membership {
    * A bootstrapped node may lead once a majority of the configured nodes has left its first start for this cluster. They never
    * join another one with the same data, so that a second node that was bootstrapped by mistake gets no majority.
    *
-   * @throws ConclaveError `NAME_TAKEN` if the other node has lost data that may belong to a running cluster
+   * @throws ConclaveError `NAME_TAKEN` if the other node has lost data that may belong to a running cluster,
+   * `CONFIG_INVALID` if this node waits for it to register, which a node that joins never does
    */
   handleJoinRequest({ hello: { name, incarnation } }: Peer): void {
     const { configured, identity, raft } = this.#context;
+    const isWaiting = canLeaveFirstStart(this.#context) && !raft.isAdmitted && !this.#isUnrecognized;
+    if (isWaiting && !this.#registeredBy.has(name) && this.others.some(({ id }) => id === name)) {
+      throw new ConclaveError("CONFIG_INVALID", otherPeersText(raft.config.id, name));
+    }
     if (!this.#isBootstrapping || this.#joining.has(name) || !configured.some(({ id }) => id === name)) return;
     const { id: own } = raft.config;
     if ((identity.incarnationOf(name) ?? incarnation) !== incarnation) {
@@ -400,6 +403,11 @@ export class Membership {
     );
   }
 }
+
+const otherPeersText = (own: string, other: string): string =>
+  `${own} has no data yet, and waits for ${other} to start the cluster with it. But ${other} was started with other ` +
+  "peers, or to join. If this is the first start of the cluster, empty the data directories of its nodes, and start " +
+  "all of them with the same peers.";
 
 export const removedError = (id: string): ConclaveError =>
   new ConclaveError("REMOVED", `${id} was removed from the cluster. To add it again, ${REJOIN_ADVICE}`);

@@ -25,7 +25,7 @@ import { APPEND_HEADROOM_BYTES } from "./admission.ts";
 import { isFounder, type NodeSystem } from "./context.ts";
 import type { NodeEvent } from "./events.ts";
 import { checkForceNewCluster, forceNewCluster } from "./force-new-cluster.ts";
-import { getBackoff, removedError } from "./membership.ts";
+import { getBackoff, getLoneStartDelayMs, removedError } from "./membership.ts";
 import { NodeActor } from "./node.ts";
 import { checkNodeOptions, type NodeOptions } from "./options.ts";
 import { Recorder } from "./recorder.ts";
@@ -248,11 +248,11 @@ async function startActor(
   const replica = new Replica(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));
   replica.setTracer({ node: id, afterIndex: log.lastIndex });
   if (snapshot.index > 0) await replica.restore(snapshot.index, store.read(snapshot.index));
-  // No other member has to register a node that has started its cluster alone. See also `Membership.start`.
-  const isAlone = isFounder(identity) && identity.initialMembers.length === 1;
-  const isAdmitted = identity.isAdmitted || (isAlone && hardState.term > 0);
+  // No other member has to register a node that has started its cluster alone.
+  const isAdmitted = identity.isAdmitted || (isFounder(identity) && identity.initialMembers.length === 1);
+  const state = { ...recovered, isAdmitted, loneStartDelayMs: getLoneStartDelayMs(options.timing) };
   const seed = Math.floor(random.next() * 2 ** 32);
-  const raft = createRaft(getRaftConfig(options, identity), { ...recovered, isAdmitted }, clock.nowMs(), seed);
+  const raft = createRaft(getRaftConfig(options, identity), state, clock.nowMs(), seed);
   options.onStart?.(raft);
   const { term, commitIndex } = hardState;
   onEvent({

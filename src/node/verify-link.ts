@@ -8,7 +8,7 @@
 
 import { normalUrl } from "../actor/index.ts";
 import { CloseCode, type Hello, type LinkRejection } from "../link/index.ts";
-import { createClusterId, isFoundedBy } from "../protocol/cluster-id.ts";
+import { createClusterId, isBootstrapped, isFoundedBy } from "../protocol/cluster-id.ts";
 import { findMember, getConfiguration } from "../raft/index.ts";
 import type { Conflicts } from "./conflicts.ts";
 import { canLeaveFirstStart, type NodeContext } from "./context.ts";
@@ -82,14 +82,25 @@ export class LinkVerifier {
     }
     // A node that this one knows with earlier data may have lost the data of a cluster in which it has voted.
     const isSameData = (identity.incarnationOf(name) ?? incarnation) === incarnation;
-    if (!hasSameFounders && isSameData && canLeaveFirstStart(this.#context)) {
+    const canLeave = !hasSameFounders && isSameData && canLeaveFirstStart(this.#context);
+    if (canLeave || (dialedUrl !== null && this.#canJoinAnother)) {
       system.joinExisting(clusterId);
       return { code: CloseCode.goingAway, reason: `${id} restarts to join the cluster of ${name}` };
     }
-    this.#conflicts.reportOtherCluster(hello, normalUrl(dialedUrl ?? url ?? ""));
+    this.#conflicts.handleOtherCluster(hello, normalUrl(dialedUrl ?? url ?? ""));
     return { code: CloseCode.wrongCluster, reason: DIFFERENT_CLUSTERS };
+  }
+
+  /**
+   * A node that joins may have met a wrong cluster first, which has stopped before it sent anything. Only a bootstrap
+   * relies on nodes without a log: see `Membership.handleJoinRequest`.
+   */
+  get #canJoinAnother(): boolean {
+    const { raft, identity } = this.#context;
+    const isEmpty = raft.term === 0 && raft.log.lastIndex === 0 && identity.initialMembers.length === 0;
+    return isEmpty && !isBootstrapped(identity.clusterId ?? "");
   }
 }
 
 const DIFFERENT_CLUSTERS =
-  "these nodes are in different clusters: delete the data of the wrong one, and start it with --join or joinUrls";
+  "these nodes are in different clusters with the same name: stop the wrong cluster, and keep its data until you are sure";

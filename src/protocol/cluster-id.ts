@@ -23,6 +23,9 @@ export function createSuccessorId(random: Random, clusterId: string): string {
 export const isFoundedBy = (clusterId: string, founders: Founders): boolean =>
   founders.length > 0 && !isForced(clusterId) && clusterId.startsWith(`${hashOf(founders)}-`);
 
+export const isBootstrapped = (clusterId: string): boolean =>
+  !isForced(clusterId) && clusterId.startsWith(`${hashOf([])}-`);
+
 export const isForced = (clusterId: string): boolean => parse(clusterId).generation > 0;
 
 /** Whether the first cluster was forced from the data of the second one, directly or not. */

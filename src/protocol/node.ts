@@ -250,8 +250,8 @@ const conflictSchema = v.variant("type", [
   v.object({ type: v.literal("other-cluster"), clusterId: text, memberCount: count, hasLeader: v.boolean() }),
   /** The receiver has started with less than an earlier process with the same data had on its disk. */
   v.object({ type: v.literal("rolled-back"), watermark }),
-  /** Another process with the same data runs at this URL. */
-  v.object({ type: v.literal("copied"), original: address }),
+  /** Another process with the same data runs at this URL, which the sender's configuration at `index` has. */
+  v.object({ type: v.literal("copied"), original: address, index: count }),
 ]);
 
 /** The reason why a node rejects the link to one of its members. */

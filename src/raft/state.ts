@@ -184,6 +184,8 @@ export interface RecoveredState {
   readonly needsReset: boolean;
   /** See `Raft.isAdmitted`. */
   readonly isAdmitted: boolean;
+  /** How long the only voter waits before it starts its election. Default: 0. */
+  readonly loneStartDelayMs?: number;
 }
 
 /**
@@ -233,16 +235,16 @@ export function createRaft(config: RaftConfig, recovered: RecoveredState, nowMs:
     persistsInFlight: [],
     durableIndex: log.lastIndex,
   };
-  awaitFirstLeader(raft);
+  awaitFirstLeader(raft, recovered.loneStartDelayMs);
   return raft;
 }
 
-/** The only voter can start its election at once, unless an uncommitted change made it so: another may still lead. */
-export function awaitFirstLeader(raft: Raft): void {
+/** The only voter needs no election timeout, unless an uncommitted change made it so: another may still lead. */
+export function awaitFirstLeader(raft: Raft, loneDelayMs = 0): void {
   const { index, configuration } = getConfigurationEntry(raft);
   const isOnlyVoter = getVoters(configuration).every((voter) => voter === raft.config.id);
-  const canStartNow = canCampaign(raft) && isOnlyVoter && index <= raft.commitIndex;
-  becomeFollower(raft, null, canStartNow ? raft.nowMs : raft.nowMs + randomElectionTimeoutMs(raft));
+  const isAlone = canCampaign(raft) && isOnlyVoter && index <= raft.commitIndex;
+  becomeFollower(raft, null, raft.nowMs + (isAlone ? loneDelayMs : randomElectionTimeoutMs(raft)));
 }
 
 /** Makes this server a follower: of `leader`, or until it hears from one. */

@@ -9,6 +9,7 @@ import { Conflicts } from "../../src/node/conflicts.ts";
 import { Membership } from "../../src/node/membership.ts";
 import { LinkVerifier } from "../../src/node/verify-link.ts";
 import { Watermarks } from "../../src/node/watermarks.ts";
+import { createClusterId } from "../../src/protocol/cluster-id.ts";
 import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
 import { IdentityFile, readIdentity } from "../../src/storage/index.ts";
 import { codeOf } from "../runtime/code-of.ts";
@@ -108,7 +109,7 @@ test("if two nodes were bootstrapped by mistake, one cluster starts, and the oth
       const other = leader === "n1" ? "n2" : "n1";
       await waitForVoters(cluster, [leader, "n3"].sort());
       const rejected = await cluster.eventsOf(other).when("a rejected link", ({ type }) => type === "link-rejected");
-      assert.match(rejected.type === "link-rejected" ? rejected.reason : "", /delete the data of the wrong one/);
+      assert.match(rejected.type === "link-rejected" ? rejected.reason : "", /stop the wrong cluster/);
       await waitForElections(cluster);
       assert.not(isLeader(cluster, other));
       await cluster.stop(other);
@@ -163,11 +164,12 @@ test("a node in its first start joins no bootstrapped node that it knows with ea
   assert.equal(joined, ["c1"]);
 });
 
-test("a node that has joined one cluster accepts no node of another", async () => {
+test("a node that has joined a bootstrapped cluster accepts no node of another", async () => {
   const environment = { ...realEnvironment, disk: new MemoryDisk(["n1"]) };
   const { verify } = createVerifier(await IdentityFile.open(environment, "n1", CLUSTER, "n1", []));
-  assert.is(await verify("n2", { clusterId: "c1" }), CloseCode.duplicate);
-  assert.is(await verify("n2", { clusterId: "c1" }), undefined);
+  const clusterId = createClusterId(environment.random, []);
+  assert.is(await verify("n2", { clusterId }), CloseCode.duplicate);
+  assert.is(await verify("n2", { clusterId }), undefined);
   assert.is(await verify("n3", { clusterId: "c2" }), CloseCode.wrongCluster);
 });
 

@@ -27,6 +27,7 @@ import {
 } from "../../src/storage/index.ts";
 import { codeOf } from "../runtime/code-of.ts";
 import { walOptions } from "../storage/plain-log.ts";
+import { eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
@@ -261,7 +262,7 @@ async function getKeys(cluster: InProcessCluster, id: string): Promise<string[]>
   return (await client.list("", { limit: 1_000 })).entries.map(({ key }) => key);
 }
 
-test("nodes of the old cluster cannot connect to the new one, and can join it once their data is deleted", () =>
+test("nodes of the old cluster stop when they meet the new one, and can join it once their data is deleted", () =>
   withNodes(3, async (cluster) => {
     await cluster.startDirectory();
     const client = await cluster.client();
@@ -278,12 +279,11 @@ test("nodes of the old cluster cannot connect to the new one, and can join it on
     assert.equal(await getKeys(cluster, "n2"), ["last", "old0", "old1", "old2", "old3", "old4"]);
 
     await Promise.all(["n1", "n3"].map((id) => cluster.start(id)));
-    const oldLeader = await cluster.leader((id) => id !== "n2");
-    await cluster
-      .eventsOf(oldLeader)
-      .when("a rejected link to the new cluster", ({ type }) => type === "link-rejected");
+    for (const id of ["n1", "n3"]) {
+      await eventually(`the stop of ${id}`, () => cluster.node(id).status().failure?.code === "WRONG_CLUSTER");
+      assert.is(cluster.node(id).status().links["n2"], false);
+    }
     assert.equal(cluster.node("n2").status().links, {});
-    assert.is(cluster.node(oldLeader).status().links["n2"], false);
     const { term } = cluster.node("n2").status();
     assert.is(cluster.node("n2").status().role, "leader");
 
@@ -291,11 +291,8 @@ test("nodes of the old cluster cannot connect to the new one, and can join it on
     const newClient = await cluster.client({ nodes: [], directories: [cluster.directoryUrl] });
     await newClient.put("new", "1");
     assert.is(newClient.leader?.id, "n2");
-    assert.not((await getKeys(cluster, oldLeader)).includes("new"));
-    // The watch may be served by the old cluster until its last node has stopped.
     const watched = codeOf(watch.next());
 
-    // n1 joins the new cluster while n3 still runs with the old data, in which n1 is a member.
     await cluster.stop("n1");
     await cluster.wipe("n1");
     await cluster.start("n1", { joinUrls: [cluster.urlOf("n2")] });

@@ -130,6 +130,57 @@ test.virtual(
 );
 
 test.virtual(
+  "the first node of a grown cluster never leads with a copy of the disk that it had alone",
+  withHosts(async (hosts) => {
+    await hosts.found(["a"]);
+    await write(hosts, "a", "old");
+    const image = hosts.imageOf("a");
+    for (const id of ["b", "c"]) await hosts.add(id, "a");
+    await hosts.stop("a");
+    await sleep(2_000);
+    const events: string[] = [];
+    await hosts.replaceDisk("a", image, { peers: peersOf("a"), onEvent: ({ type }) => void events.push(type) });
+    await expectFailure(hosts, "a", "DATA_ROLLED_BACK");
+    assert.not(events.includes("leader-elected"));
+  }),
+);
+
+test.virtual(
+  "a follower that has missed the move of a node does not stop it when its old host returns",
+  withHosts(async (hosts) => {
+    const [id, leader, other] = await found(hosts);
+    await hosts.stop(other);
+    await hosts.stop(id);
+    await hosts.replaceDisk("new", hosts.imageOf(id), optionsAt("new", id));
+    await sleep(3_000);
+    hosts.cut(other, leader);
+    await hosts.start(other);
+    await sleep(300);
+    await hosts.start(id);
+    await expectFailure(hosts, id, "DATA_COPIED");
+    hosts.network.heal();
+    await write(hosts, other, "new");
+    assert.is(hosts.failureOf("new"), null);
+  }),
+);
+
+test.virtual(
+  "a slow disk spends little of its time on what the node knows about the disks of others",
+  withHosts(async (hosts) => {
+    const [id, leader] = await found(hosts);
+    const disk = hosts.disks.get(id);
+    let replacements = 0;
+    if (disk === undefined) throw new Error("no disk");
+    disk.delay = (operation) => {
+      if (operation === "rename") replacements++;
+      return operation === "sync" ? sleep(400) : null;
+    };
+    for (let i = 0; i < 20; i++) await Promise.all([write(hosts, leader, "new"), sleep(500)]);
+    assert.ok(replacements >= 1 && replacements <= 2, `${replacements} files were replaced in 10 s`);
+  }),
+);
+
+test.virtual(
   "a copy of the only node of a cluster stops",
   withHosts(async (hosts) => {
     await hosts.found(["a"]);

@@ -8,11 +8,7 @@ import {
   type NodeEvent,
   realEnvironment,
   startDirectory,
-  startNode,
 } from "../../src/index.ts";
-import { KeyValueMachine } from "../../src/key-value/machine.ts";
-import { Machines } from "../../src/machine/index.ts";
-import { RECIPES } from "../../src/recipes/machines.ts";
 import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
 import { readIdentity } from "../../src/storage/index.ts";
 import { codeOf } from "../runtime/code-of.ts";
@@ -153,33 +149,77 @@ test.virtual(
 );
 
 test.virtual(
-  "old members that return after a new cluster was forced do not stop it, even as a majority",
+  "initial members of a grown cluster that return with empty disks just before the others start no new cluster",
+  withHosts(async (hosts) => {
+    await hosts.found(ABC);
+    for (const id of ["d", "e"]) await hosts.add(id, "a");
+    await sleep(1_000);
+    await hosts.stop(...ABC, "d", "e");
+    await Promise.all(ABC.map((id) => hosts.replaceDisk(id)));
+    await sleep(20);
+    for (const id of ["d", "e"]) await hosts.start(id);
+    await sleep(3_000);
+    assert.not(ABC.some((id) => hosts.node(id).isLeader));
+    assert.is(await clusterIdOf(hosts, "a"), await clusterIdOf(hosts, "d"));
+  }),
+);
+
+test.virtual(
+  "the first node of a cluster stops also if its second cluster has grown to the same size",
+  withHosts(async (hosts) => {
+    await grow(hosts, "b", "c");
+    await hosts.stop("a");
+    hosts.cut("a", "b", "c");
+    const seed = await hosts.replaceDisk("a");
+    for (const id of ["d", "e"]) await hosts.add(id, "a");
+    hosts.network.heal();
+    assert.ok(hasCode(await seed.stopped, "WRONG_CLUSTER"));
+    assert.is(await getValue(hosts, "b"), "old");
+  }),
+);
+
+test.virtual(
+  "a new node that has met a second cluster, which has stopped before it led, can join the first one",
+  withHosts(async (hosts) => {
+    await grow(hosts, "b", "c");
+    await hosts.stop("a");
+    hosts.cut("a", "b", "c");
+    const seed = await hosts.replaceDisk("a");
+    const optionsFor = (through: string) => ({ peers: peersOf(through), url: urlOf("d"), joinUrls: [urlOf(through)] });
+    await hosts.start("d", optionsFor("a"));
+    await sleep(50);
+    hosts.network.heal();
+    await seed.stopped;
+    assert.is(await clusterIdOf(hosts, "d"), await clusterIdOf(hosts, "a"));
+    await hosts.stop("d");
+    await hosts.start("d", optionsFor("b"));
+    await hosts.untilVoter("d");
+    assert.is(await getValue(hosts, "d"), "old");
+  }),
+);
+
+test.virtual(
+  "a node with other peers than those that wait for it in their first start reports that",
+  withHosts(async (hosts) => {
+    const reasons: string[] = [];
+    const onEvent = (event: NodeEvent): void => void (event.type === "join-rejected" && reasons.push(event.reason));
+    for (const id of ["a", "b"]) await hosts.start(id, { peers: peersOf(...ABC) });
+    await hosts.start("c", { peers: peersOf(...ABC, "d"), onEvent });
+    await eventually("the reason", () => reasons.some((reason) => reason.includes("with the same peers")));
+  }),
+);
+
+test.virtual(
+  "old members that return after a new cluster was forced stop, even as a majority",
   withHosts(async (hosts) => {
     await hosts.found(ABC);
     await hosts.node("a").client.put("k", "old");
     await hosts.stop(...ABC);
-    const forced = await startNode({
-      environment: { ...realEnvironment, disk: hosts.imageOf("a") },
-      cluster: "conclave",
-      id: "a",
-      members: ABC.map((id) => ({ id, url: urlOf(id) })),
-      forceNewCluster: "a",
-      directories: [],
-      host: "a",
-      port: 7000,
-      allowedOrigins: [],
-      dataDir: "/data/a",
-      machine: new Machines(new KeyValueMachine(), RECIPES, { checkDeterminism: false }),
-      timing: { heartbeatMs: 50, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 },
-      limits: DEFAULT_LIMITS,
-      onEvent: () => {},
-      onFatal: () => {},
-    });
-    for (const id of ["b", "c"]) await hosts.start(id);
-    await hosts.byRole();
-    await sleep(3_000);
-    assert.is(forced.status().role, "leader");
-    await forced.close();
+    await hosts.start("a", { peers: peersOf(...ABC), forceNewCluster: "a" });
+    for (const old of await Promise.all(["b", "c"].map((id) => hosts.start(id)))) {
+      assert.ok(hasCode(await old.stopped, "WRONG_CLUSTER"));
+    }
+    assert.is(await getValue(hosts, "a"), "old");
   }),
 );
 

@@ -76,9 +76,9 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     profile: "bootstrapped",
     edits: [
       {
-        file: "node/membership.ts",
-        find: "this.#isBootstrapping && isFounder(identity)",
-        replace: "this.#isBootstrapping",
+        file: "node/start.ts",
+        find: "isFounder(identity) && identity.initialMembers.length === 1",
+        replace: "identity.initialMembers.length === 1",
       },
     ],
   },
