@@ -1,6 +1,6 @@
 /**
- * A program for `stall.test.ts`: a process in which n2 leads and n3 exists. Neither has a log. It prints a line for each response
- * of n1 to its leader.
+ * A program for `stall.test.ts`: a process in which n2 leads and n3 exists. Neither has a log. n2 starts to lead when the standard
+ * input has data. The program prints a line for each response of n1 to its leader.
  *
  *     node remote-leader.ts CLUSTER URL-OF-N1 URL-OF-N2 URL-OF-N3 BYTES
  */
@@ -71,4 +71,4 @@ const sendPeriodically = (): void => {
   send(message);
   realEnvironment.clock.setTimer(intervalMs, sendPeriodically);
 };
-sendPeriodically();
+process.stdin.once("data", sendPeriodically);

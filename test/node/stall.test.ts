@@ -10,7 +10,8 @@ import { suite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { CLUSTER, type InProcessCluster, withNodes } from "./in-process.ts";
 
-const TIMING = { electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 1_800 };
+/** After a stall, a node has two or three heartbeat intervals to read its messages. */
+const TIMING = { heartbeatMs: 500, electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 1_800 };
 /** Longer than any election timeout. */
 const STALL_MS = 2_000;
 
@@ -26,11 +27,14 @@ const withRemoteLeader = (
       const file = path.join(import.meta.dirname, "remote-leader.ts");
       const args = [file, CLUSTER, ...cluster.members.map(({ url }) => url), String(bytes)];
       const child = spawn(process.execPath, "Deno" in globalThis ? ["run", "--allow-all", ...args] : args, {
-        stdio: ["ignore", "pipe", "inherit"],
+        stdio: ["pipe", "pipe", "inherit"],
       });
       try {
         const answers = new Events<string>();
         createInterface({ input: child.stdout }).on("line", (line) => answers.add(line));
+        // A node that follows a leader before it is admitted would never start an election.
+        await cluster.eventsOf("n1").when("the admission", ({ type }) => type === "admitted");
+        child.stdin.write("lead\n");
         await cluster.eventsOf("n1").when("the leader", (event) => event.type === "following" && event.leader === "n2");
         await body(cluster, answers);
       } finally {
