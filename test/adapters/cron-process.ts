@@ -14,7 +14,7 @@ globalThis.Date = class extends RealDate {
 
 // The packages and the client use the clock above.
 const { connect } = await import("../../src/index.ts");
-const client = await connect({ nodes: [url] });
+const client = await connect({ nodes: [url], timeoutMs: 60_000 });
 const count = async (timeMs: number): Promise<void> => void (await client.increment(`runs/${timeMs}`));
 
 const START: Readonly<Record<string, () => Promise<unknown>>> = {

@@ -20,6 +20,7 @@ import { verifyBackup } from "../../src/storage/index.ts";
 import { testCluster } from "../../src/testing/index.ts";
 import { Running, scriptCommand } from "../end-to-end/cluster.ts";
 import { codeOf } from "../support/network.ts";
+import { STEADY_CHILD } from "../support/steady-clock.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("cli: backup");
@@ -40,7 +41,7 @@ async function withNode(body: (host: Host) => Promise<void>, options: Partial<Jo
   const node = await join({ id: "a", cluster: "shop", peers: { a: url }, dataDir: folder, ...options });
   const [runtime, script] = scriptCommand("conclave.ts");
   const start = (...args: readonly string[]): Running =>
-    new Running(runtime, [...script, "backup", "--url", url, ...args], { NO_COLOR: "1" });
+    new Running(runtime, [...script, "backup", "--url", url, ...args], { NO_COLOR: "1", ...STEADY_CHILD });
   const run: Host["run"] = async (...args) => {
     const running = start(...args);
     const { code } = await running.exited;

@@ -3,6 +3,7 @@
 import { readFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { STEADY_CHILD } from "../support/steady-clock.ts";
 import { suite } from "../support/suite.ts";
 import type { Cluster } from "./cluster.ts";
 import { closeTerminals, hasTerminal, onTerminal, type Terminal } from "./terminal.ts";
@@ -69,17 +70,21 @@ slowTest(
   },
 );
 
-test("after `kill leader`, another node leads, and after `restart`, the killed node follows it", async (terminal) => {
-  await firstPrompt(terminal);
-  const killed = await stopLeader(terminal, "kill");
-  terminal.type(`kill ${killed}\r`);
-  await terminal.see(new RegExp(`INVALID_ARGUMENT ${killed} is not running`));
-  terminal.type(`restart ${killed}\r`);
-  // The log line may come first.
-  await terminal.seeAll(new RegExp(`restarted ${killed}`), new RegExp(`${killed} +following n\\d in term`));
-  terminal.type(`restart ${killed}\r`);
-  await terminal.see(new RegExp(`INVALID_ARGUMENT ${killed} is running`));
-});
+test(
+  "after `kill leader`, another node leads, and after `restart`, the killed node follows it",
+  async (terminal) => {
+    await firstPrompt(terminal);
+    const killed = await stopLeader(terminal, "kill");
+    terminal.type(`kill ${killed}\r`);
+    await terminal.see(new RegExp(`INVALID_ARGUMENT ${killed} is not running`));
+    terminal.type(`restart ${killed}\r`);
+    // The log line may come first.
+    await terminal.seeAll(new RegExp(`restarted ${killed}`), new RegExp(`${killed} +following n\\d in term`));
+    terminal.type(`restart ${killed}\r`);
+    await terminal.see(new RegExp(`INVALID_ARGUMENT ${killed} is running`));
+  },
+  { FORCE_COLOR: "0", ...STEADY_CHILD },
+);
 
 slowTest(
   "after `pause leader`, another node leads, and after `resume`, the paused node follows it",

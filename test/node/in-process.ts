@@ -27,6 +27,7 @@ import {
 import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../src/protocol/node.ts";
 import type { Raft } from "../../src/raft/index.ts";
 import { Events, eventually } from "../support/network.ts";
+import { skipStalls } from "../support/steady-clock.ts";
 import { choosePorts, virtualHost } from "../support/virtual-time.ts";
 
 export const CLUSTER = "test";
@@ -215,6 +216,8 @@ export async function withNodes(
   options: { readonly limits?: Partial<Limits>; readonly timing?: Partial<Timing>; readonly idle?: boolean } = {},
 ): Promise<void> {
   const cluster = await InProcessCluster.create(nodes, options.limits, options.timing);
+  // Also in slow tests, because the nodes and their clients share the clock.
+  const countStalls = virtualHost === null ? skipStalls() : null;
   try {
     if (options.idle !== true) await cluster.startAll();
     await body(cluster);
@@ -222,6 +225,6 @@ export async function withNodes(
     // The test runner cannot print an error that has `details`.
     throw error instanceof ConclaveError ? new Error(`${error.code}: ${error.message}`, { cause: error }) : error;
   } finally {
-    await cluster.close();
+    await cluster.close().finally(countStalls);
   }
 }

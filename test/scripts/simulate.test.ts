@@ -160,12 +160,12 @@ for (const [add, args] of [
 ] as const) {
   add(`Ctrl-C prints the summary, and exits with 130: ${args.join(" ")}`, async () => {
     // Until the process has installed its signal handler, the signal ends it with another code.
-    for (const waitMs of [1_500, 5_000, 10_000]) {
+    for (const waitMs of [1_500, 5_000, 30_000]) {
       const running = new Running(command, [...script, ...args, "--json"]);
       await setTimeout(waitMs);
       await running.kill("SIGINT");
       const { code } = await running.exited;
-      if (code !== 130 && waitMs < 10_000) continue;
+      if (code !== 130 && waitMs < 30_000) continue;
       assert.is(code, 130, running.errors);
       assert.is(JSON.parse(running.output).isInterrupted, true);
       return;

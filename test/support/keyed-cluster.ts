@@ -26,8 +26,10 @@ import { createSecurity } from "../../src/security/create-security.ts";
 import { deriveKey, parseKey } from "../../src/security/key.ts";
 import { codeOf, eventually } from "./network.ts";
 import { frameOf, type LinkEnd, linkEnd, opened } from "./peers.ts";
+import { skipStalls } from "./steady-clock.ts";
+import { afterTest } from "./suite.ts";
 import { Kind } from "./systems.ts";
-import { choosePorts } from "./virtual-time.ts";
+import { choosePorts, virtualHost } from "./virtual-time.ts";
 
 export const KEY = createKey();
 export const keyFor = (grant: Grant): string => deriveKey(parseKey(KEY), grant);
@@ -108,6 +110,8 @@ export async function withKeyedCluster(count: number, body: (cluster: KeyedClust
     open: (key, id, hello) => openLink(peers[id] ?? "", key, hello),
     ref: (system, id) => system.ref(`${peers[id]}/${NODE_ACTOR}`, nodeProtocol),
   };
+  // Also in slow tests, because the nodes and their clients share the clock.
+  if (virtualHost === null) afterTest(skipStalls());
   try {
     await body(cluster);
   } finally {

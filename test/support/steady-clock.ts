@@ -2,10 +2,10 @@
  * Keeps the stalls of a busy host from tests in real time. If the process does not run for seconds, every timeout in it
  * would expire at once, although the answers are ready. So `standardClock` counts only a short part of each stall.
  *
- * This applies to all nodes and clients in this process. It changes neither the time of day, nor the global timers, nor
- * the clocks of child processes.
+ * This applies to all nodes and clients in this process. It changes neither the time of day nor the global timers.
  */
 
+import { clearInterval, setInterval } from "node:timers";
 import { standardClock } from "../../src/runtime/clock.ts";
 import type { Clock } from "../../src/runtime/environment.ts";
 
@@ -13,15 +13,24 @@ const TICK_MS = 25;
 /** Less than an election timeout. */
 const STEP_MS_MAX = 100;
 
+/** The variables that give this clock to a child process on Node, for commands whose timeouts a test can't set. */
+export const STEADY_CHILD: Readonly<Record<string, string>> =
+  "Deno" in globalThis || "Bun" in globalThis
+    ? {}
+    : {
+        NODE_OPTIONS: `${process.env["NODE_OPTIONS"] ?? ""} --import ${new URL("steady-process.ts", import.meta.url)}`,
+      };
+
 const real = { ...standardClock };
-let isSteady = false;
+/** The number of callers of `skipStalls` that have not ended it. */
+let users = 0;
 let lastReadMs = 0;
 /** The sum of the time that was not counted. It outlasts a test, so that the clock never goes back. */
 let skippedMs = 0;
 
 function nowMs(): number {
   const realMs = real.nowMs();
-  if (isSteady) skippedMs += Math.max(0, realMs - lastReadMs - STEP_MS_MAX);
+  if (users > 0) skippedMs += Math.max(0, realMs - lastReadMs - STEP_MS_MAX);
   lastReadMs = realMs;
   return realMs - skippedMs;
 }
@@ -51,10 +60,10 @@ export function block(ms: number): void {
 export function skipStalls(): () => void {
   Object.assign(standardClock, { nowMs, setTimer });
   nowMs();
-  isSteady = true;
-  const ticks = setInterval(nowMs, TICK_MS);
+  users++;
+  const ticks = setInterval(nowMs, TICK_MS).unref();
   return () => {
     clearInterval(ticks);
-    isSteady = false;
+    users--;
   };
 }
