@@ -49,6 +49,8 @@ export interface NodeResources {
   readonly configured: readonly { readonly id: string; readonly url: string }[];
   /** Members through which this node joins a cluster; empty if it is one of the first members. */
   readonly joinUrls: readonly string[];
+  /** The options have named `joinUrls`. Otherwise these are the configured nodes, which may be in another cluster. */
+  readonly hasJoinOption: boolean;
   /** See `NodeOptions`. */
   readonly removeAbsentMs: number | null;
   /** The state of the core. Only `step` changes it. */

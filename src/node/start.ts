@@ -338,6 +338,7 @@ async function startActor(
     directories: options.directories.map(normalUrl),
     configured: options.members.map((member) => ({ id: member.id, url: normalUrl(member.url) })),
     joinUrls: getJoinUrls(options, identity).map(normalUrl),
+    hasJoinOption: (options.joinUrls ?? []).length > 0,
     removeAbsentMs: options.removeAbsentMs ?? null,
     raft,
     replica,

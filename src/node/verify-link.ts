@@ -13,7 +13,7 @@ import { findMember, getConfiguration } from "../raft/index.ts";
 import type { Conflicts } from "./conflicts.ts";
 import { canLeaveFirstStart, type NodeContext } from "./context.ts";
 
-type VerifierContext = Pick<NodeContext, "raft" | "identity" | "peers" | "directories" | "random" | "system">;
+type VerifierContext = Pick<NodeContext, "raft" | "identity" | "peers" | "directories" | "random" | "system" | "hasJoinOption">;
 
 export class LinkVerifier {
   readonly #context: VerifierContext;
@@ -96,9 +96,9 @@ export class LinkVerifier {
    * relies on nodes without a log: see `Membership.handleJoinRequest`.
    */
   get #canJoinAnother(): boolean {
-    const { raft, identity } = this.#context;
+    const { raft, identity, peers, hasJoinOption } = this.#context;
     const isEmpty = raft.term === 0 && raft.log.lastIndex === 0 && identity.initialMembers.length === 0;
-    return isEmpty && !isBootstrapped(identity.clusterId ?? "");
+    return isEmpty && hasJoinOption && peers.all.length === 0 && !isBootstrapped(identity.clusterId ?? "");
   }
 }
 

@@ -165,6 +165,23 @@ test.virtual(
 );
 
 test.virtual(
+  "initial members that have drawn a new id with empty disks join their old cluster, and stay in it",
+  withHosts(async (hosts) => {
+    const others = ["d", "e", "f", "g"];
+    await hosts.found(ABC);
+    for (const id of others) await hosts.add(id, "a");
+    await hosts.stop(...ABC);
+    for (const id of ABC) hosts.cut(id, ...others);
+    await sleep(1_500);
+    await Promise.all(ABC.map((id) => hosts.replaceDisk(id)));
+    await sleep(60);
+    hosts.network.heal();
+    for (const id of ABC) await hosts.untilVoter(id);
+    assert.is(await clusterIdOf(hosts, "a"), await clusterIdOf(hosts, "d"));
+  }),
+);
+
+test.virtual(
   "the first node of a cluster stops also if its second cluster has grown to the same size",
   withHosts(async (hosts) => {
     await grow(hosts, "b", "c");
