@@ -30,7 +30,8 @@ const POLL_GRACE_MS = 1_000;
 const RETRY_DELAY_MS_MAX = 1_000;
 /** The most changes in one page, and so in memory. */
 const PAGE_MAX = 1_000;
-const START_TIMEOUT_MS = 60_000;
+/** For one attempt to find the start of a watch. A rejected key is reported after this time. */
+const START_TIMEOUT_MS = 5_000;
 
 /** Encodes and decodes the queries of a watch, for the state machine that is watched. */
 export interface WatchSource<Change> {

@@ -8,7 +8,7 @@ const IS_PLAIN_TEXT = /wrong.version.number|HPE_/i;
 const IS_RESET = /ECONNRESET|socket hang up/i;
 /** Matches errors of a TLS client that does not trust the certificate. */
 const IS_UNTRUSTED = /SELF_SIGNED|UNABLE_TO|ALTNAME/;
-/** A node sends its certificate without that of its authority. Those of proxies are self-signed, or have a chain. */
+/** A node with one key sends its certificate alone. That of a proxy is self-signed, or has a chain. */
 const IS_OF_OTHER_CLUSTER = /UNABLE_TO_VERIFY_LEAF_SIGNATURE/;
 
 export const mayBePlainText = (error: Error): boolean => [IS_PLAIN_TEXT, IS_RESET].some((is) => is.test(textOf(error)));
@@ -39,10 +39,15 @@ export function connectFailure(error: Error, { url, expectsNode, isFallback }: F
   if (expectsNode && IS_OF_OTHER_CLUSTER.test(text)) {
     return { closeCode: REJECTION_CODES.WRONG_KEY, reason: "it has the key of another cluster" };
   }
+  if (expectsNode && isUntrusted(error)) return { reason: UNKNOWN_CERTIFICATE };
   // A proxy answers in plain text, too, while its server is away.
   if (expectsNode && IS_PLAIN_TEXT.test(text)) return { reason: NO_TLS };
   return { reason: reasonOf(error, url) };
 }
+
+const UNKNOWN_CERTIFICATE =
+  "its certificate is not one of this cluster: it is a proxy without its server, or a node with other keys. If it has " +
+  "a certificate of your own, write wss://, or name its authority in `tls.ca`";
 
 const NO_TLS =
   "it does not use TLS. Start it with the key of the cluster. If it shares an HTTP server, use HTTPS, or `insecure` " +

@@ -89,6 +89,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
     directories: options.directories ?? [],
     configured: options.configured ?? [],
     joinUrls: options.joinUrls ?? [],
+    hasJoinOption: options.joinUrls !== undefined,
     removeAbsentMs: options.removeAbsentMs ?? null,
     raft,
     replica: new Replica({ ...ECHO, ...options.machine }, () => {}),

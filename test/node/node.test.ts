@@ -54,6 +54,7 @@ async function startNode(): Promise<{ readonly node: NodeActor; deliver(delivery
     directories: [],
     configured: [],
     joinUrls: [],
+    hasJoinOption: false,
     rejectKeys: () => {},
     removeAbsentMs: null,
     raft: createRaft(config, { ...recovery.recovered, isAdmitted: true }, clock.nowMs(), 1),
