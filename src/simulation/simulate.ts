@@ -18,7 +18,7 @@ import { Prng } from "./engine/prng.ts";
 import { type EventKind, Scheduler } from "./engine/scheduler.ts";
 import { FaultSchedule } from "./faults/fault-schedule.ts";
 import { IdlePeriods } from "./faults/idle-periods.ts";
-import { FAULTS, type FaultKind, PROFILES, type Profile } from "./faults/profiles.ts";
+import { FAULT_PROFILES, FAULTS, type FaultKind, PROFILES, type Profile } from "./faults/profiles.ts";
 import type { Invariant } from "./invariants.ts";
 import { ClusterRecovery } from "./recovery.ts";
 import type { Workload, WorkloadContext } from "./workload.ts";
@@ -384,7 +384,12 @@ class Simulation {
     if (process === "") return;
     this.#raftChecker.check(process);
     this.#cluster.readinessChecker.check(process);
-    if (this.#profile === "calm") this.#checkStableLeader();
+    if (this.#isCalm) this.#checkStableLeader();
+  }
+
+  /** The option `faultKinds` may add faults to the calm profile that do replace the leader. */
+  get #isCalm(): boolean {
+    return this.#profile === "calm" && this.#faultSchedule.kinds.every((kind) => kind in FAULT_PROFILES.calm.weights);
   }
 
   /** The leader is stable once all nodes know it. Before, one of them may have started another election. */

@@ -64,6 +64,11 @@ export class WrongDisks {
   }
 
   inject(kind: WrongDiskFault, id: string, schedule: Schedule): void {
+    // Members that still wait for an earlier attempt to connect do not reach the new process in time.
+    if (kind === "empty-seed" && this.#context.network.hasAttemptTo(id)) {
+      schedule(POLL_MS, () => this.inject(kind, id, schedule));
+      return;
+    }
     const host = this.#options.getHost(id);
     const disk = kind === "empty-seed" ? new MemoryDisk() : host.disk.crash();
     const run = (): void => this.#run(kind, host, disk, schedule);

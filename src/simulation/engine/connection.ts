@@ -215,6 +215,10 @@ export class Connection {
     return this.#client.socket;
   }
 
+  isConnectingTo(host: string): boolean {
+    return this.#client.state === "connecting" && this.#server.host === host;
+  }
+
   /** @param findListener called when the request arrives; null if no process listens on the port */
   open(findListener: () => ListeningProcess | null): void {
     const client = this.#client;

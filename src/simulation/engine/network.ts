@@ -138,6 +138,11 @@ export class SimulatedNetwork implements Routing {
     return this.#hostsDown.has(host);
   }
 
+  /** An attempt that has started while the host was down gets no answer, and lasts until its timeout. */
+  hasAttemptTo(host: string): boolean {
+    return [...this.#connections].some((connection) => connection.isConnectingTo(host));
+  }
+
   isCut(from: string, to: string): boolean {
     return this.route(from, to).cuts.size > 0;
   }
