@@ -272,8 +272,9 @@ class Simulation {
       onClientStart: (client) => this.#workers.nodeStarted(client),
       onClientStop: (client) => this.#workers.nodeStopped(client),
       onEvent: (process, event) => this.#handleEvent(process, event),
-      onNodeDown: (id) => {
-        this.#liveness.disturb();
+      onNodeDown: (id, hasFailedToStart) => {
+        // With a disk that stays full, a node fails again and again. The run would wait for ever.
+        if (!hasFailedToStart) this.#liveness.disturb();
         this.#faultSchedule.scheduleRestart(id);
       },
       onNodeStart: options.onNodeStart,

@@ -35,7 +35,7 @@ export interface SimulatedClusterOptions
   readonly bootstrap: Prng | null;
   onEvent(process: string, event: ClusterEvent): void;
   /** Called when the process of a node has exited. */
-  onNodeDown(id: string): void;
+  onNodeDown(id: string, hasFailedToStart?: boolean): void;
   /** Called when the client of a node starts to close, or its process has exited. */
   onClientStop(client: SimulatedClient): void;
 }
@@ -318,6 +318,7 @@ export class SimulatedCluster {
 
   #stopProcess(host: Host, isHostUp: boolean): boolean {
     if (host.process === null) return false;
+    const hasFailedToStart = host.node === null;
     host.process.kill(isHostUp);
     this.#stopClient(host);
     host.process = null;
@@ -329,7 +330,7 @@ export class SimulatedCluster {
     host.appliesTwice = false;
     host.durableLog.processExited();
     this.#options.raftChecker.serverStopped(host.id);
-    this.#options.onNodeDown(host.id);
+    this.#options.onNodeDown(host.id, hasFailedToStart);
     return true;
   }
 
