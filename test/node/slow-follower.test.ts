@@ -5,6 +5,7 @@ import type { NodeRef } from "../../src/client/leader-tracker.ts";
 import { realEnvironment } from "../../src/index.ts";
 import type { Raft } from "../../src/raft/index.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { CloggedNetwork } from "./clogged-network.ts";
 import { FakeMember } from "./fake-member.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
@@ -73,6 +74,7 @@ async function waitForProbes({ node }: Nodes, session: number, from: number): Pr
   const endMs = clock.nowMs() + PROBES * (TIMING.electionTimeoutMaxMs + TIMING.heartbeatMs);
   for (let first = from; clock.nowMs() < endMs; first++) {
     await sendCommands(node, session, [put("k", "x")], { first, floor: first });
+    await sleep(5);
   }
 }
 
