@@ -273,7 +273,7 @@ class Simulation {
       onClientStop: (client) => this.#workers.nodeStopped(client),
       onEvent: (process, event) => this.#handleEvent(process, event),
       onNodeDown: (id, hasFailedToStart) => {
-        // With a disk that stays full, a node fails again and again. The run would wait for ever.
+        // With a disk that stays full, a node fails again and again. The run would never end.
         if (!hasFailedToStart) this.#liveness.disturb();
         this.#faultSchedule.scheduleRestart(id);
       },
