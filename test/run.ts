@@ -31,7 +31,7 @@ const RUN_ALONE = /^hosts|^end-to-end\/page|^security\/strangers/;
 /** Matches the sources of files that change or measure their whole process. The comment goes on with the reason. */
 const NEEDS_OWN_PROCESS = /^\/\/ Needs its own process: /m;
 /** Matches the sources of files with slow tests. */
-const SLOW_TESTS = /\.slow\(/;
+const SLOW_TESTS = /\.slow\b/;
 /** Matches the sources of files whose other tests also do more with `--full`. */
 const LONGER_TESTS = /\bruns\(|IS_QUICK_RUN|\/packed\.ts"|\/hosts\.ts"/;
 
