@@ -204,7 +204,8 @@ async function openLog(
   const { environment, dataDir, limits, onEvent } = options;
   const { disk, clock } = environment;
   const holder: ActorHolder = { node: null, topics: null };
-  const store = await SnapshotStore.open(disk, dataDir, { salt: identity.clusterSalt });
+  const chunkBytesMax = Math.floor(limits.messageBytesMax / 2);
+  const store = await SnapshotStore.open(disk, dataDir, { salt: identity.clusterSalt, chunkBytesMax });
   const recovery = new Recovery(getLatestSnapshot(store, identity), limits.logCacheBytesMax);
   const walOptions = {
     salt: identity.salt,

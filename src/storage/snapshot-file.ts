@@ -55,7 +55,9 @@ export async function writeSnapshot(
   salt: number,
   header: SnapshotHeader,
   pieces: Pieces,
+  chunkBytesMax = CHUNK_BYTES_MAX,
 ): Promise<SnapshotInfo> {
+  const partBytes = Math.min(chunkBytesMax, CHUNK_BYTES_MAX);
   let progress = INITIAL_PROGRESS;
   let buffer = new ByteWriter(BUFFER_BYTES);
   let written = 0;
@@ -71,9 +73,9 @@ export async function writeSnapshot(
   add(ChunkKind.header, encodeHeader(header));
   for await (const piece of pieces) {
     let rest = piece;
-    while (rest.byteLength > CHUNK_BYTES_MAX) {
-      add(ChunkKind.part, rest.subarray(0, CHUNK_BYTES_MAX));
-      rest = rest.subarray(CHUNK_BYTES_MAX);
+    while (rest.byteLength > partBytes) {
+      add(ChunkKind.part, rest.subarray(0, partBytes));
+      rest = rest.subarray(partBytes);
       await writeBuffer();
     }
     // A buffer that had to grow would be copied.

@@ -21,6 +21,8 @@ import { type IncomingSnapshot, SnapshotReceiver, tagOf } from "./snapshot-recei
 export interface SnapshotOptions {
   /** The salt of the checksums, the same on all members of the cluster; see `clusterSaltOf`. */
   readonly salt: number;
+  /** A chunk is sent as a whole, so it has to fit into a message. Default: as much as the format allows. */
+  readonly chunkBytesMax?: number;
 }
 
 const FINAL = /^snapshot-(\d{16})\.snap$/;
@@ -53,14 +55,16 @@ export class SnapshotStore {
   readonly #disk: Disk;
   readonly #folder: string;
   readonly #salt: number;
+  readonly #chunkBytesMax: number | undefined;
   readonly #infos = new Map<number, SnapshotInfo>();
   #receiver: SnapshotReceiver | null = null;
   #suspectSince: number | null = null;
 
-  private constructor(disk: Disk, folder: string, salt: number) {
+  private constructor(disk: Disk, folder: string, { salt, chunkBytesMax }: SnapshotOptions) {
     this.#disk = disk;
     this.#folder = folder;
     this.#salt = salt;
+    this.#chunkBytesMax = chunkBytesMax;
   }
 
   /**
@@ -70,8 +74,8 @@ export class SnapshotStore {
    * @throws ConclaveError `DATA_CORRUPT` with file and offset if the newest snapshot is damaged: the log after an older one
    * may have been deleted. `DATA_TOO_NEW`, `DISK_FAILED`
    */
-  static async open(disk: Disk, folder: string, { salt }: SnapshotOptions): Promise<SnapshotStore> {
-    const store = new SnapshotStore(disk, folder, salt);
+  static async open(disk: Disk, folder: string, options: SnapshotOptions): Promise<SnapshotStore> {
+    const store = new SnapshotStore(disk, folder, options);
     try {
       await store.#load();
     } catch (error) {
@@ -269,7 +273,7 @@ export class SnapshotStore {
   async #writeDraft(draft: string, header: SnapshotHeader, pieces: Pieces): Promise<SnapshotInfo> {
     const file = await this.#disk.open(draft, "create");
     try {
-      return await writeSnapshot(file, this.#salt, header, pieces);
+      return await writeSnapshot(file, this.#salt, header, pieces, this.#chunkBytesMax);
     } finally {
       await file.close();
     }
