@@ -64,6 +64,9 @@ export const IDENTITY_MUTANTS: readonly Mutant[] = [
     ...HINTS,
     faultKinds: ["kill"],
     caughtBy: ["ready-means-safe"],
-    edits: [{ file: "node/readiness.ts", find: "this.#whyBehind() ??", replace: "" }],
+    edits: [
+      { file: "node/readiness.ts", find: "this.#whyBehind() ??", replace: "" },
+      { file: "node/readiness.ts", find: "      this.#whyNotStarted()", replace: "      null" },
+    ],
   },
 ];
