@@ -112,7 +112,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
       {
         file: "recipes/registry/client.ts",
         find: "else await this.#put(true, {});",
-        replace: "else this.#isPut = true;",
+        replace: "else this.#putWith = this.#lease;",
       },
     ],
   },
