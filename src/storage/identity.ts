@@ -21,21 +21,12 @@ import {
   replaceFile,
   toDiskError,
 } from "./files.ts";
+import { NOTHING_OBSERVED, type ObservedMember, readObservation, writeObservation } from "./observed-members.ts";
 import { segmentNumbers } from "./wal-format.ts";
 
 const FILE = "identity.json";
 const FORMAT_VERSION = 1;
 const FAILURE_CODES = ["WRONG_CLUSTER", "DATA_ROLLED_BACK", "DATA_COPIED", "ENTRIES_LOST"] as const;
-
-const observedSchema = v.strictObject({
-  id: v.string(),
-  incarnation: v.string(),
-  process: v.string(),
-  watermark: v.pipe(v.tuple([v.number(), v.number(), v.number()]), v.readonly()),
-});
-
-/** The highest watermark of another member, and the process that has reached it. See `node/watermarks.ts`. */
-export type ObservedMember = v.InferOutput<typeof observedSchema>;
 
 const identitySchema = v.strictObject({
   version: v.literal(FORMAT_VERSION),
@@ -52,13 +43,12 @@ const identitySchema = v.strictObject({
   admitted: v.boolean(),
   /** Whether this node was removed from the cluster. It must not start again with this data. */
   removed: v.boolean(),
-  /** Whether this node has created its log. Stored only if it starts a cluster alone: see `markLogCreated`. */
+  /** Whether this node has created its log. Stored only if `members` does not show that. */
   hasLog: v.boolean(),
   /** Why this node has stopped for good: it has proof that its data is wrong. */
   failure: v.nullable(v.strictObject({ code: v.picklist(FAILURE_CODES), message: v.string() })),
   /** Id and incarnation of the other members, as registered at the first contact. */
   members: v.array(v.tuple([v.string(), v.string()])),
-  observed: v.array(observedSchema),
   /** The CRC of the other fields. */
   checksum: v.number(),
 });
@@ -143,6 +133,7 @@ export class IdentityFile {
   readonly #folder: string;
   /** The durable content of the file. */
   #stored: Stored;
+  #observation = NOTHING_OBSERVED;
   /** Changes are written one after the other. */
   #writing: Promise<void> = Promise.resolve();
   /** Whether `open` has created the file. */
@@ -187,7 +178,6 @@ export class IdentityFile {
         hasLog: false,
         failure: null,
         members: [],
-        observed: [],
         checksum: 0,
       });
       await identity.#change({});
@@ -201,9 +191,10 @@ export class IdentityFile {
           `${cluster}. Start ${node} with its own data directory.`,
       );
     }
-    const hadLog = stored.hasLog || stored.members.length > 0 || stored.observed.length > 0;
+    const hadLog = stored.hasLog || stored.members.length > 0;
     if (hadLog && !(await hasWal(disk, folder))) throw missingFileError(`${folder}/wal-*.log`);
     const identity = new IdentityFile(disk, folder, stored);
+    identity.#observation = await readObservation({ disk, folder, salt: identity.salt });
     if (url !== null && url !== stored.url) await identity.#change({ url });
     return identity;
   }
@@ -265,12 +256,18 @@ export class IdentityFile {
   }
 
   get observed(): readonly ObservedMember[] {
-    return this.#stored.observed;
+    return this.#observation.members;
   }
 
   /** @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
-  async storeObserved(observed: ObservedMember[]): Promise<void> {
-    await this.#change({ observed });
+  async storeObserved(members: readonly ObservedMember[]): Promise<void> {
+    // A node that has joined has registered no members, which would show that a missing log was lost.
+    await this.#change((stored) => (stored.hasLog || stored.members.length > 0 ? null : { hasLog: true }));
+    await this.#write(async () => {
+      const observation = { sequence: this.#observation.sequence + 1, members };
+      await writeObservation({ disk: this.#disk, folder: this.#folder, salt: this.salt }, observation);
+      this.#observation = observation;
+    });
   }
 
   /** The members with which the cluster started. */
@@ -311,9 +308,9 @@ export class IdentityFile {
       admitted: true,
       hasLog: false,
       members: [],
-      observed: [],
       failure: null,
     });
+    this.#observation = NOTHING_OBSERVED; // The files have the salt of the old incarnation.
   }
 
   /** Whether this node was removed from the cluster. */
@@ -354,7 +351,7 @@ export class IdentityFile {
 
   /** Writes new values of some fields; a function may return null to write nothing. */
   #change(changes: Partial<Stored> | ((stored: Stored) => Partial<Stored> | null)): Promise<void> {
-    const written = this.#writing.then(async () => {
+    return this.#write(async () => {
       const changed = typeof changes === "function" ? changes(this.#stored) : changes;
       if (changed === null) return;
       const stored = { ...this.#stored, ...changed };
@@ -366,6 +363,10 @@ export class IdentityFile {
       }
       this.#stored = stored;
     });
+  }
+
+  #write(write: () => Promise<void>): Promise<void> {
+    const written = this.#writing.then(write);
     // Later changes are possible after DISK_FULL. After any other failure, the content of the disk is uncertain.
     this.#writing = written.catch((error: unknown) => {
       if (!hasCode(error, "DISK_FULL")) throw error;

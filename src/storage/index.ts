@@ -4,6 +4,7 @@
  * | file | content | format |
  * | --- | --- | --- |
  * | `identity.json` | node, cluster, incarnation, known members | `identity.ts` |
+ * | `observed-0.json`, `observed-1.json` | how far the disks of other members have come | `observed-members.ts` |
  * | `wal-0000000001.log` … | log entries, term, vote, commit index | `wal-format.ts` |
  * | `snapshot-0000000000000042.snap` | the state of the state machine at entry 42 | `snapshot-format.ts` |
  * | `snapshot-0000000000000042-TAG.part` | a snapshot that is being received | `snapshot-format.ts` |
@@ -15,7 +16,7 @@
  * Backups and incidents are files of their own: `backup-file.ts`, `incident-file.ts`.
  *
  * Every format has a version. A release rejects a file of a newer version with `DATA_TOO_NEW`, or `DATA_LOCKED` for the lock.
- * The version in `identity.json` also covers the names in this table, and files without content. To change a format, increment
+ * The version in `identity.json` also covers the names in this table, `observed-*.json`, and files without content. To change a format, increment
  * its version, and let the decoder read the previous one, too. Write the new one only when the cluster has activated a protocol
  * version that includes it, so that an upgrade can be rolled back until then.
  */
@@ -30,12 +31,12 @@ export {
   type InitialMember,
   isNodeFolder,
   type NewCluster,
-  type ObservedMember,
   readIdentity,
 } from "./identity.ts";
 export { IncidentWriter, readIncident } from "./incident-file.ts";
 export { type Inspection, inspect, type Range, type SnapshotReport } from "./inspect.ts";
 export { watchForMissingFiles } from "./missing-files.ts";
+export type { ObservedMember } from "./observed-members.ts";
 export {
   type Chunks,
   type Pieces,

@@ -222,10 +222,10 @@ for (const args of [[], ["--fresh"]]) {
   );
 }
 
-/** Returns the names of all data files, without locks and the drafts that running nodes write at any time. */
+/** Returns the names of all data files, without locks, and those that running nodes create at any time. */
 const filesIn = (folder: string): string[] =>
   readdirSync(folder, { recursive: true, encoding: "utf8" })
-    .filter((file) => !path.basename(file).startsWith("lock") && !file.endsWith(".new"))
+    .filter((file) => !/^(lock|observed)|\.new$/.test(path.basename(file)))
     .sort();
 
 async function runToEnd(script: string, args: readonly string[], input = ""): Promise<Running> {

@@ -169,14 +169,14 @@ test.virtual(
   withHosts(async (hosts) => {
     const [id, leader] = await found(hosts);
     const disk = hosts.disks.get(id);
-    let replacements = 0;
+    let writes = 0;
     if (disk === undefined) throw new Error("no disk");
-    disk.delay = (operation) => {
-      if (operation === "rename") replacements++;
-      return operation === "sync" ? sleep(400) : null;
+    disk.delay = (operation) => (operation === "sync" ? sleep(400) : null);
+    disk.onOperation = (operation, path) => {
+      if (operation === "sync" && path.includes("observed")) writes++;
     };
     for (let i = 0; i < 20; i++) await Promise.all([write(hosts, leader, "new"), sleep(500)]);
-    assert.ok(replacements >= 1 && replacements <= 2, `${replacements} files were replaced in 10 s`);
+    assert.ok(writes >= 1 && writes <= 2, `${writes} writes in 10 s`);
   }),
 );
 

@@ -230,4 +230,25 @@ test("an error of the disk is reported as DISK_FAILED, not as damage", async () 
   }
 });
 
+test("what a node has observed changes without renaming a file, and a crash leaves the last write or the one before", async () => {
+  const disk = new MemoryDisk([FOLDER]);
+  const identity = await open(disk);
+  await identity.registerMember("n2", "i");
+  await (await openLog(disk)).wal.close();
+  const observed = (index: number) => [{ id: "n2", incarnation: "i", process: "p", watermark: [1, 1, index] as const }];
+  const crashed: MemoryDisk[] = [];
+  disk.onOperation = (operation) => {
+    assert.not(["rename", "remove"].includes(operation), operation);
+    crashed.push(...disk.everyCrash());
+  };
+  let before: unknown = [];
+  for (const index of [1_000, 2_000, 3, 40_000]) {
+    await identity.storeObserved(observed(index));
+    const allowed = [before, observed(index)].map((one) => JSON.stringify(one));
+    for (const after of crashed.splice(0)) assert.ok(allowed.includes(JSON.stringify((await open(after)).observed)));
+    assert.equal((await open(disk.crash())).observed, observed(index));
+    before = observed(index);
+  }
+});
+
 test.run();

@@ -1,0 +1,78 @@
+/**
+ * The watermarks that a node has seen of other members, in `observed-0.json` and `observed-1.json`. They change every
+ * second, so the two files are overwritten in turns: that takes one flush, and no file vanishes while the directory is
+ * copied. If a crash has damaged one, the other has what was written before.
+ */
+
+import { crc32 } from "node:zlib";
+import * as v from "valibot";
+import { type DataFolder, readFile, toDiskError } from "./files.ts";
+
+const memberSchema = v.strictObject({
+  id: v.string(),
+  incarnation: v.string(),
+  process: v.string(),
+  watermark: v.pipe(v.tuple([v.number(), v.number(), v.number()]), v.readonly()),
+});
+
+/** The highest watermark of another member, and the process that has reached it. See `node/watermarks.ts`. */
+export type ObservedMember = v.InferOutput<typeof memberSchema>;
+
+const contentSchema = v.strictObject({ sequence: v.number(), members: v.array(memberSchema), checksum: v.number() });
+
+export interface Observation {
+  /** The number of writes so far. */
+  readonly sequence: number;
+  readonly members: readonly ObservedMember[];
+}
+
+export const NOTHING_OBSERVED: Observation = { sequence: 0, members: [] };
+
+const nameOf = (sequence: number): string => `observed-${sequence % 2}.json`;
+const checksumOf = ({ sequence, members }: Observation, salt: number): number =>
+  crc32(JSON.stringify([sequence, members]), salt);
+
+/** Returns the newest intact content that was written with this salt. @throws ConclaveError `DISK_FAILED` */
+export async function readObservation({ disk, folder, salt }: DataFolder): Promise<Observation> {
+  let newest = NOTHING_OBSERVED;
+  try {
+    const names = await disk.list(folder);
+    for (const name of [0, 1].map(nameOf).filter((one) => names.includes(one))) {
+      const observation = decode(await readFile(disk, `${folder}/${name}`), salt);
+      if (observation.sequence > newest.sequence) newest = observation;
+    }
+  } catch (error) {
+    throw toDiskError(error, `${folder} can't be read`);
+  }
+  return newest;
+}
+
+function decode(bytes: Uint8Array, salt: number): Observation {
+  try {
+    const content = v.parse(contentSchema, JSON.parse(new TextDecoder().decode(bytes)));
+    return content.checksum === checksumOf(content, salt) ? content : NOTHING_OBSERVED;
+  } catch {
+    return NOTHING_OBSERVED;
+  }
+}
+
+/** Overwrites the older file, durably. @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
+export async function writeObservation({ disk, folder, salt }: DataFolder, observation: Observation): Promise<void> {
+  const name = nameOf(observation.sequence);
+  const bytes = new TextEncoder().encode(JSON.stringify({ ...observation, checksum: checksumOf(observation, salt) }));
+  try {
+    const exists = (await disk.list(folder)).includes(name);
+    const file = await disk.open(`${folder}/${name}`, exists ? "existing" : "create");
+    try {
+      await file.write(0, [bytes]);
+      await file.truncate(bytes.byteLength);
+      await file.sync();
+    } finally {
+      await file.close();
+    }
+    // Also if it exists: the first attempt may have failed after it had created the file.
+    if (!exists || observation.sequence <= 2) await disk.syncFolder(folder);
+  } catch (error) {
+    throw toDiskError(error, `${folder}/${name} can't be written`);
+  }
+}
