@@ -13,7 +13,10 @@ import { findMember, getConfiguration } from "../raft/index.ts";
 import type { Conflicts } from "./conflicts.ts";
 import { canLeaveFirstStart, type NodeContext } from "./context.ts";
 
-type VerifierContext = Pick<NodeContext, "raft" | "identity" | "peers" | "directories" | "random" | "system" | "hasJoinOption">;
+type VerifierContext = Pick<
+  NodeContext,
+  "raft" | "identity" | "peers" | "directories" | "random" | "system" | "hasJoinOption"
+>;
 
 export class LinkVerifier {
   readonly #context: VerifierContext;
