@@ -130,6 +130,24 @@ test("an actor whose state has many small objects can be loaded again", async ()
   });
 });
 
+test("a call that was saved ends with UNKNOWN_OUTCOME if its result cannot be read", async () => {
+  const grid = actor({
+    name: "grid",
+    state: () => ({ calls: 0 }),
+    methods: {
+      create: ({ state }) => {
+        state.calls++;
+        return Array.from({ length: 120_000 }, () => []);
+      },
+      calls: ({ state }) => state.calls,
+    },
+  });
+  await withNode({ actors: [grid] }, async (client) => {
+    assert.is(await codeOf(client.actor(grid, "a").create()), "UNKNOWN_OUTCOME");
+    assert.is(await client.actor(grid, "a").calls(), 1);
+  });
+});
+
 test("a scheduled call runs after all processes have restarted, and once", async () => {
   const rings: string[] = [];
   const alarm = actor({

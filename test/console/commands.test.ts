@@ -490,6 +490,7 @@ for (const [line, message] of [
   ["get k --node n9", 'There is no node "n9". The members are n1, n2, n5.'],
   ["list --node n9", 'There is no node "n9". The members are n1, n2, n5.'],
   ["get k --bogus", `"get" has no option --bogus. ${NO_OPTION}`],
+  ["get k --stal", '"get" has no option --stal. Did you mean --stale?'],
   ["put k --stale", `"put" has no option --stale. ${NO_OPTION}`],
   ["leader --toString", `"leader" has no option --toString. ${NO_OPTION}`],
   ["get -- k --stale", GET_USAGE],

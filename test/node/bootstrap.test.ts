@@ -135,8 +135,8 @@ test("a member that has lost its data and is bootstrapped by mistake does not st
   }));
 
 /** Returns a function that verifies the link to a node for n1, and the clusters that n1 has restarted to join. */
-function createVerifier(identity: IdentityFile) {
-  const context = createContext();
+function createVerifier(identity: IdentityFile, options?: Parameters<typeof createContext>[0]) {
+  const context = createContext(options);
   Object.assign(context.raft, { term: 0 });
   const joined: string[] = [];
   const system = {
@@ -164,9 +164,18 @@ test("a node in its first start joins no bootstrapped node that it knows with ea
   assert.equal(joined, ["c1"]);
 });
 
-test("a node that has joined a bootstrapped cluster accepts no node of another", async () => {
+test("a node that has joined one cluster accepts no node of another", async () => {
   const environment = { ...realEnvironment, disk: new MemoryDisk(["n1"]) };
   const { verify } = createVerifier(await IdentityFile.open(environment, "n1", CLUSTER, "n1", []));
+  assert.is(await verify("n2", { clusterId: "c1" }), CloseCode.duplicate);
+  assert.is(await verify("n2", { clusterId: "c1" }), undefined);
+  assert.is(await verify("n3", { clusterId: "c2" }), CloseCode.wrongCluster);
+});
+
+test("a node stays with a bootstrapped cluster, also if its joinUrls lead to another one", async () => {
+  const environment = { ...realEnvironment, disk: new MemoryDisk(["n1"]) };
+  const identity = await IdentityFile.open(environment, "n1", CLUSTER, "n1", []);
+  const { verify } = createVerifier(identity, { joinUrls: ["ws://n2:7000", "ws://n3:7000"] });
   const clusterId = createClusterId(environment.random, []);
   assert.is(await verify("n2", { clusterId }), CloseCode.duplicate);
   assert.is(await verify("n2", { clusterId }), undefined);
