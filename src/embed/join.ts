@@ -316,17 +316,12 @@ export async function configOf({
 }
 
 /**
- * Reports failures of state machines as process warnings, each text once. Clients do not get these errors, because they may differ
- * between replicas.
+ * Reports failures of state machines, and a rejected request to join, as process warnings, each text once. Clients do
+ * not get the errors of machines, because they may differ between replicas.
  */
 export function warnOfFailures(event: NodeEvent): void {
-  const text =
-    event.type === "machine-failed"
-      ? `A state machine has failed: ${event.error}`
-      : event.type === "activation-failed"
-        ? `Version ${event.version} of machine ${event.name} can't be activated: ${event.reason}`
-        : event.type === "join-rejected"
-          ? `${event.by} does not let this node join: ${event.reason}`
-          : null;
-  if (text !== null) warnOnce(text);
+  if (event.type === "machine-failed") warnOnce(`A state machine has failed: ${event.error}`);
+  else if (event.type === "activation-failed") {
+    warnOnce(`Version ${event.version} of machine ${event.name} can't be activated: ${event.reason}`);
+  } else if (event.type === "join-rejected") warnOnce(`${event.by} does not let this node join: ${event.reason}`);
 }

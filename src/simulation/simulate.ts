@@ -221,6 +221,8 @@ class Simulation {
   readonly #faultCounts: Partial<Record<FaultKind, number>> = {};
   readonly #recentTrace: TraceLine[] = [];
   #violation: Violation | null = null;
+  /** The option `faultKinds` may add faults to the calm profile that do replace the leader. */
+  readonly #isCalm: boolean;
   /** The leader that must not be replaced in the calm profile. */
   #stableLeader: string | null = null;
 
@@ -299,6 +301,7 @@ class Simulation {
       only: options.faults === undefined ? null : new Set(options.faults),
       onFault: (number, kind, detail) => this.#faultOccurred(number, kind, detail),
     });
+    this.#isCalm = profile === "calm" && this.#faultSchedule.kinds.every((kind) => kind in FAULT_PROFILES.calm.weights);
     this.#recovery = new ClusterRecovery({
       scheduler,
       network,
@@ -386,11 +389,6 @@ class Simulation {
     this.#raftChecker.check(process);
     this.#cluster.readinessChecker.check(process);
     if (this.#isCalm) this.#checkStableLeader();
-  }
-
-  /** The option `faultKinds` may add faults to the calm profile that do replace the leader. */
-  get #isCalm(): boolean {
-    return this.#profile === "calm" && this.#faultSchedule.kinds.every((kind) => kind in FAULT_PROFILES.calm.weights);
   }
 
   /** The leader is stable once all nodes know it. Before, one of them may have started another election. */
