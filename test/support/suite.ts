@@ -34,7 +34,7 @@ interface SuiteMethods {
   virtual: AddVirtualTest & { slow: AddVirtualTest };
   /** Adds a test in real time, with real sockets and files. Its clock skips stalls: see steady-clock.ts. */
   real: AddTest;
-  /** Adds a test in real time that `npm test` skips, because faster tests cover the same. Its clock counts stalls. */
+  /** Adds a test in real time that `npm test` skips, because faster tests cover the same. */
   slow: AddTest;
   /** Adds a test that cannot run here, and prints the reason. */
   skip(name: string, reason: string): void;
