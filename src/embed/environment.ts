@@ -7,7 +7,7 @@ import type { Environment } from "../runtime/environment.ts";
 import { usesTls } from "../runtime/exposure.ts";
 import { realEnvironment } from "../runtime/real-environment.ts";
 import { createSecurity, type SecurityOptions } from "../security/create-security.ts";
-import { readKeyVariables } from "../security/key-variables.ts";
+import { readKeys } from "../security/key-variables.ts";
 import { hasSecurityOptions } from "../security/security.ts";
 
 interface EnvironmentOptions extends SecurityOptions {
@@ -19,7 +19,7 @@ interface EnvironmentOptions extends SecurityOptions {
 /** @throws ConclaveError `KEY_INVALID`, `KEY_REQUIRED`, `INVALID_ARGUMENT` if a security option can't take effect */
 export function environmentOf(options: EnvironmentOptions, config: Config): Environment {
   const { id, server, tls, proxies = [] } = options;
-  if (options.keys?.length === 0 && readKeyVariables().some((value) => value !== undefined)) {
+  if (options.keys?.length === 0 && readKeys().length > 0) {
     throw new ConclaveError("KEY_INVALID", EMPTY_KEYS);
   }
   const existing = options.environment?.security;
