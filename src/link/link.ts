@@ -134,14 +134,13 @@ export class Link {
   #timer: Timer;
   #expiryTimer: Timer | null = null;
 
-  private constructor(owner: LinkOwner, isDialer: boolean, open: (link: Link) => Socket) {
+  private constructor(owner: LinkOwner, isDialer: boolean, timeoutMs: number, open: (link: Link) => Socket) {
     this.#owner = owner;
     this.#authenticator = owner.security?.authenticator ?? WITHOUT_KEYS;
     this.isDialer = isDialer;
     this.#state = isDialer ? "connecting" : "hello";
     this.#lastReceivedMs = owner.clock.nowMs();
-    const { connectTimeoutMs, handshakeTimeoutMs } = owner.limits;
-    this.#timer = this.#openWithin(isDialer ? connectTimeoutMs : handshakeTimeoutMs);
+    this.#timer = this.#openWithin(timeoutMs);
     this.#socket = open(this);
   }
 
@@ -157,14 +156,14 @@ export class Link {
       link.#exchange = { ...link.#exchange, dialerHello, certificate: link.#socket.certificate ?? null };
       link.#socket.send(linkFrame(LinkKind.hello, 0, dialerHello));
     };
-    return new Link(owner, true, (link) =>
+    return new Link(owner, true, owner.limits.connectTimeoutMs + (network.connectDelayMsMax ?? 0), (link) =>
       network.connect(url, options, { ...link.#handlers(), onOpen: () => onOpen(link) }),
     );
   }
 
   /** Makes a link of a connection that a listener has accepted. */
   static accept(owner: LinkOwner, socket: AcceptedSocket): Link {
-    const link = new Link(owner, false, () => socket);
+    const link = new Link(owner, false, owner.limits.handshakeTimeoutMs, () => socket);
     link.#accepted = socket;
     socket.handle(link.#handlers());
     const admission = admit(owner.security, socket.channel);

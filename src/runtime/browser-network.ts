@@ -56,6 +56,8 @@ function connect(url: string, options: SocketOptions, handlers: SocketHandlers):
 }
 
 export const network: Network = {
+  // That of Chromium (RFC 6455, 7.2.3). An attempt that is ended earlier counts as another failure.
+  connectDelayMsMax: 5_000,
   connect,
   listen: () =>
     Promise.reject(new ConclaveError("INVALID_ARGUMENT", "This runtime can't listen for WebSocket connections.")),

@@ -55,6 +55,8 @@ export interface Random {
 
 /** The part of the WebSocket protocol (RFC 6455) that links use. */
 export interface Network {
+  /** The longest time for which the runtime delays a new connection, after others have failed. Default: 0. */
+  readonly connectDelayMsMax?: number;
   /** Opens a connection. A failure to connect is reported by `onClose`. */
   connect(url: string, options: SocketOptions, handlers: SocketHandlers): Socket;
   /** @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */

@@ -1,6 +1,7 @@
 import * as assert from "uvu/assert";
 import { LinkKind } from "../../src/link/frame.ts";
 import { type Backoff, CloseCode, type Closing, Dialer } from "../../src/link/index.ts";
+import { network as browserNetwork } from "../../src/runtime/browser-network.ts";
 import type { Random } from "../../src/runtime/environment.ts";
 import { ManualClock, ManualNetwork, turns } from "../support/network.ts";
 import { frame, helloMessage, helloOf, LIMITS } from "../support/peers.ts";
@@ -23,9 +24,8 @@ interface Setup {
   random: number;
 }
 
-function setUp(): Setup {
+function setUp(network = new ManualNetwork()): Setup {
   const clock = new ManualClock();
-  const network = new ManualNetwork();
   const random: Random = { next: () => made.random, id: () => "id" };
   const closings: Closing[] = [];
   const owner = {
@@ -186,6 +186,15 @@ test("a handshake that times out is followed by another attempt", () => {
   assert.is(it.closings[0]?.code, CloseCode.handshakeTimeout);
   it.clock.advance(20);
   assert.is(it.network.dialed.length, 2);
+});
+
+test("an attempt does not time out during the 5 s for which Chromium delays it after many failures", () => {
+  const it = setUp(Object.assign(new ManualNetwork(), { connectDelayMsMax: browserNetwork.connectDelayMsMax }));
+  it.dialer.dial();
+  it.clock.advance(5_000 + LIMITS.connectTimeoutMs - 1);
+  assert.equal(it.closings, []);
+  it.clock.advance(1);
+  assert.is(it.closings[0]?.code, CloseCode.handshakeTimeout);
 });
 
 test.run();
