@@ -331,11 +331,10 @@ export class ActorCalls {
       call.reject(error);
       return;
     }
-    const isRunning = placement.find(call.name)?.owner != null;
     const waited = `within ${Math.round(call.timeoutMs)} ms`;
-    const reason = isRunning
-      ? `"${call.name}" could not be reached`
-      : `No process runs actors of the type "${type}": pass it to \`join\` or \`connect\` in \`actors\``;
+    let reason = `No process runs actors of the type "${type}": pass it to \`join\` or \`connect\` in \`actors\``;
+    if (placement.find(call.name)?.owner != null) reason = `"${call.name}" could not be reached`;
+    else if (error !== undefined) reason = `The cluster has not said which process runs "${call.name}"`;
     call.reject(
       call.sent > 0
         ? unknownOutcome(call, `there was no answer ${waited}`)

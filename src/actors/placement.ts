@@ -3,7 +3,7 @@
 import type { ClientOf } from "../client/machine-client.ts";
 import { sleep } from "../client/sleep.ts";
 import type { actors } from "../recipes/actors/machine.ts";
-import { decodeSlots, type SlotChange, type SlotOwner, slotOf, splitName } from "../recipes/actors/state.ts";
+import { decodeSlots, type SlotOwner, slotOf, splitName } from "../recipes/actors/state.ts";
 import { watchState } from "../recipes/shared/watch-state.ts";
 import type { ClientEnvironment } from "../runtime/environment.ts";
 
@@ -50,11 +50,15 @@ export class Placement {
     if (known !== undefined) return known;
     const slots = new Map<number, SlotOwner>();
     this.#types.set(type, slots);
+    this.#errors.set(type, null);
     void this.#watch(type, slots);
     return slots;
   }
 
-  /** Returns why the owners of a type are not known, or may be outdated; undefined if they are watched. */
+  /**
+   * Returns why the owners of a type are not known, or may be outdated: null before the first answer of the cluster,
+   * and undefined if they are watched.
+   */
   errorOf(type: string): unknown {
     return this.#errors.get(type);
   }
@@ -64,7 +68,7 @@ export class Placement {
     while (!signal.aborted) {
       try {
         let isFirst = true;
-        for await (const update of this.#updates(`${type}/`)) {
+        for await (const update of this.#updates(type)) {
           for (const change of update.type === "current" ? update.entries : [update.change]) {
             for (const slot of decodeSlots(change)) slots.set(slot.slot, slot);
           }
@@ -80,16 +84,19 @@ export class Placement {
     }
   }
 
-  #updates(name: string) {
+  #updates(type: string) {
     const { environment, machine, signal } = this.#options;
+    const name = `${type}/`;
     return watchState({
       environment,
       page: async () => {
-        const { revision, ...slots }: SlotChange & { revision: number } = await machine().placement(
-          { name },
-          { signal },
-        );
-        return { entries: [{ key: name, ...slots }], more: false, revision };
+        try {
+          const { revision, ...slots } = await machine().placement({ name }, { signal });
+          return { entries: [{ key: name, ...slots }], more: false, revision };
+        } catch (error) {
+          this.#errors.set(type, error); // `watchState` retries most errors without reporting them.
+          throw error;
+        }
       },
       changes: async function* (fromRevision) {
         for await (const { revision, change } of machine().changes({ topic: name, fromRevision, signal })) {

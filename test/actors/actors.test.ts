@@ -374,6 +374,15 @@ test("without a process that runs the actors, a call times out and says so", () 
       });
   }));
 
+test("a call that times out because no node answers does not blame a missing type of actors", async () => {
+  await using cluster = await testCluster({ actors: [room] });
+  const client = await cluster.connect();
+  cluster.partition(cluster.ids, ["client"]);
+  const read = (timeoutMs: number) => client.actor(room, "lobby", { timeoutMs }).read();
+  await read(50).then(fail, ({ message }) => assert.match(message, /cluster has not said which process runs/));
+  await read(30_000).then(fail, ({ code }) => assert.is(code, "NO_LEADER"));
+});
+
 test("an orderly stop and a new process fail no call, and each call takes effect once", async () => {
   await using cluster = await testCluster({ actors: [counter] });
   const names = Array.from({ length: 20 }, (_, i) => `${i}`);
