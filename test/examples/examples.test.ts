@@ -278,14 +278,22 @@ async function editDocument(browser: Browser): Promise<void> {
   await withExamples(async (run) => {
     const [a, b, c] = ["a", "b", "c"].map((id) => run("document.mjs", [id], { PORT: String(port) }));
     for (const server of [a, b, c]) await server?.text(/http:/);
+    const errors: string[] = [];
+    const explain = (page: Page) => async (error: Error) => {
+      const shown = `${page.url()} shows "${await page.locator("textarea").inputValue()}"`;
+      error.message = [error.message, shown, ...errors, a?.errors, b?.errors, c?.errors].join("\n");
+      throw error;
+    };
     const open = async (i: number): Promise<Page> => {
       const page = await browser.newPage();
+      page.on("pageerror", (error) => errors.push(String(error)));
       await page.goto(`http://127.0.0.1:${port + i}/`);
+      await page.locator("textarea:enabled").waitFor().catch(explain(page));
       return page;
     };
     const [ann, bob] = [await open(0), await open(1)];
     const see = (page: Page, text: string) =>
-      page.waitForFunction(`document.querySelector("textarea").value === ${JSON.stringify(text)}`);
+      page.waitForFunction(`document.querySelector("textarea").value === ${JSON.stringify(text)}`).catch(explain(page));
     await ann.locator("textarea").pressSequentially("Hello 😀!");
     await see(bob, "Hello 😀!");
     await bob.locator("textarea").press("Control+Home");
