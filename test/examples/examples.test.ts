@@ -5,6 +5,7 @@ import * as path from "node:path";
 import { isDeepStrictEqual, stripVTControlCharacters } from "node:util";
 import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
+import { actor, connect } from "../../src/index.ts";
 import { KeyValueMachine } from "../../src/key-value/machine.ts";
 import { Machines } from "../../src/machine/index.ts";
 import { freePorts } from "../../src/processes/ports.ts";
@@ -218,8 +219,8 @@ const skipReason = SKIP_REASON ?? NO_BROWSER;
 if (skipReason !== null) {
   test.skip(CHAT, skipReason);
 } else {
-  test(CHAT, () => withBrowser(chat), { timeoutMs: 120_000 });
-  test.slow(DOCUMENT, () => withBrowser(editDocument), { timeoutMs: 120_000 });
+  test(CHAT, () => withBrowser(chat), { timeoutMs: 240_000 });
+  test.slow(DOCUMENT, () => withBrowser(editDocument), { timeoutMs: 240_000 });
   test.after(removeAll);
 }
 
@@ -294,8 +295,12 @@ async function editDocument(browser: Browser): Promise<void> {
     const [ann, bob] = [await open(0), await open(1)];
     const see = (page: Page, text: string) =>
       page.waitForFunction(`document.querySelector("textarea").value === ${JSON.stringify(text)}`).catch(explain(page));
-    await ann.locator("textarea").pressSequentially("Hello 😀!");
+    await ann.locator("textarea").pressSequentially("Hello 😀");
+    await see(bob, "Hello 😀");
+    await ann.locator("textarea").pressSequentially("!");
     await see(bob, "Hello 😀!");
+    const replacements = (await readEdits(port)).filter(({ start, end }) => start < end);
+    assert.equal(replacements, [], "an edit that replaces the emoji would undo other edits beside it");
     await bob.locator("textarea").press("Control+Home");
     await Promise.all([
       ann.locator("textarea").pressSequentially(" How are you?"),
@@ -309,6 +314,15 @@ async function editDocument(browser: Browser): Promise<void> {
     await Promise.all([a, b].map((server) => server?.kill("SIGTERM")));
     for (const server of [a, b]) assert.is((await server?.exited)?.code, 0, server?.errors);
   }, folder);
+}
+
+/** Returns the edits of the document, which its actor reports to a page that has seen none. */
+async function readEdits(port: number): Promise<readonly { readonly start: number; readonly end: number }[]> {
+  const nothing = { start: 0, end: 0, insert: "" };
+  const edit = (_context: unknown, _revision: number, own: typeof nothing) => ({ edits: [own] });
+  const document = actor({ name: "document", state: () => ({}), methods: { edit } });
+  await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/cluster`] });
+  return (await client.actor(document, "notes").edit(0, nothing)).edits;
 }
 
 async function sendMessage(page: Page, who: string, text: string): Promise<void> {
