@@ -139,6 +139,20 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "actor-hides-gap",
+    rule: "A subscriber of an actor learns that messages may be missing.",
+    profile: "faulty",
+    features: ["actors"],
+    caughtBy: ["resources-released"],
+    edits: [
+      {
+        file: "actors/client.ts",
+        find: "const { onGap, signal } = options;",
+        replace: "const { signal } = options;\n    const onGap = () => {};",
+      },
+    ],
+  },
+  {
     name: "actor-timer-runs-twice",
     rule: "A scheduled call is deleted together with the save of its changes.",
     profile: "calm",

@@ -95,6 +95,7 @@ export function createJournal({ version, onRun, getSavedLength, shouldRefuse, sl
       addScheduled(context, call: string) {
         onRun(context, call);
         append(context, call);
+        context.broadcast(call);
       },
       async forwardScheduled(context, call: string) {
         await context.actor(OTHER, LAST_ID).add(call, 0);

@@ -35,9 +35,13 @@ export class ActorLog implements GrantLog {
     return 1 + (this.#tokens.get(slotOf(splitName(name)[1]))?.indexOf(token) ?? -1);
   }
 
-  /** Returns the number of calls that an actor has saved. */
+  /** Returns the calls that an actor has saved. */
+  getCalls(name: string): readonly string[] {
+    return this.#journals.get(name) ?? [];
+  }
+
   getLength(name: string): number {
-    return this.#journals.get(name)?.length ?? 0;
+    return this.getCalls(name).length;
   }
 
   /** Returns the position at which a call has taken effect; null if it has not. */
@@ -47,7 +51,7 @@ export class ActorLog implements GrantLog {
 
   /** Returns true if a state agrees with the saved calls, as far as both go. */
   agrees(name: string, { dropped, calls }: JournalState): boolean {
-    const saved = this.#journals.get(name) ?? [];
+    const saved = this.getCalls(name);
     return dropped <= saved.length && calls.every((call, i) => (saved[dropped + i] ?? call) === call);
   }
 

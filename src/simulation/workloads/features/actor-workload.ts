@@ -2,7 +2,7 @@
 
 import { Actors } from "../../../actors/client.ts";
 import type { ActorClient } from "../../../actors/definition.ts";
-import type { Messenger } from "../../../actors/messages.ts";
+import { GAP, type Messenger } from "../../../actors/messages.ts";
 import { hasCode } from "../../../errors.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { actors } from "../../../recipes/actors/machine.ts";
@@ -19,7 +19,7 @@ import {
   nameOf,
 } from "./actor-journal.ts";
 import { ActorLog } from "./actor-log.ts";
-import type { CreateFeatureWorkload, FeatureContext, FeatureWorkload } from "./feature.ts";
+import { type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload, runInBackground } from "./feature.ts";
 import { GrantChecker } from "./grant-checker.ts";
 
 const DURATION_MS_MAX = 200;
@@ -46,6 +46,9 @@ const VERY_LATE_SHARE = 0.1;
 const VERY_LATE_MS_MAX = 600_000;
 /** The share of runs that list the actors at their end, which takes a query for each slot. */
 const LIST_CHANCE = 0.3;
+/** A client follows each of the first actors with this probability. */
+const FOLLOW_CHANCE = 0.3;
+const FOLLOWED_MAX = 3;
 
 type JournalClient = ActorClient<Journal["methods"]>;
 
@@ -57,6 +60,15 @@ interface Member {
   readonly journal: Journal;
   readonly actors: Actors;
   readonly isHost: boolean;
+}
+
+/** A subscriber that follows an actor as long as its client runs, and reads the state after each gap. */
+interface Follower {
+  readonly worker: Worker;
+  readonly id: string;
+  readonly heard: ReadonlySet<string>;
+  /** The number of calls in the last state that it has read. */
+  length: number;
 }
 
 export const createActorWorkload: CreateFeatureWorkload = (context) => new ActorWorkload(context);
@@ -72,6 +84,7 @@ class ActorWorkload implements FeatureWorkload {
   readonly #ids: readonly string[];
   readonly #observedSignals = new WeakSet<AbortSignal>();
   readonly #members = new Map<Worker["client"], Member>();
+  readonly #followers: Follower[] = [];
   #created = 0;
   /** How often each method has started, by its call. */
   readonly #runs = new Map<string, number>();
@@ -93,6 +106,12 @@ class ActorWorkload implements FeatureWorkload {
     this.#ids = KEPT_IDS.slice(0, context.prng.pick(ACTOR_COUNTS));
   }
 
+  async start(worker: Worker): Promise<void> {
+    for (const id of this.#ids.slice(0, FOLLOWED_MAX)) {
+      if (worker.prng.chance(FOLLOW_CHANCE)) runInBackground(this.#context, worker, this.#follow(worker, id));
+    }
+  }
+
   async work(worker: Worker): Promise<void> {
     const { client, prng } = worker;
     const hosts = [...this.#members.values()].filter((one) => one.isHost && one.worker.process.isAlive);
@@ -112,9 +131,10 @@ class ActorWorkload implements FeatureWorkload {
 
   async findUnreleased(worker: Worker): Promise<string | null> {
     const pending = [...this.#scheduled].find((call) => this.#log.findCall(call) === null);
-    if (pending !== undefined) {
+    const missing = pending === undefined ? this.#findMissed() : `the scheduled call ${pending} has not run`;
+    if (missing !== null) {
       if (!this.#members.has(worker.client)) this.#join(worker, true, this.#hasVersions ? 2 : 1);
-      return `the scheduled call ${pending} has not run`;
+      return missing;
     }
     for (const member of this.#members.values()) if (member.worker.process.isAlive) await member.actors.close();
     const hosts = await worker.client.machine(actors).hosts();
@@ -247,19 +267,53 @@ class ActorWorkload implements FeatureWorkload {
     }
   }
 
-  /** A subscriber gets only saved calls, and each at most once. */
   async #subscribe(worker: Worker, member: Member): Promise<void> {
     const id = worker.prng.pick(this.#ids);
-    const heard = new Set<string>();
-    const hear = (call: string): void => {
+    const subscription = await worker.client.actor(member.journal, id).subscribe(this.#createListener(id, new Set()));
+    await this.#call(worker, member);
+    await worker.sleep(worker.prng.between(0, DURATION_MS_MAX));
+    await subscription.close();
+  }
+
+  /** A subscriber gets only saved calls, and each at most once. */
+  #createListener(id: string, heard: Set<string>): (call: string) => void {
+    return (call) => {
       if (heard.has(call)) this.#report(`a subscriber of ${id} gets the call ${call} twice`);
       if (this.#log.findCall(call) === null) this.#report(`a subscriber of ${id} gets the unsaved call ${call}`);
       heard.add(call);
     };
-    const subscription = await worker.client.actor(member.journal, id).subscribe(hear, { onGap: () => {} });
-    await this.#call(worker, member);
-    await worker.sleep(worker.prng.between(0, DURATION_MS_MAX));
-    await subscription.close();
+  }
+
+  async #follow(worker: Worker, id: string): Promise<void> {
+    const journal = worker.client.actor(this.#createJournal(worker, 1), id);
+    const heard = new Set<string>();
+    const follower = { worker, id, heard, length: 0 };
+    const read = async (): Promise<void> => {
+      for (;;) {
+        try {
+          const { dropped, calls } = await journal.read();
+          follower.length = Math.max(follower.length, dropped + calls.length);
+          return;
+        } catch (error) {
+          if (!isRetryable(error) && !hasCode(error, "MACHINE_MISSING")) throw error;
+          await worker.sleep(DURATION_MS_MAX);
+        }
+      }
+    };
+    const onGap = (): void => runInBackground(this.#context, worker, read());
+    await journal.subscribe(this.#createListener(id, heard), { onGap, timeoutMs: Number.POSITIVE_INFINITY });
+    this.#followers.push(follower);
+    await read();
+  }
+
+  /** Describes a saved call that a follower has neither received nor read. */
+  #findMissed(): string | null {
+    for (const { worker, id, heard, length } of this.#followers) {
+      const missed = this.#log.getCalls(nameOf(id)).find((call, i) => i >= length && !heard.has(call));
+      if (missed === undefined || !worker.process.isAlive) continue;
+      return `${worker.name} misses the call ${missed} of ${nameOf(id)}, and has reported no gap`;
+    }
+    return null;
   }
 
   async #checkStatus({ client }: Worker): Promise<void> {
@@ -280,7 +334,9 @@ function createLateMessenger({ client, prng, sleep }: Worker, lateShare: number)
     subscribe: (topic, onMessage, options) => client.subscribe(topic, onMessage, options),
     publish: async (topic, message) => {
       if (prng.chance(lateShare)) {
-        await sleep(prng.between(0, prng.chance(VERY_LATE_SHARE) ? VERY_LATE_MS_MAX : LATE_MS_MAX));
+        // Followers have to receive each broadcast before the run ends.
+        const isVeryLate = !(message instanceof Uint8Array) && message !== GAP && prng.chance(VERY_LATE_SHARE);
+        await sleep(prng.between(0, isVeryLate ? VERY_LATE_MS_MAX : LATE_MS_MAX));
       }
       return client.publish(topic, message);
     },
