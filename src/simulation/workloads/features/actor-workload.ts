@@ -209,9 +209,10 @@ class ActorWorkload implements FeatureWorkload {
       this.#context.count("actorCalls");
       return true;
     } catch (error) {
-      // A call from an earlier run of a method may take effect although the same call of a later run has failed.
-      const hasRunAgain = (this.#runs.get(`forward ${call}`) ?? 0) > 1;
-      if (!hasCode(error, "UNKNOWN_OUTCOME") && !hasRunAgain) this.#failed.add(call);
+      // A call from an earlier run of a method may take effect although a later attempt has failed. With
+      // `MACHINE_MISSING`, that attempt may not have run the method.
+      const earlierRuns = (this.#runs.get(`forward ${call}`) ?? 0) - (hasCode(error, "MACHINE_MISSING") ? 0 : 1);
+      if (!hasCode(error, "UNKNOWN_OUTCOME") && earlierRuns <= 0) this.#failed.add(call);
       if (error instanceof Rejection && error.code === "REFUSED") return true;
       if (isRetryable(error) || hasCode(error, "CLOSED")) return false;
       // All hosts of the new version have left.
