@@ -58,7 +58,7 @@ export interface LinkLimits {
   readonly messageBytesMax: number;
   /** A link that holds more than this for a slow reader is closed. */
   readonly sendBufferBytesMax: number;
-  /** How long connecting may take: a host that does not answer delays the next attempt by this time. */
+  /** The time to connect, after `Network.connectDelayMsMax`. A host that does not answer delays a retry this long. */
   readonly connectTimeoutMs: number;
   /** How long the handshake may take after that. Clients may have to fetch a token for it. */
   readonly handshakeTimeoutMs: number;

@@ -56,7 +56,7 @@ function connect(url: string, options: SocketOptions, handlers: SocketHandlers):
 }
 
 export const network: Network = {
-  // That of Chromium (RFC 6455, 7.2.3). An attempt that is ended earlier counts as another failure.
+  // Chromium's longest delay. It counts an attempt that is closed during the delay as another failure.
   connectDelayMsMax: 5_000,
   connect,
   listen: () =>
