@@ -9,11 +9,11 @@ import { BenchCluster } from "../src/bench/cluster.ts";
 import { runCallers } from "../src/bench/load/callers.ts";
 import { median } from "../src/bench/samples.ts";
 import { usageOf } from "../src/bench/usage.ts";
-import { type Config, readConfig } from "../src/config/index.ts";
-import { actor, type Client, connect } from "../src/connect/index.ts";
-import { table } from "../src/console/index.ts";
-import { connectToCluster } from "../src/processes/cluster.ts";
-import { fail, integerOption, parseOptions } from "../src/processes/command.ts";
+import { actor, type Client, connect } from "../src/client.ts";
+import { type Config, readConfig } from "../src/platform/config/index.ts";
+import { table } from "../src/tools/cli/console/index.ts";
+import { connectToCluster } from "../src/tools/cli/processes/cluster.ts";
+import { fail, integerOption, parseOptions } from "../src/tools/cli/processes/command.ts";
 
 const HELP = `Usage: npm run bench:actors -- [--only speed|failures|sleeping] [--seconds 3] [--failures 5] [--sleeping 1000000]
 

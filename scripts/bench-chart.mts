@@ -1,9 +1,9 @@
 /** Prints a chart of the results that `conclave bench --save FILE` has written. */
 
 import { readFile } from "node:fs/promises";
-import { invalidArgument } from "../src/console/index.ts";
-import { messageOf } from "../src/errors.ts";
-import { fail, parseOptions } from "../src/processes/command.ts";
+import { messageOf } from "../src/platform/errors.ts";
+import { invalidArgument } from "../src/tools/cli/console/index.ts";
+import { fail, parseOptions } from "../src/tools/cli/processes/command.ts";
 import { chartOf, svgOf } from "./chart.mts";
 
 const HELP = `Usage: node scripts/bench-chart.mts RESULTS

@@ -4,7 +4,7 @@ import { readdir } from "node:fs/promises";
 import * as path from "node:path";
 import { pathToFileURL } from "node:url";
 import { run } from "mitata";
-import { parseOptions } from "../src/processes/command.ts";
+import { parseOptions } from "../src/tools/cli/processes/command.ts";
 
 const HELP = `Usage: npm run bench:micro -- [--only NAME]
 

@@ -12,23 +12,23 @@ import { spawnSync } from "node:child_process";
 import { copyFileSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { stripTypeScriptTypes } from "node:module";
 import * as path from "node:path";
-import { buildPage } from "../src/ui/build-page.ts";
+import { buildPage } from "../src/server/ui/build-page.ts";
 
 const PROJECT = path.join(import.meta.dirname, "..");
 const DIST = path.join(PROJECT, "dist");
 const SRC = path.join(PROJECT, "src");
 /** Files that only this repository needs: benchmarks, and the generator of the JSON schema. */
-const UNPUBLISHED = ["**/*.bench.ts", "config/json-schema.ts"];
+const UNPUBLISHED = ["**/*.bench.ts", "platform/config/json-schema.ts"];
 /** Files that are published as they are. */
 const COPIED = [
-  "config/cluster.config.schema.json",
-  "cli/monitoring/alerts.yml",
-  "cli/monitoring/dashboard.json",
-  ...globSync("cli/init/*", { cwd: SRC, exclude: ["**/*.md"] }),
+  "platform/config/cluster.config.schema.json",
+  "tools/cli/monitoring/alerts.yml",
+  "tools/cli/monitoring/dashboard.json",
+  ...globSync("tools/cli/init/*", { cwd: SRC, exclude: ["**/*.md"] }),
 ];
-/** The sources of the live page, which the build writes as one HTML document to ui/page.js. */
-const PAGE_SOURCES = ["ui/browser/**", "ui/build-page.ts"];
-/** The modules that programs import, such as `connect/index`. */
+/** The sources of the live page, which the build writes as one HTML document to server/ui/page.js. */
+const PAGE_SOURCES = ["server/ui/browser/**", "server/ui/build-page.ts"];
+/** The modules that programs import, such as `tools/testing/index`. */
 const ENTRIES = Object.values<string>(JSON.parse(readFileSync(path.join(PROJECT, "jsr.json"), "utf8")).exports).map(
   (source) => source.replace(/^\.\/src\/(.+)\.ts$/, "$1"),
 );
@@ -61,7 +61,7 @@ for (const name of globSync("**/*.ts", { cwd: SRC, exclude: [...UNPUBLISHED, ...
   writeFileSync(file, withJsImports(stripTypeScriptTypes(readFileSync(path.join(SRC, name), "utf8"))));
 }
 const page = JSON.stringify(await buildPage());
-writeFileSync(path.join(DIST, "ui", "page.js"), `const page = ${page};\nexport const getPage = async () => page;\n`);
+writeFileSync(path.join(DIST, "server", "ui", "page.js"), `const page = ${page};\nexport const getPage = async () => page;\n`);
 for (const name of COPIED) {
   mkdirSync(path.dirname(path.join(DIST, name)), { recursive: true });
   copyFileSync(path.join(SRC, name), path.join(DIST, name));
@@ -83,11 +83,11 @@ for (const name of globSync("**/*.d.ts", { cwd: DIST })) {
   if (!needed.has(file)) rmSync(file);
 }
 
-const client = path.join(DIST, "connect", "index.js");
-replaceInFile(client, "#environment", "../runtime/browser-environment.js");
+const client = path.join(DIST, "client.js");
+replaceInFile(client, "#environment", "./platform/runtime/browser-environment.js");
 run("bun", ["build", client, "--target=browser", "--minify", `--outfile=${path.join(DIST, "client.min.js")}`]);
-replaceInFile(client, "../runtime/browser-environment.js", "../runtime/client-environment.js");
-writeFileSync(path.join(DIST, "client.min.d.ts"), 'export * from "./connect/index.js";\n');
+replaceInFile(client, "./platform/runtime/browser-environment.js", "./platform/runtime/client-environment.js");
+writeFileSync(path.join(DIST, "client.min.d.ts"), 'export * from "./client.js";\n');
 
 /**
  * Writes dist/require: one CommonJS bundle, and for each entry a module that exports its part of it. Jest, and Node before
@@ -102,7 +102,7 @@ function writeCommonJs(): void {
   run("bun", ["build", bundled, ...options]);
   rmSync(bundled);
   for (const [i, entry] of ENTRIES.entries()) {
-    const up = entry.includes("/") ? ".." : ".";
+    const up = path.posix.relative(path.posix.dirname(entry), ".") || ".";
     mkdirSync(path.dirname(path.join(folder, entry)), { recursive: true });
     writeFileSync(path.join(folder, `${entry}.js`), `module.exports = require("${up}/bundle.js").entry${i};\n`);
     writeFileSync(path.join(folder, `${entry}.d.ts`), `export * from "${up}/../${entry}.js";\n`);

@@ -2,7 +2,7 @@
 
 import * as v from "valibot";
 import { THROUGHPUTS } from "../src/bench/workloads.ts";
-import { invalidArgument } from "../src/console/index.ts";
+import { invalidArgument } from "../src/tools/cli/console/index.ts";
 
 interface Bar {
   readonly label: string;

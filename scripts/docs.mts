@@ -86,7 +86,7 @@ const idOf = (heading: string): string =>
     .replace(/\s+/g, "-");
 const escapeHtml = (text: string): string => text.replace(/&/g, "&amp;").replace(/</g, "&lt;");
 
-/** Returns the page of a file: `src/cli/index.html` for src/cli/README.md, `src/limits.ts.html` for src/limits.ts. */
+/** Returns the page of a file: `src/tools/cli/index.html` for src/tools/cli/README.md, `src/platform/limits.ts.html` for src/platform/limits.ts. */
 const pageOf = (file: string): string =>
   file.endsWith("README.md") ? file.replace(/README\.md$/, "index.html") : `${file}.html`;
 

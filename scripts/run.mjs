@@ -27,9 +27,9 @@ async function run() {
   const name = path.basename(script, ".ts");
   const command = COMMANDS.get(name);
   if (name === "simulate") await import("./simulate.mts");
-  else if (command === undefined) await import("../src/cli/main.ts");
+  else if (command === undefined) await import("../src/tools/cli/main.ts");
   else {
-    const { run } = await import("../src/cli/command-line.ts");
+    const { run } = await import("../src/tools/cli/command-line.ts");
     await run(command, args, `node scripts/${name}.ts`);
   }
 }

@@ -14,13 +14,10 @@
  * ```
  */
 
-export { restoreBackup, saveBackup } from "./backup/index.ts";
-export { type Config, hostOf, parseConfig, portOf, readConfig } from "./config/index.ts";
-export * from "./connect/index.ts";
-export { type DirectoryOptions, type RunningDirectory, startDirectory } from "./directory/index.ts";
-export { bootstrap, type ClusterNode, type JoinOptions, join } from "./embed/index.ts";
-export { KeyValueMachine } from "./key-value/machine.ts";
-export { DEFAULT_LIMITS, type Limits } from "./limits.ts";
+export { restoreBackup, saveBackup } from "./backup.ts";
+export * from "./client.ts";
+export { KeyValueMachine } from "./features/key-value/machine.ts";
+export { bootstrap, type ClusterNode, type JoinOptions, join } from "./join/index.ts";
 export {
   type AnyMachine,
   type ApplyContext,
@@ -43,6 +40,15 @@ export {
   type Timers,
   type Upgrade,
 } from "./machine/index.ts";
+export { type Config, hostOf, parseConfig, portOf, readConfig } from "./platform/config/index.ts";
+export { DEFAULT_LIMITS, type Limits } from "./platform/limits.ts";
+export type { Disk, Environment } from "./platform/runtime/environment.ts";
+export { realEnvironment } from "./platform/runtime/real-environment.ts";
+export type { SecurityOptions } from "./platform/security/create-security.ts";
+export type { TlsFiles } from "./platform/security/encryption.ts";
+export { createKey } from "./platform/security/key.ts";
+export type { Security } from "./platform/security/security.ts";
+export { type DirectoryOptions, type RunningDirectory, startDirectory } from "./server/directory/index.ts";
 export {
   type Member,
   type NodeEvent,
@@ -50,11 +56,5 @@ export {
   type RunningNode,
   startNode,
   type Timing,
-} from "./node/index.ts";
-export type { Disk, Environment } from "./runtime/environment.ts";
-export { realEnvironment } from "./runtime/real-environment.ts";
-export type { SecurityOptions } from "./security/create-security.ts";
-export type { TlsFiles } from "./security/encryption.ts";
-export { createKey } from "./security/key.ts";
-export type { Security } from "./security/security.ts";
+} from "./server/index.ts";
 export type { VerifiedBackup } from "./storage/index.ts";

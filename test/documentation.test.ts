@@ -7,12 +7,12 @@ import { existsSync, globSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
-import { COMMAND_NAMES } from "../src/cli/command-line.ts";
-import { freePorts } from "../src/processes/ports.ts";
+import { COMMAND_NAMES } from "../src/tools/cli/command-line.ts";
+import { freePorts } from "../src/tools/cli/processes/ports.ts";
 import { PROJECT, Running, scriptCommand, withCluster } from "./end-to-end/cluster.ts";
 import { closeTerminals, hasTerminal, onTerminal } from "./end-to-end/terminal.ts";
-import { DETECTED_MUTANTS, MUTANTS } from "./simulation/mutants/mutants.ts";
 import { suite } from "./support/suite.ts";
+import { DETECTED_MUTANTS, MUTANTS } from "./tools/simulation/mutants/mutants.ts";
 
 const test = suite("documentation");
 test.after(closeTerminals);
@@ -75,7 +75,9 @@ test.slow(
       4,
       async (cluster) => {
         const [newPort] = await freePorts(1);
-        const blocks = ["src/cli/README.md", "src/ui/README.md"].flatMap((guide) => blocksOf(guide, "console"));
+        const blocks = ["src/tools/cli/README.md", "src/server/ui/README.md"].flatMap((guide) =>
+          blocksOf(guide, "console"),
+        );
         const steps = blocks.flatMap((block) => block.split(/^\$ /m).slice(1));
         assert.ok(steps.length >= 4);
         for (const step of steps) {
@@ -127,7 +129,7 @@ else {
 test(
   "the guide to the simulator shows what it prints",
   async () => {
-    const [shown = ""] = blocksOf("src/simulation/README.md", "console");
+    const [shown = ""] = blocksOf("src/tools/simulation/README.md", "console");
     const [typed = "", ...lines] = shown.trimEnd().split("\n");
     const [runtime, script] = scriptCommand("simulate.ts");
     const running = new Running(runtime, [...script, "--seed", "42"], { NO_COLOR: "1" });

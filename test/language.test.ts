@@ -31,8 +31,8 @@ const PRIVATE_WORDS =
 
 /** Lines that no rule applies to. */
 const EXCEPTIONS: readonly (readonly [folder: string, line: RegExp])[] = [
-  ["recipes/queue/", /letter/i], // Dead letters of a message queue.
-  ["test/config/", /letters, digits/], // Letters of the alphabet.
+  ["features/queue/", /letter/i], // Dead letters of a message queue.
+  ["test/platform/config/", /letters, digits/], // Letters of the alphabet.
 ];
 
 const PROJECT = path.join(import.meta.dirname, "..");

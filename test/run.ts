@@ -23,10 +23,10 @@ interface Result {
 }
 
 /** Their files take longest, so they start first. */
-const SLOW_FOLDERS = /^(end-to-end|scripts|simulation|security|runtime|cli\/)/;
+const SLOW_FOLDERS = /^(end-to-end|scripts|tools\/(simulation|cli)|platform\/(security|runtime))/;
 
 /** Their slow tests use all processors or a browser, so each of these files runs alone. */
-const RUN_ALONE = /^hosts|^end-to-end\/page|^security\/strangers/;
+const RUN_ALONE = /^hosts|^end-to-end\/page|security\/strangers/;
 
 /** Matches the sources of files that change or measure their whole process. The comment goes on with the reason. */
 const NEEDS_OWN_PROCESS = /^\/\/ Needs its own process: /m;

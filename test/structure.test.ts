@@ -7,57 +7,37 @@ import { suite } from "./support/suite.ts";
 
 /** The folders and files of src/. Each imports only from itself and from those above it in this list. */
 const ORDER = [
-  "errors.ts",
-  "options.ts",
-  "limits.ts",
-  "codec",
   "raft",
-  "security",
-  "runtime",
-  "config",
+  "platform",
   "storage",
-  "link",
-  "actor",
-  "protocol",
+  "transport",
   "machine",
-  "ui",
-  "node",
-  "directory",
+  "server",
   "client",
-  "key-value",
-  "recipes",
-  "actors",
-  "connect",
-  "etcd",
-  "backup",
-  "embed",
-  "adapters",
+  "features",
+  "client.ts",
+  "backup.ts",
+  "join",
   "index.ts",
-  "testing",
-  "simulation",
-  "console",
-  "processes",
+  "adapters",
+  "tools",
   "bench",
-  "cli",
 ];
 
-/** The packages that each folder may import. */
+/** The packages that the files may import, by the beginning of their paths. */
 const PACKAGES: Readonly<Record<string, readonly string[]>> = {
-  runtime: ["nanoid", "sorted-btree", "ws", "node:*"],
-  config: ["valibot", "@valibot/to-json-schema", "node:*"],
-  storage: ["valibot", "node:zlib"],
-  security: ["valibot", "node:*"],
-  actor: ["valibot"],
-  protocol: ["valibot"],
-  connect: ["#environment"],
-  embed: ["node:*"],
-  adapters: ["node:events"],
-  ui: ["node:*"],
-  simulation: ["node:zlib"],
-  console: ["chalk", "valibot", "node:*"],
-  processes: ["node:*"],
-  bench: ["valibot", "node:*"],
-  cli: ["valibot", "node:*"],
+  "platform/runtime/": ["nanoid", "sorted-btree", "ws", "node:*"],
+  "platform/config/": ["valibot", "@valibot/to-json-schema", "node:*"],
+  "platform/security/": ["valibot", "node:*"],
+  "storage/": ["valibot", "node:zlib"],
+  "transport/": ["valibot"],
+  "server/ui/": ["node:*"],
+  "client.ts": ["#environment"],
+  "join/": ["node:*"],
+  "adapters/": ["node:events"],
+  "tools/simulation/": ["node:zlib"],
+  "tools/cli/": ["chalk", "valibot", "node:*"],
+  "bench/": ["valibot", "node:*"],
 };
 
 /** Code that depends on the environment: clocks, timers, random numbers, the process, and the Node.js class Buffer. */
@@ -71,8 +51,15 @@ const ENVIRONMENT = [
   /\bBuffer\b/,
   /\bAbortSignal\.timeout\b/,
 ];
-/** The folders that may contain such code. All others get it through the interfaces of runtime/. */
-const ENVIRONMENT_FOLDERS = ["security", "runtime", "console", "config", "processes", "bench", "cli", "ui"];
+/** The folders that may contain such code. All others get it through the interfaces of platform/runtime/. */
+const ENVIRONMENT_FOLDERS = [
+  "platform/security/",
+  "platform/runtime/",
+  "platform/config/",
+  "server/ui/",
+  "tools/cli/",
+  "bench/",
+];
 
 const SRC = path.join(import.meta.dirname, "..", "src");
 const files = readdirSync(SRC, { recursive: true, encoding: "utf8" })
@@ -86,7 +73,7 @@ const withoutComments = (text: string): string =>
 /** Returns a file without its comments and the contents of its strings. */
 const codeOf = (file: string): string => withoutComments(textOf(file)).replace(/"(?:[^"\\\n]|\\.)*"/g, '""');
 
-/** Returns `raft` for raft/step.ts, and `errors.ts` for errors.ts. */
+/** Returns `raft` for raft/step.ts, and `index.ts` for index.ts. */
 const folderOf = (file: string): string => file.split("/")[0] ?? file;
 
 interface Import {
@@ -108,8 +95,12 @@ function importsOf(file: string): Import[] {
   }));
 }
 
-const isAllowedPackage = (folder: string, name: string): boolean =>
-  (PACKAGES[folder] ?? []).some((allowed) => (allowed === "node:*" ? name.startsWith("node:") : name === allowed));
+const isIn = (file: string, folders: readonly string[]): boolean => folders.some((folder) => file.startsWith(folder));
+
+const isAllowedPackage = (file: string, name: string): boolean =>
+  Object.entries(PACKAGES)
+    .flatMap(([folder, names]) => (file.startsWith(folder) ? names : []))
+    .some((allowed) => (allowed === "node:*" ? name.startsWith("node:") : name === allowed));
 
 /**
  * Returns all files that this one imports in a browser, directly or indirectly, and for each a file that imports it. Also
@@ -120,7 +111,7 @@ function loadedWith(file: string): Map<string, string> {
   for (const [loaded] of importedBy) {
     if (!files.includes(loaded)) continue;
     for (const { target } of importsOf(loaded)) {
-      const next = target === "#environment" ? "runtime/browser-environment.ts" : target;
+      const next = target === "#environment" ? "platform/runtime/browser-environment.ts" : target;
       if (!importedBy.has(next)) importedBy.set(next, loaded);
     }
   }
@@ -143,7 +134,7 @@ test("each folder imports only from itself and from folders above it in ORDER", 
     const position = ORDER.indexOf(folderOf(file));
     assert.not.equal(position, -1, `src/${folderOf(file)} is missing in ORDER`);
     for (const { target } of importsOf(file)) {
-      if (!target.endsWith(".ts")) assert.ok(isAllowedPackage(folderOf(file), target), `${file} imports ${target}`);
+      if (!target.endsWith(".ts")) assert.ok(isAllowedPackage(file, target), `${file} imports ${target}`);
       else
         assert.ok(ORDER.indexOf(folderOf(target)) <= position, `${file} imports ${target}, which is below it in ORDER`);
     }
@@ -162,32 +153,29 @@ test("there are no import cycles", () => {
 });
 
 test("the console imports only types of nodes, directories, actors and clients", () => {
-  for (const file of files.filter((name) => folderOf(name) === "console")) {
+  for (const file of files.filter((name) => name.startsWith("tools/cli/console/"))) {
     for (const { target, isTypeOnly } of importsOf(file)) {
-      const isServer = ["node", "directory", "actor", "client"].includes(folderOf(target));
+      const isServer = isIn(target, ["server/", "transport/mailbox/", "client/"]);
       assert.ok(!isServer || isTypeOnly, `${file} imports more than types from ${target}`);
     }
   }
 });
 
 test("the linearizability checker imports nothing of the project but the check of options", () => {
-  const general = ["linearizability.ts", "history.ts", "order.ts"].map((name) => `testing/${name}`);
+  const general = ["linearizability.ts", "history.ts", "order.ts"].map((name) => `tools/testing/${name}`);
   for (const file of general) {
     for (const { target } of importsOf(file))
-      assert.ok([...general, "options.ts"].includes(target), `${file} imports ${target}`);
+      assert.ok([...general, "platform/options.ts"].includes(target), `${file} imports ${target}`);
   }
 });
 
 test("the client runs in a browser: it imports neither node: modules nor server code, directly or indirectly", () => {
-  const closure = loadedWith("connect/index.ts");
+  const closure = loadedWith("client.ts");
   assert.ok(closure.size > 20, "indirect imports are found");
   for (const [file, from] of closure) {
     assert.not(file.startsWith("node:"), `${from} imports ${file}`);
     assert.is.not(file, "ws", `${from} imports ws`);
-    assert.not(
-      ["raft", "storage", "node", "directory", "console", "config"].includes(folderOf(file)),
-      `${from} -> ${file}`,
-    );
+    assert.not(isIn(file, ["raft/", "storage/", "server/", "tools/", "platform/config/"]), `${from} -> ${file}`);
   }
 });
 
@@ -196,14 +184,14 @@ test("the Raft core imports nothing from other folders or packages", () => {
 });
 
 test("only some folders use clocks, timers, random numbers and the process directly", () => {
-  for (const file of files.filter((name) => !ENVIRONMENT_FOLDERS.includes(folderOf(name)))) {
+  for (const file of files.filter((name) => !isIn(name, ENVIRONMENT_FOLDERS))) {
     for (const word of ENVIRONMENT) {
       // Uses Buffer if it exists, because it decodes text three times as fast.
-      if (file === "codec/bytes.ts" && word.source.includes("Buffer")) continue;
+      if (file === "platform/codec/bytes.ts" && word.source.includes("Buffer")) continue;
       // Socket.IO passes binary data as a Buffer.
       if (file === "adapters/socket.io/messages.ts" && word.source.includes("Buffer")) continue;
       // These handle dates as values, and prevent the use of the current time in state machines.
-      const isValue = file === "codec/plain-value.ts" || file === "adapters/express-rate-limit.ts";
+      const isValue = file === "platform/codec/plain-value.ts" || file === "adapters/express-rate-limit.ts";
       if ((isValue && word.source.includes("Date")) || file === "machine/typed/determinism.ts") continue;
       const found = word.exec(codeOf(file));
       assert.is(found, null, `${file} uses ${found?.[0]}: use the interfaces of runtime/ instead`);

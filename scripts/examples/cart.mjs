@@ -8,7 +8,7 @@
  */
 
 import { createServer } from "node:http";
-import { actor, connect } from "../../src/connect/index.ts"; // In your program: "conclave/client".
+import { actor, connect } from "../../src/client.ts"; // In your program: "conclave/client".
 
 const cart = actor({
   name: "cart",

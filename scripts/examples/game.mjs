@@ -5,8 +5,8 @@
  */
 
 import { setTimeout } from "node:timers/promises";
-import { actor } from "../../src/connect/index.ts"; // In your program: "conclave/client".
-import { testCluster } from "../../src/testing/index.ts"; // In production: `join` or `connect`.
+import { actor } from "../../src/client.ts"; // In your program: "conclave/client".
+import { testCluster } from "../../src/tools/testing/index.ts"; // In production: `join` or `connect`.
 
 const [PLAYERS, GOAL, TICK_MS] = [2, 20, 100];
 

@@ -2,9 +2,9 @@
 
 import { BenchCluster } from "../../src/bench/cluster.ts";
 import { untilCaughtUp, untilLeader } from "../../src/bench/leader-changes.ts";
-import { readConfig } from "../../src/config/index.ts";
-import type { Client } from "../../src/connect/index.ts";
-import { connectToCluster } from "../../src/processes/cluster.ts";
+import type { Client } from "../../src/client.ts";
+import { readConfig } from "../../src/platform/config/index.ts";
+import { connectToCluster } from "../../src/tools/cli/processes/cluster.ts";
 import { LOCK_TTL_MS, QUEUE, type System, type SystemClient } from "./system.mts";
 
 /** @param folder is created, and removed by `stop` */

@@ -10,8 +10,8 @@ import { Redis, type RedisOptions } from "ioredis";
 // @ts-expect-error: The package has types, but its exports do not name them.
 import UntypedRedlock from "redlock";
 import { sleep } from "../../src/bench/leader-changes.ts";
-import { ConclaveError } from "../../src/errors.ts";
-import { freePorts } from "../../src/processes/ports.ts";
+import { ConclaveError } from "../../src/platform/errors.ts";
+import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { type Failure, LOCK_TTL_MS, QUEUE, type System, type SystemClient } from "./system.mts";
 
 interface Redlock {

@@ -12,8 +12,7 @@
  */
 
 import { invalidArgument } from "../client/errors.ts";
-import type { Client } from "../connect/index.ts";
-import { checkOptions } from "../options.ts";
+import type { Client } from "../client.ts";
 import {
   canHaveMissed,
   isIntervalDue,
@@ -21,10 +20,11 @@ import {
   type OneProcessOptions,
   ScheduledJob,
   type ScheduledRun,
-} from "../recipes/schedule/client.ts";
-import { toDate } from "../runtime/clock.ts";
+} from "../features/schedule/client.ts";
+import { checkOptions } from "../platform/options.ts";
+import { toDate } from "../platform/runtime/clock.ts";
 
-export type { OneProcessOptions, ScheduledRun } from "../recipes/schedule/client.ts";
+export type { OneProcessOptions, ScheduledRun } from "../features/schedule/client.ts";
 
 type Time = ReturnType<typeof toDate>;
 

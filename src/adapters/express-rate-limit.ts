@@ -10,10 +10,10 @@
  * ```
  */
 
-import type { Client } from "../connect/index.ts";
-import { checkOptions } from "../options.ts";
-import { rateWindows, type Window } from "../recipes/rate-limiter/windows.ts";
-import { standardClock } from "../runtime/clock.ts";
+import type { Client } from "../client.ts";
+import { rateWindows, type Window } from "../features/rate-limit/windows.ts";
+import { checkOptions } from "../platform/options.ts";
+import { standardClock } from "../platform/runtime/clock.ts";
 
 /** The number of requests in the current window, and the end of the window. */
 interface ClientRateLimitInfo {

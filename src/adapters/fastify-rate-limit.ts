@@ -13,9 +13,9 @@
  * ```
  */
 
-import type { Client } from "../connect/index.ts";
-import { checkOptions } from "../options.ts";
-import { rateWindows, type Window } from "../recipes/rate-limiter/windows.ts";
+import type { Client } from "../client.ts";
+import { rateWindows, type Window } from "../features/rate-limit/windows.ts";
+import { checkOptions } from "../platform/options.ts";
 
 type Callback = (error: Error | null, result?: { readonly current: number; readonly ttl: number }) => void;
 

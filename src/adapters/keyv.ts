@@ -10,10 +10,10 @@
  * ```
  */
 
-import type { Client } from "../connect/index.ts";
-import { ConclaveError, hasCode } from "../errors.ts";
-import { checkOptions } from "../options.ts";
-import { caches } from "../recipes/cache/machine.ts";
+import type { Client } from "../client.ts";
+import { caches } from "../features/cache/machine.ts";
+import { ConclaveError, hasCode } from "../platform/errors.ts";
+import { checkOptions } from "../platform/options.ts";
 
 /**
  * The options of `keyvStore`.

@@ -12,8 +12,7 @@
  */
 
 import { invalidArgument } from "../client/errors.ts";
-import type { Client } from "../connect/index.ts";
-import { checkOptions } from "../options.ts";
+import type { Client } from "../client.ts";
 import {
   canHaveMissed,
   findLatest,
@@ -22,10 +21,11 @@ import {
   type OneProcessOptions,
   ScheduledJob,
   type ScheduledRun,
-} from "../recipes/schedule/client.ts";
-import { standardClock, toDate } from "../runtime/clock.ts";
+} from "../features/schedule/client.ts";
+import { checkOptions } from "../platform/options.ts";
+import { standardClock, toDate } from "../platform/runtime/clock.ts";
 
-export type { OneProcessOptions, ScheduledRun } from "../recipes/schedule/client.ts";
+export type { OneProcessOptions, ScheduledRun } from "../features/schedule/client.ts";
 
 type Time = ReturnType<typeof toDate>;
 

@@ -13,19 +13,19 @@
  */
 
 import { invalidArgument } from "../client/errors.ts";
-import type { Client } from "../connect/index.ts";
-import { ConclaveError } from "../errors.ts";
-import { checkOptions } from "../options.ts";
+import type { Client } from "../client.ts";
 import {
   findLatest,
   ONE_PROCESS_OPTIONS,
   type OneProcessOptions,
   ScheduledJob,
   type ScheduledRun,
-} from "../recipes/schedule/client.ts";
-import { standardClock, toDate } from "../runtime/clock.ts";
+} from "../features/schedule/client.ts";
+import { ConclaveError } from "../platform/errors.ts";
+import { checkOptions } from "../platform/options.ts";
+import { standardClock, toDate } from "../platform/runtime/clock.ts";
 
-export type { OneProcessOptions } from "../recipes/schedule/client.ts";
+export type { OneProcessOptions } from "../features/schedule/client.ts";
 
 /**
  * The options of `cronCoordinator`.

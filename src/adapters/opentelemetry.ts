@@ -10,11 +10,11 @@
  * ```
  */
 
-import { ConclaveError, messageOf } from "../errors.ts";
+import { actors } from "../features/actors/machine.ts";
+import { RECIPES } from "../features/machines.ts";
 import { Rejection } from "../machine/typed/definition.ts";
-import { actors } from "../recipes/actors/machine.ts";
-import { RECIPES } from "../recipes/machines.ts";
-import { type TraceContexts, type TracingChannel, tracing } from "../runtime/tracing.ts";
+import { ConclaveError, messageOf } from "../platform/errors.ts";
+import { type TraceContexts, type TracingChannel, tracing } from "../platform/runtime/tracing.ts";
 
 interface Context {
   getValue(key: symbol): unknown;

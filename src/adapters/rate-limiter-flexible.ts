@@ -12,9 +12,9 @@
  * ```
  */
 
-import type { Client } from "../connect/index.ts";
-import { checkOptions } from "../options.ts";
-import { rateWindows, type Window } from "../recipes/rate-limiter/windows.ts";
+import type { Client } from "../client.ts";
+import { rateWindows, type Window } from "../features/rate-limit/windows.ts";
+import { checkOptions } from "../platform/options.ts";
 
 /** The results of a Redis transaction, each with an error: a count, and its time to live in milliseconds. */
 type Results = readonly (readonly [null, number | null])[];

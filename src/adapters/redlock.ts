@@ -16,15 +16,15 @@
 import { EventEmitter } from "node:events";
 import { invalidArgument } from "../client/errors.ts";
 import { sleep } from "../client/sleep.ts";
-import type { Client } from "../connect/index.ts";
-import { hasCode, messageOf } from "../errors.ts";
-import { checkOptions, type OptionTypes } from "../options.ts";
-import type { LockBackend } from "../recipes/lock/backend.ts";
-import { lockKey } from "../recipes/lock/client.ts";
-import type { LockOwner } from "../recipes/lock/machine.ts";
-import { ExpiringSignal } from "../recipes/shared/expiring-signal.ts";
-import { RETRY_MS } from "../recipes/shared/retry.ts";
-import { standardClock, standardRandom } from "../runtime/clock.ts";
+import type { Client } from "../client.ts";
+import type { LockBackend } from "../features/lock/backend.ts";
+import { lockKey } from "../features/lock/client.ts";
+import type { LockOwner } from "../features/lock/machine.ts";
+import { ExpiringSignal } from "../features/shared/expiring-signal.ts";
+import { RETRY_MS } from "../features/shared/retry.ts";
+import { hasCode, messageOf } from "../platform/errors.ts";
+import { checkOptions, type OptionTypes } from "../platform/options.ts";
+import { standardClock, standardRandom } from "../platform/runtime/clock.ts";
 
 /**
  * The settings of `Redlock`, with the same defaults as in the package `redlock`.

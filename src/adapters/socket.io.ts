@@ -13,8 +13,8 @@
  * ```
  */
 
-import type { Client } from "../connect/index.ts";
-import { checkOptions } from "../options.ts";
+import type { Client } from "../client.ts";
+import { checkOptions } from "../platform/options.ts";
 import { extendAdapter, findLocalAdapter, type Namespace } from "./socket.io/cluster-adapter.ts";
 import { ServerGroup, type ServerGroupOptions } from "./socket.io/server-group.ts";
 

@@ -3,9 +3,9 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import * as path from "node:path";
-import type { LogEntry } from "../console/index.ts";
-import { freePorts } from "../processes/ports.ts";
-import { Supervisor } from "../processes/supervisor.ts";
+import type { LogEntry } from "../tools/cli/console/index.ts";
+import { freePorts } from "../tools/cli/processes/ports.ts";
+import { Supervisor } from "../tools/cli/processes/supervisor.ts";
 import { failed, interrupted } from "./failure.ts";
 
 export interface BenchClusterOptions {

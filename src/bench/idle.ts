@@ -1,6 +1,6 @@
 /** Measures CPU time and memory of a cluster without load, and the cost of idle clients. */
 
-import type { Client } from "../connect/index.ts";
+import type { Client } from "../client.ts";
 import type { BenchRun } from "./bench-run.ts";
 import { type BenchCluster, DIRECTORY } from "./cluster.ts";
 import { nowMs, sleep, transferLeadership, untilLeader } from "./leader-changes.ts";

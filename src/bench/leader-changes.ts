@@ -1,6 +1,6 @@
 /** Measures how long a writer has to wait when the leader is killed or transfers its leadership. */
 
-import { type Client, hasCode, type LeaderInfo } from "../connect/index.ts";
+import { type Client, hasCode, type LeaderInfo } from "../client.ts";
 import type { BenchRun } from "./bench-run.ts";
 import type { BenchCluster } from "./cluster.ts";
 import { failed } from "./failure.ts";

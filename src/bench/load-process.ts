@@ -1,7 +1,7 @@
 /** Runs a job in a load process, and receives its reports. */
 
 import { createInterface } from "node:readline";
-import { type Child, spawnCommand, stopChild } from "../processes/child.ts";
+import { type Child, spawnCommand, stopChild } from "../tools/cli/processes/child.ts";
 import { Failure, failed, interrupted } from "./failure.ts";
 import type { LoadJob, LoadReport, LoadRequest } from "./job.ts";
 

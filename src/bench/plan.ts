@@ -1,7 +1,7 @@
 /** The options of `conclave bench`. */
 
-import { invalidArgument } from "../console/index.ts";
-import { helpFor, integerOption } from "../processes/command.ts";
+import { invalidArgument } from "../tools/cli/console/index.ts";
+import { helpFor, integerOption } from "../tools/cli/processes/command.ts";
 import { VALUE_BYTES_MIN } from "./ledger.ts";
 import { COMPARED, DEFAULT_WORKLOADS, WORKLOADS, workloadsNamed } from "./workloads.ts";
 

@@ -3,10 +3,10 @@
  * again. If the node fails, another one takes over with a snapshot of its own.
  */
 
-import { ConclaveError, hasCode } from "../errors.ts";
-import type { NodeAnswer } from "../protocol/node.ts";
-import { linkAbort } from "../runtime/abort.ts";
-import type { ClientEnvironment } from "../runtime/environment.ts";
+import { ConclaveError, hasCode } from "../platform/errors.ts";
+import { linkAbort } from "../platform/runtime/abort.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import type { NodeAnswer } from "../transport/protocol/node.ts";
 import { closedError, endReason, invalidResponse } from "./errors.ts";
 import type { LeaderTracker, NodeRef } from "./leader-tracker.ts";
 import { type BackupOptions, RETRY_DELAY_MS } from "./options.ts";

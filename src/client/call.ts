@@ -1,10 +1,10 @@
 /** Open calls: each ends once, with a result, at its deadline, or when its caller aborts it. */
 
-import { ConclaveError } from "../errors.ts";
-import { onAbort } from "../runtime/abort.ts";
-import { Alarm } from "../runtime/alarm.ts";
-import { List, type ListNode } from "../runtime/collections.ts";
-import type { Clock } from "../runtime/environment.ts";
+import { ConclaveError } from "../platform/errors.ts";
+import { onAbort } from "../platform/runtime/abort.ts";
+import { Alarm } from "../platform/runtime/alarm.ts";
+import { List, type ListNode } from "../platform/runtime/collections.ts";
+import type { Clock } from "../platform/runtime/environment.ts";
 import { abortedError, closedError, invalidArgument } from "./errors.ts";
 import type { CallOptions } from "./options.ts";
 

@@ -3,15 +3,15 @@
  * recipes are built on it; it knows nothing of them.
  */
 
-import { type ActorContext, ActorSystem, type Behaviour } from "../actor/index.ts";
-import { DEFAULT_LIMITS } from "../limits.ts";
-import { ANY_CLUSTER } from "../link/index.ts";
 import type { AnyMachine, Machine } from "../machine/typed/definition.ts";
-import { suggestName } from "../options.ts";
-import { CLIENT_ACTOR, type ClientMessage, clientProtocol } from "../protocol/client.ts";
-import { describeCall } from "../protocol/target.ts";
-import type { ClientEnvironment } from "../runtime/environment.ts";
-import { type TraceContexts, tracing } from "../runtime/tracing.ts";
+import { DEFAULT_LIMITS } from "../platform/limits.ts";
+import { suggestName } from "../platform/options.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import { type TraceContexts, tracing } from "../platform/runtime/tracing.ts";
+import { ANY_CLUSTER } from "../transport/link/index.ts";
+import { type ActorContext, ActorSystem, type Behaviour } from "../transport/mailbox/index.ts";
+import { CLIENT_ACTOR, type ClientMessage, clientProtocol } from "../transport/protocol/client.ts";
+import { describeCall } from "../transport/protocol/target.ts";
 import { Backups } from "./backups.ts";
 import { callListener } from "./call-listener.ts";
 import { type ClusterAdmin, createClusterAdmin } from "./cluster-admin.ts";

@@ -1,7 +1,7 @@
 /** Async iterators whose `return` takes effect at once, even while `next` waits. */
 
-import { ConclaveError } from "../errors.ts";
-import { linkAbort } from "../runtime/abort.ts";
+import { ConclaveError } from "../platform/errors.ts";
+import { linkAbort } from "../platform/runtime/abort.ts";
 
 const RETURNED = new ConclaveError("ABORTED", "The consumer ended the iteration.");
 

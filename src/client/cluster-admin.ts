@@ -1,10 +1,10 @@
 /** Administration of the cluster: members, leadership, status, and backups. */
 
-import { normalUrl } from "../actor/index.ts";
-import { ConclaveError, type ErrorCode, hasCode, retryAfterMs } from "../errors.ts";
-import { checkNoOptions, checkOptions, type OptionTypes, suggestName } from "../options.ts";
-import type { MembershipChange, MemberView, NodeAnswer, NodeMessage, NodeStatus } from "../protocol/node.ts";
-import type { ClientEnvironment } from "../runtime/environment.ts";
+import { ConclaveError, type ErrorCode, hasCode, retryAfterMs } from "../platform/errors.ts";
+import { checkNoOptions, checkOptions, type OptionTypes, suggestName } from "../platform/options.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import { normalUrl } from "../transport/mailbox/index.ts";
+import type { MembershipChange, MemberView, NodeAnswer, NodeMessage, NodeStatus } from "../transport/protocol/node.ts";
 import type { BackupPart, Backups } from "./backups.ts";
 import { type CallStart, Calls, OpenCall } from "./call.ts";
 import { closedError, invalidArgument, invalidResponse, isTemporaryRejection, toConclaveError } from "./errors.ts";

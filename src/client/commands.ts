@@ -3,13 +3,19 @@
  * it is sent (thesis, section 6.3). When the leader dies, its unanswered commands are sent to the next one.
  */
 
-import { ConclaveError, hasCode, messageOf } from "../errors.ts";
-import { CLIENT_BATCH_BYTES_MAX, CLIENT_WINDOW_BYTES_MAX, CLIENT_WINDOW_MAX } from "../limits.ts";
 import { Rejection } from "../machine/typed/definition.ts";
-import { type CommandBatch, decodeOutcomes, encodeBatch, isTraceparent, type Outcome } from "../protocol/entry.ts";
-import { List, type ListNode } from "../runtime/collections.ts";
-import type { ClientEnvironment } from "../runtime/environment.ts";
-import type { TraceContexts } from "../runtime/tracing.ts";
+import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
+import { CLIENT_BATCH_BYTES_MAX, CLIENT_WINDOW_BYTES_MAX, CLIENT_WINDOW_MAX } from "../platform/limits.ts";
+import { List, type ListNode } from "../platform/runtime/collections.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import type { TraceContexts } from "../platform/runtime/tracing.ts";
+import {
+  type CommandBatch,
+  decodeOutcomes,
+  encodeBatch,
+  isTraceparent,
+  type Outcome,
+} from "../transport/protocol/entry.ts";
 import { type CallStart, Calls, OpenCall } from "./call.ts";
 import { invalidResponse, toConclaveError } from "./errors.ts";
 import type { LastSeenIndex } from "./last-seen-index.ts";

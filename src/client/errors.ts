@@ -1,6 +1,6 @@
 /** The errors that calls of a client fail with. */
 
-import { ConclaveError, type ErrorCode, hasCode, messageOf } from "../errors.ts";
+import { ConclaveError, type ErrorCode, hasCode, messageOf } from "../platform/errors.ts";
 
 export const invalidArgument = (message: string, cause?: unknown): ConclaveError =>
   new ConclaveError("INVALID_ARGUMENT", message, { cause });

@@ -4,9 +4,9 @@
  * its own, in which they either continue or end with an error.
  */
 
-import { type ActorSystem, normalUrl, type Peer } from "../actor/index.ts";
-import { CloseCode, type Hello, type LinkRejection } from "../link/index.ts";
-import { isSuccessor } from "../protocol/cluster-id.ts";
+import { CloseCode, type Hello, type LinkRejection } from "../transport/link/index.ts";
+import { type ActorSystem, normalUrl, type Peer } from "../transport/mailbox/index.ts";
+import { isSuccessor } from "../transport/protocol/cluster-id.ts";
 
 const OTHER_CLUSTER: LinkRejection = {
   code: CloseCode.wrongCluster,

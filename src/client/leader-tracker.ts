@@ -3,14 +3,14 @@
  * knows a leader, the nodes themselves are asked; they report changes as well.
  */
 
-import { type ActorContext, type ActorRef, normalUrl, type Peer } from "../actor/index.ts";
-import type { ConclaveError } from "../errors.ts";
-import type { Closing } from "../link/index.ts";
-import { DIRECTORY_ACTOR, directoryProtocol } from "../protocol/directory.ts";
-import { type LeaderView, NO_LEADER } from "../protocol/leader.ts";
-import type { NodeMessage } from "../protocol/node.ts";
-import { NODE_ACTOR, type NodeAnswer, nodeProtocol } from "../protocol/node.ts";
-import type { ClientEnvironment, Timer } from "../runtime/environment.ts";
+import type { ConclaveError } from "../platform/errors.ts";
+import type { ClientEnvironment, Timer } from "../platform/runtime/environment.ts";
+import type { Closing } from "../transport/link/index.ts";
+import { type ActorContext, type ActorRef, normalUrl, type Peer } from "../transport/mailbox/index.ts";
+import { DIRECTORY_ACTOR, directoryProtocol } from "../transport/protocol/directory.ts";
+import { type LeaderView, NO_LEADER } from "../transport/protocol/leader.ts";
+import type { NodeMessage } from "../transport/protocol/node.ts";
+import { NODE_ACTOR, type NodeAnswer, nodeProtocol } from "../transport/protocol/node.ts";
 import { timeoutError } from "./errors.ts";
 import type { KnownCluster } from "./known-cluster.ts";
 import { noLeaderError } from "./no-leader.ts";

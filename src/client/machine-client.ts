@@ -1,9 +1,10 @@
 /** Clients of typed machines: objects whose methods are the commands and queries of the machine. */
 
-import { decodeValue } from "../codec/value-codec.ts";
-import { ConclaveError, messageOf } from "../errors.ts";
 import { type AnyMachine, type Machine, type MethodsOf, Rejection, validateArgs } from "../machine/typed/definition.ts";
-import { checkOptions, type OptionTypes } from "../options.ts";
+import { decodeValue } from "../platform/codec/value-codec.ts";
+import { ConclaveError, messageOf } from "../platform/errors.ts";
+import { checkOptions, type OptionTypes } from "../platform/options.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import {
   decodeCallResult,
   decodeTypedChanges,
@@ -11,8 +12,7 @@ import {
   type MachineDescription,
   type MachineInterface,
   type TypedChangesPage,
-} from "../protocol/machine-calls.ts";
-import type { ClientEnvironment } from "../runtime/environment.ts";
+} from "../transport/protocol/machine-calls.ts";
 import { invalidArgument } from "./errors.ts";
 import { MachineGate } from "./machine-gate.ts";
 import {

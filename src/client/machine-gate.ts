@@ -3,12 +3,12 @@
  * in a later version than the active one. All other calls pass at once.
  */
 
-import { ConclaveError, hasCode } from "../errors.ts";
 import type { AnyMachine } from "../machine/typed/definition.ts";
-import type { MachineInterface } from "../protocol/machine-calls.ts";
-import { runSoon } from "../runtime/clock.ts";
-import { List, type ListNode } from "../runtime/collections.ts";
-import type { ClientEnvironment } from "../runtime/environment.ts";
+import { ConclaveError, hasCode } from "../platform/errors.ts";
+import { runSoon } from "../platform/runtime/clock.ts";
+import { List, type ListNode } from "../platform/runtime/collections.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import type { MachineInterface } from "../transport/protocol/machine-calls.ts";
 import { type CallStart, Calls, OpenCall } from "./call.ts";
 import { timeoutError } from "./errors.ts";
 import { type CallOptions, RETRY_DELAY_MS } from "./options.ts";

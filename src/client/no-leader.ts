@@ -1,9 +1,9 @@
 /** Explains why a client has found no leader, and decides whether its key is the reason. */
 
-import { ConclaveError } from "../errors.ts";
-import type { Closing } from "../link/index.ts";
-import { warnOnce } from "../runtime/warning.ts";
-import { isRejectionCode, REJECTION_CODES, type RejectionCode } from "../security/security.ts";
+import { ConclaveError } from "../platform/errors.ts";
+import { warnOnce } from "../platform/runtime/warning.ts";
+import { isRejectionCode, REJECTION_CODES, type RejectionCode } from "../platform/security/security.ts";
+import type { Closing } from "../transport/link/index.ts";
 
 /** The state of a directory or node that the client knows. */
 export interface Attempt {

@@ -1,9 +1,9 @@
 /** Options of `connect` and of every call. */
 
-import type { OptionTypes } from "../options.ts";
-import type { Consistency } from "../protocol/node.ts";
-import type { ClientEnvironment, Random } from "../runtime/environment.ts";
-import type { TlsFiles } from "../security/encryption.ts";
+import type { OptionTypes } from "../platform/options.ts";
+import type { ClientEnvironment, Random } from "../platform/runtime/environment.ts";
+import type { TlsFiles } from "../platform/security/encryption.ts";
+import type { Consistency } from "../transport/protocol/node.ts";
 
 /**
  * Options of `connect`. At least one directory or node is needed.

@@ -2,12 +2,12 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { decodeUntrusted } from "../codec/value-codec.ts";
-import type { OptionTypes } from "../options.ts";
-import type { TopicNotification } from "../protocol/topics.ts";
-import { onAbort } from "../runtime/abort.ts";
-import { Alarm } from "../runtime/alarm.ts";
-import type { ClientEnvironment } from "../runtime/environment.ts";
+import { decodeUntrusted } from "../platform/codec/value-codec.ts";
+import type { OptionTypes } from "../platform/options.ts";
+import { onAbort } from "../platform/runtime/abort.ts";
+import { Alarm } from "../platform/runtime/alarm.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import type { TopicNotification } from "../transport/protocol/topics.ts";
 import { callListener } from "./call-listener.ts";
 import { abortedError } from "./errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "./options.ts";

@@ -1,11 +1,11 @@
 /** Sends queries to the leader or to other nodes. Queries of one turn share a request. Retrying a query is always safe. */
 
-import { type ConclaveError, hasCode, retryAfterMs } from "../errors.ts";
-import { CLIENT_BATCH_BYTES_MAX, CLIENT_READS_MAX, CLIENT_WINDOW_BYTES_MAX } from "../limits.ts";
-import { decodeList, encodeList } from "../protocol/entry.ts";
-import { type Consistency, QUERIES_MAX } from "../protocol/node.ts";
-import { List, type ListNode } from "../runtime/collections.ts";
-import type { ClientEnvironment } from "../runtime/environment.ts";
+import { type ConclaveError, hasCode, retryAfterMs } from "../platform/errors.ts";
+import { CLIENT_BATCH_BYTES_MAX, CLIENT_READS_MAX, CLIENT_WINDOW_BYTES_MAX } from "../platform/limits.ts";
+import { List, type ListNode } from "../platform/runtime/collections.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import { decodeList, encodeList } from "../transport/protocol/entry.ts";
+import { type Consistency, QUERIES_MAX } from "../transport/protocol/node.ts";
 import { type CallStart, Calls, OpenCall } from "./call.ts";
 import { invalidResponse, isTemporaryRejection } from "./errors.ts";
 import type { LastSeenIndex } from "./last-seen-index.ts";

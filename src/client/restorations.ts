@@ -1,7 +1,7 @@
 /** Restores a snapshot through the log, as the steps of a session of its own. A bounded number of steps is in flight. */
 
-import { ConclaveError, hasCode } from "../errors.ts";
-import { decodeStepResult, encodeStep, type RestorationStep } from "../protocol/restore-steps.ts";
+import { ConclaveError, hasCode } from "../platform/errors.ts";
+import { decodeStepResult, encodeStep, type RestorationStep } from "../transport/protocol/restore-steps.ts";
 import { Commands, type CommandsOptions } from "./commands.ts";
 import { checkBytes, decodeResponse } from "./errors.ts";
 import type { RestoreOptions } from "./options.ts";

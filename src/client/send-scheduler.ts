@@ -1,8 +1,8 @@
 /** Schedules sending: once per turn of the event loop, so that requests share messages, and with back-off after a rejection. */
 
-import { ConclaveError, retryAfterMs } from "../errors.ts";
-import { runSoon } from "../runtime/clock.ts";
-import type { ClientEnvironment, Timer } from "../runtime/environment.ts";
+import { ConclaveError, retryAfterMs } from "../platform/errors.ts";
+import { runSoon } from "../platform/runtime/clock.ts";
+import type { ClientEnvironment, Timer } from "../platform/runtime/environment.ts";
 import { backOffMs, RETRY_DELAY_MS } from "./options.ts";
 
 export class SendScheduler {

@@ -1,7 +1,7 @@
 /** The wait before a retry. */
 
-import { onAbort } from "../runtime/abort.ts";
-import type { ClientEnvironment } from "../runtime/environment.ts";
+import { onAbort } from "../platform/runtime/abort.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 
 /** @throws the reason of the signal as soon as it is aborted */
 export async function sleep(

@@ -1,11 +1,11 @@
 /** Sends requests about topics to the leader, in their order. While there is no leader, they wait. */
 
-import type { ActorContext, ActorRef } from "../actor/index.ts";
-import { ConclaveError, hasCode, retryAfterMs } from "../errors.ts";
-import { CLIENT_WINDOW_BYTES_MAX, CLIENT_WINDOW_MAX } from "../limits.ts";
-import { NO_VALUE, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../protocol/topics.ts";
-import { List, type ListNode } from "../runtime/collections.ts";
-import type { ClientEnvironment } from "../runtime/environment.ts";
+import { ConclaveError, hasCode, retryAfterMs } from "../platform/errors.ts";
+import { CLIENT_WINDOW_BYTES_MAX, CLIENT_WINDOW_MAX } from "../platform/limits.ts";
+import { List, type ListNode } from "../platform/runtime/collections.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import type { ActorContext, ActorRef } from "../transport/mailbox/index.ts";
+import { NO_VALUE, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../transport/protocol/topics.ts";
 import { type CallStart, Calls, OpenCall } from "./call.ts";
 import { toConclaveError } from "./errors.ts";
 import type { ConnectedLeader, LeaderTracker } from "./leader-tracker.ts";

@@ -2,19 +2,19 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import type { ActorSystem, Peer } from "../actor/index.ts";
-import { decodeUntrusted, encodeValue } from "../codec/value-codec.ts";
-import { ConclaveError, messageOf } from "../errors.ts";
-import type { OptionTypes } from "../options.ts";
+import { decodeUntrusted, encodeValue } from "../platform/codec/value-codec.ts";
+import { ConclaveError, messageOf } from "../platform/errors.ts";
+import type { OptionTypes } from "../platform/options.ts";
+import { onAbort } from "../platform/runtime/abort.ts";
+import type { Timer } from "../platform/runtime/environment.ts";
+import type { ActorSystem, Peer } from "../transport/mailbox/index.ts";
 import {
   MEMBER_BYTES_MAX,
   subscriberProtocol,
   TOPIC_LENGTH_MAX,
   TOPICS_ACTOR,
   type TopicNotification,
-} from "../protocol/topics.ts";
-import { onAbort } from "../runtime/abort.ts";
-import type { Timer } from "../runtime/environment.ts";
+} from "../transport/protocol/topics.ts";
 import { callListener } from "./call-listener.ts";
 import { abortedError, invalidArgument } from "./errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "./options.ts";

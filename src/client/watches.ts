@@ -3,9 +3,9 @@
  * the node answers as soon as there are some (long polling). Only the client knows its position, so it can ask any node.
  */
 
-import { hasCode } from "../errors.ts";
-import { linkAbort } from "../runtime/abort.ts";
-import type { ClientEnvironment } from "../runtime/environment.ts";
+import { hasCode } from "../platform/errors.ts";
+import { linkAbort } from "../platform/runtime/abort.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import { closableIterator } from "./closable-iterator.ts";
 import type { Commands } from "./commands.ts";
 import { closedError, compactedError, decodeResponse, endReason, invalidResponse } from "./errors.ts";

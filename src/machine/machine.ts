@@ -1,8 +1,8 @@
 /** The interface of replicated state machines. Programs that write their machine with `machine()` do not need it. */
 
-import type { Metric } from "../codec/prometheus.ts";
-import type { Limits } from "../limits.ts";
-import { decodeBytesCall } from "../protocol/target.ts";
+import type { Metric } from "../platform/codec/prometheus.ts";
+import type { Limits } from "../platform/limits.ts";
+import { decodeBytesCall } from "../transport/protocol/target.ts";
 
 /**
  * A replicated state machine. Every replica applies the same commands in the same order and must reach the same state,
@@ -37,7 +37,7 @@ import { decodeBytesCall } from "../protocol/target.ts";
  */
 export interface StateMachine {
   /**
-   * If true, commands and queries start with their target, see `protocol/target.ts`. Otherwise the machine receives
+   * If true, commands and queries start with their target, see `transport/protocol/target.ts`. Otherwise the machine receives
    * only the bytes that were passed to `Client.command` or `Client.query`.
    *
    * @internal

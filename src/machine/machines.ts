@@ -4,13 +4,13 @@
  * activates them.
  */
 
-import { ByteReader, ByteWriter } from "../codec/bytes.ts";
-import type { Metric } from "../codec/prometheus.ts";
-import { ConclaveError } from "../errors.ts";
-import type { Limits } from "../limits.ts";
-import { checkOptions } from "../options.ts";
-import { type CallRejection, encodeCallResult, encodeInactive, inactive } from "../protocol/machine-calls.ts";
-import { isForRootMachine, isInterfaceQuery, type Target, targetOf } from "../protocol/target.ts";
+import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
+import type { Metric } from "../platform/codec/prometheus.ts";
+import { ConclaveError } from "../platform/errors.ts";
+import type { Limits } from "../platform/limits.ts";
+import { checkOptions } from "../platform/options.ts";
+import { type CallRejection, encodeCallResult, encodeInactive, inactive } from "../transport/protocol/machine-calls.ts";
+import { isForRootMachine, isInterfaceQuery, type Target, targetOf } from "../transport/protocol/target.ts";
 import {
   type ApplyContext,
   type ChangeListener,

@@ -13,11 +13,11 @@
  * Pieces are small, however many sessions there are, so that writing or reading one does not block the node.
  */
 
-import { ByteReader, ByteWriter } from "../codec/bytes.ts";
-import { ConclaveError } from "../errors.ts";
-import { PROTOCOL_VERSIONS } from "../link/index.ts";
-import { type Outcome, readOutcome, writeOutcome } from "../protocol/entry.ts";
-import { emptyTree } from "../runtime/tree.ts";
+import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
+import { ConclaveError } from "../platform/errors.ts";
+import { emptyTree } from "../platform/runtime/tree.ts";
+import { PROTOCOL_VERSIONS } from "../transport/link/index.ts";
+import { type Outcome, readOutcome, writeOutcome } from "../transport/protocol/entry.ts";
 import type { RestorationSnapshot, SavedRestoration } from "./restoration.ts";
 import { firstStoredNumber, newSession, type Session, type SessionTree, storeOutcome } from "./session.ts";
 

@@ -4,10 +4,12 @@
  * on the log alone, so all replicas have the same.
  */
 
-import { isSameText } from "../codec/bytes.ts";
-import type { Metric } from "../codec/prometheus.ts";
-import { ConclaveError, messageOf } from "../errors.ts";
-import type { Limits } from "../limits.ts";
+import { isSameText } from "../platform/codec/bytes.ts";
+import type { Metric } from "../platform/codec/prometheus.ts";
+import { ConclaveError, messageOf } from "../platform/errors.ts";
+import type { Limits } from "../platform/limits.ts";
+import { tracing } from "../platform/runtime/tracing.ts";
+import { emptyTree } from "../platform/runtime/tree.ts";
 import {
   type Applied,
   batchTypeOf,
@@ -19,11 +21,9 @@ import {
   type Outcome,
   type Payload,
   timesOf,
-} from "../protocol/entry.ts";
-import { encodeStepResult } from "../protocol/restore-steps.ts";
-import { describeCall } from "../protocol/target.ts";
-import { tracing } from "../runtime/tracing.ts";
-import { emptyTree } from "../runtime/tree.ts";
+} from "../transport/protocol/entry.ts";
+import { encodeStepResult } from "../transport/protocol/restore-steps.ts";
+import { describeCall } from "../transport/protocol/target.ts";
 import {
   type ApplyContext,
   type ChangeListener,

@@ -4,9 +4,9 @@
  * the leader.
  */
 
-import { ByteReader, ByteWriter } from "../codec/bytes.ts";
-import { hasCode, messageOf } from "../errors.ts";
-import { decodeStep, type RestorationStep, type StepRejection } from "../protocol/restore-steps.ts";
+import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
+import { hasCode, messageOf } from "../platform/errors.ts";
+import { decodeStep, type RestorationStep, type StepRejection } from "../transport/protocol/restore-steps.ts";
 import type { StateLoader, StateMachine } from "./machine.ts";
 import { takeFirstPiece } from "./snapshot-iterator.ts";
 

@@ -1,7 +1,7 @@
 /** The session of one client: it makes a retried command take effect only once (thesis, 6.3). */
 
-import type { Outcome } from "../protocol/entry.ts";
-import type { Tree } from "../runtime/tree.ts";
+import type { Tree } from "../platform/runtime/tree.ts";
+import type { Outcome } from "../transport/protocol/entry.ts";
 
 export interface Session {
   /** Proves that a command comes from the client that opened the session. */

@@ -5,7 +5,7 @@
  *
  * `step(raft, inputs, nowMs)` takes what has happened (messages, client requests, completed writes, passing time) and
  * returns what the driver has to do (send messages, write to disk, apply entries, answer clients). The driver is in
- * src/node.
+ * src/server.
  *
  * | file | contains | paper | thesis |
  * | --- | --- | --- | --- |

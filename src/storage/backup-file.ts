@@ -6,8 +6,8 @@
  *             8 bytes "CONCBACK", u32 format version, u32 length, name of the cluster
  */
 
-import { ByteReader, ByteWriter } from "../codec/bytes.ts";
-import type { Disk, DiskFile } from "../runtime/environment.ts";
+import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
+import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
 import { checkVersion, dataError, toDiskError } from "./files.ts";
 import { clusterSaltOf } from "./identity.ts";
 import { readSnapshot, type VerifiedSnapshot, verifySnapshot } from "./snapshot-file.ts";

@@ -3,7 +3,7 @@
  * operation that needs one has had no effect, so it can be repeated.
  */
 
-import type { Clock, Disk } from "../runtime/environment.ts";
+import type { Clock, Disk } from "../platform/runtime/environment.ts";
 import { isNoDescriptorError } from "./files.ts";
 
 const RETRY_MS = 100;

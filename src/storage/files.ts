@@ -1,7 +1,7 @@
 /** Errors of the disk and of damaged files, and files that are replaced atomically. */
 
-import { ConclaveError, messageOf } from "../errors.ts";
-import type { Disk } from "../runtime/environment.ts";
+import { ConclaveError, messageOf } from "../platform/errors.ts";
+import type { Disk } from "../platform/runtime/environment.ts";
 
 const hasSystemCode = (error: unknown, codes: readonly string[]): boolean =>
   error instanceof Error && "code" in error && typeof error.code === "string" && codes.includes(error.code);

@@ -10,8 +10,8 @@
 
 import { crc32 } from "node:zlib";
 import * as v from "valibot";
-import { ConclaveError, hasCode } from "../errors.ts";
-import type { Disk, Environment } from "../runtime/environment.ts";
+import { ConclaveError, hasCode } from "../platform/errors.ts";
+import type { Disk, Environment } from "../platform/runtime/environment.ts";
 import {
   checkVersion,
   DAMAGE_ADVICE,

@@ -6,8 +6,8 @@
  *             8 bytes "CONCINCI", u32 format version
  */
 
-import { ByteReader, ByteWriter } from "../codec/bytes.ts";
-import type { Disk, DiskFile } from "../runtime/environment.ts";
+import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
+import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
 import { checkVersion, dataError, toDiskError } from "./files.ts";
 import {
   CHUNK_BYTES_MAX,

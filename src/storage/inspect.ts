@@ -1,7 +1,7 @@
 /** Describes the data directory of a node without changing it and without starting the node. */
 
-import { ConclaveError, hasCode, messageOf } from "../errors.ts";
-import type { Disk } from "../runtime/environment.ts";
+import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
+import type { Disk } from "../platform/runtime/environment.ts";
 import { isNotFoundError, readFile, toDiskError } from "./files.ts";
 import { clusterSaltOf, type NodeIdentity, nodeSaltOf, readIdentity } from "./identity.ts";
 import { verifySnapshot } from "./snapshot-file.ts";

@@ -3,8 +3,8 @@
  * with the state in its memory, and count as a copy of data that it could not read again after a restart.
  */
 
-import type { ConclaveError } from "../errors.ts";
-import type { Environment, Timer } from "../runtime/environment.ts";
+import type { ConclaveError } from "../platform/errors.ts";
+import type { Environment, Timer } from "../platform/runtime/environment.ts";
 import { isNotFoundError, missingFileError } from "./files.ts";
 
 const CHECK_INTERVAL_MS = 2_000;

@@ -1,7 +1,7 @@
 /** Writes, reads and verifies one snapshot file, without ever holding more than one piece in memory. */
 
-import { ByteWriter } from "../codec/bytes.ts";
-import type { Disk, DiskFile } from "../runtime/environment.ts";
+import { ByteWriter } from "../platform/codec/bytes.ts";
+import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
 import { dataError, toDiskError } from "./files.ts";
 import {
   addChunk,

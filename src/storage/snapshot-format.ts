@@ -16,8 +16,8 @@
  */
 
 import { crc32 } from "node:zlib";
-import { ByteReader, ByteWriter } from "../codec/bytes.ts";
-import { ConclaveError } from "../errors.ts";
+import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
+import { ConclaveError } from "../platform/errors.ts";
 import { checkVersion } from "./files.ts";
 import type { EntryId } from "./wal-format.ts";
 

@@ -4,8 +4,8 @@
  */
 
 import { crc32 } from "node:zlib";
-import { ConclaveError, hasCode } from "../errors.ts";
-import type { Disk, DiskFile } from "../runtime/environment.ts";
+import { ConclaveError, hasCode } from "../platform/errors.ts";
+import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
 import { dataError, toDiskError } from "./files.ts";
 import { scanChunks } from "./snapshot-file.ts";
 import {

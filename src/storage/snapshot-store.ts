@@ -3,8 +3,8 @@
  * complete as soon as it has its final name.
  */
 
-import { ConclaveError, hasCode } from "../errors.ts";
-import type { Disk } from "../runtime/environment.ts";
+import { ConclaveError, hasCode } from "../platform/errors.ts";
+import type { Disk } from "../platform/runtime/environment.ts";
 import { DAMAGE_ADVICE, dataError, removeIfExists, toDiskError } from "./files.ts";
 import {
   type Chunks,

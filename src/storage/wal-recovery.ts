@@ -10,7 +10,7 @@
  * frame at the end is a torn write. `Wal.close` adds an empty last frame, so that damage to the last records is detected, too.
  */
 
-import type { DiskFile } from "../runtime/environment.ts";
+import type { DiskFile } from "../platform/runtime/environment.ts";
 import { type DataFolder, missingFileError } from "./files.ts";
 import {
   decodeRecords,

@@ -4,10 +4,10 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import * as path from "node:path";
 import { bench, do_not_optimize, group } from "mitata";
-import { standardClock } from "../runtime/clock.ts";
-import { disk as realDisk } from "../runtime/disk.ts";
-import type { Disk } from "../runtime/environment.ts";
-import { MemoryDisk } from "../runtime/memory-disk.ts";
+import { standardClock } from "../platform/runtime/clock.ts";
+import { disk as realDisk } from "../platform/runtime/disk.ts";
+import type { Disk } from "../platform/runtime/environment.ts";
+import { MemoryDisk } from "../platform/runtime/memory-disk.ts";
 import { RESERVE_BYTES, Wal } from "./wal.ts";
 import { type Batch, encodeFrame } from "./wal-format.ts";
 

@@ -8,9 +8,9 @@
  * `wal-recovery.ts` says what happens to a torn write, and `wal-format.ts` what the files look like.
  */
 
-import { Histogram } from "../codec/prometheus.ts";
-import { ConclaveError, hasCode } from "../errors.ts";
-import type { Clock, Disk, DiskFile } from "../runtime/environment.ts";
+import { Histogram } from "../platform/codec/prometheus.ts";
+import { ConclaveError, hasCode } from "../platform/errors.ts";
+import type { Clock, Disk, DiskFile } from "../platform/runtime/environment.ts";
 import {
   type DataFolder,
   diskFailed,

@@ -3,7 +3,7 @@
 import Keyv from "keyv";
 import * as assert from "uvu/assert";
 import { keyvStore } from "../../src/adapters/keyv.ts";
-import { testCluster } from "../../src/testing/index.ts";
+import { testCluster } from "../../src/tools/testing/index.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";

@@ -6,7 +6,7 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { join } from "../../src/index.ts";
-import { freePorts } from "../../src/processes/ports.ts";
+import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("adapters: processes with cron jobs");

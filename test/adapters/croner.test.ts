@@ -3,8 +3,8 @@
 import { Cron, type CronOptions, scheduledJobs } from "croner";
 import * as assert from "uvu/assert";
 import { runInOneProcess, type ScheduledRun } from "../../src/adapters/croner.ts";
-import { schedules } from "../../src/recipes/schedule/machine.ts";
-import { withClients } from "../recipes/clients.ts";
+import { schedules } from "../../src/features/schedule/machine.ts";
+import { withClients } from "../features/clients.ts";
 import { eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 

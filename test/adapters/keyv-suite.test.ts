@@ -9,7 +9,7 @@ import { pathToFileURL } from "node:url";
 import Keyv from "keyv";
 import * as assert from "uvu/assert";
 import { type KeyvStore, keyvStore } from "../../src/adapters/keyv.ts";
-import { testCluster } from "../../src/testing/index.ts";
+import { testCluster } from "../../src/tools/testing/index.ts";
 import { createProject, npmInstall, removeAll, SKIP_REASON } from "../package/packed.ts";
 import { suite } from "../support/suite.ts";
 

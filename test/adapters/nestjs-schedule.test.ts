@@ -7,10 +7,10 @@ import { Cron, Interval, ScheduleModule, SchedulerRegistry } from "@nestjs/sched
 import { CronTime } from "cron";
 import * as assert from "uvu/assert";
 import { InOneProcess, oneProcessModule, type ScheduledRun } from "../../src/adapters/nestjs-schedule.ts";
+import { findLatest } from "../../src/features/schedule/client.ts";
+import { schedules } from "../../src/features/schedule/machine.ts";
 import type { Client } from "../../src/index.ts";
-import { findLatest } from "../../src/recipes/schedule/client.ts";
-import { schedules } from "../../src/recipes/schedule/machine.ts";
-import { withClients } from "../recipes/clients.ts";
+import { withClients } from "../features/clients.ts";
 import { eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 

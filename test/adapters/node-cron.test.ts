@@ -3,9 +3,9 @@
 import cron, { type ScheduledTask, type TaskContext, type TaskFn, type TaskOptions } from "node-cron";
 import * as assert from "uvu/assert";
 import { type CronCoordinatorOptions, cronCoordinator } from "../../src/adapters/node-cron.ts";
+import { schedules } from "../../src/features/schedule/machine.ts";
 import type { Client } from "../../src/index.ts";
-import { schedules } from "../../src/recipes/schedule/machine.ts";
-import { withClients } from "../recipes/clients.ts";
+import { withClients } from "../features/clients.ts";
 import { eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 

@@ -13,8 +13,8 @@ import {
 import * as assert from "uvu/assert";
 import { recordSpans } from "../../src/adapters/opentelemetry.ts";
 import { actor } from "../../src/index.ts";
-import { tracing } from "../../src/runtime/tracing.ts";
-import { testCluster } from "../../src/testing/index.ts";
+import { tracing } from "../../src/platform/runtime/tracing.ts";
+import { testCluster } from "../../src/tools/testing/index.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 

@@ -10,7 +10,7 @@ import { RateLimitStore } from "../../src/adapters/express-rate-limit.ts";
 import { rateLimitStore } from "../../src/adapters/fastify-rate-limit.ts";
 import { rateLimitClient } from "../../src/adapters/rate-limiter-flexible.ts";
 import type { Client } from "../../src/index.ts";
-import { type TestCluster, testCluster } from "../../src/testing/index.ts";
+import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 

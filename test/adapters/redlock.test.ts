@@ -5,12 +5,12 @@
 
 import { Redis } from "ioredis";
 import * as assert from "uvu/assert";
+import { connect } from "../../src/adapters/etcd/index.ts";
 import { ExecutionError, Redlock, ResourceLockedError, type Settings } from "../../src/adapters/redlock.ts";
-import { connect } from "../../src/etcd/index.ts";
-import { testCluster } from "../../src/testing/index.ts";
-import { EtcdCluster, NO_ETCD } from "../etcd/cluster.ts";
+import { testCluster } from "../../src/tools/testing/index.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
+import { EtcdCluster, NO_ETCD } from "./etcd/cluster.ts";
 
 const test = virtualSuite("adapters: redlock");
 

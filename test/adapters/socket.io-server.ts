@@ -2,7 +2,7 @@
 
 import { Server } from "socket.io";
 import { createAdapter } from "../../src/adapters/socket.io.ts";
-import { connect } from "../../src/connect/index.ts";
+import { connect } from "../../src/client.ts";
 
 const client = await connect({ nodes: process.argv.slice(2) });
 const io = new Server({ adapter: createAdapter(client) });

@@ -9,11 +9,11 @@ import { Server, type ServerOptions } from "socket.io";
 import { io as connectTo, type Socket } from "socket.io-client";
 import * as assert from "uvu/assert";
 import { type AdapterOptions, createAdapter } from "../../src/adapters/socket.io.ts";
-import type { Client } from "../../src/connect/index.ts";
-import { standardClock } from "../../src/runtime/clock.ts";
-import { type TestCluster, testCluster } from "../../src/testing/index.ts";
+import type { Client } from "../../src/client.ts";
+import { standardClock } from "../../src/platform/runtime/clock.ts";
+import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { command, Running } from "../end-to-end/cluster.ts";
-import { withNodes } from "../node/in-process.ts";
+import { withNodes } from "../server/in-process.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("adapters: socket.io");

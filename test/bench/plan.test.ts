@@ -4,7 +4,7 @@ import { spawnSync } from "node:child_process";
 import * as assert from "uvu/assert";
 import { type BenchArguments, help, readPlan } from "../../src/bench/plan.ts";
 import { DEFAULT_WORKLOADS, WORKLOADS } from "../../src/bench/workloads.ts";
-import { hasCode } from "../../src/errors.ts";
+import { hasCode } from "../../src/platform/errors.ts";
 import { scriptCommand } from "../end-to-end/cluster.ts";
 import { suite } from "../support/suite.ts";
 

@@ -7,7 +7,7 @@ import * as assert from "uvu/assert";
 import { chartOf, svgOf } from "../../scripts/chart.mts";
 import { jsonOf, type Results } from "../../src/bench/results.ts";
 import { resultsText } from "../../src/bench/text.ts";
-import { hasCode } from "../../src/errors.ts";
+import { hasCode } from "../../src/platform/errors.ts";
 import { PROJECT } from "../end-to-end/cluster.ts";
 import { suite } from "../support/suite.ts";
 

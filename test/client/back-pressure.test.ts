@@ -2,13 +2,13 @@
 
 import * as assert from "uvu/assert";
 import { backOffMs } from "../../src/client/options.ts";
-import { ConclaveError } from "../../src/connect/index.ts";
-import { busy, retryAfterMs } from "../../src/errors.ts";
+import { ConclaveError } from "../../src/client.ts";
+import { encodePage } from "../../src/features/key-value/payloads.ts";
 import { realEnvironment } from "../../src/index.ts";
-import { encodePage } from "../../src/key-value/payloads.ts";
-import { CLIENT_READS_MAX, CLIENT_WINDOW_BYTES_MAX } from "../../src/limits.ts";
-import { encodeList } from "../../src/protocol/entry.ts";
-import type { NodeAnswer } from "../../src/protocol/node.ts";
+import { busy, retryAfterMs } from "../../src/platform/errors.ts";
+import { CLIENT_READS_MAX, CLIENT_WINDOW_BYTES_MAX } from "../../src/platform/limits.ts";
+import { encodeList } from "../../src/transport/protocol/entry.ts";
+import type { NodeAnswer } from "../../src/transport/protocol/node.ts";
 import { codeOf, turns } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type Fakes, failing, silent, times, withFakes } from "./fakes.ts";

@@ -1,11 +1,11 @@
 /** Backups and restorations by a client, while messages are lost and nodes fail. */
 
 import * as assert from "uvu/assert";
-import type { Answer } from "../../src/actor/index.ts";
-import type { BackupPart } from "../../src/connect/index.ts";
-import { KeyValueMachine } from "../../src/key-value/machine.ts";
-import { encodeCommand } from "../../src/key-value/payloads.ts";
-import type { NodeAnswer, NodeMessage } from "../../src/protocol/node.ts";
+import type { BackupPart } from "../../src/client.ts";
+import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
+import { encodeCommand } from "../../src/features/key-value/payloads.ts";
+import type { Answer } from "../../src/transport/mailbox/index.ts";
+import type { NodeAnswer, NodeMessage } from "../../src/transport/protocol/node.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type FakeNode, failing, scriptedError, silent, withFakes } from "./fakes.ts";

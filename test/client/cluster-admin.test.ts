@@ -1,9 +1,9 @@
 /** Requests of `client.cluster` while the leader changes. */
 
 import * as assert from "uvu/assert";
-import type { Answer } from "../../src/actor/index.ts";
-import { NO_LEADER } from "../../src/protocol/leader.ts";
-import type { NodeAnswer } from "../../src/protocol/node.ts";
+import type { Answer } from "../../src/transport/mailbox/index.ts";
+import { NO_LEADER } from "../../src/transport/protocol/leader.ts";
+import type { NodeAnswer } from "../../src/transport/protocol/node.ts";
 import { Events } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { once, scriptedError, withFakes } from "./fakes.ts";

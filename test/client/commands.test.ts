@@ -1,7 +1,7 @@
 /** Commands: each takes effect once and in order, and the caller learns whether it did. */
 
 import * as assert from "uvu/assert";
-import { type Client, ConclaveError, hasCode } from "../../src/connect/index.ts";
+import { type Client, ConclaveError, hasCode } from "../../src/client.ts";
 import { realEnvironment } from "../../src/index.ts";
 import { codeOf, eventually, turns } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";

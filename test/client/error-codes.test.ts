@@ -1,12 +1,12 @@
 /** The error code that a caller gets for each error code that a node can answer with. */
 
 import * as assert from "uvu/assert";
-import type { Answer } from "../../src/actor/index.ts";
-import { type Client, connect, ERROR_CODES, type ErrorCode } from "../../src/connect/index.ts";
-import { isErrorCode } from "../../src/errors.ts";
+import { type Client, connect, ERROR_CODES, type ErrorCode } from "../../src/client.ts";
 import { realEnvironment } from "../../src/index.ts";
-import type { NodeAnswer } from "../../src/protocol/node.ts";
-import { codeOf } from "../runtime/code-of.ts";
+import { isErrorCode } from "../../src/platform/errors.ts";
+import type { Answer } from "../../src/transport/mailbox/index.ts";
+import type { NodeAnswer } from "../../src/transport/protocol/node.ts";
+import { codeOf } from "../platform/runtime/code-of.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { choosePorts } from "../support/virtual-time.ts";
 import { FakeNode, FakeState, scriptedError } from "./fakes.ts";

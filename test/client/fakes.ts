@@ -1,6 +1,7 @@
 /** Fake nodes and a fake directory, whose answers a test can script. Links and the replicated state are real. */
 
-import { ActorSystem, type Answer, type Peer } from "../../src/actor/index.ts";
+import type { ChangeLogLimits } from "../../src/features/key-value/change-log.ts";
+import { decodeCommand, decodeQuery, encodeQuery, type KeyValueQuery } from "../../src/features/key-value/payloads.ts";
 import {
   type Client,
   ConclaveError,
@@ -9,16 +10,15 @@ import {
   KeyValueMachine,
   realEnvironment,
 } from "../../src/index.ts";
-import type { ChangeLogLimits } from "../../src/key-value/change-log.ts";
-import { decodeCommand, decodeQuery, encodeQuery, type KeyValueQuery } from "../../src/key-value/payloads.ts";
 import { Replica } from "../../src/machine/index.ts";
-import { clientProtocol } from "../../src/protocol/client.ts";
+import { ActorSystem, type Answer, type Peer } from "../../src/transport/mailbox/index.ts";
+import { clientProtocol } from "../../src/transport/protocol/client.ts";
 import {
   DIRECTORY_ACTOR,
   type DirectoryEntry,
   type DirectoryMessage,
   directoryProtocol,
-} from "../../src/protocol/directory.ts";
+} from "../../src/transport/protocol/directory.ts";
 import {
   type CommandBatch,
   decodeList,
@@ -26,8 +26,8 @@ import {
   encodeList,
   encodeOutcomes,
   encodePayload,
-} from "../../src/protocol/entry.ts";
-import { type LeaderView, NO_LEADER } from "../../src/protocol/leader.ts";
+} from "../../src/transport/protocol/entry.ts";
+import { type LeaderView, NO_LEADER } from "../../src/transport/protocol/leader.ts";
 import {
   type Consistency,
   type MemberView,
@@ -36,9 +36,9 @@ import {
   type NodeMessage,
   nodeProtocol,
   QUERIES_MAX,
-} from "../../src/protocol/node.ts";
-import { decodeStep } from "../../src/protocol/restore-steps.ts";
-import { TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../../src/protocol/topics.ts";
+} from "../../src/transport/protocol/node.ts";
+import { decodeStep } from "../../src/transport/protocol/restore-steps.ts";
+import { TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../../src/transport/protocol/topics.ts";
 import { Events } from "../support/network.ts";
 import { choosePorts } from "../support/virtual-time.ts";
 

@@ -2,10 +2,10 @@
 
 import * as assert from "uvu/assert";
 import { LastSeenIndex } from "../../src/client/last-seen-index.ts";
-import { ConclaveError } from "../../src/connect/index.ts";
-import { encodePage } from "../../src/key-value/payloads.ts";
-import { encodeList } from "../../src/protocol/entry.ts";
-import type { NodeAnswer } from "../../src/protocol/node.ts";
+import { ConclaveError } from "../../src/client.ts";
+import { encodePage } from "../../src/features/key-value/payloads.ts";
+import { encodeList } from "../../src/transport/protocol/entry.ts";
+import type { NodeAnswer } from "../../src/transport/protocol/node.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type FakeNode, failing, once, times, withFakes } from "./fakes.ts";

@@ -1,12 +1,12 @@
 /** How a client finds the leader, with reports from directories and nodes. */
 
 import * as assert from "uvu/assert";
-import type { ActorContext, ActorRef, Peer } from "../../src/actor/index.ts";
 import { LeaderTracker } from "../../src/client/leader-tracker.ts";
-import { type Client, ConclaveError, connect, type LeaderInfo, type LinkFailure } from "../../src/connect/index.ts";
+import { type Client, ConclaveError, connect, type LeaderInfo, type LinkFailure } from "../../src/client.ts";
 import { realEnvironment } from "../../src/index.ts";
-import { NO_LEADER } from "../../src/protocol/leader.ts";
-import type { ClientEnvironment } from "../../src/runtime/environment.ts";
+import type { ClientEnvironment } from "../../src/platform/runtime/environment.ts";
+import type { ActorContext, ActorRef, Peer } from "../../src/transport/mailbox/index.ts";
+import { NO_LEADER } from "../../src/transport/protocol/leader.ts";
 import { codeOf, Events, eventually, ManualClock } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type Fakes, failing, scriptedError, silent, times, withFakes } from "./fakes.ts";

@@ -2,10 +2,10 @@
 
 import * as assert from "uvu/assert";
 import { MemberLists } from "../../src/client/presence.ts";
-import type { Client, Presence, PresenceOptions } from "../../src/connect/index.ts";
+import type { Client, Presence, PresenceOptions } from "../../src/client.ts";
 import { realEnvironment } from "../../src/index.ts";
-import type { Clock } from "../../src/runtime/environment.ts";
-import { testCluster } from "../../src/testing/index.ts";
+import type { Clock } from "../../src/platform/runtime/environment.ts";
+import { testCluster } from "../../src/tools/testing/index.ts";
 import { keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
 import { codeOf, Events } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";

@@ -1,13 +1,13 @@
 /** Reads: they share messages, and are sent again until there is an answer or their deadline has passed. */
 
 import * as assert from "uvu/assert";
-import { ConclaveError } from "../../src/connect/index.ts";
-import { decodeQuery, encodePage } from "../../src/key-value/payloads.ts";
-import { encodeList } from "../../src/protocol/entry.ts";
-import { NO_LEADER } from "../../src/protocol/leader.ts";
-import type { Socket } from "../../src/runtime/environment.ts";
-import { realEnvironment } from "../../src/runtime/real-environment.ts";
-import { withNodes } from "../node/in-process.ts";
+import { ConclaveError } from "../../src/client.ts";
+import { decodeQuery, encodePage } from "../../src/features/key-value/payloads.ts";
+import type { Socket } from "../../src/platform/runtime/environment.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { encodeList } from "../../src/transport/protocol/entry.ts";
+import { NO_LEADER } from "../../src/transport/protocol/leader.ts";
+import { withNodes } from "../server/in-process.ts";
 import { codeOf, eventually, serve } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { failing, once, scriptedError, silent, times, withFakes } from "./fakes.ts";

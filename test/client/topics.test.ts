@@ -1,9 +1,9 @@
 /** Publish/subscribe, with whole clusters in memory, and over real sockets where keys are involved. */
 
 import * as assert from "uvu/assert";
-import type { Client, SubscribeOptions } from "../../src/connect/index.ts";
+import type { Client, SubscribeOptions } from "../../src/client.ts";
 import { machine } from "../../src/index.ts";
-import { testCluster } from "../../src/testing/index.ts";
+import { testCluster } from "../../src/tools/testing/index.ts";
 import { keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
 import { codeOf, Events, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";

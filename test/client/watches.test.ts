@@ -1,8 +1,8 @@
 /** Watches: they return every change once and in order, whichever nodes answer. */
 
 import * as assert from "uvu/assert";
-import { type Change, type Client, ConclaveError } from "../../src/connect/index.ts";
-import { encodeChanges, type KeyValueQuery } from "../../src/key-value/payloads.ts";
+import { type Change, type Client, ConclaveError } from "../../src/client.ts";
+import { encodeChanges, type KeyValueQuery } from "../../src/features/key-value/payloads.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type FakeNode, failing, once, type Poll, scriptedError, silent, times, withFakes } from "./fakes.ts";

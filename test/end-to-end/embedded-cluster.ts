@@ -6,9 +6,9 @@ import * as os from "node:os";
 import * as path from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Client, type ConnectOptions, connect } from "../../src/connect/index.ts";
-import { freePorts } from "../../src/processes/ports.ts";
-import type { NodeStatus } from "../../src/protocol/node.ts";
+import { type Client, type ConnectOptions, connect } from "../../src/client.ts";
+import { freePorts } from "../../src/tools/cli/processes/ports.ts";
+import type { NodeStatus } from "../../src/transport/protocol/node.ts";
 import { command, type LogLine, POLL_MS, Running, START_MS_MAX } from "./cluster.ts";
 import type { MemberSettings } from "./programs/member.ts";
 

@@ -4,7 +4,7 @@ import { rmSync } from "node:fs";
 import * as path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
-import { ConclaveError } from "../../src/connect/index.ts";
+import { ConclaveError } from "../../src/client.ts";
 import { suite } from "../support/suite.ts";
 import { type Cluster, LONG_TIMEOUTS, leaderOf, POLL_MS, untilMembers, withCluster } from "./cluster.ts";
 

@@ -1,7 +1,7 @@
 /** Clients while nodes are restarted, added, replaced and removed. */
 
 import * as assert from "uvu/assert";
-import { freePorts } from "../../src/processes/ports.ts";
+import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { suite } from "../support/suite.ts";
 import { type Cluster, LONG_TIMEOUTS, type LogLine, leaderOf, untilMembers, withCluster } from "./cluster.ts";
 import { CALLS, checkUnderLoad, type RecordedLoad } from "./recorded-load.ts";

@@ -3,8 +3,8 @@
 import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
 import { createKey, type Grant } from "../../src/index.ts";
-import type { PageAction } from "../../src/protocol/live-data.ts";
-import { deriveKey, parseKey } from "../../src/security/key.ts";
+import { deriveKey, parseKey } from "../../src/platform/security/key.ts";
+import type { PageAction } from "../../src/transport/protocol/live-data.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { suite } from "../support/suite.ts";
 import { Cluster, Running, scriptCommand, withCluster } from "./cluster.ts";

@@ -4,7 +4,7 @@ import { writeFileSync } from "node:fs";
 import * as path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
-import { locks } from "../../src/recipes/lock/machine.ts";
+import { locks } from "../../src/features/lock/machine.ts";
 import { suite } from "../support/suite.ts";
 import { sharedNowMs } from "./clock.ts";
 import { POLL_MS } from "./cluster.ts";

@@ -1,17 +1,17 @@
 /** Concurrent calls of several clients, and a check that their results are linearizable. */
 
 import * as assert from "uvu/assert";
-import { type Client, ConclaveError } from "../../src/connect/index.ts";
-import { History } from "../../src/testing/history.ts";
+import { type Client, ConclaveError } from "../../src/client.ts";
+import { History } from "../../src/tools/testing/history.ts";
 import {
   getStoreSpan,
   type KeyValueOperation,
   type KeyValueResult,
   keyValueModel,
-} from "../../src/testing/key-value-model.ts";
-import { checkLinearizability } from "../../src/testing/linearizability.ts";
-import { checkClientOrder, checkRealTimeOrder } from "../../src/testing/order.ts";
-import { RecordedClient } from "../../src/testing/recorded-client.ts";
+} from "../../src/tools/testing/key-value-model.ts";
+import { checkLinearizability } from "../../src/tools/testing/linearizability.ts";
+import { checkClientOrder, checkRealTimeOrder } from "../../src/tools/testing/order.ts";
+import { RecordedClient } from "../../src/tools/testing/recorded-client.ts";
 
 const CLIENTS = 4;
 /** More than one, so that the commands of a client overlap. */

@@ -5,14 +5,14 @@ import * as path from "node:path";
 import { isDeepStrictEqual, stripVTControlCharacters } from "node:util";
 import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
+import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
+import { RECIPES } from "../../src/features/machines.ts";
 import { actor, connect } from "../../src/index.ts";
-import { KeyValueMachine } from "../../src/key-value/machine.ts";
 import { Machines } from "../../src/machine/index.ts";
-import { freePorts } from "../../src/processes/ports.ts";
-import { RECIPES } from "../../src/recipes/machines.ts";
+import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { command, PROJECT, Running } from "../end-to-end/cluster.ts";
-import { type InProcessCluster, withNodes } from "../node/in-process.ts";
 import { build, removeAll, SKIP_REASON } from "../package/packed.ts";
+import { type InProcessCluster, withNodes } from "../server/in-process.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { suite } from "../support/suite.ts";
 

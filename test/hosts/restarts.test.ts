@@ -1,7 +1,7 @@
 /** Nodes on hosts of their own that are restarted, moved, added and removed, while clients make calls. */
 
 import * as assert from "uvu/assert";
-import type { MemberView } from "../../src/connect/index.ts";
+import type { MemberView } from "../../src/client.ts";
 import { type LogLine, type Running, untilMembers } from "../end-to-end/cluster.ts";
 import { CALLS, checkUnderLoad } from "../end-to-end/recorded-load.ts";
 import { urlOf, withHosts } from "./cluster.ts";

@@ -3,8 +3,8 @@
  */
 
 import * as fc from "fast-check";
-import { encodeCommand } from "../../src/key-value/payloads.ts";
-import { encodePayload } from "../../src/protocol/entry.ts";
+import { encodeCommand } from "../../src/features/key-value/payloads.ts";
+import { encodePayload } from "../../src/transport/protocol/entry.ts";
 
 /** Ids of sessions and numbers of commands. There are few, so that entries often refer to the same ones. */
 export const number = fc.integer({ min: 1, max: 8 });

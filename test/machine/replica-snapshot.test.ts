@@ -5,13 +5,13 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { hasCode } from "../../src/errors.ts";
-import { KeyValueMachine } from "../../src/key-value/machine.ts";
-import { encodeCommand } from "../../src/key-value/payloads.ts";
-import { PROTOCOL_VERSIONS } from "../../src/link/index.ts";
+import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
+import { encodeCommand } from "../../src/features/key-value/payloads.ts";
 import { Machines, Replica, type StateMachine } from "../../src/machine/index.ts";
-import { type Applied, encodePayload, type Outcome } from "../../src/protocol/entry.ts";
-import { overrideMachine } from "../../src/simulation/checkers/observed-machine.ts";
+import { hasCode } from "../../src/platform/errors.ts";
+import { overrideMachine } from "../../src/tools/simulation/checkers/observed-machine.ts";
+import { PROTOCOL_VERSIONS } from "../../src/transport/link/index.ts";
+import { type Applied, encodePayload, type Outcome } from "../../src/transport/protocol/entry.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
 import { payload } from "./entry-payloads.ts";

@@ -2,11 +2,11 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { KeyValueMachine } from "../../src/key-value/machine.ts";
-import { encodeQuery } from "../../src/key-value/payloads.ts";
+import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
+import { encodeQuery } from "../../src/features/key-value/payloads.ts";
 import { type ApplyContext, Replica, type StateMachine } from "../../src/machine/index.ts";
-import { type Applied, encodePayload, type Payload, stampTimes } from "../../src/protocol/entry.ts";
-import { encodeBytesCall } from "../../src/protocol/target.ts";
+import { type Applied, encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
+import { encodeBytesCall } from "../../src/transport/protocol/target.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
 import { number, payload } from "./entry-payloads.ts";

@@ -2,25 +2,25 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { KeyValueMachine } from "../../src/key-value/machine.ts";
+import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import {
   decodeChanges,
   decodePage,
   encodeCommand,
   encodeQuery,
   type KeyValueCommand,
-} from "../../src/key-value/payloads.ts";
+} from "../../src/features/key-value/payloads.ts";
 import { type ApplyContext, Machines, machine, Replica, type StateMachine } from "../../src/machine/index.ts";
 import { machinePieces } from "../../src/machine/replica-snapshot.ts";
-import { encodePayload } from "../../src/protocol/entry.ts";
+import { encodePayload } from "../../src/transport/protocol/entry.ts";
 import {
   decodeStep,
   decodeStepResult,
   encodeStep,
   encodeStepResult,
   type RestorationStep,
-} from "../../src/protocol/restore-steps.ts";
-import { assertHandlesRandomBytes, assertTruncationsInvalid, record } from "../codec/invalid-bytes.ts";
+} from "../../src/transport/protocol/restore-steps.ts";
+import { assertHandlesRandomBytes, assertTruncationsInvalid, record } from "../platform/codec/invalid-bytes.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
 import { withGenerators } from "./generator-snapshots.ts";

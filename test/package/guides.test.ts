@@ -7,10 +7,10 @@ import { spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { freePorts } from "../../src/processes/ports.ts";
-import type { TlsFiles } from "../../src/security/encryption.ts";
+import type { TlsFiles } from "../../src/platform/security/encryption.ts";
+import { freePorts } from "../../src/tools/cli/processes/ports.ts";
+import { EtcdCluster, NO_ETCD } from "../adapters/etcd/cluster.ts";
 import { PROJECT, Running } from "../end-to-end/cluster.ts";
-import { EtcdCluster, NO_ETCD } from "../etcd/cluster.ts";
 import { suite } from "../support/suite.ts";
 import { fromSources } from "./from-sources.ts";
 import { SKIP_REASON } from "./packed.ts";
@@ -105,7 +105,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       check: async (url) => assert.is((await fetch(url)).headers.get("x-ratelimit-remaining"), "99"),
     },
   ],
-  "src/cli/README.md": [
+  "src/tools/cli/README.md": [
     {
       begin: 'import { context, trace } from "@opentelemetry/api"',
       before: `
@@ -120,13 +120,13 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       check: (_url, running) => running.text(/^apply put\nput$/m),
     },
   ],
-  "src/embed/README.md": [
+  "src/join/README.md": [
     { begin: 'import express from "express"', check: countVisits },
     { begin: 'import Fastify from "fastify"', check: countVisits },
     { begin: 'import pino from "pino"', check: (_url, running) => running.text(/"msg":"leader-elected"/) },
     { begin: 'import { join } from "conclave";\n\nglobalThis.node' },
   ],
-  "src/etcd/README.md": [
+  "src/adapters/etcd/README.md": [
     {
       begin: 'import { connect } from "conclave/etcd";',
       check: (_url, running) => running.text(/^hello\nthis process sends/m),
@@ -140,7 +140,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       check: (_url, running) => running.text(/^1$/m),
     },
   ],
-  "src/security/README.md": [
+  "src/platform/security/README.md": [
     {
       begin: "// On the server",
       before: `

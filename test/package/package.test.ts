@@ -53,16 +53,16 @@ if (SKIP_REASON !== null) {
     assert.equal(outsideOfDist, ["LICENSE", "README.md", "package.json"]);
     const notCode = files.filter((file) => file.startsWith("dist/") && !/\.(js|d\.ts)$/.test(file));
     assert.equal(notCode, [
-      "dist/cli/init/Dockerfile",
-      "dist/cli/init/compose.yaml",
-      "dist/cli/init/conclave-backup.service",
-      "dist/cli/init/conclave-backup.timer",
-      "dist/cli/init/conclave@.service",
-      "dist/cli/init/kubernetes-backup.yaml",
-      "dist/cli/init/kubernetes.yaml",
-      "dist/cli/monitoring/alerts.yml",
-      "dist/cli/monitoring/dashboard.json",
-      "dist/config/cluster.config.schema.json",
+      "dist/tools/cli/init/Dockerfile",
+      "dist/tools/cli/init/compose.yaml",
+      "dist/tools/cli/init/conclave-backup.service",
+      "dist/tools/cli/init/conclave-backup.timer",
+      "dist/tools/cli/init/conclave@.service",
+      "dist/tools/cli/init/kubernetes-backup.yaml",
+      "dist/tools/cli/init/kubernetes.yaml",
+      "dist/tools/cli/monitoring/alerts.yml",
+      "dist/tools/cli/monitoring/dashboard.json",
+      "dist/platform/config/cluster.config.schema.json",
       "dist/require/package.json",
     ]);
     const unwanted = files.filter((file) => /\.bench\.|json-schema/.test(file));
@@ -151,7 +151,7 @@ if (SKIP_REASON !== null) {
     assert.ok(bytes < PAGE_BYTES_MAX, `${bytes} bytes`);
     assert.not.match(text, /\bimport\b|\brequire\b|\beval\b|\bFunction\(/);
     const page = await import(path.join(folder, "dist", "client.min.js"));
-    const other = await import(path.join(folder, "dist", "connect", "index.js"));
+    const other = await import(path.join(folder, "dist", "client.js"));
     assert.equal(Object.keys(page), Object.keys(other));
     assert.equal(Object.keys(page.ERROR_CODES), Object.keys(other.ERROR_CODES));
   });

@@ -5,7 +5,7 @@ import { createServer, type Server } from "node:http";
 import * as path from "node:path";
 import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
-import { ERROR_CODES } from "../../src/errors.ts";
+import { ERROR_CODES } from "../../src/platform/errors.ts";
 import { type Cluster, withCluster } from "../end-to-end/cluster.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { suite } from "../support/suite.ts";
@@ -128,7 +128,7 @@ async function killLeader(page: Page, cluster: Cluster): Promise<void> {
   const first = await run<LeaderInPage>("page.leader(0)");
   assert.ok(cluster.ids.includes(first.id));
 
-  assert.equal(await run("page.names"), Object.keys(await import("../../src/connect/index.ts")).sort());
+  assert.equal(await run("page.names"), Object.keys(await import("../../src/client.ts")).sort());
   assert.equal(await run("page.codes"), Object.keys(ERROR_CODES));
 
   assert.equal(await run(`page.client.put("key/a", "1")`), { revision: 1 });

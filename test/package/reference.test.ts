@@ -16,9 +16,9 @@ import * as path from "node:path";
 import { pathToFileURL } from "node:url";
 import { format } from "node:util";
 import * as assert from "uvu/assert";
-import { hasCode } from "../../src/errors.ts";
-import { freePorts } from "../../src/processes/ports.ts";
-import { type TestCluster, testCluster } from "../../src/testing/index.ts";
+import { hasCode } from "../../src/platform/errors.ts";
+import { freePorts } from "../../src/tools/cli/processes/ports.ts";
+import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { suite } from "../support/suite.ts";
 import { EXPORTS, fromSources } from "./from-sources.ts";
 import { PROJECT, run, SKIP_REASON } from "./packed.ts";
@@ -30,7 +30,7 @@ const EXAMPLE_TIMEOUT_MS = 60_000;
 
 /** The types of the globals. */
 const GLOBALS = `import type { Client } from "../../src/index.ts";
-import type { TestCluster } from "../../src/testing/index.ts";
+import type { TestCluster } from "../../src/tools/testing/index.ts";
 
 declare global {
   const client: Client;
@@ -113,7 +113,7 @@ if (SKIP_REASON === null) {
       const site = path.join(folder, "docs");
       const pages = path.join(site, "api");
       await run(process.execPath, [path.join(PROJECT, "scripts", "docs.mts"), site], PROJECT);
-      assert.match(readFileSync(path.join(site, "src", "recipes", "index.html"), "utf8"), /<h1[^>]*>Coordination/);
+      assert.match(readFileSync(path.join(site, "src", "features", "index.html"), "utf8"), /<h1[^>]*>Coordination/);
       assert.match(readFileSync(path.join(site, "sections.js"), "utf8"), /"url":"index\.html#/);
       for (const { name } of publicNames.filter((one) => !/[./]/.test(one.name))) {
         const file = Object.keys(EXPORTS)

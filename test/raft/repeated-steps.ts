@@ -1,7 +1,7 @@
 /** Repeats every step of the servers in a test from its captured inputs, as `conclave replay` does, and compares the states. */
 
 import { isDeepStrictEqual } from "node:util";
-import { decodeValue, encodeValue } from "../../src/codec/value-codec.ts";
+import { decodeValue, encodeValue } from "../../src/platform/codec/value-codec.ts";
 import {
   type CapturedInput,
   type CapturedRaft,

@@ -5,7 +5,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync,
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { realEnvironment } from "../../src/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { clusterSaltOf } from "../../src/storage/identity.ts";
 import { encodeBackupHeader, IdentityFile, SnapshotStore, Wal } from "../../src/storage/index.ts";
 import { scriptCommand } from "../end-to-end/cluster.ts";

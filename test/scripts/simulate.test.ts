@@ -6,7 +6,9 @@ import * as path from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
-import { readPlan, type SimulateArguments } from "../../src/cli/simulate/arguments.ts";
+import { hasCode } from "../../src/index.ts";
+import { messageOf } from "../../src/platform/errors.ts";
+import { readPlan, type SimulateArguments } from "../../src/tools/cli/simulate/arguments.ts";
 import {
   addResult,
   createTotals,
@@ -15,10 +17,8 @@ import {
   formatSummary,
   formatTraceLine,
   formatViolation,
-} from "../../src/cli/simulate/report.ts";
-import { simulateWithRejections } from "../../src/cli/simulate/unhandled-rejections.ts";
-import { messageOf } from "../../src/errors.ts";
-import { hasCode } from "../../src/index.ts";
+} from "../../src/tools/cli/simulate/report.ts";
+import { simulateWithRejections } from "../../src/tools/cli/simulate/unhandled-rejections.ts";
 import {
   INVARIANTS,
   keyValueWorkload,
@@ -27,10 +27,10 @@ import {
   type SimulationResult,
   simulate,
   type TraceLine,
-} from "../../src/simulation/index.ts";
+} from "../../src/tools/simulation/index.ts";
 import { PROJECT, Running, scriptCommand } from "../end-to-end/cluster.ts";
-import { DivergingMachine } from "../simulation/diverging-machine.ts";
 import { suite } from "../support/suite.ts";
+import { DivergingMachine } from "../tools/simulation/diverging-machine.ts";
 
 const test = suite("scripts: simulate");
 

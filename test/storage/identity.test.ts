@@ -2,9 +2,9 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { IdentityFile, readIdentity } from "../../src/storage/index.ts";
-import { codeOf } from "../runtime/code-of.ts";
+import { codeOf } from "../platform/runtime/code-of.ts";
 import { suite } from "../support/suite.ts";
 import { batchOf, FOLDER, openLog } from "./plain-log.ts";
 

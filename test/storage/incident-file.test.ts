@@ -1,10 +1,10 @@
 /** The file of `conclave record`: everything before a damage or a crash can be read. */
 
 import * as assert from "uvu/assert";
-import { ConclaveError } from "../../src/errors.ts";
-import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
+import { ConclaveError } from "../../src/platform/errors.ts";
+import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { encodeBackupHeader, IncidentWriter, readIncident } from "../../src/storage/index.ts";
-import { codeOf } from "../runtime/code-of.ts";
+import { codeOf } from "../platform/runtime/code-of.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("storage: incident file");

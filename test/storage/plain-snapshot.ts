@@ -1,7 +1,7 @@
 /** Snapshots for tests. */
 
-import { ConclaveError, hasCode } from "../../src/errors.ts";
-import type { MemoryDisk } from "../../src/runtime/memory-disk.ts";
+import { ConclaveError, hasCode } from "../../src/platform/errors.ts";
+import type { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { type SnapshotHeader, SnapshotStore } from "../../src/storage/index.ts";
 import { FOLDER } from "./plain-log.ts";
 

@@ -5,9 +5,9 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { ByteWriter } from "../../src/codec/bytes.ts";
-import { disk as realDisk } from "../../src/runtime/disk.ts";
-import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
+import { ByteWriter } from "../../src/platform/codec/bytes.ts";
+import { disk as realDisk } from "../../src/platform/runtime/disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { readSnapshot, SnapshotStore, verifySnapshot } from "../../src/storage/index.ts";
 import {
   addChunk,
@@ -17,7 +17,7 @@ import {
   INITIAL_PROGRESS,
   writeChunk,
 } from "../../src/storage/snapshot-format.ts";
-import { codeOf } from "../runtime/code-of.ts";
+import { codeOf } from "../platform/runtime/code-of.ts";
 import { runs, suite } from "../support/suite.ts";
 import { FOLDER, turn } from "./plain-log.ts";
 import { CLUSTER_SALT, collect, damageOf, headerOf, openStore, piecesOf, snapshotPath } from "./plain-snapshot.ts";

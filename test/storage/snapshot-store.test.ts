@@ -1,9 +1,9 @@
 /** The snapshots of a node: each is complete or does not exist, whatever crash or error interrupts a change. */
 
 import * as assert from "uvu/assert";
-import { type DiskOperation, MemoryDisk } from "../../src/runtime/memory-disk.ts";
+import { type DiskOperation, MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import type { SnapshotStore } from "../../src/storage/index.ts";
-import { codeOf } from "../runtime/code-of.ts";
+import { codeOf } from "../platform/runtime/code-of.ts";
 import { suite } from "../support/suite.ts";
 import { FOLDER } from "./plain-log.ts";
 import { collect, damageOf, headerOf, newestOn, openStore, piecesOf, snapshotPath } from "./plain-snapshot.ts";

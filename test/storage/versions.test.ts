@@ -2,8 +2,8 @@
 
 import { crc32 } from "node:zlib";
 import * as assert from "uvu/assert";
-import { hasCode } from "../../src/errors.ts";
-import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
+import { hasCode } from "../../src/platform/errors.ts";
+import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import {
   encodeBackupHeader,
   IdentityFile,

@@ -1,11 +1,11 @@
 /** A log that was closed opens unchanged, or is rejected with file and offset of the damage. */
 
 import * as assert from "uvu/assert";
-import { hasCode } from "../../src/errors.ts";
-import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
+import { hasCode } from "../../src/platform/errors.ts";
+import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { Wal } from "../../src/storage/index.ts";
 import { decodeSegmentHeader, FRAME_HEADER_BYTES } from "../../src/storage/wal-format.ts";
-import { codeOf } from "../runtime/code-of.ts";
+import { codeOf } from "../platform/runtime/code-of.ts";
 import { suite } from "../support/suite.ts";
 import { batchOf, FOLDER, linesOn, logOf, openLog, PlainLog, SALT, walOptions } from "./plain-log.ts";
 

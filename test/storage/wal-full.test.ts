@@ -2,9 +2,9 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import type { Wal } from "../../src/storage/index.ts";
-import { codeOf } from "../runtime/code-of.ts";
+import { codeOf } from "../platform/runtime/code-of.ts";
 import { runs, suite } from "../support/suite.ts";
 import { batch, batchOf, entry, FOLDER, linesOn, logOf, ManualTimers, openLog, turn } from "./plain-log.ts";
 

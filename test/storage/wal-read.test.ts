@@ -1,9 +1,9 @@
 /** Reading entries returns the valid ones, without gaps, and as many as were asked for. */
 
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import type { Batch, StoredEntry, Wal } from "../../src/storage/index.ts";
-import { codeOf } from "../runtime/code-of.ts";
+import { codeOf } from "../platform/runtime/code-of.ts";
 import { suite } from "../support/suite.ts";
 import { batch, entry, FOLDER, logOf, openLog, type PlainLog } from "./plain-log.ts";
 

@@ -4,10 +4,10 @@ import * as fs from "node:fs/promises";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { disk as realDisk } from "../../src/runtime/disk.ts";
-import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
+import { disk as realDisk } from "../../src/platform/runtime/disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { type Batch, Wal } from "../../src/storage/index.ts";
-import { codeOf } from "../runtime/code-of.ts";
+import { codeOf } from "../platform/runtime/code-of.ts";
 import { suite } from "../support/suite.ts";
 import { batch, batchOf, entry, FOLDER, linesOn, logOf, openLog, PlainLog, turn, walOptions } from "./plain-log.ts";
 

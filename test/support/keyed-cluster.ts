@@ -3,10 +3,6 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
-import { type ActorRef, ActorSystem, type SystemOptions } from "../../src/actor/index.ts";
-import { writeEnvelope } from "../../src/actor/protocol.ts";
-import { ByteWriter } from "../../src/codec/bytes.ts";
-import type { ErrorCode } from "../../src/errors.ts";
 import {
   type Client,
   type ClusterNode,
@@ -18,12 +14,16 @@ import {
   join,
   realEnvironment,
 } from "../../src/index.ts";
-import { DEFAULT_LINK_LIMITS, type Hello, Link } from "../../src/link/index.ts";
-import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../src/protocol/node.ts";
-import type { Network, Socket } from "../../src/runtime/environment.ts";
-import { network } from "../../src/runtime/network.ts";
-import { createSecurity } from "../../src/security/create-security.ts";
-import { deriveKey, parseKey } from "../../src/security/key.ts";
+import { ByteWriter } from "../../src/platform/codec/bytes.ts";
+import type { ErrorCode } from "../../src/platform/errors.ts";
+import type { Network, Socket } from "../../src/platform/runtime/environment.ts";
+import { network } from "../../src/platform/runtime/network.ts";
+import { createSecurity } from "../../src/platform/security/create-security.ts";
+import { deriveKey, parseKey } from "../../src/platform/security/key.ts";
+import { DEFAULT_LINK_LIMITS, type Hello, Link } from "../../src/transport/link/index.ts";
+import { type ActorRef, ActorSystem, type SystemOptions } from "../../src/transport/mailbox/index.ts";
+import { writeEnvelope } from "../../src/transport/mailbox/protocol.ts";
+import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../src/transport/protocol/node.ts";
 import { codeOf, eventually } from "./network.ts";
 import { frameOf, type LinkEnd, linkEnd, opened } from "./peers.ts";
 import { skipStalls } from "./steady-clock.ts";

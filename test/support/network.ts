@@ -1,8 +1,8 @@
 /** For tests that involve a network: recorded events, a clock and a network that the test controls, and raw sockets. */
 
 import * as net from "node:net";
-import { ConclaveError, type ErrorCode, messageOf } from "../../src/errors.ts";
-import { standardClock } from "../../src/runtime/clock.ts";
+import { ConclaveError, type ErrorCode, messageOf } from "../../src/platform/errors.ts";
+import { standardClock } from "../../src/platform/runtime/clock.ts";
 import type {
   AcceptedSocket,
   Clock,
@@ -12,8 +12,8 @@ import type {
   Socket,
   SocketHandlers,
   Timer,
-} from "../../src/runtime/environment.ts";
-import { network } from "../../src/runtime/network.ts";
+} from "../../src/platform/runtime/environment.ts";
+import { network } from "../../src/platform/runtime/network.ts";
 import { afterTest } from "./suite.ts";
 import { sleep } from "./virtual-time.ts";
 

@@ -1,6 +1,16 @@
 /** For tests of links: owners that record their events, and peers that can send invalid messages. */
 
-import { beginFrame, endFrame, type Frame, LinkKind, parseFrames, TrafficClass } from "../../src/link/frame.ts";
+import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
+import type { Clock } from "../../src/platform/runtime/environment.ts";
+import { network } from "../../src/platform/runtime/network.ts";
+import {
+  beginFrame,
+  endFrame,
+  type Frame,
+  LinkKind,
+  parseFrames,
+  TrafficClass,
+} from "../../src/transport/link/frame.ts";
 import {
   type Closing,
   decodeHello,
@@ -11,10 +21,7 @@ import {
   type LinkOwner,
   type LinkRejection,
   PROTOCOL_VERSIONS,
-} from "../../src/link/index.ts";
-import { standardClock, standardRandom } from "../../src/runtime/clock.ts";
-import type { Clock } from "../../src/runtime/environment.ts";
-import { network } from "../../src/runtime/network.ts";
+} from "../../src/transport/link/index.ts";
 import { connect, type End, Events, serve, type TestServer } from "./network.ts";
 
 export const LIMITS: LinkLimits = {

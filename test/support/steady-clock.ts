@@ -6,8 +6,8 @@
  */
 
 import { clearInterval, setInterval } from "node:timers";
-import { standardClock } from "../../src/runtime/clock.ts";
-import type { Clock } from "../../src/runtime/environment.ts";
+import { standardClock } from "../../src/platform/runtime/clock.ts";
+import type { Clock } from "../../src/platform/runtime/environment.ts";
 
 const TICK_MS = 25;
 /** Less than an election timeout. */

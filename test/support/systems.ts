@@ -1,6 +1,11 @@
 /** For tests of actors: several actor systems in one process, in real or virtual time. */
 
 import * as v from "valibot";
+import { ByteWriter } from "../../src/platform/codec/bytes.ts";
+import { ConclaveError } from "../../src/platform/errors.ts";
+import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
+import type { ClientEnvironment, Network } from "../../src/platform/runtime/environment.ts";
+import { network } from "../../src/platform/runtime/network.ts";
 import {
   type ActorContext,
   type ActorEvent,
@@ -12,12 +17,7 @@ import {
   type Protocol,
   packed,
   type SystemOptions,
-} from "../../src/actor/index.ts";
-import { ByteWriter } from "../../src/codec/bytes.ts";
-import { ConclaveError } from "../../src/errors.ts";
-import { standardClock, standardRandom } from "../../src/runtime/clock.ts";
-import type { ClientEnvironment, Network } from "../../src/runtime/environment.ts";
-import { network } from "../../src/runtime/network.ts";
+} from "../../src/transport/mailbox/index.ts";
 import { Events } from "./network.ts";
 import { choosePorts } from "./virtual-time.ts";
 

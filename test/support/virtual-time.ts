@@ -7,15 +7,15 @@
  * timers, `Date`, `performance.now`, `AbortSignal.timeout` and `fetch` are virtual too. Real I/O fails the test.
  */
 
-import { freePorts } from "../../src/processes/ports.ts";
-import { standardClock, standardRandom } from "../../src/runtime/clock.ts";
-import { disk } from "../../src/runtime/disk.ts";
-import type { Clock, Disk, ListenOptions, Network, Random, Timer } from "../../src/runtime/environment.ts";
-import { MemoryDisk } from "../../src/runtime/memory-disk.ts";
-import { MemoryNetwork } from "../../src/runtime/memory-network.ts";
-import { network } from "../../src/runtime/network.ts";
-import { Prng } from "../../src/simulation/engine/prng.ts";
-import { Scheduler } from "../../src/simulation/engine/scheduler.ts";
+import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
+import { disk } from "../../src/platform/runtime/disk.ts";
+import type { Clock, Disk, ListenOptions, Network, Random, Timer } from "../../src/platform/runtime/environment.ts";
+import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryNetwork } from "../../src/platform/runtime/memory-network.ts";
+import { network } from "../../src/platform/runtime/network.ts";
+import { freePorts } from "../../src/tools/cli/processes/ports.ts";
+import { Prng } from "../../src/tools/simulation/engine/prng.ts";
+import { Scheduler } from "../../src/tools/simulation/engine/scheduler.ts";
 
 /** A test has to pass with every seed. */
 const SEED = Number(process.env["CONCLAVE_TEST_SEED"] ?? 1);

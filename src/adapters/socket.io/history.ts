@@ -6,7 +6,7 @@
  * client has received all events up to some position, and those of its server up to some number. Its offset contains both.
  */
 
-import type { Clock } from "../../runtime/environment.ts";
+import type { Clock } from "../../platform/runtime/environment.ts";
 import type { Room, Session, Target } from "./messages.ts";
 
 /** An event for the clients of a namespace. */

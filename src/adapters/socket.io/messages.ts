@@ -1,6 +1,6 @@
 /** Messages between Socket.IO servers. They are JSON with binary data, so that all servers and browsers get the same values. */
 
-import { standardRandom } from "../../runtime/clock.ts";
+import { standardRandom } from "../../platform/runtime/clock.ts";
 
 export type Room = string;
 

@@ -1,10 +1,10 @@
 /** The connection of one Socket.IO server to those of other processes. */
 
-import type { Client, Presence } from "../../connect/index.ts";
-import { hasCode, messageOf } from "../../errors.ts";
-import { isRetryable, RETRY_MS } from "../../recipes/shared/retry.ts";
-import { standardClock, standardRandom } from "../../runtime/clock.ts";
-import type { Timer } from "../../runtime/environment.ts";
+import type { Client, Presence } from "../../client.ts";
+import { isRetryable, RETRY_MS } from "../../features/shared/retry.ts";
+import { hasCode, messageOf } from "../../platform/errors.ts";
+import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
+import type { Timer } from "../../platform/runtime/environment.ts";
 import { History, type HistoryOptions, type RestoredSession } from "./history.ts";
 import {
   decode,

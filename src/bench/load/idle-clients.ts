@@ -1,6 +1,6 @@
 /** Many clients that only follow who the leader is. */
 
-import type { Client } from "../../connect/index.ts";
+import type { Client } from "../../client.ts";
 import type { IdleClientsJob } from "../job.ts";
 import { progressReporter, type SendReport } from "./callers.ts";
 

@@ -1,11 +1,11 @@
 /** A load process: does one job in a cluster through the public client, and checks every result. */
 
 import { createInterface } from "node:readline";
-import { type Config, readConfig } from "../../config/index.ts";
-import type { Client } from "../../connect/index.ts";
-import { ConclaveError } from "../../errors.ts";
-import { connectToCluster } from "../../processes/cluster.ts";
-import { type CommandCall, exitCodeOf, onStop } from "../../processes/command.ts";
+import type { Client } from "../../client.ts";
+import { type Config, readConfig } from "../../platform/config/index.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { connectToCluster } from "../../tools/cli/processes/cluster.ts";
+import { type CommandCall, exitCodeOf, onStop } from "../../tools/cli/processes/command.ts";
 import { Failure } from "../failure.ts";
 import type { LoadJob, LoadReport, LoadRequest } from "../job.ts";
 import { runIdleClients } from "./idle-clients.ts";

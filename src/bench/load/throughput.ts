@@ -1,6 +1,6 @@
 /** Jobs that measure how many calls per second a cluster completes. */
 
-import type { Client } from "../../connect/index.ts";
+import type { Client } from "../../client.ts";
 import type { Figures, GrowthJob, ThroughputJob } from "../job.ts";
 import { keyOf } from "../ledger.ts";
 import { progressReporter, runCallers, type SendReport } from "./callers.ts";

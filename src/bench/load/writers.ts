@@ -1,6 +1,6 @@
 /** Clients that write, and record each put in a ledger. */
 
-import type { Client } from "../../connect/index.ts";
+import type { Client } from "../../client.ts";
 import type { LoadRequest, WriterJob } from "../job.ts";
 import { KEY_PREFIX, keyOf, Ledger, type StoredValue } from "../ledger.ts";
 import { rounded } from "../samples.ts";

@@ -2,7 +2,7 @@
  * The context of a running command. Collects its changes and timers, which take effect only if the command succeeds.
  */
 
-import { encodeValue } from "../../codec/value-codec.ts";
+import { encodeValue } from "../../platform/codec/value-codec.ts";
 import type { ApplyContext } from "../machine.ts";
 import type { AnyMachine, CommandContext } from "./definition.ts";
 import { plainCopy } from "./draft.ts";

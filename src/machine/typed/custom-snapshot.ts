@@ -1,7 +1,7 @@
 /** Snapshots of a state in the custom format of its machine, see `MachineOptions.snapshot`. */
 
-import { ByteReader, ByteWriter } from "../../codec/bytes.ts";
-import { messageOf } from "../../errors.ts";
+import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+import { messageOf } from "../../platform/errors.ts";
 import type { SnapshotFormat } from "./definition.ts";
 
 const PIECE_BYTES_MAX = 64 * 1024;

@@ -3,10 +3,10 @@
  * (`typed-machine.ts`), and clients derive the names and types of its methods from it (`client/machine-client.ts`).
  */
 
-import type { Metric } from "../../codec/prometheus.ts";
-import { ConclaveError } from "../../errors.ts";
-import { checkOptions, type OptionTypes } from "../../options.ts";
-import { KEY_VALUE_STORE, TOPICS } from "../../security/rights.ts";
+import type { Metric } from "../../platform/codec/prometheus.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { checkOptions, type OptionTypes } from "../../platform/options.ts";
+import { KEY_VALUE_STORE, TOPICS } from "../../platform/security/rights.ts";
 
 /**
  * Defines a replicated state machine.

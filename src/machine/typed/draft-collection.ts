@@ -1,6 +1,6 @@
 /** Helpers for `DraftMap` and `DraftSet`. */
 
-import { COLLECTION_SIZE_MAX, notStorable, type ValuePosition } from "../../codec/plain-value.ts";
+import { COLLECTION_SIZE_MAX, notStorable, type ValuePosition } from "../../platform/codec/plain-value.ts";
 
 /**
  * The only entry in the underlying Map or Set of a draft. `structuredClone` and `console.log` read that, and not the

@@ -1,6 +1,6 @@
 /** The draft of a Map. It records changes beside the Map of the state, and does not copy that. */
 
-import { enter, isObject, type ValuePosition } from "../../codec/plain-value.ts";
+import { enter, isObject, type ValuePosition } from "../../platform/codec/plain-value.ts";
 import { checkSize, DRAFT_MARKER, imitateNative, iteratorOf } from "./draft-collection.ts";
 import { type DraftNode, type DraftTransaction, type Finalizer, NODE } from "./draft-node.ts";
 

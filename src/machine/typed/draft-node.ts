@@ -1,6 +1,6 @@
 /** The interface of all drafts of one transaction, see `draft.ts`. */
 
-import type { Container, ValuePosition } from "../../codec/plain-value.ts";
+import type { Container, ValuePosition } from "../../platform/codec/plain-value.ts";
 
 /** The property under which a draft returns its `DraftNode`. User code can't access it. */
 export const NODE = Symbol("draft");

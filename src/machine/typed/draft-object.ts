@@ -8,7 +8,7 @@ import {
   type PlainObject,
   setProperty,
   type ValuePosition,
-} from "../../codec/plain-value.ts";
+} from "../../platform/codec/plain-value.ts";
 import { type DraftNode, type DraftTransaction, type Finalizer, NODE } from "./draft-node.ts";
 
 const ATTRIBUTES = ["writable", "enumerable", "configurable"] as const;

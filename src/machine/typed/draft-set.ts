@@ -1,6 +1,6 @@
 /** The draft of a Set. It records changes beside the Set of the state, and does not copy that. */
 
-import { enter, type ValuePosition } from "../../codec/plain-value.ts";
+import { enter, type ValuePosition } from "../../platform/codec/plain-value.ts";
 import { checkSize, DRAFT_MARKER, imitateNative, iteratorOf } from "./draft-collection.ts";
 import { type DraftNode, type DraftTransaction, type Finalizer, NODE } from "./draft-node.ts";
 

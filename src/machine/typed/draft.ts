@@ -31,7 +31,7 @@ import {
   rootPosition,
   setProperty,
   type ValuePosition,
-} from "../../codec/plain-value.ts";
+} from "../../platform/codec/plain-value.ts";
 import { DraftMap } from "./draft-map.ts";
 import { type CollectionChange, type DraftNode, DraftTransaction, type Finalizer, nodeOf } from "./draft-node.ts";
 import { DraftObject } from "./draft-object.ts";

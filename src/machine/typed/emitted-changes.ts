@@ -1,6 +1,6 @@
 /** The last changes that a machine has emitted, for its subscribers. They belong to the replicated state. */
 
-import type { EmittedChange, TypedChangesPage } from "../../protocol/machine-calls.ts";
+import type { EmittedChange, TypedChangesPage } from "../../transport/protocol/machine-calls.ts";
 
 /** A change with the topic that it was emitted for. */
 interface TopicChange extends EmittedChange {

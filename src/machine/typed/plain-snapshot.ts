@@ -4,9 +4,9 @@
  * members, again without the content of the Maps and Sets in them. A piece starts with its number.
  */
 
-import { ByteReader, ByteWriter } from "../../codec/bytes.ts";
-import { type Collection, isObject } from "../../codec/plain-value.ts";
-import { readValue, writeValue } from "../../codec/value-codec.ts";
+import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+import { type Collection, isObject } from "../../platform/codec/plain-value.ts";
+import { readValue, writeValue } from "../../platform/codec/value-codec.ts";
 
 /** A piece ends when it has reached this size. */
 export const PIECE_BYTES_MAX = 64 * 1024;

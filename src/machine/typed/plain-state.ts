@@ -3,7 +3,7 @@
  * transaction, and snapshots are read piece by piece while further commands change the state.
  */
 
-import { type Collection, isArray, isMap, isObject, isPlainObject, isSet } from "../../codec/plain-value.ts";
+import { type Collection, isArray, isMap, isObject, isPlainObject, isSet } from "../../platform/codec/plain-value.ts";
 import { openDraft, plainCopy, stateCopy } from "./draft.ts";
 import {
   type CollectionCopy,

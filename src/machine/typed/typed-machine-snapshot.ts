@@ -3,8 +3,8 @@
  * with its kind: one `head`, then the changes, the timers and the user's state.
  */
 
-import { ByteReader, ByteWriter } from "../../codec/bytes.ts";
-import { ConclaveError, messageOf } from "../../errors.ts";
+import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import type { MachineTimer } from "../machine.ts";
 import { CustomStateReader, splitSnapshot } from "./custom-snapshot.ts";
 import type { AnyMachine } from "./definition.ts";

@@ -3,9 +3,9 @@
  * timers and changes. `machines.ts` combines all machines of a cluster.
  */
 
-import type { Metric } from "../../codec/prometheus.ts";
-import { decodeValue } from "../../codec/value-codec.ts";
-import { ConclaveError, messageOf } from "../../errors.ts";
+import type { Metric } from "../../platform/codec/prometheus.ts";
+import { decodeValue } from "../../platform/codec/value-codec.ts";
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import {
   decodeCall,
   encodeCallResult,
@@ -14,7 +14,7 @@ import {
   type MachineDescription,
   type MachineInterface,
   type TypedChangesPage,
-} from "../../protocol/machine-calls.ts";
+} from "../../transport/protocol/machine-calls.ts";
 import type { ApplyContext, ChangeListener, MachineTimer, StateLoader, StateMachine } from "../machine.ts";
 import { CommandEffects } from "./command-effects.ts";
 import { type AnyMachine, Rejection } from "./definition.ts";

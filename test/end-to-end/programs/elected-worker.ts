@@ -1,6 +1,6 @@
 /** A program that reports the time again and again while it is elected. */
 
-import { connect } from "../../../src/connect/index.ts";
+import { connect } from "../../../src/client.ts";
 import { sharedNowMs } from "../clock.ts";
 import { fail, readSettings, report, serveCalls } from "./common.ts";
 

@@ -1,7 +1,7 @@
 /** A program that writes while it holds a lock. It reports each write, which the test then passes to a store. */
 
 import { readFile } from "node:fs/promises";
-import { connect, type Lock } from "../../../src/connect/index.ts";
+import { connect, type Lock } from "../../../src/client.ts";
 import { blockUntilExists, fail, readSettings, report, serveCalls } from "./common.ts";
 
 export interface LockHolderSettings {

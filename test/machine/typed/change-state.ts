@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { openDraft } from "../../../src/machine/typed/draft.ts";
-import { formatValue } from "../../codec/plain-values.ts";
+import { formatValue } from "../../platform/codec/plain-values.ts";
 
 /** Changes a state. Returns the new root, and the Maps and Sets that have changed in place. */
 export function change<S>(root: S, run: (draft: S) => void): { readonly root: S; readonly changed: unknown[] } {

@@ -5,7 +5,7 @@
 
 import * as assert from "uvu/assert";
 import { openDraft, plainCopy } from "../../../src/machine/typed/draft.ts";
-import { formatValue } from "../../codec/plain-values.ts";
+import { formatValue } from "../../platform/codec/plain-values.ts";
 import { suite } from "../../support/suite.ts";
 import { bank, change, errorOfChange, messageOf } from "./change-state.ts";
 

@@ -4,7 +4,7 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { openDraft, plainCopy, stateCopy } from "../../../src/machine/typed/draft.ts";
 import { DraftTransaction } from "../../../src/machine/typed/draft-node.ts";
-import { assertTree, type Containers, copyAsTree, formatValue, stateRoot } from "../../codec/plain-values.ts";
+import { assertTree, type Containers, copyAsTree, formatValue, stateRoot } from "../../platform/codec/plain-values.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { bank, change, errorOfChange } from "./change-state.ts";
 import { runOnBoth, step } from "./random-steps.ts";

@@ -8,8 +8,8 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { PlainStateReader } from "../../../src/machine/typed/plain-snapshot.ts";
 import { PlainState } from "../../../src/machine/typed/plain-state.ts";
-import { assertInvalid } from "../../codec/invalid-bytes.ts";
-import { assertTree, type Containers, copyAsTree, formatValue, stateRoot } from "../../codec/plain-values.ts";
+import { assertInvalid } from "../../platform/codec/invalid-bytes.ts";
+import { assertTree, type Containers, copyAsTree, formatValue, stateRoot } from "../../platform/codec/plain-values.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { runOnBoth, type Step, step } from "./random-steps.ts";
 

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { PlainState } from "../../../src/machine/typed/plain-state.ts";
-import { type Containers, formatValue } from "../../codec/plain-values.ts";
+import { type Containers, formatValue } from "../../platform/codec/plain-values.ts";
 import { suite } from "../../support/suite.ts";
 import { messageOf } from "./change-state.ts";
 

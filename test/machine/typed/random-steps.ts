@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { type Containers, formatValue, stateKey, stateValue } from "../../codec/plain-values.ts";
+import { type Containers, formatValue, stateKey, stateValue } from "../../platform/codec/plain-values.ts";
 
 /** One operation on the container at `path`. */
 export interface Step {

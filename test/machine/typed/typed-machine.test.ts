@@ -4,19 +4,19 @@
 
 import * as assert from "uvu/assert";
 import * as v from "valibot";
-import { decodeValue } from "../../../src/codec/value-codec.ts";
-import { ConclaveError } from "../../../src/errors.ts";
-import { KeyValueMachine } from "../../../src/key-value/machine.ts";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import type { ApplyContext, MachineTimer } from "../../../src/machine/index.ts";
 import { Machines } from "../../../src/machine/machines.ts";
 import { type AnyMachine, changesOf, machine, Rejection, validateArgs } from "../../../src/machine/typed/definition.ts";
+import { decodeValue } from "../../../src/platform/codec/value-codec.ts";
+import { ConclaveError } from "../../../src/platform/errors.ts";
 import {
   type CallResult,
   decodeCallResult,
   decodeTypedChanges,
   encodeCall,
   type TypedChangesPage,
-} from "../../../src/protocol/machine-calls.ts";
+} from "../../../src/transport/protocol/machine-calls.ts";
 import { suite } from "../../support/suite.ts";
 import { withGenerators } from "../generator-snapshots.ts";
 

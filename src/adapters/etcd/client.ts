@@ -1,0 +1,178 @@
+/** The client of an etcd cluster. */
+
+/// <reference lib="esnext.disposable" preserve="true" />
+
+import { invalidArgument } from "../../client/errors.ts";
+import type { ConnectOptions } from "../../client/options.ts";
+import { BaseClient } from "../../features/base-client.ts";
+import type { Client } from "../../features/client.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import type { OptionTypes } from "../../platform/options.ts";
+import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
+import { HttpClient } from "../../platform/runtime/http.ts";
+import { network } from "../../platform/runtime/network.ts";
+import { Gateway } from "./gateway.ts";
+import { EtcdKeyValue } from "./key-value.ts";
+import { etcdLeases } from "./leases.ts";
+import { etcdLocks } from "./locks.ts";
+import { OwnedRecords } from "./owned-records.ts";
+import { RECORD_MARK, Records } from "./records.ts";
+
+/**
+ * Options of `connect` for etcd.
+ *
+ * @example
+ * ```ts
+ * import { connect, type EtcdOptions } from "conclave/etcd";
+ *
+ * const options: EtcdOptions = { nodes: ["https://10.0.0.1:2379", "https://10.0.0.2:2379"], prefix: "shop/" };
+ * const client = await connect(options);
+ * await client.close();
+ * ```
+ */
+export interface EtcdOptions extends Pick<ConnectOptions, "timeoutMs" | "keyBytesMax" | "valueBytesMax" | "callsMax"> {
+  /** The URLs of the members of the etcd cluster, `http://host:2379` or `https://host:2379`. One that answers is enough. */
+  readonly nodes: readonly string[];
+  /** The first characters of all keys in etcd. Clients with different prefixes have separate keys, locks and leases. Default: "". */
+  readonly prefix?: string;
+  /** The name and password of a user, if etcd has users. */
+  readonly user?: { readonly name: string; readonly password: string };
+  /** The paths of PEM files: the authority of etcd's certificates, and for mutual TLS the certificate of this client with its key. */
+  readonly tls?: { readonly ca?: string; readonly cert?: string; readonly key?: string };
+}
+
+export const ETCD_OPTIONS: OptionTypes<EtcdOptions> = {
+  nodes: "string[]",
+  prefix: "string?",
+  user: { name: "string", password: "string" },
+  tls: { ca: "string?", cert: "string?", key: "string?" },
+  timeoutMs: "number?",
+  keyBytesMax: "number?",
+  valueBytesMax: "number?",
+  callsMax: "number?",
+};
+
+const DEFAULT_TIMEOUT_MS = 5_000;
+const DEFAULT_CALLS_MAX = 10_000;
+
+/**
+ * A connection to an etcd cluster, as returned by `connect` from `conclave/etcd`. It has the methods of a Conclave client that etcd
+ * can carry.
+ *
+ * @example
+ * ```ts
+ * import type { EtcdClient } from "conclave/etcd";
+ *
+ * const countView = (etcd: EtcdClient, page: string): Promise<number> => etcd.counter(`pages/${page}`).add();
+ * ```
+ */
+export class EtcdClient extends BaseClient {
+  readonly #gateway: Gateway;
+  #closing: Promise<void> | null = null;
+
+  /** @internal Use `connect`. */
+  constructor({ nodes, prefix = "", user, tls, ...options }: EtcdOptions) {
+    const environment = { clock: standardClock, random: standardRandom, network };
+    const { timeoutMs = DEFAULT_TIMEOUT_MS, callsMax = DEFAULT_CALLS_MAX } = options;
+    const urls = parseUrls(nodes);
+    checkSecurity(urls, user, tls);
+    const gateway = new Gateway({ environment, http: new HttpClient(tls), urls, user, timeoutMs, callsMax });
+    const owned = (kind: string): OwnedRecords =>
+      new OwnedRecords(gateway, new Records(gateway, environment, `${prefix}${RECORD_MARK}${kind}/`));
+    super({
+      environment,
+      store: new EtcdKeyValue({ ...options, environment, gateway, prefix, timeoutMs }),
+      locks: etcdLocks(owned("locks"), environment),
+      leases: etcdLeases(owned("leases"), owned("leased")),
+    });
+    this.#gateway = gateway;
+  }
+
+  /**
+   * Releases all locks and leases, and closes the connections. Open calls fail with `CLOSED`, or with `UNKNOWN_OUTCOME` if they were
+   * sent.
+   *
+   * @example
+   * ```ts
+   * import { connect } from "conclave/etcd";
+   *
+   * const client = await connect({ nodes: ["http://10.0.0.1:2379"] });
+   * await client.close();
+   * ```
+   */
+  close(): Promise<void> {
+    this.#closing ??= this.#close();
+    return this.#closing;
+  }
+
+  /**
+   * Closes the client at the end of a block.
+   *
+   * @example
+   * ```ts
+   * import { connect } from "conclave/etcd";
+   *
+   * await using client = await connect({ nodes: ["http://10.0.0.1:2379"] });
+   * ```
+   */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async #close(): Promise<void> {
+    await this.handles.releaseAll();
+    this.#gateway.close();
+  }
+}
+
+/** The members of `Client` that need state machines or nodes of Conclave. */
+const UNSUPPORTED: { readonly [_ in Exclude<keyof Client, keyof EtcdClient>]: string } = {
+  machine: "replicated state machines",
+  command: "replicated state machines",
+  query: "replicated state machines",
+  machines: "replicated state machines",
+  queryMachine: "replicated state machines",
+  once: "jobs that run once for each name",
+  queue: "work queues",
+  rateLimiter: "rate limiters",
+  barrier: "barriers",
+  actor: "actors",
+  actors: "actors",
+  publish: "messages that are not stored",
+  subscribe: "messages that are not stored",
+  presence: "members of topics",
+  cluster: "administration by this client. Use etcdctl",
+  leader: "information about its leader for this client",
+  on: "information about its leader for this client",
+  token: "keys and tokens of Conclave. Use the users of etcd",
+};
+
+// The types do not have these members, but programs in JavaScript may use them.
+for (const [name, feature] of Object.entries(UNSUPPORTED)) {
+  Object.defineProperty(EtcdClient.prototype, name, {
+    get: () => {
+      throw new ConclaveError("NOT_SUPPORTED", `client.${name}: etcd has no ${feature}.`);
+    },
+  });
+}
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+function parseUrls(nodes: readonly string[]): URL[] {
+  if (nodes.length === 0) throw invalidArgument("Set `nodes` to the URLs of etcd.");
+  return nodes.map((node) => {
+    const url = URL.canParse(node) ? new URL(node) : null;
+    if (String(node).includes("@")) throw invalidArgument("A user in a URL has no effect. Pass it as `user`.");
+    if (url?.protocol === "http:" || url?.protocol === "https:") return url;
+    throw invalidArgument(`"${node}" is not a URL like http://10.0.0.1:2379.`);
+  });
+}
+
+/** @throws ConclaveError `INVALID_ARGUMENT` if an option can't take effect */
+function checkSecurity(urls: readonly URL[], user: EtcdOptions["user"], tls: EtcdOptions["tls"]): void {
+  const plain = urls.find(({ protocol }) => protocol === "http:");
+  if (tls !== undefined && plain !== undefined) {
+    throw invalidArgument(`\`tls\` has no effect on ${plain.origin}. Write https:// for http://, or leave it out.`);
+  }
+  if (user === undefined || (user.name !== "" && user.password !== "")) return;
+  throw invalidArgument("`user` needs a `name` and a `password` that are not empty. Set both, or leave it out.");
+}

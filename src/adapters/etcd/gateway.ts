@@ -1,0 +1,407 @@
+/** Calls of etcd's HTTP gateway: endpoints, retries, the user's token, and what an error says about the outcome. */
+
+import { abortedError, closedError, invalidArgument } from "../../client/errors.ts";
+import type { CallOptions } from "../../client/options.ts";
+import { isAborted } from "../../features/shared/grant.ts";
+import { ConclaveError, type ErrorCode, hasCode, messageOf } from "../../platform/errors.ts";
+import { onAbort } from "../../platform/runtime/abort.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { type HttpClient, HttpFailure, type HttpRequest } from "../../platform/runtime/http.ts";
+
+export interface GatewayOptions {
+  readonly environment: ClientEnvironment;
+  readonly http: HttpClient;
+  /** The URLs of the members of the cluster. */
+  readonly urls: readonly URL[];
+  readonly user: { readonly name: string; readonly password: string } | undefined;
+  readonly timeoutMs: number;
+  readonly callsMax: number;
+}
+
+export interface GatewayCallOptions extends CallOptions {
+  /** The request has the same effect if etcd receives it twice, so it is repeated until the deadline. */
+  readonly isRepeatable: boolean;
+}
+
+interface AttemptOptions {
+  /** Includes the time until there is a free connection. */
+  readonly timeoutMs: number;
+  readonly answerTimeoutMs: number;
+  readonly signal: AbortSignal | undefined;
+}
+
+/** An error that etcd reports. `code` is that of gRPC. */
+interface Reported {
+  readonly code: number;
+  readonly message: string;
+}
+
+/** The codes of gRPC, as in google.golang.org/grpc/codes. */
+const Grpc = {
+  canceled: 1,
+  unknown: 2,
+  invalidArgument: 3,
+  deadlineExceeded: 4,
+  permissionDenied: 7,
+  notFound: 5,
+  resourceExhausted: 8,
+  failedPrecondition: 9,
+  outOfRange: 11,
+  internal: 13,
+  unavailable: 14,
+  unauthenticated: 16,
+} as const;
+
+/** Errors after which the request may still take effect. */
+const UNCERTAIN: readonly number[] = [
+  Grpc.canceled,
+  Grpc.unknown,
+  Grpc.deadlineExceeded,
+  Grpc.internal,
+  Grpc.unavailable,
+];
+const OUTDATED_TOKEN = /invalid auth token|auth store is old/;
+/** The errors of requests without a token after users were enabled. */
+const NEEDS_TOKEN = /user name is empty|permission denied/;
+/** The member had no leader, or is still starting, and has done nothing. */
+const NO_LEADER = /no leader|proposal dropped|not leader|not capable|not supported for learner/;
+const CERTIFICATE_WITH_NAME =
+  "An etcd cluster with users rejects the certificate of this client, because it has a common name. Use one without, and the option `user`.";
+const RETRY_MS = 50;
+/** A member that does not answer a repeatable request in this time is left for the next one. Doubled with each attempt. */
+const ATTEMPT_TIMEOUT_MS = 1_500;
+
+/** How often a member with a watch has to answer another request, and in which time. */
+const CHECK_MS = 5_000;
+const CHECK_TIMEOUT_MS = 3_000;
+
+/** A failed attempt, which can be repeated if the request is repeatable or `mayTakeEffect` is false. */
+class AttemptFailure extends Error {
+  readonly mayTakeEffect: boolean;
+  readonly hasNoLeader: boolean;
+
+  constructor(message: string, mayTakeEffect: boolean, hasNoLeader = false) {
+    super(message);
+    this.mayTakeEffect = mayTakeEffect;
+    this.hasNoLeader = hasNoLeader;
+  }
+}
+
+export class Gateway {
+  readonly #options: GatewayOptions;
+  readonly #closing = new AbortController();
+  #current = 0;
+  #openCalls = 0;
+  #token: Promise<string | null> | null = null;
+
+  constructor(options: GatewayOptions) {
+    this.#options = options;
+    this.#current = Math.floor(options.environment.random.next() * options.urls.length);
+  }
+
+  /**
+   * Sends a request and returns the response.
+   *
+   * @throws ConclaveError `UNKNOWN_OUTCOME` if a request that is not repeatable may have taken effect
+   */
+  async call<Response>(path: string, request: object, options: GatewayCallOptions): Promise<Response> {
+    const { environment, callsMax } = this.#options;
+    const { timeoutMs = this.#options.timeoutMs, signal, isRepeatable } = options;
+    if (!(timeoutMs >= 0)) throw invalidArgument(`timeoutMs must be a number from 0 on, not ${timeoutMs}.`);
+    if (this.#closing.signal.aborted) throw closedError();
+    if (isAborted(signal)) throw abortedError(signal);
+    if (this.#openCalls >= callsMax) {
+      throw new ConclaveError("BUSY", `This client has ${callsMax} open calls, which is its limit.`);
+    }
+    const body = JSON.stringify(request);
+    const deadlineMs = environment.clock.nowMs() + timeoutMs;
+    let last = new AttemptFailure("no member has answered", false);
+    this.#openCalls++;
+    try {
+      for (let attemptMs = ATTEMPT_TIMEOUT_MS; ; attemptMs *= 2) {
+        const leftMs = deadlineMs - environment.clock.nowMs();
+        // A last attempt without enough time would only make a certain outcome uncertain.
+        const isLast = attemptMs > ATTEMPT_TIMEOUT_MS && !isRepeatable && leftMs < RETRY_MS;
+        if (leftMs <= 0 || isLast) throw lateError(timeoutMs, last);
+        try {
+          const answerTimeoutMs = isRepeatable ? attemptMs : timeoutMs;
+          return await this.#attempt<Response>(path, body, { timeoutMs: leftMs, answerTimeoutMs, signal });
+        } catch (error) {
+          if (!(error instanceof AttemptFailure)) throw error;
+          // An attempt that was too late has no reason of its own.
+          const { message, mayTakeEffect } = error;
+          last = message === "" ? new AttemptFailure(last.message, mayTakeEffect, last.hasNoLeader) : error;
+        }
+        if (last.mayTakeEffect && !isRepeatable) throw unknownOutcome(last);
+        if (this.#closing.signal.aborted) throw closedError();
+        if (isAborted(signal)) throw abortedError(signal);
+        await new Promise<void>((resolve) => void environment.clock.setTimer(RETRY_MS, resolve));
+      }
+    } finally {
+      this.#openCalls--;
+    }
+  }
+
+  /**
+   * Sends a request and yields the messages of the response until it ends.
+   *
+   * @throws ConclaveError `ABORTED`, `CLOSED`, `FORBIDDEN`; Error if the connection is lost
+   */
+  async *stream<Message>(path: string, request: object, signal: AbortSignal): AsyncGenerator<Message, void, undefined> {
+    const controller = new AbortController();
+    const removeListeners = [signal, this.#closing.signal].map((one) => onAbort(one, () => controller.abort()));
+    const stopChecks = this.#checkMember(controller);
+    const member = this.#current;
+    try {
+      if (this.#closing.signal.aborted) throw closedError();
+      signal.throwIfAborted();
+      const token = await this.#getToken(controller.signal);
+      const options = { signal: controller.signal, isStream: true };
+      const response = await this.#post(path, JSON.stringify(request), token, options);
+      let rest = "";
+      const decoder = new TextDecoder();
+      for await (const chunk of response) {
+        const lines = (rest + decoder.decode(chunk as Uint8Array, { stream: true })).split("\n");
+        rest = lines.pop() ?? "";
+        for (const line of lines) if (line !== "") yield this.#read<Message>(line, token);
+      }
+      if (rest !== "") yield this.#read<Message>(rest, token);
+    } catch (error) {
+      if (this.#closing.signal.aborted) throw closedError();
+      signal.throwIfAborted();
+      this.#leaveMember(member);
+      throw error;
+    } finally {
+      stopChecks();
+      controller.abort();
+      for (const remove of removeListeners) remove();
+    }
+  }
+
+  /** Aborts a stream when its member no longer answers other requests: its process may be paused. Returns a function that ends this. */
+  #checkMember(stream: AbortController): () => void {
+    const { environment, urls } = this.#options;
+    const url = urls[this.#current];
+    let hasEnded = false;
+    let late = new AbortController();
+    let timer = environment.clock.setTimer(CHECK_MS, () => void check());
+    const check = async (): Promise<void> => {
+      late = new AbortController();
+      timer = environment.clock.setTimer(CHECK_TIMEOUT_MS, () => late.abort());
+      try {
+        // Any answer will do, also an error.
+        const response = await this.#post("kv/range", "{}", null, { signal: late.signal, isStream: true }, url);
+        for await (const _ of response);
+      } catch {
+        stream.abort();
+      }
+      timer.cancel();
+      if (!hasEnded && !stream.signal.aborted) timer = environment.clock.setTimer(CHECK_MS, () => void check());
+    };
+    return () => {
+      hasEnded = true;
+      timer.cancel();
+      late.abort();
+    };
+  }
+
+  close(): void {
+    this.#closing.abort(closedError());
+    this.#options.http.close();
+  }
+
+  /** @throws AttemptFailure, ConclaveError */
+  async #attempt<Response>(
+    path: string,
+    body: string,
+    { timeoutMs, answerTimeoutMs, signal }: AttemptOptions,
+  ): Promise<Response> {
+    const controller = new AbortController();
+    const abort = (): void => controller.abort();
+    const timer = this.#options.environment.clock.setTimer(timeoutMs, abort);
+    const removeListeners = [signal, this.#closing.signal].map((one) =>
+      one === undefined ? null : onAbort(one, abort),
+    );
+    const member = this.#current;
+    try {
+      const options = { signal: controller.signal, isStream: false, answerTimeoutMs };
+      const token = path === "auth/authenticate" ? null : await this.#getToken(controller.signal);
+      const response = await this.#post(path, body, token, options);
+      const decoder = new TextDecoder();
+      let text = "";
+      try {
+        for await (const chunk of response) text += decoder.decode(chunk as Uint8Array, { stream: true });
+      } catch (error) {
+        throw new AttemptFailure(controller.signal.aborted ? "" : messageOf(error), true);
+      }
+      if (controller.signal.aborted) throw new AttemptFailure("", true);
+      return this.#read<Response>(text, token);
+    } catch (error) {
+      if (error instanceof AttemptFailure) this.#leaveMember(member);
+      throw error;
+    } finally {
+      timer.cancel();
+      for (const remove of removeListeners) remove?.();
+    }
+  }
+
+  /** @throws AttemptFailure if there is no response */
+  async #post(
+    path: string,
+    body: string,
+    token: string | null,
+    options: Omit<HttpRequest, "headers" | "body">,
+    url = this.#options.urls[this.#current],
+  ): Promise<AsyncIterable<unknown>> {
+    const { http } = this.#options;
+    if (url === undefined) throw invalidArgument("There is no URL.");
+    const headers = {
+      // Members without a leader answer at once, and end their watches.
+      "grpc-metadata-hasleader": "true",
+      ...(token === null ? {} : { authorization: token }),
+    };
+    try {
+      return await http.post(new URL(`/v3/${path}`, url), { ...options, headers, body });
+    } catch (error) {
+      const mayTakeEffect = !(error instanceof HttpFailure) || error.mayBeReceived;
+      throw new AttemptFailure(options.signal.aborted ? "" : `${url.host}: ${messageOf(error)}`, mayTakeEffect);
+    }
+  }
+
+  /** Calls share the request for a token, but each has its own deadline. @throws AttemptFailure, ConclaveError */
+  async #getToken(signal: AbortSignal): Promise<string | null> {
+    const { user } = this.#options;
+    if (user === undefined) return null;
+    if (signal.aborted) throw new AttemptFailure("", false);
+    let removeListener = (): void => {};
+    const late = new Promise<never>((_, reject) => {
+      removeListener = onAbort(signal, () => reject(new AttemptFailure("", false)));
+    });
+    try {
+      return await Promise.race([this.#authenticate(user), late]);
+    } catch (error) {
+      if (!hasCode(error, "TIMEOUT", "NO_LEADER")) throw error;
+      throw new AttemptFailure(error.message, false, error.code === "NO_LEADER");
+    } finally {
+      removeListener();
+    }
+  }
+
+  #authenticate({ name, password }: { readonly name: string; readonly password: string }): Promise<string | null> {
+    this.#token ??= this.call<{ readonly token: string }>(
+      "auth/authenticate",
+      { name, password },
+      { isRepeatable: true },
+    ).then(
+      ({ token }) => token,
+      (error) => {
+        if (grpcCodeOf(error) === Grpc.failedPrecondition) return null; // The cluster has no users.
+        this.#token = null;
+        throw error;
+      },
+    );
+    return this.#token;
+  }
+
+  /** Decodes the response to a request with this token. @throws AttemptFailure, ConclaveError if it is an error */
+  #read<Message>(text: string, token: string | null): Message {
+    if (/^CommonName/.test(text)) throw new ConclaveError("FORBIDDEN", CERTIFICATE_WITH_NAME);
+    const message = parseAnswer<Message>(text);
+    if (message.result !== undefined) {
+      // A stream ends with such a result.
+      const { cancel_reason: reason = "" } = message.result as { readonly cancel_reason?: string };
+      if (this.#needsNewToken(reason, token)) this.#renewToken(reason);
+      return message.result;
+    }
+    if (message.header !== undefined || message.token !== undefined) return message as Message;
+    // Unary calls and streams have different errors, as have the versions of the gateway.
+    const inner = ((typeof message.error === "object" && message.error) || message) as {
+      readonly code?: number;
+      readonly grpc_code?: number;
+      readonly message?: string;
+    };
+    const reported = { code: inner.grpc_code ?? inner.code ?? 0, message: inner.message ?? "unknown error" };
+    // Proxies report their errors as JSON, too: without a code, or with that of HTTP.
+    if (!(reported.code >= Grpc.canceled && reported.code <= Grpc.unauthenticated)) throw notFromEtcd(text);
+    if (reported.code === Grpc.unauthenticated || this.#needsNewToken(reported.message, token)) {
+      this.#renewToken(reported.message);
+    }
+    throw toError(reported);
+  }
+
+  #needsNewToken(reason: string, token: string | null): boolean {
+    const isAnonymous = this.#options.user !== undefined && token === null;
+    return OUTDATED_TOKEN.test(reason) || (isAnonymous && NEEDS_TOKEN.test(reason));
+  }
+
+  /** The next attempt gets a new token. */
+  #renewToken(reason: string): never {
+    this.#token = null;
+    throw new AttemptFailure(reason, false);
+  }
+
+  /** The next attempt uses another member, unless another call has already left this one. */
+  #leaveMember(member: number): void {
+    if (this.#current === member) this.#current = (this.#current + 1) % this.#options.urls.length;
+  }
+}
+
+interface Answer<Message> {
+  /** A message of a stream. */
+  readonly result?: Message;
+  /** Every other response has a header, or the token of a user. */
+  readonly header?: unknown;
+  readonly token?: unknown;
+  readonly error?: unknown;
+  readonly message?: string;
+  readonly code?: number;
+}
+
+/** @throws AttemptFailure */
+function parseAnswer<Message>(text: string): Answer<Message> {
+  try {
+    return JSON.parse(text) ?? {};
+  } catch {
+    throw notFromEtcd(text);
+  }
+}
+
+const notFromEtcd = (text: string): AttemptFailure =>
+  new AttemptFailure(`The server did not answer like etcd: ${text.slice(0, 100)}`, true);
+
+/** Returns the gRPC code of an error that etcd has reported; null for other errors. */
+const grpcCodeOf = (error: unknown): unknown =>
+  error instanceof ConclaveError ? (error.details["grpcCode"] ?? null) : null;
+
+/** True if a lease with the same id exists, or users are not enabled. */
+export const isFailedPrecondition = (error: unknown): boolean => grpcCodeOf(error) === Grpc.failedPrecondition;
+
+function toError({ code, message }: Reported): Error {
+  if (NO_LEADER.test(message)) return new AttemptFailure(message, false, true);
+  if (UNCERTAIN.includes(code)) return new AttemptFailure(message, true);
+  return new ConclaveError(errorCodeOf({ code, message }), message, { details: { grpcCode: code } });
+}
+
+function errorCodeOf({ code, message }: Reported): ErrorCode {
+  if (/space exceeded/.test(message)) return "DISK_FULL";
+  if (/too large|too many operations/.test(message)) return "TOO_LARGE";
+  if (/authentication failed|user name is empty/.test(message)) return "FORBIDDEN";
+  switch (code) {
+    case Grpc.notFound:
+      return "LOST"; // Only leases are looked up by id.
+    case Grpc.permissionDenied:
+      return "FORBIDDEN";
+    case Grpc.resourceExhausted:
+      return "BUSY";
+    case Grpc.outOfRange:
+      return "COMPACTED";
+    default:
+      return "INVALID_ARGUMENT";
+  }
+}
+
+const unknownOutcome = (failure: AttemptFailure): ConclaveError =>
+  new ConclaveError("UNKNOWN_OUTCOME", `The command was sent, but etcd did not confirm it: ${failure.message}`);
+
+const lateError = (timeoutMs: number, { hasNoLeader, message }: AttemptFailure): ConclaveError =>
+  new ConclaveError(hasNoLeader ? "NO_LEADER" : "TIMEOUT", `etcd did not answer within ${timeoutMs} ms: ${message}`);

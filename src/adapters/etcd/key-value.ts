@@ -1,0 +1,310 @@
+/** The key-value store on etcd. */
+
+import { closableIterator } from "../../client/closable-iterator.ts";
+import { abortedError, invalidArgument, timeoutError } from "../../client/errors.ts";
+import type { CallOptions, ConnectOptions, ListOptions, ReadOptions, WatchOptions } from "../../client/options.ts";
+import { Checks } from "../../features/key-value/checks.ts";
+import type { KeyValueStore } from "../../features/key-value/client.ts";
+import type {
+  Change,
+  Expected,
+  KeyValueEntry,
+  KeyValuePage,
+  KeyValueResults,
+  Value,
+} from "../../features/key-value/payloads.ts";
+import {
+  keysOf,
+  type TransactionCommand,
+  type TransactionOutcome,
+} from "../../features/key-value/transaction-payloads.ts";
+import { TransactionPlan } from "../../features/key-value/transaction-plan.ts";
+import {
+  type Transaction,
+  type TransactionOperation,
+  type TransactionResult,
+  toTransactionCommand,
+} from "../../features/key-value/transactions.ts";
+import { Work } from "../../features/key-value/value-operations.ts";
+import { retryUntilAvailable } from "../../features/shared/retry.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { onAbort } from "../../platform/runtime/abort.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import type { Gateway } from "./gateway.ts";
+import {
+  encodeStored,
+  KEY_START,
+  type Record,
+  Records,
+  type ResponseHeader,
+  type TransactionResponse,
+} from "./records.ts";
+
+export interface EtcdKeyValueOptions extends Pick<ConnectOptions, "keyBytesMax" | "valueBytesMax"> {
+  readonly environment: ClientEnvironment;
+  readonly gateway: Gateway;
+  /** The first characters of all keys in etcd. */
+  readonly prefix: string;
+  readonly timeoutMs: number;
+}
+
+interface WriteResponse extends TransactionResponse {
+  readonly deleted?: string;
+}
+
+/** The longest random wait after another client has changed a key between its read and its write. */
+const CONFLICT_DELAY_MS_MAX = 100;
+
+export class EtcdKeyValue implements KeyValueStore {
+  readonly #options: EtcdKeyValueOptions;
+  readonly #records: Records;
+  readonly #checks: Checks;
+  /** Watches that do not know their first revision yet. */
+  readonly #starting = new Set<Promise<unknown>>();
+  /** The ends of the last transactions, by their first key. */
+  readonly #turns = new Map<string, Promise<unknown>>();
+  /** The latest revision in an answer. */
+  #lastRevision = 0;
+
+  constructor(options: EtcdKeyValueOptions) {
+    const { gateway, environment, prefix } = options;
+    this.#options = options;
+    this.#records = new Records(gateway, environment, prefix, KEY_START);
+    this.#checks = new Checks(options);
+  }
+
+  async get(key: string, options: ReadOptions = {}): Promise<KeyValueEntry | null> {
+    this.#checkKeys(key);
+    const { entries } = await this.#read({ key: this.#records.encodeKey(key) }, options);
+    return entries[0] ?? null;
+  }
+
+  async list(prefix: string, options: ListOptions = {}): Promise<KeyValuePage> {
+    const { limit, after } = this.#checks.list(prefix, options);
+    return this.#read({ ...this.#records.range(prefix, after), limit }, options);
+  }
+
+  watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change> {
+    this.#checks.watch(prefix, options);
+    rejectNode(options);
+    const { fromRevision, signal: callerSignal } = options;
+    return closableIterator(callerSignal, (signal) => {
+      const start = fromRevision === undefined ? this.#nextRevision(callerSignal) : Promise.resolve(fromRevision);
+      const known = start.catch(() => {}).finally(() => this.#starting.delete(known));
+      if (fromRevision === undefined) this.#starting.add(known);
+      return this.#changes(prefix, start, signal);
+    });
+  }
+
+  async put(key: string, value: Value, options: CallOptions = {}): Promise<KeyValueResults["put"]> {
+    this.#checkKeys(key);
+    this.#checks.value(value);
+    const { revision } = await this.#write("kv/put", this.#toPut(key, value), options);
+    return { revision };
+  }
+
+  async delete(key: string, options: CallOptions = {}): Promise<KeyValueResults["delete"]> {
+    this.#checkKeys(key);
+    const { deleted, revision } = await this.#write("kv/deleterange", { key: this.#records.encodeKey(key) }, options);
+    return { existed: Number(deleted ?? 0) > 0, revision };
+  }
+
+  async deletePrefix(prefix: string, options: CallOptions = {}): Promise<KeyValueResults["deletePrefix"]> {
+    this.#checks.key(prefix);
+    const { deleted, revision } = await this.#write("kv/deleterange", this.#records.range(prefix), options);
+    return { deleted: Number(deleted ?? 0), revision };
+  }
+
+  async cas(key: string, expected: Expected, value: Value, options: CallOptions = {}): Promise<KeyValueResults["cas"]> {
+    this.#checkKeys(key);
+    this.#checks.command({ op: "cas", key, expected, value });
+    const target =
+      "value" in expected
+        ? { target: "VALUE", value: encodeStored(expected.value) }
+        : { target: "MOD", mod_revision: `${expected.revision}` };
+    const compare = [{ key: this.#records.encodeKey(key), ...target }];
+    const success = [{ request_put: this.#toPut(key, value) }];
+    const { succeeded = false, revision } = await this.#write("kv/txn", { compare, success }, options);
+    return { swapped: succeeded, revision };
+  }
+
+  async increment(key: string, by = 1, options: CallOptions = {}): Promise<KeyValueResults["increment"]> {
+    const { results } = await this.transaction({ then: [{ increment: key, by }] }, options);
+    return results[0] as KeyValueResults["increment"];
+  }
+
+  async append(key: string, value: Value, options: CallOptions = {}): Promise<KeyValueResults["append"]> {
+    const { results } = await this.transaction({ then: [{ append: key, value }] }, options);
+    return results[0] as KeyValueResults["append"];
+  }
+
+  async transaction<
+    const Then extends readonly TransactionOperation[] = readonly [],
+    const Else extends readonly TransactionOperation[] = readonly [],
+  >(transaction: Transaction<Then, Else>, options: CallOptions = {}): Promise<TransactionResult<Then, Else>> {
+    const command = toTransactionCommand(transaction, this.#checks);
+    this.#checkKeys(...keysOf(command));
+    const outcome = this.#inTurn(keysOf(command)[0] ?? "", options, (rest) => this.#transact(command, rest));
+    // The results have the types of the operations: one for each that was planned.
+    return (await outcome) as TransactionResult<Then, Else>;
+  }
+
+  /**
+   * Reads the keys, computes the changes, and writes them if no other client has changed one of the keys since. etcd itself can neither
+   * add to a value nor compare like this store.
+   */
+  async #transact(command: TransactionCommand, options: CallOptions): Promise<TransactionOutcome> {
+    const { environment, timeoutMs } = this.#options;
+    const { clock, random } = environment;
+    const deadlineMs = clock.nowMs() + (options.timeoutMs ?? timeoutMs);
+    const keys = [...new Set(keysOf(command))];
+    for (let delayMs = 1; ; delayMs = Math.min(2 * delayMs, CONFLICT_DELAY_MS_MAX)) {
+      const rest = (): CallOptions => ({ ...options, timeoutMs: Math.max(0, deadlineMs - clock.nowMs()) });
+      const before = await this.#readAll(keys, rest());
+      const plan = new TransactionPlan(command, before.entries, before.revision, new Work(0));
+      const outcome = plan.run();
+      if ("code" in outcome) throw new ConclaveError(outcome.code, outcome.message);
+      if (plan.changes.length === 0) return outcome;
+      const compare = keys.map((key) => ({
+        key: this.#records.encodeKey(key),
+        target: "MOD",
+        mod_revision: `${before.entries.get(key)?.revision ?? 0}`,
+      }));
+      const success = plan.changes.map(({ key, value }) =>
+        value === null
+          ? { request_delete_range: { key: this.#records.encodeKey(key) } }
+          : { request_put: this.#toPut(key, value) },
+      );
+      const { succeeded, revision } = await this.#write("kv/txn", { compare, success }, rest());
+      if (succeeded === true) return withRevision(outcome, before.revision, revision);
+      await new Promise<void>((resolve) => void clock.setTimer(delayMs * random.next(), resolve));
+    }
+  }
+
+  /** Reads keys at the same revision. */
+  async #readAll(
+    keys: readonly string[],
+    options: CallOptions,
+  ): Promise<{ readonly entries: Map<string, KeyValueEntry>; readonly revision: number }> {
+    const requests = keys.map((key) => ({ key: this.#records.encodeKey(key) }));
+    const { entries, revision } = await this.#records.readTogether(requests, options);
+    this.#seen({ revision: `${revision}` });
+    return { entries: new Map(entries.map((record) => [record.key, toEntry(record)])), revision };
+  }
+
+  async #read(request: object, options: ReadOptions): Promise<KeyValuePage> {
+    rejectNode(options);
+    const seenBefore = this.#lastRevision;
+    const serializable = options.consistency === "stale";
+    const { kvs = [], more = false, header } = await this.#records.read({ ...request, serializable }, options);
+    const revision = this.#seen(header);
+    // A stale read may be older than the cluster, but not older than what this client has seen.
+    if (serializable && revision < seenBefore) return this.#read(request, { ...options, consistency: "linearizable" });
+    return { entries: kvs.map((raw) => toEntry(this.#records.decode(raw))), more, revision };
+  }
+
+  async #write(
+    path: string,
+    request: object,
+    options: CallOptions,
+  ): Promise<WriteResponse & { readonly revision: number }> {
+    // New watches include this write, so their first revisions must be known.
+    const rest = this.#starting.size > 0 ? await this.#waitFor(Promise.all(this.#starting), options) : options;
+    const response = await this.#options.gateway.call<WriteResponse>(path, request, { ...rest, isRepeatable: false });
+    return { ...response, revision: this.#seen(response.header) };
+  }
+
+  /** Waits for a promise that never rejects, within the deadline of a call. Returns the options for the rest of the call. */
+  async #waitFor(
+    promise: Promise<unknown>,
+    { timeoutMs = this.#options.timeoutMs, signal }: CallOptions,
+  ): Promise<CallOptions> {
+    const { clock } = this.#options.environment;
+    const startMs = clock.nowMs();
+    await new Promise<void>((resolve, reject) => {
+      const timer = clock.setTimer(timeoutMs, () => reject(timeoutError(timeoutMs)));
+      const removeListener = signal === undefined ? () => {} : onAbort(signal, () => reject(abortedError(signal)));
+      void promise.then(() => {
+        timer.cancel();
+        removeListener();
+        resolve();
+      });
+    });
+    const rest = { timeoutMs: Math.max(0, timeoutMs - (clock.nowMs() - startMs)) };
+    return signal === undefined ? rest : { ...rest, signal };
+  }
+
+  /** Runs the transactions of this client that begin with the same key one after the other: they would only repeat each other. */
+  async #inTurn<T>(key: string, options: CallOptions, run: (rest: CallOptions) => Promise<T>): Promise<T> {
+    const before = this.#turns.get(key);
+    let end = (): void => {};
+    const own = new Promise<void>((resolve) => {
+      end = resolve;
+    });
+    const turn = Promise.all([before, own]);
+    this.#turns.set(key, turn);
+    try {
+      return await run(before === undefined ? options : await this.#waitFor(before, options));
+    } finally {
+      end();
+      if (this.#turns.get(key) === turn) this.#turns.delete(key);
+    }
+  }
+
+  async #nextRevision(signal: AbortSignal | undefined): Promise<number> {
+    const options = signal === undefined ? {} : { signal };
+    const request = { key: this.#records.encodeKey(KEY_START) };
+    const { revision } = await retryUntilAvailable(this.#options.environment, () => this.#read(request, options));
+    return revision + 1;
+  }
+
+  async *#changes(
+    prefix: string,
+    start: Promise<number>,
+    signal: AbortSignal,
+  ): AsyncGenerator<Change, void, undefined> {
+    try {
+      for await (const { type, record, more } of this.#records.changes(prefix, await start, signal)) {
+        const { key, value, revision } = record;
+        const together = more ? ({ more } as const) : {};
+        yield type === "delete" ? { type, key, revision, ...together } : { type, key, value, revision, ...together };
+      }
+    } catch (error) {
+      throw signal.aborted && !(signal.reason instanceof ConclaveError) ? abortedError(signal) : error;
+    }
+  }
+
+  /** Returns the revision of an answer, and remembers the latest. */
+  #seen({ revision = "0" }: ResponseHeader = {}): number {
+    this.#lastRevision = Math.max(this.#lastRevision, Number(revision));
+    return Number(revision);
+  }
+
+  #toPut(key: string, value: Value): { readonly key: string; readonly value: string } {
+    return { key: this.#records.encodeKey(key), value: encodeStored(value) };
+  }
+
+  #checkKeys(...keys: readonly string[]): void {
+    for (const key of keys) {
+      this.#checks.key(key);
+      if (key < KEY_START)
+        throw invalidArgument("In etcd, a key must not be empty, nor begin with the characters 0 or 1.");
+    }
+  }
+}
+
+const toEntry = ({ key, value, revision }: Record): KeyValueEntry => ({ key, value, revision });
+
+/** All changes of a transaction have the same revision in etcd. */
+function withRevision(outcome: TransactionOutcome, before: number, revision: number): TransactionOutcome {
+  const results = outcome.results.map((result) =>
+    result === null || result.revision <= before ? result : { ...result, revision },
+  );
+  return { ...outcome, results, revision };
+}
+
+/** @throws ConclaveError `NOT_SUPPORTED` */
+function rejectNode({ node }: Pick<ReadOptions, "node">): void {
+  if (node !== undefined)
+    throw new ConclaveError("NOT_SUPPORTED", "With etcd, a call can't choose the node that answers.");
+}

@@ -1,0 +1,162 @@
+/**
+ * Locks, semaphores and elections on etcd. Each owner has a record, and those that were created first hold the lock. The revision
+ * that has created the record is the fencing token.
+ */
+
+import { invalidArgument } from "../../client/errors.ts";
+import type { CallOptions } from "../../client/options.ts";
+import type { ElectedLeader, LockBackend } from "../../features/lock/backend.ts";
+import type { LockOwner, LockRequest } from "../../features/lock/machine.ts";
+import { checkInteger, checkNames } from "../../features/shared/checks.ts";
+import { watchState } from "../../features/shared/watch-state.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { decodePlain, type OwnedRecords, roundTtlMs } from "./owned-records.ts";
+import type { Record } from "./records.ts";
+
+/** The value of a record. */
+interface LockValue {
+  readonly permits: number;
+  /** For observers of an election. */
+  readonly value: unknown;
+}
+
+/** A waiting client reads one key for each permit. */
+const PERMITS_MAX = 1_000;
+
+interface Position {
+  readonly record: Record;
+  /** The fencing token if the owner holds the lock; null if it waits. */
+  readonly token: number | null;
+  /** The records before this one, the next one first. At most as many as there are permits. */
+  readonly ahead: readonly Record[];
+  /** The revision of the store when this was read. */
+  readonly revision: number;
+}
+
+/** The prefix of the records of a lock. No other lock has records with this prefix. */
+const prefixOf = (name: string): string => `${encodeURIComponent(name)}/`;
+const keyOf = ({ name, owner }: LockOwner): string => prefixOf(name) + owner;
+
+export function etcdLocks(owned: OwnedRecords, environment: ClientEnvironment): LockBackend {
+  const { records } = owned;
+
+  /** Returns the position of a record. Records before it can only disappear, so a holder remains one. */
+  const positionOf = async (record: Record, options: CallOptions): Promise<Position> => {
+    const { permits } = decodePlain(record) as LockValue;
+    const request = {
+      ...records.range(record.key.slice(0, record.key.lastIndexOf("/") + 1)),
+      max_create_revision: `${record.created - 1}`,
+      sort_target: "CREATE",
+      sort_order: "DESCEND",
+      limit: permits,
+    };
+    const { kvs = [], header } = await records.read(request, options);
+    const ahead = kvs.map((raw) => records.decode(raw));
+    const token = ahead.length < permits ? record.created : null;
+    return { record, token, ahead, revision: Number(header?.revision ?? 0) };
+  };
+
+  /** A request for the oldest record of a lock, whose owner is a holder. */
+  const oldestOf = (name: string) => ({
+    ...records.range(prefixOf(name)),
+    sort_target: "CREATE",
+    sort_order: "ASCEND",
+    limit: 1,
+  });
+
+  const find = async (owner: LockOwner, options: CallOptions): Promise<Position | null> => {
+    const key = keyOf(owner);
+    const requests = [{ key: records.encodeKey(key) }, oldestOf(owner.name)];
+    const { entries, revision } = await records.readTogether(requests, options);
+    const [own, oldest] = entries;
+    if (own?.key !== key) return null;
+    return oldest?.key === key ? { record: own, token: own.created, ahead: [], revision } : positionOf(own, options);
+  };
+
+  return {
+    roundTtlMs,
+
+    async acquire({ name, owner, permits, value, ttlMs, wait }: LockRequest, options) {
+      checkNames(name, owner);
+      checkInteger("permits", permits, 1, PERMITS_MAX);
+      if (!name.isWellFormed()) throw invalidArgument("A name must not have lone surrogates.");
+      // Without `wait`, the record is only created if the lock is free: it would delay others otherwise.
+      const condition = wait ? [] : [{ ...records.range(prefixOf(name)), target: "CREATE", create_revision: "0" }];
+      const record = { owner, key: keyOf({ name, owner }), value: { permits, value }, ttlMs };
+      const [own, oldest] = await owned.create(record, options, { condition, also: oldestOf(name) });
+      if (own === undefined || oldest === undefined || own.key !== record.key) {
+        await owned.revoke(owner, options);
+        return { token: null, revision: 0 };
+      }
+      const { permits: others } = decodePlain(oldest) as LockValue;
+      if (others !== permits) {
+        await owned.revoke(owner, options);
+        throw invalidArgument(`Other clients use this semaphore with ${others} permits, not with ${permits}.`);
+      }
+      const { token } = own.key === oldest.key ? { token: own.created } : await positionOf(own, options);
+      return { token, revision: own.created };
+    },
+
+    async renew({ ttlMs = 0, ...owner }, options) {
+      // Also reads the record, because an administrator may have deleted it.
+      const [isAlive, position] = await Promise.all([owned.renew(owner.owner, options, ttlMs), find(owner, options)]);
+      return isAlive ? position : null;
+    },
+
+    release: ({ owner }, options) => owned.revoke(owner, options),
+
+    async update({ value, ...owner }, options) {
+      const position = await find(owner, options);
+      if (position === null || position.token === null) return false;
+      const { permits } = decodePlain(position.record) as LockValue;
+      const next = { owner: owner.owner, value: { permits, value } };
+      return owned.replace(position.record.key, position.record, next, options);
+    },
+
+    async notified(owner, _fromRevision, signal) {
+      for (;;) {
+        const position = await find(owner, { signal });
+        if (position === null) return null;
+        if (position.token !== null) return position.token;
+        const [next, ...others] = position.ahead;
+        if (next === undefined) return null;
+        // A lock is free when the owner before this one is gone. A permit can come from any of the holders.
+        const watched = others.length === 0 ? next.key : prefixOf(owner.name);
+        for await (const { type } of records.changes(watched, position.revision + 1, signal)) {
+          if (type === "delete") break;
+        }
+      }
+    },
+
+    async *watchHolder(name, signal) {
+      const updates = watchState({
+        environment,
+        page: (after) => records.page(prefixOf(name), after, { signal }),
+        changes: async function* (fromRevision) {
+          for await (const change of records.changes(prefixOf(name), fromRevision, signal)) {
+            yield { revision: change.record.revision, change };
+          }
+        },
+      });
+      let present = new Map<string, Record>();
+      let last: Record | null | undefined;
+      for await (const update of updates) {
+        if (update.type === "current") present = new Map(update.entries.map((record) => [record.key, record]));
+        else if (update.change.type === "put") present.set(update.change.key, update.change.record);
+        else present.delete(update.change.key);
+        const holder = [...present.values()].reduce<Record | null>(
+          (first, record) => (first === null || record.created < first.created ? record : first),
+          null,
+        );
+        if (last !== undefined && holder?.revision === last?.revision) continue;
+        last = holder;
+        yield holder && leaderOf(holder);
+      }
+    },
+  };
+}
+
+const leaderOf = (record: Record): ElectedLeader => {
+  const { value } = decodePlain(record) as LockValue;
+  return { token: record.created, value };
+};

@@ -1,0 +1,253 @@
+/**
+ * Reads and watches a part of the keys in etcd. The keys of the key-value store are stored as they are, so that other programs can
+ * use them. Locks and leases are records whose keys begin with the character 1, which no range of the key-value store includes.
+ */
+
+import { compactedError } from "../../client/errors.ts";
+import type { CallOptions } from "../../client/options.ts";
+import { sleep } from "../../client/sleep.ts";
+import type { Value } from "../../features/key-value/payloads.ts";
+import { compareValues } from "../../features/key-value/value-operations.ts";
+import { isRetryable } from "../../features/shared/retry.ts";
+import type { EntryPage } from "../../features/shared/watch-state.ts";
+import { decodeText, encodeText } from "../../platform/codec/bytes.ts";
+import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { decodeBase64, encodeBase64 } from "../../platform/runtime/http.ts";
+import type { Gateway } from "./gateway.ts";
+
+/** The first character of the keys of locks and leases. */
+export const RECORD_MARK = "\x01";
+/** The first character that keys of the key-value store can have. */
+export const KEY_START = "\x02";
+
+/** Bytes that could be read as text are stored after this mark, which is never part of UTF-8. */
+const BYTES_MARK = Uint8Array.of(0xff, 0);
+
+/** A key or value in a message: bytes in base64. */
+type Encoded = string;
+
+interface RawEntry {
+  readonly key: Encoded;
+  readonly value?: Encoded;
+  readonly create_revision?: string;
+  readonly mod_revision?: string;
+  readonly lease?: string;
+}
+
+export interface ResponseHeader {
+  readonly revision?: string;
+}
+
+export interface RangeResponse {
+  readonly header?: ResponseHeader;
+  readonly kvs?: readonly RawEntry[];
+  readonly more?: boolean;
+}
+
+export interface TransactionResponse {
+  readonly header?: ResponseHeader;
+  readonly succeeded?: boolean;
+  readonly responses?: readonly { readonly response_range?: RangeResponse }[];
+}
+
+export interface KeyRange {
+  readonly key: Encoded;
+  readonly range_end: Encoded;
+}
+
+interface WatchResponse {
+  readonly header?: ResponseHeader;
+  readonly created?: boolean;
+  readonly canceled?: boolean;
+  readonly cancel_reason?: string;
+  readonly compact_revision?: string;
+  /** More events with the same revision may follow in the next response. */
+  readonly fragment?: boolean;
+  readonly events?: readonly { readonly type?: string; readonly kv: RawEntry; readonly prev_kv?: RawEntry }[];
+}
+
+export interface Record {
+  readonly key: string;
+  readonly value: Value;
+  /** The revision that has created the key. */
+  readonly created: number;
+  /** The revision of the last change. */
+  readonly revision: number;
+  /** The id of its lease; "0" without one. */
+  readonly lease: string;
+}
+
+export interface RecordChange {
+  readonly type: "put" | "delete";
+  readonly key: string;
+  /** Without a value if the key was deleted. */
+  readonly record: Record;
+  /** The record before the change, unless etcd no longer has it. */
+  readonly before: Record | null;
+  /** The next change is part of the same transaction. */
+  readonly more: boolean;
+}
+
+const RETRY_MS = 100;
+const PAGE_MAX = 1_000;
+
+export class Records {
+  readonly #gateway: Gateway;
+  readonly #environment: ClientEnvironment;
+  readonly #base: string;
+  readonly #start: string;
+
+  /**
+   * @param base the first characters of all keys, which the methods of this class leave out
+   * @param start the first characters after `base` that keys can have
+   */
+  constructor(gateway: Gateway, environment: ClientEnvironment, base: string, start = "") {
+    this.#gateway = gateway;
+    this.#environment = environment;
+    this.#base = base;
+    this.#start = start;
+  }
+
+  encodeKey(key: string): Encoded {
+    return encodeBase64(encodeText(this.#base + key));
+  }
+
+  decode({ key, value = "", create_revision = "0", mod_revision = "0", lease = "0" }: RawEntry): Record {
+    return {
+      key: decodeText(decodeBase64(key)).slice(this.#base.length),
+      value: decodeStored(decodeBase64(value)),
+      created: Number(create_revision),
+      revision: Number(mod_revision),
+      lease,
+    };
+  }
+
+  /** Returns the range of the keys that start with `prefix` and follow `after`. */
+  range(prefix: string, after = ""): KeyRange {
+    const first = encodeText(this.#base + (prefix || this.#start));
+    const next = encodeText(`${this.#base}${after}\0`);
+    const end = encodeText(this.#base + prefix);
+    // Text in UTF-8 has no byte 255, so the last byte can be increased. The end \0 stands for all keys.
+    const last = end.length - 1;
+    if (last >= 0) end[last] = (end[last] ?? 0) + 1;
+    return {
+      key: encodeBase64(after !== "" && compareValues(next, first) > 0 ? next : first),
+      range_end: encodeBase64(last < 0 ? Uint8Array.of(0) : end),
+    };
+  }
+
+  async get(key: string, options: CallOptions): Promise<Record | null> {
+    const { kvs = [] } = await this.read({ key: this.encodeKey(key) }, options);
+    return kvs[0] === undefined ? null : this.decode(kvs[0]);
+  }
+
+  /** Returns records with a prefix after `after`, in order. */
+  async page(prefix: string, after: string, options: CallOptions): Promise<EntryPage<Record>> {
+    const {
+      kvs = [],
+      more = false,
+      header,
+    } = await this.read({ ...this.range(prefix, after), limit: PAGE_MAX }, options);
+    return { entries: kvs.map((raw) => this.decode(raw)), more, revision: Number(header?.revision ?? 0) };
+  }
+
+  /** Reads several keys or ranges at the same revision. */
+  async readTogether(
+    requests: readonly object[],
+    options: CallOptions,
+  ): Promise<{ readonly entries: readonly Record[]; readonly revision: number }> {
+    const success = requests.map((request) => ({ request_range: request }));
+    const callOptions = { ...options, isRepeatable: true };
+    const { responses = [], header } = await this.#gateway.call<TransactionResponse>(
+      "kv/txn",
+      { success },
+      callOptions,
+    );
+    const found = responses.flatMap(({ response_range }) => response_range?.kvs ?? []);
+    return { entries: found.map((raw) => this.decode(raw)), revision: Number(header?.revision ?? 0) };
+  }
+
+  read(request: object, options: CallOptions): Promise<RangeResponse> {
+    return this.#gateway.call<RangeResponse>("kv/range", request, { ...options, isRepeatable: true });
+  }
+
+  /**
+   * Yields the changes of keys with a prefix from a revision on, each once and in order. Continues with another member when one fails.
+   *
+   * @throws ConclaveError `COMPACTED`, `FORBIDDEN`, `CLOSED`; the reason of the signal
+   */
+  async *changes(
+    prefix: string,
+    fromRevision: number,
+    signal: AbortSignal,
+  ): AsyncGenerator<RecordChange, void, undefined> {
+    for (let next = fromRevision; ; ) {
+      /** Changes with the same revision. They are complete when a later one follows, or the response ends. */
+      let together: Omit<RecordChange, "more">[] = [];
+      const complete = function* (): Generator<RecordChange> {
+        const changes = together;
+        together = [];
+        next = Math.max(next, (changes[0]?.record.revision ?? 0) + 1);
+        for (const [i, change] of changes.entries()) yield { ...change, more: i < changes.length - 1 };
+      };
+      const create_request = { ...this.range(prefix), start_revision: `${next}`, ...WATCH_OPTIONS };
+      try {
+        for await (const response of this.#gateway.stream<WatchResponse>("watch", { create_request }, signal)) {
+          const { events = [], fragment = false, header } = response;
+          if (response.canceled === true) throw watchError(response, next);
+          for (const { type, kv, prev_kv } of events) {
+            const record = this.decode(kv);
+            if (together[0] !== undefined && together[0].record.revision !== record.revision) yield* complete();
+            const before = prev_kv === undefined ? null : this.decode(prev_kv);
+            together.push({ type: type === "DELETE" ? "delete" : "put", key: record.key, record, before });
+          }
+          if (!fragment) yield* complete();
+          // Reports from time to time that there were no changes up to this revision.
+          if (events.length === 0 && response.created !== true)
+            next = Math.max(next, Number(header?.revision ?? 0) + 1);
+        }
+      } catch (error) {
+        if ((error instanceof ConclaveError && !isRetryable(error)) || signal.aborted) throw error;
+      }
+      await sleep(this.#environment, RETRY_MS, signal);
+    }
+  }
+}
+
+const WATCH_OPTIONS = { prev_kv: true, fragment: true, progress_notify: true } as const;
+
+function watchError({ compact_revision = "0", cancel_reason = "" }: WatchResponse, from: number): Error {
+  if (Number(compact_revision) > 0) return compactedError(from, Number(compact_revision));
+  if (/permission denied/i.test(cancel_reason)) return new ConclaveError("FORBIDDEN", cancel_reason);
+  return new Error(cancel_reason);
+}
+
+const isMarked = (bytes: Uint8Array): boolean => bytes[0] === BYTES_MARK[0] && bytes[1] === BYTES_MARK[1];
+
+function isText(bytes: Uint8Array): boolean {
+  try {
+    decodeText(bytes);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** Encodes a value so that `decodeStored` returns text for text, and bytes for bytes. */
+export function encodeStored(value: Value): Encoded {
+  if (typeof value === "string") return encodeBase64(encodeText(value));
+  if (!isMarked(value) && !isText(value)) return encodeBase64(value);
+  const marked = new Uint8Array(BYTES_MARK.length + value.length);
+  marked.set(BYTES_MARK);
+  marked.set(value, BYTES_MARK.length);
+  return encodeBase64(marked);
+}
+
+function decodeStored(bytes: Uint8Array): Value {
+  if (isMarked(bytes)) return bytes.slice(BYTES_MARK.length);
+  return isText(bytes) ? decodeText(bytes) : bytes;
+}
+
+/** True if the lease of a request does not exist, or no longer. */
+export const isLeaseMissing = (error: unknown): boolean => hasCode(error, "LOST");

@@ -1,0 +1,146 @@
+/** Backups: the whole content of a cluster in a file. */
+
+import { BACKUP_OPTIONS, RESTORE_OPTIONS } from "./client/options.ts";
+import type { BackupOptions, BackupPart, ClusterAdmin, RestoreOptions } from "./client.ts";
+import { KeyValueMachine } from "./features/key-value/machine.ts";
+import { RECIPES } from "./features/machines.ts";
+import { Machines, machinePieces, readSettings } from "./machine/index.ts";
+import { ConclaveError, hasCode, messageOf } from "./platform/errors.ts";
+import { checkOptions } from "./platform/options.ts";
+import type { Disk, DiskFile } from "./platform/runtime/environment.ts";
+import { realEnvironment } from "./platform/runtime/real-environment.ts";
+import {
+  folderOf,
+  isNotFoundError,
+  readBackup,
+  toDiskError,
+  type VerifiedBackup,
+  verifyBackup,
+} from "./storage/index.ts";
+
+interface DiskOption {
+  /** The disk of the file. Default: that of this computer. */
+  readonly disk?: Disk;
+}
+
+/**
+ * Writes a backup of the cluster to a file. An existing file is replaced once the new one is complete, durable and verified.
+ *
+ * @example
+ * ```ts
+ * import { saveBackup } from "conclave";
+ *
+ * const { index, bytes } = await saveBackup(client, `${folder}/demo.backup`);
+ * console.log(`${bytes} bytes include everything up to log entry ${index}`);
+ * ```
+ *
+ * @throws ConclaveError `DISK_FULL`, `DISK_FAILED`, `DATA_CORRUPT` if reading the file back shows an error; and those of
+ * `ClusterAdmin.backup`
+ */
+export async function saveBackup(
+  client: { readonly cluster: Pick<ClusterAdmin, "backup"> },
+  path: string,
+  given: BackupOptions & DiskOption = {},
+): Promise<VerifiedBackup> {
+  checkOptions("saveBackup", given, { ...BACKUP_OPTIONS, disk: "object?" });
+  const { disk = realEnvironment.disk, ...options } = given;
+  const temporary = `${path}.new`;
+  try {
+    await removeIfExists(disk, temporary);
+    await writeBackup(await disk.open(temporary, "create"), client.cluster.backup(options));
+    const verified = await verifyBackup(disk, temporary);
+    await disk.rename(temporary, path);
+    await disk.syncFolder(folderOf(path));
+    return verified;
+  } catch (error) {
+    await removeIfExists(disk, temporary).catch(() => {});
+    throw toDiskError(error, `${path} can't be written`);
+  }
+}
+
+/**
+ * Verifies a backup, and then restores it into a cluster, which must be empty unless `force` is set. The clusters may have
+ * different names.
+ *
+ * @example
+ * ```ts
+ * import { restoreBackup, saveBackup } from "conclave";
+ * import { testCluster } from "conclave/testing";
+ *
+ * await saveBackup(client, `${folder}/demo.backup`);
+ * await using empty = await testCluster();
+ * await restoreBackup(empty.client, `${folder}/demo.backup`);
+ * ```
+ *
+ * @throws ConclaveError `DATA_CORRUPT` if the file is damaged: then nothing was changed; `DISK_FAILED`; and those of
+ * `ClusterAdmin.restore`
+ */
+export async function restoreBackup(
+  client: { readonly cluster: Pick<ClusterAdmin, "restore" | "revokeKey"> },
+  path: string,
+  given: RestoreOptions & DiskOption = {},
+): Promise<VerifiedBackup> {
+  checkOptions("restoreBackup", given, { ...RESTORE_OPTIONS, disk: "object?" });
+  const { disk = realEnvironment.disk, ...options } = given;
+  const verified = await verifyBackup(disk, path);
+  const { elapsedMs, revokedKeys } = await readSettings(readBackup(disk, path)).catch((error: unknown) => {
+    throw toCorruptError(path, error);
+  });
+  const { force: _force, elapsedMs: _elapsedMs, ...callOptions } = options;
+  // The new cluster may have the key from which these were derived.
+  for (const id of revokedKeys) await client.cluster.revokeKey(id, callOptions);
+  await client.cluster.restore(piecesOf(disk, path, verified.index), { elapsedMs, ...options });
+  return verified;
+}
+
+/**
+ * Loads a backup into the memory of this process, as a node loads a snapshot.
+ *
+ * @param index the last log entry that the backup includes
+ * @returns false if it contains a state machine that this program does not have, and only its checksums were checked
+ * @throws ConclaveError `DATA_CORRUPT` if a cluster could not restore it; `DISK_FAILED`
+ */
+export async function testRestore(path: string, index: number): Promise<boolean> {
+  const { disk } = realEnvironment;
+  const machine = new Machines(new KeyValueMachine(), RECIPES, { checkDeterminism: false });
+  try {
+    await machine.restore(machinePieces(readBackup(disk, path), index));
+    return true;
+  } catch (error) {
+    if (hasCode(error, "MACHINE_MISSING")) return false;
+    throw toCorruptError(path, error);
+  }
+}
+
+async function writeBackup(file: DiskFile, parts: AsyncIterable<BackupPart>): Promise<void> {
+  try {
+    for await (const { offset, bytes } of parts) {
+      if (offset === 0) await file.truncate(0); // Another node starts the backup again.
+      await file.write(offset, [bytes]);
+    }
+    await file.sync();
+  } finally {
+    await file.close();
+  }
+}
+
+async function* piecesOf(disk: Disk, path: string, index: number): AsyncGenerator<Uint8Array> {
+  try {
+    yield* machinePieces(readBackup(disk, path), index);
+  } catch (error) {
+    throw toCorruptError(path, error);
+  }
+}
+
+/** The checksums are right, but the content can't be decoded. */
+function toCorruptError(path: string, error: unknown): unknown {
+  if (!(error instanceof RangeError)) return error;
+  const message = `The content of ${path} is invalid, or was written by a later version: ${messageOf(error)}`;
+  return new ConclaveError("DATA_CORRUPT", message, { cause: error });
+}
+
+async function removeIfExists(disk: Disk, path: string): Promise<void> {
+  await disk.remove(path).catch((error: unknown) => {
+    if (!isNotFoundError(error)) throw error;
+  });
+}

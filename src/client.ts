@@ -1,0 +1,75 @@
+/**
+ * The client: `conclave/client`. Runs on Node, Deno and Bun, and in a browser over its own WebSocket.
+ *
+ * @example
+ * ```ts
+ * import { connect } from "conclave/client";
+ *
+ * const client = await connect({ directories: ["ws://127.0.0.1:7000"] });
+ * client.put("greeting", "hello").catch((error) => console.log(error.code)); // CLOSED
+ * await client.close();
+ * ```
+ */
+
+import { createClientEnvironment } from "#environment";
+import { Client } from "./features/client.ts";
+import { CONNECT_OPTIONS, type ConnectOptions } from "./features/options.ts";
+import { checkOptions } from "./platform/options.ts";
+import type { ClientEnvironment } from "./platform/runtime/environment.ts";
+import { hasSecurityOptions } from "./platform/security/security.ts";
+
+export type { BackupPart } from "./client/backups.ts";
+export type { ClusterAdmin, NodeReport } from "./client/cluster-admin.ts";
+export type { LeaderInfo, LinkFailure } from "./client/leader-tracker.ts";
+export type { ChangesOptions, Emission, MachineClient } from "./client/machine-client.ts";
+export type { BackupOptions, RestoreOptions } from "./client/options.ts";
+export type { Presence, PresenceChange, PresenceOptions, PresentMember } from "./client/presence.ts";
+export type { SubscribeOptions, Subscription } from "./client/topics.ts";
+export {
+  type Actor,
+  type ActorClient,
+  type ActorContext,
+  type ActorOptions,
+  actor,
+} from "./features/actors/definition.ts";
+export type { AwakeActorStatus } from "./features/actors/messages.ts";
+export type { ActorProcess, ActorsStatus } from "./features/actors/status.ts";
+export type { BarrierOptions } from "./features/barrier/client.ts";
+export * from "./features/base-exports.ts";
+export type { Client } from "./features/client.ts";
+export type { OnceOptions } from "./features/once/client.ts";
+export type { ConnectOptions, TokenOptions } from "./features/options.ts";
+export type { DeadJob, Queue, QueueStatus, Schedule } from "./features/queue/client.ts";
+export type { AckOptions, Job, NackOptions, QueueEvent } from "./features/queue/job.ts";
+export type { PushOptions, QueueOptions, ScheduleOptions } from "./features/queue/options.ts";
+export type { QueueWorker, WorkOptions } from "./features/queue/worker.ts";
+export type { RateLimit, RateLimiter, RateLimitResult } from "./features/rate-limit/client.ts";
+export type { TraceContexts } from "./platform/runtime/tracing.ts";
+export type { Grant } from "./platform/security/rights.ts";
+export type { MembershipChange, MemberView, NodeStatus } from "./transport/protocol/node.ts";
+
+/**
+ * Connects to a cluster. Resolves at once: calls wait, within their deadline, for a leader to be found.
+ *
+ * @example
+ * ```ts
+ * import { connect } from "conclave/client";
+ *
+ * const client = await connect({ directories: ["ws://127.0.0.1:7000"] });
+ * client.on("leader", (leader) => console.log("the leader is", leader?.id));
+ * await client.close();
+ * ```
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT` if an option is wrong, or no address is given; `KEY_INVALID`
+ */
+export async function connect(options: ConnectOptions): Promise<Client> {
+  checkOptions("connect", options, CONNECT_OPTIONS);
+  return new Client(options, await environmentOf(options));
+}
+
+async function environmentOf(options: ConnectOptions): Promise<ClientEnvironment> {
+  const { environment } = options;
+  if (environment !== undefined && !hasSecurityOptions(options, environment.security)) return environment;
+  const own = await createClientEnvironment(options);
+  return { ...(environment ?? own), security: own.security };
+}

@@ -1,0 +1,472 @@
+/**
+ * An actor in the memory of the process that runs it. It handles its calls one after the other, and saves their changes.
+ *
+ * While a save is in progress, the next calls already run, and their changes are saved together. No caller gets an answer, and no
+ * subscriber a message, before everything that it depends on is saved.
+ */
+
+import type { ClientOf } from "../../client/machine-client.ts";
+import type { CallOptions } from "../../client/options.ts";
+import { Rejection } from "../../machine/typed/definition.ts";
+import { decodeState, decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
+import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import type { ClientEnvironment, Timer } from "../../platform/runtime/environment.ts";
+import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
+import { linkExpiringSignal } from "../shared/expiring-signal.ts";
+import { isRetryable, retryUntilAvailable, translateRejection, waitForRetry } from "../shared/retry.ts";
+import { CallContext, type CallEffects, encode, tooLarge } from "./call-context.ts";
+import { Caller } from "./caller.ts";
+import type { Actor, ActorClient, AnyActor } from "./definition.ts";
+import type { actors } from "./machine.ts";
+import { type ActorAnswer, type ActorCall, type AwakeActorStatus, attemptOf, failed, idOf, MOVED } from "./messages.ts";
+import type { ActorTimer } from "./state.ts";
+
+export interface AwakeActorOptions {
+  readonly environment: ClientEnvironment;
+  readonly definition: AnyActor;
+  /** The type and the id, as in `room/lobby`. */
+  readonly name: string;
+  readonly id: string;
+  /** The fencing token of its slot. */
+  readonly token: number;
+  /** Aborted before another process can run the actor. */
+  readonly lease: AbortSignal;
+  machine(): ClientOf<typeof actors>;
+  /** Sends an encoded message to the subscribers. */
+  broadcast(message: Uint8Array): void;
+  /** Returns another actor for a method of this one. */
+  getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions, caller: Caller): ActorClient<M>;
+  /** The actor has stopped: it was idle, or is lost. */
+  onStopped(): void;
+}
+
+interface QueuedCall {
+  /** Null for a timer. */
+  readonly call: ActorCall | null;
+  readonly deadlineMs: number;
+  readonly resolve: (answer: ActorAnswer) => void;
+}
+
+/** A call that has ended, and waits until everything before it is saved. */
+interface PendingAnswer {
+  /** Null for a timer. */
+  readonly call: ActorCall | null;
+  readonly answer: ActorAnswer;
+  readonly broadcasts: readonly Uint8Array[];
+  readonly resolve: (answer: ActorAnswer) => void;
+}
+
+/** The largest encoded state. */
+export const STATE_BYTES_MAX = 1024 * 1024;
+/** The largest encoded result of a call that changes the state. */
+const RESULT_BYTES_MAX = 256 * 1024;
+/** While more bytes of results wait for a save, the actor handles no other calls. */
+const UNSAVED_BYTES_MAX = 256 * 1024;
+const WAITING_MAX = 10_000;
+const IDLE_AFTER_MS = 60_000;
+const IDLE_CHECK_MS_MIN = 10;
+/** An actor with a timer within this time stays awake. Hosts look for sleeping actors with timers more often. */
+export const TIMER_AHEAD_MS = 60_000;
+/** The longest delay of a timer of the runtime. */
+const DELAY_MS_MAX = 2 ** 31 - 1;
+/** A timer whose method fails is repeated after this delay, which doubles each time up to the longest. */
+const RETRY_MS = 1_000;
+const RETRY_MS_MAX = 3_600_000;
+
+export class AwakeActor {
+  readonly #options: AwakeActorOptions;
+  /** Created when a method uses its signal. */
+  #controller: AbortController | null = null;
+  #signal: AbortSignal | null = null;
+  #hasStopped = false;
+  readonly #waiting: QueuedCall[] = [];
+  /** The result of the last call, saved or not. */
+  #state: object = {};
+  #bytes: Uint8Array = new Uint8Array();
+  #timers: readonly ActorTimer[] = [];
+  #revision = 0;
+  /** The state as it was saved last, for methods that interleave. */
+  #savedBytes: Uint8Array = new Uint8Array();
+  #hasChanged = false;
+  #isDestroyed = false;
+  #pendingAnswers: PendingAnswer[] = [];
+  #unsavedBytes = 0;
+  #saving: Promise<void> | null = null;
+  #working: Promise<void> | null = null;
+  #running: ActorCall | null = null;
+  readonly #loading: Promise<void>;
+  #hasLoaded = false;
+  /** 1 while it loads, and 1 for each call that interleaves. */
+  #busy = 1;
+  #isDraining = false;
+  #wakeTimer: Timer | null = null;
+  #isTimerWaiting = false;
+  #idleTimer: Timer | null = null;
+  #usedMs: number;
+  #calls = 0;
+  #lastError: string | null = null;
+
+  constructor(options: AwakeActorOptions) {
+    this.#options = options;
+    this.#usedMs = options.environment.clock.nowMs();
+    this.#loading = this.#load();
+    const ended = (): void => void this.#busy--;
+    this.#loading.then(ended, ended); // The calls report an error.
+    this.#checkIdle();
+  }
+
+  /** Another process can run the actor, or this one runs it again. */
+  get #isLost(): boolean {
+    return this.#hasStopped || this.#options.lease.aborted;
+  }
+
+  get status(): AwakeActorStatus {
+    const { name } = this.#options;
+    const running = this.#running?.method ?? null;
+    return { name, running, waiting: this.#waiting.length, calls: this.#calls, lastError: this.#lastError };
+  }
+
+  /** Runs a method. Never rejects. */
+  async handle(call: ActorCall): Promise<ActorAnswer> {
+    const { definition, name, environment } = this.#options;
+    if (this.#isLost) return MOVED;
+    const isMissing = !Object.hasOwn(definition.methods, call.method);
+    if (isMissing && call.version > (definition.version ?? 1)) return MOVED; // A process with the new version takes over soon.
+    this.#usedMs = environment.clock.nowMs();
+    if (definition.interleave?.includes(call.method) === true) return this.#interleave(call);
+    if (this.#running !== null && this.isAwaiting(call.chain)) {
+      const cycle = `${name}.${this.#running.method} has led to a call of ${name}.${call.method}, which would wait for it`;
+      return failed(
+        new ConclaveError("CALL_CYCLE", `${cycle}. Let the method interleave, or do not wait for the call.`),
+      );
+    }
+    if (this.#waiting.length >= WAITING_MAX) {
+      return failed(new ConclaveError("BUSY", `${WAITING_MAX} calls already wait for "${name}".`));
+    }
+    return new Promise((resolve) => {
+      this.#waiting.push({ call, deadlineMs: this.#usedMs + call.timeoutMs, resolve });
+      this.#work();
+    });
+  }
+
+  /** Whether the method that runs waits for a call with this chain. */
+  isAwaiting(chain: readonly string[]): boolean {
+    return this.#running !== null && chain.includes(idOf(this.#running));
+  }
+
+  /** Ends the present call, and no others, and saves its changes. Afterwards another process can run the actor. */
+  async drain(): Promise<void> {
+    this.#isDraining = true;
+    this.#rejectWaiting();
+    while (this.#working !== null || this.#saving !== null) await (this.#working ?? this.#saving);
+    this.stop();
+  }
+
+  /** Stops at once. The changes of calls without an answer are lost, unless their save is in progress. */
+  stop(): void {
+    if (this.#hasStopped) return;
+    this.#hasStopped = true;
+    this.#controller?.abort(this.#lostError());
+    this.#wakeTimer?.cancel();
+    this.#idleTimer?.cancel();
+    this.#rejectWaiting();
+    for (const { resolve } of this.#pendingAnswers.splice(0)) resolve(MOVED);
+    this.#options.onStopped();
+  }
+
+  #lostError(): ConclaveError {
+    return new ConclaveError("LOST", `Another process can run "${this.#options.name}" now.`);
+  }
+
+  #getSignal(): AbortSignal {
+    this.#controller ??= new AbortController();
+    this.#signal ??= linkExpiringSignal(this.#options.lease, this.#controller.signal);
+    if (this.#hasStopped) this.#controller.abort(this.#lostError());
+    return this.#signal;
+  }
+
+  #rejectWaiting(): void {
+    for (const { resolve } of this.#waiting.splice(0)) resolve(MOVED);
+  }
+
+  async #load(): Promise<void> {
+    const { definition, name, environment, machine, lease: signal } = this.#options;
+    const { version = 1, upgrade } = definition;
+    const { actor, revision } = await retryUntilAvailable(environment, () => machine().load({ name }, { signal }));
+    this.#revision = revision;
+    if (actor === null) this.#state = definition.state();
+    else if (actor.version === version) this.#state = decodeState(actor.state) as object;
+    else if (actor.version < version && upgrade !== undefined) {
+      this.#state = upgrade(decodeState(actor.state) as never, actor.version);
+    } else {
+      const versions = `has saved its state with version ${actor.version}, and this process has version ${version}`;
+      throw new ConclaveError("MACHINE_MISSING", `"${name}" ${versions} without a matching \`upgrade\`.`);
+    }
+    this.#bytes = this.#encodeState(this.#state);
+    this.#state = decodeState(this.#bytes) as object; // The program may use the same object for several actors.
+    this.#savedBytes = this.#bytes;
+    this.#timers = actor?.timers ?? [];
+    this.#hasLoaded = true;
+    this.#setWakeTimer();
+  }
+
+  /** Handles the waiting calls, unless that is in progress. */
+  #work(): void {
+    this.#working ??= this.#handleWaiting().finally(() => {
+      this.#working = null;
+      if (this.#waiting.length > 0) this.#work();
+    });
+  }
+
+  async #handleWaiting(): Promise<void> {
+    const { clock } = this.#options.environment;
+    try {
+      await this.#loading;
+    } catch (error) {
+      this.#lastError = messageOf(error);
+      // A later call tries again to load the state.
+      const answer = this.#isLost ? MOVED : failed(error, this.#options.name);
+      for (const { resolve } of this.#waiting.splice(0)) resolve(answer);
+      this.stop();
+      return;
+    }
+    for (let next = this.#waiting.shift(); next !== undefined; next = this.#waiting.shift()) {
+      const { call, deadlineMs, resolve } = next;
+      if (call === null) {
+        this.#isTimerWaiting = false;
+        await this.#runTimer();
+      } else if (clock.nowMs() < deadlineMs) await this.#run(call, deadlineMs, null, resolve);
+      else resolve(MOVED); // The caller no longer waits.
+      if (this.#unsavedBytes > UNSAVED_BYTES_MAX) await this.#saving;
+    }
+  }
+
+  async #run(
+    call: ActorCall,
+    deadlineMs: number,
+    timer: ActorTimer | null,
+    resolve: (answer: ActorAnswer) => void,
+  ): Promise<void> {
+    const sent = timer === null ? call : null;
+    this.#calls++;
+    this.#running = call;
+    const context = this.#contextOf(
+      new Caller(call, deadlineMs, sent?.sinceMs ?? null, () => this.#getSignal()),
+      this.#state,
+      this.#timers.filter((other) => other !== timer),
+    );
+    let ended: PendingAnswer;
+    try {
+      const { result, state: changed, effects } = await this.#callMethod(call, context);
+      if (this.#isLost) return resolve(MOVED);
+      const state = effects.isDestroyed ? this.#options.definition.state() : changed;
+      const bytes = this.#encodeState(state);
+      const hasChanged = timer !== null || effects.hasTimers || effects.isDestroyed || !isSame(bytes, this.#bytes);
+      if (hasChanged && result.byteLength > RESULT_BYTES_MAX) {
+        throw tooLarge("result of a call that changes the state", result.byteLength, RESULT_BYTES_MAX);
+      }
+      this.#state = effects.isDestroyed ? (decodeState(bytes) as object) : state;
+      this.#bytes = bytes;
+      this.#timers = effects.timers;
+      if (hasChanged) this.#isDestroyed = effects.isDestroyed;
+      this.#hasChanged ||= hasChanged;
+      if (hasChanged) this.#unsavedBytes += result.byteLength;
+      const answer = { type: "done", result, isSaved: hasChanged } as const;
+      ended = { call: sent, answer, broadcasts: effects.broadcasts, resolve };
+    } catch (error) {
+      if (this.#isLost) return resolve(MOVED);
+      this.#lastError = `${call.method}: ${messageOf(error)}`;
+      this.#state = decodeState(this.#bytes) as object;
+      if (timer !== null) this.#repeatLater(timer);
+      ended = { call: sent, answer: failed(error, `${this.#options.name}.${call.method}`), broadcasts: [], resolve };
+    } finally {
+      this.#running = null;
+    }
+    this.#pendingAnswers.push(ended);
+    this.#saveSoon();
+  }
+
+  /** Saves and answers the calls that have ended, unless that is in progress. */
+  #saveSoon(): void {
+    this.#saving ??= this.#saveAndAnswer().finally(() => {
+      this.#saving = null;
+      if (this.#pendingAnswers.length > 0) this.#saveSoon();
+    });
+  }
+
+  #contextOf(caller: Caller, state: object, timers: readonly ActorTimer[] | null): CallContext {
+    const { id, token, definition, environment, getActor } = this.#options;
+    return new CallContext({
+      id,
+      token,
+      state,
+      timers,
+      methods: definition.methods,
+      getSignal: caller.getSignal,
+      createId: () => environment.random.id(),
+      getActor: (other, otherId, options) => getActor(other, otherId, options, caller),
+    });
+  }
+
+  async #callMethod(
+    { name, method, args, traceparent }: ActorCall,
+    context: CallContext,
+  ): Promise<{ readonly result: Uint8Array; readonly state: object; readonly effects: CallEffects }> {
+    const { name: type, methods } = this.#options.definition;
+    if (!Object.hasOwn(methods, method)) {
+      throw new ConclaveError("INVALID_ARGUMENT", `The type of actors "${type}" has no method "${method}".`);
+    }
+    const body = methods[method] as (context: unknown, ...args: readonly unknown[]) => unknown;
+    const run = async (): Promise<unknown> => body(context, ...(decodeUntrusted(args) as readonly unknown[]));
+    const trace: TraceContexts["conclave.actor"] = { phase: "run", name, method, traceparent };
+    try {
+      const value = await tracing.actor.trace(trace, () => trace.around?.(run) ?? run());
+      return { result: encodeValue(value), state: context.state, effects: context.effects };
+    } finally {
+      context.end();
+    }
+  }
+
+  /** Runs a method that can't change the state, beside others. */
+  async #interleave(call: ActorCall): Promise<ActorAnswer> {
+    const caller = new Caller(call, this.#usedMs + call.timeoutMs, call.sinceMs, () => this.#getSignal());
+    this.#busy++;
+    try {
+      await this.#loading;
+      const saved = this.#savedBytes;
+      const context = this.#contextOf(caller, decodeState(saved) as object, null);
+      const { result, state, effects } = await this.#callMethod(call, context);
+      if (this.#isLost) return MOVED;
+      if (!isSame(encodeValue(state), saved)) {
+        const why = "it interleaves, so it can't change the state. Call another method for that";
+        throw new ConclaveError("INVALID_ARGUMENT", `${this.#options.name}.${call.method}: ${why}.`);
+      }
+      for (const message of effects.broadcasts) this.#options.broadcast(message);
+      return { type: "done", result, isSaved: false };
+    } catch (error) {
+      if (this.#isLost) return MOVED;
+      if (!this.#hasLoaded) this.stop();
+      return failed(error, `${this.#options.name}.${call.method}`);
+    } finally {
+      this.#busy--;
+    }
+  }
+
+  /** Saves the changes of all calls that have ended, and answers them. Repeats that for those that end in between. */
+  async #saveAndAnswer(): Promise<void> {
+    while (this.#pendingAnswers.length > 0) {
+      const ended = this.#pendingAnswers.splice(0);
+      if (this.#hasChanged) {
+        this.#hasChanged = false;
+        this.#unsavedBytes = 0;
+        try {
+          await this.#save(ended);
+        } catch (error) {
+          const isRepeated = error instanceof Rejection && ["LOST", "REPEATED"].includes(error.code);
+          const isLost = this.#isLost || isRepeated || hasCode(error, "CLOSED", "UNKNOWN_OUTCOME");
+          for (const { resolve } of ended) resolve(isLost ? MOVED : failed(translateRejection(error)));
+          this.stop();
+          return;
+        }
+      }
+      // A read, too, is only valid as long as no other process can have changed the actor.
+      const isValid = !this.#isLost;
+      for (const { answer, broadcasts, resolve } of ended) {
+        const isFinal = isValid || (answer.type === "done" && answer.isSaved);
+        if (isFinal) for (const message of broadcasts) this.#options.broadcast(message);
+        resolve(isFinal ? answer : MOVED);
+      }
+      this.#setWakeTimer();
+    }
+  }
+
+  async #save(ended: readonly PendingAnswer[]): Promise<void> {
+    const { definition, name, token, environment, machine } = this.#options;
+    const state = this.#bytes;
+    const results = ended.flatMap(({ call, answer }) =>
+      call !== null && answer.type === "done" && answer.isSaved ? [[attemptOf(call), answer.result] as const] : [],
+    );
+    const actor = this.#isDestroyed ? null : { version: definition.version ?? 1, state, timers: this.#timers };
+    const saveId = Math.floor(environment.random.next() * 2 ** 48);
+    const request = { name, token, revision: this.#revision, saveId, actor, results };
+    for (let unknown: unknown = null; ; ) {
+      try {
+        this.#revision = await machine().save(request);
+        this.#savedBytes = state;
+        return;
+      } catch (error) {
+        // After an unknown outcome, the machine recognizes the same save.
+        if (hasCode(error, "UNKNOWN_OUTCOME")) unknown = error;
+        if (!isRetryable(error) || this.#isLost) throw unknown ?? error;
+        await waitForRetry(environment);
+      }
+    }
+  }
+
+  /** @throws ConclaveError `TOO_LARGE` */
+  #encodeState(state: object): Uint8Array {
+    return encode(`state of "${this.#options.name}"`, state, STATE_BYTES_MAX);
+  }
+
+  /** Runs the method of the first timer whose time has come. */
+  async #runTimer(): Promise<void> {
+    const { clock } = this.#options.environment;
+    // The cluster keeps the calls that the method makes with its timer, so the timer has to be saved.
+    while (this.#saving !== null) await this.#saving;
+    if (this.#isLost) return;
+    const timer = firstOf(this.#timers);
+    if (timer === null || timer.atMs > clock.timeMs()) return this.#setWakeTimer();
+    const { id, method, args, failures } = timer;
+    const { name, token, definition } = this.#options;
+    // It may have run before, in a process that has crashed.
+    const attempt = { lane: id, number: 0, attempt: 2, sinceMs: 0, timer: { name, id, failures } };
+    const call = { ...attempt, method, args, timeoutMs: 0, chain: [], traceparent: null };
+    const deadlineMs = Number.POSITIVE_INFINITY;
+    await this.#run({ ...call, name, version: definition.version ?? 1, token }, deadlineMs, timer, () => {});
+  }
+
+  #repeatLater(timer: ActorTimer): void {
+    const delayMs = Math.min(RETRY_MS * 2 ** timer.failures, RETRY_MS_MAX);
+    const later = { ...timer, atMs: this.#options.environment.clock.timeMs() + delayMs, failures: timer.failures + 1 };
+    this.#timers = this.#timers.map((other) => (other === timer ? later : other));
+    this.#hasChanged = true;
+  }
+
+  #setWakeTimer(): void {
+    this.#wakeTimer?.cancel();
+    const first = firstOf(this.#timers);
+    if (first === null || this.#hasStopped) return;
+    const { clock } = this.#options.environment;
+    const delayMs = Math.min(Math.max(0, first.atMs - clock.timeMs()), DELAY_MS_MAX);
+    this.#wakeTimer = clock.setTimer(delayMs, () => {
+      if (this.#isDraining || this.#isLost || this.#isTimerWaiting) return;
+      this.#isTimerWaiting = true;
+      this.#waiting.push({ call: null, deadlineMs: 0, resolve: () => {} });
+      this.#work();
+    });
+  }
+
+  /** Stops the actor if it had no calls for some time. */
+  #checkIdle(): void {
+    const { clock } = this.#options.environment;
+    const { idleAfterMs = IDLE_AFTER_MS } = this.#options.definition;
+    const leftMs = this.#usedMs + idleAfterMs - clock.nowMs();
+    const isBusy = this.#busy > 0 || this.#working !== null || this.#saving !== null;
+    const wakeMs = firstOf(this.#timers)?.atMs ?? Number.POSITIVE_INFINITY;
+    if (leftMs <= 0 && !isBusy && wakeMs - clock.timeMs() > TIMER_AHEAD_MS) {
+      this.stop();
+      return;
+    }
+    const delayMs = Math.min(Math.max(leftMs > 0 ? leftMs : idleAfterMs, IDLE_CHECK_MS_MIN), DELAY_MS_MAX);
+    this.#idleTimer = clock.setTimer(delayMs, () => this.#checkIdle());
+  }
+}
+
+const firstOf = (timers: readonly ActorTimer[]): ActorTimer | null =>
+  timers.reduce<ActorTimer | null>((first, timer) => (first === null || timer.atMs < first.atMs ? timer : first), null);
+
+function isSame(one: Uint8Array, other: Uint8Array): boolean {
+  if (one.byteLength !== other.byteLength) return false;
+  for (let i = 0; i < one.byteLength; i++) if (one[i] !== other[i]) return false;
+  return true;
+}

@@ -1,0 +1,135 @@
+/** The first argument of a method. Collects its effects, which happen only if the method returns. */
+
+import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
+import { encodeValue } from "../../platform/codec/value-codec.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { checkOptions } from "../../platform/options.ts";
+import type { Actor, ActorClient, ActorContext } from "./definition.ts";
+import type { ActorTimer } from "./state.ts";
+
+export interface CallContextOptions {
+  readonly id: string;
+  readonly token: number;
+  readonly state: object;
+  /** Null if the method can't schedule calls. */
+  readonly timers: readonly ActorTimer[] | null;
+  readonly methods: Readonly<Record<string, unknown>>;
+  getSignal(): AbortSignal;
+  createId(): string;
+  getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions): ActorClient<M>;
+}
+
+export interface CallEffects {
+  readonly timers: readonly ActorTimer[];
+  /** The timers have changed. */
+  readonly hasTimers: boolean;
+  readonly isDestroyed: boolean;
+  /** Encoded. */
+  readonly broadcasts: readonly Uint8Array[];
+}
+
+/** The most scheduled calls of one actor. */
+const TIMERS_MAX = 100;
+/** The largest encoded arguments of a scheduled call. */
+const ARGS_BYTES_MAX = 32 * 1024;
+/** The largest encoded message to subscribers. */
+const MESSAGE_BYTES_MAX = 1_000_000;
+const TIME_MS_MAX = 8_640_000_000_000_000;
+
+/** Its methods are properties, so that programs can take them out of the object. */
+export class CallContext implements ActorContext<object> {
+  readonly id: string;
+  readonly token: number;
+  state: object;
+  readonly #options: CallContextOptions;
+  readonly #broadcasts: Uint8Array[] = [];
+  #timers: readonly ActorTimer[];
+  #hasTimers = false;
+  #isDestroyed = false;
+  #hasEnded = false;
+
+  constructor(options: CallContextOptions) {
+    this.#options = options;
+    this.id = options.id;
+    this.token = options.token;
+    this.state = options.state;
+    this.#timers = options.timers ?? [];
+  }
+
+  /** Created when it is first used, because most methods do not need it. */
+  get signal(): AbortSignal {
+    return this.#options.getSignal();
+  }
+
+  get effects(): CallEffects {
+    const isDestroyed = this.#isDestroyed;
+    return {
+      timers: isDestroyed ? [] : this.#timers,
+      hasTimers: this.#hasTimers,
+      isDestroyed,
+      broadcasts: this.#broadcasts,
+    };
+  }
+
+  readonly broadcast = (message: unknown): void => {
+    this.#checkRunning();
+    this.#broadcasts.push(encode("message", message, MESSAGE_BYTES_MAX));
+  };
+
+  readonly schedule = (at: { valueOf(): number }, method: string, ...args: readonly unknown[]): string => {
+    this.#checkRunning();
+    const atMs = Number(at);
+    if (this.#options.timers === null) throw invalid("A method that interleaves can't schedule calls.");
+    if (!(atMs >= 0 && atMs <= TIME_MS_MAX)) throw invalid(`${at} is not a time at which a call can be scheduled.`);
+    if (!Object.hasOwn(this.#options.methods, method)) throw invalid(`There is no method "${method}" to schedule.`);
+    if (this.#timers.length >= TIMERS_MAX) {
+      throw new ConclaveError("BUSY", `An actor can have at most ${TIMERS_MAX} scheduled calls.`);
+    }
+    const id = this.#options.createId();
+    const encoded = encode("arguments of a scheduled call", args, ARGS_BYTES_MAX);
+    this.#timers = [...this.#timers, { id, atMs, method, args: encoded, failures: 0 }];
+    this.#hasTimers = true;
+    return id;
+  };
+
+  readonly cancel = (id: string): boolean => {
+    this.#checkRunning();
+    const left = this.#timers.filter((timer) => timer.id !== id);
+    const existed = left.length < this.#timers.length;
+    this.#timers = left;
+    this.#hasTimers ||= existed;
+    return existed;
+  };
+
+  readonly destroy = (): void => {
+    this.#checkRunning();
+    if (this.#options.timers === null) throw invalid("A method that interleaves can't destroy the actor.");
+    this.#isDestroyed = true;
+  };
+
+  readonly actor = <State, M>(definition: Actor<State, M>, id: string, options: CallOptions = {}): ActorClient<M> => {
+    checkOptions("actor", options, CALL_OPTIONS);
+    return this.#options.getActor(definition, id, options);
+  };
+
+  /** From now on, effects throw. */
+  end(): void {
+    this.#hasEnded = true;
+  }
+
+  #checkRunning(): void {
+    if (this.#hasEnded) throw new TypeError("The context can't be used after the method has returned.");
+  }
+}
+
+/** @throws ConclaveError `TOO_LARGE` */
+export function encode(what: string, value: unknown, bytesMax: number): Uint8Array {
+  const bytes = encodeValue(value);
+  if (bytes.byteLength <= bytesMax) return bytes;
+  throw tooLarge(what, bytes.byteLength, bytesMax);
+}
+
+export const tooLarge = (what: string, bytes: number, bytesMax: number): ConclaveError =>
+  new ConclaveError("TOO_LARGE", `The ${what} has ${bytes} bytes. The limit is ${bytesMax}.`);
+
+const invalid = (message: string): ConclaveError => new ConclaveError("INVALID_ARGUMENT", message);

@@ -1,0 +1,129 @@
+/** The part of a client that calls actors, and runs some if it was asked to. */
+
+import { invalidArgument } from "../../client/errors.ts";
+import type { ClientOf } from "../../client/machine-client.ts";
+import type { CallOptions } from "../../client/options.ts";
+import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
+import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
+import { checkOptions } from "../../platform/options.ts";
+import { onAbort } from "../../platform/runtime/abort.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { TOPIC_LENGTH_MAX } from "../../transport/protocol/topics.ts";
+import type { Caller } from "./caller.ts";
+import { ActorCalls } from "./calls.ts";
+import type { Actor, ActorClient, AnyActor } from "./definition.ts";
+import { ActorHost } from "./host.ts";
+import type { actors } from "./machine.ts";
+import { broadcastTopic, GAP, type Messenger } from "./messages.ts";
+import { Placement } from "./placement.ts";
+import { splitName } from "./state.ts";
+
+export interface ActorsOptions {
+  readonly environment: ClientEnvironment;
+  readonly messenger: Messenger;
+  /** The types of actors that this process runs. */
+  readonly definitions: readonly AnyActor[];
+  readonly zone: string | null;
+  machine(): ClientOf<typeof actors>;
+}
+
+export class Actors {
+  readonly messenger: Messenger;
+  readonly #closing = new AbortController();
+  readonly #placement: Placement;
+  readonly #host: ActorHost | null;
+  readonly #calls: ActorCalls;
+
+  constructor({ environment, messenger, definitions, zone, machine }: ActorsOptions) {
+    const placement = new Placement({ environment, machine, signal: this.#closing.signal });
+    this.#placement = placement;
+    this.messenger = messenger;
+    const shared = { environment, messenger, placement };
+    this.#host =
+      definitions.length === 0
+        ? null
+        : new ActorHost({
+            ...shared,
+            definitions,
+            zone,
+            machine,
+            getActor: (definition, id, options, caller) => this.get(definition, id, options, caller),
+          });
+    this.#calls = new ActorCalls({ ...shared, machine, host: this.#host });
+  }
+
+  /** @param caller the method that makes calls through this object; null if none does */
+  get<State, M>(
+    { name: type, version = 1, methods }: Actor<State, M>,
+    id: string,
+    options: CallOptions,
+    caller: Caller | null = null,
+  ): ActorClient<M> {
+    const idLengthMax = TOPIC_LENGTH_MAX - broadcastTopic(type, "").length;
+    if (typeof id !== "string" || id === "" || id.length > idLengthMax || !id.isWellFormed()) {
+      throw invalidArgument(`The id of an actor must be a valid string with 1 to ${idLengthMax} characters.`);
+    }
+    const name = `${type}/${id}`;
+    const client: Record<string, unknown> = {
+      subscribe: (onMessage: (message: unknown) => void, subscribeOptions?: SubscribeOptions) =>
+        this.#subscribe(name, onMessage, subscribeOptions),
+    };
+    for (const method of Object.keys(methods as object)) {
+      client[method] = (...args: readonly unknown[]) =>
+        this.#calls.call({ name, version, method, caller }, args, options);
+    }
+    return client as ActorClient<M>;
+  }
+
+  /** Subscribes to the messages of an actor. If another process runs it now, the last ones may have been lost. */
+  async #subscribe(
+    name: string,
+    onMessage: (message: unknown) => void,
+    options: SubscribeOptions = {},
+  ): Promise<Subscription> {
+    checkOptions("actor.subscribe", options, SUBSCRIBE_OPTIONS);
+    const [type, id] = splitName(name);
+    const { onGap, signal } = options;
+    const subscription = await this.messenger.subscribe<unknown>(
+      broadcastTopic(type, id),
+      (message) => {
+        let content: unknown;
+        if (message === GAP) onGap?.();
+        if (!(message instanceof Uint8Array)) return;
+        try {
+          content = decodeUntrusted(message);
+        } catch {
+          return; // Not from an actor: others can publish to the topic.
+        }
+        onMessage(content);
+      },
+      options,
+    );
+    if (onGap === undefined) return subscription;
+    let token = this.#placement.find(name)?.token;
+    const stopWatching = this.#placement.onChange(() => {
+      const present = this.#placement.find(name);
+      if (present === null || present.owner === null || present.token === token) return;
+      if (token !== undefined) onGap();
+      token = present.token;
+    });
+    const removeListener = signal && onAbort(signal, stopWatching);
+    const close = (): Promise<void> => {
+      removeListener?.();
+      stopWatching();
+      return subscription.close();
+    };
+    return { topic: subscription.topic, close, [Symbol.asyncDispose]: close };
+  }
+
+  /** Hands over the actors of this process. Returns null if it runs none: then everything has ended. */
+  close(): Promise<void> | null {
+    const end = (): void => {
+      this.#calls.close();
+      this.#closing.abort();
+    };
+    if (this.#host !== null) return this.#host.close().then(end);
+    end();
+    return null;
+  }
+}

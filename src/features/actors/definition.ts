@@ -1,0 +1,211 @@
+/** `actor()` defines a type of virtual actors by its state and its methods. */
+
+import type { CallOptions } from "../../client/options.ts";
+import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { checkOptions, type OptionTypes } from "../../platform/options.ts";
+
+/**
+ * Defines a type of virtual actors. Each actor of the type has an id and a state of its own. It runs in one process at a time.
+ *
+ * @example
+ * ```ts
+ * import { actor } from "conclave/client";
+ * import { testCluster } from "conclave/testing";
+ *
+ * const cart = actor({
+ *   name: "cart",
+ *   state: () => ({ items: new Map<string, number>() }),
+ *   methods: {
+ *     add({ state }, item: string, count: number) {
+ *       state.items.set(item, (state.items.get(item) ?? 0) + count);
+ *       return state.items.size;
+ *     },
+ *   },
+ * });
+ * await using cluster = await testCluster({ actors: [cart] });
+ * console.log(await cluster.client.actor(cart, "ann").add("tea", 2)); // 1
+ * ```
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT` if a name is invalid or unknown
+ */
+export function actor<State extends object, M extends ActorMethods<State>>(
+  options: ActorOptions<State, M>,
+): Actor<State, M> {
+  checkOptions<AnyActor>("actor", options, ACTOR_OPTIONS);
+  const { name, version = 1, methods, interleave = [], idleAfterMs = 1 } = options;
+  const invalid = (why: string): ConclaveError =>
+    new ConclaveError("INVALID_ARGUMENT", `The type of actors "${name}" ${why}.`);
+  if (!ACTOR_NAME.test(name)) {
+    throw invalid('needs a name that starts with a letter and has at most 63 letters, digits, "-" and "_"');
+  }
+  if (!Number.isInteger(version) || version < 1 || version >= VERSION_MAX) {
+    throw invalid("needs a whole number from 1 on as its version");
+  }
+  if (!(idleAfterMs >= 0)) throw invalid("needs an `idleAfterMs` of at least 0");
+  for (const method of Object.keys(methods)) {
+    if (RESERVED_NAMES.includes(method)) throw invalid(`can't have a method named "${method}"`);
+  }
+  for (const method of interleave) {
+    if (!Object.hasOwn(methods, method)) throw invalid(`has "${method}" in "interleave", but no such method`);
+  }
+  return options;
+}
+
+const ACTOR_NAME = /^[A-Za-z][A-Za-z0-9_-]{0,62}$/;
+const VERSION_MAX = 2 ** 31;
+/** Names that a method can't have, because they mean something else on the client's object. */
+const RESERVED_NAMES = ["subscribe", "then", "constructor", "__proto__"];
+
+/**
+ * The options of `actor`.
+ *
+ * @example
+ * ```ts
+ * import { type ActorContext, type ActorOptions, actor } from "conclave/client";
+ *
+ * interface Visits {
+ *   count: number;
+ * }
+ * const methods = { visit: ({ state }: ActorContext<Visits>) => ++state.count };
+ * const options: ActorOptions<Visits, typeof methods> = { name: "page", state: () => ({ count: 0 }), methods };
+ * const page = actor(options);
+ * ```
+ */
+export interface ActorOptions<State, M> {
+  /** The name of the type in the cluster: a letter, then up to 62 letters, digits, "-" and "_". */
+  readonly name: string;
+  /** A whole number; increase it when the state has another structure. Default 1. */
+  readonly version?: number;
+  /**
+   * Returns the state of an actor that has saved none: an object, array, `Map` or `Set`. It may contain these, text, numbers,
+   * `bigint`, `Date` and typed arrays.
+   */
+  readonly state: () => State;
+  /** Converts the state that an earlier version has saved. */
+  readonly upgrade?: (old: never, version: number) => NoInfer<State>;
+  /**
+   * Functions of a context and the arguments of the call. They may be asynchronous, and do anything. A method runs again if its
+   * process has crashed, or lost the actor, before the changes were saved.
+   */
+  readonly methods: M;
+  /**
+   * Methods that run at once, even while another call is handled. They get a copy of the state as it was saved last, and can't
+   * change it.
+   */
+  readonly interleave?: readonly (keyof NoInfer<M> & string)[];
+  /** An actor without calls for this time leaves the memory, until the next call or timer. Default 60,000 ms. */
+  readonly idleAfterMs?: number;
+  /** The `zone` of the processes that run these actors, as long as there are any. */
+  readonly prefer?: string;
+}
+
+/**
+ * The first argument of each method.
+ *
+ * @example
+ * ```ts
+ * import { type ActorContext, actor } from "conclave/client";
+ *
+ * function remind({ id, schedule }: ActorContext<{ text: string }>, atMs: number): void {
+ *   console.log(`${id} has the timer ${schedule(atMs, "ring")}`);
+ * }
+ * const note = actor({
+ *   name: "note",
+ *   state: () => ({ text: "" }),
+ *   methods: { remind, ring: ({ state, broadcast }) => broadcast(state.text) },
+ * });
+ * ```
+ */
+export interface ActorContext<State = unknown> {
+  /** The id of this actor, such as `lobby`. */
+  readonly id: string;
+  /** Saved when the method returns, if it has changed. If the method throws, its changes are undone. */
+  state: State;
+  /**
+   * Aborted before another process can run this actor: the method should stop. Check `signal.aborted` before each step: it reads
+   * the clock, while the `abort` event is late after a pause of the process.
+   */
+  readonly signal: AbortSignal;
+  /** A fencing token: larger than that of every process that has run this actor before. */
+  readonly token: number;
+  /** Sends a message to the subscribers of this actor, once the state is saved. */
+  broadcast(message: unknown): void;
+  /**
+   * Calls a method of this actor at a time of day, even if all processes have restarted by then. `at` is a `Date`, or milliseconds
+   * since 1970. The scheduled call is saved with the state. If the method throws, it is called again after a growing delay. Returns an id for `cancel`.
+   */
+  schedule(at: { valueOf(): number }, method: string, ...args: readonly unknown[]): string;
+  /** Cancels a scheduled call. False if there is none with this id. */
+  cancel(id: string): boolean;
+  /** Deletes the state and the scheduled calls when the method returns. The next call starts with a new state. */
+  destroy(): void;
+  /**
+   * Returns another actor. Calls through it fail with `CALL_CYCLE` instead of waiting for this actor, and wait no longer than the
+   * caller of this method. If this method runs again and makes the same calls, each of them takes effect once.
+   */
+  actor<OtherState, M>(definition: Actor<OtherState, M>, id: string, options?: CallOptions): ActorClient<M>;
+}
+
+export type ActorMethods<State> = Readonly<Record<string, (context: ActorContext<State>, ...args: never[]) => unknown>>;
+
+/**
+ * A type of actors, as returned by `actor`.
+ *
+ * @example
+ * ```ts
+ * import { type Actor, type ActorClient, type Client } from "conclave/client";
+ *
+ * const first = <State, M>(connected: Client, definition: Actor<State, M>): ActorClient<M> =>
+ *   connected.actor(definition, "1");
+ * ```
+ */
+export interface Actor<State, M> extends ActorOptions<State, M> {
+  /** Carries only the type, and is never set. */
+  readonly stateType?: State;
+}
+
+/** Any type of actors. */
+export type AnyActor = Omit<
+  Actor<never, Readonly<Record<string, unknown>>>,
+  "state" | "upgrade" | "stateType" | "interleave"
+> & {
+  readonly state: () => object;
+  readonly upgrade?: (old: never, version: number) => object;
+  readonly interleave?: readonly string[];
+};
+
+export const ACTOR_OPTIONS: OptionTypes<AnyActor> = {
+  name: "string",
+  version: "number?",
+  state: "function",
+  upgrade: "function?",
+  methods: "object",
+  interleave: "string[]?",
+  idleAfterMs: "number?",
+  prefer: "string?",
+};
+
+/**
+ * The methods of an actor as its callers see them.
+ *
+ * @example
+ * ```ts
+ * import { type ActorClient, actor } from "conclave/client";
+ *
+ * const methods = { greet: (_: unknown, name: string) => `hello, ${name}` };
+ * const greeter = actor({ name: "greeter", state: () => ({}), methods });
+ * const greet = (one: ActorClient<typeof methods>): Promise<string> => one.greet("ann");
+ * ```
+ */
+export type ActorClient<M> = {
+  readonly [K in keyof M]: M[K] extends (context: never, ...args: infer Args) => infer Result
+    ? (...args: Args) => Promise<Awaited<Result>>
+    : never;
+} & {
+  /** Calls a function for each message that the actor broadcasts, also after it has moved to another process. */
+  readonly subscribe: <T = unknown>(
+    onMessage: (message: T) => void,
+    options?: SubscribeOptions,
+  ) => Promise<Subscription>;
+};

@@ -1,0 +1,285 @@
+/**
+ * The replicated state of virtual actors: which process runs them, and what they have saved.
+ *
+ * The actors of a type are spread over slots by a hash of their ids. Each slot belongs to one host, a process that runs actors,
+ * and has a fencing token, which changes with the owner. A save carries that token, so that a former owner can't save. The owner
+ * of a slot changes only after the owner has released it, or the owner's time to live has expired.
+ */
+
+import { type CommandContext, changesOf, machine, Rejection } from "../../machine/typed/definition.ts";
+import type { Metric } from "../../platform/codec/prometheus.ts";
+import { checkInteger, checkNames, checkTtl, full, invalid } from "../shared/checks.ts";
+import {
+  type CallAttempt,
+  type CallStatus,
+  forgetOldCalls,
+  isCallAttempt,
+  newGeneration,
+  releaseTimerCalls,
+  saveCall,
+  statusOf,
+} from "./saved-calls.ts";
+import { placeSlots, releaseSlot } from "./slots.ts";
+import {
+  encodeSlots,
+  findActor,
+  type Host,
+  type LastSave,
+  newType,
+  type OwnedSlot,
+  type SavedActor,
+  type SlotChange,
+  type State,
+  slotOf,
+  splitName,
+} from "./state.ts";
+
+export interface HostRequest extends Host {
+  /** The id of the host, which it creates at each start. */
+  readonly host: string;
+}
+
+/** Everything that one or more calls of an actor have changed. It takes effect completely, or not at all. */
+export interface SaveRequest extends Pick<LastSave, "saveId"> {
+  /** The type and the id of the actor, such as `room/lobby`. */
+  readonly name: string;
+  /** The fencing token of its slot. */
+  readonly token: number;
+  /** The revision that the host has loaded or saved last; 0 if there is none. */
+  readonly revision: number;
+  /** Null deletes the actor. */
+  readonly actor: Pick<SavedActor, "version" | "state" | "timers"> | null;
+  /** The calls that have made the changes, with their encoded results. */
+  readonly results: readonly (readonly [call: CallAttempt, result: Uint8Array])[];
+}
+
+interface CallRequest extends Pick<SaveRequest, "name"> {
+  readonly call: CallAttempt;
+}
+
+/** The most actors with timers in one answer. */
+export const TIMERS_PAGE_MAX = 1_000;
+const HOSTS_MAX = 1_000;
+const TYPES_MAX = 100;
+const PAGE_MAX = 1_000;
+const VERSION_MAX = 2 ** 31;
+
+/** The state machine of `client.actor`. */
+export const actors = machine({
+  name: "actors",
+  version: 1,
+  state: (): State => ({
+    hosts: new Map(),
+    types: new Map(),
+    young: newGeneration(0),
+    old: newGeneration(0),
+    timerCalls: new Map(),
+    timerCallBytes: 0,
+  }),
+  key: "name",
+  timerCommands: ["expire"],
+  changes: changesOf<SlotChange>({ countMax: 65_536 }),
+  commands: {
+    /** Adds a host, which gets its share of the slots, or restarts its time to live. */
+    join(state, { host, ...request }: HostRequest, context): void {
+      checkHost(host, request);
+      if (!state.hosts.has(host) && state.hosts.size >= HOSTS_MAX) throw full("hosts of actors", { hosts: HOSTS_MAX });
+      for (const { name } of request.types) {
+        if (state.types.has(name)) continue;
+        if (state.types.size >= TYPES_MAX) throw full("types of actors", { types: TYPES_MAX });
+        state.types.set(name, newType());
+      }
+      state.hosts.set(host, request);
+      setTimer(host, request, context);
+      placeSlots(state, context);
+    },
+
+    /** Restarts the time to live of a host. False if it has expired. */
+    renew(state, { host }: Pick<HostRequest, "host">, context): boolean {
+      const present = state.hosts.get(host);
+      if (present === undefined) return false;
+      setTimer(host, present, context);
+      // Saves are not enough: one that is rejected because there are too many calls changes nothing.
+      forgetOldCalls(state, context.elapsedMs);
+      return true;
+    },
+
+    /** Gives slots of this host, whose actors have stopped, to the hosts with the fewest. */
+    release(
+      state,
+      { host, slots }: Pick<HostRequest, "host"> & { readonly slots: readonly OwnedSlot[] },
+      context,
+    ): void {
+      for (const slot of slots) releaseSlot(state, host, slot);
+      placeSlots(state, context);
+    },
+
+    /** Removes a host, whose actors have all stopped. */
+    leave: (state, { host }: Pick<HostRequest, "host">, context) => remove(state, host, context),
+
+    /** The time to live of a host has expired. Committed by the timer that `setTimer` starts; each renewal restarts it. */
+    expire: (state, { host }: Pick<HostRequest, "host">, context) => remove(state, host, context),
+
+    /**
+     * Saves an actor, and returns its new revision. Rejected with `LOST` if the slot has another owner, and with `REPEATED` if one
+     * of the calls is not new.
+     */
+    save(state, request: SaveRequest, { elapsedMs }): number {
+      const { name, token, revision, saveId, actor, results } = request;
+      const [type, id] = splitName(name);
+      const number = slotOf(id);
+      const { slots, owners, tokens } = state.types.get(type) ?? {};
+      const slot = slots?.get(number);
+      if (slot === undefined || owners?.get(number) === null || tokens?.get(number) !== token) {
+        throw new Rejection("LOST", undefined, `Another process runs "${name}".`);
+      }
+      forgetOldCalls(state, elapsedMs);
+      const before = slot.actors.get(id);
+      // Without a last save any revision fits: a destroyed actor can stay awake until its deletion is forgotten.
+      const last = before ?? findDeleted(state, name);
+      if (last?.revision === revision + 1 && last.saveId === saveId) return last.revision; // A repeated save.
+      if (last !== undefined && last.revision !== revision) {
+        throw new Rejection("LOST", undefined, `"${name}" has revision ${last.revision}, not ${revision}.`);
+      }
+      for (const [call, result] of results) {
+        checkCall(call);
+        const { type: status } = statusOf(state, name, call);
+        if (status !== "new") throw new Rejection("REPEATED", undefined, `A call of "${name}" is ${status}.`);
+        saveCall(state, name, call, result);
+      }
+      for (const timer of state.timerCalls.size === 0 ? [] : (before?.timers ?? [])) {
+        if (actor?.timers.some((kept) => kept.id === timer.id) !== true) releaseTimerCalls(state, timer.id);
+      }
+      const save = { revision: revision + 1, saveId };
+      if (actor === null) {
+        slot.actors.delete(id);
+        state.young.deleted.set(name, save);
+      } else slot.actors.set(id, { ...actor, ...save });
+      const wakeMs = Math.min(...(actor?.timers ?? []).map(({ atMs }) => atMs));
+      if (wakeMs === Number.POSITIVE_INFINITY) slot.wakeTimes.delete(id);
+      else slot.wakeTimes.set(id, wakeMs);
+      return save.revision;
+    },
+
+    /**
+     * Returns the status of a call that has changed nothing. If it is new, this attempt and earlier ones can no longer
+     * be saved.
+     */
+    closeCall(state, { name, call }: CallRequest, { elapsedMs }): CallStatus {
+      checkCall(call);
+      forgetOldCalls(state, elapsedMs);
+      const status = statusOf(state, name, call);
+      if (status.type === "new") saveCall(state, name, call, null);
+      return status;
+    },
+  },
+  queries: {
+    /** Returns the owners of the slots of a type, named `room/`; none if no process has run it. Changes after `revision` follow. */
+    placement(state, { name }: Pick<SaveRequest, "name">, { revision }): SlotChange & { readonly revision: number } {
+      const type = state.types.get(splitName(name)[0]);
+      return { ...(type === undefined ? { hosts: [], slots: [] } : encodeSlots(type)), revision };
+    },
+
+    /** Returns what an actor has saved last. If it has saved nothing, `actor` is null. */
+    load(state, { name }: Pick<SaveRequest, "name">): { readonly actor: SavedActor | null; readonly revision: number } {
+      const actor = findActor(state, name) ?? null;
+      return { actor, revision: (actor ?? findDeleted(state, name))?.revision ?? 0 };
+    },
+
+    /** Returns the `sinceMs` for new calls. The name of an actor gives access to it. */
+    generation: (state, _: Pick<SaveRequest, "name">): number => state.young.sinceMs,
+
+    /** Returns whether an attempt of a call may run. */
+    status: (state, { name, call }: CallRequest): CallStatus => statusOf(state, name, call),
+
+    /** Returns the actors in the slots of a host that have a timer before `untilMs`, after the first `skip`. */
+    timers(
+      state,
+      { host, untilMs, skip }: Pick<HostRequest, "host"> & { readonly untilMs: number; readonly skip: number },
+    ): { readonly names: readonly string[]; readonly more: boolean } {
+      const names: string[] = [];
+      let before = 0;
+      for (const [type, { slots, owners }] of state.types) {
+        for (const [slot, { wakeTimes }] of slots) {
+          if (owners.get(slot) !== host) continue;
+          for (const [id, atMs] of wakeTimes) {
+            if (atMs > untilMs || before++ < skip) continue;
+            if (names.length === TIMERS_PAGE_MAX) return { names, more: true };
+            names.push(`${type}/${id}`);
+          }
+        }
+      }
+      return { names, more: false };
+    },
+
+    /** Returns the saved actors of a type, named `room/`, slot by slot: those in `slot`, after the first `skip`. */
+    list(
+      state,
+      { name, slot, skip }: Pick<SaveRequest, "name"> & { readonly slot: number; readonly skip: number },
+    ): { readonly ids: readonly string[]; readonly more: boolean } {
+      const ids = [...(state.types.get(splitName(name)[0])?.slots.get(slot)?.actors.keys() ?? [])];
+      return { ids: ids.slice(skip, skip + PAGE_MAX), more: ids.length > skip + PAGE_MAX };
+    },
+
+    /** Returns the hosts. */
+    hosts: (state) =>
+      [...state.hosts].map(([host, { types, zone, ttlMs }]): HostRequest => ({ host, types, zone, ttlMs })),
+  },
+  metrics: ({ hosts, types }): readonly Metric[] => [
+    {
+      name: "conclave_actor_hosts",
+      type: "gauge",
+      help: "Processes that run virtual actors.",
+      samples: [{ value: hosts.size }],
+    },
+    {
+      name: "conclave_actors",
+      type: "gauge",
+      help: "Virtual actors that have saved their state, awake or not.",
+      samples: [...types].map(([type, { slots }]) => ({
+        labels: { type },
+        value: [...slots.values()].reduce((sum, slot) => sum + slot.actors.size, 0),
+      })),
+    },
+  ],
+});
+
+function checkCall(call: CallAttempt): void {
+  if (!isCallAttempt(call)) throw invalid("The lane, number or attempt of a call is invalid.");
+}
+
+function checkHost(host: unknown, { types, zone, ttlMs }: Host): void {
+  checkNames(host);
+  checkTtl(ttlMs);
+  if (zone !== null) checkNames(zone);
+  if (types.length > TYPES_MAX) throw invalid(`A process can run at most ${TYPES_MAX} types of actors.`);
+  for (const { name, version, prefer } of types) {
+    checkNames(name, ...(prefer === null ? [] : [prefer]));
+    if (name.includes("/")) throw invalid('The type of an actor must not contain "/".');
+    checkInteger("version", version, 1, VERSION_MAX);
+  }
+}
+
+const setTimer = (host: string, { ttlMs }: Host, context: CommandContext<SlotChange>): void =>
+  context.setTimer(host, ttlMs, "expire", { host });
+
+/** Removes a host. Others get its slots at once. False if there was none. */
+function remove(state: State, host: string, context: CommandContext<SlotChange>): boolean {
+  const existed = state.hosts.delete(host);
+  context.clearTimer(host);
+  if (!existed) return false;
+  placeSlots(state, context);
+  for (const type of [...state.types.keys()]) deleteIfUnused(state, type);
+  return true;
+}
+
+/** Deletes a type that no host runs, and that has no saved actors. A host that leaves still runs actors until it releases them. */
+function deleteIfUnused({ types }: State, type: string): void {
+  const { slots, owners } = types.get(type) ?? newType();
+  const isRun = [...owners.values()].some((owner) => owner !== null);
+  if (!isRun && [...slots.values()].every(({ actors }) => actors.size === 0)) types.delete(type);
+}
+
+/** Returns the last save of an actor that was deleted recently. */
+const findDeleted = ({ young, old }: State, name: string): LastSave | undefined =>
+  young.deleted.get(name) ?? old.deleted.get(name);

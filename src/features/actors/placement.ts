@@ -1,0 +1,108 @@
+/** The owners of actors, as this client knows them from the log. */
+
+import type { ClientOf } from "../../client/machine-client.ts";
+import { sleep } from "../../client/sleep.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { watchState } from "../shared/watch-state.ts";
+import type { actors } from "./machine.ts";
+import { decodeSlots, type SlotOwner, slotOf, splitName } from "./state.ts";
+
+/** The delay after an error, for example because the key does not allow to read the placement. */
+const RETRY_MS = 1_000;
+
+export interface PlacementOptions {
+  readonly environment: ClientEnvironment;
+  readonly machine: () => ClientOf<typeof actors>;
+  readonly signal: AbortSignal;
+}
+
+/** Watches the owners of each type of actors from the first use on. */
+export class Placement {
+  readonly #options: PlacementOptions;
+  /** The owners of the slots, by type. */
+  readonly #types = new Map<string, Map<number, SlotOwner>>();
+  /** Why the owners of a type cannot be watched, by type. */
+  readonly #errors = new Map<string, unknown>();
+  readonly #listeners = new Set<(isReset: boolean) => void>();
+
+  constructor(options: PlacementOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Calls a listener after every change. Returns a function that removes it. `isReset`: a backup may have been restored, so that what
+   * this process knows of its actors is not true any more.
+   */
+  onChange(listener: (isReset: boolean) => void): () => void {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
+  }
+
+  /** Returns the owner of an actor's slot; null if no process runs this type of actors, or none is known yet. */
+  find(name: string): SlotOwner | null {
+    const [type, id] = splitName(name);
+    return this.slotsOf(type).get(slotOf(id)) ?? null;
+  }
+
+  /** Returns the owners of the slots of a type. */
+  slotsOf(type: string): ReadonlyMap<number, SlotOwner> {
+    const known = this.#types.get(type);
+    if (known !== undefined) return known;
+    const slots = new Map<number, SlotOwner>();
+    this.#types.set(type, slots);
+    this.#errors.set(type, null);
+    void this.#watch(type, slots);
+    return slots;
+  }
+
+  /**
+   * Returns why the owners of a type are not known, or may be outdated: null before the first answer of the cluster,
+   * and undefined if they are watched.
+   */
+  errorOf(type: string): unknown {
+    return this.#errors.get(type);
+  }
+
+  async #watch(type: string, slots: Map<number, SlotOwner>): Promise<void> {
+    const { environment, signal } = this.#options;
+    while (!signal.aborted) {
+      try {
+        let isFirst = true;
+        for await (const update of this.#updates(type)) {
+          for (const change of update.type === "current" ? update.entries : [update.change]) {
+            for (const slot of decodeSlots(change)) slots.set(slot.slot, slot);
+          }
+          const isReset = update.type === "current" && !isFirst;
+          isFirst = false;
+          this.#errors.delete(type);
+          for (const listener of [...this.#listeners]) listener(isReset);
+        }
+      } catch (error) {
+        this.#errors.set(type, error);
+        await sleep(environment, RETRY_MS, signal).catch(() => {});
+      }
+    }
+  }
+
+  #updates(type: string) {
+    const { environment, machine, signal } = this.#options;
+    const name = `${type}/`;
+    return watchState({
+      environment,
+      page: async () => {
+        try {
+          const { revision, ...slots } = await machine().placement({ name }, { signal });
+          return { entries: [{ key: name, ...slots }], more: false, revision };
+        } catch (error) {
+          this.#errors.set(type, error); // `watchState` retries most errors without reporting them.
+          throw error;
+        }
+      },
+      changes: async function* (fromRevision) {
+        for await (const { revision, change } of machine().changes({ topic: name, fromRevision, signal })) {
+          yield { revision, change: { key: name, ...change } };
+        }
+      },
+    });
+  }
+}

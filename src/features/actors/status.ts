@@ -1,0 +1,131 @@
+/** Lists saved actors, and asks the processes that run actors what these do. */
+
+import type { ClientOf } from "../../client/machine-client.ts";
+import { READ_OPTIONS, type ReadOptions } from "../../client/options.ts";
+import { checkOptions } from "../../platform/options.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import type { Actor } from "./definition.ts";
+import type { actors } from "./machine.ts";
+import {
+  type AwakeActorStatus,
+  answerTopic,
+  callTopic,
+  type Messenger,
+  type StatusAnswer,
+  type StatusRequest,
+  sortByWork,
+} from "./messages.ts";
+import { SLOTS } from "./state.ts";
+
+/**
+ * A process that runs actors, as `client.actors.status` returns it.
+ *
+ * @example
+ * ```ts
+ * import type { ActorProcess } from "conclave/client";
+ *
+ * const format = ({ id, awake }: ActorProcess): string => `${id}: ${awake ?? "no answer"}`;
+ * for (const process of await client.actors.status()) console.log(format(process));
+ * ```
+ */
+export interface ActorProcess {
+  /** A random id, which is new after each start. */
+  readonly id: string;
+  readonly zone: string | null;
+  /** The names of the types that it can run. */
+  readonly types: readonly string[];
+  /** The number of actors in its memory; null if it does not answer. */
+  readonly awake: number | null;
+  /** The actors with the most waiting calls, and then with the most calls, up to 100. */
+  readonly busiest: readonly AwakeActorStatus[];
+}
+
+/**
+ * The existing actors and their present work, as returned by `client.actors`.
+ *
+ * @example
+ * ```ts
+ * import { type ActorsStatus, actor } from "conclave/client";
+ *
+ * const cart = actor({ name: "cart", state: () => ({ items: [] as string[] }), methods: {} });
+ * async function count(of: ActorsStatus): Promise<number> {
+ *   let carts = 0;
+ *   for await (const _id of of.list(cart)) carts++;
+ *   return carts;
+ * }
+ * console.log(await count(client.actors)); // 0
+ * ```
+ */
+export interface ActorsStatus {
+  /** Yields the ids of all actors of a type that have saved their state, in no particular order. */
+  list<State, M>(definition: Actor<State, M>, options?: ReadOptions): AsyncGenerator<string, void, undefined>;
+  /** Returns the processes that run actors, with the actors that are awake. */
+  status(options?: ReadOptions): Promise<readonly ActorProcess[]>;
+}
+
+export interface ActorsStatusOptions {
+  readonly environment: ClientEnvironment;
+  readonly messenger: Messenger;
+  machine(): ClientOf<typeof actors>;
+}
+
+/** Processes that answer later count as unreachable. */
+const ANSWER_MS_MAX = 1_000;
+const BUSIEST_MAX = 100;
+
+export const actorsStatus = ({ environment, messenger, machine }: ActorsStatusOptions): ActorsStatus => ({
+  async *list({ name }, options = {}) {
+    checkOptions("actors.list", options, READ_OPTIONS);
+    for (let slot = 0; slot < SLOTS; slot++) {
+      for (let skip = 0, more = true; more; ) {
+        const page = await machine().list({ name: `${name}/`, slot, skip }, options);
+        yield* page.ids;
+        skip += page.ids.length;
+        more = page.more;
+      }
+    }
+  },
+
+  status: async (options = {}) => {
+    checkOptions("actors.status", options, READ_OPTIONS);
+    const hosts = await machine().hosts(undefined, options);
+    const own = environment.random.id();
+    const answers: StatusAnswer[] = [];
+    let complete = (): void => {};
+    const completed = new Promise<void>((resolve) => {
+      complete = resolve;
+    });
+    const expected = hosts.reduce((sum, { types }) => sum + types.length, 0);
+    const receive = (answer: StatusAnswer): void => {
+      if (answers.push(answer) === expected) complete();
+    };
+    const names = new Set(hosts.flatMap(({ types }) => types.map(({ name }) => name)));
+    const subscribed = await Promise.allSettled(
+      [...names].map((name) => messenger.subscribe(answerTopic(name, own), receive)),
+    );
+    const close = (): Promise<unknown> =>
+      Promise.all(subscribed.map((one) => (one.status === "fulfilled" ? one.value.close() : null)));
+    for (const one of subscribed) {
+      if (one.status === "fulfilled") continue;
+      await close();
+      throw one.reason;
+    }
+    const timer = environment.clock.setTimer(ANSWER_MS_MAX, complete);
+    if (expected === 0) complete();
+    for (const { host, types } of hosts) {
+      for (const { name } of types) {
+        const request: StatusRequest = { replyTo: answerTopic(name, own) };
+        messenger.publish(callTopic(name, host), request).catch(() => {});
+      }
+    }
+    await completed;
+    timer.cancel();
+    await close();
+    return hosts.map(({ host: id, zone, types }) => {
+      const received = answers.filter(({ host }) => host === id);
+      const awake = received.length === 0 ? null : received.reduce((sum, answer) => sum + answer.awake, 0);
+      const busiest = sortByWork(received.flatMap((answer) => answer.busiest)).slice(0, BUSIEST_MAX);
+      return { id, zone, types: types.map(({ name }) => name), awake, busiest };
+    });
+  },
+});

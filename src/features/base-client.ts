@@ -1,0 +1,460 @@
+/** The methods that clients of all backends have. Conclave has one backend, its own clusters; others, such as etcd, are possible. */
+
+/// <reference lib="esnext.disposable" preserve="true" />
+
+import { closableIterator } from "../client/closable-iterator.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  LIST_OPTIONS,
+  type ListOptions,
+  READ_OPTIONS,
+  type ReadOptions,
+  SIGNAL_OPTIONS,
+  WATCH_OPTIONS,
+  type WatchOptions,
+} from "../client/options.ts";
+import { checkNoOptions, checkOptions, rejectInvalid } from "../platform/options.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import { type Counter, counter } from "./counter/client.ts";
+import type { KeyValueStore } from "./key-value/client.ts";
+import type { Change, Expected, KeyValueEntry, KeyValuePage, KeyValueResults, Value } from "./key-value/payloads.ts";
+import type { Transaction, TransactionOperation, TransactionResult } from "./key-value/transactions.ts";
+import type { LeaseBackend } from "./lease/backend.ts";
+import { LEASE_OPTIONS, type Lease, type LeasedKeys, type LeaseOptions, Leases } from "./lease/client.ts";
+import type { ElectedLeader, LockBackend } from "./lock/backend.ts";
+import {
+  ELECT_OPTIONS,
+  type ElectOptions,
+  type LeaderContext,
+  type Leadership,
+  LOCK_OPTIONS,
+  type Lock,
+  type LockOptions,
+  Locks,
+  SEMAPHORE_OPTIONS,
+  type SemaphoreOptions,
+  TRY_LOCK_OPTIONS,
+} from "./lock/client.ts";
+import {
+  type Instance,
+  instances,
+  type RegisterOptions,
+  type Registration,
+  register,
+  watchInstances,
+} from "./registry/client.ts";
+import { type Settings, settings } from "./settings/client.ts";
+import { OpenHandles } from "./shared/open-handles.ts";
+
+/** The parts that a backend has to implement. */
+export interface Backend {
+  readonly environment: ClientEnvironment;
+  readonly store: KeyValueStore;
+  readonly locks: LockBackend;
+  readonly leases: LeaseBackend;
+}
+
+export abstract class BaseClient implements KeyValueStore {
+  /** @internal */
+  readonly lockBackend: LockBackend;
+  /** @internal */
+  protected readonly handles: OpenHandles;
+  readonly #environment: ClientEnvironment;
+  readonly #store: KeyValueStore;
+  readonly #locks: Locks;
+  readonly #leases: Leases;
+
+  /** @internal */
+  constructor({ environment, store, locks, leases }: Backend) {
+    this.handles = new OpenHandles(environment.clock);
+    this.#environment = environment;
+    this.#store = store;
+    this.lockBackend = locks;
+    this.#locks = new Locks({ environment, handles: this.handles, backend: locks });
+    this.#leases = new Leases({ environment, handles: this.handles, backend: leases });
+  }
+
+  /**
+   * Reads a key. Returns null if it does not exist.
+   *
+   * @example
+   * ```ts
+   * await client.put("greeting", "hello");
+   * console.log((await client.get("greeting"))?.value); // hello
+   * const nearby = await client.get("greeting", { consistency: "stale" });
+   * ```
+   */
+  get(key: string, options?: ReadOptions): Promise<KeyValueEntry | null> {
+    return rejectInvalid("get", options, READ_OPTIONS) ?? this.#store.get(key, options);
+  }
+
+  /**
+   * Lists the keys with a prefix, in order, one page at a time.
+   *
+   * @example
+   * ```ts
+   * await client.put("colours/blue", "#00f");
+   * for (const { key, value } of (await client.list("colours/")).entries) console.log(key, value); // colours/blue #00f
+   * ```
+   */
+  list(prefix: string, options?: ListOptions): Promise<KeyValuePage> {
+    return rejectInvalid("list", options, LIST_OPTIONS) ?? this.#store.list(prefix, options);
+  }
+
+  /**
+   * Sets a key.
+   *
+   * @example
+   * ```ts
+   * await client.put("greeting", "hello");
+   * await client.put("photo", Uint8Array.of(0xff, 0xd8));
+   * ```
+   *
+   * @throws ConclaveError see `ERROR_CODES`
+   */
+  put(key: string, value: Value, options?: CallOptions): Promise<KeyValueResults["put"]> {
+    return rejectInvalid("put", options, CALL_OPTIONS) ?? this.#store.put(key, value, options);
+  }
+
+  /**
+   * Deletes a key.
+   *
+   * @example
+   * ```ts
+   * await client.put("draft", "...");
+   * const { existed } = await client.delete("draft");
+   * console.log(existed); // true
+   * ```
+   */
+  delete(key: string, options?: CallOptions): Promise<KeyValueResults["delete"]> {
+    return rejectInvalid("delete", options, CALL_OPTIONS) ?? this.#store.delete(key, options);
+  }
+
+  /**
+   * Deletes all keys with a prefix in one atomic step, at most 10,000. Watches receive a change for each key.
+   *
+   * @example
+   * ```ts
+   * await client.put("carts/ann/tea", "2");
+   * await client.put("carts/ann/milk", "1");
+   * const { deleted } = await client.deletePrefix("carts/ann/");
+   * console.log(deleted); // 2
+   * ```
+   *
+   * @throws ConclaveError `TOO_LARGE` if there are more keys. Then none is deleted.
+   */
+  deletePrefix(prefix: string, options?: CallOptions): Promise<KeyValueResults["deletePrefix"]> {
+    return rejectInvalid("deletePrefix", options, CALL_OPTIONS) ?? this.#store.deletePrefix(prefix, options);
+  }
+
+  /**
+   * Compare-and-swap: sets a key only if it has the expected value or revision. A key that does not exist has revision 0.
+   *
+   * @example
+   * ```ts
+   * const config = await client.get("config");
+   * const { swapped } = await client.cas("config", { revision: config?.revision ?? 0 }, "v2");
+   * if (!swapped) console.log("another client has changed the key");
+   * ```
+   */
+  cas(key: string, expected: Expected, value: Value, options?: CallOptions): Promise<KeyValueResults["cas"]> {
+    return rejectInvalid("cas", options, CALL_OPTIONS) ?? this.#store.cas(key, expected, value, options);
+  }
+
+  /**
+   * Adds to an integer, and returns the sum. A key that does not exist counts as 0.
+   *
+   * @example
+   * ```ts
+   * await client.put("stock/7", "10");
+   * console.log((await client.increment("stock/7", -1)).value); // 9
+   * ```
+   *
+   * @throws ConclaveError `NOT_A_NUMBER`
+   */
+  increment(key: string, by = 1, options?: CallOptions): Promise<KeyValueResults["increment"]> {
+    return rejectInvalid("increment", options, CALL_OPTIONS) ?? this.#store.increment(key, by, options);
+  }
+
+  /**
+   * Appends text to a text, or bytes to bytes. Returns the new size in bytes.
+   *
+   * @example
+   * ```ts
+   * await client.put("log", "a");
+   * console.log((await client.append("log", ",b")).bytes); // 3
+   * ```
+   *
+   * @throws ConclaveError `WRONG_TYPE`, `TOO_LARGE`
+   */
+  append(key: string, value: Value, options?: CallOptions): Promise<KeyValueResults["append"]> {
+    return rejectInvalid("append", options, CALL_OPTIONS) ?? this.#store.append(key, value, options);
+  }
+
+  /**
+   * Compares keys, and then runs the operations of `then` or `else`, all in one atomic step. The comparisons see the state before
+   * the transaction, and each operation sees the results of those before it. If an operation fails, nothing is changed. A
+   * transaction can change a key only once.
+   *
+   * @example
+   * ```ts
+   * const { succeeded, results } = await client.transaction({
+   *   if: [{ key: "leader", exists: false }, { key: "epoch", revision: { lessThan: 1_000_000 } }],
+   *   then: [{ put: "leader", value: "me" }, { increment: "epoch" }],
+   *   else: [{ get: "leader" }],
+   * });
+   * if (succeeded) console.log("epoch", results[1].value);
+   * else console.log("the leader is", results[0]?.value);
+   * ```
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`, `ANSWER_TOO_LARGE`, `NOT_A_NUMBER`, `WRONG_TYPE`
+   */
+  transaction<
+    const Then extends readonly TransactionOperation[] = readonly [],
+    const Else extends readonly TransactionOperation[] = readonly [],
+  >(transaction: Transaction<Then, Else>, options?: CallOptions): Promise<TransactionResult<Then, Else>> {
+    return rejectInvalid("transaction", options, CALL_OPTIONS) ?? this.#store.transaction(transaction, options);
+  }
+
+  /**
+   * Watches keys with a prefix: yields every change, once and in order, also after nodes have failed. The cluster keeps the
+   * changes, so a slow reader needs no memory.
+   *
+   * By default the watch starts with new changes, and includes all commands that this client sends after the call. To continue a
+   * list or another watch, pass the revision after it. The changes of one transaction come together: all but the last have
+   * `more: true`.
+   *
+   * @example
+   * ```ts
+   * const { entries, revision } = await client.list("prices/");
+   * await client.put("prices/tea", "3");
+   * for await (const change of client.watch("prices/", { fromRevision: revision + 1 })) {
+   *   console.log(change.key, change.type); // prices/tea put
+   *   break;
+   * }
+   * ```
+   *
+   * @throws ConclaveError `COMPACTED` if the reader is too slow and the cluster no longer keeps the next change: then
+   * `details.firstRevision` is the first one that it keeps; `ABORTED`, `CLOSED`
+   */
+  watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change> {
+    checkOptions("watch", options, WATCH_OPTIONS);
+    return this.#store.watch(prefix, options);
+  }
+
+  /**
+   * Returns a counter: an integer that is stored in a key.
+   *
+   * @example
+   * ```ts
+   * const visits = await client.counter("visits").add();
+   * ```
+   */
+  counter(key: string, ...rest: []): Counter {
+    checkNoOptions("counter", rest);
+    return counter(this, key);
+  }
+
+  /**
+   * Returns typed settings, which are stored in the keys with a prefix.
+   *
+   * @example
+   * ```ts
+   * const settings = client.settings<{ theme: string; pageSize: number }>("app/");
+   * await settings.set("pageSize", 50);
+   * for await (const change of settings.watch()) {
+   *   if (change.type === "current") console.log(change.values.pageSize); // 50
+   *   break;
+   * }
+   * ```
+   */
+  settings<T = Readonly<Record<string, unknown>>>(prefix: string, ...rest: []): Settings<T> {
+    checkNoOptions("settings", rest);
+    return settings(this, this.#environment, prefix);
+  }
+
+  /**
+   * Waits for a lock, and holds it until it is released. Clients get the lock in the order of their requests. If a holder fails,
+   * its lock expires after `ttlMs`.
+   *
+   * @example
+   * ```ts
+   * await using lock = await client.lock("invoices", { ttlMs: 5_000 });
+   * if (!lock.signal.aborted) await client.put("invoices/7", `written with token ${lock.token}`);
+   * ```
+   *
+   * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if an argument is out of range
+   */
+  lock(name: string, options: LockOptions = {}): Promise<Lock> {
+    return rejectInvalid("lock", options, LOCK_OPTIONS) ?? this.#locks.lock(name, options);
+  }
+
+  /**
+   * Acquires a lock if it is free. Returns null otherwise.
+   *
+   * @example
+   * ```ts
+   * const lock = await client.tryLock("clean-up");
+   * if (lock === null) console.log("another process is cleaning up");
+   * else await lock.release();
+   * ```
+   */
+  tryLock(name: string, options: Omit<LockOptions, "reentrant"> = {}): Promise<Lock | null> {
+    return rejectInvalid("tryLock", options, TRY_LOCK_OPTIONS) ?? this.#locks.tryLock(name, options);
+  }
+
+  /**
+   * Waits for a permit of a semaphore, which has a limited number of holders.
+   *
+   * @example
+   * ```ts
+   * await using permit = await client.semaphore("downloads", { permits: 3 });
+   * ```
+   *
+   * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if other clients use another number of permits
+   */
+  async semaphore(name: string, options: SemaphoreOptions): Promise<Lock> {
+    checkOptions("semaphore", options, SEMAPHORE_OPTIONS);
+    return this.#locks.semaphore(name, options);
+  }
+
+  /**
+   * Takes part in an election, and resolves when this client is elected. Only one client is the leader at a time.
+   *
+   * @example
+   * ```ts
+   * await using leadership = await client.elect("scheduler", { value: "http://10.0.0.7:8080" });
+   * console.log(leadership.isHeld); // true
+   * ```
+   *
+   * @throws ConclaveError `ABORTED`, `CLOSED`
+   */
+  elect(name: string, options: ElectOptions = {}): Promise<Leadership> {
+    return rejectInvalid("elect", options, ELECT_OPTIONS) ?? this.#locks.elect(name, options);
+  }
+
+  /**
+   * Watches an election: yields the current leader, or null, and then every change. Ends with `ABORTED` or `CLOSED`.
+   *
+   * @example
+   * ```ts
+   * await using leadership = await client.elect("scheduler", { value: "http://10.0.0.7:8080" });
+   * for await (const leader of client.watchElection("scheduler")) {
+   *   console.log(leader?.value); // http://10.0.0.7:8080
+   *   break;
+   * }
+   * ```
+   */
+  watchElection(
+    name: string,
+    options: { readonly signal?: AbortSignal } = {},
+  ): AsyncIterableIterator<ElectedLeader | null> {
+    checkOptions("watchElection", options, SIGNAL_OPTIONS);
+    return closableIterator(options.signal, (signal) => this.#locks.observe(name, signal));
+  }
+
+  /**
+   * Runs a function in one of all the processes that call this: in the one that is elected. If that fails, another one takes over,
+   * by default after about a second. The function must stop when its signal is aborted; it runs again when this process is elected
+   * again. When it returns or throws, the call ends, and another process is elected: it runs the function as well. For a job that
+   * should run only once, use `once`.
+   *
+   * When this client is closed, the function has half a second to end before another process is elected. The call then returns
+   * undefined.
+   *
+   * @example
+   * ```ts
+   * await client.runOnLeader("mailer", async ({ signal }) => {
+   *   for await (const mail of outbox(signal)) await send(mail);
+   * });
+   * ```
+   *
+   * @throws any error of the function; ConclaveError `ABORTED`, `CLOSED`
+   */
+  runOnLeader<T>(
+    name: string,
+    run: (context: LeaderContext) => Promise<T> | T,
+    options: ElectOptions = {},
+  ): Promise<T | undefined> {
+    return rejectInvalid("runOnLeader", options, ELECT_OPTIONS) ?? this.#locks.runOnLeader(name, run, options);
+  }
+
+  /**
+   * Creates a lease, and renews it until it is released. Keys that are attached to it are deleted with it, also if this process
+   * fails. `leased` reads and watches the keys of all leases.
+   *
+   * @example
+   * ```ts
+   * await using lease = await client.lease({ ttlMs: 5_000 });
+   * await lease.put("workers/w1", { since: Date.now() });
+   * ```
+   *
+   * @throws ConclaveError `BUSY` if there are too many leases, `INVALID_ARGUMENT` if an argument is out of range
+   */
+  lease(options: LeaseOptions = {}): Promise<Lease> {
+    return rejectInvalid("lease", options, LEASE_OPTIONS) ?? this.#leases.lease(options);
+  }
+
+  /**
+   * The keys that are attached to leases, of any client.
+   *
+   * @example
+   * ```ts
+   * await using lease = await client.lease();
+   * await lease.put("rooms/blue", "taken");
+   * for (const { key, value } of await client.leased.list("rooms/")) console.log(key, value); // rooms/blue taken
+   * ```
+   */
+  get leased(): LeasedKeys {
+    return this.#leases.keys;
+  }
+
+  /**
+   * Registers this process as an instance of a service, until it is unregistered, the client is closed, or the process fails.
+   *
+   * @example
+   * ```ts
+   * await using registration = await client.register("search", { address: "http://10.0.0.7:8080", meta: { zone: "a" } });
+   * ```
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`, `BUSY`, `ABORTED`
+   */
+  register(service: string, options: RegisterOptions): Promise<Registration> {
+    return register({ environment: this.#environment, leases: this.#leases }, service, options);
+  }
+
+  /**
+   * Lists the registered instances of a service, in the order of their ids.
+   *
+   * @example
+   * ```ts
+   * await using registration = await client.register("mail", { address: "http://10.0.0.8:8080" });
+   * const [first] = await client.instances("mail");
+   * console.log(first?.address); // http://10.0.0.8:8080
+   * ```
+   */
+  instances(service: string, options: ReadOptions = {}): Promise<readonly Instance[]> {
+    return rejectInvalid("instances", options, READ_OPTIONS) ?? instances(this.#leases, service, options);
+  }
+
+  /**
+   * Watches the instances of a service: yields all of them, first as they are and then after every change. Ends with `ABORTED` or
+   * `CLOSED`.
+   *
+   * @example
+   * ```ts
+   * for await (const instances of client.watchInstances("search")) {
+   *   console.log(instances.map(({ address }) => address));
+   *   break;
+   * }
+   * ```
+   */
+  watchInstances(
+    service: string,
+    options: { readonly signal?: AbortSignal } = {},
+  ): AsyncIterableIterator<readonly Instance[]> {
+    checkOptions("watchInstances", options, SIGNAL_OPTIONS);
+    return watchInstances(this.#leases, service, options.signal);
+  }
+}

@@ -1,0 +1,452 @@
+/** The client of a Conclave cluster, composed of the client actor, the key-value store, and the recipes. */
+
+/// <reference lib="esnext.disposable" preserve="true" />
+
+import { ClientActor, type ClientEvents } from "../client/client-actor.ts";
+import type { ClusterAdmin } from "../client/cluster-admin.ts";
+import { checkBytes } from "../client/errors.ts";
+import type { LeaderInfo } from "../client/leader-tracker.ts";
+import { describeMachines, type MachineClient, queryMachine } from "../client/machine-client.ts";
+import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../client/options.ts";
+import { PRESENCE_OPTIONS, type Presence, type PresenceOptions } from "../client/presence.ts";
+import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../client/topics.ts";
+import type { Machine } from "../machine/typed/definition.ts";
+import { ConclaveError } from "../platform/errors.ts";
+import { checkOptions, rejectInvalid } from "../platform/options.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import type { MachineDescription } from "../transport/protocol/machine-calls.ts";
+import { encodeBytesCall } from "../transport/protocol/target.ts";
+import { Actors } from "./actors/client.ts";
+import type { Actor, ActorClient } from "./actors/definition.ts";
+import { actors } from "./actors/machine.ts";
+import { type ActorsStatus, actorsStatus } from "./actors/status.ts";
+import { type BarrierClientOptions, type BarrierOptions, barrier } from "./barrier/client.ts";
+import { barriers } from "./barrier/machine.ts";
+import { BaseClient } from "./base-client.ts";
+import { KeyValueClient } from "./key-value/client.ts";
+import { machineLeases } from "./lease/backend.ts";
+import { leases } from "./lease/machine.ts";
+import { machineLocks } from "./lock/backend.ts";
+import type { LeaderContext } from "./lock/client.ts";
+import { locks } from "./lock/machine.ts";
+import { ONCE_OPTIONS, type OnceOptions, once } from "./once/client.ts";
+import { type ConnectOptions, TOKEN_OPTIONS, type TokenOptions } from "./options.ts";
+import { type Queue, WorkQueue } from "./queue/client.ts";
+import type { QueueClientOptions } from "./queue/job.ts";
+import { queues } from "./queue/machine.ts";
+import type { QueueOptions } from "./queue/options.ts";
+import { RATE_LIMIT_OPTIONS, type RateLimit, type RateLimiter, rateLimiter } from "./rate-limit/client.ts";
+import { rateLimits } from "./rate-limit/machine.ts";
+
+/**
+ * A connection to a cluster, as returned by `connect`.
+ *
+ * @example
+ * ```ts
+ * import type { Client } from "conclave/client";
+ *
+ * const countView = (client: Client, page: string): Promise<number> => client.counter(`pages/${page}`).add();
+ * console.log(await countView(client, "start")); // 1
+ * ```
+ */
+export class Client extends BaseClient {
+  readonly #actor: ClientActor;
+  readonly #actors: Actors;
+  readonly #barriers: BarrierClientOptions;
+  readonly #queues: QueueClientOptions;
+  readonly #environment: ClientEnvironment;
+  #closing: Promise<void> | null = null;
+
+  /** @internal Use `connect`. */
+  constructor(options: ConnectOptions, environment: ClientEnvironment) {
+    const actor = new ClientActor(options, environment);
+    super({
+      environment,
+      store: new KeyValueClient(actor, options),
+      locks: machineLocks(() => actor.machine(locks), environment),
+      leases: machineLeases(() => actor.machine(leases)),
+    });
+    const { handles } = this;
+    this.#actor = actor;
+    this.#environment = environment;
+    this.#actors = new Actors({
+      environment,
+      messenger: {
+        publish: (topic, message) => actor.topics.publish(topic, message, {}),
+        subscribe: (topic, onMessage, given = {}) => actor.topics.subscribe(topic, onMessage, given),
+      },
+      definitions: options.actors ?? [],
+      zone: options.zone ?? null,
+      machine: () => actor.machine(actors),
+    });
+    this.#barriers = { environment, handles, machine: () => actor.machine(barriers) };
+    this.#queues = {
+      environment,
+      handles,
+      machine: () => actor.machine(queues),
+      publish: (topic, event, options) => actor.topics.publish(topic, event, options),
+      subscribe: (topic, onEvent, options) => actor.topics.subscribe(topic, onEvent, options),
+    };
+  }
+
+  /**
+   * Administration: members, leadership, status and backups.
+   *
+   * @example
+   * ```ts
+   * console.log((await client.cluster.members()).length); // 3
+   * ```
+   */
+  get cluster(): ClusterAdmin {
+    return this.#actor.cluster;
+  }
+
+  /**
+   * Returns a token with which a browser, or another program, can connect: as the option `key` of `connect`. It has at most the
+   * rights of this client's own key.
+   *
+   * @example
+   * ```ts
+   * // In a server: only for users that are logged in.
+   * const createToken = (user: string): string =>
+   *   client.token({ subject: user, right: "read", allow: { keys: ["news/"] }, expiresInMs: 600_000 });
+   * ```
+   *
+   * @throws ConclaveError `KEY_REQUIRED` if the client has no key; `INVALID_ARGUMENT`
+   */
+  token(options: TokenOptions): string {
+    checkOptions("token", options, TOKEN_OPTIONS);
+    const { expiresInMs, right = "write", ...grant } = options;
+    const { clock, security } = this.#environment;
+    if (security?.deriveKey === undefined) {
+      throw new ConclaveError("KEY_REQUIRED", "Tokens are derived from the key of the client, and this one has none.");
+    }
+    return security.deriveKey({ right, ...grant, expiresMs: clock.timeMs() + expiresInMs });
+  }
+
+  /**
+   * The leader of the cluster, updated by every change; null while none is known.
+   *
+   * @example
+   * ```ts
+   * await client.get("greeting");
+   * if (client.leader !== null) console.log(`${client.leader.id} leads in term ${client.leader.term}`);
+   * ```
+   */
+  get leader(): LeaderInfo | null {
+    return this.#actor.leader;
+  }
+
+  /**
+   * Calls a listener on every event, and returns a function that removes it.
+   *
+   * - `leader`: the leader has changed; null if none is known. Also called now if a leader is known.
+   * - `link-failed`: a directory or a node can't be reached, with the reason. Repeated failures are reported once.
+   *
+   * @example
+   * ```ts
+   * const stop = client.on("leader", (leader) => console.log("the leader is", leader?.id));
+   * await client.get("greeting");
+   * stop();
+   * ```
+   */
+  on<Name extends keyof ClientEvents>(event: Name, listener: (value: ClientEvents[Name]) => void): () => void {
+    return this.#actor.on(event, listener);
+  }
+
+  /**
+   * Returns a client of a typed machine: an object with its commands and queries as methods, and `changes` to watch what it
+   * emits.
+   *
+   * @example
+   * ```ts
+   * import { machine } from "conclave";
+   * import { testCluster } from "conclave/testing";
+   *
+   * const tally = machine({
+   *   name: "tally",
+   *   version: 1,
+   *   state: () => ({ sum: 0 }),
+   *   commands: { add: (state, by: number) => (state.sum += by) },
+   *   queries: { sum: (state) => state.sum },
+   * });
+   * await using cluster = await testCluster({ machines: [tally] });
+   * await cluster.client.machine(tally).add(2);
+   * console.log(await cluster.client.machine(tally).sum()); // 2
+   * ```
+   */
+  machine<State, Emitted, C, Q, A>(machine: Machine<State, Emitted, C, Q, A>): MachineClient<C, Q, A, Emitted> {
+    return this.#actor.machine(machine);
+  }
+
+  /**
+   * Returns an actor: an object with its methods. It runs in one of the processes that have its type in `actors`, and answers from
+   * any process.
+   *
+   * @example
+   * ```ts
+   * import { actor } from "conclave/client";
+   * import { testCluster } from "conclave/testing";
+   *
+   * const page = actor({
+   *   name: "page",
+   *   state: () => ({ visits: 0 }),
+   *   methods: { visit: ({ state }) => ++state.visits },
+   * });
+   * await using cluster = await testCluster({ actors: [page] });
+   * const home = cluster.client.actor(page, "home", { timeoutMs: 5_000 });
+   * console.log(await home.visit(), await home.visit()); // 1 2
+   * ```
+   *
+   * @param options apply to each call; the default timeout is 30 seconds, and the longest one minute
+   * @throws ConclaveError `INVALID_ARGUMENT`. Calls also throw every error of the method, `TIMEOUT`, `UNKNOWN_OUTCOME`, `BUSY`,
+   * `TOO_LARGE` and `CALL_CYCLE`
+   */
+  actor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions = {}): ActorClient<M> {
+    checkOptions("actor", options, CALL_OPTIONS);
+    return this.#actors.get(definition, id, options);
+  }
+
+  /**
+   * The existing actors, and the processes that run them.
+   *
+   * @example
+   * ```ts
+   * for (const { id, awake } of await client.actors.status()) console.log(`${id} has ${awake} actors in memory`);
+   * ```
+   */
+  get actors(): ActorsStatus {
+    const { messenger } = this.#actors;
+    return actorsStatus({ environment: this.#environment, messenger, machine: () => this.machine(actors) });
+  }
+
+  /**
+   * Returns the machines that the cluster runs, for programs without their definitions.
+   *
+   * @internal
+   */
+  machines(options: ReadOptions = {}): Promise<readonly MachineDescription[]> {
+    return describeMachines(this.#actor, options);
+  }
+
+  /** @internal */
+  queryMachine(machine: MachineDescription, name: string, args: unknown, options: ReadOptions = {}): Promise<unknown> {
+    return queryMachine(this.#actor, machine, { name, args }, options);
+  }
+
+  /**
+   * Runs a job once for each name, in one of all the processes that call this. The others wait until it is done.
+   * Returns true in the one call whose run the cluster has recorded, and false in all others, until `rememberMs` has
+   * passed.
+   *
+   * If the job throws, this call throws the same error, and the next caller runs the job. If the process fails, pauses
+   * or loses its connection for `ttlMs` before the run is recorded, that run does not count, and the job runs again. So
+   * it must not harm to do the job, or parts of it, twice.
+   *
+   * @example
+   * ```ts
+   * const today = new Date().toISOString().slice(0, 10);
+   * const job = () => console.log("sending the statistics");
+   * await client.once(`statistics ${today}`, job); // In one process,
+   * await client.once(`statistics ${today}`, job); // and in another.
+   * ```
+   *
+   * @throws any error of the job; ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT`
+   */
+  once(name: string, run: (context: LeaderContext) => unknown, options: OnceOptions = {}): Promise<boolean> {
+    const lock = this.lock.bind(this);
+    return (
+      rejectInvalid("once", options, ONCE_OPTIONS) ??
+      once({ environment: this.#environment, lock, machine: () => this.machine(locks) }, name, run, options)
+    );
+  }
+
+  /**
+   * Returns a work queue. Each job is given to one client at a time, and to another one if it is not acknowledged in time: so it
+   * is done at least once. After too many failed attempts it becomes a dead letter.
+   *
+   * @example
+   * ```ts
+   * const mails = client.queue<{ to: string }>("mails");
+   * await mails.push({ to: "ann@example.org" });
+   * const worker = mails.work((job) => console.log(job.item.to), { concurrency: 10 });
+   * await worker.close(); // Waits for running jobs.
+   * ```
+   */
+  queue<T = unknown>(name: string, options: QueueOptions = {}): Queue<T> {
+    return new WorkQueue<T>(this.#queues, name, options);
+  }
+
+  /**
+   * Sends a message to the present subscribers of a topic, at most once, and returns how many clients it was sent to. The cluster does
+   * not store it. Messages of one topic arrive in the same order everywhere. For messages that must not be lost, use a queue.
+   *
+   * @example
+   * ```ts
+   * await client.publish("rooms/7", { text: "hello" });
+   * ```
+   *
+   * @param message plain data: primitives, objects, arrays, Maps, Sets, Dates and binary data
+   * @throws ConclaveError `UNKNOWN_OUTCOME` if the connection was lost, so that the message may have been sent or not; `TOO_LARGE`,
+   * `INVALID_ARGUMENT`
+   */
+  publish(topic: string, message: unknown, options: CallOptions = {}): Promise<number> {
+    return rejectInvalid("publish", options, CALL_OPTIONS) ?? this.#actor.topics.publish(topic, message, options);
+  }
+
+  /**
+   * Calls a function for each message that is published to a topic, by any client. When this resolves, the subscription is active: all
+   * later messages are received, in order. If some may have been lost, `onGap` is called.
+   *
+   * @example
+   * ```ts
+   * const onGap = () => console.log("read the last messages from the database");
+   * const show = ({ text }: { text: string }) => console.log(text);
+   * await using subscription = await client.subscribe("rooms/7", show, { onGap });
+   * await client.publish("rooms/7", { text: "hello" });
+   * ```
+   *
+   * @throws ConclaveError `BUSY` if there are too many subscriptions; `NOT_SUPPORTED` if the leader runs an older release; `ABORTED`
+   */
+  subscribe<T = unknown>(
+    topic: string,
+    onMessage: (message: T) => void,
+    options: SubscribeOptions = {},
+  ): Promise<Subscription> {
+    return (
+      rejectInvalid("subscribe", options, SUBSCRIBE_OPTIONS) ?? this.#actor.topics.subscribe(topic, onMessage, options)
+    );
+  }
+
+  /**
+   * Shows who is present in a topic: a list of members that is always up to date. With a `value`, this client is one of them, until it
+   * closes the presence, its process dies or it loses its connection. Messages of the topic are not received.
+   *
+   * @example
+   * ```ts
+   * await using presence = await client.presence("rooms/7", { value: { name: "ann" } });
+   * console.log(presence.members.map(({ value }) => value)); // [ { name: 'ann' } ]
+   * ```
+   *
+   * @throws ConclaveError `BUSY` if the topic has 1,000 members; `TOO_LARGE`, `NOT_SUPPORTED`, `ABORTED`
+   */
+  presence(topic: string, options: PresenceOptions = {}): Promise<Presence> {
+    return rejectInvalid("presence", options, PRESENCE_OPTIONS) ?? this.#actor.topics.presence(topic, options);
+  }
+
+  /**
+   * Returns a rate limiter, which all clients share that pass the same name and numbers.
+   *
+   * @example
+   * ```ts
+   * const api = client.rateLimiter("api", { limit: 100, perMs: 60_000 });
+   * const { allowed, retryAfterMs } = await api.take("ann");
+   * if (!allowed) console.log(`try again in ${retryAfterMs} ms`);
+   * ```
+   */
+  rateLimiter(name: string, limit: RateLimit): RateLimiter {
+    checkOptions("rateLimiter", limit, RATE_LIMIT_OPTIONS);
+    return rateLimiter(() => this.#actor.machine(rateLimits), name, limit);
+  }
+
+  /**
+   * Waits until a number of clients have called this, and then lets all of them continue. All get the same token, which is larger
+   * than that of earlier rounds.
+   *
+   * @example
+   * ```ts
+   * await Promise.all([
+   *   client.barrier("load-test", { parties: 2 }), // In one process,
+   *   client.barrier("load-test", { parties: 2 }), // and in another.
+   * ]);
+   * ```
+   *
+   * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if others pass another number of parties; `LOST` if
+   * this client was disconnected while 20,000 others passed barriers, so that the cluster no longer knows whether it
+   * has passed
+   */
+  barrier(name: string, options: BarrierOptions): Promise<{ readonly token: number }> {
+    return barrier(this.#barriers, name, options);
+  }
+
+  /**
+   * Sends a command to a `StateMachine` of your own, which replaces the key-value store, and returns its result.
+   *
+   * @example
+   * ```ts
+   * import type { StateMachine } from "conclave";
+   * import { testCluster } from "conclave/testing";
+   *
+   * class Latest implements StateMachine {
+   *   #latest = new Uint8Array();
+   *   apply = (command: Uint8Array): Uint8Array => (this.#latest = command.slice());
+   *   query = (): Uint8Array => this.#latest;
+   *   snapshot = (): Uint8Array[] => [this.#latest];
+   *   restore = async (pieces: AsyncIterable<Uint8Array>): Promise<void> => {
+   *     for await (const piece of pieces) this.#latest = piece.slice();
+   *   };
+   * }
+   * await using cluster = await testCluster({ machine: () => new Latest() });
+   * console.log(await cluster.client.command(Uint8Array.of(7))); // Uint8Array(1) [ 7 ]
+   * ```
+   */
+  async command(command: Uint8Array, options: CallOptions = {}): Promise<Uint8Array> {
+    checkOptions("command", options, CALL_OPTIONS);
+    checkBytes("command", command);
+    return this.#actor.submit(encodeBytesCall(command), (result) => result, options);
+  }
+
+  /**
+   * Sends a query to a `StateMachine` of your own, and returns its answer.
+   *
+   * @example
+   * ```ts
+   * const countItems = (): Promise<Uint8Array> =>
+   *   client.query(new TextEncoder().encode("count"), { consistency: "stale" });
+   * ```
+   */
+  async query(query: Uint8Array, options: ReadOptions = {}): Promise<Uint8Array> {
+    checkOptions("query", options, READ_OPTIONS);
+    checkBytes("query", query);
+    return this.#actor.query(encodeBytesCall(query), options);
+  }
+
+  /**
+   * Releases all locks, leases and jobs, and closes the connection. Open calls fail with `CLOSED`, or with `UNKNOWN_OUTCOME` if
+   * they were sent.
+   *
+   * @example
+   * ```ts
+   * import { connect } from "conclave/client";
+   *
+   * const client = await connect({ nodes: ["ws://10.0.0.1:7101"] });
+   * await client.close();
+   * ```
+   */
+  close(): Promise<void> {
+    this.#closing ??= this.#close();
+    return this.#closing;
+  }
+
+  /**
+   * Closes the client at the end of a block.
+   *
+   * @example
+   * ```ts
+   * import { connect } from "conclave/client";
+   *
+   * await using client = await connect({ nodes: ["ws://10.0.0.1:7101"] });
+   * ```
+   */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async #close(): Promise<void> {
+    const handedOver = this.#actors.close();
+    if (handedOver !== null) await handedOver;
+    const released = this.handles.releaseAll();
+    if (released !== null) await released;
+    await this.#actor.close();
+  }
+}

@@ -1,0 +1,48 @@
+/** Counters: keys of the key-value store that hold an integer. */
+
+import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../client/options.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { checkOptions } from "../../platform/options.ts";
+import type { KeyValueStore } from "../key-value/client.ts";
+
+/**
+ * An integer that any client can add to. It stays within the safe integers of JavaScript.
+ *
+ * @example
+ * ```ts
+ * import type { Counter } from "conclave/client";
+ *
+ * const likes: Counter = client.counter("likes");
+ * await likes.reset();
+ * console.log(await likes.add(), await likes.add(5), await likes.get()); // 1 6 6
+ * ```
+ */
+export interface Counter {
+  /** Adds a number, 1 by default, and returns the new value. @throws ConclaveError `NOT_A_NUMBER` */
+  add(by?: number, options?: CallOptions): Promise<number>;
+  /** Returns 0 if the key does not exist. @throws ConclaveError `NOT_A_NUMBER` */
+  get(options?: ReadOptions): Promise<number>;
+  /** Sets the counter to a number, 0 by default. */
+  reset(to?: number, options?: CallOptions): Promise<void>;
+}
+
+export const counter = (store: KeyValueStore, key: string): Counter => ({
+  add: async (by, options = {}) => {
+    checkOptions("counter.add", options, CALL_OPTIONS);
+    return (await store.increment(key, by, options)).value;
+  },
+  get: async (options = {}) => {
+    checkOptions("counter.get", options, READ_OPTIONS);
+    return parseInteger((await store.get(key, options))?.value ?? "0", key);
+  },
+  reset: async (to = 0, options = {}) => {
+    checkOptions("counter.reset", options, CALL_OPTIONS);
+    await store.put(key, `${parseInteger(`${to}`, key)}`, options);
+  },
+});
+
+function parseInteger(text: unknown, key: string): number {
+  const value = typeof text === "string" && /^-?\d+$/.test(text) ? Number(text) : Number.NaN;
+  if (Number.isSafeInteger(value)) return value;
+  throw new ConclaveError("NOT_A_NUMBER", `The value of "${key}" is not a safe integer.`);
+}

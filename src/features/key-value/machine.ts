@@ -1,0 +1,289 @@
+/** The key-value store as a replicated state machine. */
+
+import type { ApplyContext, StateLoader, StateMachine } from "../../machine/machine.ts";
+import { messageOf } from "../../platform/errors.ts";
+import type { Limits } from "../../platform/limits.ts";
+import { checkOptions } from "../../platform/options.ts";
+import { emptyTree } from "../../platform/runtime/tree.ts";
+import { CHANGE_LOG_LIMITS, ChangeLog, type ChangeLogLimits } from "./change-log.ts";
+import {
+  DELETED_KEYS_MAX,
+  decodeCommand,
+  decodeQuery,
+  type Expected,
+  encodeChanges,
+  encodePage,
+  encodeRejected,
+  encodeResult,
+  type KeyValueCommand,
+  type KeyValueEntry,
+  type KeyValuePage,
+  type KeyValueQuery,
+  LIST_LIMIT_MAX,
+  type Value,
+} from "./payloads.ts";
+import { checkSizes } from "./size-checks.ts";
+import { copyValue, type KeyValueState, readSnapshot, StateReader, writeSnapshot } from "./snapshot.ts";
+import { encodeTransactionOutcome, type TransactionCommand } from "./transaction-payloads.ts";
+import { TransactionPlan } from "./transaction-plan.ts";
+import {
+  addToValue,
+  appendToValue,
+  areEqual,
+  entryValueBytes,
+  quoteKey,
+  rememberValueBytes,
+  TOO_MUCH_WORK,
+  Work,
+} from "./value-operations.ts";
+
+/** Finding and deleting a key takes as long as copying this many bytes. */
+const FOUND_KEY_BYTES = 128;
+/** A page ends when it has this size, even if its limit allows more keys. */
+const PAGE_BYTES_MAX = 2 * 1024 * 1024;
+/** Exceeds the number of changes that can be lost when a new cluster is forced. */
+const SKIPPED_REVISIONS = 1_000_000;
+/**
+ * After this many changes of other keys, a watch gets an empty page, and continues after them: so that it does not scan them again,
+ * and does not fail when they are dropped.
+ */
+const SCANNED_MAX = 1_000;
+const SCANNED_SIZE_MAX = 1024 * 1024;
+
+/**
+ * The state machine of the key-value store.
+ *
+ * @example
+ * ```ts
+ * import { KeyValueMachine } from "conclave";
+ *
+ * const machine = new KeyValueMachine(); // The default `machine` of `startNode`.
+ * console.log(machine.isEmpty()); // true
+ * ```
+ */
+export class KeyValueMachine implements StateMachine {
+  readonly readsTargets = true;
+  readonly #changeLogLimits: ChangeLogLimits;
+  #state: KeyValueState;
+  #work = new Work(0);
+
+  /** @param changeLogLimits for tests. They must be the same on all nodes. */
+  constructor(changeLogLimits: ChangeLogLimits = CHANGE_LOG_LIMITS) {
+    checkOptions("KeyValueMachine", changeLogLimits, { countMax: "number", sizeMax: "number" });
+    this.#changeLogLimits = changeLogLimits;
+    this.#state = { entries: emptyTree(), changes: new ChangeLog(changeLogLimits) };
+  }
+
+  apply(bytes: Uint8Array, { index }: Pick<ApplyContext, "index"> = { index: 0 }): Uint8Array {
+    if (index !== this.#work.index) this.#work = new Work(index);
+    let command: KeyValueCommand | TransactionCommand;
+    try {
+      command = decodeCommand(bytes);
+    } catch (error) {
+      return encodeRejected({ code: "INVALID_ARGUMENT", message: messageOf(error) });
+    }
+    switch (command.op) {
+      case "put":
+        return encodeResult("put", { revision: this.#set(command.key, command.value) });
+      case "delete": {
+        const existed = this.#entries.delete(command.key);
+        if (existed) this.#changes.delete(command.key);
+        return encodeResult("delete", { existed, revision: this.#revision });
+      }
+      case "deletePrefix":
+        return this.#deletePrefix(command.prefix);
+      case "cas": {
+        const swapped = matches(this.#entries.get(command.key), command.expected);
+        const revision = swapped ? this.#set(command.key, command.value) : this.#revision;
+        return encodeResult("cas", { swapped, revision });
+      }
+      case "increment":
+        return this.#increment(command.key, command.by);
+      case "append":
+        return this.#append(command.key, command.value, command.valueBytesMax);
+      case "transaction":
+        return this.#applyTransaction(command);
+    }
+  }
+
+  checkCommand(command: Uint8Array, limits: Limits): void {
+    checkSizes(command, limits);
+  }
+
+  query(bytes: Uint8Array): Uint8Array {
+    const query = tryDecodeQuery(bytes);
+    switch (query?.op) {
+      case "get": {
+        const entry = this.#entries.get(query.key);
+        return encodePage(this.#page(entry === undefined ? [] : [entry], false));
+      }
+      case "list":
+        return encodePage(this.#list(query.prefix, query.after, query.limit));
+      case "changes":
+        return encodeChanges(this.#findChanges(query));
+      case undefined:
+        return encodePage(this.#page([], false));
+    }
+  }
+
+  /** Returns null if there are no changes yet. Answers other queries at once. */
+  poll(bytes: Uint8Array): Uint8Array | null {
+    const query = tryDecodeQuery(bytes);
+    if (query?.op !== "changes") return this.query(bytes);
+    const page = this.#findChanges(query);
+    const isReady =
+      page.type === "compacted" ||
+      page.changes.length > 0 ||
+      page.nextRevision - query.fromRevision >= SCANNED_MAX ||
+      page.scannedSize >= SCANNED_SIZE_MAX;
+    return isReady ? encodeChanges(page) : null;
+  }
+
+  snapshot(): Iterable<Uint8Array> {
+    return writeSnapshot(this.#state);
+  }
+
+  async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
+    this.#state = await readSnapshot(pieces, this.#changeLogLimits);
+  }
+
+  /** Skips revisions, so that the revision of a lost change is not used again. Watches fail with `COMPACTED`. */
+  skipNumbers(): void {
+    const changes = new ChangeLog(this.#changeLogLimits, this.#revision + SKIPPED_REVISIONS);
+    this.#state = { entries: this.#entries, changes };
+  }
+
+  isEmpty(): boolean {
+    return this.#entries.size === 0;
+  }
+
+  loadBackup(): StateLoader {
+    const reader = new StateReader(this.#changeLogLimits);
+    return {
+      add: (piece) => reader.add(piece),
+      snapshot: () => reader.pieces(),
+      finish: () => {
+        const state = reader.finish();
+        return () => this.#replace(state);
+      },
+    };
+  }
+
+  /**
+   * Keeps the change log of the backup only if this store has never been changed. Otherwise watches may have seen other
+   * changes with the same revisions: the log is emptied, and continues with a revision that neither store has used.
+   */
+  #replace(state: KeyValueState): void {
+    const own = this.#revision;
+    const changes = new ChangeLog(this.#changeLogLimits, Math.max(own, state.changes.lastRevision) + 1);
+    this.#state = own === 0 ? state : { entries: state.entries, changes };
+  }
+
+  get #entries(): KeyValueState["entries"] {
+    return this.#state.entries;
+  }
+
+  get #changes(): ChangeLog {
+    return this.#state.changes;
+  }
+
+  /** The revision of the last change of any key. */
+  get #revision(): number {
+    return this.#changes.lastRevision;
+  }
+
+  /**
+   * @param more true if the next change is part of the same transaction
+   * @param bytes the size of the value, if it is known
+   */
+  #set(key: string, value: Value, more = false, bytes: number | null = null): number {
+    const change = this.#changes.put(key, copyValue(value), more);
+    if (bytes !== null) rememberValueBytes(change, bytes);
+    // The change is stored as the entry, too, to save memory.
+    this.#entries.set(key, change);
+    return change.revision;
+  }
+
+  #findChanges({ prefix, fromRevision, limit }: KeyValueQuery & { readonly op: "changes" }) {
+    const { firstRevision } = this.#changes;
+    if (fromRevision < firstRevision) return { type: "compacted", firstRevision } as const;
+    return { type: "changes" as const, ...this.#changes.find(prefix, fromRevision, Math.min(limit, LIST_LIMIT_MAX)) };
+  }
+
+  #page(entries: readonly KeyValueEntry[], more: boolean): KeyValuePage {
+    return { entries, more, revision: this.#revision };
+  }
+
+  #deletePrefix(prefix: string): Uint8Array {
+    const keys: string[] = [];
+    for (const [key] of this.#entries.entries(prefix)) {
+      if (!key.startsWith(prefix)) break;
+      if (!this.#work.add(FOUND_KEY_BYTES)) return encodeRejected(TOO_MUCH_WORK);
+      if (keys.length === DELETED_KEYS_MAX) {
+        const message = `More than ${DELETED_KEYS_MAX} keys start with ${quoteKey(prefix)}. Delete them in parts, with longer prefixes.`;
+        return encodeRejected({ code: "TOO_LARGE", message });
+      }
+      keys.push(key);
+    }
+    for (const key of keys) {
+      this.#entries.delete(key);
+      this.#changes.delete(key);
+    }
+    return encodeResult("deletePrefix", { deleted: keys.length, revision: this.#revision });
+  }
+
+  #increment(key: string, by: number): Uint8Array {
+    const sum = addToValue(key, this.#entries.get(key)?.value, by);
+    if (typeof sum !== "number") return encodeRejected(sum);
+    return encodeResult("increment", { value: sum, revision: this.#set(key, String(sum)) });
+  }
+
+  #append(key: string, value: Value, valueBytesMax: number): Uint8Array {
+    const appended = appendToValue(key, this.#entries.get(key), value, valueBytesMax, this.#work);
+    if ("code" in appended) return encodeRejected(appended);
+    const { bytes } = appended;
+    return encodeResult("append", { bytes, revision: this.#set(key, appended.value, false, bytes) });
+  }
+
+  #applyTransaction(command: TransactionCommand): Uint8Array {
+    const plan = new TransactionPlan(command, this.#entries, this.#revision, this.#work);
+    const outcome = plan.run();
+    if ("code" in outcome) return encodeRejected(outcome);
+    const answer = encodeTransactionOutcome(command, outcome);
+    for (const [i, { key, value, bytes }] of plan.changes.entries()) {
+      const more = i + 1 < plan.changes.length;
+      if (value !== null) this.#set(key, value, more, bytes);
+      else if (this.#entries.delete(key)) this.#changes.delete(key, more);
+    }
+    return answer;
+  }
+
+  #list(prefix: string, after: string, limit: number): KeyValuePage {
+    const entries: KeyValueEntry[] = [];
+    let bytes = 0;
+    const start = after > prefix ? after : prefix;
+    for (const [key, entry] of this.#entries.entries(start)) {
+      if (!key.startsWith(prefix)) break;
+      if (key === after && after !== "") continue;
+      if (entries.length >= Math.min(limit, LIST_LIMIT_MAX) || bytes >= PAGE_BYTES_MAX)
+        return this.#page(entries, true);
+      entries.push(entry);
+      bytes += key.length + entryValueBytes(entry);
+    }
+    return this.#page(entries, false);
+  }
+}
+
+/** Returns null if the bytes are not a valid query. */
+function tryDecodeQuery(bytes: Uint8Array): KeyValueQuery | null {
+  try {
+    return decodeQuery(bytes);
+  } catch {
+    return null;
+  }
+}
+
+function matches(entry: KeyValueEntry | undefined, expected: Expected): boolean {
+  if ("revision" in expected) return (entry?.revision ?? 0) === expected.revision;
+  return entry !== undefined && areEqual(entry.value, expected.value);
+}

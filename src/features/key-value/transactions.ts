@@ -1,0 +1,294 @@
+/** Transactions as a program writes them. The types of the results follow from the operations. */
+
+import { invalidArgument } from "../../client/errors.ts";
+import { nearestName } from "../../platform/options.ts";
+import type { Checks } from "./checks.ts";
+import type { KeyValueEntry, KeyValueResults, Value } from "./payload-parts.ts";
+import {
+  type Condition,
+  type Operation,
+  TRANSACTION_LENGTH_MAX,
+  type TransactionCommand,
+} from "./transaction-payloads.ts";
+
+/**
+ * Relations between the value or revision of a key, and the given ones. All of them must hold.
+ *
+ * @example
+ * ```ts
+ * import type { Relations } from "conclave/client";
+ *
+ * const isOld: Relations<number> = { greaterThan: 0, lessThan: 1_000 };
+ * await client.transaction({ if: [{ key: "draft", revision: isOld }], then: [{ delete: "draft" }] });
+ * ```
+ */
+export interface Relations<T> {
+  readonly not?: T;
+  readonly lessThan?: T;
+  readonly greaterThan?: T;
+}
+
+/**
+ * Compares a key. All fields that are set must hold.
+ *
+ * @example
+ * ```ts
+ * import type { Comparison } from "conclave/client";
+ *
+ * const isFree: Comparison = { key: "seats/7", exists: false };
+ * const { succeeded } = await client.transaction({ if: [isFree], then: [{ put: "seats/7", value: "ann" }] });
+ * console.log(succeeded); // true
+ * ```
+ */
+export interface Comparison {
+  readonly key: string;
+  /**
+   * Text is compared by UTF-16 units, like strings in JavaScript. Text and bytes are never equal, less or greater. If the key
+   * does not exist, no relation holds, not even `not`.
+   */
+  readonly value?: Value | Relations<Value>;
+  /** The revision of the key's last change; 0 if the key does not exist. */
+  readonly revision?: number | Relations<number>;
+  readonly exists?: boolean;
+}
+
+type OperationName = "get" | "put" | "delete" | "increment" | "append";
+/** An object with the key under the name of the operation, and without the names of other operations. */
+type KeyUnder<Name extends OperationName, Arguments = unknown> = { readonly [_ in Name]: string } & {
+  readonly [_ in Exclude<OperationName, Name>]?: never;
+} & Arguments;
+
+/**
+ * An operation of a transaction, which reads or changes a key.
+ *
+ * @example
+ * ```ts
+ * import type { TransactionOperation } from "conclave/client";
+ *
+ * const move = (from: string, to: string, by: number): TransactionOperation[] => [
+ *   { increment: from, by: -by },
+ *   { increment: to, by },
+ * ];
+ * await client.transaction({ then: move("accounts/ann", "accounts/bob", 30) });
+ * ```
+ */
+export type TransactionOperation =
+  | KeyUnder<"get">
+  | KeyUnder<"put", { readonly value: Value }>
+  | KeyUnder<"delete">
+  /** The default of `by` is 1. */
+  | KeyUnder<"increment", { readonly by?: number }>
+  | KeyUnder<"append", { readonly value: Value }>;
+
+/**
+ * A transaction. All fields are optional: without comparisons, it succeeds.
+ *
+ * @example
+ * ```ts
+ * import type { Transaction } from "conclave/client";
+ *
+ * const claim = (job: string, worker: string): Transaction => ({
+ *   if: [{ key: job, value: "open" }],
+ *   then: [{ put: job, value: worker }, { increment: `load/${worker}` }],
+ * });
+ * const { succeeded } = await client.transaction(claim("jobs/7", "w1"));
+ * ```
+ */
+export interface Transaction<
+  Then extends readonly TransactionOperation[] = readonly TransactionOperation[],
+  Else extends readonly TransactionOperation[] = readonly TransactionOperation[],
+> {
+  readonly if?: readonly Comparison[];
+  /** The operations to run, in order, if all comparisons hold. */
+  readonly then?: Then;
+  /** The operations to run otherwise. */
+  readonly else?: Else;
+}
+
+/**
+ * The result of an operation: the same as that of the method with its name.
+ *
+ * @example
+ * ```ts
+ * import type { OperationResult } from "conclave/client";
+ *
+ * const sumIn = ({ value }: OperationResult<{ increment: string }>): number => value;
+ * const { results } = await client.transaction({ then: [{ put: "seen", value: "yes" }, { increment: "visits" }] });
+ * if (results.length === 2) console.log(sumIn(results[1]));
+ * ```
+ */
+export type OperationResult<Of> = Of extends { readonly get: string }
+  ? KeyValueEntry | null
+  : Of extends { readonly put: string }
+    ? KeyValueResults["put"]
+    : Of extends { readonly delete: string }
+      ? KeyValueResults["delete"]
+      : Of extends { readonly increment: string }
+        ? KeyValueResults["increment"]
+        : KeyValueResults["append"];
+
+/**
+ * The results of operations, in the same order.
+ *
+ * @example
+ * ```ts
+ * import type { OperationResults } from "conclave/client";
+ *
+ * type Both = OperationResults<readonly [{ get: "a" }, { delete: "b" }]>;
+ * const existed = ([, { existed }]: Both): boolean => existed;
+ * ```
+ */
+export type OperationResults<Of extends readonly TransactionOperation[]> = {
+  readonly [Index in keyof Of]: OperationResult<Of[Index]>;
+};
+
+/**
+ * The result of a transaction. `succeeded` is true if all comparisons held, and the results are those of `then`. `revision` is
+ * that of the store after the transaction.
+ *
+ * @example
+ * ```ts
+ * import type { TransactionResult } from "conclave/client";
+ *
+ * const branchOf = ({ succeeded }: TransactionResult<readonly [], readonly []>): string => (succeeded ? "then" : "else");
+ * console.log(branchOf(await client.transaction({ if: [{ key: "missing", exists: true }] }))); // else
+ * ```
+ */
+export type TransactionResult<
+  Then extends readonly TransactionOperation[],
+  Else extends readonly TransactionOperation[],
+> =
+  | { readonly succeeded: true; readonly results: OperationResults<Then>; readonly revision: number }
+  | { readonly succeeded: false; readonly results: OperationResults<Else>; readonly revision: number };
+
+/** Checks a transaction and converts it to a command. @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
+export function toTransactionCommand(transaction: Transaction, checks: Checks): TransactionCommand {
+  checkFields(transaction, ["if", "then", "else"], "A transaction must be { if, then, else }");
+  const { valueBytesMax, transactionBytesMax: bytesMax } = checks;
+  const compare = getList(transaction, "if").flatMap((comparison) => toConditions(comparison, checks));
+  checkLength(compare, "comparisons");
+  const success = toOperations(getList(transaction, "then"), checks);
+  const failure = toOperations(getList(transaction, "else"), checks);
+  return { op: "transaction", compare, success, failure, valueBytesMax, bytesMax };
+}
+
+const RELATIONS = { not: "not", lessThan: "less", greaterThan: "greater" } as const;
+type RelationName = keyof typeof RELATIONS;
+
+/** Rejects unknown fields: a comparison that is misspelt and ignored would let a transaction succeed that must not. */
+function toConditions(comparison: Comparison, checks: Checks): Condition[] {
+  const rule = "A comparison must have a key, and value, revision or exists";
+  checkFields(comparison, ["key", "value", "revision", "exists"], rule);
+  const { key, exists } = comparison;
+  checks.key(key);
+  const conditions: Condition[] = [];
+  if ("value" in comparison) {
+    for (const { relation, to } of toRelations(comparison.value, (value) => value instanceof Uint8Array)) {
+      checks.value(to);
+      conditions.push({ key, relation, value: to });
+    }
+  }
+  if ("revision" in comparison) {
+    for (const { relation, to } of toRelations(comparison.revision, () => false)) {
+      checks.revision(to);
+      conditions.push({ key, relation, revision: to });
+    }
+  }
+  if ("exists" in comparison) {
+    if (typeof exists !== "boolean") throw invalidArgument("exists must be true or false.");
+    conditions.push({ key, relation: exists ? "not" : "equal", revision: 0 });
+  }
+  if (conditions.length === 0) throw invalidArgument(`${rule}.`);
+  return conditions;
+}
+
+/** @param isOperand returns true for objects that are values, and not `Relations` */
+function toRelations<T>(
+  given: T | Relations<T> | undefined,
+  isOperand: (given: object) => boolean,
+): { readonly relation: Condition["relation"]; readonly to: T }[] {
+  if (typeof given !== "object" || given === null || isOperand(given)) return [{ relation: "equal", to: given as T }];
+  const names = Object.keys(RELATIONS) as RelationName[];
+  const rule = "A key must be compared with a value, or with { not }, { lessThan } or { greaterThan }";
+  checkFields(given, names, rule);
+  const relations = given as { readonly [Name in RelationName]: T };
+  const found = names.filter((name) => name in relations);
+  if (found.length === 0) throw invalidArgument(`${rule}.`);
+  return found.map((name) => ({ relation: RELATIONS[name], to: relations[name] }));
+}
+
+/** The arguments of each operation, besides the key. */
+const ARGUMENTS: { readonly [Name in OperationName]: readonly string[] } = {
+  get: [],
+  put: ["value"],
+  delete: [],
+  increment: ["by"],
+  append: ["value"],
+};
+const OPERATION_NAMES = Object.keys(ARGUMENTS) as OperationName[];
+const OPERATION_RULE =
+  "An operation must be { get }, { put, value }, { delete }, { increment, by } or { append, value }";
+
+function toOperations(given: readonly TransactionOperation[], checks: Checks): Operation[] {
+  checkLength(given, "operations in then, and in else");
+  const changed = new Set<string>();
+  return Array.from(given, (one) => {
+    const operation = toOperation(one, checks);
+    const { op, key } = operation;
+    if (op === "get") return operation;
+    if (changed.has(key)) throw invalidArgument("A transaction can change a key only once.");
+    changed.add(key);
+    return operation;
+  });
+}
+
+function toOperation(given: TransactionOperation, checks: Checks): Operation {
+  const op = typeof given === "object" && given !== null ? OPERATION_NAMES.find((name) => name in given) : undefined;
+  if (op === undefined) throw invalidArgument(`${OPERATION_RULE}.`);
+  checkFields(given, [op, ...ARGUMENTS[op]], OPERATION_RULE);
+  // The checks below find missing arguments.
+  const {
+    [op]: key,
+    value,
+    by = 1,
+  } = given as unknown as Readonly<Record<OperationName, string>> & {
+    readonly value: Value;
+    readonly by?: number;
+  };
+  checks.key(key);
+  switch (op) {
+    case "get":
+    case "delete":
+      return { op, key };
+    case "put":
+    case "append":
+      checks.value(value);
+      return { op, key, value };
+    case "increment":
+      checks.increment(by);
+      return { op, key, by };
+  }
+}
+
+function getList<Name extends keyof Transaction>(
+  transaction: Transaction,
+  name: Name,
+): NonNullable<Transaction[Name]> | [] {
+  const list = transaction[name] ?? [];
+  if (!Array.isArray(list)) throw invalidArgument(`"${name}" of a transaction must be an array.`);
+  return list;
+}
+
+function checkLength(list: readonly unknown[], items: string): void {
+  if (list.length <= TRANSACTION_LENGTH_MAX) return;
+  throw invalidArgument(`A transaction can have ${TRANSACTION_LENGTH_MAX} ${items}, not ${list.length}.`);
+}
+
+/** @param rule describes the valid fields, for the error message */
+function checkFields(given: object, known: readonly string[], rule: string): void {
+  if (typeof given !== "object" || given === null) throw invalidArgument(`${rule}.`);
+  const unknown = Object.keys(given).find((name) => !known.includes(name));
+  if (unknown === undefined) return;
+  const nearest = nearestName(unknown, known);
+  throw invalidArgument(`${rule}, not "${unknown}".${nearest === null ? "" : ` Did you mean "${nearest}"?`}`);
+}

@@ -1,0 +1,433 @@
+/** Locks, semaphores and elections. */
+
+/// <reference lib="esnext.disposable" preserve="true" />
+
+import { abortedError } from "../../client/errors.ts";
+import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
+import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { type OptionTypes, rejectInvalid } from "../../platform/options.ts";
+import { onAbort } from "../../platform/runtime/abort.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { tracing } from "../../platform/runtime/tracing.ts";
+import { checkNames } from "../shared/checks.ts";
+import { linkExpiringSignal } from "../shared/expiring-signal.ts";
+import { type GrantRequest, isAborted, requestGrant } from "../shared/grant.ts";
+import { KeepAlive } from "../shared/keep-alive.ts";
+import type { Handle, OpenHandles } from "../shared/open-handles.ts";
+import { translateRejection, translateRejections } from "../shared/retry.ts";
+import { traceUntilAborted } from "../shared/trace.ts";
+import type { ElectedLeader, LockBackend } from "./backend.ts";
+import type { LockOwner } from "./machine.ts";
+
+/**
+ * Options of `lock` and `tryLock`.
+ *
+ * @example
+ * ```ts
+ * import type { LockOptions } from "conclave/client";
+ *
+ * const options: LockOptions = { ttlMs: 5_000, signal: AbortSignal.timeout(2_000) };
+ * await using lock = await client.lock("invoices", options);
+ * ```
+ */
+export interface LockOptions {
+  /** The time to live: if this client fails, others get the lock after this time. From 10 ms to 24 hours; default 10,000 ms. */
+  readonly ttlMs?: number;
+  /** Stops waiting, with `ABORTED`. */
+  readonly signal?: AbortSignal;
+  /** This client can acquire the lock again while it holds it. The lock is released after the last `release`. */
+  readonly reentrant?: boolean;
+}
+
+export const TRY_LOCK_OPTIONS: OptionTypes<Omit<LockOptions, "reentrant">> = {
+  ttlMs: "number?",
+  signal: "AbortSignal?",
+};
+export const LOCK_OPTIONS: OptionTypes<LockOptions> = { ...TRY_LOCK_OPTIONS, reentrant: "boolean?" };
+
+/**
+ * Options of `semaphore`.
+ *
+ * @example
+ * ```ts
+ * import type { SemaphoreOptions } from "conclave/client";
+ *
+ * const options: SemaphoreOptions = { permits: 3, ttlMs: 5_000 };
+ * await using permit = await client.semaphore("downloads", options);
+ * ```
+ */
+export interface SemaphoreOptions extends Omit<LockOptions, "reentrant"> {
+  /** The most holders at the same time, up to 1,000,000. All clients must pass the same number. */
+  readonly permits: number;
+}
+
+export const SEMAPHORE_OPTIONS: OptionTypes<SemaphoreOptions> = { permits: "number", ...TRY_LOCK_OPTIONS };
+
+/**
+ * A lock, a permit of a semaphore, or the leadership of an election, while this client holds it. It is renewed until it is
+ * released.
+ *
+ * @example
+ * ```ts
+ * import type { Lock } from "conclave/client";
+ *
+ * async function bill({ token, signal }: Lock): Promise<void> {
+ *   if (!signal.aborted) await client.put("invoices/7", `written with token ${token}`);
+ * }
+ * await using lock = await client.lock("invoices");
+ * await bill(lock);
+ * ```
+ */
+export interface Lock {
+  readonly name: string;
+  /**
+   * A fencing token: larger than that of every earlier holder of any lock. A store that remembers the largest token can reject
+   * late writes of earlier holders.
+   */
+  readonly token: number;
+  /**
+   * Aborted before another client can hold the lock, if it could not be renewed in time, and when it is released. Check
+   * `signal.aborted` before each step: it reads the clock, while the `abort` event is late after a pause of the process.
+   */
+  readonly signal: AbortSignal;
+  /** False as soon as another client may hold the lock. */
+  readonly isHeld: boolean;
+  /** Resolves when the cluster has released the lock, or its time to live has expired. */
+  release(): Promise<void>;
+  [Symbol.asyncDispose](): Promise<void>;
+}
+
+/**
+ * Options of `elect` and `runOnLeader`.
+ *
+ * @example
+ * ```ts
+ * import type { ElectOptions } from "conclave/client";
+ *
+ * const options: ElectOptions = { value: "http://10.0.0.7:8080", ttlMs: 2_000 };
+ * await using leadership = await client.elect("scheduler", options);
+ * ```
+ */
+export interface ElectOptions {
+  /** A value for observers, such as the address of this process. */
+  readonly value?: unknown;
+  /** If this client fails, another leader is elected after this time. From 10 ms to 24 hours; default 5,000 ms, `runOnLeader` 800 ms. */
+  readonly ttlMs?: number;
+  /** Leaves the election, with `ABORTED`. */
+  readonly signal?: AbortSignal;
+}
+
+export const ELECT_OPTIONS: OptionTypes<ElectOptions> = { value: "unknown?", ...TRY_LOCK_OPTIONS };
+
+/**
+ * The leadership of an election, until it is released.
+ *
+ * @example
+ * ```ts
+ * import type { Leadership } from "conclave/client";
+ *
+ * const leadership: Leadership = await client.elect("scheduler", { value: "starting" });
+ * await leadership.proclaim("ready");
+ * await leadership.release();
+ * ```
+ */
+export interface Leadership extends Lock {
+  /** Changes the value for observers. @throws ConclaveError `LOST` */
+  proclaim(value: unknown, options?: CallOptions): Promise<void>;
+}
+
+/**
+ * The arguments of a function that `runOnLeader` runs.
+ *
+ * @example
+ * ```ts
+ * import type { LeaderContext } from "conclave/client";
+ *
+ * async function sweep({ signal, token }: LeaderContext): Promise<void> {
+ *   if (!signal.aborted) await client.put("swept", `${token}`);
+ * }
+ * await client.runOnLeader("sweep", sweep);
+ * ```
+ */
+export interface LeaderContext {
+  /** Aborted before another process may run the function, and with the caller's signal. The function must stop then. */
+  readonly signal: AbortSignal;
+  /** The fencing token: larger than that of every earlier run. */
+  readonly token: number;
+}
+
+const LOCK_TTL_MS = 10_000;
+const ELECTION_TTL_MS = 5_000;
+/** Short, so that another process continues about a second after a crash. */
+const SINGLETON_TTL_MS = 800;
+
+type AcquireOptions = Pick<LockOptions, "ttlMs"> & { readonly signal?: AbortSignal | undefined };
+
+/** Only the first of several reentrant locks is acquired; the others share it. */
+interface ReentrantLock {
+  readonly acquired: Promise<HeldLock>;
+  /** Stops waiting for the lock. */
+  readonly controller: AbortController;
+  /** The calls that hold the lock or wait for it. */
+  count: number;
+}
+
+export interface LocksOptions {
+  readonly environment: ClientEnvironment;
+  readonly handles: OpenHandles;
+  readonly backend: LockBackend;
+}
+
+export class Locks {
+  readonly #options: LocksOptions;
+  readonly #reentrant = new Map<string, ReentrantLock>();
+
+  constructor(options: LocksOptions) {
+    this.#options = options;
+  }
+
+  async lock(name: string, options: LockOptions): Promise<Lock> {
+    if (options.reentrant === true) return this.#lockReentrant(name, options);
+    return toLock(await this.#acquire(keyOf("lock", name), 1, options), name);
+  }
+
+  async tryLock(name: string, options: LockOptions): Promise<Lock | null> {
+    const held = await this.#request(keyOf("lock", name), 1, options, null, false);
+    return held === null ? null : toLock(held, name);
+  }
+
+  async semaphore(name: string, { permits, ...options }: SemaphoreOptions): Promise<Lock> {
+    return toLock(await this.#acquire(keyOf("semaphore", name), permits, options), name);
+  }
+
+  async elect(name: string, options: ElectOptions): Promise<Leadership> {
+    const held = await this.#elect(name, options);
+    const proclaim: Leadership["proclaim"] = (next, callOptions) =>
+      rejectInvalid("proclaim", callOptions, CALL_OPTIONS) ?? held.update(next, callOptions);
+    return Object.assign(toLock(held, name), { proclaim });
+  }
+
+  #elect(name: string, { value = null, ttlMs = ELECTION_TTL_MS, signal }: ElectOptions): Promise<HeldLock> {
+    return this.#acquire(keyOf("election", name), 1, { ttlMs, signal }, value);
+  }
+
+  async *observe(name: string, signal: AbortSignal): AsyncGenerator<ElectedLeader | null, void, undefined> {
+    yield* this.#options.backend.watchHolder(keyOf("election", name), signal);
+  }
+
+  async runOnLeader<T>(
+    name: string,
+    run: (context: LeaderContext) => Promise<T> | T,
+    options: ElectOptions,
+  ): Promise<T | undefined> {
+    const wasOpen = !this.#options.handles.isClosing;
+    for (;;) {
+      let leadership: HeldLock;
+      try {
+        leadership = await this.#elect(name, { ...options, ttlMs: options.ttlMs ?? SINGLETON_TTL_MS });
+      } catch (error) {
+        if (wasOpen && hasCode(error, "CLOSED")) return undefined;
+        throw error;
+      }
+      const { token } = leadership;
+      const signal = linkExpiringSignal(leadership.signal, options.signal);
+      try {
+        const result = await leadership.run(() => run({ signal, token }));
+        // After the leadership was lost, another process may have started to run the function: this result does not count.
+        if (leadership.isHeld) return result;
+      } catch (error) {
+        if (leadership.isHeld && options.signal?.aborted !== true) throw error;
+      } finally {
+        await leadership.release();
+      }
+      if (options.signal?.aborted === true) throw abortedError(options.signal);
+    }
+  }
+
+  /** Waits for a permit. */
+  async #acquire(key: string, permits: number, options: AcquireOptions, value: unknown = null): Promise<HeldLock> {
+    const held = await this.#request(key, permits, options, value, true);
+    if (held === null) throw new ConclaveError("LOST", `The request for "${key}" has expired.`);
+    return held;
+  }
+
+  /** @returns null if `wait` is false and there is no free permit */
+  async #request(
+    key: string,
+    permits: number,
+    { ttlMs: requestedTtlMs = LOCK_TTL_MS, signal }: AcquireOptions,
+    value: unknown,
+    wait: boolean,
+  ): Promise<HeldLock | null> {
+    const { environment, handles, backend } = this.#options;
+    const ttlMs = backend.roundTtlMs?.(requestedTtlMs) ?? requestedTtlMs;
+    let owner: LockOwner = { name: key, owner: "" };
+    const createRequest = (id: string): GrantRequest<number> => {
+      owner = { name: key, owner: id };
+      return {
+        submit: async (options) => {
+          const request = { ...owner, permits, ttlMs, value, wait };
+          const { token, revision } = await translateRejections(backend.acquire(request, options));
+          return { granted: token, revision };
+        },
+        notified: (fromRevision, ended) => backend.notified(owner, fromRevision, ended),
+        renew: async (options) => {
+          const renewed = await backend.renew(owner, options);
+          return renewed && { granted: renewed.token };
+        },
+        cancel: (options) => backend.release(owner, options),
+      };
+    };
+    const grant = await tracing.lock.trace({ phase: "wait", name: key }, () =>
+      requestGrant({ environment, handles, ttlMs, signal, wait }, createRequest),
+    );
+    if (grant === null) return null;
+    const { granted: token, requestedMs } = grant;
+    return handles.add(new HeldLock(this.#options, owner, token, { ttlMs, requestedMs }));
+  }
+
+  async #lockReentrant(name: string, options: LockOptions): Promise<Lock> {
+    const { signal } = options;
+    if (isAborted(signal)) throw abortedError(signal);
+    let shared = this.#reentrant.get(name);
+    if (shared === undefined) {
+      const controller = new AbortController();
+      const acquired = this.#acquire(keyOf("lock", name), 1, { ...options, signal: controller.signal });
+      shared = { acquired, controller, count: 0 };
+      this.#reentrant.set(name, shared);
+    }
+    const own = shared;
+    own.count++;
+    const forget = (): void => {
+      if (this.#reentrant.get(name) === own) this.#reentrant.delete(name);
+    };
+    /** Returns true for the last of the calls that share the lock. */
+    const leave = (): boolean => {
+      own.count--;
+      if (own.count === 0) forget();
+      return own.count === 0;
+    };
+    let held: HeldLock;
+    try {
+      held = await rejectOnAbort(own.acquired, signal);
+    } catch (error) {
+      if (!isAborted(signal)) forget();
+      if (leave()) {
+        own.controller.abort();
+        own.acquired.then(
+          (late) => late.release(), // The lock was granted just before.
+          () => {},
+        );
+      }
+      throw error;
+    }
+    if (!held.isHeld) {
+      forget();
+      return this.#lockReentrant(name, options);
+    }
+    let isReleased = false;
+    return toLock(held, name, async () => {
+      if (isReleased) return;
+      isReleased = true;
+      if (leave()) await held.release();
+    });
+  }
+}
+
+/** A lock that the cluster has granted, by the key of the backend. */
+class HeldLock implements Handle {
+  readonly token: number;
+  readonly #backend: LockBackend;
+  readonly #handles: OpenHandles;
+  readonly #owner: LockOwner;
+  readonly #keepAlive: KeepAlive;
+  #work: Promise<unknown> | null = null;
+
+  constructor(
+    { environment, backend, handles }: LocksOptions,
+    owner: LockOwner,
+    token: number,
+    { ttlMs, requestedMs }: { readonly ttlMs: number; readonly requestedMs: number },
+  ) {
+    this.token = token;
+    this.#backend = backend;
+    this.#handles = handles;
+    this.#owner = owner;
+    this.#keepAlive = new KeepAlive({
+      environment,
+      what: `The lock "${owner.name}"`,
+      ttlMs,
+      requestedMs,
+      renew: async (options) => (await backend.renew(owner, options))?.token === token,
+      release: (options) => backend.release(owner, options),
+    });
+    traceUntilAborted(tracing.lock, { phase: "hold", name: owner.name }, this.signal);
+  }
+
+  get signal(): AbortSignal {
+    return this.#keepAlive.signal;
+  }
+
+  get isHeld(): boolean {
+    return this.#keepAlive.isHeld;
+  }
+
+  release(): Promise<void> {
+    const released = this.#keepAlive.release(this.#work);
+    this.#handles.addRelease(released);
+    return released;
+  }
+
+  /** Runs a function. The lock is not released before it has ended, even if the client is closed. */
+  run<T>(work: () => Promise<T> | T): Promise<T> {
+    const running = (async () => work())();
+    this.#work = running;
+    return running;
+  }
+
+  /** @throws ConclaveError `LOST` */
+  async update(value: unknown, options: CallOptions = {}): Promise<void> {
+    const isHeld = await this.#backend.update({ ...this.#owner, value }, options);
+    if (!isHeld) throw new ConclaveError("LOST", `"${this.#owner.name}" is no longer held.`);
+  }
+}
+
+function toLock(held: HeldLock, name: string, release = (): Promise<void> => held.release()): Lock {
+  return {
+    name,
+    token: held.token,
+    signal: held.signal,
+    get isHeld() {
+      return held.isHeld;
+    },
+    release,
+    [Symbol.asyncDispose]: release,
+  };
+}
+
+/** @throws ConclaveError `ABORTED` as soon as the signal is aborted, even if the promise is still pending */
+function rejectOnAbort<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  if (signal === undefined) return promise;
+  return new Promise((resolve, reject) => {
+    const removeListener = onAbort(signal, () => reject(abortedError(signal)));
+    promise.then(resolve, reject).finally(removeListener);
+  });
+}
+
+/** The key of a lock for the backend. @throws ConclaveError `INVALID_ARGUMENT` */
+export const lockKey = (name: string): string => keyOf("lock", name);
+
+/**
+ * The key of the backend. Locks, semaphores and elections have names of their own. The key starts with the name, because access
+ * rights depend on it.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT` if the name is invalid: the backend only sees the key, which is never empty
+ */
+function keyOf(kind: "lock" | "semaphore" | "election", name: string): string {
+  try {
+    checkNames(name);
+  } catch (error) {
+    throw translateRejection(error);
+  }
+  return `${name}:${kind}`;
+}

@@ -1,0 +1,68 @@
+/** The options of `connect`, and of the tokens that a client creates. */
+
+import type { ConnectOptions as ClientOptions } from "../client/options.ts";
+import type { OptionTypes } from "../platform/options.ts";
+import { TLS_OPTIONS } from "../platform/security/encryption.ts";
+import type { Grant } from "../platform/security/rights.ts";
+import { ACTOR_OPTIONS, type AnyActor } from "./actors/definition.ts";
+
+/**
+ * Options of `connect`.
+ *
+ * @example
+ * ```ts
+ * import { type ConnectOptions, connect } from "conclave/client";
+ *
+ * const options: ConnectOptions = { nodes: ["ws://10.0.0.1:7101", "ws://10.0.0.2:7101"], timeoutMs: 10_000 };
+ * await using client = await connect(options);
+ * ```
+ */
+export interface ConnectOptions extends ClientOptions {
+  /** The types of actors that this process runs, see `actor`. Default: none. */
+  readonly actors?: readonly AnyActor[] | undefined;
+  /** The zone of this process. Actors whose type has it as `prefer` run here. */
+  readonly zone?: string | undefined;
+}
+
+export const CONNECT_OPTIONS: OptionTypes<ConnectOptions> = {
+  nodes: "string[]?",
+  directories: "string[]?",
+  ownNode: "string?",
+  key: "string or function?",
+  tls: TLS_OPTIONS,
+  insecure: "boolean?",
+  cluster: "string?",
+  timeoutMs: "number?",
+  keyBytesMax: "number?",
+  valueBytesMax: "number?",
+  messageBytesMax: "number?",
+  callsMax: "number?",
+  environment: "object?",
+  actors: { "[]": ACTOR_OPTIONS },
+  zone: "string?",
+};
+
+/**
+ * The options of `client.token`.
+ *
+ * @example
+ * ```ts
+ * import type { TokenOptions } from "conclave/client";
+ *
+ * const forReaders: TokenOptions = { right: "read", expiresInMs: 600_000 };
+ * ```
+ */
+export interface TokenOptions extends Omit<Grant, "right" | "expiresMs"> {
+  /** Default: `write`. */
+  readonly right?: Grant["right"];
+  /** After this time, the client that uses the token needs a new one. */
+  readonly expiresInMs: number;
+}
+
+export const TOKEN_OPTIONS: OptionTypes<TokenOptions> = {
+  expiresInMs: "number",
+  right: ["read", "write", "admin"],
+  id: "string?",
+  subject: "string?",
+  allow: "object?",
+};

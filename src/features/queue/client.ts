@@ -1,0 +1,393 @@
+/** Work queues: clients add jobs, and other clients take and acknowledge them. */
+
+import { closableIterator } from "../../client/closable-iterator.ts";
+import { abortedError } from "../../client/errors.ts";
+import type { ClientOf } from "../../client/machine-client.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  READ_OPTIONS,
+  type ReadOptions,
+  SIGNAL_OPTIONS,
+} from "../../client/options.ts";
+import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
+import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import { checkOptions, rejectInvalid } from "../../platform/options.ts";
+import { CronTimes } from "../../platform/runtime/cron.ts";
+import { joinNames } from "../shared/checks.ts";
+import { type GrantRequest, isAborted, requestGrant } from "../shared/grant.ts";
+import { retryUntilAvailable, translateRejections } from "../shared/retry.ts";
+import {
+  decodeItem,
+  encodePlain,
+  eventTopic,
+  type Job,
+  type QueueClientOptions,
+  type QueueEvent,
+  readItem,
+  TakenJob,
+  type TakerId,
+} from "./job.ts";
+import type { queues } from "./machine.ts";
+import {
+  PUSH_OPTIONS,
+  type PushOptions,
+  QUEUE_OPTIONS,
+  type QueueOptions,
+  SCHEDULE_OPTIONS,
+  type ScheduleOptions,
+} from "./options.ts";
+import { type AssignedJob, resultTopic } from "./state.ts";
+import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker.ts";
+
+/**
+ * A schedule of a queue.
+ *
+ * @example
+ * ```ts
+ * import type { Schedule } from "conclave/client";
+ *
+ * const describe = ({ id, cron }: Schedule): string => `${id}: ${cron}`;
+ * const chores = client.queue<string>("chores");
+ * await chores.schedule("dishes", "wash the dishes", { cron: "0 20 * * *" });
+ * console.log((await chores.schedules()).map(describe)); // [ 'dishes: 0 20 * * *' ]
+ * ```
+ */
+export interface Schedule {
+  readonly id: string;
+  readonly cron: string;
+  readonly timeZone: string;
+  /** The time of the next job, in milliseconds since 1970; null while the last one waits for a worker. */
+  readonly nextMs: number | null;
+}
+
+/**
+ * A dead letter: a job that has failed too often.
+ *
+ * @example
+ * ```ts
+ * import type { DeadJob } from "conclave/client";
+ *
+ * const calls = client.queue<string>("calls", { attemptsMax: 1 });
+ * await calls.push("ann");
+ * await (await calls.take()).nack();
+ * const format = ({ item, attempts }: DeadJob<string>): string => `${item}, after ${attempts}`;
+ * for await (const dead of calls.dead()) console.log(format(dead)); // ann, after 1
+ * ```
+ */
+export interface DeadJob<T> {
+  readonly id: string;
+  /** Undefined if it can't be read. */
+  readonly item: T;
+  readonly attempts: number;
+  /** Why the last attempt has failed; null if its client has not said it. */
+  readonly reason: string | null;
+}
+
+/**
+ * The status of a queue.
+ *
+ * @example
+ * ```ts
+ * import type { QueueStatus } from "conclave/client";
+ *
+ * const isIdle = ({ ready, delayed, taken }: QueueStatus): boolean => ready + delayed + taken === 0;
+ * console.log(isIdle(await client.queue("nothing").status())); // true
+ * ```
+ */
+export interface QueueStatus {
+  /** Jobs that can be taken now. */
+  readonly ready: number;
+  readonly delayed: number;
+  readonly taken: number;
+  readonly dead: number;
+  /** Clients that wait for a job. */
+  readonly waiting: number;
+  /** The size of all jobs. */
+  readonly bytes: number;
+  /** True from `pause` to `resume`. */
+  readonly isPaused: boolean;
+}
+
+/**
+ * A queue of jobs. Items are plain data of up to 1 MiB.
+ *
+ * @example
+ * ```ts
+ * import type { Queue } from "conclave/client";
+ *
+ * const orders: Queue<{ tea: number }> = client.queue("orders");
+ * await orders.push({ tea: 2 });
+ * await using job = await orders.take();
+ * console.log(job.item.tea); // 2
+ * await job.ack();
+ * ```
+ */
+export interface Queue<T> {
+  /**
+   * Adds a job. Returns false if a job with the same id is in the queue, or was acknowledged recently.
+   *
+   * @throws ConclaveError `BUSY` if the queue is full, `TOO_LARGE`, `INVALID_ARGUMENT`
+   */
+  push(item: T, options?: PushOptions): Promise<boolean>;
+  /**
+   * Takes the oldest of the jobs with the lowest `priority`. Waits until there is one. Clients get jobs in the order of their
+   * requests.
+   *
+   * @throws ConclaveError `ABORTED`, `CLOSED`
+   */
+  take(options?: { readonly signal?: AbortSignal }): Promise<Job<T>>;
+  /** Takes one job after the other, until the loop is left. */
+  jobs(options?: { readonly signal?: AbortSignal }): AsyncIterableIterator<Job<T>>;
+  /**
+   * Runs a function for each job, until the worker is closed. A job is done when the function has ended without an error. While it
+   * runs, the client keeps the job: so `visibleMs` limits only the time after which another client gets the jobs of a process that
+   * was killed.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`
+   */
+  work(run: (job: Job<T>) => unknown, options?: WorkOptions<T>): QueueWorker;
+  /**
+   * Waits until a job has ended, and returns what the function of the worker has returned; undefined if that was not plain data, or had
+   * more than 64 KiB. The cluster keeps the last 10,000 results, or 16 MiB of them.
+   *
+   * @throws ConclaveError `JOB_FAILED`, `ABORTED`, `CLOSED`
+   */
+  result<R = unknown>(id: string, options?: { readonly signal?: AbortSignal }): Promise<R>;
+  /**
+   * Calls a function for each event of workers and of `job.progress`, while this client is connected. Events are not stored: `onGap` is
+   * called when some may be missing.
+   */
+  subscribe(onEvent: (event: QueueEvent) => void, options?: SubscribeOptions): Promise<Subscription>;
+  /**
+   * Adds a job at each time of a cron expression, once in the whole cluster. Call it when your program starts: it creates the schedule, or
+   * changes the one with the same id.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` if the item has more than 64 KiB, `BUSY` if there are 1,000 schedules
+   */
+  schedule(id: string, item: T, options: ScheduleOptions): Promise<void>;
+  /** Deletes a schedule. Jobs that it has added remain. Returns false if there is none with that id. */
+  unschedule(id: string, options?: CallOptions): Promise<boolean>;
+  schedules(options?: ReadOptions): Promise<readonly Schedule[]>;
+  /** Lists the dead letters, the oldest first. */
+  dead(options?: ReadOptions): AsyncIterableIterator<DeadJob<T>>;
+  /** Makes a dead letter a new job. Returns false if there is none with that id. */
+  revive(id: string, options?: CallOptions): Promise<boolean>;
+  /** Deletes a job that no client has taken, or a dead letter. Returns false if there is none with that id. */
+  discard(id: string, options?: CallOptions): Promise<boolean>;
+  /** Stops giving jobs to clients, until `resume` is called. Jobs that they have taken are not affected. */
+  pause(options?: CallOptions): Promise<void>;
+  resume(options?: CallOptions): Promise<void>;
+  status(options?: ReadOptions): Promise<QueueStatus>;
+}
+
+/** The time to live of the position of a waiting client. */
+const WAITING_TTL_MS = 15_000;
+const DEAD_PAGE_MAX = 100;
+const RETURNED_MS = 1_000;
+
+/** The queue that `client.queue` returns. */
+export class WorkQueue<T> implements Queue<T> {
+  readonly #client: QueueClientOptions;
+  readonly #name: string;
+  readonly #options: Required<QueueOptions>;
+
+  constructor(client: QueueClientOptions, name: string, options: QueueOptions) {
+    checkOptions("queue", options, QUEUE_OPTIONS);
+    const { visibleMs = 30_000, attemptsMax = 5, itemsMax = 100_000, bytesMax = 64 * 1024 * 1024 } = options;
+    this.#client = client;
+    this.#name = name;
+    this.#options = { visibleMs, attemptsMax, itemsMax, bytesMax };
+  }
+
+  async push(item: T, given: PushOptions = {}): Promise<boolean> {
+    checkOptions("queue.push", given, PUSH_OPTIONS);
+    const { id = this.#client.environment.random.id(), delayMs = 0, priority = 0, ...options } = given;
+    const { itemsMax, bytesMax } = this.#options;
+    const request = { queue: this.#name, id, item: encodePlain("item", item), delayMs, priority, itemsMax, bytesMax };
+    return translateRejections(this.#machine.push(request, options));
+  }
+
+  async take(options: { readonly signal?: AbortSignal } = {}): Promise<TakenJob<T>> {
+    checkOptions("queue.take", options, SIGNAL_OPTIONS);
+    for (;;) {
+      const job = await this.#take(options);
+      if (job.schedule === undefined && job.itemProblem === null) return job;
+      const problem = (await this.#continueSchedule(job)) ?? job.itemProblem;
+      if (isAborted(options.signal)) {
+        await job.release();
+        throw abortedError(options.signal);
+      }
+      if (problem === null) return job;
+      // Another client may be able to run it.
+      await job.nack({ delayMs: RETURNED_MS, reason: problem }).catch(() => {});
+    }
+  }
+
+  async #take({ signal }: { readonly signal?: AbortSignal }): Promise<TakenJob<T>> {
+    const { environment, handles } = this.#client;
+    const { visibleMs } = this.#options;
+    const options = { environment, handles, ttlMs: WAITING_TTL_MS, grantTtlMs: visibleMs, signal, wait: true };
+    let taker: TakerId = { queue: this.#name, taker: "" };
+    const grant = await requestGrant(options, (owner) => {
+      taker = { queue: this.#name, taker: owner };
+      return this.#takeRequest(taker);
+    });
+    if (grant === null) throw new ConclaveError("LOST", `The request for a job of "${this.#name}" has expired.`);
+    const { granted, requestedMs } = grant;
+    return handles.add(new TakenJob<T>(this.#client, taker, granted, { visibleMs, requestedMs }));
+  }
+
+  jobs(options: { readonly signal?: AbortSignal } = {}): AsyncIterableIterator<Job<T>> {
+    checkOptions("queue.jobs", options, SIGNAL_OPTIONS);
+    const take = (ended: AbortSignal): Promise<Job<T>> => this.take({ signal: ended });
+    return closableIterator(options.signal, async function* (ended) {
+      for (;;) yield await take(ended);
+    });
+  }
+
+  work(run: (job: Job<T>) => unknown, options: WorkOptions<T> = {}): QueueWorker {
+    const { environment } = this.#client;
+    const { visibleMs, attemptsMax } = this.#options;
+    const take = (signal: AbortSignal): Promise<TakenJob<T>> => this.take({ signal });
+    return new FunctionWorker({ environment, visibleMs, attemptsMax, take }, run, options);
+  }
+
+  async result<R>(id: string, options: { readonly signal?: AbortSignal } = {}): Promise<R> {
+    checkOptions("queue.result", options, SIGNAL_OPTIONS);
+    const request = { queue: this.#name, id };
+    const ask = () => translateRejections(this.#machine.awaitResult(request, options));
+    for (;;) {
+      const outcome = await retryUntilAvailable(this.#client.environment, ask);
+      if (outcome.type === "done") {
+        return (outcome.result === null ? undefined : decodeItem(id, outcome.result)) as R;
+      }
+      if (outcome.type !== "open") {
+        const reason = outcome.type === "failed" ? (outcome.reason ?? "it has failed too often") : "it is unknown";
+        throw new ConclaveError("JOB_FAILED", `Job "${id}" has no result: ${reason}.`);
+      }
+      await this.#whenEnded(id, outcome.revision + 1, options);
+    }
+  }
+
+  subscribe(onEvent: (event: QueueEvent) => void, options: SubscribeOptions = {}): Promise<Subscription> {
+    return (
+      rejectInvalid("queue.subscribe", options, SUBSCRIBE_OPTIONS) ??
+      this.#client.subscribe(eventTopic(this.#name), onEvent, options)
+    );
+  }
+
+  async schedule(id: string, item: T, options: ScheduleOptions): Promise<void> {
+    checkOptions("queue.schedule", options, SCHEDULE_OPTIONS);
+    const { cron, timeZone = "UTC", catchUp = false, priority = 0, ...callOptions } = options;
+    const times = new CronTimes(cron, timeZone);
+    const schedule = { queue: this.#name, id, cron, timeZone, catchUp, priority, item: encodePlain("item", item) };
+    let afterMs: number | null = this.#client.environment.clock.timeMs();
+    while (afterMs !== null) {
+      const nextMs: number = times.next(afterMs) ?? 0;
+      afterMs = await translateRejections(this.#machine.schedule({ ...schedule, nextMs }, callOptions));
+    }
+  }
+
+  async unschedule(id: string, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("queue.unschedule", options, CALL_OPTIONS);
+    return this.#machine.unschedule({ queue: this.#name, id }, options);
+  }
+
+  async schedules(options: ReadOptions = {}): Promise<readonly Schedule[]> {
+    checkOptions("queue.schedules", options, READ_OPTIONS);
+    return this.#machine.schedules({ queue: this.#name }, options);
+  }
+
+  async *dead(options: ReadOptions = {}): AsyncGenerator<DeadJob<T>, void, undefined> {
+    checkOptions("queue.dead", options, READ_OPTIONS);
+    for (let from: number | null = 0; from !== null; ) {
+      const page = await this.#machine.dead({ queue: this.#name, from, limit: DEAD_PAGE_MAX }, options);
+      for (const { reason, ...letter } of page.letters) {
+        const [item, problem] = readItem<T>(letter.id, letter.item);
+        yield { ...letter, item, reason: reason ?? problem };
+      }
+      from = page.next;
+    }
+  }
+
+  async revive(id: string, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("queue.revive", options, CALL_OPTIONS);
+    return this.#machine.revive({ queue: this.#name, id }, options);
+  }
+
+  async discard(id: string, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("queue.discard", options, CALL_OPTIONS);
+    return this.#machine.discard({ queue: this.#name, id }, options);
+  }
+
+  async pause(options: CallOptions = {}): Promise<void> {
+    checkOptions("queue.pause", options, CALL_OPTIONS);
+    return translateRejections(this.#machine.setPaused({ queue: this.#name, isPaused: true }, options));
+  }
+
+  async resume(options: CallOptions = {}): Promise<void> {
+    checkOptions("queue.resume", options, CALL_OPTIONS);
+    return translateRejections(this.#machine.setPaused({ queue: this.#name, isPaused: false }, options));
+  }
+
+  async status(options: ReadOptions = {}): Promise<QueueStatus> {
+    checkOptions("queue.status", options, READ_OPTIONS);
+    return { isPaused: false, ...(await this.#machine.status({ queue: this.#name }, options)) };
+  }
+
+  /** Computes the next time of the schedule that has added a job. Returns why that has failed, or null. */
+  async #continueSchedule({ schedule, signal }: TakenJob<T>): Promise<string | null> {
+    if (schedule === undefined) return null;
+    const { id, cron, timeZone, lastMs, afterMs } = schedule;
+    try {
+      const times = new CronTimes(cron, timeZone);
+      for (let passedMs: number | null = afterMs; passedMs !== null; ) {
+        const nextMs: number = times.next(passedMs) ?? 0;
+        const request = { queue: this.#name, id, lastMs, nextMs };
+        passedMs = await retryUntilAvailable(this.#client.environment, () =>
+          this.#machine.continueSchedule(request, { signal }),
+        );
+      }
+      return null;
+    } catch (error) {
+      return messageOf(error); // This host may not know the time zone, or the job has expired.
+    }
+  }
+
+  async #whenEnded(id: string, fromRevision: number, options: CallOptions): Promise<void> {
+    try {
+      const topic = resultTopic(this.#name, id);
+      for await (const _ended of this.#machine.changes({ topic, fromRevision, ...options })) return;
+    } catch (error) {
+      // The change may no longer be kept.
+      if (!hasCode(error, "COMPACTED")) throw error;
+    }
+  }
+
+  get #machine(): ClientOf<typeof queues> {
+    return this.#client.machine();
+  }
+
+  #takeRequest(taker: TakerId): GrantRequest<AssignedJob> {
+    const { visibleMs, attemptsMax } = this.#options;
+    return {
+      submit: async (options) => {
+        const request = { ...taker, visibleMs, attemptsMax, ttlMs: WAITING_TTL_MS, wait: true };
+        const { job, revision } = await translateRejections(this.#machine.take(request, options));
+        return { granted: job, revision };
+      },
+      // The change does not include the job: changes are kept for a while, and jobs may be large.
+      notified: async (fromRevision, signal) => {
+        const topic = joinNames(taker.queue, taker.taker);
+        for await (const _assigned of this.#machine.changes({ topic, fromRevision, signal })) break;
+        return null;
+      },
+      renew: async (options) => {
+        const renewed = await this.#machine.renew(taker, options);
+        return renewed && { granted: renewed.job };
+      },
+      cancel: (options) => this.#machine.leave(taker, options),
+    };
+  }
+}

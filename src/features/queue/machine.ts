@@ -1,0 +1,476 @@
+/**
+ * Work queues as a replicated state machine. A taken job is invisible to others for a time, and visible again if it is not
+ * acknowledged by then. After too many failed attempts it becomes a dead letter. Clients that find no job wait in the queue of
+ * takers. The log decides about all times, by timers of the leader.
+ */
+
+import { changesOf, machine, Rejection } from "../../machine/typed/definition.ts";
+import type { Metric } from "../../platform/codec/prometheus.ts";
+import { checkInteger, checkNames, checkNumber, checkTtl, full, invalid, joinNames } from "../shared/checks.ts";
+import { type PageRequest, pageOf } from "../shared/named-page.ts";
+import { append, prepend } from "../shared/ordered-set.ts";
+import { rememberToken } from "../shared/recent-results.ts";
+import {
+  type AssignedJob,
+  addJob,
+  addWaitingTaker,
+  assign,
+  bytesOf,
+  type DeadLetter,
+  DONE_MAX,
+  deleteIfEmpty,
+  emitEnd,
+  failAttempt,
+  firstReady,
+  getOrCreateQueue,
+  jobIdOf,
+  makeReady,
+  makeReadyAfter,
+  newResults,
+  newState,
+  type OfJob,
+  type OfTakenJob,
+  type OfTaker,
+  type QueueChange,
+  type QueueState,
+  queueWithTaken,
+  rememberResult,
+  removeDeadLetter,
+  removeJob,
+  removeSchedule,
+  removeTaker,
+  restartTimer,
+  runSchedule,
+  type ScheduleState,
+  type State,
+  type TakeOptions,
+  unassign,
+  willContinue,
+} from "./state.ts";
+import { queuesVersion1, type StateVersion1 } from "./version-1.ts";
+
+interface PushRequest extends OfJob {
+  readonly item: Uint8Array;
+  readonly delayMs: number;
+  /** Jobs with a lower number are taken first. Default: 0. */
+  readonly priority?: number;
+  /** The most jobs in the queue, including dead letters. */
+  readonly itemsMax: number;
+  readonly bytesMax: number;
+}
+
+export const PRIORITY_MAX = 100;
+/** The longest text that says why an attempt has failed, in UTF-16 units. */
+export const REASON_LENGTH_MAX = 1_000;
+const ITEM_BYTES_MAX = 1024 * 1024;
+export const RESULT_BYTES_MAX = 64 * 1024;
+const ITEMS_MAX = 10_000_000;
+const BYTES_MAX = 4 * 1024 * 1024 * 1024;
+const ATTEMPTS_MAX = 1_000_000;
+const DELAY_MS_MAX = 366 * 24 * 60 * 60 * 1_000;
+/** The most waiting takers of one queue. */
+const WAITING_MAX = 10_000;
+/** The most schedules of one queue. */
+const SCHEDULES_MAX = 1_000;
+const SCHEDULE_ITEM_BYTES_MAX = 64 * 1024;
+const PAGE_MAX = 1_000;
+const PAGE_BYTES_MAX = 1024 * 1024;
+
+type JobOutcome =
+  | { readonly type: "open"; readonly revision: number }
+  | { readonly type: "done"; readonly result: Uint8Array | null }
+  | { readonly type: "failed"; readonly reason: string | null }
+  | { readonly type: "unknown" };
+
+type ScheduleRequest = OfJob &
+  Omit<ScheduleState, "lastMs" | "nextMs"> & {
+    /** The first time of the expression after the present. */
+    readonly nextMs: number;
+  };
+
+interface QueueCounts {
+  readonly ready: number;
+  readonly delayed: number;
+  readonly taken: number;
+  readonly dead: number;
+  readonly waiting: number;
+  readonly bytes: number;
+  /** Missing in version 1. */
+  readonly isPaused?: boolean;
+}
+
+/** The state machine of `client.queue`. */
+export const queues = machine({
+  name: "queues",
+  version: 2,
+  state: newState,
+  key: "queue",
+  timerCommands: ["delayElapsed", "jobExpired", "scheduleDue", "takerExpired"],
+  changes: changesOf<QueueChange>({ countMax: 65_536 }),
+  metrics: metricsOf,
+  upgrade: { from: queuesVersion1, state: upgradeState },
+  commands: {
+    /** Adds a job. False if a job with that id is in the queue, or was acknowledged recently. */
+    push(state, { queue: name, id, item, delayMs, priority = 0, itemsMax, bytesMax }: PushRequest, context): boolean {
+      checkNames(name, id);
+      checkItem(item);
+      checkDelay(delayMs);
+      checkInteger("priority", priority, 0, PRIORITY_MAX);
+      checkInteger("itemsMax", itemsMax, 1, ITEMS_MAX);
+      checkInteger("bytesMax", bytesMax, 1, BYTES_MAX);
+      const present = state.queues.get(name);
+      const isDone = state.done.tokens.has(joinNames(name, id));
+      if (present?.jobs.has(id) || present?.dead.has(id) || isDone) return false;
+      const queue = present ?? getOrCreateQueue(state, name);
+      const items = queue.jobs.size + queue.dead.size;
+      const bytes = queue.bytes + bytesOf(id, item);
+      if (items >= itemsMax || bytes > bytesMax) {
+        throw full("jobs", { items, bytes: queue.bytes, dead: queue.dead.size });
+      }
+      addJob(queue, id, { item, priority, schedule: null });
+      queue.bytes = bytes;
+      makeReadyAfter(queue, id, delayMs, context);
+      return true;
+    },
+
+    /**
+     * Takes the job with the lowest priority that has been ready longest. If there is none and `wait` is true, adds the taker to
+     * the waiting ones.
+     */
+    take(
+      state,
+      { queue: name, taker, wait, visibleMs, attemptsMax, ttlMs }: OfTaker & TakeOptions & { readonly wait: boolean },
+      context,
+    ): { readonly job: AssignedJob | null; readonly revision: number } {
+      checkNames(name, taker);
+      const options = { visibleMs, attemptsMax, ttlMs };
+      checkTakeOptions(options);
+      const { revision } = context;
+      const queue = getOrCreateQueue(state, name);
+      // The client has not received the first answer. It counts its time from this retry on.
+      if (queue.takers.has(taker)) return { job: restartTimer(queue, taker, context), revision };
+      const id = queue.isPaused ? null : firstReady(queue);
+      if (id !== null) {
+        queue.takers.set(taker, { ...options, position: null, job: null });
+        assign(queue, taker, id, context);
+        return { job: restartTimer(queue, taker, context), revision };
+      }
+      if (wait && queue.waiting.at.size >= WAITING_MAX) throw full("waiting takers", { waiting: WAITING_MAX });
+      if (wait) addWaitingTaker(queue, taker, options, context);
+      deleteIfEmpty(state, queue);
+      return { job: null, revision };
+    },
+
+    /** Restarts the timer of a taker, for its job or its position. Null if it has neither. */
+    renew(state, { queue: name, taker }: OfTaker, context): { readonly job: AssignedJob | null } | null {
+      const queue = state.queues.get(name);
+      return queue?.takers.has(taker) === true ? { job: restartTimer(queue, taker, context) } : null;
+    },
+
+    /** Stops waiting, or returns a job as if it had never been taken. False if the taker had neither. */
+    leave(state, taker: OfTaker, context): boolean {
+      return removeTaker(state, taker, context);
+    },
+
+    /** Acknowledges a job, which is then deleted. False if another taker has it or has acknowledged it. */
+    ack(state, { result = null, ...job }: OfTakenJob & { readonly result?: Uint8Array | null }, context): boolean {
+      if (result !== null) checkItem(result, RESULT_BYTES_MAX);
+      const { queue: name, id, token } = job;
+      const queue = queueWithTaken(state, job);
+      // A retry of an acknowledgement whose answer was lost succeeds again.
+      if (queue === null) return state.done.tokens.get(joinNames(name, id)) === token;
+      unassign(queue, id, context);
+      const done = queue.jobs.get(id);
+      if (done !== undefined) {
+        queue.bytes -= bytesOf(id, done.item);
+        emitEnd(queue, id, done, context);
+      }
+      rememberResult(state, name, id, result);
+      queue.jobs.delete(id);
+      rememberToken(state.done, joinNames(name, id), token, DONE_MAX);
+      deleteIfEmpty(state, queue);
+      return true;
+    },
+
+    /** Asks for the end of a job. If it has not ended, the topic `resultTopic` reports its end after the revision. */
+    awaitResult(state, { queue: name, id }: OfJob, { revision }): JobOutcome {
+      const queue = state.queues.get(name);
+      const job = queue?.jobs.get(id);
+      if (job !== undefined) {
+        job.isAwaited = true;
+        return { type: "open", revision };
+      }
+      const key = joinNames(name, id);
+      if (state.done.tokens.has(key)) return { type: "done", result: state.results.values.get(key)?.result ?? null };
+      const letter = queue?.dead.get(id);
+      return letter === undefined ? { type: "unknown" } : { type: "failed", reason: letter.reason };
+    },
+
+    /** Reports a failed attempt. False if another taker has the job. */
+    nack(
+      state,
+      { delayMs, reason = null, ...job }: OfTakenJob & { readonly delayMs: number; readonly reason?: string | null },
+      context,
+    ): boolean {
+      checkDelay(delayMs);
+      checkReason(reason);
+      const queue = queueWithTaken(state, job);
+      if (queue !== null) failAttempt(queue, job.id, { delayMs, reason }, context);
+      return queue !== null;
+    },
+
+    /** Makes a dead letter a new job. False if there is none with that id. */
+    revive(state, { queue: name, id }: OfJob, context): boolean {
+      const queue = state.queues.get(name);
+      const letter = removeDeadLetter(queue, id);
+      if (queue === undefined || letter === null) return false;
+      addJob(queue, id, letter);
+      makeReady(queue, id, append, context);
+      return true;
+    },
+
+    /** Deletes a job that no taker has, or a dead letter. False if there is none with that id. */
+    discard(state, { queue: name, id }: OfJob, context): boolean {
+      const queue = state.queues.get(name);
+      if (queue === undefined) return false;
+      const letter = removeDeadLetter(queue, id);
+      if (letter !== null) queue.bytes -= bytesOf(id, letter.item);
+      else if (!removeJob(queue, id, context)) return false;
+      deleteIfEmpty(state, queue);
+      return true;
+    },
+
+    /** Stops giving jobs to takers, or starts again. */
+    setPaused(state, { queue: name, isPaused }: { readonly queue: string; readonly isPaused: boolean }, context): void {
+      checkNames(name);
+      const queue = getOrCreateQueue(state, name);
+      queue.isPaused = isPaused;
+      while (!isPaused && queue.waiting.at.size > 0) {
+        const id = firstReady(queue);
+        if (id === null) break;
+        makeReady(queue, id, prepend, context);
+      }
+      deleteIfEmpty(state, queue);
+    },
+
+    /**
+     * Creates or changes a schedule. Returns null, or a time that `nextMs` must exceed: the schedule has already added a job for that
+     * time, and the clock of the client is late.
+     */
+    schedule(state, { queue: name, id, ...request }: ScheduleRequest, context): number | null {
+      const { cron, timeZone, catchUp, item, priority, nextMs } = request;
+      checkNames(name, id, cron, timeZone);
+      checkItem(item, SCHEDULE_ITEM_BYTES_MAX);
+      checkInteger("priority", priority, 0, PRIORITY_MAX);
+      checkInteger("nextMs", nextMs, 0, Number.MAX_SAFE_INTEGER);
+      const queue = getOrCreateQueue(state, name);
+      const present = queue.schedules.get(id);
+      if (present === undefined && queue.schedules.size >= SCHEDULES_MAX) {
+        throw full("schedules", { schedules: SCHEDULES_MAX });
+      }
+      const next = { cron, timeZone, catchUp, item, priority };
+      // The clock of the client that has computed the present time may have been ahead.
+      const isEarlier = nextMs < (present?.nextMs ?? 0) && nextMs > context.timeMs;
+      const isSame = present?.cron === cron && present.timeZone === timeZone && !isEarlier;
+      if (isSame && willContinue(queue, id, present)) {
+        queue.schedules.set(id, { ...present, ...next });
+        return null;
+      }
+      const lastMs = hasAdded(state, queue, id, nextMs) ? nextMs : (present?.lastMs ?? 0);
+      if (nextMs <= lastMs) {
+        deleteIfEmpty(state, queue);
+        return lastMs;
+      }
+      queue.schedules.set(id, { ...next, lastMs, nextMs });
+      runSchedule(queue, id, context);
+      return null;
+    },
+
+    /**
+     * Sets the next time of a schedule, which was computed by the client that has taken its last job. Returns null, or a time that
+     * `nextMs` must exceed, like `schedule`.
+     */
+    continueSchedule(
+      state,
+      { queue: name, id, lastMs, nextMs }: OfJob & { readonly lastMs: number; readonly nextMs: number },
+      context,
+    ): number | null {
+      checkInteger("nextMs", nextMs, lastMs + 1, Number.MAX_SAFE_INTEGER);
+      const queue = state.queues.get(name);
+      const schedule = queue?.schedules.get(id);
+      if (queue === undefined || schedule?.lastMs !== lastMs || schedule.nextMs !== null) return null;
+      if (hasAdded(state, queue, id, nextMs)) return nextMs;
+      queue.schedules.set(id, { ...schedule, nextMs });
+      runSchedule(queue, id, context);
+      return null;
+    },
+
+    /** Deletes a schedule. Jobs that it has added remain. False if there is none with that id. */
+    unschedule(state, { queue: name, id }: OfJob, context): boolean {
+      const queue = state.queues.get(name);
+      if (queue === undefined || !removeSchedule(queue, id, context)) return false;
+      deleteIfEmpty(state, queue);
+      return true;
+    },
+
+    /** The time of a schedule may have come. Committed by the timer that `runSchedule` starts. */
+    scheduleDue(state, { queue: name, id }: OfJob, context): void {
+      const queue = state.queues.get(name);
+      if (queue !== undefined) runSchedule(queue, id, context);
+    },
+
+    /** A step of a delay is over. Committed by the timer that `makeReadyAfter` starts. */
+    delayElapsed(state, { queue: name, id, leftMs }: OfJob & { readonly leftMs: number }, context): void {
+      const queue = state.queues.get(name);
+      if (queue !== undefined) makeReadyAfter(queue, id, leftMs, context);
+    },
+
+    /** A job was not acknowledged in time. Committed by the timer that `restartTimer` starts. */
+    jobExpired(state, job: OfTakenJob, context): void {
+      const queue = queueWithTaken(state, job);
+      if (queue !== null) failAttempt(queue, job.id, { delayMs: 0, reason: "not acknowledged in time" }, context);
+    },
+
+    /** A taker has not renewed its position, or not fetched its job. Committed by the timer that `restartTimer` starts. */
+    takerExpired(state, taker: OfTaker, context): void {
+      removeTaker(state, taker, context);
+    },
+  },
+  queries: {
+    /** The numbers of jobs by state and of waiting takers, and the size of all jobs. */
+    status: (state, { queue }: Pick<OfJob, "queue">) => statusOf(state.queues.get(queue)),
+
+    /** The status of each queue whose name starts with `queue`. */
+    list: (state, { queue: prefix, ...request }: Pick<OfJob, "queue"> & PageRequest) =>
+      pageOf(state.queues, prefix, request, (name, queue) => ({ name, ...statusOf(queue) })),
+
+    /** All schedules of a queue, without their items. */
+    schedules: (state, { queue }: Pick<OfJob, "queue">) =>
+      [...(state.queues.get(queue)?.schedules ?? [])].map(([id, { cron, timeZone, nextMs }]) => ({
+        id,
+        cron,
+        timeZone,
+        nextMs,
+      })),
+
+    /** Dead letters from a position on, the oldest first. `next` is the position of the next page; null if there is none. */
+    dead(
+      state,
+      { queue: name, from, limit }: { readonly queue: string; readonly from: number; readonly limit: number },
+    ) {
+      checkInteger("limit", limit, 1, PAGE_MAX);
+      const queue = state.queues.get(name);
+      const letters: (Pick<DeadLetter, "item" | "attempts"> & {
+        readonly id: string;
+        readonly reason?: string | null;
+      })[] = [];
+      const { first, next } = queue?.deadOrder ?? { first: 0, next: 0 };
+      let position = Math.max(first, from);
+      for (let bytes = 0; position < next && letters.length < limit && bytes < PAGE_BYTES_MAX; position++) {
+        const id = queue?.deadOrder.at.get(position);
+        const letter = id === undefined ? undefined : queue?.dead.get(id);
+        if (id === undefined || letter === undefined) continue;
+        const { item, attempts, reason } = letter;
+        letters.push({ id, item, attempts, reason });
+        bytes += item.byteLength;
+      }
+      return { letters, next: position < next ? position : null };
+    },
+  },
+});
+
+/** Whether a schedule has already added the job for a time. */
+function hasAdded({ done }: State, { name, jobs, dead }: QueueState, schedule: string, timeMs: number): boolean {
+  const job = jobIdOf(schedule, timeMs);
+  return jobs.has(job) || dead.has(job) || done.tokens.has(joinNames(name, job));
+}
+
+function statusOf(queue: QueueState | undefined): QueueCounts {
+  const ready = [...(queue?.ready.values() ?? [])].reduce((sum, { at }) => sum + at.size, 0);
+  const waiting = queue?.waiting.at.size ?? 0;
+  const taken = (queue?.takers.size ?? 0) - waiting;
+  const delayed = (queue?.jobs.size ?? 0) - ready - taken;
+  return {
+    ready,
+    delayed,
+    taken,
+    dead: queue?.dead.size ?? 0,
+    waiting,
+    bytes: queue?.bytes ?? 0,
+    isPaused: queue?.isPaused ?? false,
+  };
+}
+
+/** Returns totals, because the number of queues has no limit, and each would be a label. Reads every queue, but not all jobs. */
+function metricsOf({ queues }: State): Metric[] {
+  const counts = { ready: 0, delayed: 0, taken: 0, dead: 0 };
+  let oldestMs = Number.POSITIVE_INFINITY;
+  for (const queue of queues.values()) {
+    const { ready, delayed, taken, dead } = statusOf(queue);
+    counts.ready += ready;
+    counts.delayed += delayed;
+    counts.taken += taken;
+    counts.dead += dead;
+    for (const { at, first } of queue.ready.values()) {
+      oldestMs = Math.min(oldestMs, queue.jobs.get(at.get(first) ?? "")?.readyMs ?? oldestMs);
+    }
+  }
+  return [
+    {
+      name: "conclave_queue_jobs",
+      type: "gauge",
+      help: "Jobs in all queues of the cluster: ready, delayed, taken by a client, or dead after too many failed attempts.",
+      samples: Object.entries(counts).map(([state, value]) => ({ labels: { state }, value })),
+    },
+    {
+      name: "conclave_queue_oldest_ready_job_timestamp_seconds",
+      type: "gauge",
+      help: "Since when the oldest job that no client has taken is ready, in seconds since 1970.",
+      samples: counts.ready === 0 ? [] : [{ value: oldestMs / 1_000 }],
+    },
+  ];
+}
+
+function checkItem(item: unknown, bytesMax = ITEM_BYTES_MAX): void {
+  if (!(item instanceof Uint8Array)) throw invalid("The item must be a Uint8Array.");
+  const { byteLength } = item;
+  if (byteLength <= bytesMax) return;
+  throw new Rejection("TOO_LARGE", undefined, `The item has ${byteLength} bytes, and the limit is ${bytesMax}.`);
+}
+
+function checkReason(reason: unknown): void {
+  if (reason === null || (typeof reason === "string" && reason.length <= REASON_LENGTH_MAX)) return;
+  throw invalid(`The reason must be a string with at most ${REASON_LENGTH_MAX} characters, or null.`);
+}
+
+const checkDelay = (delayMs: unknown): void => checkNumber("delayMs", delayMs, 0, DELAY_MS_MAX);
+
+function checkTakeOptions({ visibleMs, attemptsMax, ttlMs }: TakeOptions): void {
+  checkTtl(visibleMs, "visibleMs");
+  checkTtl(ttlMs);
+  checkInteger("attemptsMax", attemptsMax, 1, ATTEMPTS_MAX);
+}
+
+/** Adds priorities, and the positions of ready jobs. */
+function upgradeState(old: StateVersion1): State {
+  const queues = new Map<string, QueueState>();
+  for (const [name, queue] of old.queues) {
+    const positions = new Map([...queue.ready.at].map(([position, id]) => [id, position]));
+    const jobs = [...queue.jobs].map(
+      ([id, job]) =>
+        [id, { ...job, priority: 0, schedule: null, isAwaited: false, position: positions.get(id) ?? null }] as const,
+    );
+    const dead = [...queue.dead].map(
+      ([id, letter]) => [id, { ...letter, priority: 0, schedule: null, reason: null }] as const,
+    );
+    queues.set(name, {
+      ...queue,
+      jobs: new Map(jobs),
+      ready: new Map([[0, queue.ready]]),
+      dead: new Map(dead),
+      isPaused: false,
+      schedules: new Map(),
+    });
+  }
+  return { ...old, queues, results: newResults() };
+}

@@ -1,0 +1,99 @@
+/** The options of queues, of their jobs and of their schedules. */
+
+import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
+import type { OptionTypes } from "../../platform/options.ts";
+
+/**
+ * Options of `queue`. Clients may use the same queue with different options: those of the client that takes a job apply to it.
+ *
+ * @example
+ * ```ts
+ * import type { QueueOptions } from "conclave/client";
+ *
+ * const options: QueueOptions = { visibleMs: 60_000, attemptsMax: 3 };
+ * const mails = client.queue<{ to: string }>("mails", options);
+ * ```
+ */
+export interface QueueOptions {
+  /** A job that is not acknowledged within this time is given to others. From 10 ms to 24 hours; default 30,000 ms. */
+  readonly visibleMs?: number;
+  /** A job becomes a dead letter after this many failed attempts. Default 5. */
+  readonly attemptsMax?: number;
+  /** The most jobs in the queue, including dead letters. More are rejected with `BUSY`. Default 100,000. */
+  readonly itemsMax?: number;
+  /** The largest size of all jobs together. Default 64 MiB. */
+  readonly bytesMax?: number;
+}
+
+export const QUEUE_OPTIONS: OptionTypes<QueueOptions> = {
+  visibleMs: "number?",
+  attemptsMax: "number?",
+  itemsMax: "number?",
+  bytesMax: "number?",
+};
+
+/**
+ * Options of `push`.
+ *
+ * @example
+ * ```ts
+ * import type { PushOptions } from "conclave/client";
+ *
+ * const options: PushOptions = { id: "reminder-7", delayMs: 60_000 };
+ * console.log(await client.queue<string>("reminders").push("ann", options)); // true
+ * console.log(await client.queue<string>("reminders").push("ann", options)); // false
+ * ```
+ */
+export interface PushOptions extends CallOptions {
+  /**
+   * The id of the job. While a job with the same id is in the queue, and for some time after, it is not added again: so a push
+   * with an unknown outcome can be repeated. Default: a random id.
+   */
+  readonly id?: string;
+  /** The job can be taken after this time, not counting time in which the cluster has no leader. Up to 366 days; default 0. */
+  readonly delayMs?: number;
+  /** Jobs with a lower number are taken first. From 0 to 100; default 0. */
+  readonly priority?: number;
+}
+
+export const PUSH_OPTIONS: OptionTypes<PushOptions> = {
+  ...CALL_OPTIONS,
+  id: "string?",
+  delayMs: "number?",
+  priority: "number?",
+};
+
+/**
+ * Options of `schedule`.
+ *
+ * @example
+ * ```ts
+ * import type { ScheduleOptions } from "conclave/client";
+ *
+ * const everyWorkday: ScheduleOptions = { cron: "0 9 * * mon-fri", timeZone: "Europe/Berlin" };
+ * const reports = client.queue<string>("reports for managers");
+ * await reports.schedule("sales", "sales.pdf", everyWorkday);
+ * console.log((await reports.schedules()).length); // 1
+ * ```
+ */
+export interface ScheduleOptions extends CallOptions {
+  /** Minute, hour, day of the month, month and day of the week, and optionally the second before them. */
+  readonly cron: string;
+  /** An IANA time zone, such as "Europe/Berlin". Default: "UTC". */
+  readonly timeZone?: string;
+  /**
+   * While the last job of the schedule waits for a worker, no other is added. If true, one is added later for each time that has passed
+   * until then. Default: false.
+   */
+  readonly catchUp?: boolean;
+  /** As in `PushOptions`. */
+  readonly priority?: number;
+}
+
+export const SCHEDULE_OPTIONS: OptionTypes<ScheduleOptions> = {
+  ...CALL_OPTIONS,
+  cron: "string",
+  timeZone: "string?",
+  catchUp: "boolean?",
+  priority: "number?",
+};

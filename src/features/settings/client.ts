@@ -1,0 +1,135 @@
+/** Settings: keys of the key-value store with a common prefix, as typed values. */
+
+import { closableIterator } from "../../client/closable-iterator.ts";
+import { invalidArgument } from "../../client/errors.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  READ_OPTIONS,
+  type ReadOptions,
+  SIGNAL_OPTIONS,
+} from "../../client/options.ts";
+import { messageOf } from "../../platform/errors.ts";
+import { checkOptions } from "../../platform/options.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import type { KeyValueStore } from "../key-value/client.ts";
+import { LIST_LIMIT_MAX, type Value } from "../key-value/payloads.ts";
+import { readPages, watchState } from "../shared/watch-state.ts";
+
+/**
+ * An update of a watch of settings.
+ *
+ * @example
+ * ```ts
+ * import type { SettingsChange } from "conclave/client";
+ *
+ * const format = <T>(change: SettingsChange<T>): string =>
+ *   change.type === "current" ? `current: ${Object.keys(change.values)}` : `${change.key}: ${change.type}`;
+ * const ui = client.settings<{ theme: string }>("ui/");
+ * await ui.set("theme", "dark");
+ * for await (const change of ui.watch()) {
+ *   console.log(format(change)); // current: theme
+ *   break;
+ * }
+ * ```
+ */
+export type SettingsChange<T> =
+  /** All settings. They replace everything that was reported before. */
+  | { readonly type: "current"; readonly values: Partial<T> }
+  | { [K in keyof T & string]: { readonly type: "set"; readonly key: K; readonly value: T[K] } }[keyof T & string]
+  | { readonly type: "deleted"; readonly key: keyof T & string };
+
+/**
+ * Typed values by name. They are stored as JSON. Values that are not JSON are read as the text or the bytes that they are.
+ *
+ * @example
+ * ```ts
+ * import type { Settings } from "conclave/client";
+ *
+ * const limits: Settings<{ uploadBytes: number }> = client.settings("limits/");
+ * await limits.set("uploadBytes", 1_048_576);
+ * console.log(await limits.get("uploadBytes")); // 1048576
+ * ```
+ */
+export interface Settings<T> {
+  /** Returns null if the setting does not exist. */
+  get<K extends keyof T & string>(name: K, options?: ReadOptions): Promise<T[K] | null>;
+  /** @throws ConclaveError `INVALID_ARGUMENT` if the value can't be written as JSON */
+  set<K extends keyof T & string>(name: K, value: T[K], options?: CallOptions): Promise<void>;
+  /** Returns false if the setting did not exist. */
+  delete(name: keyof T & string, options?: CallOptions): Promise<boolean>;
+  /** Returns all settings. */
+  all(options?: ReadOptions): Promise<Partial<T>>;
+  /** Watches all settings: first reports all of them, then each change. Ends with `ABORTED` or `CLOSED`. */
+  watch(options?: { readonly signal?: AbortSignal }): AsyncIterableIterator<SettingsChange<T>>;
+}
+
+export function settings<T>(store: KeyValueStore, environment: ClientEnvironment, prefix: string): Settings<T> {
+  const page = (after: string, options: ReadOptions) =>
+    store.list(prefix, { ...options, after, limit: LIST_LIMIT_MAX });
+  const nameOf = (key: string): string => key.slice(prefix.length);
+  const toValues = (entries: readonly { readonly key: string; readonly value: Value }[]): Partial<T> =>
+    Object.fromEntries(entries.map(({ key, value }) => [nameOf(key), parse(value)])) as Partial<T>;
+  return {
+    get: async (name, options = {}) => {
+      checkOptions("settings.get", options, READ_OPTIONS);
+      const entry = await store.get(prefix + name, options);
+      return entry && (parse(entry.value) as never);
+    },
+    set: async (name, value, options = {}) => {
+      checkOptions("settings.set", options, CALL_OPTIONS);
+      await store.put(prefix + name, stringify(name, value), options);
+    },
+    delete: async (name, options = {}) => {
+      checkOptions("settings.delete", options, CALL_OPTIONS);
+      return (await store.delete(prefix + name, options)).existed;
+    },
+    all: async (options = {}) => {
+      checkOptions("settings.all", options, READ_OPTIONS);
+      return toValues((await readPages((after) => page(after, options))).entries);
+    },
+    watch: (options = {}) => {
+      checkOptions("settings.watch", options, SIGNAL_OPTIONS);
+      return closableIterator(options.signal, async function* (ended): AsyncGenerator<
+        SettingsChange<T>,
+        void,
+        undefined
+      > {
+        const changes = async function* (fromRevision: number) {
+          for await (const change of store.watch(prefix, { fromRevision, signal: ended })) {
+            yield { revision: change.revision, change };
+          }
+        };
+        const updates = watchState({ environment, page: (after) => page(after, { signal: ended }), changes });
+        for await (const update of updates) {
+          if (update.type === "current") yield { type: "current", values: toValues(update.entries) };
+          else {
+            const { change } = update;
+            const key = nameOf(change.key) as keyof T & string;
+            if (change.type === "delete") yield { type: "deleted", key };
+            else yield { type: "set", key, value: parse(change.value) } as SettingsChange<T>;
+          }
+        }
+      });
+    },
+  };
+}
+
+function parse(value: Value): unknown {
+  try {
+    return typeof value === "string" ? JSON.parse(value) : value;
+  } catch {
+    return value;
+  }
+}
+
+function stringify(name: string, value: unknown): string {
+  let text: string | undefined;
+  try {
+    text = JSON.stringify(value);
+  } catch (cause) {
+    throw invalidArgument(`${name}: ${messageOf(cause)}`, cause);
+  }
+  if (text === undefined) throw invalidArgument(`${name}: a ${typeof value} can't be written as JSON.`);
+  return text;
+}

@@ -1,0 +1,89 @@
+/** Abort signals that are aborted at a certain time, and never appear to be valid after it. */
+
+import { linkAbort } from "../../platform/runtime/abort.ts";
+import type { Clock, Timer } from "../../platform/runtime/environment.ts";
+
+/**
+ * A signal with an expiry time that can be extended. Timers fire late after a pause of the process or a blocked event loop, so
+ * reading `signal.aborted` checks the clock as well.
+ */
+export class ExpiringSignal {
+  readonly #clock: Pick<Clock, "nowMs" | "setTimer">;
+  readonly #expiryError: () => Error;
+  readonly #controller = new AbortController();
+  #expiresAtMs: number;
+  #timer: Timer | null = null;
+  #hasEnded = false;
+
+  /** @param expiryError creates the reason of the signal when it expires */
+  constructor(clock: Pick<Clock, "nowMs" | "setTimer">, expiresAtMs: number, expiryError: () => Error) {
+    this.#clock = clock;
+    this.#expiryError = expiryError;
+    this.#expiresAtMs = expiresAtMs;
+    checkBeforeRead(this.#controller.signal, () => this.#check());
+    this.#setTimer();
+  }
+
+  get signal(): AbortSignal {
+    return this.#controller.signal;
+  }
+
+  get hasExpired(): boolean {
+    return this.signal.aborted;
+  }
+
+  get remainingMs(): number {
+    return this.#expiresAtMs - this.#clock.nowMs();
+  }
+
+  /** Postpones the expiry. Has no effect after it. */
+  extend(expiresAtMs: number): void {
+    this.#check();
+    if (expiresAtMs > this.#expiresAtMs) this.#expiresAtMs = expiresAtMs;
+  }
+
+  /** Aborts the signal before it expires. */
+  abort(reason: Error): void {
+    if (this.#hasEnded) return;
+    this.stop(); // First, because some runtimes read `signal.aborted` while they abort it.
+    this.#controller.abort(reason);
+  }
+
+  /** Prevents the expiry. The signal stays as it is. */
+  stop(): void {
+    this.#hasEnded = true;
+    this.#timer?.cancel();
+  }
+
+  #check(): void {
+    if (!this.#hasEnded && this.remainingMs <= 0) this.abort(this.#expiryError());
+  }
+
+  #setTimer(): void {
+    this.#timer = this.#clock.setTimer(Math.max(0, this.remainingMs), () => {
+      this.#check();
+      if (!this.#hasEnded) this.#setTimer(); // The expiry was postponed.
+    });
+  }
+}
+
+/** A signal that is aborted with either of two signals. Reading it checks the clock for `expiring`. */
+export function linkExpiringSignal(expiring: AbortSignal, other: AbortSignal | undefined): AbortSignal {
+  if (other === undefined) return expiring;
+  return checkBeforeRead(linkAbort(new AbortController(), expiring, other), () => void expiring.aborted);
+}
+
+/** Runs `check`, which may abort the signal, before each read of its state. */
+function checkBeforeRead(signal: AbortSignal, check: () => void): AbortSignal {
+  const isAborted = (): boolean => {
+    check();
+    return Reflect.get(AbortSignal.prototype, "aborted", signal) === true;
+  };
+  Object.defineProperty(signal, "aborted", { get: isAborted });
+  Object.defineProperty(signal, "throwIfAborted", {
+    value: () => {
+      if (isAborted()) throw signal.reason;
+    },
+  });
+  return signal;
+}

@@ -1,0 +1,78 @@
+/** Watches with an initial state: first everything that exists, then each change, in order and without a gap. */
+
+import { hasCode } from "../../platform/errors.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { retryUntilAvailable } from "./retry.ts";
+
+/** Some entries, in the order of their keys. */
+export interface EntryPage<Entry> {
+  readonly entries: readonly Entry[];
+  /** There are entries after the last one. */
+  readonly more: boolean;
+  /** The revision of the last change that the page includes. */
+  readonly revision: number;
+}
+
+export interface WatchStateOptions<Entry, Change> {
+  readonly environment: ClientEnvironment;
+  /** Reads the entries after a key. */
+  page(after: string): Promise<EntryPage<Entry>>;
+  changes(fromRevision: number): AsyncIterable<{ readonly revision: number; readonly change: Change }>;
+}
+
+export type StateUpdate<Entry, Change> =
+  /** All entries. They replace everything that was reported before. */
+  | { readonly type: "current"; readonly entries: readonly Entry[] }
+  | { readonly type: "changed"; readonly change: Change };
+
+type WithKey = { readonly key: string };
+
+/** Reads all entries, page by page. */
+export async function readPages<Entry extends WithKey>(
+  page: (after: string) => Promise<EntryPage<Entry>>,
+): Promise<{
+  readonly entries: readonly Entry[];
+  /** The revision of the page that includes the key, or would. */
+  readonly revisionOf: (key: string) => number;
+  /** The revision of the first page. */
+  readonly revision: number;
+}> {
+  const entries: Entry[] = [];
+  const ends: { readonly key: string; readonly revision: number }[] = [];
+  for (let after = ""; ; ) {
+    const { entries: some, more, revision } = await page(after);
+    for (const entry of some) entries.push(entry);
+    const last = some.at(-1)?.key;
+    if (last === undefined || !more) {
+      const revisionOf = (key: string): number => ends.find((end) => key <= end.key)?.revision ?? revision;
+      return { entries, revisionOf, revision: ends[0]?.revision ?? revision };
+    }
+    ends.push({ key: last, revision });
+    after = last;
+  }
+}
+
+/**
+ * Yields the current state, and then every change. If changes were missed because the cluster no longer keeps them, yields the
+ * current state again.
+ *
+ * @throws ConclaveError `ABORTED`, `CLOSED`
+ */
+export async function* watchState<Entry extends WithKey, Change extends WithKey>({
+  environment,
+  page,
+  changes,
+}: WatchStateOptions<Entry, Change>): AsyncGenerator<StateUpdate<Entry, Change>, void, undefined> {
+  for (;;) {
+    const current = await readPages((after) => retryUntilAvailable(environment, () => page(after)));
+    yield { type: "current", entries: current.entries };
+    try {
+      for await (const { revision, change } of changes(current.revision + 1)) {
+        // Skips changes that a later page already included.
+        if (revision > current.revisionOf(change.key)) yield { type: "changed", change };
+      }
+    } catch (error) {
+      if (!hasCode(error, "COMPACTED")) throw error;
+    }
+  }
+}

@@ -1,0 +1,73 @@
+/** Starts a node as a configuration describes it, with its directories. `join` and `conclave node` both use it. */
+
+import * as path from "node:path";
+import { type Config, hostOf, portOf } from "../platform/config/index.ts";
+import type { Network } from "../platform/runtime/environment.ts";
+import type { DirectoryOptions } from "../server/directory/index.ts";
+import { type NodeOptions, type RunningNode, resolveAddress, startNode } from "../server/index.ts";
+import { closeAll, startDirectories } from "./directories.ts";
+
+type PassedOptions = "id" | "environment" | "machine" | "onEvent" | "onFatal" | "onStart" | "recorder";
+
+export interface ConfiguredNodeOptions
+  extends Pick<NodeOptions, PassedOptions | "url" | "joinUrls" | "forceNewCluster"> {
+  readonly config: Config;
+  /** The node keeps its data in the folder of this one that is named after its id. */
+  readonly dataDir: string;
+  /** The address on which to listen, if it is not the configured one. */
+  readonly host?: string | undefined;
+  /** Returns the network of the node, once its URL is known. Directories use the network of the environment. */
+  createNetwork(url: string): Network;
+  /** Returns the `onEvent` of the directory at a URL. */
+  getDirectoryListener(url: string): DirectoryOptions["onEvent"];
+}
+
+/** A node that closes its directories with itself. */
+export interface ConfiguredNode extends RunningNode {
+  readonly url: string;
+}
+
+/** @throws ConclaveError as `startNode` and `startDirectory` */
+export async function startConfiguredNode(options: ConfiguredNodeOptions): Promise<ConfiguredNode> {
+  const { config, id, environment, forceNewCluster } = options;
+  const { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs } = config;
+  const dataDir = path.resolve(options.dataDir, id); // The program may change its working directory later.
+  const { disk } = environment;
+  const { url, joinUrls } = await resolveAddress({ ...options, disk, dataDir, members: config.nodes });
+  const configuredHost = options.url === undefined ? config.nodes.find((node) => node.id === id)?.host : undefined;
+  const network = options.createNetwork(url);
+  const directories = await startDirectories(config, id, environment, options.getDirectoryListener);
+  try {
+    const node = await startNode({
+      environment: { ...environment, network },
+      cluster: config.cluster,
+      id,
+      members: config.nodes,
+      url,
+      joinUrls: forceNewCluster === undefined ? joinUrls : [],
+      forceNewCluster,
+      directories: config.directories.map((directory) => directory.url),
+      host: hostOf({ url, host: options.host ?? configuredHost }),
+      port: portOf(url),
+      allowedOrigins: config.allowedOrigins,
+      dataDir,
+      machine: options.machine,
+      timing: { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs },
+      clockDriftMax: config.clockDriftMax,
+      removeAbsentMs: config.removeAbsentMs,
+      limits: config.limits,
+      onEvent: options.onEvent,
+      onFatal: options.onFatal,
+      onStart: options.onStart,
+      recorder: options.recorder,
+    });
+    const close = async (): Promise<void> => {
+      await node.close();
+      await closeAll(directories);
+    };
+    return { ...node, url, close };
+  } catch (error) {
+    await closeAll(directories);
+    throw error;
+  }
+}

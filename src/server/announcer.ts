@@ -1,0 +1,188 @@
+/** Announces the leader and the members to directories and subscribed clients, and registers this node with the directories. */
+
+import { type ConclaveError, hasCode } from "../platform/errors.ts";
+import type { Timer } from "../platform/runtime/environment.ts";
+import { getConfigurationEntry } from "../raft/index.ts";
+import type { ActorRef, Peer } from "../transport/mailbox/index.ts";
+import {
+  DIRECTORY_ACTOR,
+  type DirectoryAnswer,
+  type DirectoryMessage,
+  directoryProtocol,
+} from "../transport/protocol/directory.ts";
+import { type LeaderView, NO_LEADER } from "../transport/protocol/leader.ts";
+import { Subscribers } from "../transport/protocol/subscribers.ts";
+import { getLeaderView, type NodeContext } from "./context.ts";
+
+const TIMEOUT_MS = 5_000;
+/** A directory that rejects this node may learn from other nodes that it is a member. */
+const RETRY_MS = 500;
+
+/** The connection to a directory. */
+interface DirectoryConnection {
+  isRegistered: boolean;
+  /** Why the directory has rejected the last message of each type. */
+  readonly rejections: Map<DirectoryMessage["type"], string>;
+  retry: Timer | null;
+}
+
+type AnnouncerContext = Pick<
+  NodeContext,
+  "clock" | "raft" | "peers" | "url" | "directories" | "actor" | "wake" | "onEvent"
+>;
+
+export class Announcer {
+  readonly #context: AnnouncerContext;
+  readonly #subscribers: Subscribers;
+  /** The connected directories, by URL. */
+  readonly #connections = new Map<string, DirectoryConnection>();
+  /** The URLs of the nodes that each directory knows. */
+  readonly #knownUrls = new Map<string, readonly string[]>();
+  #view: LeaderView = NO_LEADER;
+  #members: Extract<DirectoryMessage, { type: "members" }> | null = null;
+
+  constructor(context: AnnouncerContext) {
+    this.#context = context;
+    this.#subscribers = new Subscribers(context.wake);
+  }
+
+  start(): void {
+    const { directories, actor } = this.#context;
+    for (const url of directories) actor.keepLink(url);
+  }
+
+  /** No timer fires after this. */
+  stop(): void {
+    for (const url of [...this.#connections.keys()]) this.#disconnect(url);
+  }
+
+  /** Sends every new leader to this client from now on, and returns the present one. */
+  subscribe(peer: Peer | null, name: string): LeaderView {
+    if (peer !== null) {
+      this.#subscribers.add(peer, name);
+      this.#context.actor.watch(peer);
+    }
+    return this.#view;
+  }
+
+  handleLinkUp(url: string): void {
+    if (!this.#context.directories.includes(url)) return;
+    this.#disconnect(url);
+    this.#connections.set(url, { isRegistered: false, rejections: new Map(), retry: null });
+    this.#sendAll(url);
+  }
+
+  handleLinkLost(url: string | null, peer: Peer): void {
+    if (url !== null) this.#disconnect(url);
+    this.#subscribers.remove(peer);
+  }
+
+  /** The nodes that the directories knew at the last call. Each call asks them again. */
+  getKnownUrls(): string[] {
+    for (const url of this.#connections.keys()) {
+      this.#ref(url)
+        .ask({ type: "list" }, { timeoutMs: TIMEOUT_MS })
+        .then(
+          (answer) => {
+            if (answer.type !== "members") return;
+            const urls = answer.members.map((member) => member.url);
+            this.#knownUrls.set(url, urls);
+          },
+          () => {}, // The next call asks again.
+        );
+    }
+    return [...this.#knownUrls.values()].flat();
+  }
+
+  /** Sends the leader and the committed members if they have changed. */
+  update(): void {
+    const { raft } = this.#context;
+    const { index, configuration } = getConfigurationEntry(raft);
+    const isMember = configuration.members.some(({ id }) => id === raft.config.id);
+    if (index > 0 && index <= raft.commitIndex && isMember) this.#updateMembers(index, configuration.members);
+    this.#updateLeader(getLeaderView(this.#context));
+  }
+
+  /** Continues to send the leader to subscribed clients. */
+  run(): void {
+    this.#subscribers.run();
+  }
+
+  #updateMembers(index: number, members: readonly { readonly id: string; readonly url: string }[]): void {
+    if (index <= (this.#members?.index ?? 0)) return;
+    this.#members = { type: "members", index, members: members.map(({ id, url }) => ({ name: id, url })) };
+    for (const url of this.#connections.keys()) {
+      this.#send(url, this.#members);
+      this.#claimLeadership(url); // The directory may have rejected it before it knew this node.
+    }
+  }
+
+  #updateLeader(view: LeaderView): void {
+    const before = this.#view;
+    if (view.term === before.term && view.leader?.id === before.leader?.id) return;
+    this.#view = view;
+    const { id } = this.#context.raft.config;
+    if (before.leader?.id === id && view.leader?.id !== id) {
+      for (const url of this.#connections.keys()) this.#send(url, { type: "resign", term: before.term, id });
+    }
+    if (view.leader === null) return;
+    for (const url of this.#connections.keys()) this.#claimLeadership(url);
+    this.#subscribers.tell(view);
+  }
+
+  #disconnect(url: string): void {
+    this.#connections.get(url)?.retry?.cancel();
+    this.#connections.delete(url);
+  }
+
+  /** A directory that was restarted knows only its configuration. */
+  #sendAll(url: string): void {
+    this.#send(url, { type: "register", name: this.#context.raft.config.id, url: this.#context.url });
+    if (this.#members !== null) this.#send(url, this.#members);
+    this.#claimLeadership(url);
+  }
+
+  #claimLeadership(url: string): void {
+    const { term, leader } = this.#view;
+    if (leader?.id !== this.#context.raft.config.id) return;
+    this.#send(url, { type: "claim", term, id: leader.id, url: leader.url });
+  }
+
+  /** If the directory cannot be reached, everything is sent again once it is connected. */
+  #send(url: string, message: DirectoryMessage): void {
+    this.#ref(url)
+      .ask(message, { timeoutMs: TIMEOUT_MS })
+      .then(
+        () => this.#handleAccepted(url, message.type),
+        (error) => {
+          const isRejection = hasCode(error, "STALE_CLAIM", "FORBIDDEN", "BUSY");
+          if (isRejection) this.#handleRejected(url, message.type, error);
+        },
+      );
+  }
+
+  #ref(url: string): ActorRef<DirectoryMessage, DirectoryAnswer> {
+    return this.#context.actor.ref(`${url}/${DIRECTORY_ACTOR}`, directoryProtocol);
+  }
+
+  #handleAccepted(url: string, type: DirectoryMessage["type"]): void {
+    const connection = this.#connections.get(url);
+    connection?.rejections.delete(type);
+    if (type !== "register" || connection === undefined || connection.isRegistered) return;
+    connection.isRegistered = true;
+    this.#context.onEvent({ type: "registered", directory: url });
+  }
+
+  /** Reports each reason once, until it no longer applies. */
+  #handleRejected(url: string, type: DirectoryMessage["type"], error: ConclaveError): void {
+    const connection = this.#connections.get(url);
+    if (connection === undefined) return;
+    const reason = error.message;
+    const isNew = ![...connection.rejections.values()].includes(reason);
+    connection.rejections.set(type, reason);
+    if (isNew) this.#context.onEvent({ type: "rejected-by-directory", directory: url, reason });
+    if (error.code === "STALE_CLAIM") return;
+    connection.retry?.cancel();
+    connection.retry = this.#context.clock.setTimer(RETRY_MS, () => this.#sendAll(url));
+  }
+}

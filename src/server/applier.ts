@@ -1,0 +1,98 @@
+/** Applies committed entries to the replicated state, in slices, so that heartbeats are not delayed. */
+
+import { type Entry, EntryKind, type LogIndex, logIndex, NO_INDEX } from "../raft/index.ts";
+import type { Applied } from "../transport/protocol/entry.ts";
+import type { NodeContext } from "./context.ts";
+
+const SLICE_BYTES_MAX = 256 * 1024;
+/** How long one turn may apply entries, and how long it may answer reads. */
+export const TURN_MS_MAX = 5;
+
+export interface AppliedEntry {
+  readonly entry: Entry;
+  /** Null if the entry is not a command. */
+  readonly applied: Applied | null;
+}
+
+type ApplierContext = Pick<NodeContext, "clock" | "raft" | "replica" | "readLog" | "wake">;
+
+export class Applier {
+  readonly #context: ApplierContext;
+  #commitIndex: LogIndex = NO_INDEX;
+  /** How many snapshots are being restored. */
+  #pauses = 0;
+  #isReading = false;
+  /** Committed entries that were read from the disk. */
+  #entriesRead: readonly Entry[] = [];
+
+  constructor(context: ApplierContext) {
+    this.#context = context;
+  }
+
+  get appliedIndex(): LogIndex {
+    return logIndex(this.#context.replica.appliedIndex);
+  }
+
+  /** Whether all entries that are known to be committed are applied. */
+  get isCurrent(): boolean {
+    return this.appliedIndex >= this.#commitIndex;
+  }
+
+  get isPaused(): boolean {
+    return this.#pauses > 0;
+  }
+
+  /** Stops until `resume`, while a snapshot replaces the state. */
+  pause(): void {
+    this.#pauses++;
+  }
+
+  resume(): void {
+    this.#pauses--;
+  }
+
+  commit(index: LogIndex): void {
+    if (index > this.#commitIndex) this.#commitIndex = index;
+  }
+
+  /** Applies entries for as long as a turn may take, and returns them one by one. */
+  *run(): Generator<AppliedEntry> {
+    const { clock, replica, wake } = this.#context;
+    const endMs = clock.nowMs() + TURN_MS_MAX;
+    while (!this.#isReading && !this.isCurrent && !this.isPaused) {
+      const entries = this.#getNext();
+      if (entries === null) {
+        this.#read();
+        return;
+      }
+      if (entries.length === 0) throw new RangeError(`entry ${this.appliedIndex + 1} is committed and not in the log`);
+      for (const entry of entries) {
+        const payload = entry.kind === EntryKind.command ? entry.payload : null;
+        yield { entry, applied: replica.apply(entry.index, payload) };
+        if (clock.nowMs() < endMs) continue;
+        if (!this.isCurrent) wake();
+        return;
+      }
+    }
+  }
+
+  /** The next entries, from the disk or from memory; null if they have to be read from the disk. */
+  #getNext(): readonly Entry[] | null {
+    const next = logIndex(this.appliedIndex + 1);
+    const entries = this.#entriesRead.filter(({ index }) => index >= next);
+    // The state may have been replaced by an older one since they were read.
+    this.#entriesRead = entries[0]?.index === next ? entries : [];
+    if (this.#entriesRead.length > 0) return this.#entriesRead;
+    return this.#context.raft.log.slice(next, SLICE_BYTES_MAX, this.#commitIndex);
+  }
+
+  #read(): void {
+    const { readLog, wake } = this.#context;
+    this.#isReading = true;
+    void readLog(logIndex(this.appliedIndex + 1), this.#commitIndex, SLICE_BYTES_MAX).then((entries) => {
+      this.#isReading = false;
+      this.#entriesRead = entries;
+      wake();
+    });
+  }
+}

@@ -1,0 +1,130 @@
+/** The resources, the state and the functions that all parts of a node share. */
+
+import type { Replica } from "../machine/index.ts";
+import type { Limits } from "../platform/limits.ts";
+import type { Clock, Random } from "../platform/runtime/environment.ts";
+import {
+  type Entry,
+  findMember,
+  getConfiguration,
+  getLeader,
+  type LogIndex,
+  type Raft,
+  type RaftInput,
+} from "../raft/index.ts";
+import type { Failure, IdentityFile, SnapshotStore, Wal } from "../storage/index.ts";
+import type { ActorContext } from "../transport/mailbox/index.ts";
+import { isFoundedBy } from "../transport/protocol/cluster-id.ts";
+import type { LeaderView } from "../transport/protocol/leader.ts";
+import type { NodeMessage } from "../transport/protocol/node.ts";
+import type { NodeEvent } from "./events.ts";
+import type { Peers } from "./membership/peers.ts";
+import type { Recorder } from "./monitoring/recorder.ts";
+
+type NodeIdentityFile = Pick<
+  IdentityFile,
+  | "clusterId"
+  | "initialMembers"
+  | "isRemoved"
+  | "incarnationOf"
+  | "registerMember"
+  | "markAdmitted"
+  | "markRemoved"
+  | "observed"
+  | "storeObserved"
+>;
+
+/** The resources with which `startNode` creates a node. */
+export interface NodeResources {
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly limits: Limits;
+  /** The name of the cluster. */
+  readonly cluster: string;
+  /** The URL under which others reach this node. */
+  readonly url: string;
+  /** The URLs of the directories. */
+  readonly directories: readonly string[];
+  /** The nodes in the configuration file, this one included. The log may contain newer or older URLs of them. */
+  readonly configured: readonly { readonly id: string; readonly url: string }[];
+  /** Members through which this node joins a cluster; empty if it is one of the first members. */
+  readonly joinUrls: readonly string[];
+  /** The options have named `joinUrls`. Otherwise these are the configured nodes, which may be in another cluster. */
+  readonly hasJoinOption: boolean;
+  /** See `NodeOptions`. */
+  readonly removeAbsentMs: number | null;
+  /** The state of the core. Only `step` changes it. */
+  readonly raft: Raft;
+  readonly replica: Replica;
+  readonly wal: Wal;
+  readonly store: SnapshotStore;
+  readonly identity: NodeIdentityFile;
+  readonly system: NodeSystem;
+  readonly onEvent: (event: NodeEvent) => void;
+  readonly recorder: Recorder;
+  /** Closes the links of clients whose key is one of these, and accepts no new ones. */
+  readonly rejectKeys: (ids: ReadonlySet<string>) => void;
+}
+
+/** The actions that concern the process of a node, and not only its actor. */
+export interface NodeSystem {
+  /** See `Hello.process`. */
+  readonly processId: string;
+  /** Stores the cluster id, and replaces all links. @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
+  adoptClusterId(clusterId: string): Promise<void>;
+  /** Restarts this node, so that it leaves its first start and joins this cluster. */
+  joinExisting(clusterId: string): void;
+  /** Sends a request to a node with which this one has no link, unless another one is on its way there. */
+  tellOnce(url: string, message: NodeMessage): void;
+  /** Stops the node, and every later start with its data. */
+  stopForGood(failure: Failure): void;
+}
+
+export interface NodeContext extends NodeResources {
+  readonly peers: Peers;
+  readonly health: StateHealth;
+  /** Other actors, and the links to their processes. */
+  readonly actor: Pick<ActorContext, "ref" | "keepLink" | "watch">;
+  /** Passes an input to the core, in this turn or in the next one. */
+  readonly submit: (input: RaftInput) => void;
+  /** Requests another turn, for example to continue work that would take too long in this one. */
+  readonly wake: () => void;
+  /** Reads entries from the log file. Returns none if the log was compacted past `from`. */
+  readonly readLog: (from: LogIndex, through: LogIndex, bytesMax: number) => Promise<readonly Entry[]>;
+  /** Stops the node for good. */
+  readonly fail: (error: unknown) => void;
+}
+
+/** Whether the replicated state of this node can be used. Only `StateRepair` changes it. */
+export interface StateHealth {
+  /** The index at which the state was found to differ from the majority's; null if it is not known to differ. */
+  divergedAt: number | null;
+  /** The state is right again, but that is not recorded on the disk yet. After a crash it would be repaired again. */
+  isReplaced: boolean;
+  /** How many times the state was found to differ since the start. */
+  divergences: number;
+}
+
+/** Whether snapshots of the state may be written. */
+export const isStateRight = ({ divergedAt, isReplaced }: StateHealth): boolean => divergedAt === null || isReplaced;
+
+/** Whether this node is one of the initial members of a cluster that was neither bootstrapped nor forced. */
+export const isFounder = ({
+  clusterId,
+  initialMembers,
+}: Pick<IdentityFile, "clusterId" | "initialMembers">): boolean =>
+  clusterId === null ? initialMembers.length > 0 : isFoundedBy(clusterId, initialMembers);
+
+/** Whether this node waits for other initial members, and may join another cluster: it has promised nothing yet. */
+export const canLeaveFirstStart = ({ identity, raft }: Pick<NodeContext, "identity" | "raft">): boolean =>
+  isFounder(identity) && identity.initialMembers.length > 1 && raft.term === 0 && raft.log.lastIndex === 0;
+
+/** The leader as far as this node knows. */
+export function getLeaderView({ raft, peers, url }: Pick<NodeContext, "raft" | "peers" | "url">): LeaderView {
+  const { term } = raft;
+  const id = getLeader(raft);
+  if (id === null) return { term, leader: null };
+  const member = findMember(getConfiguration(raft), id);
+  const leaderUrl = id === raft.config.id ? url : (peers.get(id)?.hello.url ?? member?.url);
+  return { term, leader: leaderUrl === undefined ? null : { id, url: leaderUrl } };
+}

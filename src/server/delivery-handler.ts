@@ -1,0 +1,307 @@
+/** Handles what arrives at a node: messages from clients and other nodes, and links that were opened or lost. */
+
+import { ConclaveError, messageOf } from "../platform/errors.ts";
+import { nameOf } from "../platform/security/rights.ts";
+import { isResponse } from "../raft/index.ts";
+import type { Answer, Delivery, Peer, Sender } from "../transport/mailbox/index.ts";
+import { headOf } from "../transport/protocol/entry.ts";
+import type { NodeAnswer, NodeMessage, NodeStatus } from "../transport/protocol/node.ts";
+import { decodeMessage } from "../transport/protocol/raft-codec.ts";
+import type { NodeContext } from "./context.ts";
+import type { AdminEvent } from "./events.ts";
+import { isRoutineMessage } from "./maintenance.ts";
+import { getRecording } from "./monitoring/recording.ts";
+import type { NodeParts } from "./parts.ts";
+
+/** A message of the node to itself, which starts a turn. */
+export interface WakeUp {
+  readonly type: "wake-up";
+}
+
+export type NodeDelivery = Delivery<NodeMessage, NodeAnswer, WakeUp>;
+
+const isAdminRequest = (type: NodeMessage["type"]): boolean =>
+  type === "change" || type === "transfer" || type === "revoke-key" || type === "take-snapshot";
+
+/** Replicas keep the ids of revoked keys in memory. */
+const REVOKED_KEYS_MAX = 10_000;
+
+export class DeliveryHandler {
+  readonly #context: NodeContext;
+  readonly #parts: NodeParts;
+  readonly #getStatus: () => NodeStatus;
+  /** Peers that have sent an invalid message. Only the first one of each is reported, so that no peer can flood the log. */
+  readonly #reported = new WeakSet<Peer>();
+
+  constructor(context: NodeContext, parts: NodeParts, getStatus: () => NodeStatus) {
+    this.#context = context;
+    this.#parts = parts;
+    this.#getStatus = getStatus;
+  }
+
+  /** Returns whether maintenance is due after this delivery, see `maintenance.ts`. */
+  handle(delivery: NodeDelivery): boolean {
+    if (delivery.type === "internal") return false;
+    if (delivery.type === "link") {
+      if (delivery.up) this.#handleLinkUp(delivery.peer, delivery.url);
+      else this.#handleLinkLost(delivery.peer, delivery.url);
+      return true;
+    }
+    const { message, sender, answer } = delivery;
+    const isNewPeer = sender.peer !== null && this.#connectSender(sender.peer);
+    this.#handleMessage(message, sender, answer);
+    return isNewPeer || !isRoutineMessage(message);
+  }
+
+  #handleLinkUp(peer: Peer, url: string | null): void {
+    if (this.#isNode(peer)) this.#connect(peer);
+    else if (url !== null) this.#parts.announcer.handleLinkUp(url);
+  }
+
+  #handleLinkLost(peer: Peer, url: string | null): void {
+    const { admission, announcer, sessions, polls, snapshots, machineActivation, captures } = this.#parts;
+    announcer.handleLinkLost(url, peer);
+    sessions.handleLinkLost(peer);
+    polls.handleLinkLost(peer);
+    snapshots.served.handleLinkLost(peer);
+    captures.handleLinkLost(peer);
+    if (!this.#context.peers.remove(peer)) return;
+    machineActivation.handleLinkLost(peer);
+    this.#updateLinks();
+    admission.setDiskFull(peer.hello.name, false);
+  }
+
+  /**
+   * Connects the sender of a message if it is a node that is not connected yet. This node keeps links to the members that it
+   * knows, but others may have opened the link: the leader of a cluster that this node is joining, a member that has moved, or
+   * one that was removed and does not know it.
+   */
+  #connectSender(peer: Peer): boolean {
+    if (!this.#isNode(peer) || this.#context.peers.hasIncarnation(peer)) return false;
+    this.#context.actor.watch(peer);
+    this.#connect(peer);
+    return true;
+  }
+
+  #connect(peer: Peer): void {
+    const { peers } = this.#context;
+    const { admission, membership, machineActivation, stateCheck } = this.#parts;
+    peers.add(peer);
+    this.#updateLinks();
+    membership.sendRecognition(peer);
+    this.#parts.watermarks.handleLinkUp(peer);
+    machineActivation.handleLinkUp(peer);
+    stateCheck.sendAll(peer);
+    if (admission.isDiskFull()) peers.send(peer, { type: "disk-full", isFull: true });
+  }
+
+  #updateLinks(): void {
+    for (const input of this.#context.peers.update()) this.#context.submit(input);
+  }
+
+  /** Clients have no URL. Whatever answers at the URL of a directory is not a node, even if it says so. */
+  #isNode({ hello, url }: Peer): boolean {
+    const { raft, directories } = this.#context;
+    return hello.url !== null && url !== null && hello.name !== raft.config.id && !directories.includes(url);
+  }
+
+  /** Does not throw: an error would drop the rest of the batch. */
+  #handleMessage(message: NodeMessage, sender: Sender, answer: Answer<NodeAnswer> | null): void {
+    try {
+      if (answer !== null) this.#handleRequest(message, sender, answer);
+      else if (sender.peer !== null) this.#handleNotification(message, sender.peer);
+    } catch (error) {
+      if (answer !== null) {
+        answer.fail(error instanceof ConclaveError ? error : new ConclaveError("BAD_MESSAGE", messageOf(error)));
+      } else if (sender.peer !== null && !this.#reported.has(sender.peer)) {
+        this.#reported.add(sender.peer);
+        const { name } = sender.peer.hello;
+        this.#context.onEvent({ type: "invalid-message", from: name, reason: messageOf(error) });
+      }
+    }
+  }
+
+  /** Handles a message that expects no answer. */
+  #handleNotification(message: NodeMessage, peer: Peer): void {
+    const { admission, sessions, polls, snapshots, membership, machineActivation, stateCheck } = this.#parts;
+    const { peers, replica } = this.#context;
+    switch (message.type) {
+      case "keep-session":
+        if (replica.canUseSession(message.session, message.secret)) sessions.hold(message.session, peer);
+        return;
+      case "end-poll":
+        polls.cancel(message.id, peer);
+        return;
+      case "release-snapshot":
+        snapshots.served.release(message.index, peer);
+        return;
+      default:
+        break;
+    }
+    if (!peers.has(peer)) return; // The other messages are valid only between connected nodes.
+    switch (message.type) {
+      case "raft":
+        this.#handleRaft(message.packed, peer);
+        return;
+      case "watermark":
+        this.#parts.watermarks.observe(peer, message.watermark);
+        return;
+      case "recognized":
+        membership.handleRecognized(peer);
+        return;
+      case "unrecognized":
+        membership.handleUnrecognized(peer);
+        return;
+      case "am-i-a-member":
+        membership.answerMembership(peer);
+        return;
+      case "not-a-member":
+        membership.handleNotMember(peer, message.index);
+        return;
+      case "disk-full":
+        if (peers.isMember(peer) !== false) admission.setDiskFull(peer.hello.name, message.isFull);
+        return;
+      case "machines":
+        machineActivation.handleVersions(peer, message.machines);
+        return;
+      case "state-digest":
+        if (peers.isTrusted(peer)) stateCheck.handleDigest(peer.hello.name, message);
+        return;
+      default:
+        return; // A request without an answer has no effect.
+    }
+  }
+
+  /** @throws RangeError if no node could have sent the message */
+  #handleRaft(bytes: Uint8Array, peer: Peer): void {
+    const { peers, recorder, submit } = this.#context;
+    const { membership, roundTrips, readiness, watermarks, conflicts } = this.#parts;
+    const message = decodeMessage(bytes);
+    membership.checkTerm(message.term);
+    const isAccepted = isResponse(message) ? peers.isTrusted(peer) : membership.acceptsRequestsOf(peer);
+    if (!isAccepted || conflicts.stopIfEntriesLost(peer, message)) return;
+    if (message.type === "heartbeat-response") roundTrips.handleResponse(peer.hello.name, message);
+    readiness.handleMessage(peer, message);
+    watermarks.handleMessage(peer, message);
+    recorder.recordReceived(peer.hello.name, message);
+    submit({ type: "message", from: peer.hello.name, message });
+  }
+
+  /** Reports who has asked for an administrative action, whether it succeeds or not. */
+  #recordAdminRequest(message: NodeMessage, { hello, identity, remoteAddress }: Peer): void {
+    const { type } = message;
+    // A restore has many steps.
+    const isRecorded = type === "restore" ? headOf(message.batch)?.first === 1 : isAdminRequest(type);
+    if (!isRecorded) return;
+    const request = type as AdminEvent["request"];
+    this.#context.onEvent({ type: "admin-request", request, peer: hello.name, key: nameOf(identity), remoteAddress });
+  }
+
+  /** @throws ConclaveError if the request is rejected; RangeError if it cannot be decoded */
+  #handleRequest(message: NodeMessage, { name, peer }: Sender, answer: Answer<NodeAnswer>): void {
+    if (peer !== null) this.#recordAdminRequest(message, peer);
+    const { admission, proposals, sessions, reads, polls, membershipChanges, transfers } = this.#parts;
+    const { membership, announcer, stateCheck, captures } = this.#parts;
+    switch (message.type) {
+      case "commands":
+      case "restore": {
+        admission.checkCommand(peer);
+        const session = admission.checkBatch(message.batch);
+        if (peer !== null) sessions.hold(session, peer);
+        proposals.propose(message.batch, answer, peer);
+        return;
+      }
+      case "open-session":
+        sessions.open(peer, message.secret, answer);
+        return;
+      case "queries":
+        reads.add(message, answer, peer);
+        return;
+      case "poll":
+        polls.add(message, peer, answer);
+        return;
+      case "subscribe":
+        answer.ok({ type: "leader", view: announcer.subscribe(peer, name) });
+        return;
+      case "status":
+        answer.ok({ type: "status", status: this.#getStatus() });
+        return;
+      case "recording": {
+        const json = getRecording(this.#context, membership.views, message.after);
+        answer.ok({ type: "recording", json });
+        return;
+      }
+      case "members":
+        answer.ok({ type: "members", members: membership.views });
+        return;
+      case "join":
+        if (peer !== null) membership.handleJoinRequest(peer);
+        membershipChanges.join(message, peer, answer);
+        return;
+      case "conflict":
+        answer.ok({ type: "done" });
+        this.#parts.conflicts.handleReport(message);
+        return;
+      case "change":
+        membershipChanges.change(message.changes, answer);
+        return;
+      case "transfer":
+        transfers.add(message.to, answer);
+        return;
+      case "compare":
+        stateCheck.checkIdle();
+        admission.checkCommand(peer);
+        proposals.propose({ type: "compare" }, answer, peer);
+        return;
+      case "revoke-key":
+        admission.checkCommand(peer);
+        if (this.#context.replica.revokedKeys.has(message.id)) {
+          answer.ok({ type: "done" });
+          return;
+        }
+        if (this.#context.replica.revokedKeys.size >= REVOKED_KEYS_MAX) {
+          throw new ConclaveError("BUSY", "Too many keys were revoked. Replace the key of the cluster instead.");
+        }
+        proposals.propose({ type: "revoke-key", id: message.id }, answer, peer);
+        return;
+      case "take-snapshot":
+        this.#takeSnapshot(peer, answer);
+        return;
+      case "take-repair-snapshot":
+        if (peer === null || !this.#context.peers.isTrusted(peer)) {
+          throw new ConclaveError("FORBIDDEN", "Only a member may request the state of another one.");
+        }
+        stateCheck.checkAgreed(message.agreedAt);
+        this.#takeSnapshot(peer, answer);
+        return;
+      case "read-snapshot":
+        this.#readSnapshot(message.index, message.offset, peer, answer);
+        return;
+      case "start-capture":
+        answer.ok(captures.start(peer));
+        return;
+      case "read-capture":
+        answer.ok(captures.read(peer, message.withDigest));
+        return;
+      default:
+        throw new ConclaveError("BAD_MESSAGE", `A message of type ${message.type} is not a request.`);
+    }
+  }
+
+  /** The snapshot contains everything that any node has acknowledged before. */
+  #takeSnapshot(peer: Peer | null, answer: Answer<NodeAnswer>): void {
+    const { reads, snapshots } = this.#parts;
+    reads.catchUp(peer).then(() => snapshots.served.begin(peer, answer), answer.fail);
+  }
+
+  /** Nodes read several parts at a time if they need to, clients only one. */
+  #readSnapshot(index: number, offset: number, peer: Peer | null, answer: Answer<NodeAnswer>): void {
+    const { snapshots } = this.#parts;
+    if (peer === null || !this.#context.peers.has(peer)) {
+      snapshots.served.read(index, offset, peer, answer);
+      return;
+    }
+    snapshots.served.extend(index, peer);
+    snapshots.read(index, offset).then(answer.ok, answer.fail);
+  }
+}

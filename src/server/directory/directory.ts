@@ -1,0 +1,230 @@
+/**
+ * The directory actor: registers names, and pushes leader changes to its subscribers. It keeps everything in memory: after a restart
+ * the nodes register again. The cluster works without a directory, and does not depend on what it says.
+ */
+
+import { busy, ConclaveError, messageOf } from "../../platform/errors.ts";
+import {
+  type ActorContext,
+  type Behaviour,
+  type Delivery,
+  normalUrl,
+  type Peer,
+} from "../../transport/mailbox/index.ts";
+import { isSuccessor } from "../../transport/protocol/cluster-id.ts";
+import {
+  DIRECTORY_RIGHTS,
+  type DirectoryAnswer,
+  type DirectoryEntry,
+  type DirectoryMessage,
+} from "../../transport/protocol/directory.ts";
+import { type LeaderView, NO_LEADER } from "../../transport/protocol/leader.ts";
+import { Subscribers } from "../../transport/protocol/subscribers.ts";
+
+export type DirectoryEvent =
+  | { readonly type: "member-registered"; readonly name: string; readonly url: string }
+  /** The process has unregistered its name, or its link was lost. */
+  | { readonly type: "member-unregistered"; readonly name: string }
+  | { readonly type: "leader-announced"; readonly term: number; readonly leader: string }
+  | { readonly type: "leader-stepped-down"; readonly term: number; readonly leader: string };
+
+/** Continues to push a leader change to the remaining subscribers. */
+export type DirectoryInput = "continue";
+
+type DirectoryDelivery = Delivery<DirectoryMessage, DirectoryAnswer, DirectoryInput>;
+
+export interface DirectoryParts {
+  /** The process that owns a name, until a node reports the members. Null if the name belongs to no node. */
+  ownerOf(name: string): ProcessAddress | null;
+  onEvent(event: DirectoryEvent): void;
+}
+
+/** Name and URL of a process, as in its hello. */
+type ProcessAddress = Pick<Peer["hello"], "name" | "url">;
+
+const NAMES_MAX = 10_000;
+/** The `retryAfterMs` of a full directory. */
+const NAMES_RETRY_MS = 1_000;
+
+export function directoryActor(
+  context: ActorContext<DirectoryInput>,
+  { ownerOf, onEvent }: DirectoryParts,
+): Behaviour<DirectoryMessage, DirectoryAnswer, DirectoryInput> {
+  const entries = new Map<string, DirectoryEntry & { readonly owner: Peer | null }>();
+  /** The URLs of the nodes as of a log entry, as a node has reported them. */
+  let nodes: { readonly index: number; readonly urls: ReadonlyMap<string, string> } | null = null;
+  /** The incarnation of each node that has connected from its known URL. It identifies the node at a new URL. */
+  const incarnations = new Map<string, string>();
+  const subscribers = new Subscribers(() => context.post("continue"));
+  let view: LeaderView = NO_LEADER;
+  /** The leader of the view's term, even after it has stepped down: a term has only one. */
+  let leaderOfTerm: string | null = null;
+
+  /** The cluster that all of this is about, and the links of its nodes. */
+  let cluster: { readonly id: string; readonly peers: Set<Peer> } | null = null;
+
+  const currentOwnerOf = (name: string): ProcessAddress | null => {
+    if (nodes === null) return ownerOf(name);
+    const url = nodes.urls.get(name);
+    return url === undefined ? null : { name, url };
+  };
+
+  /**
+   * A directory serves one cluster at a time. It forgets that cluster for another one if none of its nodes is
+   * connected, or if the other was forced from its data.
+   */
+  const checkCluster = (peer: Peer | null): void => {
+    const id = peer?.hello.clusterId ?? null;
+    if (peer === null || id === null) return;
+    if (cluster !== null && cluster.id !== id) {
+      if (cluster.peers.size > 0 && !isSuccessor(id, cluster.id)) {
+        throw new ConclaveError("FORBIDDEN", "The directory serves another cluster of the same name.");
+      }
+      for (const old of cluster.peers) linkLost(old);
+      incarnations.clear();
+      [cluster, nodes, view, leaderOfTerm] = [null, null, NO_LEADER, null];
+    }
+    cluster ??= { id, peers: new Set() };
+    cluster.peers.add(peer);
+    context.watch(peer);
+  };
+
+  /**
+   * Checks that a message about a node comes from that node. Otherwise any client could claim a very high term, after which the
+   * claims of real leaders would be rejected.
+   */
+  const checkSender = (name: string, url: string | null, peer: Peer | null): void => {
+    const owner = currentOwnerOf(name);
+    if (owner === null || peer === null || peer.hello.name !== owner.name) throw forbidden(name);
+    const { hello } = peer;
+    if (hello.url === owner.url) incarnations.set(name, hello.incarnation);
+    else if (hello.url === null) throw forbidden(name);
+    else if (incarnations.get(name) !== hello.incarnation) throw unknownAddress(name, hello.url, owner.url);
+    if (hello.url !== null && url !== null && url !== hello.url) throw forbidden(name);
+  };
+
+  /** Only a node can register its own name. Any other name belongs to the first link that registers it, until the link is lost. */
+  const checkRegistration = ({ name, url }: DirectoryEntry, peer: Peer | null): void => {
+    if (currentOwnerOf(name) !== null) {
+      checkSender(name, url, peer);
+      return;
+    }
+    const existing = entries.get(name);
+    if (existing !== undefined && existing.owner !== peer) {
+      throw new ConclaveError("FORBIDDEN", `Another process has registered the name ${name}.`);
+    }
+    if (existing === undefined && entries.size >= NAMES_MAX) {
+      throw busy(`The directory is full: it holds ${NAMES_MAX} names.`, NAMES_RETRY_MS);
+    }
+  };
+
+  const setView = (next: LeaderView): void => {
+    view = next;
+    subscribers.tell(view);
+  };
+
+  /** Rejects the claims of leaders of older terms, and of a second leader of the same term. */
+  const claim = (term: number, id: string, url: string): void => {
+    if (term < view.term) throw staleClaim(`the directory knows term ${view.term}`);
+    if (term === view.term && leaderOfTerm !== null && leaderOfTerm !== id) {
+      throw staleClaim(`the leader of term ${term} is ${leaderOfTerm}`);
+    }
+    if (term === view.term && view.leader?.url === url) return;
+    leaderOfTerm = id;
+    setView({ term, leader: { id, url } });
+    onEvent({ type: "leader-announced", term, leader: id });
+  };
+
+  const stepDown = (term: number, id: string): void => {
+    if (term !== view.term || view.leader?.id !== id) return;
+    setView({ term, leader: null });
+    onEvent({ type: "leader-stepped-down", term, leader: id });
+  };
+
+  /** A node reports the members as of a log entry. Reports about older entries are ignored. */
+  const setNodes = (index: number, reported: readonly DirectoryEntry[], peer: Peer | null): void => {
+    checkSender(peer?.hello.name ?? "", null, peer);
+    if (index <= (nodes?.index ?? 0)) return;
+    nodes = { index, urls: new Map(reported.map(({ name, url }) => [name, normalUrl(url)])) };
+    for (const name of incarnations.keys()) if (!nodes.urls.has(name)) incarnations.delete(name);
+  };
+
+  const register = ({ name, url }: DirectoryEntry, owner: Peer | null): void => {
+    checkRegistration({ name, url }, owner);
+    entries.set(name, { name, url, owner });
+    if (owner !== null) context.watch(owner);
+    onEvent({ type: "member-registered", name, url });
+  };
+
+  const unregister = (name: string): void => {
+    if (entries.delete(name)) onEvent({ type: "member-unregistered", name });
+  };
+
+  const answerTo = (message: DirectoryMessage, peer: Peer | null, sender: string): DirectoryAnswer => {
+    if (DIRECTORY_RIGHTS[message.type] === "node") checkCluster(peer);
+    switch (message.type) {
+      case "register":
+        register(message, peer);
+        return { type: "done" };
+      case "unregister":
+        if (entries.get(message.name)?.owner === peer) unregister(message.name);
+        return { type: "done" };
+      case "list":
+        return { type: "members", members: [...entries.values()].map(({ name, url }) => ({ name, url })) };
+      case "subscribe":
+        if (peer !== null) {
+          subscribers.add(peer, sender);
+          context.watch(peer);
+        }
+        return { type: "leader", view };
+      case "claim":
+        checkSender(message.id, message.url, peer);
+        claim(message.term, message.id, message.url);
+        return { type: "done" };
+      case "members":
+        setNodes(message.index, message.members, peer);
+        return { type: "done" };
+      case "resign":
+        checkSender(message.id, null, peer);
+        stepDown(message.term, message.id);
+        return { type: "done" };
+    }
+  };
+
+  const linkLost = (peer: Peer): void => {
+    subscribers.remove(peer);
+    cluster?.peers.delete(peer);
+    for (const [name, { owner }] of entries) if (owner === peer) unregister(name);
+  };
+
+  const handle = (delivery: DirectoryDelivery): void => {
+    if (delivery.type === "link" && !delivery.up) linkLost(delivery.peer);
+    if (delivery.type !== "message") return;
+    const { message, sender, answer } = delivery;
+    try {
+      const reply = answerTo(message, sender.peer, sender.name);
+      answer?.ok(reply);
+    } catch (error) {
+      // Rethrowing would fail the messages of other peers in the same batch.
+      answer?.fail(error instanceof ConclaveError ? error : new ConclaveError("ACTOR_FAILED", messageOf(error)));
+    }
+  };
+
+  return (batch) => {
+    batch.forEach(handle);
+    // Once for each turn, even if several events were posted.
+    if (batch.some(({ type }) => type === "internal")) subscribers.run();
+  };
+}
+
+const forbidden = (name: string): ConclaveError =>
+  new ConclaveError("FORBIDDEN", `Only the node ${name} can send this message about ${name}.`);
+
+const unknownAddress = (name: string, url: string, known: string | null): ConclaveError =>
+  new ConclaveError(
+    "FORBIDDEN",
+    `The directory knows ${name} at ${known}, not at ${url}. If ${name} has moved, restart the directory with the new address.`,
+  );
+
+const staleClaim = (reason: string): ConclaveError =>
+  new ConclaveError("STALE_CLAIM", `The claim to be the leader is rejected: ${reason}.`);

@@ -1,0 +1,136 @@
+/** The events that a node emits. `src/tools/cli/console/events.ts` has a level and a text for each. */
+
+import type { MachineVersion } from "../machine/index.ts";
+import type { RaftEvent } from "../raft/index.ts";
+import type { ActorEvent } from "../transport/mailbox/index.ts";
+
+export type MembershipEvent =
+  /** First start: the node does not vote until these members have registered it. */
+  | { readonly type: "first-start"; readonly waitsFor: readonly string[] }
+  /** First start of a bootstrapped node: it does not lead until a majority of these nodes, itself included, belongs to its cluster. */
+  | { readonly type: "bootstrapped"; readonly nodes: readonly string[] }
+  /** All other members have registered this node, or a majority has joined the bootstrapped one, so that it may vote. */
+  | { readonly type: "admitted" }
+  /** The members know other data under this node's name. It has lost its data, and joins again as a new node. */
+  | { readonly type: "unrecognized"; readonly by: string }
+  | { readonly type: "joining"; readonly through: string }
+  | { readonly type: "join-rejected"; readonly by: string; readonly reason: string }
+  /** No leader is known, and these members do not answer at the URLs in the log, nor at those in the configuration. */
+  | { readonly type: "members-unreachable"; readonly members: readonly UnreachableMember[] }
+  /** This leader has removed a member that it had not reached for `removeAbsentMs`. */
+  | { readonly type: "absent-member-removed"; readonly id: string; readonly absentMs: number }
+  /** The node was removed from the cluster, and stops. */
+  | { readonly type: "removed" };
+
+export interface UnreachableMember {
+  readonly id: string;
+  readonly urls: readonly string[];
+}
+
+/** A client has asked for something that only administrators may do. */
+export interface AdminEvent {
+  readonly type: "admin-request";
+  /** `change`: of the members. `take-snapshot`: for a backup. */
+  readonly request: "change" | "transfer" | "revoke-key" | "take-snapshot" | "restore";
+  readonly peer: string;
+  /** The subject or id of the key. */
+  readonly key: string;
+  readonly remoteAddress: string | null;
+}
+
+export type RegistrationEvent =
+  | { readonly type: "registered"; readonly directory: string }
+  | { readonly type: "rejected-by-directory"; readonly directory: string; readonly reason: string };
+
+export type SnapshotEvent =
+  | { readonly type: "snapshot-taken"; readonly index: number; readonly bytes: number; readonly tookMs: number }
+  /** Tried again later. Until then the log keeps growing. */
+  | { readonly type: "snapshot-failed"; readonly reason: string }
+  | { readonly type: "compacted"; readonly through: number; readonly logBytes: number }
+  | { readonly type: "fetching-snapshot"; readonly from: string; readonly index: number; readonly resumedAt: number }
+  | { readonly type: "snapshot-interrupted"; readonly from: string; readonly index: number; readonly reason: string }
+  /** A snapshot on this node's disk, or a part that it has received, is damaged. */
+  | { readonly type: "snapshot-damaged"; readonly index: number; readonly reason: string };
+
+/** See `state-check.ts` and `state-repair.ts`. */
+export type StateEvent =
+  | { readonly type: "states-agree"; readonly index: number; readonly nodes: readonly string[] }
+  /** No majority has the same state. An operator has to decide which one is right. */
+  | { readonly type: "states-differ"; readonly index: number; readonly groups: readonly (readonly string[])[] }
+  | { readonly type: "comparison-failed"; readonly index: number; readonly reason: string }
+  /** `others`: the nodes that agree on another state; empty if the difference was found before the last start. */
+  | { readonly type: "diverged"; readonly index: number; readonly others: readonly string[] }
+  /** The repair is retried. */
+  | { readonly type: "repair-delayed"; readonly reason: string }
+  | { readonly type: "state-replaced"; readonly index: number; readonly from: string }
+  | { readonly type: "repaired"; readonly index: number }
+  /** The state agrees with the majority again without a repair, for example after a restart. */
+  | { readonly type: "agrees-again"; readonly index: number };
+
+export type MachineEvent =
+  /** All members read this protocol version. From now on, older releases cannot read the data. */
+  | { readonly type: "protocol-activated"; readonly version: number }
+  | { readonly type: "machine-failed"; readonly index: number; readonly error: string }
+  /** A new version of a machine is not activated, because its initial state or its upgrade throws. */
+  | ({ readonly type: "activation-failed"; readonly reason: string } & MachineVersion);
+
+export type NodeProcessEvent =
+  | {
+      readonly type: "recovered";
+      readonly term: number;
+      readonly lastIndex: number;
+      readonly commitIndex: number;
+      readonly snapshotIndex: number;
+      readonly tornBytes: number;
+    }
+  /** Nothing is written until there is space again. Acknowledged writes are safe. */
+  | { readonly type: "disk-full" }
+  | { readonly type: "disk-has-space" }
+  /** The process has no free file descriptor. Writes that need a new file wait until `can-open-files`. */
+  | { readonly type: "too-many-open-files" }
+  | { readonly type: "can-open-files" }
+  /** The event loop was blocked `count` times since the last event, for at most `lagMs`. */
+  | { readonly type: "stalled"; readonly lagMs: number; readonly count: number }
+  | { readonly type: "invalid-message"; readonly from: string; readonly reason: string }
+  | { readonly type: "sessions-expired"; readonly count: number };
+
+/** A new cluster was forced from the data of this node. */
+export interface NewClusterEvent {
+  readonly type: "new-cluster-forced";
+  /** The id of the new cluster. */
+  readonly clusterId: string;
+  /** The other members of the old cluster. */
+  readonly others: readonly string[];
+  /** The end of this node's log, and the last entry that was known to be committed. */
+  readonly lastTerm: number;
+  readonly lastIndex: number;
+  readonly commitIndex: number;
+  /** The index at which this node's state differed from the majority's, if it was never repaired. */
+  readonly divergedAt: number | null;
+  /** The start of the new cluster's log. */
+  readonly term: number;
+  readonly index: number;
+}
+
+/**
+ * An event of a node, for logs and monitoring.
+ *
+ * @example
+ * ```ts
+ * import { join, type NodeEvent } from "conclave";
+ *
+ * const log = (event: NodeEvent): void => console.log(JSON.stringify(event));
+ * await using node = await join({ id: "n1", peers: { n1: url }, dataDir: folder, onEvent: log });
+ * ```
+ */
+export type NodeEvent =
+  | RaftEvent
+  | MembershipEvent
+  | AdminEvent
+  | RegistrationEvent
+  | SnapshotEvent
+  | StateEvent
+  | MachineEvent
+  | NodeProcessEvent
+  | NewClusterEvent
+  | ActorEvent;

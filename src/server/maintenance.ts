@@ -1,0 +1,201 @@
+/**
+ * The work of a node apart from client calls and replication: it keeps links to the members, announces the leader, joins the
+ * cluster, activates machines, and more. Most turns do not need it.
+ *
+ * Maintenance depends on the links, the time, and the part of the core's state in `Situation`. It is due after every delivery
+ * and input that is not routine. Routine ones, such as Raft messages, require it only if the step has changed the situation,
+ * for example if there is a new leader.
+ */
+
+import type { Timer } from "../platform/runtime/environment.ts";
+import {
+  type ConfigurationEntry,
+  getConfiguration,
+  getConfigurationEntry,
+  getLeader,
+  isVoter,
+  type Raft,
+  type RaftInput,
+} from "../raft/index.ts";
+import type { NodeMessage, NodeStatus } from "../transport/protocol/node.ts";
+import type { NodeContext } from "./context.ts";
+import type { NodeParts } from "./parts.ts";
+import { getRole } from "./role.ts";
+
+const ROUTINE_MESSAGES: ReadonlySet<NodeMessage["type"]> = new Set<NodeMessage["type"]>([
+  "raft",
+  "watermark",
+  "commands",
+  "queries",
+  "poll",
+  "end-poll",
+  "keep-session",
+  "read-capture",
+]);
+const ROUTINE_INPUTS: ReadonlySet<RaftInput["type"]> = new Set<RaftInput["type"]>([
+  "message",
+  "propose",
+  "change",
+  "read",
+  "persisted",
+  "applied",
+  "log-read",
+]);
+
+export const isRoutineMessage = ({ type }: NodeMessage): boolean => ROUTINE_MESSAGES.has(type);
+export const isRoutineInput = ({ type }: RaftInput): boolean => ROUTINE_INPUTS.has(type);
+
+interface Situation {
+  readonly term: number;
+  readonly role: Raft["role"]["name"];
+  readonly leader: string | null;
+  readonly configuration: ConfigurationEntry;
+  /** Grows until the newest configuration, and on a leader the first entry of its term, are committed. */
+  readonly settledIndex: number;
+}
+
+export class Maintenance {
+  /** How often this node has seen a new leader, or the same one again after a time without a leader. */
+  leaderChanges = 0;
+  readonly #context: NodeContext;
+  readonly #parts: NodeParts;
+  #situation: Situation;
+  #isDue = true;
+  #isPeriodicDue = false;
+  #timer: Timer | null = null;
+  #role: NodeStatus["role"];
+  #roleSinceMs: number;
+
+  constructor(context: NodeContext, parts: NodeParts) {
+    this.#context = context;
+    this.#parts = parts;
+    this.#situation = getSituation(context.raft);
+    this.#role = getRole(context.raft);
+    this.#roleSinceMs = context.clock.timeMs();
+  }
+
+  get role(): NodeStatus["role"] {
+    return this.#role;
+  }
+
+  /** In Unix time. */
+  get roleSinceMs(): number {
+    return this.#roleSinceMs;
+  }
+
+  start(): void {
+    const { clock, limits, wake } = this.#context;
+    this.#timer = clock.setTimer(limits.sessionTimeoutMs / 4, () => {
+      this.#isPeriodicDue = true;
+      this.request();
+      this.start();
+      wake();
+    });
+  }
+
+  stop(): void {
+    this.#timer?.cancel();
+  }
+
+  /** Makes maintenance due in this turn, or in the next one if `run` was called. */
+  request(): void {
+    this.#isDue = true;
+  }
+
+  /** Called after every step. */
+  run(): void {
+    const before = this.#situation;
+    const situation = getSituation(this.#context.raft);
+    if (!this.#isDue && isSameSituation(situation, before)) return;
+    this.#isDue = false;
+    this.#situation = situation;
+    const { leader, term } = situation;
+    if (leader !== null && (leader !== before.leader || term !== before.term)) this.leaderChanges++;
+    if ((situation.role === "leader") !== (before.role === "leader"))
+      this.#handleLeadership(situation.role === "leader");
+    if (situation.configuration !== before.configuration) this.#handleConfiguration();
+    this.#maintain();
+    if (this.#isPeriodicDue) this.#maintainPeriodically();
+    if (this.#canPropose) this.#propose();
+  }
+
+  get #canPropose(): boolean {
+    return this.#situation.role === "leader" && this.#context.health.divergedAt === null;
+  }
+
+  #handleLeadership(isLeader: boolean): void {
+    const { sessions, machineTimers, machineActivation, stateCheck } = this.#parts;
+    machineTimers.setLeader(isLeader);
+    machineActivation.resetProposals();
+    stateCheck.resetProposal();
+    if (isLeader) sessions.restartTimeouts();
+  }
+
+  #handleConfiguration(): void {
+    const { membership, machineActivation } = this.#parts;
+    machineActivation.checkAgain();
+    for (const peer of this.#context.peers.all) membership.sendRecognition(peer);
+  }
+
+  #maintain(): void {
+    const { raft, clock, peers, submit } = this.#context;
+    const { membership, membershipChanges, absentMembers, announcer, joiner, stateRepair } = this.#parts;
+    const role = getRole(raft);
+    if (role !== this.#role) this.#roleSinceMs = clock.timeMs();
+    this.#role = role;
+    membership.updateLinks();
+    for (const input of peers.update()) submit(input);
+    membershipChanges.recordIncarnations();
+    membership.maintain();
+    this.#parts.linkVerifier.maintain();
+    absentMembers.maintain();
+    announcer.update();
+    joiner.run();
+    stateRepair.maintain();
+  }
+
+  #maintainPeriodically(): void {
+    const { admission, proposals, sessions, snapshots, machineActivation, stateCheck } = this.#parts;
+    this.#isPeriodicDue = false;
+    const canCommit = this.#canPropose && admission.canCommit;
+    sessions.expire(canCommit);
+    if (canCommit) proposals.recordTime();
+    if (canCommit && admission.isDiskFull()) this.#transferToFreeDisk();
+    machineActivation.resetProposals();
+    snapshots.maintain();
+    stateCheck.maintain();
+  }
+
+  /** When this node's disk became full, those of the others may have been full as well. Its memory would fill with entries. */
+  #transferToFreeDisk(): void {
+    const { raft, peers, submit } = this.#context;
+    const { admission, membership } = this.#parts;
+    const configuration = getConfiguration(raft);
+    const target = membership.others.find(
+      ({ id }) => isVoter(configuration, id) && peers.isLinked(id) && !admission.isDiskFull(id),
+    );
+    if (target !== undefined) submit({ type: "transfer", to: target.id });
+  }
+
+  /** Proposes the activations and state checks that are due. */
+  #propose(): void {
+    const { proposals, machineActivation, stateCheck } = this.#parts;
+    for (const machine of machineActivation.getDue()) proposals.propose({ type: "activate", ...machine });
+    if (stateCheck.isDue()) proposals.propose({ type: "compare" });
+  }
+}
+
+function getSituation(raft: Raft): Situation {
+  const { term, role, commitIndex } = raft;
+  const configuration = getConfigurationEntry(raft);
+  const unsettledIndex = role.name === "leader" ? Math.max(configuration.index, role.noopIndex) : configuration.index;
+  const settledIndex = Math.min(commitIndex, unsettledIndex);
+  return { term, role: role.name, leader: getLeader(raft), configuration, settledIndex };
+}
+
+const isSameSituation = (a: Situation, b: Situation): boolean =>
+  a.term === b.term &&
+  a.role === b.role &&
+  a.leader === b.leader &&
+  a.configuration === b.configuration &&
+  a.settledIndex === b.settledIndex;

@@ -1,0 +1,48 @@
+/**
+ * Bootstraps a cluster on one of its configured nodes. Without that, the first start needs all of them: a node that has
+ * lost its data looks like a new one, and could vote twice. The bootstrapped cluster has an id at once, which the
+ * others adopt in their first start. So they need no registration by all, and a majority is enough.
+ *
+ * While all disks are intact, at most one cluster starts, however many nodes are bootstrapped: each node joins only one. After a
+ * disk was lost, a second bootstrap may find a majority of nodes that have not joined the first cluster, or have lost their data.
+ */
+
+import { ConclaveError } from "../../platform/errors.ts";
+import { IdentityFile, inspect } from "../../storage/index.ts";
+import { createClusterId } from "../../transport/protocol/cluster-id.ts";
+import { isFounder } from "../context.ts";
+import type { NodeOptions } from "../options.ts";
+import { getInitialMembers, lockFolder } from "../start.ts";
+
+export type BootstrapNodeOptions = Pick<NodeOptions, "environment" | "cluster" | "id" | "members" | "dataDir">;
+
+/**
+ * Prepares the data directory of a node that is not running, and has never been a member. Its next start then leads a new cluster
+ * as soon as a majority of the configured nodes has started.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT` if there is data already, `CONFIG_INVALID`, `DATA_LOCKED`, `DATA_FOREIGN`,
+ * `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`
+ */
+export async function bootstrapNode(options: BootstrapNodeOptions): Promise<void> {
+  const { environment, cluster, id, members, dataDir: folder } = options;
+  const { disk, random } = environment;
+  if (!members.some((member) => member.id === id)) {
+    const known = members.map((member) => member.id).join(", ");
+    throw new ConclaveError("CONFIG_INVALID", `No node "${id}" is configured, only ${known}. Bootstrap one of these.`);
+  }
+  const lock = await lockFolder(disk, folder);
+  try {
+    const identity = await IdentityFile.open(environment, folder, cluster, id, getInitialMembers(options));
+    const { state } = await inspect(disk, folder);
+    if (identity.failure !== null) throw identity.failure;
+    if (!isFounder(identity) || (state !== null && state.term > 0)) {
+      throw new ConclaveError(
+        "INVALID_ARGUMENT",
+        `${folder} has data of a cluster already. Start ${id} with it, and do not bootstrap again.`,
+      );
+    }
+    await identity.bootstrap(createClusterId(random, []));
+  } finally {
+    await lock.release();
+  }
+}

@@ -1,0 +1,139 @@
+/**
+ * Forces a new cluster from the data of one node, after the majority was lost for good. An operator requests that with an
+ * option. The new cluster has an id of its own: nodes of the old one cannot connect to it, so their votes do not count.
+ */
+
+import { Replica } from "../../machine/index.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import type { Disk } from "../../platform/runtime/environment.ts";
+import {
+  type Configuration,
+  createConfiguration,
+  EntryKind,
+  encodeConfiguration,
+  findMember,
+  type LogIndex,
+  logIndex,
+  type Raft,
+} from "../../raft/index.ts";
+import {
+  type IdentityFile,
+  type NewCluster,
+  readIdentity,
+  SnapshotStore,
+  Wal,
+  writeNewClusterSnapshot,
+} from "../../storage/index.ts";
+import { normalUrl } from "../../transport/mailbox/index.ts";
+import { createSuccessorId, isForced } from "../../transport/protocol/cluster-id.ts";
+import type { NewClusterEvent } from "../events.ts";
+import type { NodeOptions } from "../options.ts";
+import { getLatestSnapshot, Recovery, toEntry } from "../recovery.ts";
+
+/**
+ * The new cluster starts this many terms and indexes after the end of this node's log, so that the lost nodes cannot have used
+ * them: the index of an entry is also the id of a client session, and clients trust the leader with the highest term.
+ */
+const LEAP = 1_000_000;
+
+const READ_BYTES_MAX = 1024 * 1024;
+
+/**
+ * Checks the value of `--force-new-cluster`. It has to be the id of the node, followed by that of the cluster if that
+ * was forced too. So an option that was left in a start script does not take effect again.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT` with the value that would be accepted, `DATA_CORRUPT`, `DISK_FAILED`
+ */
+export async function checkForceNewCluster(
+  disk: Disk,
+  folder: string,
+  id: string,
+  confirmation: string,
+): Promise<void> {
+  const identity = await readIdentity(disk, folder);
+  if (identity === null || identity.clusterId === null) {
+    throw invalid(`${folder} contains no data of a cluster, so no new cluster can be created from it.`);
+  }
+  const { clusterId } = identity;
+  const expected = isForced(clusterId) ? `${id}:${clusterId}` : id;
+  if (confirmation === expected) return;
+  if (!isForced(clusterId)) {
+    throw invalid(`To force a new cluster from the data of ${id} alone, use --force-new-cluster ${expected}.`);
+  }
+  throw invalid(
+    `A new cluster was already forced from the data of ${id}: start it without --force-new-cluster. Only if the majority ` +
+      `of the new cluster is lost for good, too, use --force-new-cluster ${expected}.`,
+  );
+}
+
+/**
+ * Writes a snapshot of the whole log of this node, including entries that were never committed, with this node as the only
+ * member, and assigns the data directory to the new cluster.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT` if the log is empty, `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`
+ */
+export async function forceNewCluster(
+  options: NodeOptions,
+  identity: IdentityFile,
+  url: string,
+): Promise<NewClusterEvent> {
+  const { environment, dataDir: folder, id, limits, onEvent } = options;
+  const { disk, clock, random } = environment;
+  const store = await SnapshotStore.open(disk, folder, { salt: identity.clusterSalt });
+  const snapshot = getLatestSnapshot(store, identity);
+  const recovery = new Recovery(snapshot, limits.logCacheBytesMax);
+  const walOptions = { salt: identity.salt, segmentBytesMax: limits.segmentBytesMax, reserveBytes: 0, clock };
+  const wal = await Wal.open(disk, folder, walOptions, recovery);
+  try {
+    const { hardState, log, configurations } = recovery.recovered;
+    const replica = new Replica(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));
+    if (snapshot.index > 0) await replica.restore(snapshot.index, store.read(snapshot.index));
+    await applyAll(replica, log, wal);
+    const { lastIndex, lastTerm } = log;
+    if (lastIndex === 0 || identity.clusterId === null)
+      throw invalid(`${folder} contains no log entries, so no new cluster can be created from it.`);
+    const { configuration } = configurations.at(-1) ?? snapshot;
+    const newCluster = {
+      clusterId: createSuccessorId(random, identity.clusterId),
+      incarnation: random.id(),
+      member: { id, url: normalUrl(url), priority: findMember(configuration, id)?.priority ?? 0 },
+    };
+    const index = lastIndex + LEAP;
+    const term = Math.max(hardState.term, lastTerm) + LEAP;
+    replica.skipTo(index);
+    const header = { index, term, configuration: encodeConfiguration(getNewConfiguration(newCluster)) };
+    const data = { disk, folder, salt: identity.clusterSalt };
+    await writeNewClusterSnapshot(data, newCluster.clusterId, header, replica.snapshot().pieces);
+    await identity.forceNewCluster(newCluster);
+    return {
+      type: "new-cluster-forced",
+      clusterId: newCluster.clusterId,
+      others: configuration.members.flatMap((member) => (member.id === id ? [] : [member.id])),
+      lastTerm,
+      lastIndex,
+      commitIndex: Math.max(hardState.commitIndex, snapshot.index),
+      divergedAt: store.suspectSince,
+      term,
+      index,
+    };
+  } finally {
+    await wal.close();
+  }
+}
+
+const getNewConfiguration = ({ member, incarnation }: NewCluster): Configuration => ({
+  members: createConfiguration([member]).members.map((one) => ({ ...one, incarnation })),
+});
+
+/** Applies the whole log: without the lost nodes it is not known which entries were committed. */
+async function applyAll(replica: Replica, log: Raft["log"], wal: Wal): Promise<void> {
+  const termAt = (index: number): number | null => log.termAt(logIndex(index));
+  const next = (): LogIndex => logIndex(replica.appliedIndex + 1);
+  while (replica.appliedIndex < log.lastIndex) {
+    const entries =
+      log.slice(next(), READ_BYTES_MAX) ?? (await wal.read(next(), log.lastIndex, READ_BYTES_MAX, termAt)).map(toEntry);
+    for (const { index, kind, payload } of entries) replica.apply(index, kind === EntryKind.command ? payload : null);
+  }
+}
+
+const invalid = (message: string): ConclaveError => new ConclaveError("INVALID_ARGUMENT", message);

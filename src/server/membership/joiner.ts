@@ -1,0 +1,124 @@
+/**
+ * Asks the members to add this node to the cluster, or to correct its URL or incarnation, one member after the other until the
+ * log contains the change.
+ */
+
+import { hasCode, messageOf } from "../../platform/errors.ts";
+import type { Timer } from "../../platform/runtime/environment.ts";
+import { isUrl } from "../../transport/mailbox/index.ts";
+import { NODE_ACTOR, nodeProtocol } from "../../transport/protocol/node.ts";
+import type { Announcer } from "../announcer.ts";
+import { getLeaderView, type NodeContext } from "../context.ts";
+import type { NodeEvent } from "../events.ts";
+import type { Membership } from "./membership.ts";
+
+const TIMEOUT_MS = 5_000;
+/** A node that was named as the leader is asked after this time, not at once: two nodes may name each other. */
+const REDIRECT_MS = 20;
+const REPORTED_MAX = 100;
+
+type JoinerContext = Pick<NodeContext, "clock" | "url" | "joinUrls" | "raft" | "peers" | "actor" | "onEvent" | "fail">;
+
+export class Joiner {
+  readonly #context: JoinerContext;
+  readonly #membership: Pick<Membership, "hasToJoin" | "joinRequest">;
+  readonly #announcer: Pick<Announcer, "getKnownUrls">;
+  #timer: Timer | null = null;
+  #isAsking = false;
+  #attempts = 0;
+  /** The URL of the leader, if the last node has named one. */
+  #redirect: string | null = null;
+  /** The reported events, as JSON. */
+  readonly #reported = new Set<string>();
+  #stopped = false;
+
+  constructor(
+    context: JoinerContext,
+    membership: Pick<Membership, "hasToJoin" | "joinRequest">,
+    announcer: Pick<Announcer, "getKnownUrls">,
+  ) {
+    this.#context = context;
+    this.#membership = membership;
+    this.#announcer = announcer;
+  }
+
+  /** Asks the next node, unless a request is in progress or this node does not have to join. */
+  run(): void {
+    if (this.#isAsking || this.#timer !== null) return;
+    if (!this.#membership.hasToJoin) {
+      this.#reported.clear();
+      return;
+    }
+    const candidates = this.#getCandidates();
+    const url = this.#redirect ?? candidates[this.#attempts++ % candidates.length];
+    this.#redirect = null;
+    if (url === undefined) {
+      this.#setTimer();
+      return;
+    }
+    this.#isAsking = true;
+    this.#report({ type: "joining", through: url });
+    this.#context.actor
+      .ref(`${url}/${NODE_ACTOR}`, nodeProtocol)
+      .ask({ type: "join", ...this.#membership.joinRequest }, { timeoutMs: TIMEOUT_MS })
+      .catch((error: unknown) => {
+        if (this.#stopped) return;
+        if (hasCode(error, "NOT_LEADER")) this.#redirect = getLeaderUrl(error.details);
+        else if (hasCode(error, "DATA_TOO_NEW")) this.#context.fail(error);
+        else if (!hasCode(error, "UNREACHABLE", "TIMEOUT", "BUSY", "CHANGE_IN_PROGRESS", "UNKNOWN_OUTCOME")) {
+          this.#report({ type: "join-rejected", by: url, reason: messageOf(error) });
+        }
+      })
+      .finally(() => {
+        this.#isAsking = false;
+        this.#setTimer();
+      });
+  }
+
+  stop(): void {
+    this.#stopped = true;
+    this.#timer?.cancel();
+  }
+
+  /** The leader first. After a long absence, all members that this node knows may be gone, but directories know others. */
+  #getCandidates(): string[] {
+    const { url, joinUrls, peers } = this.#context;
+    const { leader } = getLeaderView(this.#context);
+    const connected = peers.all.flatMap(({ hello }) => (hello.url === null ? [] : [hello.url]));
+    const all = [
+      ...(leader === null ? [] : [leader.url]),
+      ...joinUrls,
+      ...connected,
+      ...this.#announcer.getKnownUrls(),
+    ];
+    return all.filter((candidate) => candidate !== url);
+  }
+
+  #setTimer(): void {
+    if (this.#stopped) return;
+    const { clock, raft } = this.#context;
+    const delayMs = this.#redirect === null ? raft.config.electionTimeoutMaxMs : REDIRECT_MS;
+    this.#timer = clock.setTimer(delayMs, () => {
+      this.#timer = null;
+      this.run();
+    });
+  }
+
+  /** Repeated attempts with the same result are reported once. */
+  #report(event: NodeEvent): void {
+    const text = JSON.stringify(event);
+    if (this.#reported.has(text)) return;
+    if (this.#reported.size >= REPORTED_MAX) this.#reported.clear(); // Other processes choose the reasons.
+    this.#reported.add(text);
+    this.#context.onEvent(event);
+  }
+}
+
+/** The URL of the leader in the details of `NOT_LEADER`, which come from another process. */
+function getLeaderUrl(details: Readonly<Record<string, unknown>>): string | null {
+  const view = details["view"];
+  if (typeof view !== "object" || view === null || !("leader" in view)) return null;
+  const { leader } = view;
+  if (typeof leader !== "object" || leader === null || !("url" in leader)) return null;
+  return typeof leader.url === "string" && isUrl(leader.url) ? leader.url : null;
+}

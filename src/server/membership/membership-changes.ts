@@ -1,0 +1,199 @@
+/**
+ * Changes of the members, on the leader: requests to join and to change the configuration, until they are complete or have
+ * failed. Only one change is made at a time.
+ */
+
+import { checkProtocolVersion } from "../../machine/index.ts";
+import { busy, ConclaveError, type ErrorCode } from "../../platform/errors.ts";
+import {
+  type ChangeOutcome,
+  type ChangeRejection,
+  type ConfigurationChange,
+  findMember,
+  getConfiguration,
+  getConfigurationEntry,
+  isJoint,
+  logIndex,
+  type Member,
+  type ProposalRejection,
+} from "../../raft/index.ts";
+import { REJOIN_ADVICE } from "../../storage/index.ts";
+import { type Answer, normalUrl, type Peer } from "../../transport/mailbox/index.ts";
+import type { MembershipChange, NodeAnswer, NodeMessage } from "../../transport/protocol/node.ts";
+import { getLeaderView, type NodeContext } from "../context.ts";
+import { type Admission, notLeader } from "../requests/admission.ts";
+
+/** The most requests that wait for an answer. */
+const REQUESTS_MAX = 1_000;
+/** A transfer of leadership or the recording of an incarnation takes about as long. */
+const RETRY_MS = 100;
+
+/** A change whose first entry is in the log. */
+interface AppendedChange {
+  readonly index: number;
+  readonly term: number;
+  readonly answer: Answer<NodeAnswer> | null;
+}
+
+export type JoinRequest = Omit<Extract<NodeMessage, { type: "join" }>, "type">;
+
+type ChangesContext = Pick<NodeContext, "raft" | "replica" | "peers" | "identity" | "url" | "submit">;
+
+export class MembershipChanges {
+  readonly #context: ChangesContext;
+  readonly #admission: Pick<Admission, "checkLeadership" | "checkDisks">;
+  /** By ticket, until the core has decided. */
+  readonly #submitted = new Map<number, Answer<NodeAnswer> | null>();
+  #appended: AppendedChange[] = [];
+  #lastTicket = 0;
+
+  constructor(context: ChangesContext, admission: Pick<Admission, "checkLeadership" | "checkDisks">) {
+    this.#context = context;
+    this.#admission = admission;
+  }
+
+  /**
+   * Adds a node to the cluster, or records its new URL or incarnation.
+   *
+   * @throws ConclaveError `NOT_LEADER`, `FORBIDDEN`, `NAME_TAKEN`, `BUSY`, `DISK_FULL`; `DATA_TOO_NEW` if the node has an older
+   * release, which can't read the log
+   */
+  join(request: JoinRequest, peer: Peer | null, answer: Answer<NodeAnswer>): void {
+    const { id, url, incarnation, wasMember, isInOwnLog } = request;
+    const { raft, replica, identity } = this.#context;
+    if (peer?.hello.name !== id || peer.hello.incarnation !== incarnation) {
+      throw new ConclaveError("FORBIDDEN", `Only ${id} itself may ask to join as ${id}.`);
+    }
+    this.#admission.checkLeadership();
+    checkProtocolVersion(replica.protocolVersion, peer.hello.versions.highest);
+    const member = findMember(getConfiguration(raft), id);
+    if (member === undefined) {
+      if (wasMember) throw new ConclaveError("FORBIDDEN", `${id} was removed from the cluster.`);
+      this.#change([{ type: "add", id, url, incarnation, votes: true, priority: 0 }], answer);
+      return;
+    }
+    const known = member.incarnation ?? identity.incarnationOf(id);
+    if (known !== null && known !== incarnation) this.#checkReplaceable(member, isInOwnLog);
+    if (member.incarnation === incarnation && normalUrl(member.url) === normalUrl(url)) answer.ok({ type: "done" });
+    else this.#change([{ type: "update-instance", id, url, incarnation }], answer);
+  }
+
+  /** @throws ConclaveError `NOT_LEADER`, `BUSY`, `DISK_FULL` */
+  change(changes: readonly MembershipChange[], answer: Answer<NodeAnswer>): void {
+    this.#admission.checkLeadership();
+    this.#change(changes.map(toConfigurationChange), answer);
+  }
+
+  /**
+   * Writes the incarnations of the members to the log, so that every node notices if one loses its disk, and corrects the URL
+   * of this node. Called at every maintenance.
+   */
+  recordIncarnations(): void {
+    const { raft, peers, identity, url: ownUrl } = this.#context;
+    const { role, config, commitIndex } = raft;
+    const { index, configuration } = getConfigurationEntry(raft);
+    if (role.name !== "leader" || role.transfer !== null) return;
+    if (commitIndex < role.noopIndex || index > commitIndex || isJoint(configuration)) return;
+    const changes = configuration.members.flatMap(({ id, url: recordedUrl, incarnation: recorded }) => {
+      const isSelf = id === config.id;
+      const url = isSelf ? ownUrl : recordedUrl;
+      // A node that was connected before it became a member is not registered.
+      const registered = identity.incarnationOf(id) ?? peers.get(id)?.hello.incarnation ?? null;
+      const incarnation = isSelf ? config.incarnation : registered;
+      const isRecorded = normalUrl(recordedUrl) === normalUrl(url) && (recorded !== null || incarnation === null);
+      return isRecorded ? [] : [{ type: "update-instance" as const, id, url, incarnation }];
+    });
+    if (changes.length > 0) this.#submit(changes, null);
+  }
+
+  handleOutcomes(outcomes: readonly ChangeOutcome[]): void {
+    for (const outcome of outcomes) {
+      const answer = this.#submitted.get(outcome.ticket) ?? null;
+      this.#submitted.delete(outcome.ticket);
+      if ("rejection" in outcome) answer?.fail(this.#toError(outcome.rejection));
+      else if (outcome.index === null) answer?.ok({ type: "done" });
+      else this.#appended.push({ index: outcome.index, term: outcome.term, answer });
+    }
+  }
+
+  /** Answers the requests whose change is complete: committed, with no joint configuration left. Called every turn. */
+  settle(): void {
+    if (this.#appended.length === 0) return;
+    const { commitIndex, role, log } = this.#context.raft;
+    const { index: newest, configuration } = getConfigurationEntry(this.#context.raft);
+    const isComplete = newest <= commitIndex && !isJoint(configuration);
+    const appended = this.#appended;
+    this.#appended = [];
+    for (const change of appended) {
+      const { index, term, answer } = change;
+      // A leader that removes itself is not the leader any more when the change is complete.
+      if (isComplete && index <= commitIndex && log.termAt(logIndex(index)) === term) answer?.ok({ type: "done" });
+      else if (role.name === "leader") this.#appended.push(change);
+      else answer?.fail(outcomeUnknown());
+    }
+  }
+
+  /** Checks whether a new incarnation may take the place of this member. @throws ConclaveError `NAME_TAKEN`, `BUSY` */
+  #checkReplaceable({ id, incarnation }: Member, isInOwnLog: boolean): void {
+    if (isInOwnLog) {
+      const reason = `${id} has the log of a member that was replaced`;
+      throw new ConclaveError("NAME_TAKEN", `${reason}. To add it again, ${REJOIN_ADVICE}`);
+    }
+    if (this.#context.peers.isLinked(id)) {
+      throw new ConclaveError("NAME_TAKEN", `${id} is a member and runs with other data. Choose another name.`);
+    }
+    // The log has to name the first incarnation before another one can replace it.
+    if (incarnation === null) throw busy(`The first incarnation of ${id} is not in the log yet.`, RETRY_MS);
+  }
+
+  #change(changes: readonly ConfigurationChange[], answer: Answer<NodeAnswer>): void {
+    this.#admission.checkDisks();
+    if (this.#submitted.size + this.#appended.length >= REQUESTS_MAX) {
+      throw busy("Too many membership changes wait.", RETRY_MS);
+    }
+    this.#submit(changes, answer);
+  }
+
+  /** @param answer null if the node itself makes the change */
+  #submit(changes: readonly ConfigurationChange[], answer: Answer<NodeAnswer> | null): void {
+    const ticket = ++this.#lastTicket;
+    this.#submitted.set(ticket, answer);
+    this.#context.submit({ type: "change", ticket, changes });
+  }
+
+  #toError(rejection: ProposalRejection | ChangeRejection): ConclaveError {
+    if (rejection === "not-leader") return notLeader(getLeaderView(this.#context));
+    if (rejection === "transferring") return busy("Leadership is being transferred.", RETRY_MS);
+    if ("id" in rejection) {
+      return new ConclaveError("INVALID_ARGUMENT", `${rejection.id} ${MEMBER_MESSAGES[rejection.reason]}.`);
+    }
+    const [code, message] = MESSAGES[rejection.reason];
+    return new ConclaveError(code, message);
+  }
+}
+
+const outcomeUnknown = (): ConclaveError =>
+  new ConclaveError(
+    "UNKNOWN_OUTCOME",
+    "Leadership was lost before the membership change was complete. List the members to see the result.",
+  );
+
+/** The incarnation of a new member is not known before it connects. */
+function toConfigurationChange(change: MembershipChange): ConfigurationChange {
+  return change.type === "add" || change.type === "replace" ? { ...change, incarnation: null } : change;
+}
+
+const MESSAGES: Readonly<Record<Exclude<ChangeRejection, { id: string }>["reason"], [ErrorCode, string]>> = {
+  "not-ready": ["BUSY", "The leader was just elected, and does not know yet which entries are committed."],
+  "in-progress": ["CHANGE_IN_PROGRESS", "Another membership change is in progress."],
+  "no-voters-left": ["INVALID_ARGUMENT", "The cluster would have no voter left."],
+};
+
+const MEMBER_MESSAGES: Readonly<Record<Extract<ChangeRejection, { id: string }>["reason"], string>> = {
+  "unknown-member": "is not a member",
+  "member-exists": "is already a member",
+  "not-a-learner": "is not a learner",
+  "not-a-voter": "is not a voter",
+  "never-reached":
+    "has never been reached at its URL: start it there, or remove it and add it with the right URL, and then promote it",
+};

@@ -1,0 +1,413 @@
+/**
+ * Keeps links to the members, and finds out whether this node has to join the cluster, may vote, or was removed. The
+ * configurations in the log decide who is a member.
+ */
+
+import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import type { Timer } from "../../platform/runtime/environment.ts";
+import {
+  type ConfigurationEntry,
+  canCampaign,
+  findMember,
+  getConfiguration,
+  getConfigurationAt,
+  getConfigurationEntry,
+  getLeader,
+  isJoint,
+  type Member,
+} from "../../raft/index.ts";
+import { REJOIN_ADVICE } from "../../storage/index.ts";
+import { type Backoff, DEFAULT_BACKOFF } from "../../transport/link/index.ts";
+import { normalUrl, type Peer } from "../../transport/mailbox/index.ts";
+import { type MemberView, NODE_ACTOR, nodeProtocol } from "../../transport/protocol/node.ts";
+import { canLeaveFirstStart, type NodeContext } from "../context.ts";
+import type { UnreachableMember } from "../events.ts";
+import type { Timing } from "../options.ts";
+import type { JoinRequest } from "./membership-changes.ts";
+
+/**
+ * The most by which the term of a message may be ahead of this node's: a single message must not use up all safe integers. It
+ * leaves room for a node at term 0 that joins a cluster after many `--force-new-cluster`, each of which adds a million terms.
+ */
+const TERM_LEAP_MAX = 100_000_000;
+const DISK_FULL_RETRY_MS = 500;
+
+/**
+ * A node that starts as the only voter may have lost the data of a cluster that has grown since, or have an old copy of
+ * it. It leads only after this time, in which the members of that cluster reach it.
+ */
+export const getLoneStartDelayMs = ({ electionTimeoutMinMs }: Timing): number => Math.min(electionTimeoutMinMs, 1_500);
+
+/** Members try to reach each other several times within that delay. */
+export const getBackoff = (timing: Timing): Backoff => ({
+  firstMs: DEFAULT_BACKOFF.firstMs,
+  longestMs: getLoneStartDelayMs(timing) / 3,
+  wrongClusterMs: (2 * getLoneStartDelayMs(timing)) / 3,
+});
+
+type MembershipContext = Omit<NodeContext, "health" | "replica" | "wal" | "store" | "readLog" | "limits">;
+
+export class Membership {
+  readonly #context: MembershipContext;
+  /** The links that are kept to members, by URL, with the functions that release them. */
+  readonly #links = new Map<string, () => void>();
+  /** The initial members that have registered this node. */
+  readonly #registeredBy = new Set<string>();
+  /** The configured nodes that have asked to join the cluster that this node was bootstrapped for. */
+  readonly #joining = new Set<string>();
+  /** Peers that were asked whether this node is still a member, and those that denied it. Cleared when a leader is known. */
+  readonly #asked = new Set<Peer>();
+  readonly #deniedBy = new Set<string>();
+  /** Another node has registered a different incarnation under this node's name. */
+  #isUnrecognized = false;
+  /** The same, although the log of this node names its incarnation: its data is old, and another node has its name now. */
+  #isProbablyReplaced = false;
+  /** A committed configuration has contained this node with its present incarnation. */
+  #wasMember = false;
+  #isRemoved = false;
+  /** Whether there was a leader at the last maintenance, and whether it was a known member. */
+  #hasLeader = false;
+  #hasMemberAsLeader = false;
+  /** The last time when each was true. */
+  #leaderLostMs: number;
+  #memberLeaderLostMs: number;
+  /** The last time when members were asked whether this node is one of them. */
+  #askedMs = 0;
+  /** The members that did not answer at the last attempt, and those of the last event, as JSON. */
+  #unreachable = "";
+  #reported = "";
+  #timer: Timer | null = null;
+  #stopped = false;
+
+  constructor(context: MembershipContext) {
+    this.#context = context;
+    this.#leaderLostMs = context.clock.nowMs();
+    this.#memberLeaderLostMs = this.#leaderLostMs;
+  }
+
+  start(): void {
+    const { raft, configured, onEvent } = this.#context;
+    this.updateLinks();
+    if (this.#isBootstrapping) onEvent({ type: "bootstrapped", nodes: configured.map(({ id }) => id) });
+    else if (!canCampaign(raft) && this.#own?.incarnation === null) {
+      onEvent({ type: "first-start", waitsFor: this.others.map(({ id }) => id) });
+    }
+  }
+
+  stop(): void {
+    this.#stopped = true;
+    this.#timer?.cancel();
+  }
+
+  get others(): Member[] {
+    const { raft } = this.#context;
+    return getConfiguration(raft).members.filter(({ id }) => id !== raft.config.id);
+  }
+
+  get #own(): Member | undefined {
+    const { raft } = this.#context;
+    return findMember(getConfiguration(raft), raft.config.id);
+  }
+
+  /** The members, as clients see them. */
+  get views(): MemberView[] {
+    return getConfiguration(this.#context.raft).members.map(({ id, url, role, priority, incarnation, promotion }) => ({
+      id,
+      url,
+      role,
+      priority,
+      incarnation,
+      promotion,
+    }));
+  }
+
+  /**
+   * Keeps links to all members. Until a change is committed, that includes the ones that it removes: the leader may be among
+   * them.
+   */
+  updateLinks(): void {
+    const { raft, peers, actor } = this.#context;
+    const others = this.#possibleMembers.filter(({ id }) => id !== raft.config.id);
+    const wanted = new Set(others.map(({ url }) => normalUrl(url)));
+    for (const [url, release] of this.#links) {
+      if (wanted.has(url)) continue;
+      this.#links.delete(url);
+      release();
+      peers.removeUrl(url); // No delivery reports the end of a released link.
+    }
+    for (const url of wanted) if (!this.#links.has(url)) this.#links.set(url, actor.keepLink(url));
+  }
+
+  /** The members of the last committed configuration and of all later ones. */
+  get #possibleMembers(): Member[] {
+    const { configurations, commitIndex } = this.#context.raft;
+    const committed = configurations.findLastIndex(({ index }) => index <= commitIndex);
+    return configurations.slice(Math.max(0, committed)).flatMap(({ configuration }) => configuration.members);
+  }
+
+  #isPossibleMember(peer: Peer): boolean {
+    const { peers, identity } = this.#context;
+    if (peers.isMember(peer) === true) return true;
+    const { name, incarnation } = peer.hello;
+    const isPeer = (one: Member): boolean =>
+      one.id === name && (one.incarnation ?? identity.incarnationOf(name)) === incarnation;
+    return this.#possibleMembers.some(isPeer);
+  }
+
+  /**
+   * Whether Raft requests of this process are handled. While a known member leads, only those of members are. Without such a
+   * leader, this node may have missed a membership change, and a member that it does not know may lead, or need its vote
+   * (thesis, section 4.1).
+   */
+  acceptsRequestsOf(peer: Peer): boolean {
+    const { nowMs, config } = this.#context.raft;
+    const isLed = this.#hasMemberAsLeader || nowMs - this.#memberLeaderLostMs < config.electionTimeoutMaxMs;
+    return !isLed || this.#isPossibleMember(peer) || this.#possibleMembers.length === 0;
+  }
+
+  /** @throws RangeError if the term is too far ahead to be the result of elections */
+  checkTerm(term: number): void {
+    const { term: own } = this.#context.raft;
+    if (term > own + TERM_LEAP_MAX) throw new RangeError(`term ${term} is too far ahead of term ${own}`);
+  }
+
+  /** Tells a newly connected node whether this node has registered it. */
+  sendRecognition(peer: Peer): void {
+    const { raft, peers } = this.#context;
+    const { index, configuration } = getConfigurationEntry(raft);
+    const isMember = peers.isMember(peer);
+    if (isMember === true) {
+      // A node whose incarnation is in the log may have replaced one that has voted. It may vote once it has that entry itself.
+      const isInLog = findMember(configuration, peer.hello.name)?.incarnation !== null;
+      if (!isInLog) peers.send(peer, { type: "recognized" });
+    } else if (isMember === false || index > 0) peers.send(peer, { type: "unrecognized" });
+  }
+
+  /** Once all other initial members have registered this incarnation, no earlier one can have voted, and this node may vote. */
+  handleRecognized(peer: Peer): void {
+    const { raft } = this.#context;
+    if (raft.isAdmitted || this.#own?.incarnation !== null || this.#registeredBy.has(peer.hello.name)) return;
+    if (!this.#isPossibleMember(peer)) return;
+    this.#registeredBy.add(peer.hello.name);
+    if (this.others.every(({ id }) => this.#registeredBy.has(id))) this.#markAdmitted();
+  }
+
+  /** Whether this node is the first member of a bootstrapped cluster, and may not vote yet. */
+  get #isBootstrapping(): boolean {
+    return !this.#context.raft.isAdmitted && this.#own?.incarnation === null && this.others.length === 0;
+  }
+
+  /**
+   * A bootstrapped node may lead once a majority of the configured nodes has left its first start for this cluster. They never
+   * join another one with the same data, so that a second node that was bootstrapped by mistake gets no majority.
+   *
+   * @throws ConclaveError `NAME_TAKEN` if the other node has lost data that may belong to a running cluster,
+   * `CONFIG_INVALID` if this node waits for it to register, which a node that joins never does
+   */
+  handleJoinRequest({ hello: { name, incarnation } }: Peer): void {
+    const { configured, identity, raft } = this.#context;
+    const isWaiting = canLeaveFirstStart(this.#context) && !raft.isAdmitted && !this.#isUnrecognized;
+    if (isWaiting && !this.#registeredBy.has(name) && this.others.some(({ id }) => id === name)) {
+      throw new ConclaveError("CONFIG_INVALID", otherPeersText(raft.config.id, name));
+    }
+    if (!this.#isBootstrapping || this.#joining.has(name) || !configured.some(({ id }) => id === name)) return;
+    const { id: own } = raft.config;
+    if ((identity.incarnationOf(name) ?? incarnation) !== incarnation) {
+      const reason = `${own} knows ${name} with earlier data, which may belong to a running cluster`;
+      const remedy = `If there is none, delete the data of ${own}, and bootstrap it again`;
+      throw new ConclaveError("NAME_TAKEN", `${reason}. ${remedy}.`);
+    }
+    this.#joining.add(name);
+    if ((this.#joining.size + 1) * 2 > configured.length) this.#markAdmitted();
+  }
+
+  /**
+   * The other node knows this one with other data. Any node may say so, because all initial members may have been replaced. The
+   * leader decides whether this node joins again.
+   */
+  handleUnrecognized(peer: Peer): void {
+    if (this.#own === undefined || this.#isUnrecognized) return;
+    this.#isProbablyReplaced = this.#own.incarnation !== null;
+    if (this.#isProbablyReplaced) return;
+    this.#isUnrecognized = true;
+    this.#context.onEvent({ type: "unrecognized", by: peer.hello.name });
+  }
+
+  /** Whether this node has to ask to join the cluster, or to correct its URL. */
+  get hasToJoin(): boolean {
+    const { raft, url, joinUrls, identity } = this.#context;
+    if (this.#stopped || identity.isRemoved || this.#isRemoved || raft.role.name === "leader") return false;
+    const isJoining = joinUrls.length > 0;
+    const own = this.#own;
+    if (own === undefined) return isJoining && !this.#wasMember;
+    const hasLeader = getLeader(raft) !== null;
+    // The entry that added this node may never be committed. Then no leader knows of it.
+    if (isJoining && !this.#wasMember && !hasLeader) return true;
+    if (own.incarnation === null && !raft.isAdmitted) return this.#isUnrecognized;
+    if (own.incarnation !== null && own.incarnation !== raft.config.incarnation) return true;
+    // The leader either accepts the node as it is, or says that its data is too old.
+    if (this.#isProbablyReplaced && !hasLeader) return true;
+    if (normalUrl(own.url) !== url) return true;
+    // The same is true of the entry with the new URL.
+    const committed = findMember(getConfigurationAt(raft, raft.commitIndex), raft.config.id);
+    return committed !== undefined && normalUrl(committed.url) !== url && !hasLeader;
+  }
+
+  /**
+   * The request with which this node joins. `wasMember` is true if it was a member before, or was started as an initial member.
+   * Then the leader does not add it as a new member: if it is not in the configuration, it was removed.
+   */
+  get joinRequest(): JoinRequest {
+    const { raft, url, joinUrls } = this.#context;
+    const { id, incarnation } = raft.config;
+    const wasMember = this.#wasMember || joinUrls.length === 0;
+    return { id, url, incarnation, wasMember, isInOwnLog: this.#wasMember };
+  }
+
+  /** Answers a node that knows no leader and asks whether it is still a member. Only a certain "no" is sent. */
+  answerMembership(peer: Peer): void {
+    const { raft, peers } = this.#context;
+    const { index, configuration } = getConfigurationEntry(raft);
+    const isCertain = getLeader(raft) !== null && index <= raft.commitIndex && !isJoint(configuration);
+    if (isCertain && findMember(configuration, peer.hello.name) === undefined) {
+      peers.send(peer, { type: "not-a-member", index });
+    }
+  }
+
+  /**
+   * According to the other node, the configuration at `index` does not contain this one. A majority of such answers removes it,
+   * unless it has not joined yet.
+   */
+  handleNotMember(peer: Peer, index: number): void {
+    const { raft } = this.#context;
+    if (!this.joinRequest.wasMember) return;
+    if (getLeader(raft) !== null || !this.#asked.has(peer) || !this.#isPossibleMember(peer)) return;
+    const { index: own, configuration } = getConfigurationEntry(raft);
+    // The other node may not know yet that this one was added.
+    if (index < own || (index === own && this.#own !== undefined)) return;
+    this.#deniedBy.add(peer.hello.name);
+    // Not a quorum of a joint configuration: that may need members that were removed after this node, and will never answer.
+    const members = configuration.members.filter(({ role }) => role !== "learner");
+    const denied = members.filter(({ id }) => id === raft.config.id || this.#deniedBy.has(id));
+    if (denied.length * 2 > members.length) this.#markRemoved();
+  }
+
+  /** Called when the leader, the members or the links have changed, and periodically. */
+  maintain(): void {
+    const { raft, clock, peers } = this.#context;
+    const nowMs = clock.nowMs();
+    this.#checkRemoval();
+    const leader = getLeader(raft);
+    const leaderPeer = leader === null ? null : peers.get(leader);
+    if (this.#hasLeader) this.#leaderLostMs = nowMs;
+    if (this.#hasMemberAsLeader) this.#memberLeaderLostMs = nowMs;
+    this.#hasLeader = leader !== null;
+    this.#hasMemberAsLeader = leader === raft.config.id || (leaderPeer !== null && this.#isPossibleMember(leaderPeer));
+    if (!this.#hasLeader) {
+      this.#searchLeader(nowMs);
+      return;
+    }
+    this.#isProbablyReplaced = false;
+    this.#asked.clear();
+    this.#deniedBy.clear();
+    this.#unreachable = "";
+    this.#reported = "";
+  }
+
+  /** Without a leader for an election timeout, this node may have been removed, or all members may have new addresses. */
+  #searchLeader(nowMs: number): void {
+    const { raft, peers } = this.#context;
+    const { electionTimeoutMaxMs } = raft.config;
+    if (nowMs - this.#leaderLostMs < electionTimeoutMaxMs || nowMs - this.#askedMs < electionTimeoutMaxMs) return;
+    this.#askedMs = nowMs;
+    for (const peer of peers.all) {
+      if (!this.#isPossibleMember(peer)) continue;
+      this.#asked.add(peer);
+      peers.send(peer, { type: "am-i-a-member" });
+    }
+    this.#connectToMissing();
+  }
+
+  /**
+   * The URLs in the log may all be out of date, for example after a move to another subnet. Without a leader they cannot be
+   * corrected there, so members are also contacted at their configured URLs. Both sides then use the new link.
+   */
+  #connectToMissing(): void {
+    const { raft, peers, configured, actor, onEvent } = this.#context;
+    if (this.#own === undefined) return; // It has not joined yet.
+    const isMissing = ({ id }: { readonly id: string }): boolean => id !== raft.config.id && !peers.isLinked(id);
+    const missing = configured.filter(isMissing);
+    for (const { url } of missing) {
+      if (!this.#links.has(url)) actor.ref(`${url}/${NODE_ACTOR}`, nodeProtocol).tell({ type: "am-i-a-member" });
+    }
+    const members = this.others.filter(isMissing).map(({ id, url }): UnreachableMember => {
+      const urls = missing.flatMap((one) => (one.id === id ? [one.url] : []));
+      return { id, urls: [...new Set([normalUrl(url), ...urls])] };
+    });
+    const unreachable = JSON.stringify(members);
+    // Members have until the next attempt to answer.
+    if (members.length > 0 && unreachable === this.#unreachable && unreachable !== this.#reported) {
+      this.#reported = unreachable;
+      onEvent({ type: "members-unreachable", members });
+    }
+    this.#unreachable = unreachable;
+  }
+
+  /** This node was removed if the committed members do not include it any more. Before it was added, that means nothing. */
+  #checkRemoval(): void {
+    const { raft } = this.#context;
+    this.#wasMember ||= raft.configurations.some((one) => one.index <= raft.commitIndex && this.#isNamed(one));
+    const isCertain = getConfigurationEntry(raft).index <= raft.commitIndex && raft.role.name !== "leader";
+    if (this.#own === undefined && this.#wasMember && isCertain) this.#markRemoved();
+  }
+
+  /** Whether the configuration contains this node, with its present incarnation. */
+  #isNamed({ configuration }: ConfigurationEntry): boolean {
+    const { config, isAdmitted } = this.#context.raft;
+    const member = findMember(configuration, config.id);
+    if (member === undefined) return false;
+    return member.incarnation === null ? isAdmitted : member.incarnation === config.incarnation;
+  }
+
+  #markAdmitted(): void {
+    const { identity, clock, submit, onEvent, fail } = this.#context;
+    identity.markAdmitted().then(
+      () => {
+        if (this.#stopped) return;
+        onEvent({ type: "admitted" });
+        submit({ type: "admitted" });
+      },
+      (error) => {
+        if (!hasCode(error, "DISK_FULL")) fail(error);
+        else if (!this.#stopped) this.#timer = clock.setTimer(DISK_FULL_RETRY_MS, () => this.#markAdmitted());
+      },
+    );
+  }
+
+  /** Stops the node after an election timeout, in which it can still send its last messages. */
+  #markRemoved(): void {
+    if (this.#isRemoved) return;
+    this.#isRemoved = true;
+    const { raft, identity, clock, onEvent, fail } = this.#context;
+    const { id, electionTimeoutMinMs } = raft.config;
+    onEvent({ type: "removed" });
+    identity.markRemoved().then(
+      () => {
+        if (!this.#stopped) this.#timer = clock.setTimer(electionTimeoutMinMs, () => fail(removedError(id)));
+      },
+      (error) => {
+        // With a full disk, the node finds out again at its next start.
+        const isFull = hasCode(error, "DISK_FULL");
+        fail(isFull ? new ConclaveError("DISK_FULL", `${id} was removed from the cluster. ${error.message}`) : error);
+      },
+    );
+  }
+}
+
+const otherPeersText = (own: string, other: string): string =>
+  `${own} has no data yet, and waits for ${other} to start the cluster with it. But ${other} was started with other ` +
+  "peers, or to join. If this is the first start of the cluster, empty the data directories of its nodes, and start " +
+  "all of them with the same peers.";
+
+export const removedError = (id: string): ConclaveError =>
+  new ConclaveError("REMOVED", `${id} was removed from the cluster. To add it again, ${REJOIN_ADVICE}`);

@@ -1,0 +1,119 @@
+/**
+ * The other nodes that are connected. Two of them may have the same name: a node that has lost its disk comes back under its
+ * old name, with a new incarnation. Until the members accept that incarnation, its responses do not count, because the node
+ * with the old disk could have responded differently. Its requests are still handled (thesis, section 4.1).
+ */
+
+import { ConclaveError } from "../../platform/errors.ts";
+import { findMember, getConfiguration, type Raft, type RaftInput } from "../../raft/index.ts";
+import type { Peer } from "../../transport/mailbox/index.ts";
+import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../transport/protocol/node.ts";
+
+const ASK_TIMEOUT_MS = 5_000;
+
+export class Peers {
+  readonly #raft: Raft;
+  /** The incarnation with which this node has registered a member. */
+  readonly #incarnationOf: (id: string) => string | null;
+  /** All connected processes, by the name that they use, the newest last. */
+  readonly #connected = new Map<string, Peer[]>();
+  /** The processes that the core counts as connected, by the id of the member. */
+  readonly #linked = new Map<string, Peer>();
+
+  constructor(raft: Raft, incarnationOf: (id: string) => string | null) {
+    this.#raft = raft;
+    this.#incarnationOf = incarnationOf;
+  }
+
+  /** Whether the core counts this member as connected, and not just a process with its name. */
+  isLinked(id: string): boolean {
+    return this.#linked.has(id);
+  }
+
+  get all(): Peer[] {
+    return [...this.#connected.values()].flat();
+  }
+
+  /** The process to which messages for this node are sent: the member if it is connected, otherwise the newest of that name. */
+  get(id: string): Peer | null {
+    return this.#linked.get(id) ?? this.#connected.get(id)?.at(-1) ?? null;
+  }
+
+  /** Adds a process. It replaces one with the same incarnation, which has died even if its link is not lost yet. */
+  add(peer: Peer): void {
+    const { name, incarnation } = peer.hello;
+    const others = (this.#connected.get(name) ?? []).filter(({ hello }) => hello.incarnation !== incarnation);
+    this.#connected.set(name, [...others, peer]);
+  }
+
+  /** Returns whether the process was connected. */
+  remove(peer: Peer): boolean {
+    const { name } = peer.hello;
+    const before = this.#connected.get(name) ?? [];
+    const rest = before.filter((other) => other !== peer);
+    if (rest.length > 0) this.#connected.set(name, rest);
+    else this.#connected.delete(name);
+    return rest.length < before.length;
+  }
+
+  /** Removes the processes at a URL to which no link is kept any more. */
+  removeUrl(url: string): void {
+    for (const peer of this.all) if (peer.hello.url === url) this.remove(peer);
+  }
+
+  has(peer: Peer): boolean {
+    return this.#connected.get(peer.hello.name)?.includes(peer) === true;
+  }
+
+  /** Whether this process, or an earlier one with the same data, is connected. */
+  hasIncarnation({ hello: { name, incarnation } }: Peer): boolean {
+    return this.#connected.get(name)?.some(({ hello }) => hello.incarnation === incarnation) === true;
+  }
+
+  /** Whether this process is the member of its name; null if there is no such member, or no known incarnation of it. */
+  isMember({ hello }: Peer): boolean | null {
+    const member = findMember(getConfiguration(this.#raft), hello.name);
+    if (member === undefined) return null;
+    const incarnation = member.incarnation ?? this.#incarnationOf(hello.name);
+    return incarnation === null ? null : incarnation === hello.incarnation;
+  }
+
+  /** Whether responses of this process count as those of the member of its name. */
+  isTrusted(peer: Peer): boolean {
+    return this.#linked.get(peer.hello.name) === peer && this.isMember(peer) === true;
+  }
+
+  /** Determines which members are connected, after a change of the links or the members. Returns the changes for the core. */
+  update(): RaftInput[] {
+    const inputs: RaftInput[] = [];
+    for (const id of new Set([...this.#connected.keys(), ...this.#linked.keys()])) {
+      const before = this.#linked.get(id);
+      const after = this.#connected.get(id)?.findLast((peer) => this.isMember(peer) !== false);
+      if (before === after) continue;
+      if (before !== undefined) inputs.push({ type: "link-lost", peer: id });
+      if (after === undefined) this.#linked.delete(id);
+      else {
+        this.#linked.set(id, after);
+        inputs.push({ type: "link-up", peer: id });
+      }
+    }
+    return inputs;
+  }
+
+  send(peer: Peer, message: NodeMessage): void {
+    peer.ref(NODE_ACTOR, nodeProtocol).tell(message);
+  }
+
+  /** Does nothing if no process of that name is connected. */
+  sendTo(id: string, message: NodeMessage): void {
+    const peer = this.get(id);
+    if (peer !== null) this.send(peer, message);
+  }
+
+  /** @throws ConclaveError `UNREACHABLE`, `TIMEOUT`, or the error of the other node */
+  async ask(id: string, message: NodeMessage, timeoutMs = ASK_TIMEOUT_MS): Promise<NodeAnswer> {
+    const peer = this.get(id);
+    if (peer === null) throw new ConclaveError("UNREACHABLE", `${id} is not connected.`);
+    return peer.ref(NODE_ACTOR, nodeProtocol).ask(message, { timeoutMs });
+  }
+}

@@ -1,0 +1,188 @@
+/**
+ * Decides whether a node is ready: it does its part for the majority, so that the next node can be stopped, and even
+ * lose its disk. There is no exception for a first start, which a node cannot tell from the loss of its disk.
+ */
+
+import {
+  type Configuration,
+  findMember,
+  getConfiguration,
+  getConfigurationAt,
+  getLeader,
+  hasQuorum,
+  type Message,
+} from "../../raft/index.ts";
+import type { Peer } from "../../transport/mailbox/index.ts";
+import { NODE_ACTOR, nodeProtocol } from "../../transport/protocol/node.ts";
+import type { Applier } from "../applier.ts";
+import type { NodeContext } from "../context.ts";
+import type { Admission } from "../requests/admission.ts";
+
+/** A node keeps up if it stores and applies entries within this time, or an election timeout if that is longer. */
+const LAG_MAX_MS = 2_000;
+
+type ReadinessContext = Pick<NodeContext, "clock" | "raft" | "peers" | "health">;
+
+export class Readiness {
+  readonly #context: ReadinessContext;
+  readonly #admission: Pick<Admission, "isDiskFull" | "canCommit">;
+  readonly #applier: Pick<Applier, "appliedIndex">;
+  /** The last commit index that a leader has sent. Over a new link, it starts with an AppendEntries or a snapshot. */
+  #sent: { readonly peer: Peer; readonly term: number; commitIndex: number } | null = null;
+  /** The leader may have entries after its snapshot. It has none if it sends only heartbeats once that is installed. */
+  #awaitedHeartbeats = 0;
+  /** Catching up takes rounds. Each ends at the entry that was the last one at its start; null without a leader. */
+  #roundIndex: number | null = null;
+  #roundStartMs = 0;
+  #wasRoundShort = false;
+  /** The commit index of a leader after the start of this node; null until it has links to the same voters. */
+  #startIndex: number | null = null;
+  #lacksLink = false;
+  #isAskingLeader = false;
+
+  constructor(
+    context: ReadinessContext,
+    admission: Pick<Admission, "isDiskFull" | "canCommit">,
+    applier: Pick<Applier, "appliedIndex">,
+  ) {
+    this.#context = context;
+    this.#admission = admission;
+    this.#applier = applier;
+  }
+
+  /** The commit index that the last leader has sent; 0 if there was none. */
+  get leaderCommit(): number {
+    return this.#sent?.commitIndex ?? 0;
+  }
+
+  handleMessage(peer: Peer, message: Message): void {
+    const { type, term } = message;
+    if (type === "heartbeat" && message.commitIndex >= this.leaderCommit) this.#awaitedHeartbeats--;
+    if ((type !== "append-entries" && type !== "install-snapshot") || term < this.#context.raft.term) return;
+    if (this.#sent?.peer !== peer || this.#sent.term !== term) {
+      this.#sent = { peer, term, commitIndex: 0 };
+      this.#roundIndex = null;
+    }
+    this.#awaitedHeartbeats = type === "install-snapshot" ? 2 : 0;
+    const commitIndex = type === "append-entries" ? message.leaderCommit : message.lastIndex;
+    this.#sent.commitIndex = Math.max(this.#sent.commitIndex, commitIndex);
+  }
+
+  /** Called after every step. */
+  run(): void {
+    this.#updateRound();
+    if (this.#startIndex === null && this.#wasRoundShort && !this.#isAskingLeader) void this.#askLeader();
+  }
+
+  #updateRound(): void {
+    const { nowMs, log, commitIndex, term } = this.#context.raft;
+    const reached = this.#reachedIndex;
+    // Before an entry of its term is committed, a leader may send a lower commit index than the last leader had.
+    const wanted = log.termAt(commitIndex) === term ? this.#getWantedIndex() : null;
+    if (wanted !== null && this.#roundIndex !== null && reached < this.#roundIndex) return;
+    const isShort = this.#roundIndex !== null && nowMs - this.#roundStartMs < this.#lagMaxMs;
+    this.#wasRoundShort = wanted !== null && (reached >= wanted || isShort);
+    this.#roundIndex = wanted;
+    this.#roundStartMs = nowMs;
+  }
+
+  /**
+   * Raft does not tell a follower the commit index while it installs a snapshot, nor which voters run. One that reaches
+   * only the leader cannot elect another one.
+   */
+  async #askLeader(): Promise<void> {
+    const { raft, peers } = this.#context;
+    if (raft.role.name === "leader") this.#startIndex = raft.commitIndex;
+    const leader = peers.get(getLeader(raft) ?? "");
+    if (leader === null) return;
+    this.#isAskingLeader = true;
+    const asked = leader.ref(NODE_ACTOR, nodeProtocol).ask({ type: "status" }, { timeoutMs: this.#lagMaxMs });
+    const answer = await asked.catch(() => null);
+    this.#isAskingLeader = false;
+    if (answer?.type !== "status" || answer.status.term !== raft.term) return;
+    const { links, commitIndex } = answer.status;
+    this.#lacksLink = getConfiguration(raft).members.some(
+      ({ id, role }) => id !== raft.config.id && role !== "learner" && links[id] === true && !peers.isLinked(id),
+    );
+    if (!this.#lacksLink) this.#startIndex = commitIndex;
+  }
+
+  /** Returns why the node is not ready, or null if it is. Requests without a key get the text, so it has no names. */
+  whyNotReady(): string | null {
+    const { raft, health } = this.#context;
+    if (health.divergedAt !== null) return "its state differs from that of the majority";
+    if (this.#admission.isDiskFull()) return "its disk is full";
+    if (!this.#admission.canCommit) return "the disks of a majority are full";
+    return (
+      this.#whyNoLeader() ??
+      this.#whyBehind() ??
+      this.#whyNoMember(getConfiguration(raft)) ??
+      this.#whyNoMember(getConfigurationAt(raft, raft.commitIndex)) ??
+      this.#whyNotStarted()
+    );
+  }
+
+  #whyNotStarted(): string | null {
+    if (this.#startIndex !== null && this.#reachedIndex >= this.#startIndex) return null;
+    if (this.#startIndex === null && this.#lacksLink) return "it cannot reach a voter that the leader reaches";
+    return "it does not have all entries yet that were committed before its start";
+  }
+
+  #whyNoLeader(): string | null {
+    const { raft, clock, peers } = this.#context;
+    const { role, config } = raft;
+    const sinceMs = clock.nowMs() - config.electionTimeoutMaxMs;
+    const configuration = getConfiguration(raft);
+    if (role.name === "leader") {
+      const hasContact = (id: string): boolean =>
+        id === config.id || (peers.isLinked(id) && (role.followers.get(id)?.lastContactMs ?? -Infinity) >= sinceMs);
+      return hasQuorum(configuration, hasContact) ? null : "it leads, but has no contact with a majority";
+    }
+    if (getLeader(raft) !== null && raft.leaderContactMs >= sinceMs) return null;
+    if (configuration.members.length === 0) return "it has not joined the cluster yet";
+    const others = configuration.members.filter(({ id }) => id !== config.id);
+    const linked = others.filter(({ id }) => peers.isLinked(id));
+    return `it has no contact with a leader, and is connected to ${linked.length} of ${others.length} other members`;
+  }
+
+  #whyBehind(): string | null {
+    const { raft, clock } = this.#context;
+    const wanted = this.#getWantedIndex();
+    if (wanted === null) return "it does not know yet which entries are committed";
+    const lag = wanted - this.#reachedIndex;
+    if (lag <= 0 || (this.#wasRoundShort && clock.nowMs() - this.#roundStartMs < this.#lagMaxMs)) return null;
+    const isWriting = raft.durableIndex < Math.min(wanted, raft.log.lastIndex);
+    return `it is ${lag} entries behind${isWriting ? ", and waits for its disk" : ""}`;
+  }
+
+  /** A learner that is to stay one is ready: the majority does not need it. */
+  #whyNoMember(configuration: Configuration): string | null {
+    const { id, incarnation } = this.#context.raft.config;
+    const member = findMember(configuration, id);
+    if (member === undefined) return "it is not a member";
+    if (member.incarnation !== incarnation) return "it has not joined the cluster with its present data yet";
+    if (member.role === "voter" || (member.role === "learner" && member.promotion === null)) return null;
+    return member.role === "learner" || member.role === "incoming" ? "it does not vote yet" : "it gives up its vote";
+  }
+
+  /** The last entry of the leader, as far as this node knows. Null until the leader has committed one of its own. */
+  #getWantedIndex(): number | null {
+    const { raft, peers } = this.#context;
+    const { role, log, term, commitIndex, matchedIndex } = raft;
+    if (role.name === "leader") return commitIndex >= role.noopIndex ? log.lastIndex : null;
+    const leader = getLeader(raft);
+    const sent = this.#sent;
+    if (leader === null || sent?.term !== term || sent.peer !== peers.get(leader)) return null;
+    const mayHaveMore = log.termAt(commitIndex) !== term || this.#awaitedHeartbeats > 0;
+    if (commitIndex >= sent.commitIndex && mayHaveMore) return null;
+    return Math.max(sent.commitIndex, matchedIndex);
+  }
+
+  get #reachedIndex(): number {
+    return Math.min(this.#context.raft.durableIndex, this.#applier.appliedIndex);
+  }
+
+  get #lagMaxMs(): number {
+    return Math.max(LAG_MAX_MS, this.#context.raft.config.electionTimeoutMaxMs);
+  }
+}

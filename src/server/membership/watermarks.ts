@@ -1,0 +1,132 @@
+/**
+ * Remembers how far the disk of each other member has come, to detect one that was restored from an older copy. Such a
+ * member has the same incarnation, but has forgotten votes and entries.
+ *
+ * A watermark is a durable term, and the term and index of a durable entry that is not replaced in that term. Compared
+ * in this order, the term and the end of the log of a node never fall below one of its watermarks.
+ */
+
+import { hasCode } from "../../platform/errors.ts";
+import type { Timer } from "../../platform/runtime/environment.ts";
+import { findMember, getConfiguration, logIndex, type Message, type Raft } from "../../raft/index.ts";
+import type { ObservedMember } from "../../storage/index.ts";
+import type { Hello, Watermark } from "../../transport/link/index.ts";
+import { normalUrl, type Peer } from "../../transport/mailbox/index.ts";
+import type { NodeContext } from "../context.ts";
+
+const SEND_INTERVAL_MS = 250;
+const WRITE_INTERVAL_MS_MIN = 1_000;
+const WRITE_INTERVAL_MS_MAX = 30_000;
+/** Writes take at most this share of the time, so that a slow disk is left to the log. */
+const WRITE_SHARE = 0.05;
+
+type WatermarksContext = Pick<NodeContext, "clock" | "raft" | "peers" | "identity" | "fail">;
+
+const isBelow = (a: Watermark, b: Watermark): boolean => (a[0] - b[0] || a[1] - b[1] || a[2] - b[2]) < 0;
+
+/** The watermark in the hello of a node that has just recovered its data. */
+export const getStartWatermark = ({ term, log }: Raft): Watermark => [term, log.lastTerm, log.lastIndex];
+
+export class Watermarks {
+  readonly #context: WatermarksContext;
+  /** By the id of the member. */
+  readonly #observed: Map<string, ObservedMember>;
+  #isWritten = true;
+  /** Infinite during a write. */
+  #nextWriteMs = Number.NEGATIVE_INFINITY;
+  #sent: Watermark = [0, 0, 0];
+  #timer: Timer | null = null;
+
+  constructor(context: WatermarksContext) {
+    this.#context = context;
+    this.#observed = new Map(context.identity.observed.map((member) => [member.id, member]));
+  }
+
+  start(): void {
+    const { clock } = this.#context;
+    this.#timer = clock.setTimer(SEND_INTERVAL_MS, () => {
+      this.#send();
+      if (clock.nowMs() >= this.#nextWriteMs) this.#write();
+      this.start();
+    });
+  }
+
+  stop(): void {
+    this.#timer?.cancel();
+    this.#send();
+    this.#write();
+  }
+
+  /** Returns the watermark that an earlier process with this data has reached, if this process has started below it. */
+  findForgotten({ name, incarnation, process, watermark }: Hello): Watermark | null {
+    const observed = this.#observed.get(name);
+    if (watermark === null || observed?.incarnation !== incarnation || observed.process === process) return null;
+    return isBelow(watermark, observed.watermark) ? observed.watermark : null;
+  }
+
+  handleLinkUp(peer: Peer): void {
+    if (this.#sent[0] > 0) this.#context.peers.send(peer, { type: "watermark", watermark: this.#sent });
+  }
+
+  /** Votes and acknowledgements are sent only once they are durable. */
+  handleMessage(peer: Peer, message: Message): void {
+    const { term, log, role } = this.#context.raft;
+    if (message.type === "append-entries-accepted" && message.term === term && role.name === "leader") {
+      const entryTerm = log.termAt(message.matchIndex);
+      if (entryTerm !== null) this.observe(peer, [term, entryTerm, message.matchIndex]);
+    } else if (isTermDurable(message)) this.observe(peer, [message.term, 0, 0]);
+  }
+
+  /** Ignores processes at other URLs than that of the member: a copy must not make the original look outdated. */
+  observe({ hello }: Peer, watermark: Watermark): void {
+    const { name: id, incarnation, process, url } = hello;
+    const before = this.#observed.get(id);
+    if (before?.incarnation === incarnation && !isBelow(before.watermark, watermark)) return;
+    if (before?.process !== process) {
+      const { raft, identity } = this.#context;
+      const member = findMember(getConfiguration(raft), id);
+      if (member === undefined || (member.incarnation ?? identity.incarnationOf(id)) !== incarnation) return;
+      if (normalUrl(member.url) !== url) return;
+    }
+    this.#observed.set(id, { id, incarnation, process, watermark });
+    this.#isWritten = false;
+  }
+
+  #send(): void {
+    const { raft, peers } = this.#context;
+    const { log, role, durableIndex, commitIndex, matchedIndex } = raft;
+    const index = role.name === "leader" ? durableIndex : Math.min(durableIndex, Math.max(commitIndex, matchedIndex));
+    const entryTerm = log.termAt(logIndex(index));
+    if (entryTerm === null) return;
+    const watermark: Watermark = [raft.persistsInFlight.length === 0 ? raft.term : entryTerm, entryTerm, index];
+    if (!isBelow(this.#sent, watermark)) return;
+    this.#sent = watermark;
+    for (const peer of peers.all) this.handleLinkUp(peer);
+  }
+
+  #write(): void {
+    if (this.#isWritten) return;
+    const { clock, raft, identity, fail } = this.#context;
+    const configuration = getConfiguration(raft);
+    for (const id of this.#observed.keys()) if (findMember(configuration, id) === undefined) this.#observed.delete(id);
+    this.#isWritten = true;
+    this.#nextWriteMs = Number.POSITIVE_INFINITY;
+    const startMs = clock.nowMs();
+    identity
+      .storeObserved([...this.#observed.values()])
+      .catch((error: unknown) => {
+        this.#isWritten = false;
+        if (!hasCode(error, "DISK_FULL")) fail(error);
+      })
+      .finally(() => {
+        const intervalMs = Math.min((clock.nowMs() - startMs) / WRITE_SHARE, WRITE_INTERVAL_MS_MAX);
+        this.#nextWriteMs = startMs + Math.max(intervalMs, WRITE_INTERVAL_MS_MIN);
+      });
+  }
+}
+
+function isTermDurable(message: Message): boolean {
+  if (message.type === "request-vote") return !message.isPreVote;
+  if (message.type === "request-vote-response") return !message.isPreVote && message.rejection === null;
+  return message.type === "append-entries";
+}

@@ -1,0 +1,114 @@
+/** The metrics of a node, for Prometheus. Those that etcd has, too, have its names, with another prefix. */
+
+import type { Histogram, Metric } from "../../platform/codec/prometheus.ts";
+import type { NodeStatus } from "../../transport/protocol/node.ts";
+import type { NodeContext } from "../context.ts";
+import type { NodeParts } from "../parts.ts";
+import type { Topics } from "../requests/topics.ts";
+import { VERSION } from "../version.ts";
+
+/** Numbers that no part of the node has. */
+export interface Measured {
+  readonly status: NodeStatus;
+  readonly leaderChanges: number;
+  /** The last commit index that a leader has sent; 0 if there was none. */
+  readonly leaderCommit: number;
+  /** How many connections this process has. */
+  readonly connections: number;
+  readonly topics: Pick<Topics, "size" | "counts">;
+}
+
+type Value = number | boolean | Histogram;
+
+const metric =
+  (type: Metric["type"]) =>
+  (name: string, help: string, value: Value): Metric => ({
+    name: `conclave_${name}`,
+    type,
+    help,
+    samples: [{ value: typeof value === "boolean" ? Number(value) : value }],
+  });
+const [counter, gauge, histogram] = [metric("counter"), metric("gauge"), metric("histogram")];
+
+export function getMetrics(context: NodeContext, parts: NodeParts, measured: Measured): Metric[] {
+  const { cluster, raft, replica, store, wal } = context;
+  const { admission, proposals, membership, roundTrips } = parts;
+  const { status, leaderChanges, leaderCommit, connections, topics } = measured;
+  const { id, role, leader, term, commitIndex, appliedIndex } = status;
+  const behind = Math.max(0, leaderCommit - appliedIndex, commitIndex - appliedIndex);
+  const trips = membership.others.flatMap((member) => {
+    const value = roundTrips.get(member.id);
+    return value === undefined ? [] : [{ labels: { To: member.id }, value }];
+  });
+  return [
+    {
+      name: "conclave_info",
+      type: "gauge",
+      help: "Always 1. The labels name the node and its version.",
+      samples: [{ labels: { cluster, node: id, version: VERSION }, value: 1 }],
+    },
+    gauge("server_has_leader", "1 if the node knows a leader, otherwise 0.", leader !== null),
+    gauge("server_is_leader", "1 if the node is the leader, otherwise 0.", role === "leader"),
+    counter("server_leader_changes_seen_total", "How often the node has seen a new leader.", leaderChanges),
+    gauge("server_term", "The current term.", term),
+    gauge(
+      "server_election_timeout_seconds",
+      "A follower starts an election after this time without a heartbeat, or later.",
+      raft.config.electionTimeoutMinMs / 1_000,
+    ),
+    counter("server_proposals_committed_total", "The index of the last committed entry.", commitIndex),
+    counter("server_proposals_applied_total", "The index of the last applied entry.", appliedIndex),
+    gauge("server_proposals_pending", "Proposals of this node that are not applied yet.", admission.commands.size),
+    counter("server_proposals_failed_total", "Proposals of this node that failed.", proposals.failedCount),
+    gauge(
+      "server_reads_pending",
+      "Reads that wait for a majority, for an entry or for processor time.",
+      admission.pendingReads.size + admission.readyReads.size,
+    ),
+    gauge("server_entries_behind_leader", "Committed entries that this node has not applied yet.", behind),
+    gauge(
+      "server_state_diverged",
+      "1 if the state of the node differs from that of the majority, otherwise 0.",
+      status.state === "diverged",
+    ),
+    counter(
+      "server_state_divergences_total",
+      "How often the state of the node was found to differ from that of the majority.",
+      context.health.divergences,
+    ),
+    gauge("server_sessions", "Open client sessions in the cluster.", status.sessions),
+    gauge(
+      "server_watches",
+      "Queries on this node that wait for a change, for example of watches.",
+      admission.polls.size,
+    ),
+    gauge("topics_subscriptions", "Subscriptions and present members of topics, on the leader.", topics.size),
+    counter("topics_messages_sent_total", "Messages of topics that were sent to subscribers.", topics.counts.sent),
+    counter(
+      "topics_messages_dropped_total",
+      "Messages of topics that were not sent, because a subscriber reads too slowly.",
+      topics.counts.dropped,
+    ),
+    gauge("disk_full", "1 if writes wait for disk space, otherwise 0.", status.isDiskFull),
+    gauge("disk_wal_bytes", "The size of the log on the disk.", wal.bytes),
+    gauge("disk_snapshot_bytes", "The size of the state in the last snapshot.", store.latest?.bytes ?? 0),
+    histogram(
+      "disk_wal_fsync_duration_seconds",
+      "How long the disk takes to flush a write to the log.",
+      wal.flushSeconds,
+    ),
+    gauge("network_connections", "Open connections to nodes, clients and directories.", connections),
+    {
+      name: "conclave_network_peer_round_trip_time_seconds",
+      type: "histogram",
+      help: "How long members take to respond to heartbeats of this node while it leads.",
+      samples: trips,
+    },
+    gauge(
+      "event_loop_delay_seconds",
+      "The longest delay of the event loop in the last 10 to 20 seconds.",
+      status.lagMs / 1_000,
+    ),
+    ...replica.metrics,
+  ];
+}

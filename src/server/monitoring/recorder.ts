@@ -1,0 +1,214 @@
+/** Keeps the last minutes of a node in memory, for the live page. `transport/protocol/recording.ts` describes the records. */
+
+import type { Clock } from "../../platform/runtime/environment.ts";
+import type { Message } from "../../raft/index.ts";
+import type { Recorded, RecordedMessage, RecordedState } from "../../transport/protocol/recording.ts";
+import type { NodeEvent } from "../events.ts";
+
+/** The memory for elections, votes and changes of members, and for everything else. */
+const ELECTION_BYTES_MAX = 2 * 1024 * 1024;
+const SAMPLE_BYTES_MAX = 6 * 1024 * 1024;
+/** The memory that a record takes beside its text. */
+const RECORD_OVERHEAD_BYTES = 64;
+/** How many states, and how many AppendEntries, are recorded per second. */
+const SAMPLES_PER_SECOND = 20;
+const HEARTBEATS_PER_SAMPLE = 10;
+const DURATIONS_EVERY_MS = 1_000;
+/** They have about 50 KB, which a slow connection transfers within a second. */
+const RECORDS_PER_ANSWER = 500;
+
+interface StoredRecord {
+  readonly number: number;
+  /** JSON. */
+  readonly text: string;
+}
+
+/** Keeps the newest records that fit. */
+class RecordBuffer {
+  readonly #bytesMax: number;
+  #records: StoredRecord[] = [];
+  #bytes = 0;
+  /** How many of the oldest records are dropped, but still in the array: removing them one by one would take long. */
+  #dropped = 0;
+
+  constructor(bytesMax: number) {
+    this.#bytesMax = bytesMax;
+  }
+
+  add(record: StoredRecord): void {
+    this.#records.push(record);
+    this.#bytes += bytesOf(record);
+    while (this.#bytes > this.#bytesMax) {
+      const oldest = this.#records[this.#dropped++];
+      if (oldest !== undefined) this.#bytes -= bytesOf(oldest);
+    }
+    if (this.#dropped * 2 <= this.#records.length) return;
+    this.#records = this.#records.slice(this.#dropped);
+    this.#dropped = 0;
+  }
+
+  /** Returns the first `countMax` records after a number, oldest first. */
+  after(number: number, countMax: number): readonly StoredRecord[] {
+    const next = this.#records.findLastIndex((record) => record.number <= number) + 1;
+    const first = Math.max(next, this.#dropped);
+    return this.#records.slice(first, first + countMax);
+  }
+}
+
+const bytesOf = ({ text }: StoredRecord): number => text.length + RECORD_OVERHEAD_BYTES;
+
+/** Allows a number of samples per second, and as many at once. */
+class SampleLimit {
+  #left = SAMPLES_PER_SECOND;
+  #atMs = 0;
+
+  take(nowMs: number): boolean {
+    this.#left = Math.min(SAMPLES_PER_SECOND, this.#left + ((nowMs - this.#atMs) * SAMPLES_PER_SECOND) / 1_000);
+    this.#atMs = nowMs;
+    if (this.#left < 1) return false;
+    this.#left--;
+    return true;
+  }
+}
+
+/** The changes of a state that are always recorded. */
+const isSameLeadership = (a: RecordedState, b: RecordedState): boolean =>
+  a.role === b.role && a.term === b.term && a.leader === b.leader;
+
+const isSame = (a: RecordedState, b: RecordedState): boolean =>
+  isSameLeadership(a, b) &&
+  a.lastIndex === b.lastIndex &&
+  a.lastTerm === b.lastTerm &&
+  a.durableIndex === b.durableIndex &&
+  a.commitIndex === b.commitIndex &&
+  a.appliedIndex === b.appliedIndex &&
+  a.isDiskFull === b.isDiskFull &&
+  a.isDiverged === b.isDiverged;
+
+export class Recorder {
+  readonly startedMs: number;
+  readonly #clock: Pick<Clock, "nowMs" | "timeMs">;
+  readonly #elections = new RecordBuffer(ELECTION_BYTES_MAX);
+  readonly #samples = new RecordBuffer(SAMPLE_BYTES_MAX);
+  readonly #stateLimit = new SampleLimit();
+  readonly #appendLimit = new SampleLimit();
+  /** The last AppendEntries, which the leader sends to every follower: all are recorded, or none. */
+  #lastAppend = { prevLogIndex: -1, isRecorded: false };
+  #lastNumber = 0;
+  #lastState: RecordedState | null = null;
+  /** The difference between the time of day, which has no fractions, and the monotonic clock. */
+  #offsetMs = 0;
+  #durationsMs = 0;
+  /** When the oldest command arrived that was applied in this turn; infinite without one. */
+  #arrivedMs = Number.POSITIVE_INFINITY;
+  #commitMs: number | null = null;
+  #flushMs: number | null = null;
+
+  constructor(clock: Pick<Clock, "nowMs" | "timeMs">) {
+    this.#clock = clock;
+    this.startedMs = clock.timeMs();
+  }
+
+  /** The time of day in milliseconds, with fractions. */
+  get timeMs(): number {
+    const nowMs = this.#clock.nowMs();
+    // The time of day is rounded down: the largest difference is the most exact one. A much smaller one means that it was set back.
+    const offsetMs = this.#clock.timeMs() - nowMs;
+    if (offsetMs > this.#offsetMs || offsetMs < this.#offsetMs - 2) this.#offsetMs = offsetMs;
+    return Math.round((nowMs + this.#offsetMs) * 100) / 100;
+  }
+
+  recordEvent(event: NodeEvent): void {
+    this.#add({ type: "event", event: { ...event } }, isAboutElections(event));
+  }
+
+  recordSent(to: string, message: Message): void {
+    const recorded = recordedVote(message) ?? this.#sampled(message);
+    if (recorded !== null) this.#add({ type: "sent", to, message: recorded }, recordedVote(message) !== null);
+  }
+
+  recordReceived(from: string, message: Message): void {
+    const vote = recordedVote(message);
+    if (vote !== null) this.#add({ type: "received", from, message: vote }, true);
+  }
+
+  /** Called after every turn of the node. */
+  recordState(state: RecordedState): void {
+    const nowMs = this.#clock.nowMs();
+    if (this.#arrivedMs < nowMs) this.#commitMs = Math.max(this.#commitMs ?? 0, nowMs - this.#arrivedMs);
+    this.#arrivedMs = Number.POSITIVE_INFINITY;
+    if (nowMs - this.#durationsMs >= DURATIONS_EVERY_MS) this.#addDurations(nowMs);
+    const before = this.#lastState;
+    if (before !== null && isSame(before, state)) return;
+    const isNewLeadership = before === null || !isSameLeadership(before, state);
+    if (!isNewLeadership && !this.#stateLimit.take(nowMs)) return; // The turns of the next heartbeats record it.
+    this.#lastState = state;
+    this.#add(state, isNewLeadership);
+  }
+
+  /** @param arrivedMs when a command arrived that was applied in this turn */
+  observeCommit(arrivedMs: number): void {
+    if (arrivedMs < this.#arrivedMs) this.#arrivedMs = arrivedMs;
+  }
+
+  /** @param durationMs until a write to the log was durable */
+  observeFlush(durationMs: number): void {
+    this.#flushMs = Math.max(this.#flushMs ?? 0, durationMs);
+  }
+
+  /** Returns the records after the number `after`, as a JSON array, and the number of the last one. */
+  read(after: number): { readonly json: string; readonly next: number; readonly hasMore: boolean } {
+    // Numbers above the last one are those of an earlier process.
+    const from = after > this.#lastNumber ? 0 : after;
+    const countMax = RECORDS_PER_ANSWER + 1;
+    const records = [...this.#elections.after(from, countMax), ...this.#samples.after(from, countMax)];
+    const some = records.sort((a, b) => a.number - b.number).slice(0, RECORDS_PER_ANSWER);
+    const next = some.at(-1)?.number ?? this.#lastNumber;
+    return { json: `[${some.map(({ text }) => text).join()}]`, next, hasMore: records.length > some.length };
+  }
+
+  #addDurations(nowMs: number): void {
+    this.#durationsMs = nowMs;
+    this.#add({ type: "durations", commitMs: rounded(this.#commitMs), flushMs: rounded(this.#flushMs) }, false);
+    this.#commitMs = null;
+    this.#flushMs = null;
+  }
+
+  #add(record: Recorded, isImportant: boolean): void {
+    const text = JSON.stringify({ atMs: this.timeMs, ...record });
+    (isImportant ? this.#elections : this.#samples).add({ number: ++this.#lastNumber, text });
+  }
+
+  #sampled(message: Message): RecordedMessage | null {
+    if (message.type === "heartbeat") {
+      const { type, term, round } = message;
+      return round % HEARTBEATS_PER_SAMPLE === 0 ? { type, term } : null;
+    }
+    if (message.type !== "append-entries" || message.entries.length === 0) return null;
+    const { type, term, prevLogIndex, entries } = message;
+    if (prevLogIndex !== this.#lastAppend.prevLogIndex) {
+      this.#lastAppend = { prevLogIndex, isRecorded: this.#appendLimit.take(this.#clock.nowMs()) };
+    }
+    return this.#lastAppend.isRecorded ? { type, term, prevLogIndex, count: entries.length } : null;
+  }
+}
+
+const rounded = (ms: number | null): number | null => (ms === null ? null : Math.round(ms * 100) / 100);
+
+/** Every event of the core has a term. The other ones can be frequent, and must not replace elections. */
+const isAboutElections = (event: NodeEvent): boolean => "term" in event;
+
+function recordedVote(message: Message): RecordedMessage | null {
+  switch (message.type) {
+    case "request-vote":
+      return { type: message.type, term: message.term, isPreVote: message.isPreVote };
+    case "request-vote-response": {
+      const { type, term, isPreVote, rejection } = message;
+      return { type, term, isPreVote, rejection };
+    }
+    case "timeout-now":
+      return { type: message.type, term: message.term };
+    default:
+      return null;
+  }
+}

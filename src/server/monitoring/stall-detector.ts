@@ -1,0 +1,91 @@
+/**
+ * Notices when the event loop was blocked: by a long computation, by garbage collection, or because the host was suspended. It
+ * sets a timer, and checks how late the timer fires, or how late it already is.
+ */
+
+import type { Timer } from "../../platform/runtime/environment.ts";
+import type { NodeContext } from "../context.ts";
+
+/** Stalls are reported at most this often. */
+const REPORT_INTERVAL_MS = 10_000;
+/** `lagMs` is the longest delay of the current period and the one before. */
+const PERIOD_MS = 10_000;
+
+export class StallDetector {
+  readonly #context: Pick<NodeContext, "clock" | "raft" | "onEvent">;
+  #timer: Timer | null = null;
+  #dueMs = Number.POSITIVE_INFINITY;
+  #hasStalled = false;
+  #unreported = { lagMs: 0, count: 0 };
+  #reportedMs = Number.NEGATIVE_INFINITY;
+  #period = { startMs: 0, lagMs: 0, previousLagMs: 0 };
+
+  constructor(context: Pick<NodeContext, "clock" | "raft" | "onEvent">) {
+    this.#context = context;
+  }
+
+  start(): void {
+    this.#period.startMs = this.#context.clock.nowMs();
+    this.#setTimer();
+  }
+
+  stop(): void {
+    this.#timer?.cancel();
+    this.#dueMs = Number.POSITIVE_INFINITY;
+  }
+
+  /** The longest delay of the event loop in the last seconds. */
+  get lagMs(): number {
+    this.#check();
+    return Math.max(this.#period.lagMs, this.#period.previousLagMs);
+  }
+
+  /**
+   * Whether the event loop was blocked since the last call. Messages that arrived during a stall may not have been read yet.
+   */
+  hasStalled(): boolean {
+    this.#check();
+    const hasStalled = this.#hasStalled;
+    this.#hasStalled = false;
+    return hasStalled;
+  }
+
+  /** A delay of more than a heartbeat interval is a stall. */
+  get #intervalMs(): number {
+    return this.#context.raft.config.heartbeatMs;
+  }
+
+  #setTimer(): void {
+    const { clock } = this.#context;
+    this.#dueMs = clock.nowMs() + this.#intervalMs;
+    this.#timer = clock.setTimer(this.#intervalMs, () => {
+      this.#check();
+      this.#setTimer();
+    });
+  }
+
+  #check(): void {
+    const nowMs = this.#context.clock.nowMs();
+    const lagMs = nowMs - this.#dueMs;
+    if (nowMs - this.#period.startMs >= PERIOD_MS) {
+      const isRecent = nowMs - this.#period.startMs < 2 * PERIOD_MS;
+      this.#period = { startMs: nowMs, lagMs: 0, previousLagMs: isRecent ? this.#period.lagMs : 0 };
+    }
+    this.#period.lagMs = Math.max(this.#period.lagMs, lagMs);
+    if (lagMs <= this.#intervalMs) return;
+    this.#dueMs = nowMs + this.#intervalMs; // The late timer has not fired yet, and must not count this stall again.
+    this.#hasStalled = true;
+    this.#report(lagMs, nowMs);
+  }
+
+  /** Reports only stalls that are long enough to risk an election. */
+  #report(lagMs: number, nowMs: number): void {
+    const { raft, onEvent } = this.#context;
+    if (lagMs < raft.config.electionTimeoutMinMs / 2) return;
+    this.#unreported = { lagMs: Math.max(this.#unreported.lagMs, lagMs), count: this.#unreported.count + 1 };
+    if (nowMs - this.#reportedMs < REPORT_INTERVAL_MS) return;
+    onEvent({ type: "stalled", lagMs: Math.round(this.#unreported.lagMs), count: this.#unreported.count });
+    this.#reportedMs = nowMs;
+    this.#unreported = { lagMs: 0, count: 0 };
+  }
+}

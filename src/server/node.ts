@@ -1,0 +1,390 @@
+/**
+ * The node actor: one replica of the cluster. It works in turns. A turn receives what has arrived, passes the resulting inputs
+ * to the core (`step`), and carries out the effects: writes to the log, messages to other nodes, entries for the state machine,
+ * and answers to clients. `parts.ts` lists the parts that do this.
+ */
+
+import { encodeMetrics } from "../platform/codec/prometheus.ts";
+import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
+import { Alarm } from "../platform/runtime/alarm.ts";
+import {
+  type Effects,
+  type Entry,
+  getConfiguration,
+  getLeader,
+  hasQuorum,
+  isVoter,
+  type LogIndex,
+  type Persist,
+  type RaftInput,
+  step,
+} from "../raft/index.ts";
+import { CloseCode, type Hello, type LinkRejection } from "../transport/link/index.ts";
+import type { ActorContext, Behaviour } from "../transport/mailbox/index.ts";
+import type { NodeAnswer, NodeMessage, NodeStatus } from "../transport/protocol/node.ts";
+import type { AppliedEntry } from "./applier.ts";
+import type { NodeContext, NodeResources } from "./context.ts";
+import { DeliveryHandler, type NodeDelivery, type WakeUp } from "./delivery-handler.ts";
+import { isRoutineInput, Maintenance } from "./maintenance.ts";
+import { Peers } from "./membership/peers.ts";
+import { getMetrics, type Measured } from "./monitoring/metrics.ts";
+import { getRecording, httpUrlOf } from "./monitoring/recording.ts";
+import { createParts, type NodeParts } from "./parts.ts";
+import { addRevokedKey, toEntry } from "./recovery.ts";
+import { stateDiverged } from "./requests/admission.ts";
+import { VERSION } from "./version.ts";
+
+export class NodeActor {
+  readonly #context: NodeContext;
+  readonly #actor: ActorContext<WakeUp>;
+  readonly #parts: NodeParts;
+  readonly #deliveries: DeliveryHandler;
+  readonly #maintenance: Maintenance;
+  readonly #onFatal: (error: ConclaveError) => void;
+  readonly #tickAlarm: Alarm;
+  /** The keys that new entries of the log revoke, see `#rejectRevokedKeys`. */
+  readonly #revokedKeys = new Set<string>();
+  /** The inputs for the next step. */
+  #inputs: RaftInput[] = [];
+  /** A turn was requested, or is collecting inputs. Then no other one has to be requested. */
+  #isAwake = false;
+  #hasDelayedApplying = false;
+  #stoppedMs: number | null = null;
+  #stopped = false;
+  #failure: ConclaveError | null = null;
+
+  /** @param onFatal the node has stopped, because its disk has failed or it was removed from the cluster */
+  constructor(actor: ActorContext<WakeUp>, resources: NodeResources, onFatal: (error: ConclaveError) => void) {
+    const { clock, raft, identity } = resources;
+    this.#actor = actor;
+    this.#onFatal = onFatal;
+    this.#context = {
+      ...resources,
+      actor,
+      peers: new Peers(raft, (id) => identity.incarnationOf(id)),
+      health: { divergedAt: null, isReplaced: false, divergences: 0 },
+      submit: (input) => this.#submit(input),
+      wake: () => this.#wake(),
+      readLog: (from, through, bytesMax) => this.#readLog(from, through, bytesMax),
+      fail: (error) => this.#fail(error),
+    };
+    this.#parts = createParts(this.#context);
+    this.#maintenance = new Maintenance(this.#context, this.#parts);
+    this.#deliveries = new DeliveryHandler(this.#context, this.#parts, () => this.status());
+    // If the event loop was blocked, the tick is late. Then messages that have already arrived are handled first.
+    this.#tickAlarm = new Alarm(clock, () => clock.defer(() => this.#submit({ type: "tick" })));
+  }
+
+  get behaviour(): Behaviour<NodeMessage, NodeAnswer, WakeUp> {
+    return (batch) => this.#receive(batch);
+  }
+
+  start(): void {
+    const { membership, watermarks, conflicts, announcer, stallDetector, stateRepair } = this.#parts;
+    membership.start();
+    watermarks.start();
+    conflicts.start();
+    announcer.start();
+    stallDetector.start();
+    stateRepair.resume();
+    this.#maintenance.start();
+    this.#wake();
+  }
+
+  /**
+   * No timer fires after this, and the result of pending writes is ignored.
+   *
+   * @param failure why the node stops by itself
+   */
+  stop(failure: ConclaveError | null = null): void {
+    if (this.#stopped) return;
+    this.#stopped = true;
+    this.#failure = failure;
+    this.#stoppedMs = this.#context.clock.timeMs();
+    this.#tickAlarm.cancel();
+    this.#maintenance.stop();
+    for (const part of Object.values(this.#parts)) if ("stop" in part) part.stop();
+  }
+
+  get isLeader(): boolean {
+    return this.#context.raft.role.name === "leader";
+  }
+
+  /** The term that this node leads; null if it does not lead, or has stopped. */
+  get ledTerm(): number | null {
+    return this.isLeader && !this.#stopped ? this.#context.raft.term : null;
+  }
+
+  /** Whether this node leads, and another voter and a quorum that could elect it are connected. */
+  get canTransfer(): boolean {
+    const { raft, peers } = this.#context;
+    const configuration = getConfiguration(raft);
+    const isConnected = (id: string): boolean => id === raft.config.id || peers.isLinked(id);
+    const hasSuccessor = this.#parts.membership.others.some(({ id }) => isVoter(configuration, id) && isConnected(id));
+    return this.isLeader && hasSuccessor && hasQuorum(configuration, isConnected);
+  }
+
+  /** Starts to transfer leadership. `isLeader` shows when that is done. */
+  transfer(): void {
+    this.#submit({ type: "transfer", to: null });
+  }
+
+  /** Tells the other nodes that this node's disk is full or has space again. With a full disk, it also transfers leadership. */
+  setDiskFull(isFull: boolean): void {
+    const { raft, peers } = this.#context;
+    this.#parts.admission.setDiskFull(raft.config.id, isFull);
+    for (const peer of peers.all) peers.send(peer, { type: "disk-full", isFull });
+    if (isFull && this.isLeader) this.transfer();
+    this.#wake();
+  }
+
+  /** See `LinkVerifier.verify`. A node that has stopped only talks to clients, to tell them why. */
+  async verifyLink(hello: Hello, dialedUrl: string | null): Promise<LinkRejection | null> {
+    if (!this.#stopped || hello.url === null) return this.#parts.linkVerifier.verify(hello, dialedUrl);
+    return { code: CloseCode.goingAway, reason: `${this.#context.raft.config.id} has stopped` };
+  }
+
+  /** See `readiness.ts`. */
+  whyNotReady(): string | null {
+    if (!this.#stopped) return this.#parts.readiness.whyNotReady();
+    return this.#failure === null ? "it has stopped" : `it has stopped with ${this.#failure.code}`;
+  }
+
+  /** The text that Prometheus reads. */
+  metrics(others: Pick<Measured, "connections" | "topics">): string {
+    const { leaderChanges } = this.#maintenance;
+    const { leaderCommit } = this.#parts.readiness;
+    const measured = { status: this.status(), leaderChanges, leaderCommit, ...others };
+    return encodeMetrics(getMetrics(this.#context, this.#parts, measured));
+  }
+
+  /** See `recording.ts`. */
+  recording(after: number): string {
+    return getRecording(this.#context, this.#parts.membership.views, after);
+  }
+
+  /** Whether an origin, such as http://10.0.0.5:7101, is the address of a member. */
+  isMemberOrigin(origin: string): boolean {
+    return this.#parts.membership.views.some(({ url }) => new URL(httpUrlOf(url)).origin === origin);
+  }
+
+  status(): NodeStatus {
+    const { raft, replica, peers } = this.#context;
+    const { admission, applier, membership, stallDetector, stateCheck } = this.#parts;
+    const { config, term, log, durableIndex, commitIndex, snapshot } = raft;
+    return {
+      id: config.id,
+      version: VERSION,
+      role: this.#stopped ? "stopped" : this.#maintenance.role,
+      roleSinceMs: this.#stoppedMs ?? this.#maintenance.roleSinceMs,
+      failure: this.#failure === null ? null : { code: this.#failure.code, message: this.#failure.message },
+      term,
+      leader: this.#stopped ? null : getLeader(raft),
+      lastIndex: log.lastIndex,
+      durableIndex,
+      commitIndex,
+      appliedIndex: applier.appliedIndex,
+      snapshotIndex: snapshot.index,
+      sessions: replica.sessionCount,
+      state: stateCheck.status,
+      isDiskFull: admission.isDiskFull(),
+      lagMs: Math.round(stallDetector.lagMs),
+      links: Object.fromEntries(membership.others.map(({ id }) => [id, peers.isLinked(id)])),
+    };
+  }
+
+  /** One turn: handles everything that has arrived, steps the core, and carries out the effects. */
+  #receive(batch: readonly NodeDelivery[]): void {
+    if (this.#stopped) {
+      this.#rejectAll(batch);
+      return;
+    }
+    const { clock, raft } = this.#context;
+    this.#isAwake = true;
+    if (this.#parts.stallDetector.hasStalled()) this.#inputs.unshift({ type: "stalled" });
+    for (const delivery of batch) if (this.#deliveries.handle(delivery)) this.#maintenance.request();
+    this.#submit({ type: "applied", index: this.#parts.applier.appliedIndex });
+    const inputs = this.#inputs;
+    this.#inputs = [];
+    this.#isAwake = false;
+    const nowMs = clock.nowMs();
+    try {
+      this.#parts.captures.addStep(inputs, nowMs);
+      this.#carryOut(step(raft, inputs, nowMs));
+    } catch (error) {
+      // The core may be ahead of what was carried out, for example of the disk, so the node cannot continue.
+      const isKnown = hasCode(error, "MACHINE_MISSING", "MACHINE_FAILED", "DATA_TOO_NEW");
+      const failure = `The node failed: ${messageOf(error)}`;
+      this.#fail(isKnown ? error : new ConclaveError("ACTOR_FAILED", failure, { cause: error }));
+      throw error;
+    }
+  }
+
+  #carryOut(effects: Effects): void {
+    const { submit, onEvent } = this.#context;
+    const { outbox, proposals, reads, membershipChanges, transfers, applier, snapshots, announcer } = this.#parts;
+    // The write has to start first, because the core already counts it as started.
+    if (effects.persist !== null) this.#persist(effects.persist);
+    this.#rejectRevokedKeys();
+    for (const event of effects.events) onEvent(event);
+
+    proposals.handleOutcomes(effects.proposals);
+    membershipChanges.handleOutcomes(effects.changes);
+    reads.handleOutcomes(effects.reads);
+    this.#maintenance.run();
+    this.#rejectPending();
+    membershipChanges.settle();
+    transfers.settle(effects.events.some(({ type }) => type === "leadership-transfer-failed"));
+
+    outbox.send(effects.messages);
+    outbox.sendAfterPersist(effects.messagesAfterPersist);
+    for (const { to, from, through, bytesMax } of effects.logReads) {
+      void this.#readLog(from, through, bytesMax).then((entries) => submit({ type: "log-read", to, entries }));
+    }
+    snapshots.carryOut(effects);
+    applier.commit(effects.commitIndex);
+    this.#apply(effects.persist !== null);
+    this.#answer();
+    snapshots.run();
+    announcer.run();
+    this.#parts.readiness.run();
+    this.#tickAlarm.setFor(effects.deadlineMs);
+    this.#record();
+  }
+
+  #record(): void {
+    const { raft, health, recorder } = this.#context;
+    const { admission, applier } = this.#parts;
+    const { term, log, durableIndex, commitIndex } = raft;
+    recorder.recordState({
+      type: "state",
+      role: this.#maintenance.role,
+      term,
+      leader: getLeader(raft),
+      lastIndex: log.lastIndex,
+      lastTerm: log.lastTerm,
+      durableIndex,
+      commitIndex,
+      appliedIndex: applier.appliedIndex,
+      isDiskFull: admission.isDiskFull(),
+      isDiverged: health.divergedAt !== null,
+    });
+  }
+
+  #persist({ seq, reset, hardState, entries }: Persist): void {
+    const { clock, wal, recorder, submit } = this.#context;
+    const { admission, outbox } = this.#parts;
+    const startMs = clock.nowMs();
+    admission.addWrite(seq, entries);
+    for (const entry of entries) addRevokedKey(this.#revokedKeys, entry);
+    wal.append({ reset, entries, state: hardState }).then(
+      () => {
+        if (this.#stopped) return;
+        recorder.observeFlush(clock.nowMs() - startMs);
+        admission.completeWrites(seq);
+        submit({ type: "persisted", seq });
+        outbox.handlePersisted(seq); // At once, because other nodes wait for these messages.
+      },
+      (error) => this.#fail(error),
+    );
+  }
+
+  /**
+   * A follower rejects a key as soon as its log has the revocation: it may be elected, and accept commands, before it applies
+   * that entry. The leader waits until it has applied it, so that a client that revokes its own key gets the answer.
+   */
+  #rejectRevokedKeys(): void {
+    if (this.#revokedKeys.size === 0 || this.isLeader) return;
+    this.#context.rejectKeys(this.#revokedKeys);
+    this.#revokedKeys.clear();
+  }
+
+  /** Applies committed entries. A follower that writes does so in the next turn, because the cluster waits for its disk. */
+  #apply(isWriting: boolean): void {
+    this.#hasDelayedApplying = isWriting && !this.isLeader && !this.#hasDelayedApplying;
+    if (this.#hasDelayedApplying) {
+      this.#wake();
+      return;
+    }
+    for (const entry of this.#parts.applier.run()) this.#handleApplied(entry);
+    this.#parts.elapsedClock.adjust(this.isLeader);
+  }
+
+  #handleApplied({ entry, applied }: AppliedEntry): void {
+    const { proposals, stateCheck, machineActivation } = this.#parts;
+    proposals.handleApplied(entry, applied);
+    stateCheck.handleApplied(entry, applied?.type === "comparing");
+    if (applied?.type === "sessions-expired" && applied.count > 0) {
+      this.#context.onEvent({ type: "sessions-expired", count: applied.count });
+    }
+    if (applied?.type === "key-revoked") this.#context.rejectKeys(this.#context.replica.revokedKeys);
+    if (applied?.type === "activated") {
+      if (applied.name === "") this.#context.onEvent({ type: "protocol-activated", version: applied.version });
+      machineActivation.checkAgain();
+      this.#maintenance.request();
+    }
+  }
+
+  /** Answers the reads whose index is applied. */
+  #answer(): void {
+    const { admission, sessions, reads, polls } = this.#parts;
+    if (sessions.isOpening && !admission.canCommit) sessions.rejectOpening(admission.diskFullError());
+    reads.run();
+    polls.run();
+  }
+
+  /** Fails the requests that this node cannot answer any more. */
+  #rejectPending(): void {
+    const { proposals, reads, polls } = this.#parts;
+    const { divergedAt } = this.#context.health;
+    if (divergedAt !== null) {
+      const error = stateDiverged(divergedAt);
+      reads.rejectAll(error);
+      polls.rejectAll(error);
+      // Another leader knows the outcome from its state.
+      const message = "The state of this node is wrong, so it does not know the outcome of the command.";
+      proposals.abandon(new ConclaveError("UNKNOWN_OUTCOME", message));
+    } else if (!this.isLeader) proposals.abandon();
+  }
+
+  #submit(input: RaftInput): void {
+    if (!isRoutineInput(input)) this.#maintenance.request();
+    this.#inputs.push(input);
+    this.#wake();
+  }
+
+  #wake(): void {
+    if (this.#isAwake || this.#stopped) return;
+    this.#isAwake = true;
+    this.#actor.post({ type: "wake-up" });
+  }
+
+  async #readLog(from: LogIndex, through: LogIndex, bytesMax: number): Promise<readonly Entry[]> {
+    const { wal, raft } = this.#context;
+    try {
+      const stored = await wal.read(from, through, bytesMax, (index) => raft.log.termAt(index as LogIndex));
+      return stored.map(toEntry);
+    } catch (error) {
+      if (!hasCode(error, "COMPACTED")) this.#fail(error);
+      return [];
+    }
+  }
+
+  #fail(error: unknown): void {
+    if (this.#stopped) return;
+    const failure = error instanceof ConclaveError ? error : new ConclaveError("DISK_FAILED", messageOf(error));
+    this.stop(failure);
+    this.#onFatal(failure);
+  }
+
+  /** After a failure the process may continue to run. Callers learn why this node does not answer. */
+  #rejectAll(batch: readonly NodeDelivery[]): void {
+    if (this.#failure === null) return;
+    const reason = `${this.#context.raft.config.id} has stopped: ${this.#failure.message}`;
+    for (const delivery of batch) {
+      if (delivery.type !== "message") continue;
+      if (delivery.message.type === "status") delivery.answer?.ok({ type: "status", status: this.status() });
+      else delivery.answer?.fail(new ConclaveError("UNREACHABLE", reason));
+    }
+  }
+}

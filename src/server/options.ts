@@ -1,0 +1,140 @@
+/** The options of a node. */
+
+import type { StateMachine } from "../machine/index.ts";
+import type { Config } from "../platform/config/index.ts";
+import type { ConclaveError } from "../platform/errors.ts";
+import { LIMIT_OPTIONS, type Limits } from "../platform/limits.ts";
+import { checkOptions, type OptionTypes } from "../platform/options.ts";
+import type { Environment } from "../platform/runtime/environment.ts";
+import type { Raft } from "../raft/index.ts";
+import type { Member } from "../transport/protocol/node.ts";
+import type { NodeEvent } from "./events.ts";
+import type { Recorder } from "./monitoring/recorder.ts";
+
+/**
+ * How often the leader sends heartbeats, and how long the others wait for them before they elect another leader.
+ * `electionTimeoutMinMs` must be longer than a round trip between the nodes, or each leader steps down at once.
+ *
+ * @example
+ * ```ts
+ * import type { Timing } from "conclave";
+ *
+ * const acrossContinents: Timing = { heartbeatMs: 200, electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 3_000 };
+ * ```
+ */
+export interface Timing {
+  readonly heartbeatMs: number;
+  readonly electionTimeoutMinMs: number;
+  readonly electionTimeoutMaxMs: number;
+}
+
+const TIMING_OPTIONS: OptionTypes<Timing> = {
+  heartbeatMs: "number",
+  electionTimeoutMinMs: "number",
+  electionTimeoutMaxMs: "number",
+};
+
+/**
+ * The options of `startNode`.
+ *
+ * @example
+ * ```ts
+ * import type { NodeOptions } from "conclave";
+ *
+ * const timing: NodeOptions["timing"] = { heartbeatMs: 100, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 };
+ * const onFatal: NodeOptions["onFatal"] = ({ code, message }) => {
+ *   console.error(code, message);
+ *   process.exitCode = 1;
+ * };
+ * ```
+ */
+export interface NodeOptions {
+  readonly environment: Environment;
+  /** The name of the cluster. */
+  readonly cluster: string;
+  /** The name of this node. */
+  readonly id: string;
+  /**
+   * The nodes in the configuration, the same on all of them. A new cluster starts with these members. After that the log says
+   * who the members are, and these URLs are used only if no leader is found, for example after a move to another subnet.
+   */
+  readonly members: readonly (Member & { readonly priority?: number | undefined })[];
+  /** The URL of this node, if it is not the one in `members`. */
+  readonly url?: string | undefined;
+  /** URLs of running members through which a new node joins the cluster. Later starts need none. */
+  readonly joinUrls?: readonly string[] | undefined;
+  /**
+   * Forces a new cluster from the data of this node alone, after the majority was lost for good. The value is the id of the
+   * node, as a confirmation. Entries that this node does not have are lost, and all that it has count as committed. The other
+   * nodes have to delete their data, and join the new cluster with `joinUrls`. Remove the option after the start:
+   * a second one is rejected.
+   */
+  readonly forceNewCluster?: string | undefined;
+  /** The URLs of the directories. */
+  readonly directories: readonly string[];
+  readonly host: string;
+  readonly port: number;
+  /** The origins of web pages that may connect. */
+  readonly allowedOrigins: readonly string[];
+  /** The data directory of this node. No other node may use it. */
+  readonly dataDir: string;
+  readonly machine: StateMachine;
+  readonly timing: Timing;
+  readonly limits: Limits;
+  /**
+   * Allows reads with `consistency: "lease"`. The value is the most by which one clock of the cluster may run faster than
+   * another, as a share below 1, and must be the same on all nodes. Leases make failovers slower. By default there are none.
+   */
+  readonly clockDriftMax?: number | null | undefined;
+  /**
+   * The leader removes members that it has not reached for this time, in milliseconds. By default it removes none. Only the
+   * time under the present leader counts. A member is removed only while a majority of the voters is connected.
+   */
+  readonly removeAbsentMs?: number | null | undefined;
+  readonly onEvent: (event: NodeEvent) => void;
+  /** @internal Receives the state of the core before the first step, for checkers. They must not change it. */
+  readonly onStart?: ((raft: Raft) => void) | undefined;
+  /** @internal Records the node for the live page. The simulator's has the virtual time, and not the node's own. */
+  readonly recorder?: Recorder | undefined;
+  /** The node has stopped by itself: its disk has failed, or it was removed from its cluster. The process should end. */
+  readonly onFatal: (error: ConclaveError) => void;
+}
+
+const NODE_OPTIONS: OptionTypes<NodeOptions> = {
+  environment: "object",
+  cluster: "string",
+  id: "string",
+  members: "object[]",
+  url: "string?",
+  joinUrls: "string[]?",
+  forceNewCluster: "string?",
+  directories: "string[]",
+  host: "string",
+  port: "number",
+  allowedOrigins: "string[]",
+  dataDir: "string",
+  machine: "object",
+  timing: "object",
+  limits: "object",
+  clockDriftMax: "number or null?",
+  removeAbsentMs: "number or null?",
+  onEvent: "function",
+  onStart: "function?",
+  recorder: "object?",
+  onFatal: "function",
+};
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+export function checkNodeOptions(options: NodeOptions): void {
+  checkOptions("startNode", options, NODE_OPTIONS);
+  checkOptions("the timing of startNode", options.timing, TIMING_OPTIONS);
+  checkOptions("the limits of startNode", options.limits, LIMIT_OPTIONS);
+  checkMembers("startNode", options.members);
+}
+
+/** Accepts the nodes of a configuration as members. @throws ConclaveError `INVALID_ARGUMENT` */
+export function checkMembers(owner: string, members: Config["nodes"]): void {
+  for (const member of members) {
+    checkOptions(`a member of ${owner}`, member, { id: "string", url: "string", host: "string?", priority: "number?" });
+  }
+}

@@ -1,0 +1,89 @@
+/** Sends the messages of the core. Votes and acknowledgements wait until the writes on which they depend are durable. */
+
+import type { Message, OutgoingMessage } from "../raft/index.ts";
+import type { Peer } from "../transport/mailbox/index.ts";
+import { encodeMessage } from "../transport/protocol/raft-codec.ts";
+import type { NodeContext } from "./context.ts";
+import type { RoundTrips } from "./monitoring/round-trips.ts";
+
+interface EncodedMessage {
+  readonly message: Message;
+  readonly packed: Uint8Array;
+}
+
+type OutboxContext = Pick<NodeContext, "raft" | "peers" | "recorder" | "submit">;
+
+export class Outbox {
+  readonly #context: OutboxContext;
+  readonly #roundTrips: Pick<RoundTrips, "handleSent">;
+  /** Messages by the number of the write on which they depend. */
+  #held: { readonly seq: number; readonly messages: readonly OutgoingMessage[] }[] = [];
+  #durableSeq = 0;
+
+  constructor(context: OutboxContext, roundTrips: Pick<RoundTrips, "handleSent">) {
+    this.#context = context;
+    this.#roundTrips = roundTrips;
+  }
+
+  /** An AppendEntries that is the same for several followers is encoded once. */
+  send(messages: readonly OutgoingMessage[]): void {
+    const { peers, recorder } = this.#context;
+    const appends: EncodedMessage[] = [];
+    for (const { to, message } of messages) {
+      const peer = peers.get(to);
+      if (peer === null || this.#isClogged(peer, message)) continue;
+      recorder.recordSent(to, message);
+      if (message.type === "heartbeat") this.#roundTrips.handleSent(to, message);
+      let encoded = appends.find((one) => isSameAppend(one.message, message));
+      if (encoded === undefined) {
+        encoded = { message, packed: encodeMessage(message) };
+        if (message.type === "append-entries") appends.push(encoded);
+      }
+      peers.send(peer, { type: "raft", packed: encoded.packed });
+    }
+  }
+
+  /** Sends messages as soon as all writes so far are durable. */
+  sendAfterPersist(messages: readonly OutgoingMessage[]): void {
+    if (messages.length === 0) return;
+    this.#held.push({ seq: this.#context.raft.persistSeq, messages });
+    this.handlePersisted(this.#durableSeq);
+  }
+
+  /** All writes up to number `seq` are durable. */
+  handlePersisted(seq: number): void {
+    this.#durableSeq = Math.max(this.#durableSeq, seq);
+    const due = this.#held.filter(({ seq }) => seq <= this.#durableSeq);
+    if (due.length === 0) return;
+    this.#held = this.#held.filter(({ seq }) => seq > this.#durableSeq);
+    const { raft, submit } = this.#context;
+    const others: OutgoingMessage[] = [];
+    for (const outgoing of due.flatMap(({ messages }) => messages)) {
+      if (outgoing.to !== raft.config.id) others.push(outgoing);
+      else submit({ type: "message", from: outgoing.to, message: outgoing.message });
+    }
+    this.send(others);
+  }
+
+  /**
+   * The core repeats what is not acknowledged in time. If a follower reads slowly, the first copy is still in the send buffer,
+   * and repetitions would fill it until the link breaks. Dropping them is safe: the core will repeat them later.
+   */
+  #isClogged(peer: Peer, message: Message): boolean {
+    const { appendBytesInFlightMax } = this.#context.raft.config;
+    return message.type === "append-entries" && peer.bufferedBytes >= 2 * appendBytesInFlightMax;
+  }
+}
+
+/** Entries in memory are the same objects in every message. Entries from the disk are not, and are encoded again. */
+function isSameAppend(a: Message, b: Message): boolean {
+  if (a.type !== "append-entries" || b.type !== "append-entries") return false;
+  return (
+    a.term === b.term &&
+    a.prevLogIndex === b.prevLogIndex &&
+    a.prevLogTerm === b.prevLogTerm &&
+    a.leaderCommit === b.leaderCommit &&
+    a.entries.length === b.entries.length &&
+    a.entries.every((entry, i) => entry === b.entries[i])
+  );
+}

@@ -1,0 +1,100 @@
+/** Creates the parts of a node. Each depends on the context, and on parts that are created before it. */
+
+import { Announcer } from "./announcer.ts";
+import { Applier } from "./applier.ts";
+import type { NodeContext } from "./context.ts";
+import { ElapsedClock } from "./elapsed-clock.ts";
+import { MachineActivation } from "./machine-activation.ts";
+import { MachineTimers } from "./machine-timers.ts";
+import { AbsentMembers } from "./membership/absent-members.ts";
+import { Conflicts } from "./membership/conflicts.ts";
+import { Joiner } from "./membership/joiner.ts";
+import { Membership } from "./membership/membership.ts";
+import { MembershipChanges } from "./membership/membership-changes.ts";
+import { Readiness } from "./membership/readiness.ts";
+import { LinkVerifier } from "./membership/verify-link.ts";
+import { Watermarks } from "./membership/watermarks.ts";
+import { Captures } from "./monitoring/captures.ts";
+import { RoundTrips } from "./monitoring/round-trips.ts";
+import { StallDetector } from "./monitoring/stall-detector.ts";
+import { Outbox } from "./outbox.ts";
+import { Admission } from "./requests/admission.ts";
+import { Polls } from "./requests/polls.ts";
+import { Proposals } from "./requests/proposals.ts";
+import { Reads } from "./requests/reads.ts";
+import { Sessions } from "./requests/sessions.ts";
+import { TransferRequests } from "./requests/transfer-requests.ts";
+import { Snapshots } from "./snapshots/snapshots.ts";
+import { StateCheck } from "./snapshots/state-check.ts";
+import { StateRepair } from "./snapshots/state-repair.ts";
+
+export type NodeParts = ReturnType<typeof createParts>;
+
+export function createParts(context: NodeContext) {
+  const { clock, replica } = context;
+  const admission = new Admission(context);
+  const roundTrips = new RoundTrips(context);
+  const outbox = new Outbox(context, roundTrips);
+
+  // Requests of clients, until they are answered.
+  const elapsedClock = new ElapsedClock(clock, replica);
+  const proposals = new Proposals(context, admission, elapsedClock);
+  const sessions = new Sessions(context, admission, proposals);
+  const reads = new Reads(context, admission);
+  const polls = new Polls(context, admission);
+  const membershipChanges = new MembershipChanges(context, admission);
+  const transfers = new TransferRequests(context, admission);
+
+  // The replicated state.
+  const applier = new Applier(context);
+  // The only dependency on a later part: a restored snapshot replaces the state that was checked.
+  const snapshots = new Snapshots(context, applier, (index) => {
+    stateCheck.handleRestored(index);
+    context.rejectKeys(replica.revokedKeys);
+  });
+  const stateRepair = new StateRepair(context, snapshots);
+  const stateCheck = new StateCheck(context, stateRepair);
+  const machineTimers = new MachineTimers(context, proposals, admission);
+  const machineActivation = new MachineActivation(context);
+
+  // The cluster.
+  const membership = new Membership(context);
+  const watermarks = new Watermarks(context);
+  const conflicts = new Conflicts(context, watermarks);
+  const linkVerifier = new LinkVerifier(context, conflicts);
+  const absentMembers = new AbsentMembers(context, membershipChanges);
+  const announcer = new Announcer(context);
+  const joiner = new Joiner(context, membership, announcer);
+  const readiness = new Readiness(context, admission, applier);
+  const stallDetector = new StallDetector(context);
+  const captures = new Captures(context);
+
+  return {
+    admission,
+    roundTrips,
+    outbox,
+    elapsedClock,
+    proposals,
+    sessions,
+    reads,
+    polls,
+    membershipChanges,
+    transfers,
+    applier,
+    snapshots,
+    stateRepair,
+    stateCheck,
+    machineTimers,
+    machineActivation,
+    membership,
+    watermarks,
+    conflicts,
+    linkVerifier,
+    absentMembers,
+    announcer,
+    joiner,
+    readiness,
+    stallDetector,
+    captures,
+  };
+}

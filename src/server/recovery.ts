@@ -1,0 +1,141 @@
+/** Builds the state of the core from the files of a node, and converts stored entries and snapshots to those of the core. */
+
+import {
+  type ConfigurationEntry,
+  createConfiguration,
+  decodeConfiguration,
+  type Entry,
+  EntryKind,
+  type HardState,
+  isEntryKind,
+  Log,
+  logIndex,
+  NO_INDEX,
+  NO_TERM,
+  type Position,
+  type RecoveredState,
+  type Snapshot,
+  term,
+} from "../raft/index.ts";
+import type { IdentityFile, LogHandler, SnapshotInfo, SnapshotStore, StoredEntry } from "../storage/index.ts";
+import { revokedKeyOf } from "../transport/protocol/entry.ts";
+
+/** @throws RangeError if the kind is unknown */
+export function toEntry({ index, term: entryTerm, kind, payload }: StoredEntry): Entry {
+  if (!isEntryKind(kind)) throw new RangeError(`unknown entry kind ${kind}`);
+  return { index: logIndex(index), term: term(entryTerm), kind, payload };
+}
+
+/** Adds the id of the key that the entry revokes, if it does. */
+export function addRevokedKey(ids: Set<string>, { kind, payload }: Entry): void {
+  const id = kind === EntryKind.command ? revokedKeyOf(payload) : null;
+  if (id !== null) ids.add(id);
+}
+
+/** @throws RangeError if the configuration cannot be decoded */
+export const toSnapshot = ({ index, term: lastTerm, configuration }: SnapshotInfo): Snapshot => ({
+  index: logIndex(index),
+  term: term(lastTerm),
+  configuration: decodeConfiguration(configuration),
+});
+
+/** The newest snapshot; before the first one, an empty state with the initial members. */
+export const getLatestSnapshot = ({ latest }: SnapshotStore, { initialMembers }: IdentityFile): Snapshot =>
+  latest === null
+    ? { index: NO_INDEX, term: NO_TERM, configuration: createConfiguration(initialMembers) }
+    : toSnapshot(latest);
+
+const toPosition = (index: number, positionTerm: number): Position => ({
+  index: logIndex(index),
+  term: term(positionTerm),
+});
+
+/**
+ * Receives the records of the log file, and returns the state with which the core starts: the newest snapshot, and the entries
+ * after it. Earlier entries only show whether the log continues the snapshot. It does not if the node crashed after it had
+ * written a received snapshot, and before it reset the log. Then the entries of the log are dropped.
+ */
+export class Recovery implements LogHandler {
+  /** The keys that entries after the snapshot revoke, committed or not. */
+  readonly revokedKeys = new Set<string>();
+  readonly #snapshot: Snapshot;
+  readonly #log: Log;
+  readonly #cacheBytesMax: number;
+  #configurations: ConfigurationEntry[] = [];
+  #hardState: HardState = { term: NO_TERM, votedFor: null, commitIndex: NO_INDEX };
+  /** The end of the log file so far. */
+  #last: Position = { index: NO_INDEX, term: NO_TERM };
+  /** The log file contains the last entry of the snapshot, or starts after it. */
+  #continuesSnapshot: boolean;
+
+  /** @param snapshot see `getLatestSnapshot` */
+  constructor(snapshot: Snapshot, cacheBytesMax: number) {
+    this.#snapshot = snapshot;
+    this.#cacheBytesMax = cacheBytesMax;
+    this.#log = new Log({ index: snapshot.index, term: snapshot.term });
+    this.#continuesSnapshot = snapshot.index === 0;
+  }
+
+  readonly base: LogHandler["base"] = (index, baseTerm) => this.#continueAfter(toPosition(index, baseTerm));
+
+  readonly reset: LogHandler["reset"] = (index, resetTerm) => {
+    this.#clear();
+    this.#continueAfter(toPosition(index, resetTerm));
+  };
+
+  readonly entry = (stored: StoredEntry): void => {
+    // The payload is copied, because it is a slice of the whole file.
+    const entry = toEntry({ ...stored, payload: stored.payload.slice() });
+    if (entry.index > this.#last.index + 1) throw new RangeError(`entry ${entry.index} follows ${this.#last.index}`);
+    this.#last = { index: entry.index, term: entry.term };
+    if (entry.index <= this.#snapshot.index) {
+      this.#clear(); // The entry replaces all later ones that were written before it.
+      this.#continuesSnapshot = this.#isEndOfSnapshot(this.#last);
+      return;
+    }
+    if (!this.#continuesSnapshot) return;
+    while ((this.#configurations.at(-1)?.index ?? 0) >= entry.index) this.#configurations.pop();
+    this.#log.append(entry);
+    this.#log.evict(this.#log.lastIndex, this.#cacheBytesMax);
+    addRevokedKey(this.revokedKeys, entry);
+    if (entry.kind === EntryKind.configuration) {
+      this.#configurations.push({ index: entry.index, configuration: decodeConfiguration(entry.payload) });
+    }
+  };
+
+  readonly state: LogHandler["state"] = (stored) => {
+    this.#hardState = { term: term(stored.term), votedFor: stored.votedFor, commitIndex: logIndex(stored.commitIndex) };
+  };
+
+  get recovered(): Omit<RecoveredState, "isAdmitted"> {
+    if (!this.#continuesSnapshot) this.#clear();
+    return {
+      hardState: this.#hardState,
+      snapshot: this.#snapshot,
+      log: this.#log,
+      configurations: this.#configurations,
+      needsReset: !this.#continuesSnapshot,
+    };
+  }
+
+  /** The next entry follows this position, whose entry is not in the file. */
+  #continueAfter(position: Position): void {
+    const { index } = this.#snapshot;
+    if (position.index > index) {
+      throw new RangeError(
+        `the log starts after entry ${position.index}, but the newest snapshot ends at entry ${index}`,
+      );
+    }
+    this.#last = position;
+    this.#continuesSnapshot = this.#isEndOfSnapshot(position);
+  }
+
+  #isEndOfSnapshot({ index, term: positionTerm }: Position): boolean {
+    return index === this.#snapshot.index && positionTerm === this.#snapshot.term;
+  }
+
+  #clear(): void {
+    this.#log.reset({ index: this.#snapshot.index, term: this.#snapshot.term });
+    this.#configurations = [];
+  }
+}

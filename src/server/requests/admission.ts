@@ -1,0 +1,195 @@
+/**
+ * Decides whether a command or a read may enter this node. A rejected request has changed nothing, and its error tells the
+ * client what to do: ask the leader (`NOT_LEADER`), ask another node (`DIVERGED`), or retry later (`BUSY`, `DISK_FULL`).
+ */
+
+import { busy, ConclaveError } from "../../platform/errors.ts";
+import { clientBatchBytesMax } from "../../platform/limits.ts";
+import { type Entry, entryBytes, getConfiguration, hasQuorum } from "../../raft/index.ts";
+import { type BatchHead, headOf } from "../../transport/protocol/entry.ts";
+import type { LeaderView } from "../../transport/protocol/leader.ts";
+import { getLeaderView, type NodeContext } from "../context.ts";
+import { getRole } from "../role.ts";
+import { Backlog, type BacklogItem } from "./backlog.ts";
+
+/** A generous bound for what AppendEntries, envelope and frame add to the payload of an entry. */
+export const APPEND_HEADROOM_BYTES = 1_024;
+/** A generous bound for what a frame adds to an answer. */
+export const ANSWER_HEADROOM_BYTES = 1_024;
+
+const WINDOW_RETRY_MS = 100;
+const JOINING_RETRY_MS = 250;
+/** A log on a full disk checks for space about as often. */
+const DISK_RETRY_MS = 500;
+
+type AdmissionContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "peers" | "url" | "health">;
+
+interface DiskWrite {
+  readonly seq: number;
+  readonly item: BacklogItem;
+}
+
+export class Admission {
+  readonly #context: AdmissionContext;
+  /** Commands that are not committed and applied yet. */
+  readonly commands: Backlog;
+  /** Reads that wait for a majority, or for this node to apply an entry. */
+  readonly pendingReads: Backlog;
+  /** Reads that wait only for processor time. They have a limit of their own, since they wait for something else. */
+  readonly readyReads: Backlog;
+  /** Queries that wait until there is something to answer. */
+  readonly polls: Backlog;
+  /**
+   * Entries that this node's own disk has not made durable. The others may commit without it, so a leader whose disk hangs
+   * would keep accepting commands, and hold all of them in memory.
+   */
+  readonly #diskWrites: Backlog;
+  readonly #pendingWrites: DiskWrite[] = [];
+  readonly #fullDisks = new Set<string>();
+
+  constructor(context: AdmissionContext) {
+    const { clock, limits } = context;
+    const { readsMax: countMax, readBytesMax: bytesMax, linkReadsMax, linkReadBytesMax } = limits;
+    const reads = { countMax, bytesMax, linkCountMax: linkReadsMax, linkBytesMax: linkReadBytesMax };
+    this.#context = context;
+    this.commands = new Backlog({
+      clock,
+      name: "uncommitted commands",
+      countMax: limits.proposalsMax,
+      bytesMax: limits.proposalBytesMax,
+      linkCountMax: limits.linkProposalsMax,
+      linkBytesMax: limits.linkProposalBytesMax,
+      waitMsMax: limits.proposalWaitMsMax,
+    });
+    this.pendingReads = new Backlog({ clock, name: "reads", ...reads });
+    this.readyReads = new Backlog({ clock, name: "reads", ...reads });
+    this.polls = new Backlog({ clock, name: "watches", countMax: limits.pollsMax, bytesMax });
+    this.#diskWrites = new Backlog({ clock, name: "writes to the leader's disk", bytesMax: limits.proposalBytesMax });
+  }
+
+  /** @throws ConclaveError `NOT_LEADER`, `DIVERGED`, `DISK_FULL`, `BUSY` */
+  checkCommand(link: object | null): void {
+    this.checkLeadership();
+    this.#checkState();
+    this.checkDisks();
+    this.commands.check(link);
+  }
+
+  /**
+   * Checks a batch of commands that a client has sent.
+   *
+   * @returns the session of the batch
+   * @throws ConclaveError `BAD_MESSAGE`, `SESSION_EXPIRED`, `BUSY`, `TOO_LARGE`; RangeError if the batch is incomplete
+   */
+  checkBatch(bytes: Uint8Array): number {
+    const { replica, limits } = this.#context;
+    const batch = headOf(bytes);
+    if (batch === null || batch.count === 0) {
+      throw new ConclaveError("BAD_MESSAGE", "Only batches of commands may be proposed.");
+    }
+    if (!isPlausible(batch)) throw new ConclaveError("BAD_MESSAGE", "The command numbers of the batch are invalid.");
+    if (!replica.canUseSession(batch.session, batch.secret)) throw sessionExpired();
+    const window = batch.first + batch.count - batch.floor;
+    if (window > limits.sessionWindowMax) {
+      throw busy(`More than ${limits.sessionWindowMax} commands of one session are unanswered.`, WINDOW_RETRY_MS);
+    }
+    // An entry that cannot be sent to a follower would block replication forever.
+    const messageBytesMax = limits.messageBytesMax - APPEND_HEADROOM_BYTES;
+    // Applying an entry blocks the event loop of each node.
+    const bytesMax = batch.count === 1 ? messageBytesMax : Math.min(messageBytesMax, clientBatchBytesMax(batch.count));
+    if (bytes.byteLength > bytesMax) {
+      throw new ConclaveError("TOO_LARGE", `The batch has ${bytes.byteLength} bytes, of at most ${bytesMax}.`);
+    }
+    replica.checkCommands(bytes, limits);
+    return batch.session;
+  }
+
+  /**
+   * The limits on the number of reads are checked as they are added to their backlog.
+   *
+   * @throws ConclaveError `DIVERGED`, `BUSY`
+   */
+  checkRead(): void {
+    this.#checkState();
+    // It has no state yet, so its answer would be wrong, and not just old.
+    if (getRole(this.#context.raft) === "joining") {
+      throw busy("This node has not joined its cluster yet.", JOINING_RETRY_MS);
+    }
+  }
+
+  /** @throws ConclaveError `NOT_LEADER` */
+  checkLeadership(): void {
+    if (this.#context.raft.role.name !== "leader") throw notLeader(getLeaderView(this.#context));
+  }
+
+  /** @throws ConclaveError `DISK_FULL` if no quorum can write, `BUSY` if this node's disk is too slow */
+  checkDisks(): void {
+    if (!this.canCommit) throw this.diskFullError();
+    this.#diskWrites.check(null);
+  }
+
+  diskFullError(): ConclaveError {
+    const { members } = getConfiguration(this.#context.raft);
+    const names = members.flatMap(({ id }) => (this.#fullDisks.has(id) ? [id] : [])).join(", ");
+    const message = `The disks of ${names} are full: nothing is written until there is space again.`;
+    return new ConclaveError("DISK_FULL", message, { details: { retryAfterMs: DISK_RETRY_MS } });
+  }
+
+  /** Whether the disks of a quorum have space. */
+  get canCommit(): boolean {
+    const hasSpace = (id: string): boolean => !this.#fullDisks.has(id);
+    return this.#fullDisks.size === 0 || hasQuorum(getConfiguration(this.#context.raft), hasSpace);
+  }
+
+  /** Whether the disk of a member is full, by default that of this node. */
+  isDiskFull(id: string = this.#context.raft.config.id): boolean {
+    return this.#fullDisks.has(id);
+  }
+
+  /** Records what a node has reported about its disk. */
+  setDiskFull(id: string, isFull: boolean): void {
+    if (isFull) this.#fullDisks.add(id);
+    else this.#fullDisks.delete(id);
+  }
+
+  /** The entries of write number `seq` are on their way to this node's disk. */
+  addWrite(seq: number, entries: readonly Entry[]): void {
+    const bytes = entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
+    this.#pendingWrites.push({ seq, item: this.#diskWrites.add(null, bytes) });
+  }
+
+  /** Write number `seq`, and all before it, are durable. */
+  completeWrites(seq: number): void {
+    for (
+      let oldest = this.#pendingWrites[0];
+      oldest !== undefined && oldest.seq <= seq;
+      oldest = this.#pendingWrites[0]
+    ) {
+      this.#pendingWrites.shift();
+      this.#diskWrites.complete(oldest.item);
+    }
+  }
+
+  #checkState(): void {
+    const { divergedAt } = this.#context.health;
+    if (divergedAt !== null) throw stateDiverged(divergedAt);
+  }
+}
+
+/** Clients count from 1, and have at least one unanswered command. Invalid numbers in the log would break their session. */
+const isPlausible = ({ first, floor, count }: BatchHead): boolean =>
+  first >= 1 && floor <= first && first + count <= Number.MAX_SAFE_INTEGER / 2;
+
+export const notLeader = (view: LeaderView): ConclaveError => {
+  const message = view.leader === null ? "No leader is known." : `${view.leader.id} is the leader.`;
+  return new ConclaveError("NOT_LEADER", message, { details: { view } });
+};
+
+export const sessionExpired = (): ConclaveError =>
+  new ConclaveError("SESSION_EXPIRED", "The session has ended because it was idle for too long.");
+
+export const stateDiverged = (index: number): ConclaveError =>
+  new ConclaveError(
+    "DIVERGED",
+    `At index ${index} the state of this node differed from the majority's. It rejects requests until it is repaired.`,
+  );

@@ -1,0 +1,206 @@
+/**
+ * Queries that wait until there is something to answer, such as those of watches. Each is tried again when an entry was applied
+ * that may answer it, a slice at a time.
+ */
+
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { Alarm } from "../../platform/runtime/alarm.ts";
+import { getLeader } from "../../raft/index.ts";
+import type { Answer, Peer } from "../../transport/mailbox/index.ts";
+import type { NodeAnswer } from "../../transport/protocol/node.ts";
+import { TURN_MS_MAX } from "../applier.ts";
+import type { NodeContext } from "../context.ts";
+import { type Admission, ANSWER_HEADROOM_BYTES } from "./admission.ts";
+import type { BacklogItem } from "./backlog.ts";
+import { answerTooLarge } from "./reads.ts";
+
+/** A poll is answered after this time at the latest, if necessary with "nothing yet". */
+export const POLL_WAIT_MS_MAX = 60_000;
+const EXPIRY_INTERVAL_MS = 50;
+
+export interface PollRequest {
+  /** Chosen by the client. Each of its open polls has another one. */
+  readonly id: number;
+  readonly waitMs: number;
+  readonly query: Uint8Array;
+}
+
+interface Poll extends PollRequest {
+  readonly peer: Peer | null;
+  readonly answer: Answer<NodeAnswer>;
+  readonly deadlineMs: number;
+  readonly item: BacklogItem;
+  /** See `StateMachine.topicOf`. */
+  readonly topic: string | null;
+  /** The applied index at the last attempt. */
+  triedIndex: number;
+}
+
+type PollsContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "actor" | "wake">;
+
+export class Polls {
+  readonly #context: PollsContext;
+  readonly #admission: Pick<Admission, "checkRead" | "polls">;
+  /** To be tried in this turn: new ones, expired ones, and those whose topic has changed. */
+  readonly #due = new Set<Poll>();
+  /** Polls without a topic, which any entry may answer. The ones that were tried last are at the end. */
+  readonly #waiting = new Set<Poll>();
+  /** Polls that wait for a change of their topic. */
+  readonly #subscribed = new Set<Poll>();
+  readonly #byTopic = new Map<string, Set<Poll>>();
+  readonly #byPeer = new Map<Peer | null, Map<number, Poll>>();
+  readonly #alarm: Alarm;
+  #leaderLostMs: number | null = null;
+
+  constructor(context: PollsContext, admission: Pick<Admission, "checkRead" | "polls">) {
+    this.#context = context;
+    this.#admission = admission;
+    this.#alarm = new Alarm(context.clock, () => this.#expire());
+    context.replica.onChange((topic) => this.#handleChange(topic));
+  }
+
+  /** @throws ConclaveError `DIVERGED`, `BUSY`, `BAD_MESSAGE` */
+  add({ id, query, waitMs }: PollRequest, peer: Peer | null, answer: Answer<NodeAnswer>): void {
+    const { clock, replica, actor } = this.#context;
+    this.#admission.checkRead();
+    this.#admission.polls.check(peer);
+    const ofPeer = this.#byPeer.get(peer) ?? new Map<number, Poll>();
+    if (ofPeer.has(id)) throw new ConclaveError("BAD_MESSAGE", `Poll ${id} is already open.`);
+    if (peer !== null) actor.watch(peer);
+    const deadlineMs = clock.nowMs() + Math.min(waitMs, POLL_WAIT_MS_MAX);
+    const topic = replica.topicOf(query);
+    const item = this.#admission.polls.add(peer, query.byteLength);
+    const poll: Poll = { id, query, waitMs, peer, answer, deadlineMs, topic, item, triedIndex: -1 };
+    if (topic !== null) this.#byTopic.set(topic, (this.#byTopic.get(topic) ?? new Set()).add(poll));
+    this.#byPeer.set(peer, ofPeer.set(id, poll));
+    this.#due.add(poll);
+  }
+
+  /** The client does not need an answer any more. */
+  cancel(id: number, peer: Peer | null): void {
+    const poll = this.#byPeer.get(peer)?.get(id);
+    if (poll !== undefined) this.#remove(poll);
+  }
+
+  handleLinkLost(peer: Peer): void {
+    for (const poll of this.#byPeer.get(peer)?.values() ?? []) this.#remove(poll);
+  }
+
+  rejectAll(error: ConclaveError): void {
+    for (const poll of [...this.#due, ...this.#waiting, ...this.#subscribed]) this.#fail(poll, error);
+  }
+
+  stop(): void {
+    this.#alarm.cancel();
+  }
+
+  /** Answers what can be answered, for as long as a turn may take. */
+  run(): void {
+    const { clock, raft, wake } = this.#context;
+    const startMs = clock.nowMs();
+    if (getLeader(raft) !== null) this.#leaderLostMs = null;
+    else this.#leaderLostMs ??= startMs;
+    for (const poll of this.#selectDue()) {
+      this.#try(poll);
+      if (clock.nowMs() < startMs + TURN_MS_MAX) continue;
+      wake();
+      return;
+    }
+  }
+
+  /** Without a leader for this long, the node may miss new entries. */
+  get #isCutOff(): boolean {
+    const { clock, raft } = this.#context;
+    return this.#leaderLostMs !== null && clock.nowMs() - this.#leaderLostMs > raft.config.electionTimeoutMaxMs;
+  }
+
+  *#selectDue(): Iterable<Poll> {
+    yield* this.#due;
+    const { appliedIndex } = this.#context.replica;
+    for (const poll of this.#waiting) {
+      // All that follow were tried later, some of them in this turn.
+      if (poll.triedIndex >= appliedIndex && !this.#isCutOff) return;
+      yield poll;
+    }
+    if (this.#isCutOff) yield* this.#subscribed;
+  }
+
+  /** @param topic null if any topic may have changed */
+  #handleChange(topic: string | null): void {
+    for (const poll of (topic === null ? this.#subscribed : this.#byTopic.get(topic)) ?? []) {
+      if (this.#subscribed.delete(poll)) this.#due.add(poll);
+    }
+  }
+
+  #try(poll: Poll): void {
+    const { clock, replica, limits } = this.#context;
+    if (this.#isCutOff) {
+      this.#fail(poll, new ConclaveError("NO_LEADER", "This node knows no leader, and may miss new entries."));
+      return;
+    }
+    let result: Uint8Array | null;
+    try {
+      result = replica.poll(poll.query);
+    } catch (error) {
+      const message = `The state machine failed on a query: ${messageOf(error)}`;
+      this.#fail(poll, error instanceof ConclaveError ? error : new ConclaveError("MACHINE_FAILED", message));
+      return;
+    }
+    if (result === null && clock.nowMs() < poll.deadlineMs) this.#wait(poll);
+    else if (result !== null && result.byteLength > limits.messageBytesMax - ANSWER_HEADROOM_BYTES) {
+      this.#fail(poll, answerTooLarge());
+    } else {
+      this.#remove(poll);
+      poll.answer.ok({ type: "polled", result });
+    }
+  }
+
+  #wait(poll: Poll): void {
+    poll.triedIndex = this.#context.replica.appliedIndex;
+    this.#due.delete(poll);
+    this.#waiting.delete(poll);
+    (poll.topic === null ? this.#waiting : this.#subscribed).add(poll);
+    this.#setAlarm(poll.deadlineMs);
+  }
+
+  #fail(poll: Poll, error: ConclaveError): void {
+    this.#remove(poll);
+    poll.answer.fail(error);
+  }
+
+  #remove(poll: Poll): void {
+    this.#due.delete(poll);
+    this.#waiting.delete(poll);
+    this.#subscribed.delete(poll);
+    this.#admission.polls.complete(poll.item);
+    if (poll.topic !== null) {
+      const ofTopic = this.#byTopic.get(poll.topic);
+      ofTopic?.delete(poll);
+      if (ofTopic?.size === 0) this.#byTopic.delete(poll.topic);
+    }
+    const ofPeer = this.#byPeer.get(poll.peer);
+    ofPeer?.delete(poll.id);
+    if (ofPeer?.size === 0) this.#byPeer.delete(poll.peer);
+  }
+
+  /** Deadlines that are close together share a timer. */
+  #setAlarm(deadlineMs: number): void {
+    this.#alarm.setFor(Math.max(deadlineMs, this.#context.clock.nowMs() + EXPIRY_INTERVAL_MS));
+  }
+
+  #expire(): void {
+    const nowMs = this.#context.clock.nowMs();
+    let nextMs = Number.POSITIVE_INFINITY;
+    for (const polls of [this.#waiting, this.#subscribed]) {
+      for (const poll of polls) {
+        if (poll.deadlineMs > nowMs) nextMs = Math.min(nextMs, poll.deadlineMs);
+        else {
+          polls.delete(poll);
+          this.#due.add(poll);
+        }
+      }
+    }
+    if (nextMs !== Number.POSITIVE_INFINITY) this.#setAlarm(nextMs);
+    if (this.#due.size > 0) this.#context.wake();
+  }
+}

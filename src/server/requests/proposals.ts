@@ -1,0 +1,143 @@
+/** Commands that were proposed on this node and wait until their entry is applied. */
+
+import { busy, ConclaveError } from "../../platform/errors.ts";
+import { ShortLivedMap } from "../../platform/runtime/collections.ts";
+import type { Entry, ProposalOutcome } from "../../raft/index.ts";
+import type { Answer } from "../../transport/mailbox/index.ts";
+import {
+  type Applied,
+  encodeOutcomes,
+  encodePayload,
+  type Payload,
+  stampTimes,
+} from "../../transport/protocol/entry.ts";
+import type { NodeAnswer } from "../../transport/protocol/node.ts";
+import { getLeaderView, type NodeContext } from "../context.ts";
+import type { ElapsedClock } from "../elapsed-clock.ts";
+import { type Admission, notLeader, sessionExpired } from "./admission.ts";
+import type { BacklogItem } from "./backlog.ts";
+
+/** A transfer succeeds sooner than this, or fails after an election timeout. */
+const TRANSFER_RETRY_MS = 50;
+/** Without other entries the leader records the elapsed time this often. A restart of all nodes loses no more than this. */
+const RECORD_TIME_EVERY_MS = 10_000;
+
+interface Proposal {
+  readonly item: BacklogItem;
+  /** Null if the node itself has proposed it. */
+  readonly answer: Answer<NodeAnswer> | null;
+}
+
+interface AppendedProposal extends Proposal {
+  readonly term: number;
+}
+
+type ProposalsContext = Pick<NodeContext, "clock" | "raft" | "peers" | "url" | "recorder" | "submit">;
+
+export class Proposals {
+  readonly #context: ProposalsContext;
+  readonly #admission: Pick<Admission, "commands">;
+  readonly #elapsedClock: ElapsedClock;
+  /** By ticket, until the core has appended them. */
+  readonly #submitted = new ShortLivedMap<number, Proposal>();
+  /** By log index. */
+  readonly #appended = new ShortLivedMap<number, AppendedProposal>();
+  #lastTicket = 0;
+  #failedCount = 0;
+
+  constructor(context: ProposalsContext, admission: Pick<Admission, "commands">, elapsedClock: ElapsedClock) {
+    this.#context = context;
+    this.#admission = admission;
+    this.#elapsedClock = elapsedClock;
+  }
+
+  /** How many proposals were rejected or have an unknown outcome. */
+  get failedCount(): number {
+    return this.#failedCount;
+  }
+
+  /** Proposes a command for a client, or for the node itself. Check it with `Admission` first. */
+  propose(payload: Payload | Uint8Array, answer: Answer<NodeAnswer> | null = null, link: object | null = null): void {
+    const { clock, submit } = this.#context;
+    const elapsedClock = this.#elapsedClock;
+    const bytes = payload instanceof Uint8Array ? payload : encodePayload(payload);
+    stampTimes(bytes, { timeMs: clock.timeMs(), elapsedMs: elapsedClock.nowMs() });
+    const ticket = ++this.#lastTicket;
+    this.#submitted.set(ticket, { item: this.#admission.commands.add(link, bytes.byteLength), answer });
+    submit({ type: "propose", ticket, payload: bytes });
+  }
+
+  /** Called periodically on the leader. */
+  recordTime(): void {
+    if (this.#elapsedClock.unrecordedMs >= RECORD_TIME_EVERY_MS) this.propose({ type: "record-time" });
+  }
+
+  handleOutcomes(outcomes: readonly ProposalOutcome[]): void {
+    for (const outcome of outcomes) {
+      const proposal = this.#submitted.get(outcome.ticket);
+      if (proposal === undefined) continue;
+      this.#submitted.delete(outcome.ticket);
+      if ("index" in outcome) {
+        this.#appended.set(outcome.index, { ...proposal, term: outcome.term });
+        continue;
+      }
+      this.#failedCount++;
+      this.#admission.commands.cancel(proposal.item);
+      proposal.answer?.fail(
+        outcome.rejection === "not-leader"
+          ? notLeader(getLeaderView(this.#context))
+          : busy("Leadership is being transferred.", TRANSFER_RETRY_MS),
+      );
+    }
+  }
+
+  /** Answers the proposal at the index of the entry. If the entry has another term, it replaced the proposed one. */
+  handleApplied({ index, term }: Entry, applied: Applied | null): void {
+    const proposal = this.#appended.get(index);
+    if (proposal === undefined) return;
+    this.#appended.delete(index);
+    this.#admission.commands.complete(proposal.item);
+    if (proposal.term !== term) {
+      this.#failedCount++;
+      proposal.answer?.fail(leadershipLost());
+      return;
+    }
+    this.#context.recorder.observeCommit(proposal.item.item.sinceMs);
+    if (proposal.answer !== null) answerWith(proposal.answer, index, applied);
+  }
+
+  /** Fails all pending proposals with `UNKNOWN_OUTCOME`. Called every turn, so it returns early when empty. */
+  abandon(error: ConclaveError | null = null): void {
+    if (this.#appended.size === 0) return;
+    const reason = error ?? leadershipLost();
+    this.#failedCount += this.#appended.size;
+    for (const { answer, item } of this.#appended.values()) {
+      this.#admission.commands.cancel(item);
+      answer?.fail(reason);
+    }
+    this.#appended.clear();
+  }
+}
+
+function answerWith(answer: Answer<NodeAnswer>, index: number, applied: Applied | null): void {
+  switch (applied?.type) {
+    case "outcomes":
+      answer.ok({ type: "outcomes", index, outcomes: encodeOutcomes(applied.outcomes) });
+      return;
+    case "session-opened":
+      answer.ok({ type: "session", session: applied.session });
+      return;
+    case "session-unknown":
+      answer.fail(sessionExpired());
+      return;
+    case "comparing":
+    case "key-revoked":
+      answer.ok({ type: "done" });
+      return;
+    default:
+      answer.fail(new ConclaveError("BAD_MESSAGE", "The entry contains nothing that can be answered."));
+  }
+}
+
+const leadershipLost = (): ConclaveError =>
+  new ConclaveError("UNKNOWN_OUTCOME", "Leadership was lost before the command was committed.");

@@ -1,0 +1,252 @@
+/**
+ * Reads of the replicated state. A linearizable read waits until the core has confirmed an index with a majority, and until
+ * that index is applied. A stale read only waits for what its client has already seen. Reads are answered in slices, so that a
+ * large one does not delay heartbeats.
+ */
+
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { Alarm } from "../../platform/runtime/alarm.ts";
+import { List, type ListNode, ShortLivedMap } from "../../platform/runtime/collections.ts";
+import type { ReadOutcome } from "../../raft/index.ts";
+import type { Answer } from "../../transport/mailbox/index.ts";
+import { decodeList, encodeList } from "../../transport/protocol/entry.ts";
+import { type NodeAnswer, type NodeMessage, QUERIES_MAX } from "../../transport/protocol/node.ts";
+import { TURN_MS_MAX } from "../applier.ts";
+import { getLeaderView, type NodeContext } from "../context.ts";
+import { type Admission, ANSWER_HEADROOM_BYTES, notLeader } from "./admission.ts";
+import type { Backlog, BacklogItem } from "./backlog.ts";
+
+/** The length of an item in an encoded list. */
+const LENGTH_BYTES = 4;
+/**
+ * How long a stale read waits for this node to apply what the client has seen. Clients wait longer before they ask another
+ * node.
+ */
+export const BEHIND_MS_MAX = 250;
+const EXPIRY_INTERVAL_MS = 50;
+/** Another node may be able to answer at once. */
+const BEHIND_RETRY_MS = 20;
+
+interface Read {
+  readonly queries: readonly Uint8Array[];
+  readonly answer: Answer<NodeAnswer>;
+  backlog: Backlog;
+  item: BacklogItem;
+  /** Set once the read can be answered. */
+  ready: ListNode<Read> | null;
+  readonly results: Uint8Array[];
+  resultBytes: number;
+}
+
+/** A read that waits until `index` is applied. */
+interface PendingRead {
+  readonly index: number;
+  readonly read: Read;
+  /** Infinity for an index that is committed, and so will be applied. */
+  readonly deadlineMs: number;
+}
+
+type ReadsContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "peers" | "url" | "submit" | "wake">;
+export type ReadRequest = Omit<Extract<NodeMessage, { type: "queries" }>, "type">;
+
+export class Reads {
+  readonly #context: ReadsContext;
+  readonly #admission: Pick<Admission, "checkRead" | "checkLeadership" | "pendingReads" | "readyReads">;
+  /** Reads that wait for the core, by ticket. */
+  readonly #submitted = new ShortLivedMap<number, Read>();
+  /** In the order of their indexes, then of their arrival. */
+  #pending: PendingRead[] = [];
+  /** Oldest first. */
+  readonly #ready = new List<Read>();
+  #lastTicket = 0;
+  readonly #alarm: Alarm;
+
+  constructor(
+    context: ReadsContext,
+    admission: Pick<Admission, "checkRead" | "checkLeadership" | "pendingReads" | "readyReads">,
+  ) {
+    this.#context = context;
+    this.#admission = admission;
+    this.#alarm = new Alarm(context.clock, () => this.#expire());
+  }
+
+  /** @throws ConclaveError `DIVERGED`, `BUSY`, `NOT_LEADER`; RangeError if the queries cannot be decoded */
+  add(request: ReadRequest, answer: Answer<NodeAnswer>, link: object | null): void {
+    const { consistency, anywhere, minIndex } = request;
+    this.#admission.checkRead();
+    const queries = decodeList(request.queries, QUERIES_MAX);
+    if (consistency === "stale") this.#addStale(queries, minIndex, answer, link);
+    else {
+      if (!anywhere) this.#admission.checkLeadership();
+      this.#submit(queries, consistency === "lease", answer, link);
+    }
+  }
+
+  /**
+   * Resolves once this node has applied everything that any node has acknowledged before.
+   *
+   * @throws ConclaveError `DIVERGED`, `BUSY`, `NOT_LEADER`
+   */
+  async catchUp(link: object | null): Promise<void> {
+    this.#admission.checkRead();
+    await new Promise<void>((resolve, reject) => {
+      this.#submit([], false, { ok: () => resolve(), fail: reject }, link);
+    });
+  }
+
+  handleOutcomes(outcomes: readonly ReadOutcome[]): void {
+    for (const outcome of outcomes) {
+      const read = this.#submitted.get(outcome.ticket);
+      if (read === undefined) continue;
+      this.#submitted.delete(outcome.ticket);
+      if ("index" in outcome) this.#wait({ index: outcome.index, read, deadlineMs: Number.POSITIVE_INFINITY });
+      else this.#fail(read, notLeader(getLeaderView(this.#context)));
+    }
+  }
+
+  rejectAll(error: ConclaveError): void {
+    const all = [...this.#submitted.values(), ...this.#pending.map(({ read }) => read), ...this.#ready];
+    this.#submitted.clear();
+    this.#pending = [];
+    for (const read of all) this.#fail(read, error);
+  }
+
+  /** Answers reads whose index is applied, for as long as a turn may take. */
+  run(): void {
+    const { clock, wake } = this.#context;
+    this.#releaseApplied();
+    const endMs = clock.nowMs() + TURN_MS_MAX;
+    for (let read = this.#ready.first; read !== undefined; read = this.#ready.first) {
+      for (let isOpen = true; isOpen; ) {
+        isOpen = this.#answerNext(read);
+        if (clock.nowMs() < endMs) continue;
+        if (this.#ready.size > 0) wake();
+        return;
+      }
+    }
+  }
+
+  stop(): void {
+    this.#alarm.cancel();
+  }
+
+  #submit(queries: readonly Uint8Array[], canUseLease: boolean, answer: Answer<NodeAnswer>, link: object | null): void {
+    this.#admission.readyReads.check(link); // The read moves there later.
+    const read = createRead(this.#admission.pendingReads, queries, answer, link);
+    const ticket = ++this.#lastTicket;
+    this.#submitted.set(ticket, read);
+    this.#context.submit({ type: "read", ticket, canUseLease });
+  }
+
+  #addStale(queries: readonly Uint8Array[], minIndex: number, answer: Answer<NodeAnswer>, link: object | null): void {
+    const { clock, replica } = this.#context;
+    const { pendingReads, readyReads } = this.#admission;
+    if (minIndex <= replica.appliedIndex) {
+      this.#makeReady(createRead(readyReads, queries, answer, link));
+      return;
+    }
+    readyReads.check(link); // The read moves there later.
+    const deadlineMs = clock.nowMs() + BEHIND_MS_MAX;
+    this.#wait({ index: minIndex, read: createRead(pendingReads, queries, answer, link), deadlineMs });
+    this.#setAlarm(deadlineMs);
+  }
+
+  /** Inserts by binary search: clients choose the index of stale reads, and there may be many. */
+  #wait(pending: PendingRead): void {
+    let at = 0;
+    for (let end = this.#pending.length; at < end; ) {
+      const middle = (at + end) >>> 1;
+      if ((this.#pending[middle]?.index ?? 0) <= pending.index) at = middle + 1;
+      else end = middle;
+    }
+    this.#pending.splice(at, 0, pending);
+  }
+
+  /** Makes those reads ready whose index is applied. */
+  #releaseApplied(): void {
+    const { appliedIndex } = this.#context.replica;
+    const first = this.#pending.findIndex(({ index }) => index > appliedIndex);
+    for (const { read } of this.#pending.splice(0, first === -1 ? this.#pending.length : first)) {
+      const { link, bytes } = read.item.item;
+      read.backlog.complete(read.item);
+      read.backlog = this.#admission.readyReads;
+      read.item = read.backlog.add(link, bytes);
+      this.#makeReady(read);
+    }
+  }
+
+  #makeReady(read: Read): void {
+    read.ready = this.#ready.add(read);
+  }
+
+  /** Deadlines that are close together share a timer. */
+  #setAlarm(deadlineMs: number): void {
+    this.#alarm.setFor(Math.max(deadlineMs, this.#context.clock.nowMs() + EXPIRY_INTERVAL_MS));
+  }
+
+  /** Rejects stale reads for which this node is too far behind. Another node may be further. */
+  #expire(): void {
+    const { clock, replica } = this.#context;
+    const nowMs = clock.nowMs();
+    const due = this.#pending.filter(({ deadlineMs }) => deadlineMs <= nowMs);
+    this.#pending = this.#pending.filter(({ deadlineMs }) => deadlineMs > nowMs);
+    for (const { read, index } of due) this.#fail(read, behind(index, replica.appliedIndex));
+    const nextMs = this.#pending.reduce((next, { deadlineMs }) => Math.min(next, deadlineMs), Number.POSITIVE_INFINITY);
+    if (nextMs !== Number.POSITIVE_INFINITY) this.#setAlarm(nextMs);
+  }
+
+  /** Answers the next query of a read. Returns false once the read is finished. */
+  #answerNext(read: Read): boolean {
+    const { replica, limits } = this.#context;
+    const query = read.queries[read.results.length];
+    if (query === undefined) {
+      // The state may have changed between the queries. No result shows more than this index.
+      const index = replica.appliedIndex;
+      this.#remove(read);
+      read.answer.ok({ type: "results", index, results: encodeList(read.results) });
+      return false;
+    }
+    try {
+      const result = replica.query(query);
+      read.resultBytes += result.byteLength + LENGTH_BYTES;
+      read.results.push(result);
+    } catch (error) {
+      this.#fail(read, new ConclaveError("MACHINE_FAILED", `The state machine failed on a query: ${messageOf(error)}`));
+      return false;
+    }
+    if (read.resultBytes <= limits.messageBytesMax - ANSWER_HEADROOM_BYTES) return true;
+    this.#fail(read, answerTooLarge());
+    return false;
+  }
+
+  #fail(read: Read, error: ConclaveError): void {
+    this.#remove(read);
+    read.answer.fail(error);
+  }
+
+  #remove(read: Read): void {
+    read.backlog.complete(read.item);
+    if (read.ready !== null) this.#ready.remove(read.ready);
+  }
+}
+
+export const answerTooLarge = (): ConclaveError =>
+  new ConclaveError("ANSWER_TOO_LARGE", "The answer does not fit into one message. Ask for less at a time.");
+
+/** `details.appliedIndex` distinguishes this from an overload. */
+const behind = (index: number, appliedIndex: number): ConclaveError =>
+  new ConclaveError("BUSY", `This node has applied index ${appliedIndex}, but the client has seen index ${index}.`, {
+    details: { retryAfterMs: BEHIND_RETRY_MS, appliedIndex },
+  });
+
+/** @throws ConclaveError `BUSY` */
+function createRead(
+  backlog: Backlog,
+  queries: readonly Uint8Array[],
+  answer: Answer<NodeAnswer>,
+  link: object | null,
+): Read {
+  backlog.check(link);
+  const bytes = queries.reduce((sum, query) => sum + query.byteLength + LENGTH_BYTES, LENGTH_BYTES);
+  return { queries, answer, backlog, item: backlog.add(link, bytes), ready: null, results: [], resultBytes: 0 };
+}

@@ -1,0 +1,156 @@
+/**
+ * The client sessions on the leader: opens them, and proposes to end those that have been without a connection for too long. A
+ * session ends only if the log says so, and not if it was used after the proposal. A new leader restarts all timeouts.
+ */
+
+import { busy, type ConclaveError } from "../../platform/errors.ts";
+import type { Answer, Peer } from "../../transport/mailbox/index.ts";
+import type { NodeAnswer } from "../../transport/protocol/node.ts";
+import type { NodeContext } from "../context.ts";
+import type { Admission } from "./admission.ts";
+import type { Proposals } from "./proposals.ts";
+
+/** How many sessions one entry may end. */
+const EXPIRED_PER_ENTRY_MAX = 1_000;
+/** A client needs one session. More than this many on one connection are ignored. */
+const SESSIONS_PER_LINK_MAX = 1_000;
+const RETRY_MS = 1_000;
+
+type SessionsContext = Pick<NodeContext, "clock" | "limits" | "replica" | "actor">;
+
+export class Sessions {
+  readonly #context: SessionsContext;
+  readonly #admission: Pick<Admission, "checkCommand">;
+  readonly #proposals: Pick<Proposals, "propose">;
+  /** Clients whose session is proposed and not applied yet. */
+  readonly #opening = new Set<Answer<NodeAnswer>>();
+  /** Sessions in use, by the connection that uses them, and the other way round. */
+  readonly #held = new Map<Peer, Set<number>>();
+  readonly #heldBy = new Map<number, Peer>();
+  /** Sessions that have not ended, by the connection on which they were opened. */
+  readonly #opened = new Map<Peer, Set<number>>();
+  /** When each of the other sessions was last in use. */
+  #lastUsedMs = new Map<number, number>();
+
+  constructor(
+    context: SessionsContext,
+    admission: Pick<Admission, "checkCommand">,
+    proposals: Pick<Proposals, "propose">,
+  ) {
+    this.#context = context;
+    this.#admission = admission;
+    this.#proposals = proposals;
+  }
+
+  /** @throws ConclaveError as `Admission.checkCommand`; `BUSY` if too many sessions are open */
+  open(peer: Peer | null, secret: string, answer: Answer<NodeAnswer>): void {
+    const { replica, limits, actor } = this.#context;
+    this.#admission.checkCommand(peer);
+    if (replica.sessionCount + this.#opening.size >= limits.sessionsMax) {
+      throw busy(`${replica.sessionCount} sessions are open, of at most ${limits.sessionsMax}.`, RETRY_MS);
+    }
+    if (peer !== null && (this.#opened.get(peer)?.size ?? 0) >= SESSIONS_PER_LINK_MAX) {
+      throw busy("Too many sessions of this connection are open.", RETRY_MS);
+    }
+    if (peer !== null) actor.watch(peer);
+    const opening: Answer<NodeAnswer> = {
+      ok: (opened) => {
+        if (!this.#opening.delete(opening)) return;
+        if (peer !== null && opened.type === "session") add(this.#opened, peer, opened.session);
+        answer.ok(opened);
+      },
+      fail: (error) => {
+        if (this.#opening.delete(opening)) answer.fail(error);
+      },
+    };
+    this.#opening.add(opening);
+    this.#proposals.propose({ type: "open-session", secret }, opening, peer);
+  }
+
+  get isOpening(): boolean {
+    return this.#opening.size > 0;
+  }
+
+  /** Fails the clients that wait for a session. They have sent nothing else, so the outcome does not matter. */
+  rejectOpening(error: ConclaveError): void {
+    for (const answer of [...this.#opening]) answer.fail(error);
+  }
+
+  /** A connection uses this session: the session does not expire until the connection is lost. */
+  hold(session: number, peer: Peer): void {
+    const known = this.#held.get(peer);
+    if (known === undefined) this.#context.actor.watch(peer);
+    else if (known.size >= SESSIONS_PER_LINK_MAX) return;
+    const before = this.#heldBy.get(session);
+    if (before === peer) return;
+    if (before !== undefined) this.#held.get(before)?.delete(session);
+    this.#heldBy.set(session, peer);
+    this.#lastUsedMs.delete(session);
+    add(this.#held, peer, session);
+  }
+
+  handleLinkLost(peer: Peer): void {
+    const { clock, replica } = this.#context;
+    for (const session of this.#held.get(peer) ?? []) {
+      this.#heldBy.delete(session);
+      if (replica.hasSession(session)) this.#lastUsedMs.set(session, clock.nowMs());
+    }
+    this.#held.delete(peer);
+    this.#opened.delete(peer);
+  }
+
+  /** Called periodically. Forgets sessions that have ended, and on the leader proposes to end idle ones. */
+  expire(canPropose: boolean): void {
+    const sessions = this.#findIdle();
+    this.#forgetEnded();
+    for (let i = 0; canPropose && i < sessions.length; i += EXPIRED_PER_ENTRY_MAX) {
+      this.#proposals.propose({ type: "expire-sessions", sessions: sessions.slice(i, i + EXPIRED_PER_ENTRY_MAX) });
+    }
+  }
+
+  /** This node becomes the leader. It does not know when the sessions were used under the leader before. */
+  restartTimeouts(): void {
+    this.#lastUsedMs.clear();
+  }
+
+  /** How many sessions this node remembers. */
+  get size(): number {
+    return this.#heldBy.size + this.#lastUsedMs.size;
+  }
+
+  #findIdle(): { readonly id: number; readonly next: number }[] {
+    const { clock, limits, replica } = this.#context;
+    const nowMs = clock.nowMs();
+    const idle: { readonly id: number; readonly next: number }[] = [];
+    const lastUsedMs = new Map<number, number>();
+    for (const session of replica.sessions()) {
+      if (this.#heldBy.has(session.id)) continue;
+      const usedMs = this.#lastUsedMs.get(session.id) ?? nowMs;
+      lastUsedMs.set(session.id, usedMs);
+      if (nowMs - usedMs >= limits.sessionTimeoutMs) idle.push(session);
+    }
+    this.#lastUsedMs = lastUsedMs;
+    return idle;
+  }
+
+  #forgetEnded(): void {
+    const { replica } = this.#context;
+    for (const [session, peer] of this.#heldBy) {
+      // A session above the applied index may still be opened.
+      if (session > replica.appliedIndex || replica.hasSession(session)) continue;
+      this.#heldBy.delete(session);
+      this.#held.get(peer)?.delete(session);
+    }
+    for (const [peer, sessions] of this.#opened) {
+      for (const session of sessions) if (!replica.hasSession(session)) sessions.delete(session);
+      // The connection may have been lost before its session was opened.
+      if (sessions.size === 0) this.#opened.delete(peer);
+    }
+  }
+}
+
+function add(sessions: Map<Peer, Set<number>>, peer: Peer, session: number): void {
+  const known = sessions.get(peer);
+  if (known === undefined) sessions.set(peer, new Set([session]));
+  else known.add(session);
+}

@@ -1,0 +1,362 @@
+/**
+ * Publish/subscribe and presence: the leader sends each message to the present subscribers of its topic, and reports who joins and
+ * leaves. It stores nothing, so all of this ends with its leadership: then clients subscribe again at the next leader.
+ */
+
+import { ConclaveError } from "../../platform/errors.ts";
+import type { Limits } from "../../platform/limits.ts";
+import { Alarm } from "../../platform/runtime/alarm.ts";
+import type { Clock } from "../../platform/runtime/environment.ts";
+import {
+  type ActorContext,
+  type Answer,
+  type Behaviour,
+  encodeTell,
+  type Peer,
+} from "../../transport/mailbox/index.ts";
+import {
+  MEMBER_BYTES_MAX,
+  NO_VALUE,
+  subscriberProtocol,
+  TOPIC_LENGTH_MAX,
+  TOPICS_ACTOR,
+  type TopicNotification,
+  type TopicRequest,
+} from "../../transport/protocol/topics.ts";
+import { TURN_MS_MAX } from "../applier.ts";
+
+/** The most subscriptions and members of one client, and of all clients. */
+const CLIENT_ENTRIES_MAX = 10_000;
+const ENTRIES_MAX = 100_000;
+/** The most members of one topic: each change is sent to all of them. */
+const MEMBERS_MAX = 1_000;
+const ID_LENGTH_MAX = 64;
+/** The most links to which one turn sends: each costs a write to a socket. More would delay heartbeats. */
+const LINKS_PER_TURN_MAX = 200;
+/** A client that has more than this share of `sendBufferBytesMax` unread gets no messages until it has read half of that. */
+const BUFFER_SHARE = 1 / 8;
+const BUFFER_CHECK_MS = 50;
+
+/** A client with subscriptions or members. */
+interface Subscriber {
+  readonly peer: Peer;
+  readonly topics: Set<Topic>;
+  readonly members: Set<Member>;
+  /** The last turn in which something was sent to it. */
+  turn: number;
+}
+
+/** The subscribers of messages, or of the members. */
+interface Topic {
+  readonly key: string;
+  readonly subscribers: Set<Subscriber>;
+  readonly members: Map<string, Member>;
+}
+
+interface Member {
+  readonly id: string;
+  readonly topic: Topic;
+  readonly owner: Subscriber;
+  /** The encoded notification that it has joined. */
+  readonly joined: Uint8Array;
+}
+
+export interface TopicsOptions {
+  readonly clock: Clock;
+  readonly limits: Limits;
+  /** Returns the term that this node leads; null if it does not lead. */
+  getTerm(): number | null;
+}
+
+/**
+ * Work that yields when a turn is over. It is not asynchronous, because links send all messages of a turn together, but not those of
+ * different microtasks.
+ */
+type Work<Result = void> = Generator<void, Result>;
+
+/** Leadership may have changed. */
+type Internal = { readonly type: "role-changed" };
+
+const encode = (type: TopicNotification["type"], topic = "", id = "", value = NO_VALUE): Uint8Array =>
+  encodeTell(TOPICS_ACTOR, subscriberProtocol, { type, topic, id, value });
+
+export class Topics {
+  /** How many messages were sent to subscribers, and how many were not, because these read too slowly. */
+  readonly counts = { sent: 0, dropped: 0 };
+  readonly #options: TopicsOptions;
+  readonly #context: Pick<ActorContext<Internal>, "watch" | "post">;
+  readonly #bufferedBytesMax: number;
+  #subscribers = new Map<Peer, Subscriber>();
+  /** Topics with subscribers of messages, and those with members or subscribers of these, by name. */
+  #messages = new Map<string, Topic>();
+  #presence = new Map<string, Topic>();
+  /** Subscriptions and members. */
+  #entries = 0;
+  #term: number | null = null;
+  /** Clients that read too slowly. Nothing is sent to them. */
+  readonly #slow = new Set<Subscriber>();
+  readonly #slowAlarm: Alarm;
+  #turn = { number: 0, links: 0, endMs: 0 };
+
+  constructor(context: Pick<ActorContext<Internal>, "watch" | "post">, options: TopicsOptions) {
+    this.#context = context;
+    this.#options = options;
+    this.#bufferedBytesMax = options.limits.sendBufferBytesMax * BUFFER_SHARE;
+    this.#slowAlarm = new Alarm(options.clock, () => this.#checkSlow());
+  }
+
+  /** The number of subscriptions and present members, of all clients. */
+  get size(): number {
+    return this.#entries;
+  }
+
+  /** Has to be called when the node has stepped down, so that clients learn of it without a request. */
+  updateRole(): void {
+    if (this.#subscribers.size > 0) this.#context.post({ type: "role-changed" });
+  }
+
+  stop(): void {
+    this.#slowAlarm.cancel();
+  }
+
+  /** Handles one delivery after the other. Long ones take several turns, and the next ones wait. */
+  readonly behaviour: Behaviour<TopicRequest, number, Internal> = (batch) => {
+    const work = this.#handleAll(batch);
+    this.#startTurn();
+    return work.next().done === true ? undefined : this.#continue(work);
+  };
+
+  async #continue(work: Work): Promise<void> {
+    do {
+      await new Promise<void>((resolve) => this.#options.clock.defer(resolve));
+      this.#startTurn();
+    } while (work.next().done !== true);
+  }
+
+  *#handleAll(batch: Parameters<Topics["behaviour"]>[0]): Work {
+    for (const delivery of batch) {
+      const term = this.#options.getTerm();
+      if (term !== this.#term) yield* this.#reset(term);
+      if (delivery.type === "link" && !delivery.up) yield* this.#removeSubscriber(delivery.peer);
+      if (delivery.type !== "message" || delivery.sender.peer === null) continue;
+      yield* this.#handle(delivery.message, delivery.sender.peer, delivery.answer);
+    }
+  }
+
+  *#handle(request: TopicRequest, peer: Peer, answer: Answer<number> | null): Work {
+    try {
+      if (this.#term === null) throw new ConclaveError("NOT_LEADER", "Only the leader has subscriptions.");
+      const count = yield* this.#carryOut(request, peer);
+      answer?.ok(count);
+    } catch (error) {
+      if (!(error instanceof ConclaveError)) throw error;
+      answer?.fail(error);
+    }
+  }
+
+  /** Returns the answer. @throws ConclaveError `BUSY`, `TOO_LARGE`, `INVALID_ARGUMENT`, `FORBIDDEN` */
+  *#carryOut({ type, topic: name, id, value }: TopicRequest, peer: Peer): Work<number> {
+    if (name === "" || name.length > TOPIC_LENGTH_MAX) {
+      throw new ConclaveError("INVALID_ARGUMENT", `A topic has 1 to ${TOPIC_LENGTH_MAX} characters.`);
+    }
+    switch (type) {
+      case "publish": {
+        checkSize(value, this.#options.limits.valueBytesMax);
+        const topic = this.#messages.get(name);
+        return topic === undefined ? 0 : yield* this.#broadcast(topic, encode("message", name, "", value));
+      }
+      case "subscribe":
+        this.#subscribe(this.#messages, name, peer);
+        return this.#subscribers.size;
+      case "unsubscribe":
+        this.#unsubscribe(this.#messages, name, peer);
+        return 0;
+      case "watch-members": {
+        const subscriber = this.#subscribe(this.#presence, name, peer);
+        for (const { joined } of this.#presence.get(name)?.members.values() ?? []) this.#send(subscriber, joined);
+        return this.#subscribers.size;
+      }
+      case "unwatch-members":
+        this.#unsubscribe(this.#presence, name, peer);
+        return 0;
+      case "join":
+        checkSize(value, MEMBER_BYTES_MAX);
+        yield* this.#join(name, id, value, peer);
+        return 0;
+      case "leave": {
+        const member = this.#presence.get(name)?.members.get(id);
+        if (member?.owner.peer === peer) yield* this.#leave(member);
+        return 0;
+      }
+    }
+  }
+
+  #subscribe(topics: Map<string, Topic>, name: string, peer: Peer): Subscriber {
+    const subscriber = this.#subscriberOf(peer);
+    if (topics.get(name)?.subscribers.has(subscriber)) return subscriber;
+    this.#checkRoom(subscriber);
+    const topic = getTopic(topics, name);
+    topic.subscribers.add(subscriber);
+    subscriber.topics.add(topic);
+    this.#entries++;
+    return subscriber;
+  }
+
+  #unsubscribe(topics: Map<string, Topic>, name: string, peer: Peer): void {
+    const subscriber = this.#subscribers.get(peer);
+    const topic = topics.get(name);
+    if (subscriber !== undefined && topic?.subscribers.has(subscriber)) this.#removeSubscription(subscriber, topic);
+  }
+
+  #removeSubscription(subscriber: Subscriber, topic: Topic): void {
+    topic.subscribers.delete(subscriber);
+    subscriber.topics.delete(topic);
+    this.#entries--;
+    this.#removeIfEmpty(topic);
+  }
+
+  *#join(name: string, id: string, value: Uint8Array, peer: Peer): Work {
+    if (id === "" || id.length > ID_LENGTH_MAX) {
+      throw new ConclaveError("INVALID_ARGUMENT", `The id of a member has 1 to ${ID_LENGTH_MAX} characters.`);
+    }
+    const owner = this.#subscriberOf(peer);
+    const members = this.#presence.get(name)?.members;
+    const existing = members?.get(id);
+    // The client may have connected again before this node has noticed the loss of its last link.
+    if (existing !== undefined && existing.owner.peer.hello.process !== peer.hello.process) {
+      throw new ConclaveError("FORBIDDEN", "Another client has a member with this id.");
+    }
+    if (existing !== undefined) this.#removeMember(existing);
+    else if (members !== undefined && members.size >= MEMBERS_MAX) {
+      throw new ConclaveError("BUSY", `The topic has ${MEMBERS_MAX} members, which is the limit.`);
+    }
+    this.#checkRoom(owner);
+    const topic = getTopic(this.#presence, name);
+    const member: Member = { id, topic, owner, joined: encode("joined", name, id, value) };
+    topic.members.set(id, member);
+    owner.members.add(member);
+    this.#entries++;
+    yield* this.#broadcast(topic, member.joined);
+  }
+
+  *#leave(member: Member): Work {
+    this.#removeMember(member);
+    yield* this.#broadcast(member.topic, encode("left", member.topic.key, member.id));
+  }
+
+  #removeMember(member: Member): void {
+    const { id, topic, owner } = member;
+    topic.members.delete(id);
+    owner.members.delete(member);
+    this.#entries--;
+    this.#removeIfEmpty(topic);
+  }
+
+  #removeIfEmpty(topic: Topic): void {
+    if (topic.subscribers.size + topic.members.size > 0) return;
+    for (const topics of [this.#messages, this.#presence]) {
+      if (topics.get(topic.key) === topic) topics.delete(topic.key);
+    }
+  }
+
+  #subscriberOf(peer: Peer): Subscriber {
+    const known = this.#subscribers.get(peer);
+    if (known !== undefined) return known;
+    const subscriber: Subscriber = { peer, topics: new Set(), members: new Set(), turn: 0 };
+    this.#subscribers.set(peer, subscriber);
+    this.#context.watch(peer);
+    return subscriber;
+  }
+
+  /** @throws ConclaveError `BUSY` */
+  #checkRoom({ topics, members }: Subscriber): void {
+    if (topics.size + members.size >= CLIENT_ENTRIES_MAX) {
+      throw new ConclaveError("BUSY", `A client can have ${CLIENT_ENTRIES_MAX} subscriptions.`);
+    }
+    if (this.#entries >= ENTRIES_MAX) {
+      throw new ConclaveError("BUSY", `The cluster has ${ENTRIES_MAX} subscriptions, which is the limit.`);
+    }
+  }
+
+  *#removeSubscriber(peer: Peer): Work {
+    const subscriber = this.#subscribers.get(peer);
+    if (subscriber === undefined) return;
+    this.#subscribers.delete(peer);
+    this.#slow.delete(subscriber);
+    for (const topic of subscriber.topics) this.#removeSubscription(subscriber, topic);
+    for (const member of subscriber.members) yield* this.#leave(member);
+  }
+
+  /** Forgets all subscriptions of the last term, and tells their clients. */
+  *#reset(term: number | null): Work {
+    const subscribers = this.#subscribers;
+    this.#term = term;
+    this.#subscribers = new Map();
+    this.#messages = new Map();
+    this.#presence = new Map();
+    this.#entries = 0;
+    this.#slow.clear();
+    const steppedDown = encode("stepped-down");
+    for (const subscriber of subscribers.values()) {
+      this.#sendNow(subscriber, steppedDown);
+      if (this.#isTurnOver) yield;
+    }
+  }
+
+  /** Returns to how many clients the message was sent. */
+  *#broadcast(topic: Topic, encoded: Uint8Array): Work<number> {
+    let count = 0;
+    for (const subscriber of topic.subscribers) {
+      if (this.#send(subscriber, encoded)) count++;
+      if (this.#isTurnOver) yield;
+    }
+    return count;
+  }
+
+  #send(subscriber: Subscriber, encoded: Uint8Array): boolean {
+    if (!this.#slow.has(subscriber)) {
+      if (subscriber.peer.bufferedBytes <= this.#bufferedBytesMax) return this.#sendNow(subscriber, encoded);
+      this.#slow.add(subscriber);
+      this.#slowAlarm.setFor(this.#options.clock.nowMs() + BUFFER_CHECK_MS);
+    }
+    this.counts.dropped++;
+    return false;
+  }
+
+  #sendNow(subscriber: Subscriber, encoded: Uint8Array): boolean {
+    if (subscriber.turn !== this.#turn.number) this.#turn.links++;
+    subscriber.turn = this.#turn.number;
+    this.counts.sent++;
+    return subscriber.peer.send(encoded);
+  }
+
+  /** Sends messages again to those clients that have read most of the last ones. */
+  #checkSlow(): void {
+    for (const subscriber of this.#slow) {
+      if (subscriber.peer.bufferedBytes > this.#bufferedBytesMax / 2) continue;
+      this.#slow.delete(subscriber);
+      this.#sendNow(subscriber, encode("messages-dropped"));
+    }
+    if (this.#slow.size > 0) this.#slowAlarm.setFor(this.#options.clock.nowMs() + BUFFER_CHECK_MS);
+  }
+
+  get #isTurnOver(): boolean {
+    return this.#turn.links >= LINKS_PER_TURN_MAX || this.#options.clock.nowMs() >= this.#turn.endMs;
+  }
+
+  #startTurn(): void {
+    this.#turn = { number: this.#turn.number + 1, links: 0, endMs: this.#options.clock.nowMs() + TURN_MS_MAX };
+  }
+}
+
+function getTopic(topics: Map<string, Topic>, key: string): Topic {
+  const topic = topics.get(key) ?? { key, subscribers: new Set(), members: new Map() };
+  topics.set(key, topic);
+  return topic;
+}
+
+/** @throws ConclaveError `TOO_LARGE` */
+function checkSize({ byteLength }: Uint8Array, bytesMax: number): void {
+  if (byteLength <= bytesMax) return;
+  throw new ConclaveError("TOO_LARGE", `The value has ${byteLength} bytes, and at most ${bytesMax} are allowed.`);
+}

@@ -1,0 +1,56 @@
+/** Requests to transfer leadership, until another node leads or the transfer has failed. */
+
+import { busy, ConclaveError } from "../../platform/errors.ts";
+import { findMember, getConfiguration } from "../../raft/index.ts";
+import type { Answer } from "../../transport/mailbox/index.ts";
+import type { NodeAnswer } from "../../transport/protocol/node.ts";
+import type { NodeContext } from "../context.ts";
+import type { Admission } from "./admission.ts";
+
+const REQUESTS_MAX = 100;
+const RETRY_MS = 100;
+
+export class TransferRequests {
+  readonly #context: Pick<NodeContext, "raft" | "submit">;
+  readonly #admission: Pick<Admission, "checkLeadership">;
+  #waiting: Answer<NodeAnswer>[] = [];
+
+  constructor(context: Pick<NodeContext, "raft" | "submit">, admission: Pick<Admission, "checkLeadership">) {
+    this.#context = context;
+    this.#admission = admission;
+  }
+
+  /**
+   * @param to null for the node that has the most complete log
+   * @throws ConclaveError `NOT_LEADER`, `INVALID_ARGUMENT`, `BUSY`
+   */
+  add(to: string | null, answer: Answer<NodeAnswer>): void {
+    const { raft, submit } = this.#context;
+    this.#admission.checkLeadership();
+    if (to === raft.config.id) {
+      answer.ok({ type: "done" });
+      return;
+    }
+    const target = to === null ? null : findMember(getConfiguration(raft), to);
+    if (target === undefined) throw new ConclaveError("INVALID_ARGUMENT", `${to} is not a member.`);
+    if (target?.role === "learner") {
+      throw new ConclaveError("INVALID_ARGUMENT", `${to} is a learner and cannot lead. Promote it first.`);
+    }
+    if (this.#waiting.length >= REQUESTS_MAX) throw busy("Leadership is being transferred.", RETRY_MS);
+    this.#waiting.push(answer);
+    submit({ type: "transfer", to });
+  }
+
+  /** Called after every step. @param hasFailed the core has reported that the transfer has failed */
+  settle(hasFailed: boolean): void {
+    const isLeader = this.#context.raft.role.name === "leader";
+    if (this.#waiting.length === 0 || (isLeader && !hasFailed)) return;
+    for (const answer of this.#waiting.splice(0)) {
+      if (!isLeader) answer.ok({ type: "done" });
+      else {
+        const message = "The other node is not connected, or was not elected in time.";
+        answer.fail(new ConclaveError("TRANSFER_FAILED", message));
+      }
+    }
+  }
+}

@@ -1,0 +1,152 @@
+/**
+ * Snapshots that are kept for other processes while they read them: for clients that make a backup, and for nodes that repair
+ * their state.
+ */
+
+import { busy, ConclaveError, messageOf } from "../../platform/errors.ts";
+import { encodeBackupHeader, type SnapshotInfo, type SnapshotStore } from "../../storage/index.ts";
+import type { Answer, Peer } from "../../transport/mailbox/index.ts";
+import type { NodeAnswer } from "../../transport/protocol/node.ts";
+import type { NodeContext } from "../context.ts";
+
+/** How many clients may read snapshots at a time, and how many nodes: backups must not prevent the repair of a node. */
+const BACKUPS_MAX = 2;
+const RETRY_MS = 1_000;
+/** How long a snapshot is kept for a process that is connected, and has read a part of it. */
+const IDLE_MS_MAX = 600_000;
+/** How long it is kept for a process that has read nothing yet, or has lost its connection: that one may have given up. */
+const SILENT_MS_MAX = 30_000;
+
+interface ServedSnapshot {
+  /** The id of the process, which may reconnect. */
+  readonly process: string | null;
+  readonly isNode: boolean;
+  /** The connection of the last request; null if it is lost. */
+  peer: Peer | null;
+  /** Null until the snapshot is written. */
+  index: number | null;
+  isReading: boolean;
+  expiresMs: number;
+}
+
+type ServedSnapshotsContext = Pick<NodeContext, "clock" | "cluster"> & {
+  readonly actor: Pick<NodeContext["actor"], "watch">;
+  readonly replica: Pick<NodeContext["replica"], "appliedIndex">;
+  readonly store: Pick<SnapshotStore, "latest">;
+};
+
+export interface SnapshotReader {
+  /** Writes a snapshot of this moment or later. @throws ConclaveError */
+  write(): Promise<SnapshotInfo>;
+  /** @throws ConclaveError */
+  read(index: number, offset: number): Promise<NodeAnswer>;
+}
+
+export class ServedSnapshots {
+  readonly #context: ServedSnapshotsContext;
+  readonly #snapshots: SnapshotReader;
+  readonly #backups = new Set<ServedSnapshot>();
+
+  constructor(context: ServedSnapshotsContext, snapshots: SnapshotReader) {
+    this.#context = context;
+    this.#snapshots = snapshots;
+  }
+
+  /** The indexes of the snapshots that must not be removed. */
+  get held(): number[] {
+    return [...this.#backups].flatMap(({ index }) => (index === null ? [] : [index]));
+  }
+
+  /** Answers with a snapshot of this moment or later, and keeps it for the process. */
+  begin(peer: Peer | null, answer: Answer<NodeAnswer>): void {
+    const { store, replica, cluster, actor } = this.#context;
+    const process = processOf(peer);
+    // The process has lost its connection, and starts again instead of continuing.
+    for (const backup of this.#backups) {
+      if (backup.process === process && backup.peer === null) this.#backups.delete(backup);
+    }
+    this.removeExpired();
+    const isNode = peer?.hello.url != null;
+    if ([...this.#backups].filter((backup) => backup.isNode === isNode).length >= BACKUPS_MAX) {
+      answer.fail(busy(`${BACKUPS_MAX} backups are in progress, which is the maximum.`, RETRY_MS));
+      return;
+    }
+    const backup: ServedSnapshot = {
+      process,
+      isNode,
+      peer,
+      index: null,
+      isReading: false,
+      expiresMs: this.#after(IDLE_MS_MAX),
+    };
+    this.#backups.add(backup);
+    if (peer !== null) actor.watch(peer);
+    const { latest } = store;
+    const isCurrent = latest !== null && latest.index >= replica.appliedIndex;
+    (isCurrent ? Promise.resolve(latest) : this.#snapshots.write()).then(
+      ({ index, bytes }) => {
+        backup.index = index;
+        backup.expiresMs = this.#after(SILENT_MS_MAX);
+        answer.ok({ type: "snapshot", index, total: bytes, origin: encodeBackupHeader(cluster) });
+      },
+      (error: unknown) => {
+        this.#backups.delete(backup);
+        answer.fail(error instanceof ConclaveError ? error : new ConclaveError("DISK_FAILED", messageOf(error)));
+      },
+    );
+  }
+
+  /** Answers with the next part of a snapshot. @throws ConclaveError `COMPACTED`, `BUSY` */
+  read(index: number, offset: number, peer: Peer | null, answer: Answer<NodeAnswer>): void {
+    const backup = this.#find(index, peer);
+    if (backup === undefined) {
+      throw new ConclaveError("COMPACTED", `The snapshot at index ${index} is not kept any more. Start a new backup.`);
+    }
+    if (backup.isReading) throw busy("Another part of this snapshot is being read.", RETRY_MS);
+    backup.isReading = true;
+    backup.expiresMs = this.#after(IDLE_MS_MAX);
+    if (peer !== null && backup.peer !== peer) this.#context.actor.watch(peer);
+    backup.peer = peer;
+    this.#snapshots
+      .read(index, offset)
+      .then(answer.ok, answer.fail)
+      .finally(() => {
+        backup.isReading = false;
+      });
+  }
+
+  /** Postpones the removal of a snapshot that another node reads with `Snapshots.read`. */
+  extend(index: number, peer: Peer): void {
+    const backup = this.#find(index, peer);
+    if (backup !== undefined) backup.expiresMs = this.#after(IDLE_MS_MAX);
+  }
+
+  release(index: number, peer: Peer): void {
+    const backup = this.#find(index, peer);
+    if (backup !== undefined) this.#backups.delete(backup);
+  }
+
+  handleLinkLost(peer: Peer): void {
+    for (const backup of this.#backups) {
+      if (backup.peer !== peer) continue;
+      backup.peer = null;
+      backup.expiresMs = this.#after(SILENT_MS_MAX);
+    }
+  }
+
+  removeExpired(): void {
+    const nowMs = this.#context.clock.nowMs();
+    for (const backup of this.#backups) if (backup.expiresMs <= nowMs) this.#backups.delete(backup);
+  }
+
+  #find(index: number, peer: Peer | null): ServedSnapshot | undefined {
+    const process = processOf(peer);
+    return [...this.#backups].find((backup) => backup.index === index && backup.process === process);
+  }
+
+  #after(ms: number): number {
+    return this.#context.clock.nowMs() + ms;
+  }
+}
+
+const processOf = (peer: Peer | null): string | null => peer?.hello.process ?? null;

@@ -1,0 +1,156 @@
+/**
+ * Fetches a snapshot from another node, in parts, over the link that all messages use. Heartbeats pass between the parts, a
+ * slow node receives at its own speed, and after a lost link the fetch resumes where it stopped.
+ */
+
+import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import type { Snapshot, SnapshotSource } from "../../raft/index.ts";
+import type { SnapshotReceiver, SnapshotStore } from "../../storage/index.ts";
+import type { NodeAnswer } from "../../transport/protocol/node.ts";
+import type { NodeContext } from "../context.ts";
+import { toSnapshot } from "../recovery.ts";
+
+type Part = Extract<NodeAnswer, { type: "chunks" }>;
+
+interface Fetch {
+  readonly source: SnapshotSource;
+  readonly onEnd: ((isFetched: boolean) => void)[];
+}
+
+/** A part that arrives damaged is requested at most this many times. */
+const ATTEMPTS_MAX = 3;
+/** While a snapshot does not fit on the disk, the node ignores offers for longer and longer: each transfer fills the disk again. */
+const DISK_FULL_RETRY_MS_MIN = 1_000;
+const DISK_FULL_RETRY_MS_MAX = 16_000;
+
+type FetcherContext = Pick<NodeContext, "clock" | "peers" | "submit" | "onEvent"> & {
+  readonly store: Pick<SnapshotStore, "receive">;
+};
+
+export class SnapshotFetcher {
+  readonly #context: FetcherContext;
+  /** Whether a snapshot that ends at `index` is still needed. */
+  readonly #isNeeded: (index: number) => boolean;
+  /** The requested fetch, and the one in progress. They differ until the next part of the latter has arrived. */
+  #requested: Fetch | null = null;
+  #current: Fetch | null = null;
+  #diskFullRetryMs = DISK_FULL_RETRY_MS_MIN;
+  #nextMs = 0;
+  #stopped = false;
+
+  constructor(context: FetcherContext, isNeeded: (index: number) => boolean) {
+    this.#context = context;
+    this.#isNeeded = isNeeded;
+  }
+
+  stop(): void {
+    this.#stopped = true;
+  }
+
+  /**
+   * Fetches this snapshot instead of the one in progress, and passes it to the core. If they are the same, the fetch continues.
+   *
+   * @param onEnd called once the fetch has ended
+   */
+  fetch(source: SnapshotSource, onEnd: ((isFetched: boolean) => void) | null = null): void {
+    if (this.#context.clock.nowMs() < this.#nextMs) {
+      onEnd?.(false);
+      return;
+    }
+    const before = this.#requested;
+    const { from, snapshot } = source;
+    const isSame = before?.source.from === from && before.source.snapshot.index === snapshot.index;
+    const fetch = isSame ? before : { source, onEnd: [] };
+    if (onEnd !== null) fetch.onEnd.push(onEnd);
+    if (isSame) return;
+    this.#requested = fetch;
+    if (this.#current === null) void this.#run();
+    else if (before !== this.#current) for (const end of before?.onEnd ?? []) end(false);
+  }
+
+  async #run(): Promise<void> {
+    for (let fetch = this.#requested; fetch !== null && !this.#stopped; fetch = this.#requested) {
+      this.#current = fetch;
+      const { from, snapshot } = fetch.source;
+      const received = await this.#fetchOne(fetch.source).catch((error: unknown) => {
+        // The leader offers the snapshot again for as long as it is needed.
+        if (!this.#stopped) {
+          const reason = messageOf(error);
+          this.#context.onEvent({ type: "snapshot-interrupted", from, index: snapshot.index, reason });
+        }
+        return null;
+      });
+      if (this.#requested === fetch) this.#requested = null;
+      if (received !== null && !this.#stopped) this.#context.submit({ type: "snapshot-fetched", snapshot: received });
+      for (const end of fetch.onEnd) end(received !== null);
+    }
+    this.#current = null;
+  }
+
+  /** Returns null if the snapshot is not needed any more. */
+  async #fetchOne(source: SnapshotSource): Promise<Snapshot | null> {
+    const { from, snapshot } = source;
+    const { index, term } = snapshot;
+    const first = await this.#request(from, index, 0);
+    if (this.#isOver(source)) return null;
+    const file = await this.#context.store.receive({ index, term, bytes: first.total, id: first.source });
+    try {
+      return await this.#receive(file, source, first);
+    } catch (error) {
+      if (hasCode(error, "DISK_FULL")) {
+        this.#nextMs = this.#context.clock.nowMs() + this.#diskFullRetryMs;
+        this.#diskFullRetryMs = Math.min(2 * this.#diskFullRetryMs, DISK_FULL_RETRY_MS_MAX);
+        await file.abandon(); // The node needs space to store its votes.
+      }
+      throw error;
+    } finally {
+      await file.close();
+    }
+  }
+
+  #isOver(source: SnapshotSource): boolean {
+    return this.#stopped || this.#requested?.source !== source || !this.#isNeeded(source.snapshot.index);
+  }
+
+  async #receive(file: SnapshotReceiver, source: SnapshotSource, first: Part): Promise<Snapshot | null> {
+    const { from, snapshot } = source;
+    const { index } = snapshot;
+    const { onEvent } = this.#context;
+    onEvent({ type: "fetching-snapshot", from, index, resumedAt: file.offset });
+    let part = file.offset === 0 ? first : null;
+    let attempts = 0;
+    while (file.offset < first.total) {
+      part ??= await this.#request(from, index, file.offset).catch(async (error: unknown) => {
+        // The file on this disk is not the beginning of the snapshot that the other node has now.
+        if (hasCode(error, "INVALID_ARGUMENT")) await file.abandon();
+        throw error;
+      });
+      if (this.#isOver(source)) {
+        if (!this.#stopped) await file.abandon();
+        return null;
+      }
+      if (part.total !== first.total || part.source !== first.source) {
+        throw new ConclaveError("BAD_MESSAGE", `${from} has replaced the snapshot by another one.`);
+      }
+      const before = file.offset;
+      try {
+        await file.write(part.bytes);
+        if (file.offset === before) throw new ConclaveError("BAD_MESSAGE", `${from} sent an empty part.`);
+        attempts = 0;
+      } catch (error) {
+        if (!hasCode(error, "DATA_CORRUPT") || ++attempts >= ATTEMPTS_MAX) throw error;
+        onEvent({ type: "snapshot-damaged", index, reason: messageOf(error) });
+      }
+      part = null;
+    }
+    const received = toSnapshot(await file.finish());
+    this.#diskFullRetryMs = DISK_FULL_RETRY_MS_MIN;
+    return received;
+  }
+
+  async #request(from: string, index: number, offset: number): Promise<Part> {
+    const answer = await this.#context.peers.ask(from, { type: "read-snapshot", index, offset });
+    if (answer.type === "chunks") return answer;
+    throw new ConclaveError("BAD_MESSAGE", `${from} sent an invalid response.`);
+  }
+}

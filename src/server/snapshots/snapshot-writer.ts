@@ -1,0 +1,197 @@
+/**
+ * Writes a snapshot of the replicated state when the log has grown, and removes the log that it replaces (paper, section 7).
+ * The state is captured at once and written piece by piece, while the node continues to work.
+ */
+
+import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import {
+  encodeConfiguration,
+  getCompactableIndex,
+  getConfigurationAt,
+  getSnapshotsToKeep,
+  type LogIndex,
+  logIndex,
+} from "../../raft/index.ts";
+import type { SnapshotInfo, SnapshotStore, Wal } from "../../storage/index.ts";
+import { isStateRight, type NodeContext } from "../context.ts";
+import { stateDiverged } from "../requests/admission.ts";
+
+/** A snapshot is written when the log after the last one has reached this share of its limit. */
+const LOG_SHARE = 0.75;
+/** It is also written after this many entries, which a start applies again, once they have this many times its size. */
+const ENTRIES_MAX = 10_000;
+const GROWTH_FACTOR = 4;
+/** Checks, and attempts after a failure, follow when the log has grown by this share of its limit. */
+const CHECK_SHARE = 1 / 16;
+/** A snapshot is written in slices of this length, with pauses between them, so that commands are not delayed. */
+const SLICE_MS_MAX = 2;
+const PAUSE_MS = 6;
+
+interface Request {
+  resolve(info: SnapshotInfo): void;
+  reject(error: unknown): void;
+}
+
+type SnapshotWriterContext = Pick<
+  NodeContext,
+  "clock" | "limits" | "raft" | "replica" | "health" | "submit" | "wake" | "onEvent"
+> & {
+  readonly wal: Pick<Wal, "bytes" | "bytesAfter" | "compact">;
+  readonly store: Pick<SnapshotStore, "latest" | "write" | "keepOnly">;
+};
+
+export class SnapshotWriter {
+  readonly #context: SnapshotWriterContext;
+  /** Snapshots that must not be removed, in addition to those that the core needs. */
+  readonly #getHeld: () => readonly number[];
+  #writing: Promise<void> | null = null;
+  #isForced = false;
+  /** Requests that are answered by the next snapshot, not by one in progress. */
+  #requests: Request[] = [];
+  /** No snapshot is due while the log is smaller than this. */
+  #nextBytes = 0;
+  #stopped = false;
+
+  constructor(context: SnapshotWriterContext, getHeld: () => readonly number[]) {
+    this.#context = context;
+    this.#getHeld = getHeld;
+  }
+
+  /** Starts to write a snapshot if one is due. Called every turn. */
+  run(): void {
+    const { wal, store, raft, replica, limits, health } = this.#context;
+    if (!isStateRight(health)) this.#rejectRequests(stateDiverged(health.divergedAt ?? 0));
+    if (this.#writing !== null || this.#stopped || replica.appliedIndex === 0 || !isStateRight(health)) return;
+    if (!this.#isForced && this.#requests.length === 0) {
+      if (wal.bytes < this.#nextBytes || replica.appliedIndex <= raft.snapshot.index) return;
+      const bytes = wal.bytesAfter(raft.snapshot.index);
+      const leftBytes = limits.logBytesMax * LOG_SHARE - bytes;
+      const hasManyEntries = replica.appliedIndex - raft.snapshot.index >= ENTRIES_MAX;
+      if (leftBytes > 0 && !(hasManyEntries && bytes > GROWTH_FACTOR * (store.latest?.bytes ?? 0))) {
+        this.#nextBytes = wal.bytes + Math.min(leftBytes, limits.logBytesMax * CHECK_SHARE);
+        return;
+      }
+    }
+    // A joining node does not know the members before the first entry that names them.
+    if (getConfigurationAt(raft, logIndex(replica.appliedIndex)).members.length === 0) return;
+    this.#isForced = false;
+    this.#writing = this.#write().finally(() => {
+      this.#writing = null;
+    });
+  }
+
+  /** Writes a new snapshot whatever the size of the log, because the last one is damaged. */
+  force(): void {
+    this.#isForced = true;
+    this.#context.wake();
+  }
+
+  /** Writes a snapshot of the present state or a later one. @throws ConclaveError, or the error of the state machine */
+  next(): Promise<SnapshotInfo> {
+    return new Promise((resolve, reject) => {
+      this.#requests.push({ resolve, reject });
+      if (this.#stopped) this.stop();
+      else this.#context.wake();
+    });
+  }
+
+  /** Resolves once no snapshot is being written. */
+  async idle(): Promise<void> {
+    await this.#writing;
+  }
+
+  stop(): void {
+    this.#stopped = true;
+    this.#rejectRequests(stopped());
+  }
+
+  /** Asks the core to drop entries that no connected follower needs, or more if the log has become too large. */
+  requestCompaction(): void {
+    const { raft, wal, store, limits, submit } = this.#context;
+    // A slow follower that needs more log than this receives a new snapshot sooner.
+    const keptMax = Math.max(limits.logBytesMax, 2 * (store.latest?.bytes ?? 0));
+    const wanted = getCompactableIndex(raft);
+    const through = wal.bytesAfter(wanted) <= keptMax ? wanted : raft.snapshot.index;
+    if (through > raft.log.base.index) submit({ type: "compact", index: through });
+  }
+
+  /** Removes snapshots that the core does not need any more, and the log up to an entry, if one is given. */
+  async compact(through: LogIndex | null): Promise<void> {
+    const { wal, store, raft, onEvent } = this.#context;
+    try {
+      await store.keepOnly(new Set([...getSnapshotsToKeep(raft), ...this.#getHeld()]));
+      if (through === null) return;
+      const before = wal.bytes;
+      await wal.compact(through);
+      if (wal.bytes < before) onEvent({ type: "compacted", through, logBytes: wal.bytes });
+    } catch (error) {
+      // The files only take space, and are removed at the next compaction.
+      if (!hasCode(error, "CLOSED")) onEvent({ type: "snapshot-failed", reason: messageOf(error) });
+    } finally {
+      this.#nextBytes = 0; // It was computed from the size of the log before.
+    }
+  }
+
+  #rejectRequests(error: ConclaveError): void {
+    for (const { reject } of this.#requests.splice(0)) reject(error);
+  }
+
+  async #write(): Promise<void> {
+    const { clock, limits, raft, replica, health, wal, store, submit, onEvent } = this.#context;
+    const requests = this.#requests.splice(0);
+    const startMs = clock.nowMs();
+    const { divergences } = health;
+    const checkState = (): void => {
+      if (this.#stopped) throw stopped();
+      if (health.divergences !== divergences) throw stateDiverged(health.divergedAt ?? 0);
+    };
+    let pieces: IterableIterator<Uint8Array> | null = null;
+    try {
+      const snapshot = replica.snapshot();
+      pieces = snapshot.pieces;
+      const index = logIndex(snapshot.index);
+      const term = raft.log.termAt(index);
+      if (term === null) throw new RangeError(`the term of entry ${index} is not known`);
+      const configuration = getConfigurationAt(raft, index);
+      const slices = this.#inSlices(pieces, checkState);
+      const info = await store.write({ index, term, configuration: encodeConfiguration(configuration) }, slices);
+      checkState();
+      onEvent({ type: "snapshot-taken", index, bytes: info.bytes, tookMs: clock.nowMs() - startMs });
+      submit({ type: "snapshot-taken", snapshot: { index, term, configuration } });
+      for (const { resolve } of requests) resolve(info);
+    } catch (error) {
+      for (const { reject } of requests) reject(error);
+      this.#nextBytes = wal.bytes + limits.logBytesMax * CHECK_SHARE;
+      if (!this.#stopped) onEvent({ type: "snapshot-failed", reason: messageOf(error) });
+      close(pieces);
+    }
+  }
+
+  /** @param check called before each piece */
+  async *#inSlices(pieces: Iterable<Uint8Array>, check: () => void): AsyncGenerator<Uint8Array> {
+    const { clock } = this.#context;
+    let workedMs = 0; // Without the time that the disk takes.
+    let startMs = clock.nowMs();
+    for (const piece of pieces) {
+      workedMs += clock.nowMs() - startMs;
+      check();
+      yield piece;
+      if (workedMs >= SLICE_MS_MAX) {
+        await new Promise<void>((resolve) => clock.setTimer(PAUSE_MS, resolve));
+        workedMs = 0;
+      }
+      startMs = clock.nowMs();
+    }
+  }
+}
+
+/** Ends an unfinished snapshot. An error of the state machine has no effect: the failure was reported already. */
+function close(pieces: IterableIterator<Uint8Array> | null): void {
+  try {
+    pieces?.return?.();
+  } catch {
+    // See above.
+  }
+}
+
+const stopped = (): ConclaveError => new ConclaveError("CLOSED", "The node has stopped.");

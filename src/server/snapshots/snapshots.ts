@@ -1,0 +1,173 @@
+/** The snapshots of a node: when they are written, fetched from another node, and restored. */
+
+import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import { type Effects, type LogIndex, logIndex, type SnapshotSource } from "../../raft/index.ts";
+import type { NodeAnswer } from "../../transport/protocol/node.ts";
+import type { Applier } from "../applier.ts";
+import type { NodeContext } from "../context.ts";
+import { stateDiverged } from "../requests/admission.ts";
+import { ServedSnapshots } from "./served-snapshots.ts";
+import { SnapshotFetcher } from "./snapshot-fetcher.ts";
+import { SnapshotWriter } from "./snapshot-writer.ts";
+
+/** A snapshot is sent in parts of at most this size. */
+const PART_BYTES_MAX = 512 * 1024;
+
+/** A snapshot of another node that is to replace a wrong state. */
+interface Replacement {
+  readonly source: SnapshotSource;
+  readonly isNeeded: () => boolean;
+  /** The snapshot is durable on this node. */
+  isFetched: boolean;
+  readonly resolve: (isReplaced: boolean) => void;
+}
+
+export class Snapshots {
+  readonly #context: NodeContext;
+  readonly #applier: Applier;
+  readonly #onRestored: (index: number) => void;
+  readonly #writer: SnapshotWriter;
+  readonly #fetcher: SnapshotFetcher;
+  readonly served: ServedSnapshots;
+  #replacement: Replacement | null = null;
+  /** Restores one snapshot after the other. */
+  #restoring: Promise<void> = Promise.resolve();
+  /** Log files were removed up to this index. -1 at the start, because a crash may have left some. */
+  #compactedIndex = -1;
+  /** The index of the core's snapshot when a compaction was last requested. */
+  #snapshotIndex: LogIndex;
+
+  /** @param onRestored the state was replaced by that of another node */
+  constructor(context: NodeContext, applier: Applier, onRestored: (index: number) => void) {
+    const { raft } = context;
+    this.#context = context;
+    this.#applier = applier;
+    this.#onRestored = onRestored;
+    this.#snapshotIndex = raft.snapshot.index;
+    this.#writer = new SnapshotWriter(context, () => this.served.held);
+    const isNeeded = (index: number): boolean =>
+      index > raft.commitIndex || index === this.#replacement?.source.snapshot.index;
+    this.#fetcher = new SnapshotFetcher(context, isNeeded);
+    this.served = new ServedSnapshots(context, {
+      write: () => this.#writer.next(),
+      read: (index, offset) => this.read(index, offset),
+    });
+  }
+
+  /** Writes a snapshot of the present state or a later one, and returns its index. @throws ConclaveError */
+  async take(): Promise<number> {
+    return (await this.#writer.next()).index;
+  }
+
+  /**
+   * Reads a part of a snapshot for another process.
+   *
+   * @throws ConclaveError `COMPACTED`, `DISK_FAILED`, `INVALID_ARGUMENT`; `DIVERGED` if the snapshot may be wrong
+   */
+  async read(index: number, offset: number): Promise<NodeAnswer> {
+    const { store, raft, limits, health, submit, onEvent } = this.#context;
+    if (health.divergedAt !== null) throw stateDiverged(health.divergedAt);
+    try {
+      const { bytes, next, done } = await store.readChunks(
+        index,
+        offset,
+        Math.min(PART_BYTES_MAX, limits.messageBytesMax / 2),
+      );
+      const info = store.all.find((one) => one.index === index);
+      // Snapshots of the same state may differ in their bytes, so parts of different files must not be combined.
+      const source = `${raft.config.incarnation}/${info?.checksum ?? 0}`;
+      return { type: "chunks", bytes, next: done ? null : next, total: info?.bytes ?? 0, source };
+    } catch (error) {
+      if (!hasCode(error, "DATA_CORRUPT")) throw error;
+      onEvent({ type: "snapshot-damaged", index, reason: messageOf(error) });
+      submit({ type: "snapshot-lost", index: logIndex(index) });
+      this.#writer.force();
+      throw new ConclaveError("COMPACTED", `The snapshot at index ${index} is damaged and will be replaced.`);
+    }
+  }
+
+  /**
+   * Replaces a wrong state by the snapshot of another node, even if that has a lower index than the state. The log must contain
+   * the last entry of the snapshot, and that entry must be committed.
+   *
+   * @param isNeeded checked again when the snapshot has arrived: the leader may have replaced the state first
+   * @returns whether the state was replaced
+   */
+  async replaceState(source: SnapshotSource, isNeeded: () => boolean): Promise<boolean> {
+    await this.#writer.idle(); // Otherwise a snapshot of the wrong state could be written last.
+    return new Promise((resolve) => {
+      const replacement = { source, isNeeded, isFetched: false, resolve };
+      this.#replacement = replacement;
+      this.#fetcher.fetch(source, (isFetched) => {
+        if (isFetched) replacement.isFetched = true;
+        else {
+          if (this.#replacement === replacement) this.#replacement = null;
+          resolve(false);
+        }
+      });
+    });
+  }
+
+  /** Handles the effects of a step. Must be called before entries are applied. */
+  carryOut({ snapshotToFetch, snapshotToRestore }: Effects): void {
+    const { replica, store } = this.#context;
+    if (snapshotToFetch !== null) this.#fetcher.fetch(snapshotToFetch);
+    if (snapshotToRestore !== null) {
+      const { index } = snapshotToRestore;
+      void this.#restore(index, () => replica.restore(index, store.read(index)));
+    }
+    if (this.#replacement?.isFetched === true) this.#replace(this.#replacement);
+  }
+
+  /** Called every turn: removes log files and snapshots that the core does not need any more, and writes a snapshot if one is due. */
+  run(): void {
+    const { raft } = this.#context;
+    if (this.#applier.isPaused) return; // The snapshot that is being restored must not be removed.
+    const hasNewSnapshot = raft.snapshot.index !== this.#snapshotIndex;
+    if (raft.log.base.index !== this.#compactedIndex) {
+      this.#compactedIndex = raft.log.base.index;
+      void this.#writer.compact(raft.log.base.index);
+    } else if (hasNewSnapshot) void this.#writer.compact(null); // A slow follower may still need the log.
+    if (hasNewSnapshot) {
+      this.#snapshotIndex = raft.snapshot.index;
+      this.#writer.requestCompaction();
+    }
+    this.#writer.run();
+  }
+
+  /** Called periodically: followers may have caught up, so that more of the log can be removed. */
+  maintain(): void {
+    this.served.removeExpired();
+    this.#writer.requestCompaction();
+  }
+
+  stop(): void {
+    this.#writer.stop();
+    this.#fetcher.stop();
+  }
+
+  #replace({ source, isNeeded, resolve }: Replacement): void {
+    const { raft, replica, store, onEvent } = this.#context;
+    const { from, snapshot } = source;
+    const { index } = snapshot;
+    this.#replacement = null;
+    // The log may already start after a newer snapshot.
+    if (!isNeeded() || raft.snapshot.index > index) {
+      resolve(false);
+      return;
+    }
+    onEvent({ type: "state-replaced", index, from });
+    void this.#restore(index, () => replica.replace(index, store.read(index))).then(() => resolve(true));
+  }
+
+  /** Nothing is applied until the snapshot is restored. */
+  #restore(index: LogIndex, restore: () => Promise<void>): Promise<void> {
+    this.#applier.pause();
+    this.#restoring = this.#restoring.then(restore).then(() => {
+      this.#applier.resume();
+      this.#onRestored(index);
+      this.#context.wake();
+    }, this.#context.fail);
+    return this.#restoring;
+  }
+}

@@ -1,0 +1,289 @@
+/**
+ * Checks that the nodes have the same replicated state. The leader writes an entry to the log. Each node computes a digest of
+ * its state at that entry, in short slices, and sends it to the others. A node whose digest differs from that of a majority is
+ * repaired (`state-repair.ts`). If no majority agrees, an operator has to decide which state is right.
+ */
+
+import { Digest } from "../../machine/index.ts";
+import { busy, messageOf } from "../../platform/errors.ts";
+import type { Timer } from "../../platform/runtime/environment.ts";
+import {
+  type Configuration,
+  type Entry,
+  EntryKind,
+  entryBytes,
+  getConfiguration,
+  hasQuorum,
+} from "../../raft/index.ts";
+import type { Peer } from "../../transport/mailbox/index.ts";
+import type { NodeMessage, NodeStatus } from "../../transport/protocol/node.ts";
+import type { NodeContext } from "../context.ts";
+import type { StateRepair } from "./state-repair.ts";
+
+export type StateDigest = Extract<NodeMessage, { type: "state-digest" }>;
+
+/** A check is due when the log has grown by this share of its limit, as often as a snapshot, which costs at least as much. */
+const LOG_SHARE = 0.75;
+/** The time between checks if the log grows slowly. */
+const INTERVAL_MS_MAX = 3_600_000;
+/** The most digests that are kept of each node. */
+const DIGESTS_MAX = 4;
+/** A digest is computed in slices of this length, with pauses between them. */
+const SLICE_MS_MAX = 2;
+const PAUSE_MS = 6;
+const BUSY_RETRY_MS = 250;
+
+interface Computation {
+  readonly index: number;
+  readonly form: string;
+  readonly pieces: Iterator<Uint8Array>;
+  readonly digest: Digest;
+  timer: Timer | null;
+}
+
+type StateCheckContext = Pick<
+  NodeContext,
+  "clock" | "limits" | "raft" | "replica" | "peers" | "health" | "wake" | "onEvent"
+>;
+
+export class StateCheck {
+  readonly #context: StateCheckContext;
+  readonly #repair: Pick<StateRepair, "start" | "confirm" | "handleRestored">;
+  /** The digests of each node, this one included, in the order of their indexes. */
+  readonly #digests = new Map<string, StateDigest[]>();
+  #computation: Computation | null = null;
+  /** The growth of the log since the last check, and the time of that check. */
+  #bytes = 0;
+  #checkedMs: number;
+  #isProposed = false;
+  #agreedIndex = 0;
+  /** The index of the last check at which no majority agreed; null if one has agreed since. */
+  #disputedIndex: number | null = null;
+  /** The indexes of checks whose result depends on missing digests: since the last maintenance, and since the one before. */
+  #unclear = new Set<number>();
+  #overdue: ReadonlySet<number> = new Set<number>();
+  #stopped = false;
+
+  constructor(context: StateCheckContext, repair: Pick<StateRepair, "start" | "confirm" | "handleRestored">) {
+    this.#context = context;
+    this.#repair = repair;
+    this.#checkedMs = context.clock.nowMs();
+  }
+
+  get status(): NodeStatus["state"] {
+    if (this.#context.health.divergedAt !== null) return "diverged";
+    return this.#disputedIndex === null ? "sound" : "disputed";
+  }
+
+  /** Whether the leader has to propose a check. Returns true once, and then false until the check is applied or may be lost. */
+  isDue(): boolean {
+    const { clock, limits, raft } = this.#context;
+    if (this.#isProposed || this.#bytes === 0 || getConfiguration(raft).members.length === 1) return false;
+    const isOverdue = clock.nowMs() - this.#checkedMs >= INTERVAL_MS_MAX;
+    this.#isProposed = isOverdue || this.#bytes >= limits.logBytesMax * LOG_SHARE;
+    return this.#isProposed;
+  }
+
+  /** @throws ConclaveError `BUSY` while a check is in progress */
+  checkIdle(): void {
+    if (this.#computation !== null || this.#isProposed) throw busy("States are being compared.", BUSY_RETRY_MS);
+  }
+
+  /** @throws ConclaveError `BUSY` unless this node's state agreed with a majority at `index` or later */
+  checkAgreed(index: number): void {
+    if (this.#agreedIndex >= index && this.#disputedIndex === null) return;
+    const message = `It is not known whether this state agreed with a majority at index ${index} or later.`;
+    throw busy(message, BUSY_RETRY_MS);
+  }
+
+  handleApplied(entry: Entry, isCheck: boolean): void {
+    if (isCheck) {
+      this.#bytes = 0;
+      this.#checkedMs = this.#context.clock.nowMs();
+      this.#isProposed = false;
+      this.#compute(entry.index);
+    } else if (entry.kind === EntryKind.command) this.#bytes += entryBytes(entry);
+  }
+
+  /** Handles the digest of another member. */
+  handleDigest(from: string, digest: StateDigest): void {
+    this.#add(from, digest);
+    this.#compare(digest.index);
+  }
+
+  /** The state was replaced by a snapshot of another node, so earlier digests of this node are void. */
+  handleRestored(index: number): void {
+    this.#reset();
+    this.#repair.handleRestored(index);
+  }
+
+  /** Sends the digests of this node over a new link. Those that were sent before may be lost. */
+  sendAll(peer: Peer): void {
+    for (const digest of this.#own) this.#context.peers.send(peer, digest);
+  }
+
+  /** Forgets a proposal that may be lost with its leader. */
+  resetProposal(): void {
+    this.#isProposed = false;
+  }
+
+  /** Called periodically: sends the newest digest again, and stops waiting for nodes that do not answer. */
+  maintain(): void {
+    this.resetProposal();
+    const newest = this.#own.at(-1);
+    if (newest !== undefined) this.#sendToMembers(newest);
+    const overdue = this.#overdue;
+    this.#overdue = this.#unclear;
+    this.#unclear = new Set();
+    for (const { index } of this.#own) this.#compare(index, overdue.has(index));
+  }
+
+  stop(): void {
+    this.#stopped = true;
+    this.#cancel();
+  }
+
+  get #own(): readonly StateDigest[] {
+    return this.#digests.get(this.#context.raft.config.id) ?? [];
+  }
+
+  #sendToMembers(digest: StateDigest): void {
+    const { raft, peers } = this.#context;
+    for (const { id } of getConfiguration(raft).members) if (id !== raft.config.id) peers.sendTo(id, digest);
+  }
+
+  #reset(): void {
+    this.#digests.delete(this.#context.raft.config.id);
+    this.#agreedIndex = 0;
+    this.#cancel();
+  }
+
+  #add(id: string, digest: StateDigest): void {
+    const { members } = getConfiguration(this.#context.raft);
+    for (const known of this.#digests.keys()) {
+      if (!members.some((member) => member.id === known)) this.#digests.delete(known);
+    }
+    const others = (this.#digests.get(id) ?? []).filter(({ index }) => index !== digest.index);
+    this.#digests.set(id, [...others, digest].sort((a, b) => a.index - b.index).slice(-DIGESTS_MAX));
+  }
+
+  /** Captures the state now, and computes its digest later. Skips the check if the digest of an earlier one is not complete. */
+  #compute(index: number): void {
+    const { clock, replica, onEvent } = this.#context;
+    if (this.#computation !== null || this.#stopped) return;
+    try {
+      const form = replica.snapshotFormat; // It may change before the digest is complete.
+      const pieces = replica.snapshot().pieces[Symbol.iterator]();
+      const computation: Computation = { index, form, pieces, digest: new Digest(), timer: null };
+      this.#computation = computation;
+      clock.defer(() => this.#continue(computation));
+    } catch (error) {
+      onEvent({ type: "comparison-failed", index, reason: messageOf(error) });
+    }
+  }
+
+  #continue(computation: Computation): void {
+    const { clock, onEvent } = this.#context;
+    const { index, form, pieces, digest } = computation;
+    if (this.#computation !== computation) return;
+    const endMs = clock.nowMs() + SLICE_MS_MAX;
+    try {
+      for (let next = pieces.next(); next.done !== true; next = pieces.next()) {
+        digest.add(next.value);
+        if (clock.nowMs() < endMs) continue;
+        computation.timer = clock.setTimer(PAUSE_MS, () => this.#continue(computation));
+        return;
+      }
+    } catch (error) {
+      this.#computation = null;
+      onEvent({ type: "comparison-failed", index, reason: messageOf(error) });
+      return;
+    }
+    this.#computation = null;
+    this.#publish({ type: "state-digest", index, form, digest: digest.value });
+  }
+
+  #publish(own: StateDigest): void {
+    const { raft } = this.#context;
+    this.#add(raft.config.id, own);
+    this.#sendToMembers(own);
+    this.#compare(own.index);
+  }
+
+  #cancel(): void {
+    const { timer, pieces } = this.#computation ?? {};
+    this.#computation = null;
+    timer?.cancel();
+    try {
+      pieces?.return?.();
+    } catch {
+      // An error of the state machine while it closes its snapshot has no effect on the node.
+    }
+  }
+
+  /**
+   * Compares the digests at `index`, if this node has computed its own.
+   *
+   * @param isOverdue does not wait any longer for missing digests
+   */
+  #compare(index: number, isOverdue = false): void {
+    const { raft, onEvent } = this.#context;
+    const own = this.#own.find((digest) => digest.index === index);
+    if (own === undefined) return;
+    const digests = new Map<string, string>();
+    for (const [id, all] of this.#digests) {
+      const digest = all.find((one) => one.index === index && one.form === own.form);
+      if (digest !== undefined) digests.set(id, digest.digest);
+    }
+    const { agreed, groups, isUndecidable } = compareDigests(getConfiguration(raft), digests);
+    if (agreed === own.digest) this.#handleAgreement(index, nodesOf(groups, agreed));
+    else if (index <= this.#agreedIndex) return;
+    else if (agreed !== null) this.#handleDivergence(index, nodesOf(groups, agreed));
+    else if (groups.length < 2 || index <= (this.#disputedIndex ?? 0)) return;
+    else if (isUndecidable || isOverdue) {
+      this.#disputedIndex = index;
+      onEvent({ type: "states-differ", index, groups: groups.map(([, nodes]) => nodes) });
+    } else this.#unclear.add(index);
+  }
+
+  #handleAgreement(index: number, nodes: readonly string[]): void {
+    if (index <= this.#agreedIndex) return;
+    this.#agreedIndex = index;
+    if (this.#disputedIndex !== null && this.#disputedIndex <= index) this.#disputedIndex = null;
+    this.#context.onEvent({ type: "states-agree", index, nodes });
+    this.#repair.confirm(index);
+  }
+
+  #handleDivergence(index: number, others: readonly string[]): void {
+    // The digests are kept during a repair, so that `maintain` finds the difference again if it remains.
+    if (this.#context.health.divergedAt !== null) return;
+    this.#reset();
+    this.#repair.start(index, others);
+  }
+}
+
+export interface DigestComparison {
+  /** The digest of a quorum; null if no quorum has the same. */
+  readonly agreed: string | null;
+  /** The nodes with each digest, the largest group first. */
+  readonly groups: readonly (readonly [digest: string, nodes: readonly string[]])[];
+  /** No quorum can agree, whatever the missing digests are. */
+  readonly isUndecidable: boolean;
+}
+
+/** @param digests by node; those of nodes that are not members are ignored */
+export function compareDigests(configuration: Configuration, digests: ReadonlyMap<string, string>): DigestComparison {
+  const byDigest = new Map<string, string[]>();
+  for (const { id } of configuration.members) {
+    const digest = digests.get(id);
+    if (digest !== undefined) byDigest.set(digest, [...(byDigest.get(digest) ?? []), id]);
+  }
+  const groups = [...byDigest].sort(([, a], [, b]) => b.length - a.length);
+  const [agreed] = groups.find(([, nodes]) => hasQuorum(configuration, (id) => nodes.includes(id))) ?? [null];
+  const canAgree = (nodes: readonly string[]): boolean =>
+    hasQuorum(configuration, (id) => nodes.includes(id) || !digests.has(id));
+  return { agreed, groups, isUndecidable: ![[], ...byDigest.values()].some(canAgree) };
+}
+
+const nodesOf = (groups: DigestComparison["groups"], digest: string): readonly string[] =>
+  groups.find(([other]) => other === digest)?.[1] ?? [];

@@ -1,0 +1,216 @@
+/**
+ * Repairs a node whose replicated state differs from that of the majority. Its log is right, so it still votes and replicates.
+ * Its state and its snapshots cannot be used: it rejects reads until it has fetched the state of a node that agreed with the
+ * majority. The disk records that the state is suspect before the fetch begins, so that a restart continues the repair.
+ */
+
+import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import type { Timer } from "../../platform/runtime/environment.ts";
+import { getConfiguration, getLeader, logIndex } from "../../raft/index.ts";
+import type { SnapshotStore } from "../../storage/index.ts";
+import type { NodeContext } from "../context.ts";
+import type { Snapshots } from "./snapshots.ts";
+
+/** The longest time in which another node writes a snapshot. It keeps the snapshot for as long. */
+const SNAPSHOT_TIMEOUT_MS = 600_000;
+const CHECK_TIMEOUT_MS = 5_000;
+/** The pause between attempts. It doubles after each round, in which every connected member is asked once. */
+const RETRY_MS = 250;
+const RETRY_MS_MAX = 10_000;
+/** The longest wait until this node's log reaches the end of another node's snapshot. */
+const COMMIT_TIMEOUT_MS = 10_000;
+const COMMIT_POLL_MS = 20;
+/** A leader retries to transfer its leadership after this many election timeouts. */
+const TRANSFER_RETRY_TIMEOUTS = 4;
+
+type StateRepairContext = Pick<NodeContext, "clock" | "raft" | "peers" | "health" | "submit" | "wake" | "onEvent"> & {
+  readonly store: Pick<SnapshotStore, "suspectSince" | "markSuspect" | "clearSuspect">;
+};
+
+export class StateRepair {
+  readonly #context: StateRepairContext;
+  readonly #snapshots: Pick<Snapshots, "replaceState" | "take">;
+  /** Serializes the calls of `markSuspect` and `clearSuspect`. */
+  #writing: Promise<unknown> = Promise.resolve();
+  #transferMs = Number.NEGATIVE_INFINITY;
+  #lastReason = "";
+  readonly #timers = new Set<Timer>();
+  #stopped = false;
+
+  constructor(context: StateRepairContext, snapshots: Pick<Snapshots, "replaceState" | "take">) {
+    this.#context = context;
+    this.#snapshots = snapshots;
+    context.health.divergedAt = context.store.suspectSince;
+  }
+
+  /** Continues a repair that a restart has interrupted. */
+  resume(): void {
+    const { divergedAt } = this.#context.health;
+    if (divergedAt !== null) this.#begin(divergedAt, []);
+  }
+
+  /** Starts a repair: the state differs from that of `others` at `index`. */
+  start(index: number, others: readonly string[]): void {
+    const { health } = this.#context;
+    if (health.divergedAt !== null || this.#stopped) return;
+    health.divergedAt = index;
+    this.#begin(index, others);
+  }
+
+  /** The state was replaced by a snapshot of another node. */
+  handleRestored(index: number): void {
+    const { health } = this.#context;
+    if (health.divergedAt === null || this.#stopped) return;
+    health.isReplaced = true;
+    void this.#finish("repaired", index, () => Promise.resolve(index));
+  }
+
+  /** The state agrees with the majority at `index`. */
+  confirm(index: number): void {
+    const { health } = this.#context;
+    if (health.divergedAt === null || index < health.divergedAt || health.isReplaced || this.#stopped) return;
+    health.isReplaced = true;
+    // Older snapshots may contain the wrong state, so a new one has to take their place.
+    void this.#finish("agrees-again", index, () => this.#snapshots.take());
+  }
+
+  /** Transfers leadership to another node, because this one cannot answer reads. Called at every maintenance. */
+  maintain(): void {
+    const { raft, clock, health, submit } = this.#context;
+    if (health.divergedAt === null || raft.role.name !== "leader") return;
+    const nowMs = clock.nowMs();
+    if (nowMs < this.#transferMs) return;
+    this.#transferMs = nowMs + TRANSFER_RETRY_TIMEOUTS * raft.config.electionTimeoutMaxMs;
+    submit({ type: "transfer", to: null });
+  }
+
+  stop(): void {
+    this.#stopped = true;
+    for (const timer of this.#timers) timer.cancel();
+  }
+
+  #begin(index: number, others: readonly string[]): void {
+    const { health, wake, onEvent } = this.#context;
+    const divergence = ++health.divergences;
+    onEvent({ type: "diverged", index, others });
+    wake(); // Pending reads have to be rejected.
+    // The leader may replace the state first, if this node's log is behind.
+    const isNeeded = (): boolean => this.#isCurrent(divergence) && health.divergedAt !== null && !health.isReplaced;
+    void this.#repair(index, isNeeded);
+  }
+
+  /** Whether the node runs, and has not found a newer divergence, which starts a repair of its own. */
+  #isCurrent(divergence: number): boolean {
+    return !this.#stopped && this.#context.health.divergences === divergence;
+  }
+
+  async #repair(since: number, isNeeded: () => boolean): Promise<void> {
+    const { store } = this.#context;
+    let attempts = 0;
+    for (let round = 0; isNeeded(); attempts++) {
+      const ids = this.#getSources();
+      const id = ids[attempts % Math.max(1, ids.length)];
+      const isRoundOver = (attempts + 1) % Math.max(1, ids.length) === 0;
+      try {
+        if (store.suspectSince === null) await this.#write(() => store.markSuspect(since));
+        if (id === undefined) throw new ConclaveError("UNREACHABLE", "No other member is connected.");
+        if (await this.#fetchState(id, since, isNeeded)) return;
+      } catch (error) {
+        // In the first round, nodes may not know yet whether they agree with the majority.
+        if (round > 0 || !hasCode(error, "BUSY")) this.#reportDelay(messageOf(error));
+        if (isRoundOver && hasCode(error, "BUSY")) await this.#requestCheck();
+      }
+      if (isRoundOver) round++;
+      await this.#sleep(Math.min(RETRY_MS * 2 ** Math.min(round, 10), RETRY_MS_MAX));
+    }
+  }
+
+  /** The connected members, the leader last because it has more work than the others. */
+  #getSources(): string[] {
+    const { raft, peers } = this.#context;
+    const leader = getLeader(raft);
+    const ids = getConfiguration(raft).members.map(({ id }) => id);
+    return ids.filter((id) => peers.isLinked(id)).sort((a, b) => Number(a === leader) - Number(b === leader));
+  }
+
+  /** Returns whether the state was replaced by that of another node. */
+  async #fetchState(id: string, since: number, isNeeded: () => boolean): Promise<boolean> {
+    const { raft, peers } = this.#context;
+    const answer = await peers.ask(id, { type: "take-repair-snapshot", agreedAt: since }, SNAPSHOT_TIMEOUT_MS);
+    if (answer.type !== "snapshot") throw new ConclaveError("BAD_MESSAGE", `${id} sent an invalid response.`);
+    const index = logIndex(answer.index);
+    try {
+      for (let left = COMMIT_TIMEOUT_MS / COMMIT_POLL_MS; raft.commitIndex < index && left > 0; left--) {
+        await this.#sleep(COMMIT_POLL_MS);
+      }
+      const term = raft.commitIndex < index ? null : raft.log.termAt(index);
+      if (term === null) throw new ConclaveError("BUSY", `The log lacks the last entry of the snapshot of ${id}.`);
+      const source = { from: id, snapshot: { index, term } };
+      return isNeeded() && (await this.#snapshots.replaceState(source, isNeeded));
+    } finally {
+      peers.sendTo(id, { type: "release-snapshot", index });
+    }
+  }
+
+  /** Asks the leader for a check, because no node knows that its state is right, for example after all have restarted. */
+  async #requestCheck(): Promise<void> {
+    const { raft, peers } = this.#context;
+    const leader = getLeader(raft);
+    if (leader === null || leader === raft.config.id) return;
+    await peers.ask(leader, { type: "compare" }, CHECK_TIMEOUT_MS).catch(() => {}); // The next round retries.
+  }
+
+  /**
+   * Records on the disk that the state is right again. Then this node may answer reads.
+   *
+   * @param getSnapshot returns the index of a snapshot with the right state, once there is one
+   */
+  async #finish(type: "repaired" | "agrees-again", index: number, getSnapshot: () => Promise<number>): Promise<void> {
+    const { store, health, submit, wake, onEvent } = this.#context;
+    const divergence = health.divergences;
+    while (this.#isCurrent(divergence)) {
+      try {
+        const snapshot = await getSnapshot();
+        const removed = await this.#write(() =>
+          this.#isCurrent(divergence) ? store.clearSuspect(snapshot) : Promise.resolve([]),
+        );
+        if (!this.#isCurrent(divergence) || health.divergedAt === null) return;
+        health.divergedAt = null;
+        health.isReplaced = false;
+        this.#lastReason = "";
+        // Followers that were offered one of these snapshots need another one.
+        for (const lost of removed) submit({ type: "snapshot-lost", index: logIndex(lost) });
+        onEvent({ type, index });
+        wake();
+        return;
+      } catch (error) {
+        this.#reportDelay(messageOf(error));
+        await this.#sleep(RETRY_MS);
+      }
+    }
+  }
+
+  #write<T>(write: () => Promise<T>): Promise<T> {
+    const written = this.#writing.then(write);
+    this.#writing = written.catch(() => {});
+    return written;
+  }
+
+  #reportDelay(reason: string): void {
+    if (this.#stopped || reason === this.#lastReason) return;
+    this.#lastReason = reason;
+    this.#context.onEvent({ type: "repair-delayed", reason });
+  }
+
+  /** Never ends if the node is stopped first. */
+  #sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => {
+      if (this.#stopped) return;
+      const timer = this.#context.clock.setTimer(ms, () => {
+        this.#timers.delete(timer);
+        resolve();
+      });
+      this.#timers.add(timer);
+    });
+  }
+}

@@ -1,0 +1,418 @@
+/** Starts a node: opens its data, restores its state, listens, and creates the actor. */
+
+import { Replica } from "../machine/index.ts";
+import { ConclaveError, hasCode } from "../platform/errors.ts";
+import type { Clock, Disk, FolderLock, Timer } from "../platform/runtime/environment.ts";
+import { createRaft, type RaftConfig } from "../raft/index.ts";
+import {
+  IdentityFile,
+  type InitialMember,
+  installNewClusterSnapshot,
+  RESERVE_BYTES,
+  SnapshotStore,
+  toDiskError,
+  Wal,
+  waitForDescriptors,
+  watchForMissingFiles,
+} from "../storage/index.ts";
+import { CloseCode } from "../transport/link/index.ts";
+import { ActorSystem, harmless, normalUrl } from "../transport/mailbox/index.ts";
+import { createClusterId } from "../transport/protocol/cluster-id.ts";
+import { NODE_ACTOR, type NodeStatus, nodeProtocol } from "../transport/protocol/node.ts";
+import { TOPICS_ACTOR, topicsProtocol } from "../transport/protocol/topics.ts";
+import { isFounder, type NodeSystem } from "./context.ts";
+import type { NodeEvent } from "./events.ts";
+import { checkForceNewCluster, forceNewCluster } from "./membership/force-new-cluster.ts";
+import { getBackoff, getLoneStartDelayMs, removedError } from "./membership/membership.ts";
+import { SingleRequests } from "./membership/single-requests.ts";
+import { getStartWatermark } from "./membership/watermarks.ts";
+import { Recorder } from "./monitoring/recorder.ts";
+import { NodeActor } from "./node.ts";
+import { checkNodeOptions, type NodeOptions } from "./options.ts";
+import { getLatestSnapshot, Recovery } from "./recovery.ts";
+import { APPEND_HEADROOM_BYTES } from "./requests/admission.ts";
+import { Topics } from "./requests/topics.ts";
+import { getPage } from "./ui/page.ts";
+
+/**
+ * A node in this process.
+ *
+ * @example
+ * ```ts
+ * import type { RunningNode } from "conclave";
+ *
+ * const healthOf = (node: RunningNode): number => (node.status().role === "leader" ? 200 : 503);
+ * ```
+ */
+export interface RunningNode {
+  status(): NodeStatus;
+  /** Resolves once another node leads, or if that takes too long. */
+  transferLeadership(): Promise<void>;
+  /** Transfers leadership if this node has it, closes all connections, and closes the log. */
+  close(): Promise<void>;
+}
+
+/** After a lost link or a split vote, an election starts within this time. A longer one separates rival candidates better. */
+const EARLY_ELECTION_DELAY_MAX_MS = 30;
+const TRANSFER_POLL_MS = 2;
+const STARTING = { code: CloseCode.goingAway, reason: "the node is starting" };
+
+/**
+ * Starts a node with explicit parts. Most programs use `join`, which chooses them.
+ *
+ * @example
+ * ```ts
+ * import { DEFAULT_LIMITS, hostOf, KeyValueMachine, Machines, portOf, realEnvironment, startNode } from "conclave";
+ *
+ * const node = await startNode({
+ *   environment: realEnvironment,
+ *   cluster: "demo",
+ *   id: "n1",
+ *   members: [{ id: "n1", url }],
+ *   directories: [],
+ *   host: hostOf({ url }),
+ *   port: portOf(url),
+ *   allowedOrigins: [],
+ *   dataDir: folder,
+ *   machine: new Machines(new KeyValueMachine(), [], { checkDeterminism: true }),
+ *   timing: { heartbeatMs: 100, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 },
+ *   limits: DEFAULT_LIMITS,
+ *   onEvent: () => {},
+ *   onFatal: (error) => console.error(error.code),
+ * });
+ * await node.close();
+ * ```
+ *
+ * @throws ConclaveError `DATA_LOCKED`, `DATA_FOREIGN`, `DATA_CORRUPT`, `DATA_TOO_NEW`, `DISK_FAILED`, `DISK_FULL`,
+ * `ADDRESS_IN_USE`, `LISTEN_FAILED`, `REMOVED`, `WRONG_CLUSTER`, `DATA_ROLLED_BACK`, `DATA_COPIED`, `ENTRIES_LOST`,
+ * `CONFIG_INVALID`, `INVALID_ARGUMENT` if a new cluster cannot be forced
+ */
+export async function startNode(given: NodeOptions): Promise<RunningNode> {
+  checkNodeOptions(given);
+  const onEvent = harmless(given.onEvent);
+  let isRunning = false;
+  const disk = waitForDescriptors(given.environment.disk, {
+    clock: given.environment.clock,
+    canWait: () => isRunning,
+    onWaiting: (isWaiting) => onEvent({ type: isWaiting ? "too-many-open-files" : "can-open-files" }),
+  });
+  const options = { ...given, environment: { ...given.environment, disk }, onEvent };
+  const { environment, dataDir: folder, cluster, id, forceNewCluster: confirmation } = options;
+  const { random } = environment;
+  const lock = await lockFolder(disk, folder);
+  try {
+    if (confirmation !== undefined) await checkForceNewCluster(disk, folder, id, confirmation);
+    const identity = await IdentityFile.open(
+      environment,
+      folder,
+      cluster,
+      id,
+      getInitialMembers(options),
+      urlOf(options),
+    );
+    if (identity.isRemoved) throw removedError(id);
+    if (confirmation !== undefined) options.onEvent(await forceNewCluster(options, identity, urlOf(options)));
+    if (identity.failure !== null) throw identity.failure;
+    const { clusterId, initialMembers, clusterSalt: salt } = identity;
+    if (clusterId !== null) await installNewClusterSnapshot({ disk, folder, salt }, clusterId);
+    else if (initialMembers.length === 1) {
+      await identity.adoptClusterId(createClusterId(random, initialMembers)).catch(undoFirstStart(identity));
+    }
+    let isClosed = false;
+    let restart: Promise<void> | null = null;
+    const joinExisting = (newId: string): void => {
+      if (isClosed) return;
+      restart ??= restartIn(newId)
+        .catch(options.onFatal)
+        .finally(() => {
+          restart = null;
+        });
+    };
+    const restartIn = async (newId: string): Promise<void> => {
+      await running.close();
+      const { term, lastIndex } = running.status();
+      // Until it was closed, it could still vote in its first start.
+      if (term === 0 && lastIndex === 0) await identity.joinExisting(newId);
+      running = await openLog(options, identity, joinExisting);
+    };
+    let running = await openLog(options, identity, joinExisting);
+    isRunning = true;
+    return {
+      status: () => running.status(),
+      transferLeadership: () => running.transferLeadership(),
+      close: async () => {
+        isClosed = true;
+        isRunning = false;
+        try {
+          await restart;
+          await running.close();
+        } finally {
+          await lock.release();
+        }
+      },
+    };
+  } catch (error) {
+    await lock.release();
+    throw error;
+  }
+}
+
+/** A first start that fails leaves no files. */
+const undoFirstStart =
+  (identity: IdentityFile) =>
+  async (error: unknown): Promise<never> => {
+    await identity.removeIfNew().catch(() => {});
+    throw error;
+  };
+
+export async function lockFolder(disk: Disk, folder: string): Promise<FolderLock> {
+  try {
+    await disk.makeFolder(folder);
+    return await disk.lock(folder);
+  } catch (error) {
+    throw toDiskError(error, `The data directory ${folder} can't be used`);
+  }
+}
+
+/** A node that joins an existing cluster learns the members from the log. */
+export const getInitialMembers = ({
+  members,
+  joinUrls = [],
+}: Pick<NodeOptions, "members" | "joinUrls">): InitialMember[] =>
+  joinUrls.length > 0 ? [] : members.map(({ id, url, priority = 0 }) => ({ id, url: normalUrl(url), priority }));
+
+/** A node that has left its first start for an existing cluster finds it through the configured nodes. */
+const getJoinUrls = (
+  { id, members, joinUrls = [] }: NodeOptions,
+  { initialMembers }: IdentityFile,
+): readonly string[] =>
+  joinUrls.length > 0 || initialMembers.length > 0
+    ? joinUrls
+    : members.filter((member) => member.id !== id).map(({ url }) => url);
+
+/** The log needs the actor, to report a full disk, and is opened before the actors exist. */
+interface ActorHolder {
+  node: NodeActor | null;
+  topics: Topics | null;
+}
+
+async function openLog(
+  options: NodeOptions,
+  identity: IdentityFile,
+  joinExisting: NodeSystem["joinExisting"],
+): Promise<RunningNode> {
+  const { environment, dataDir, limits, onEvent } = options;
+  const { disk, clock } = environment;
+  const holder: ActorHolder = { node: null, topics: null };
+  const chunkBytesMax = Math.floor(limits.messageBytesMax / 2);
+  const store = await SnapshotStore.open(disk, dataDir, { salt: identity.clusterSalt, chunkBytesMax });
+  const recovery = new Recovery(getLatestSnapshot(store, identity), limits.logCacheBytesMax);
+  const walOptions = {
+    salt: identity.salt,
+    reserveBytes: RESERVE_BYTES,
+    segmentBytesMax: limits.segmentBytesMax,
+    clock,
+    onFull: (isFull: boolean) => {
+      onEvent({ type: isFull ? "disk-full" : "disk-has-space" });
+      holder.node?.setDiskFull(isFull);
+    },
+  };
+  const wal = await Wal.open(disk, dataDir, walOptions, recovery).catch(undoFirstStart(identity));
+  try {
+    await identity.markLogCreated();
+    return await startActor({ ...options, joinExisting }, identity, store, wal, recovery, holder);
+  } catch (error) {
+    await wal.close();
+    throw error;
+  }
+}
+
+async function startActor(
+  options: NodeOptions & Pick<NodeSystem, "joinExisting">,
+  identity: IdentityFile,
+  store: SnapshotStore,
+  wal: Wal,
+  recovery: Recovery,
+  holder: ActorHolder,
+): Promise<RunningNode> {
+  const { environment, limits, cluster, id, host, port, allowedOrigins } = options;
+  const { clock, random } = environment;
+  const { recorder = new Recorder(clock) } = options;
+  const onEvent = (event: NodeEvent): void => {
+    recorder.recordEvent(event);
+    if (event.type === "stepped-down") holder.topics?.updateRole();
+    options.onEvent(event);
+  };
+  const url = urlOf(options);
+  const { recovered } = recovery;
+  const { hardState, log, snapshot } = recovered;
+  const replica = new Replica(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));
+  replica.setTracer({ node: id, afterIndex: log.lastIndex });
+  if (snapshot.index > 0) await replica.restore(snapshot.index, store.read(snapshot.index));
+  // No other member has to register a node that has started its cluster alone.
+  const isAdmitted = identity.isAdmitted || (isFounder(identity) && identity.initialMembers.length === 1);
+  const state = { ...recovered, isAdmitted, loneStartDelayMs: getLoneStartDelayMs(options.timing) };
+  const seed = Math.floor(random.next() * 2 ** 32);
+  const raft = createRaft(getRaftConfig(options, identity), state, clock.nowMs(), seed);
+  options.onStart?.(raft);
+  const { term, commitIndex } = hardState;
+  onEvent({
+    type: "recovered",
+    term,
+    lastIndex: log.lastIndex,
+    commitIndex: Math.max(commitIndex, snapshot.index),
+    snapshotIndex: snapshot.index,
+    tornBytes: wal.tornBytes,
+  });
+
+  let hasFailed = false;
+  let fileWatch: Timer | null = null;
+  /** @param recorded the program learns of the error after this, because it may end the process */
+  const onFatal = (error: ConclaveError, recorded?: Promise<void>): void => {
+    if (hasFailed) return;
+    hasFailed = true;
+    fileWatch?.cancel();
+    holder.node?.stop(error);
+    holder.topics?.updateRole();
+    const report = (): void => options.onFatal(error);
+    if (recorded === undefined) report();
+    else recorded.then(report, report);
+  };
+  /** With a full disk only the link is closed. The next attempt may find space. */
+  const checkDisk = (error: unknown): never => {
+    if (error instanceof ConclaveError && error.code !== "DISK_FULL") onFatal(error);
+    throw error;
+  };
+  const system = new ActorSystem({
+    environment,
+    cluster,
+    name: id,
+    incarnation: identity.incarnation,
+    clusterId: identity.clusterId,
+    watermark: getStartWatermark(raft),
+    url,
+    backoff: getBackoff(options.timing),
+    linkLimits: { messageBytesMax: limits.messageBytesMax, sendBufferBytesMax: limits.sendBufferBytesMax },
+    mailboxMax: limits.mailboxMax,
+    verify: async (remote, dialedUrl) =>
+      holder.node === null ? STARTING : holder.node.verifyLink(remote, dialedUrl).catch(checkDisk),
+    onEvent,
+  });
+  const singleRequests = new SingleRequests({ environment, cluster, name: id });
+  const nodeSystem: NodeSystem = {
+    processId: system.processId,
+    adoptClusterId: async (clusterId) => {
+      await identity.adoptClusterId(clusterId).catch(checkDisk);
+      if (identity.clusterId === clusterId) system.setClusterId(clusterId);
+    },
+    joinExisting: options.joinExisting,
+    tellOnce: (to, message) => singleRequests.send(to, message),
+    stopForGood: (failure) => {
+      onFatal(new ConclaveError(failure.code, failure.message), identity.markFailed(failure));
+      system.replaceLinks((remote) => remote?.url !== null);
+    },
+  };
+  try {
+    const whyNotReady = (): string | null => (holder.node === null ? STARTING.reason : holder.node.whyNotReady());
+    const getMetrics = (): string => {
+      const { node, topics } = holder;
+      return node === null || topics === null ? "" : node.metrics({ connections: system.connectionCount, topics });
+    };
+    const { connectionsMax } = limits;
+    const ui = {
+      getPage,
+      getRecording: (after: number): string => holder.node?.recording(after) ?? "",
+      isMemberOrigin: (origin: string): boolean => holder.node?.isMemberOrigin(origin) ?? false,
+    };
+    await system.listen({ host, port, allowedOrigins, connectionsMax, whyNotReady, getMetrics, ui });
+  } catch (error) {
+    await system.close();
+    if (!hasCode(error, "ADDRESS_IN_USE", "LISTEN_FAILED")) throw error;
+    throw new ConclaveError(error.code, `${id}: ${error.message}`, { cause: error });
+  }
+  const resources = {
+    clock,
+    random,
+    limits,
+    cluster,
+    url: normalUrl(url),
+    directories: options.directories.map(normalUrl),
+    configured: options.members.map((member) => ({ id: member.id, url: normalUrl(member.url) })),
+    joinUrls: getJoinUrls(options, identity).map(normalUrl),
+    hasJoinOption: (options.joinUrls ?? []).length > 0,
+    removeAbsentMs: options.removeAbsentMs ?? null,
+    raft,
+    replica,
+    wal,
+    store,
+    identity,
+    system: nodeSystem,
+    onEvent,
+    recorder,
+    rejectKeys: (ids: ReadonlySet<string>) => system.rejectKeys(ids),
+  };
+  system.rejectKeys(new Set([...replica.revokedKeys, ...recovery.revokedKeys]));
+  system.spawn(NODE_ACTOR, nodeProtocol, (context) => {
+    holder.node = new NodeActor(context, resources, onFatal);
+    return holder.node.behaviour;
+  });
+  const { node } = holder;
+  if (node === null) throw new Error("the node actor was not created");
+  system.spawn(TOPICS_ACTOR, topicsProtocol, (context) => {
+    holder.topics = new Topics(context, { clock, limits, getTerm: () => node.ledTerm });
+    return holder.topics.behaviour;
+  });
+  node.start();
+  const getFiles = (): string[] => [identity, wal, store].flatMap(({ files }) => files);
+  fileWatch = watchForMissingFiles(environment, options.dataDir, getFiles, onFatal);
+  const leave = (): Promise<void> => transferLeadership(node, clock, options.timing.electionTimeoutMaxMs);
+  return {
+    status: () => node.status(),
+    transferLeadership: leave,
+    close: async () => {
+      fileWatch?.cancel();
+      await leave();
+      node.stop();
+      holder.topics?.stop();
+      await Promise.all([system.close(), singleRequests.close()]);
+      await identity.flush();
+      await wal.close();
+    },
+  };
+}
+
+/** Waits until another node leads, the timeout has passed, or no other node can be elected. */
+async function transferLeadership(node: NodeActor, clock: Clock, timeoutMs: number): Promise<void> {
+  const deadlineMs = clock.nowMs() + timeoutMs;
+  const isPossible = (): boolean => node.canTransfer && clock.nowMs() < deadlineMs;
+  if (isPossible()) node.transfer();
+  while (isPossible()) await new Promise<void>((resolve) => void clock.setTimer(TRANSFER_POLL_MS, resolve));
+}
+
+function getRaftConfig(
+  { id, timing, limits, clockDriftMax = null }: NodeOptions,
+  { incarnation }: IdentityFile,
+): RaftConfig {
+  // `timing` may be an object with other settings, which the core must not keep: its state is recorded.
+  const { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs } = timing;
+  return {
+    id,
+    incarnation,
+    heartbeatMs,
+    electionTimeoutMinMs,
+    electionTimeoutMaxMs,
+    earlyElectionDelayMaxMs: Math.min(EARLY_ELECTION_DELAY_MAX_MS, timing.electionTimeoutMinMs / 2),
+    appendBytesMax: Math.min(limits.appendBytesMax, limits.messageBytesMax - APPEND_HEADROOM_BYTES),
+    appendsInFlightMax: limits.appendsInFlightMax,
+    appendBytesInFlightMax: limits.appendBytesInFlightMax,
+    logCacheBytesMax: limits.logCacheBytesMax,
+    clockDriftMax,
+  };
+}
+
+function urlOf({ members, id, url }: NodeOptions): string {
+  const own = url ?? members.find((member) => member.id === id)?.url;
+  if (own !== undefined) return own;
+  const known = members.map((member) => member.id).join(", ");
+  throw new ConclaveError("CONFIG_INVALID", `No node "${id}" is configured, only ${known}. Give a new node its --url.`);
+}

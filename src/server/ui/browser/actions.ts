@@ -1,0 +1,80 @@
+/** The actions on nodes: whether the page may run them, and what follows from them. */
+
+import type { Access, PageAction } from "../../../transport/protocol/live-data.ts";
+import { isUp, type Moment, type NodeView } from "./moment.ts";
+import { verb } from "./text.ts";
+
+type ActionType = PageAction["type"];
+
+export const LABELS: Readonly<Record<ActionType, string>> = {
+  add: "Add",
+  transfer: "Make leader",
+  remove: "Remove",
+  kill: "Kill",
+  restart: "Restart",
+  pause: "Pause",
+  resume: "Resume",
+  isolate: "Isolate",
+  reconnect: "Reconnect",
+};
+
+/** Returns why the page can't change the members, or null if it can. */
+export function whyReadOnly(access: Access | null, isPast: boolean): string | null {
+  if (access === null) return "To change the members, run: npx conclave ui";
+  if (access.right !== "admin" && access.right !== "node") {
+    return `The key of this page has the right "${access.right}". Changes need "admin".`;
+  }
+  return isPast ? "This is the past. Changes are possible when the page is live." : null;
+}
+
+/** Returns the actions that make sense for a process now. There are none if this page does not control it. */
+export function processActions(access: Access | null, id: string): readonly ActionType[] {
+  const process = access?.processes?.[id];
+  if (process === undefined) return [];
+  const { isRunning, isPaused, isIsolated } = process;
+  const partition = isIsolated ? "reconnect" : "isolate";
+  return isRunning ? ["kill", isPaused ? "resume" : "pause", partition] : ["restart", partition];
+}
+
+/** Returns what follows from an action, for the question before it. */
+export function describeConsequence({ type, id }: PageAction, moment: Moment): string {
+  const { voters, leader } = moment;
+  const others = voters.filter((node) => node.id !== id);
+  const election = leader?.id === id ? " The others elect a new leader." : "";
+  switch (type) {
+    case "add":
+      return `${id} receives the whole log first, and votes when it has caught up. Then there are ${voters.length + 1} voters, and ${failuresText(voters.length + 1, voters.filter(isUp).length + 1)}.`;
+    case "remove": {
+      const count = others.length;
+      const isVoter = count < voters.length;
+      const remaining = `${count} ${verb(count, "voter remains", "voters remain")}, and ${failuresText(count, others.filter(isUp).length)}.`;
+      return `${isVoter ? remaining : "It does not vote."}${election} ${id} stops, and can't come back with its old data.`;
+    }
+    case "transfer":
+      return `${leader === null ? "" : `${leader.id} hands over to ${id}. `}Writes wait for a moment, and none is lost.`;
+    case "kill":
+      return `${id} ends as in a crash. ${lossText(others, moment)}${election} "Restart" starts it again with its data.`;
+    case "pause":
+      return `${id} stops answering, as an overloaded host would. ${lossText(others, moment)}${election}`;
+    case "isolate":
+      return `${id} loses its links to the other nodes, but clients still reach it. ${lossText(others, moment)}${election}`;
+    default:
+      return `${id} takes part again, and catches up by itself.`;
+  }
+}
+
+/** Returns how many of `count` voters may fail, if `up` of them work. */
+function failuresText(count: number, up: number): string {
+  const spare = up - Math.floor(count / 2) - 1;
+  if (spare < 0) return "too few of them work for a majority";
+  return spare === 0 ? "none of them may fail" : `${spare} of them may fail`;
+}
+
+/** Returns whether the cluster works with only these voters, while the others remain members. */
+function lossText(left: readonly NodeView[], { voters, majority }: Moment): string {
+  const up = left.filter(isUp).length;
+  const remaining = `${up} of ${voters.length} voters ${verb(up, "is", "are")} left`;
+  return up < majority
+    ? `${remaining}, and ${majority} are needed: nothing can be written until it is back.`
+    : `${remaining}, and ${up === majority ? "no other" : up - majority} may fail.`;
+}

@@ -1,0 +1,152 @@
+/** Draws the data of the cluster: keys, locks, elections, queues, leased keys, machines and virtual actors. */
+
+import type {
+  ActorProcessView,
+  LeasedView,
+  LiveData,
+  LockView,
+  Part,
+  QueueView,
+} from "../../../transport/protocol/live-data.ts";
+import { element, render } from "./dom.ts";
+import { KeyChanges } from "./key-changes.ts";
+import { html, type Markup } from "./markup.ts";
+import type { Server } from "./server.ts";
+import { clock, verb } from "./text.ts";
+
+const POLL_MS = 1_000;
+
+/** Shows the data, and requests it every second while `isActive` returns true. */
+export function connectData(server: Server, isActive: () => boolean): void {
+  const changes = new KeyChanges();
+  const prefix = element<HTMLInputElement>("prefix");
+  let after = "";
+  let requests = 0;
+
+  const load = async (): Promise<void> => {
+    const request = ++requests;
+    try {
+      const data = await server.readData(prefix.value, after);
+      // The prefix has changed since.
+      if (request !== requests) return;
+      changes.add(data.keys, Date.now());
+      drawData(data, changes, after !== "");
+      render(element("data-failure"), html``);
+    } catch {
+      render(element("data-failure"), html`The data can't be read now.`);
+    }
+  };
+  const showPage = (next: string): void => {
+    after = next;
+    changes.reset();
+    void load();
+  };
+  prefix.addEventListener("input", () => showPage(""));
+  element("first-keys").addEventListener("click", () => showPage(""));
+  element("next-keys").addEventListener("click", ({ currentTarget }) => {
+    showPage((currentTarget as HTMLElement).dataset["after"] ?? "");
+  });
+  element("query-form").addEventListener("submit", async (event) => {
+    event.preventDefault();
+    const [machine = "", query = ""] = element<HTMLSelectElement>("query").value.split(".");
+    const result = await server
+      .runQuery(machine, query, element<HTMLInputElement>("query-args").value)
+      .catch(({ message }: Error) => message);
+    render(element("query-result"), html`${result}`);
+  });
+  let isBusy = false;
+  const poll = async (): Promise<void> => {
+    if (isBusy || !isActive()) return;
+    isBusy = true;
+    await load();
+    isBusy = false;
+  };
+  setInterval(poll, POLL_MS);
+  addEventListener("hashchange", poll);
+  void poll();
+  element("no-data").hidden = true;
+  element("data").hidden = false;
+}
+
+function drawData(data: LiveData, changes: KeyChanges, isLater: boolean): void {
+  const { keys, locks, queues, leased, machines, actors } = data;
+  const nowMs = Date.now();
+  const rows = (keys.items ?? []).map(({ key, value, revision }) => {
+    const changedMs = changes.changedMs(key);
+    const isNew = changedMs !== null && nowMs - changedMs < 2 * POLL_MS;
+    return html`<tr class="${isNew ? "new" : ""}"><th scope="row">${key}</th><td>${value}</td><td class="number minor">${String(revision)}</td><td class="number minor">${changedMs === null ? "–" : clock(changedMs)}</td></tr>`;
+  });
+  const empty = html`<tr><td colspan="4" class="minor">${keys.items === null ? keys.reason : "No keys."}</td></tr>`;
+  render(element("key-rows"), rows.length > 0 ? html`${rows}` : empty);
+  element("first-keys").hidden = !isLater;
+  element("next-keys").hidden = keys.more !== true;
+  element("next-keys").dataset["after"] = keys.items?.at(-1)?.key ?? "";
+  render(element("locks"), drawPart(locks, "No locks and elections.", drawLock));
+  render(element("queues"), drawPart(queues, "No queues.", drawQueue));
+  render(element("leased"), drawPart(leased, "No leased keys.", drawLeased));
+  render(element("actors"), drawPart(actors, "No process runs actors.", drawActors));
+  render(
+    element("key-changes"),
+    changes.changes.length === 0
+      ? html`<li class="minor">None since this page was opened.</li>`
+      : html`${changes.changes.map(({ atMs, key, value }) => html`<li><b>${key}</b> ${value === null ? "was deleted" : `= ${value}`}<time>${clock(atMs)}</time></li>`)}`,
+  );
+  const methods = machines.items?.flatMap(({ name, queries }) => queries.map((query) => `${name}.${query}`)) ?? [];
+  element("query-form").hidden = methods.length === 0;
+  render(element("query"), html`${methods.map((method) => html`<option>${method}</option>`)}`);
+  render(
+    element("machines"),
+    drawPart(
+      machines,
+      "This cluster has no state machines of your own.",
+      ({ name, version }) => html`<li><b>${name}</b>, version ${version}</li>`,
+    ),
+  );
+}
+
+function drawPart<Item>(part: Part<Item>, empty: string, draw: (item: Item) => Markup): Markup {
+  if (part.items === null) return html`<li class="minor">${part.reason}</li>`;
+  if (part.items.length === 0) return html`<li class="minor">${empty}</li>`;
+  return html`${part.items.map(draw)}${part.more && html`<li class="minor">There are more. A prefix shows fewer.</li>`}`;
+}
+
+/** The name ends with the kind: `lock`, `semaphore` or `election`. */
+export function drawLock({ name, permits, held, holders, waiting }: LockView): Markup {
+  const end = name.lastIndexOf(":");
+  const kind = name.slice(end + 1);
+  const [first] = holders;
+  const queue = `${waiting} ${verb(waiting, "client waits", "clients wait")}.`;
+  const token = `fencing token ${first?.token}`;
+  const state =
+    kind === "semaphore"
+      ? html`${held} of ${permits} permits are held.`
+      : kind === "election"
+        ? html`<b>${first?.value ?? "A client"}</b> leads, with ${token}.`
+        : html`Held by the client with <b>${token}</b>.`;
+  return html`<li><b>${name.slice(0, end)}</b> <span class="minor">${kind}</span><p>${state} ${queue}</p></li>`;
+}
+
+function drawQueue({ name, ready, taken, delayed, dead, deadJobs }: QueueView): Markup {
+  const items = deadJobs.map(
+    ({ id, item, attempts }) =>
+      html`<p class="minor">Dead letter <code>${id}</code> after ${attempts} ${verb(attempts, "attempt", "attempts")}: ${item}</p>`,
+  );
+  return html`<li><b>${name}</b><p>${ready} ready, ${taken} taken, ${delayed} delayed, <span class="${dead > 0 ? "bad" : ""}">${dead} dead</span></p>${items}</li>`;
+}
+
+function drawActors({ id, zone, types, awake, busiest }: ActorProcessView): Markup {
+  const state = awake === null ? html`<span class="bad">does not answer</span>` : html`${awake} in memory`;
+  const items = busiest.map(({ name, running, waiting, calls, lastError }) => {
+    const work = running === null ? "" : `, runs ${running}`;
+    const queue = waiting === 0 ? "" : `, ${waiting} ${verb(waiting, "call waits", "calls wait")}`;
+    const error = lastError === null ? html`` : html` <span class="bad">${lastError}</span>`;
+    return html`<p class="minor"><code>${name}</code> ${calls} ${verb(calls, "call", "calls")}${work}${queue}${error}</p>`;
+  });
+  return html`<li><b>${types.join(", ")}</b> <span class="minor">process ${id.slice(0, 6)}${zone === null ? "" : ` in ${zone}`}</span><p>${state}</p>${items}</li>`;
+}
+
+/** The key begins with its kind: `key` or `service`. */
+function drawLeased({ key, value, token }: LeasedView): Markup {
+  const end = key.indexOf(":");
+  return html`<li><b>${key.slice(end + 1)}</b> <span class="minor">${key.slice(0, end)} of lease ${token}</span><p>${value}</p></li>`;
+}

@@ -1,0 +1,51 @@
+/** Asks before an action, says what follows from it, and runs it. */
+
+import type { PageAction } from "../../../transport/protocol/live-data.ts";
+import { describeConsequence, LABELS } from "./actions.ts";
+import { element, render } from "./dom.ts";
+import { html } from "./markup.ts";
+import type { Moment } from "./moment.ts";
+import type { Server } from "./server.ts";
+
+/** Buttons with `data-action` and `data-id`, and the form that adds a node, open the dialog. */
+export function connectDialog(server: Server, present: () => Moment): void {
+  const dialog = element<HTMLDialogElement>("dialog");
+  const confirm = element<HTMLButtonElement>("confirm");
+  let asked: PageAction | null = null;
+
+  const ask = (action: PageAction): void => {
+    asked = action;
+    const label = LABELS[action.type];
+    render(
+      element("question"),
+      html`${action.type === "transfer" ? `Make ${action.id} the leader` : `${label} ${action.id}`}?`,
+    );
+    render(element("consequence"), html`${describeConsequence(action, present())}`);
+    render(element("failure"), html``);
+    render(confirm, html`${label}`);
+    confirm.disabled = false;
+    dialog.showModal();
+  };
+  const run = async (action: PageAction): Promise<void> => {
+    confirm.disabled = true;
+    try {
+      await server.act(action);
+      if (asked === action) dialog.close();
+    } catch (error) {
+      if (asked !== action) return;
+      render(element("failure"), html`${(error as Error).message}`);
+      confirm.disabled = false;
+    }
+  };
+  addEventListener("click", ({ target }) => {
+    const { action, id } = (target as Element).closest<HTMLElement>("[data-action]")?.dataset ?? {};
+    if (action !== undefined && id !== undefined) ask({ type: action, id } as PageAction);
+  });
+  element("add").addEventListener("submit", (event) => {
+    event.preventDefault();
+    const [id, url] = ["add-id", "add-url"].map((field) => element<HTMLInputElement>(field).value.trim());
+    if (id && url) ask({ type: "add", id, url });
+  });
+  confirm.addEventListener("click", () => asked !== null && void run(asked));
+  element("cancel").addEventListener("click", () => dialog.close());
+}

@@ -1,0 +1,49 @@
+/** Finds the keys that have changed between two requests, and remembers when. */
+
+import type { KeyView, Part } from "../../../transport/protocol/live-data.ts";
+
+const CHANGES_MAX = 100;
+
+export interface KeyChange {
+  readonly atMs: number;
+  readonly key: string;
+  /** Null if the key was deleted. */
+  readonly value: string | null;
+}
+
+export class KeyChanges {
+  /** The newest first. */
+  readonly changes: KeyChange[] = [];
+  readonly #changedMs = new Map<string, number>();
+  #before: Part<KeyView> | null = null;
+
+  /** Returns when a key was seen to change; null if it has not since the page was opened. */
+  changedMs(key: string): number | null {
+    return this.#changedMs.get(key) ?? null;
+  }
+
+  /** The next keys are of another page, or have another prefix. */
+  reset(): void {
+    this.#before = null;
+  }
+
+  add(now: Part<KeyView>, atMs: number): void {
+    const before = this.#before;
+    this.#before = now;
+    if (before === null || before.items === null || now.items === null) return;
+    const old = new Map(before.items.map(({ key, revision }) => [key, revision]));
+    // A key after the last one may have been there before, on the next page, or be there now.
+    const isCovered = (key: string, { items, more }: Part<KeyView>): boolean =>
+      more !== true || key <= (items?.at(-1)?.key ?? "");
+    const present = new Set(now.items.map(({ key }) => key));
+    const changed = now.items.filter(({ key, revision }) => old.get(key) !== revision && isCovered(key, before));
+    const deleted = before.items.filter(({ key }) => !present.has(key) && isCovered(key, now));
+    changed.sort((a, b) => a.revision - b.revision);
+    for (const { key, value } of [...deleted.map(({ key }) => ({ key, value: null })), ...changed]) {
+      this.#changedMs.set(key, atMs);
+      this.changes.unshift({ atMs, key, value });
+    }
+    this.changes.length = Math.min(this.changes.length, CHANGES_MAX);
+    for (const key of this.#changedMs.keys()) if (!present.has(key)) this.#changedMs.delete(key);
+  }
+}

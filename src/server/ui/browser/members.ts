@@ -1,0 +1,61 @@
+/** Draws the members, and the buttons that change them. */
+
+import type { Access } from "../../../transport/protocol/live-data.ts";
+import { LABELS, processActions, whyReadOnly } from "./actions.ts";
+import { element, render } from "./dom.ts";
+import type { History } from "./history.ts";
+import { html, type Markup } from "./markup.ts";
+import { isUp, type Moment, roleOf } from "./moment.ts";
+import type { Sentence } from "./sentences.ts";
+import { clock, duration, verb } from "./text.ts";
+
+const CONTACTS = { up: "", down: "down", silent: "no answer", unknown: "not recorded" } as const;
+
+export interface MembersOptions {
+  readonly changes: readonly Sentence[];
+  readonly access: Access | null;
+  /** The moment is not the present. */
+  readonly isPast: boolean;
+}
+
+export function drawMembers(history: History, moment: Moment, { changes, access, isPast }: MembersOptions): void {
+  const { nodes, voters, majority, commitIndex, atMs, leader } = moment;
+  const count = `${nodes.length} ${verb(nodes.length, "member", "members")}, ${majority} of ${voters.length} ${verb(voters.length, "voter", "voters")} make a majority`;
+  render(element("member-count"), html`${count}`);
+  const reason = whyReadOnly(access, isPast);
+  render(element("read-only"), html`${reason ?? ""}`);
+  for (const field of element("add").querySelectorAll<HTMLInputElement>("input, button"))
+    field.disabled = reason !== null;
+  const rows = nodes.map((node) => {
+    const behind = Math.max(0, commitIndex - (node.state?.durableIndex ?? 0));
+    const flushMs = history.nodes
+      .get(node.id)
+      ?.durations.findLast((each) => each.atMs <= atMs && each.flushMs !== null)?.flushMs;
+    const now = node.state?.isDiskFull === true ? "disk full" : (roleOf(node) ?? CONTACTS[node.contact]);
+    const canLead = node.isVoter && isUp(node) && node.id !== leader?.id;
+    const buttons = [
+      drawButton("transfer", node.id, reason !== null || !canLead),
+      drawButton("remove", node.id, reason !== null),
+      ...processActions(access, node.id).map((type) => drawButton(type, node.id, isPast)),
+    ];
+    return html`<tr><th scope="row">${node.id}</th><td>${node.part}</td><td class="minor">${node.url}</td><td class="${isUp(node) ? "" : "bad"}">${now}</td><td class="number">${behind === 0 ? "–" : behind}</td><td class="number minor">${flushMs === undefined || flushMs === null ? "–" : duration(flushMs)}</td><td class="actions">${buttons}</td></tr>`;
+  });
+  render(element("member-rows"), html`${rows}`);
+  const address = leader?.url ?? nodes[0]?.url ?? "ws://HOST:PORT";
+  render(
+    element("add-command"),
+    html`npx conclave node --id ${textIn("add-id", "NAME")} --url ${textIn("add-url", "ws://HOST:7101")} --join ${address}`,
+  );
+  const items = changes.map(({ atMs: changeMs, text, details }) => {
+    return html`<li>${text} <span class="minor">${details}</span><time>${clock(changeMs)}</time></li>`;
+  });
+  render(
+    element("member-changes"),
+    items.length === 0 ? html`<li class="minor">None in the last minutes.</li>` : html`${items.reverse()}`,
+  );
+}
+
+const drawButton = (type: keyof typeof LABELS, id: string, isDisabled: boolean): Markup =>
+  html`<button type="button" data-action="${type}" data-id="${id}" aria-label="${LABELS[type]}: ${id}"${isDisabled && html` disabled`}>${LABELS[type]}</button> `;
+
+const textIn = (input: string, empty: string): string => element<HTMLInputElement>(input).value.trim() || empty;

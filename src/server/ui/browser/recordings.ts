@@ -1,0 +1,176 @@
+/** Requests the recordings of all members, so that the page does not depend on a leader, or on the node that served it. */
+
+import type { Recording } from "../../../transport/protocol/recording.ts";
+import { Clocks } from "./clocks.ts";
+import { History } from "./history.ts";
+
+const POLL_MS = 250;
+const TIMEOUT_MS = 2_000;
+/** A node that answers later than this counts as silent. */
+const SILENCE_MS = 1_200;
+const CONNECTION_LOST_MS = 3_000;
+
+/** `key-required`: the cluster has a key, so that only `npx conclave ui` can show it. */
+export type Connection = "connecting" | "connected" | "lost" | "key-required";
+
+interface Source {
+  url: string;
+  /** The `after` of the next request, for the process that started at `startedMs`. */
+  after: number;
+  startedMs: number;
+  isBusy: boolean;
+  /** Whether the first request has ended. */
+  isTried: boolean;
+  /** Whether everything of a replay was received. */
+  hasEnded: boolean;
+}
+
+const createSource = (url: string): Source => ({
+  url,
+  after: 0,
+  startedMs: 0,
+  isBusy: false,
+  isTried: false,
+  hasEnded: false,
+});
+
+export class Recordings {
+  readonly history = new History();
+  readonly clocks = new Clocks();
+  readonly #pageUrl: string;
+  readonly #sources = new Map<string, Source>();
+  /** The URL on the server of this page, until its node has said its id. */
+  readonly #first: Source;
+  #firstId: string | null = null;
+  /** The URL of the same node in the list of members. */
+  #ownUrl: string | null = null;
+  #answeredMs = 0;
+  #isKeyRequired = false;
+  /** The end of a recording that is only replayed; null if the cluster is running. */
+  endMs: number | null = null;
+
+  constructor(pageUrl: string) {
+    this.#pageUrl = pageUrl;
+    this.#first = createSource(new URL("recording", pageUrl).href);
+  }
+
+  /** Requests are sent only while `isActive` returns true, for example while the page is visible. */
+  start(isActive: () => boolean): void {
+    setInterval(() => {
+      if (!isActive()) return;
+      if (this.#firstId === null) void this.#poll(null, this.#first);
+      for (const [id, source] of this.#sources) void this.#poll(id, source);
+    }, POLL_MS);
+    void this.#poll(null, this.#first);
+  }
+
+  /** Whether all members have answered, or do not. */
+  get isReady(): boolean {
+    return this.#sources.size > 0 && [...this.#sources.values()].every(({ isTried }) => isTried);
+  }
+
+  connection(nowMs: number): Connection {
+    if (this.#isKeyRequired) return "key-required";
+    if (this.#answeredMs === 0) return "connecting";
+    if (this.endMs !== null) return "connected";
+    return nowMs - this.#answeredMs > CONNECTION_LOST_MS ? "lost" : "connected";
+  }
+
+  /**
+   * The address of this page that the other nodes accept, if it differs: browsers treat `localhost` and `127.0.0.1` as different
+   * sites.
+   */
+  get localUrl(): string | null {
+    const page = new URL(this.#pageUrl);
+    const own = this.#ownUrl === null ? page : new URL(this.#ownUrl);
+    const isOther = page.hostname === "localhost" && own.hostname === "127.0.0.1" && own.port === page.port;
+    return isOther ? `${own.origin}${page.pathname.replace(/\/$/, "")}` : null;
+  }
+
+  /** The time of the last answer of any node, on the time axis. */
+  get answeredMs(): number {
+    return this.clocks.toAxis(this.#answeredMs);
+  }
+
+  async #poll(id: string | null, source: Source): Promise<void> {
+    if (source.isBusy || source.hasEnded) return;
+    source.isBusy = true;
+    try {
+      for (let hasMore = true; hasMore; ) {
+        // A silent node is shown before its request ends.
+        const silence = setTimeout(() => {
+          this.#noteSilence(id, false);
+          source.isTried = true;
+        }, SILENCE_MS);
+        const recording = await this.#request(source).finally(() => clearTimeout(silence));
+        hasMore = recording?.hasMore ?? false;
+      }
+    } catch (error) {
+      this.#noteSilence(id, !(error instanceof DOMException));
+    } finally {
+      source.isBusy = false;
+      source.isTried = true;
+    }
+  }
+
+  async #request(source: Source): Promise<Recording | null> {
+    const url = new URL(source.url);
+    url.searchParams.set("after", String(source.after));
+    const sentMs = Date.now();
+    const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS), cache: "no-store" });
+    const receivedMs = Date.now();
+    this.#isKeyRequired = response.status === 401 || response.status === 426;
+    if (this.#isKeyRequired) return null;
+    // A proxy answers for a node that does not.
+    if (!response.ok) throw new Error(`status ${response.status}`);
+    const recording = (await response.json()) as Recording;
+    const isRestarted = source.startedMs !== 0 && source.startedMs !== recording.startedMs;
+    source.startedMs = recording.startedMs;
+    this.endMs = recording.endMs;
+    if (isRestarted && source.after > 0 && recording.endMs === null) {
+      source.after = 0;
+      return { ...recording, hasMore: true };
+    }
+    source.after = recording.next;
+    this.#add(recording, sentMs, receivedMs, source);
+    return recording;
+  }
+
+  #add(recording: Recording, sentMs: number, receivedMs: number, source: Source): void {
+    this.#answeredMs = receivedMs;
+    const { id, endMs, records } = recording;
+    if (endMs === null) {
+      this.clocks.add(id, sentMs, receivedMs, recording.nowMs);
+      this.history.add(recording, this.clocks.aheadMs(id), this.clocks.toAxis(receivedMs));
+    } else {
+      const lastMs = records.at(-1)?.atMs ?? recording.startedMs;
+      this.history.add(recording, 0, lastMs);
+      source.hasEnded = !recording.hasMore;
+      // A running node records something every second.
+      if (source.hasEnded && lastMs < endMs - SILENCE_MS) this.history.addSilence(id, true);
+    }
+    if (this.#firstId === null) {
+      this.#firstId = recording.id;
+      this.#sources.set(recording.id, source);
+    }
+    for (const { id, recordingUrl } of recording.members) {
+      const url = new URL(recordingUrl, this.#pageUrl).href;
+      if (id === this.#firstId) this.#ownUrl = url;
+      const known = this.#sources.get(id);
+      if (known === undefined) this.#sources.set(id, createSource(url));
+      // Through a proxy, only the URL of the page itself reaches its node.
+      else if (id !== this.#firstId || new URL(url).origin === new URL(this.#pageUrl).origin) known.url = url;
+    }
+    const members = this.history.members.at(-1)?.members ?? [];
+    for (const id of this.#sources.keys()) {
+      const isMember =
+        members.some((member) => member.id === id) || recording.members.some((member) => member.id === id);
+      if (!isMember && id !== recording.id) this.#sources.delete(id);
+    }
+  }
+
+  /** If no node answers, the fault is probably between them and this page. */
+  #noteSilence(id: string | null, isDown: boolean): void {
+    if (id !== null && this.connection(Date.now()) === "connected") this.history.addSilence(id, isDown);
+  }
+}

@@ -1,0 +1,52 @@
+/** Requests to the server of the page, if that is `conclave ui` or `conclave start`. Nodes serve no data and no actions. */
+
+import type { Access, LiveData, PageAction } from "../../../transport/protocol/live-data.ts";
+
+const POLL_MS = 1_000;
+
+export class Server {
+  readonly #pageUrl: string;
+  /** Null if a node serves the page, and until the first answer. */
+  access: Access | null = null;
+
+  constructor(pageUrl: string) {
+    this.#pageUrl = pageUrl;
+  }
+
+  /** Requests the rights of the page, and again every second while `isActive` returns true. */
+  async start(isActive: () => boolean): Promise<void> {
+    await this.#loadAccess();
+    if (this.access !== null) setInterval(() => void (isActive() && this.#loadAccess()), POLL_MS);
+  }
+
+  /** @throws Error with the reason */
+  async readData(prefix: string, after: string): Promise<LiveData> {
+    return (await this.#request("data", { prefix, after })).json();
+  }
+
+  /** Returns the result as text. @throws Error with the reason */
+  async runQuery(machine: string, query: string, args: string): Promise<string> {
+    return (await this.#request("query", { machine, query, args })).text();
+  }
+
+  /** Resolves when the action has taken effect. @throws Error with the reason */
+  async act(action: PageAction): Promise<void> {
+    await this.#request("actions", {}, { method: "POST", body: JSON.stringify(action) });
+    await this.#loadAccess();
+  }
+
+  async #loadAccess(): Promise<void> {
+    const response = await this.#request("access").catch(() => null);
+    if (response !== null) this.access = await response.json();
+  }
+
+  async #request(
+    path: string,
+    query: Readonly<Record<string, string>> = {},
+    init: RequestInit = {},
+  ): Promise<Response> {
+    const response = await fetch(new URL(`${path}?${new URLSearchParams(query)}`, this.#pageUrl), init);
+    if (!response.ok) throw new Error(await response.text());
+    return response;
+  }
+}

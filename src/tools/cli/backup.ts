@@ -1,0 +1,130 @@
+/** `conclave backup`: saves backups, tests a restore of each, and removes old ones; once, or repeatedly. */
+
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
+import { open } from "node:fs/promises";
+import * as os from "node:os";
+import * as path from "node:path";
+import { saveBackup, testRestore } from "../../backup.ts";
+import { messageOf } from "../../platform/errors.ts";
+import { realEnvironment } from "../../platform/runtime/real-environment.ts";
+import type { VerifiedBackup } from "../../storage/index.ts";
+import { invalidArgument } from "./console/index.ts";
+import { CLUSTER_HELP, CLUSTER_OPTIONS, connectByOptions } from "./processes/cluster.ts";
+import { type CommandCall, exitCodeOf, helpFor, integerOption, onStop, parseOptions } from "./processes/command.ts";
+import { LOG_HELP, LOG_OPTIONS, logger, logOptions } from "./processes/server.ts";
+
+const help = (command: string): string =>
+  helpFor(
+    command,
+    ["(--to DIR [--keep N] | --exec COMMAND) [--every TIME]", "[--url URL | --config FILE]"],
+    `Saves all data of the cluster in a file, and loads the file into memory to test a restore. To restore a backup, use
+"client restore FILE".
+
+  --to DIR        save the backup in this folder, as CLUSTER-TIME.backup; each cluster needs a folder of its own
+  --keep N        then remove all but the newest N backups from the folder; by default none is removed
+  --exec COMMAND  pass the backup to the standard input of a shell command instead, for example
+                  'aws s3 cp - "s3://backups/$(date +%FT%T).backup"'
+  --every TIME    repeat this until the process is stopped: every 30m, 6h or 1d, and a minute after a failure.
+                  Without it, the exit code is 1 after a failure
+${CLUSTER_HELP}
+${LOG_HELP}`,
+  );
+
+const OPTIONS = {
+  to: { type: "string" },
+  keep: { type: "string" },
+  exec: { type: "string" },
+  every: { type: "string" },
+  ...CLUSTER_OPTIONS,
+  ...LOG_OPTIONS,
+} as const;
+
+const UNIT_MS: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
+const RETRY_MS = 60_000;
+/** The name of a backup until its restore was tested. The next backup replaces one that failed the test. */
+const UNTESTED = "untested.backup";
+/** The end of a backup's name, after the name of the cluster. */
+const TIME_AND_ENDING = /^\d{4}-\d\d-\d\dT[\d.-]+Z\.backup$/;
+
+const { clock, disk } = realEnvironment;
+
+export async function run({ command, args }: CommandCall): Promise<void> {
+  const { values } = parseOptions(help(command), args, OPTIONS);
+  const { to, exec } = values;
+  if ((to === undefined) === (exec === undefined)) throw invalidArgument("Use either --to or --exec.");
+  if (to === undefined && values.keep !== undefined) throw invalidArgument("--keep needs --to.");
+  const keep = values.keep === undefined ? Infinity : integerOption("keep", values.keep, 1, 1_000_000);
+  const everyMs = values.every === undefined ? null : parseInterval(values.every);
+  const onEvent = logger("backup", logOptions(values));
+  const folder = to ?? mkdtempSync(path.join(os.tmpdir(), "conclave-backup-"));
+  if (to === undefined) process.on("exit", () => rmSync(folder, { recursive: true }));
+  onStop((reason) => process.exit(exitCodeOf(reason)));
+
+  const backUp = async (): Promise<boolean> => {
+    try {
+      const untested = path.join(folder, UNTESTED);
+      const { cluster, index, bytes } = await save(values, untested);
+      const isRestored = await testRestore(untested, index);
+      const file = exec === undefined ? await keepNewest(folder, cluster, keep) : await pipeTo(exec, untested);
+      onEvent({ type: "backup-saved", file, index, bytes, isRestored });
+      return true;
+    } catch (error) {
+      const code = error instanceof Error && "code" in error ? String(error.code) : "BACKUP_FAILED";
+      onEvent({ type: "failed", code, error: messageOf(error) });
+      return false;
+    }
+  };
+  for (;;) {
+    const isSaved = await backUp();
+    if (everyMs === null) process.exit(isSaved ? 0 : 1);
+    const delayMs = isSaved ? everyMs : Math.min(everyMs, RETRY_MS);
+    await new Promise<void>((resolve) => void clock.setTimer(delayMs, resolve));
+  }
+}
+
+/** @returns milliseconds */
+function parseInterval(text: string): number {
+  const [, count, unit = ""] = /^([1-9]\d{0,5})([smhd])$/.exec(text) ?? [];
+  if (count === undefined) throw invalidArgument(`--every has to look like 30m, 6h or 1d, not "${text}".`);
+  return Number(count) * (UNIT_MS[unit] ?? 0);
+}
+
+async function save(options: Parameters<typeof connectByOptions>[0], file: string): Promise<VerifiedBackup> {
+  await disk.makeFolder(path.dirname(file));
+  const { client } = await connectByOptions(options);
+  try {
+    return await saveBackup(client, file);
+  } finally {
+    await client.close();
+  }
+}
+
+/** Gives the tested backup its name, and then removes old ones of the cluster. @returns the new file */
+async function keepNewest(folder: string, cluster: string, count: number): Promise<string> {
+  const prefix = `${cluster}-`;
+  const newest = `${prefix}${new Date().toISOString().replaceAll(":", "-")}.backup`;
+  const file = path.join(folder, newest);
+  await disk.rename(path.join(folder, UNTESTED), file);
+  await disk.syncFolder(folder);
+  // If the clock was wrong before, older backups can have later times.
+  const older = (await disk.list(folder)).filter(
+    (name) => name !== newest && name.startsWith(prefix) && TIME_AND_ENDING.test(name.slice(prefix.length)),
+  );
+  for (const name of [...older, newest].slice(0, -count)) await disk.remove(path.join(folder, name));
+  return file;
+}
+
+/** Runs a shell command with the file as standard input. @returns the command @throws Error if it fails */
+async function pipeTo(command: string, file: string): Promise<string> {
+  const input = await open(file);
+  try {
+    const child = spawn(command, { shell: true, stdio: [input.fd, "inherit", "inherit"] });
+    const [code, signal] = await once(child, "exit");
+    if (code === 0) return command;
+    throw new Error(`The command "${command}" has ended with ${signal ?? `exit code ${code}`}.`);
+  } finally {
+    await input.close();
+  }
+}

@@ -1,0 +1,115 @@
+/** `conclave client`: a prompt on a terminal, a single command from the arguments, or one command per line from a pipe. */
+
+import { createInterface } from "node:readline";
+import type { Client } from "../../client.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { standardClock } from "../../platform/runtime/clock.ts";
+import { realEnvironment } from "../../platform/runtime/real-environment.ts";
+import {
+  CLIENT_COMMANDS,
+  type ConsoleContext,
+  errorText,
+  helpText,
+  leaderText,
+  runCommand,
+  splitLine,
+  startRepl,
+} from "./console/index.ts";
+import { CLUSTER_HELP, CLUSTER_OPTIONS, connectByOptions } from "./processes/cluster.ts";
+import { type CommandCall, exitCodeOf, helpFor, onStop, parseOptions } from "./processes/command.ts";
+
+const help = (command: string): string =>
+  helpFor(
+    command,
+    ["[--url URL | --config FILE] [--json] [COMMAND ARGUMENTS...]"],
+    `Without a command: a prompt on a terminal, or one command per line from a pipe.
+
+${CLUSTER_HELP}
+  --json         print results as JSON
+
+${helpText(CLIENT_COMMANDS)}`,
+  );
+
+const OPTIONS = {
+  ...CLUSTER_OPTIONS,
+  json: { type: "boolean", default: false },
+} as const;
+const OPTIONS_WITH_VALUE = ["--url", "-u", "--config"];
+
+export async function run({ command, args }: CommandCall): Promise<void> {
+  // Options after the name of a client command belong to that command.
+  const first = args.findIndex((word, i) => !word.startsWith("-") && !OPTIONS_WITH_VALUE.includes(args[i - 1] ?? ""));
+  const end = first === -1 ? args.length : first;
+  const { values } = parseOptions(help(command), args.slice(0, end), OPTIONS);
+  const words = args.slice(end);
+
+  const stopping = new AbortController();
+  let exitCode = 0;
+  onStop((reason) => {
+    exitCode = exitCodeOf(reason);
+    stopping.abort();
+  });
+  const { client, config } = await connectByOptions(values);
+  const nodes = config?.nodes.map(({ id }) => id) ?? [];
+  const context = { client, clock: standardClock, disk: realEnvironment.disk, nodes };
+  if (words.length === 0 && process.stdin.isTTY === true) {
+    await runPrompt(client, context, stopping.signal);
+  } else {
+    const full: ConsoleContext = { ...context, ...outputFor(values), signal: stopping.signal };
+    const isDone = words.length > 0 ? await runWords(words, full) : await runPipe(full);
+    if (!isDone && exitCode === 0) exitCode = 1;
+  }
+  await client.close();
+  process.exit(exitCode);
+}
+
+type ReplContext = Parameters<typeof startRepl>[0]["context"];
+
+async function runPrompt(client: Client, context: ReplContext, stopping: AbortSignal): Promise<void> {
+  const repl = startRepl({ context, processes: context.nodes });
+  const stopListening = client.on("leader", (leader) => repl.print(leaderText(leader)));
+  stopping.addEventListener("abort", () => repl.close());
+  await repl.closed;
+  stopListening();
+}
+
+const outputFor = ({ json }: { readonly json: boolean }): Pick<ConsoleContext, "print" | "emit"> => ({
+  print: (text) => {
+    if (!json) process.stdout.write(`${text}\n`);
+  },
+  emit: (result) => {
+    if (json) process.stdout.write(`${JSON.stringify(result)}\n`);
+  },
+});
+
+/** @returns whether the command succeeded; an error is printed */
+async function runWords(words: readonly string[], context: ConsoleContext): Promise<boolean> {
+  try {
+    const result = await runCommand(CLIENT_COMMANDS, words, context);
+    if (result !== undefined) context.emit?.(result);
+    return true;
+  } catch (error) {
+    if (!(error instanceof ConclaveError)) throw error;
+    process.stderr.write(`${errorText(error)}\n`);
+    return false;
+  }
+}
+
+/** Runs one command per line. @returns whether all of them succeeded */
+async function runPipe(context: ConsoleContext): Promise<boolean> {
+  const { signal } = context;
+  const lines = createInterface({ input: process.stdin });
+  signal.addEventListener("abort", () => lines.close());
+  let isDone = true;
+  for await (const line of lines) {
+    if (signal.aborted || line.trim() === "quit") break; // Buffered lines still arrive after `close`.
+    try {
+      const words = splitLine(line);
+      if (words.length > 0 && !(await runWords(words, context))) isDone = false;
+    } catch (error) {
+      process.stderr.write(`${errorText(error)}\n`);
+      isDone = false;
+    }
+  }
+  return isDone;
+}

@@ -1,0 +1,264 @@
+/** Commands about the cluster: its leader, its members, and backups. */
+
+import type { MembershipChange, MemberView, NodeReport } from "../../../client.ts";
+import {
+  type Arguments,
+  type ConsoleCommand,
+  type ConsoleContext,
+  NODE_OPTION,
+  nodeOption,
+  parseInteger,
+} from "./command.ts";
+import { byteSize, colourOf, colours, leaderText, table } from "./text.ts";
+
+/** Backups need the storage and all state machines, which would double the time that each command takes to start. */
+const loadBackups = () => import("../../../backup.ts");
+
+const leader: ConsoleCommand = {
+  name: "leader",
+  usage: "leader [--watch]",
+  help: "show the leader; with --watch every new one, until Ctrl-C",
+  words: [0, 0],
+  options: { "--watch": null },
+  run: async ({ options }, context) => {
+    const { client, signal, print } = context;
+    if (options.has("--watch")) return watchLeader(context);
+    if (client.leader === null) await client.cluster.members({ signal }); // Only a leader answers.
+    print(leaderText(client.leader));
+    return client.leader;
+  },
+};
+
+async function watchLeader({ client, signal, print, emit }: ConsoleContext): Promise<undefined> {
+  const stopListening = client.on("leader", (found) => {
+    print(leaderText(found));
+    emit?.(found);
+  });
+  await new Promise<void>((resolve) => {
+    if (signal.aborted) resolve();
+    else signal.addEventListener("abort", () => resolve());
+  });
+  stopListening();
+}
+
+const status: ConsoleCommand = {
+  name: "status",
+  usage: "status",
+  help: "show the state of every node",
+  words: [0, 0],
+  run: async (_args, { client, print, isPaused = () => false }) => {
+    const reports = await client.cluster.status();
+    const rows = reports.map((report) => statusRow(report, isPaused(report.id ?? "")));
+    print(
+      table([
+        ["node", "version", "role", "term", "last index", "committed", "applied", "loop delay", "connections"],
+        ...rows,
+      ]),
+    );
+    return reports.map((report) =>
+      "error" in report ? { id: report.id, url: report.url, error: report.error.code } : report,
+    );
+  },
+};
+
+function statusRow(report: NodeReport, isPaused: boolean): string[] {
+  const name = report.id ?? report.url;
+  if ("error" in report) {
+    return [colourOf(name)(name), "", colours.red(isPaused ? "paused" : "unreachable"), "", "", "", "", "", report.url];
+  }
+  const { version, role, failure, term, lastIndex, commitIndex, appliedIndex, state, isDiskFull, lagMs, links } =
+    report;
+  const connections = Object.entries(links).map(([id, isUp]) => (isUp ? colourOf(id)(id) : colours.red(`${id} down`)));
+  const shownRole = role === "leader" ? colours.bold(role) : role;
+  const problems = [failure?.code, state === "sound" ? undefined : state, isDiskFull ? "disk full" : undefined];
+  return [
+    colourOf(name)(name),
+    version,
+    [shownRole, ...problems.flatMap((problem) => (problem === undefined ? [] : [colours.red(problem)]))].join(", "),
+    String(term),
+    String(lastIndex),
+    String(commitIndex),
+    String(appliedIndex),
+    `${lagMs} ms`,
+    connections.join(", "),
+  ];
+}
+
+const members: ConsoleCommand = {
+  name: "members",
+  usage: "members",
+  help: "show the members of the cluster and their roles",
+  words: [0, 0],
+  run: (_args, context) => showMembers(context),
+};
+
+async function showMembers({ client, signal, print }: ConsoleContext): Promise<unknown> {
+  const all = await client.cluster.members({ signal });
+  const rows = all.map((member) => [
+    colourOf(member.id)(member.id),
+    roleText(member),
+    String(member.priority),
+    colours.dim(member.url),
+  ]);
+  print(table([["member", "role", "priority", "url"], ...rows]));
+  return all;
+}
+
+function roleText({ role, promotion, incarnation }: MemberView): string {
+  switch (role) {
+    case "voter":
+      return "voter";
+    case "learner": {
+      const state = incarnation === null ? "learner, not started yet" : "learner";
+      if (promotion === null) return state;
+      const { replaces } = promotion;
+      return replaces === null ? `${state}, votes when caught up` : `${state}, replaces ${replaces} when caught up`;
+    }
+    case "incoming":
+      return "becoming a voter";
+    case "demoting":
+      return "becoming a learner";
+    case "leaving":
+      return "leaving";
+  }
+}
+
+/** A command that changes the members and then shows them. */
+const membershipCommand = (
+  command: Omit<ConsoleCommand, "run">,
+  toChange: (args: Arguments) => MembershipChange,
+): ConsoleCommand => ({
+  ...command,
+  run: async (args, context) => {
+    await context.client.cluster.change([toChange(args)], { signal: context.signal });
+    return showMembers(context);
+  },
+});
+
+const MEMBERSHIP_COMMANDS: readonly ConsoleCommand[] = [
+  membershipCommand(
+    {
+      name: "add-node",
+      usage: "add-node ID URL [--learner] [--priority N]",
+      help: "add a node; it votes when it has caught up, or never with --learner",
+      words: [2, 2],
+      options: { "--learner": null, "--priority": "a number" },
+    },
+    ({ words: [id = "", url = ""], options }) => ({
+      type: "add",
+      id,
+      url,
+      votes: !options.has("--learner"),
+      priority: parseInteger(options.get("--priority") ?? "0", "--priority"),
+    }),
+  ),
+  membershipCommand(
+    { name: "remove-node", usage: "remove-node ID", help: "remove a node for good", words: [1, 1] },
+    ({ words: [id = ""] }) => ({ type: "remove", id }),
+  ),
+  membershipCommand(
+    {
+      name: "replace-node",
+      usage: "replace-node ID NEW-ID URL",
+      help: "add a node that takes the place of another one when it has caught up",
+      words: [3, 3],
+    },
+    ({ words: [id = "", by = "", url = ""] }) => ({ type: "replace", id, by, url }),
+  ),
+  membershipCommand(
+    { name: "promote", usage: "promote ID", help: "make a learner a voter when it has caught up", words: [1, 1] },
+    ({ words: [id = ""] }) => ({ type: "promote", id }),
+  ),
+  membershipCommand(
+    { name: "demote", usage: "demote ID", help: "make a voter a learner", words: [1, 1] },
+    ({ words: [id = ""] }) => ({ type: "demote", id }),
+  ),
+  membershipCommand(
+    {
+      name: "set-priority",
+      usage: "set-priority ID N",
+      help: "prefer nodes with a higher priority as leader; the default is 0",
+      words: [2, 2],
+    },
+    ({ words: [id = "", priority = ""] }) => ({ type: "set-priority", id, priority: parseInteger(priority, "N") }),
+  ),
+];
+
+const transferLeader: ConsoleCommand = {
+  name: "transfer-leader",
+  aliases: ["move-leader"],
+  usage: "transfer-leader [ID]",
+  help: "make this node the leader, or the follower with the newest log",
+  words: [0, 1],
+  run: async ({ words: [id = null] }, { client, signal, print }) => {
+    await client.cluster.transferLeadership(id, { signal });
+    print("ok");
+    return { to: id };
+  },
+};
+
+const compare: ConsoleCommand = {
+  name: "compare",
+  usage: "compare",
+  help: "start a comparison of all replicas; one that differs from the majority is repaired",
+  words: [0, 0],
+  run: async (_args, { client, signal, print }) => {
+    await client.cluster.compareStates({ signal });
+    print('started; "status" and the logs show the result');
+    return {};
+  },
+};
+
+const revokeKey: ConsoleCommand = {
+  name: "revoke-key",
+  usage: "revoke-key ID",
+  help: "reject a client's key from now on; logs show the ids of keys",
+  words: [1, 1],
+  run: async ({ words: [id = ""] }, { client, signal, print }) => {
+    await client.cluster.revokeKey(id, { signal });
+    print("ok");
+    return { id };
+  },
+};
+
+const backup: ConsoleCommand = {
+  name: "backup",
+  usage: "backup FILE [--node ID]",
+  help: "save all data of the cluster in a file",
+  words: [1, 1],
+  options: NODE_OPTION,
+  run: async (args, context) => {
+    const { client, disk, signal, print } = context;
+    const [file = ""] = args.words;
+    const { saveBackup } = await loadBackups();
+    const saved = await saveBackup(client, file, { disk, signal, ...(await nodeOption(args, context)) });
+    print(`saved ${byteSize(saved.bytes)} of cluster "${saved.cluster}", up to index ${saved.index}`);
+    return { file, cluster: saved.cluster, index: saved.index, bytes: saved.bytes };
+  },
+};
+
+const restore: ConsoleCommand = {
+  name: "restore",
+  usage: "restore FILE [--force]",
+  help: "load a backup into this cluster, which has to be empty; --force replaces its data",
+  words: [1, 1],
+  options: { "--force": null },
+  run: async ({ words: [file = ""], options }, { client, disk, signal, print }) => {
+    const { restoreBackup } = await loadBackups();
+    const { cluster, index } = await restoreBackup(client, file, { disk, signal, force: options.has("--force") });
+    print(`restored the data of cluster "${cluster}" up to index ${index}`);
+    return { file, cluster, index };
+  },
+};
+
+export const CLUSTER_COMMANDS: readonly ConsoleCommand[] = [
+  leader,
+  status,
+  members,
+  ...MEMBERSHIP_COMMANDS,
+  transferLeader,
+  compare,
+  revokeKey,
+  backup,
+  restore,
+];

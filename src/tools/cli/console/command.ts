@@ -1,0 +1,142 @@
+/** The commands of the prompt: their type, and how a typed line becomes a call of one. */
+
+import type { Client } from "../../../client.ts";
+import { ConclaveError } from "../../../platform/errors.ts";
+import { nearestName } from "../../../platform/options.ts";
+import type { Clock, Disk } from "../../../platform/runtime/environment.ts";
+
+export interface ConsoleCommand {
+  readonly name: string;
+  /** Names that users of other tools may type instead. */
+  readonly aliases?: readonly string[];
+  readonly usage: string;
+  readonly help: string;
+  /** The fewest and the most arguments that are not options. */
+  readonly words: readonly [min: number, max: number];
+  /** The options, such as `--node`. Each has a description of its value, or null if it is a flag. */
+  readonly options?: Readonly<Record<string, string | null>>;
+  /** @returns the result for `--json`, or undefined if everything went to `context.emit` */
+  run(args: Arguments, context: ConsoleContext): Promise<unknown>;
+}
+
+export interface Arguments {
+  readonly words: readonly string[];
+  /** The given options with their values. The value of a flag is "". */
+  readonly options: ReadonlyMap<string, string>;
+}
+
+/** The client and the terminal for a command. */
+export interface ConsoleContext {
+  readonly client: Client;
+  readonly clock: Clock;
+  /** For the files that commands read and write. */
+  readonly disk: Disk;
+  /** The ids of the nodes in the configuration, if there is one. */
+  readonly nodes: readonly string[];
+  /** Has the user paused this process? */
+  readonly isPaused?: (id: string) => boolean;
+  /** Shows text to the user. */
+  print(text: string): void;
+  /** Writes one result for `--json` while the command continues. */
+  readonly emit?: (result: unknown) => void;
+  /** Aborted when the user presses Ctrl-C. */
+  readonly signal: AbortSignal;
+}
+
+export const invalidArgument = (message: string): ConclaveError => new ConclaveError("INVALID_ARGUMENT", message);
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+export function parseInteger(text: string, name: string): number {
+  const value = Number(text);
+  if (/^-?\d+$/.test(text) && Number.isSafeInteger(value)) return value;
+  throw invalidArgument(`${name} has to be an integer, not "${text}".`);
+}
+
+/**
+ * Separates options from other arguments. Everything after `--` is a plain argument.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
+export function parseArguments(command: Omit<ConsoleCommand, "run">, given: readonly string[]): Arguments {
+  const { name, usage, options: known = {} } = command;
+  const words: string[] = [];
+  const options = new Map<string, string>();
+  for (let i = 0; i < given.length; i++) {
+    const word = given[i] ?? "";
+    if (word === "--") {
+      words.push(...given.slice(i + 1));
+      break;
+    }
+    if (!word.startsWith("--")) {
+      words.push(word);
+      continue;
+    }
+    const valueName = Object.hasOwn(known, word) ? known[word] : undefined;
+    if (valueName === undefined) {
+      const nearest = nearestName(word, Object.keys(known));
+      const hint = nearest === null ? "Put -- before an argument that begins with --." : `Did you mean ${nearest}?`;
+      throw invalidArgument(`"${name}" has no option ${word}. ${hint}`);
+    }
+    const value = valueName === null ? "" : given[++i];
+    if (value === undefined) throw invalidArgument(`${word} needs ${valueName}.`);
+    options.set(word, value);
+  }
+  const [min, max] = command.words;
+  if (words.length < min || words.length > max) throw invalidArgument(`Usage: ${usage}`);
+  return { words, options };
+}
+
+/** Splits a line into words. @throws ConclaveError `INVALID_ARGUMENT` if a quote is not closed */
+export function splitLine(line: string): string[] {
+  const { words, openQuote } = splitPartialLine(line);
+  if (openQuote === null) return words;
+  throw invalidArgument(`The quote ${openQuote} is not closed. To write the character itself, type \\${openQuote}.`);
+}
+
+/** Splits a line as a shell does: quotes keep spaces, and a backslash keeps the next character. */
+export function splitPartialLine(line: string): { readonly words: string[]; readonly openQuote: string | null } {
+  const words: string[] = [];
+  let word: string | null = null;
+  let quote: string | null = null;
+  for (let i = 0; i < line.length; i++) {
+    const char = line[i] ?? "";
+    if (char === "\\" && quote !== "'" && i + 1 < line.length) {
+      word = (word ?? "") + line[++i];
+    } else if (quote !== null) {
+      if (char === quote) quote = null;
+      else word += char;
+    } else if (char === '"' || char === "'") {
+      quote = char;
+      word ??= "";
+    } else if (char === " " || char === "\t") {
+      if (word !== null) words.push(word);
+      word = null;
+    } else {
+      word = (word ?? "") + char;
+    }
+  }
+  if (word !== null) words.push(word);
+  return { words, openQuote: quote };
+}
+
+/** The option of commands that any single node can answer. */
+export const NODE_OPTION = { "--node": "the id of a node" } as const;
+const MEMBERS_TIMEOUT_MS = 2_000;
+
+/**
+ * The value of `--node` as an option of the client.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT` if the cluster has no such node
+ */
+export async function nodeOption(
+  { options }: Arguments,
+  { client, nodes, signal }: ConsoleContext,
+): Promise<{ readonly node?: string }> {
+  const node = options.get("--node");
+  if (node === undefined) return {};
+  if (nodes.includes(node)) return { node };
+  // Without a leader the members are unknown, but the node may still answer.
+  const members = await client.cluster.members({ signal, timeoutMs: MEMBERS_TIMEOUT_MS }).catch(() => null);
+  if (members === null || members.some(({ id }) => id === node)) return { node };
+  throw invalidArgument(`There is no node "${node}". The members are ${members.map(({ id }) => id).join(", ")}.`);
+}

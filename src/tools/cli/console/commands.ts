@@ -1,0 +1,56 @@
+/** All commands of the prompt and of `conclave client`, and how one is found and run. */
+
+import { messageOf } from "../../../platform/errors.ts";
+import { nearestName } from "../../../platform/options.ts";
+import { CLUSTER_COMMANDS } from "./cluster-commands.ts";
+import { type ConsoleCommand, type ConsoleContext, invalidArgument, parseArguments } from "./command.ts";
+import { KEY_VALUE_COMMANDS } from "./key-value-commands.ts";
+import { colours, errorColours, onOneLine } from "./text.ts";
+
+export const CLIENT_COMMANDS: readonly ConsoleCommand[] = [...KEY_VALUE_COMMANDS, ...CLUSTER_COMMANDS];
+
+/** Runs the command that the words name. @returns its result for `--json` @throws ConclaveError */
+export async function runCommand(
+  commands: readonly ConsoleCommand[],
+  words: readonly string[],
+  context: ConsoleContext,
+): Promise<unknown> {
+  const [name = "", ...args] = words;
+  if (name === "help") {
+    context.print(helpText(commands));
+    return undefined;
+  }
+  const command = commands.find((known) => known.name === name || known.aliases?.includes(name));
+  if (command !== undefined) return command.run(parseArguments(command, args), context);
+  const nearest = nearestName(
+    name,
+    commands.map((known) => known.name),
+  );
+  throw invalidArgument(
+    `Unknown command "${name}". ${nearest === null ? 'Type "help" for a list.' : `Did you mean "${nearest}"?`}`,
+  );
+}
+
+const HELP_COLUMN = 28;
+
+/** A line for each command, or two if its usage is long. */
+export function helpText(commands: readonly ConsoleCommand[]): string {
+  const all = [
+    ...commands,
+    { usage: "help", help: "show this list" },
+    { usage: "quit", help: "leave, as Ctrl-D does" },
+  ];
+  return all
+    .map(({ usage, help }) => {
+      const start = `  ${usage}`;
+      const isLong = start.length > HELP_COLUMN - 2;
+      return `${isLong ? `${start}\n${" ".repeat(HELP_COLUMN)}` : start.padEnd(HELP_COLUMN)}${colours.dim(help)}`;
+    })
+    .join("\n");
+}
+
+/** An error on one line, with its code. */
+export function errorText(error: unknown): string {
+  const code = error instanceof Error && "code" in error ? String(error.code) : "INTERNAL";
+  return `${errorColours.red(code)} ${onOneLine(messageOf(error).replace(`${code}: `, ""))}`;
+}

@@ -1,0 +1,224 @@
+/** Commands that read and write the key-value store. */
+
+import type { Change, Client, ReadOptions } from "../../../client.ts";
+import { hasCode } from "../../../platform/errors.ts";
+import {
+  type Arguments,
+  type ConsoleCommand,
+  type ConsoleContext,
+  invalidArgument,
+  NODE_OPTION,
+  nodeOption,
+  parseInteger,
+} from "./command.ts";
+import { colours, jsonEntry, onOneLine, revisionText, table, valueText } from "./text.ts";
+import { txn } from "./transaction.ts";
+
+const READ_OPTIONS = { "--stale": null, "--lease": null, ...NODE_OPTION };
+
+async function readOptions(args: Arguments, context: ConsoleContext): Promise<ReadOptions> {
+  const [consistency, other] = (["stale", "lease"] as const).filter((one) => args.options.has(`--${one}`));
+  if (other !== undefined) throw invalidArgument("Use either --stale or --lease, not both.");
+  const node = await nodeOption(args, context);
+  return { signal: context.signal, ...(consistency === undefined ? {} : { consistency }), ...node };
+}
+
+const NO_SUCH_KEY = "(no such key)";
+
+const put: ConsoleCommand = {
+  name: "put",
+  aliases: ["set"],
+  usage: "put KEY VALUE",
+  help: "write a key",
+  words: [2, 2],
+  run: async ({ words: [key = "", value = ""] }, { client, signal, print }) => {
+    const result = await client.put(key, value, { signal });
+    print(`ok, ${revisionText(result.revision)}`);
+    return result;
+  },
+};
+
+const get: ConsoleCommand = {
+  name: "get",
+  usage: "get KEY [--stale | --lease] [--node ID]",
+  help: "read a key; --stale and --lease are faster, but --stale may return an old value",
+  words: [1, 1],
+  options: READ_OPTIONS,
+  run: async (args, context) => {
+    const entry = await context.client.get(args.words[0] ?? "", await readOptions(args, context));
+    context.print(entry === null ? colours.dim(NO_SUCH_KEY) : valueText(entry.value));
+    return entry === null ? null : jsonEntry(entry);
+  },
+};
+
+const del: ConsoleCommand = {
+  name: "del",
+  aliases: ["delete", "rm"],
+  usage: "del KEY [--prefix]",
+  help: "delete a key; with --prefix, delete all keys that start with KEY, at most 10,000",
+  words: [1, 1],
+  options: { "--prefix": null },
+  run: async ({ words: [key = ""], options }, { client, signal, print }) => {
+    if (options.has("--prefix")) {
+      const result = await client.deletePrefix(key, { signal });
+      print(`ok, ${result.deleted} ${result.deleted === 1 ? "key" : "keys"}, ${revisionText(result.revision)}`);
+      return result;
+    }
+    const result = await client.delete(key, { signal });
+    print(result.existed ? `ok, ${revisionText(result.revision)}` : colours.dim(NO_SUCH_KEY));
+    return result;
+  },
+};
+
+const list: ConsoleCommand = {
+  name: "list",
+  aliases: ["ls", "keys", "scan"],
+  usage: "list [PREFIX] [LIMIT] [--stale | --lease] [--node ID]",
+  help: "show keys that start with PREFIX, at most 100 without LIMIT",
+  words: [0, 2],
+  options: READ_OPTIONS,
+  run: async (args, context) => {
+    const { client, print } = context;
+    const [prefix = "", limitText] = args.words;
+    const limit = limitText === undefined ? {} : { limit: parseInteger(limitText, "LIMIT") };
+    const page = await client.list(prefix, { ...(await readOptions(args, context)), ...limit });
+    const rows = page.entries.map(({ key, revision, value }) => [onOneLine(key), String(revision), valueText(value)]);
+    print(rows.length === 0 ? colours.dim("(no keys)") : table([["key", "revision", "value"], ...rows]));
+    if (page.more) print(colours.dim("(there are more)"));
+    return { ...page, entries: page.entries.map(jsonEntry) };
+  },
+};
+
+const watch: ConsoleCommand = {
+  name: "watch",
+  usage: "watch [PREFIX] [--from REVISION]",
+  help: "show changes of keys that start with PREFIX, until Ctrl-C",
+  words: [0, 1],
+  options: { "--from": "a revision" },
+  run: async ({ words: [prefix = ""], options }, { client, signal, print, emit }) => {
+    const from = options.get("--from");
+    const fromRevision = from === undefined ? {} : { fromRevision: parseInteger(from, "REVISION") };
+    try {
+      for await (const change of client.watch(prefix, { signal, ...fromRevision })) {
+        print(changeText(change));
+        emit?.(change.type === "put" ? jsonEntry(change) : change);
+      }
+    } catch (error) {
+      if (!hasCode(error, "ABORTED")) throw error;
+    }
+    return undefined;
+  },
+};
+
+/** A change looks like the command that would make it. */
+const changeText = (change: Change): string => {
+  const key = onOneLine(change.key);
+  const command = change.type === "put" ? `put ${key} ${valueText(change.value)}` : `del ${key}`;
+  return `${command} ${revisionText(change.revision)}`;
+};
+
+const cas: ConsoleCommand = {
+  name: "cas",
+  usage: "cas KEY (EXPECTED | --revision N) VALUE",
+  help: "write a key only if it has this value or revision; revision 0 means that it does not exist",
+  words: [2, 3],
+  options: { "--revision": "a number" },
+  run: async ({ words, options }, { client, signal, print }) => {
+    const revision = options.get("--revision");
+    if (words.length !== (revision === undefined ? 3 : 2)) throw invalidArgument(`Usage: ${cas.usage}`);
+    const [key = "", second = "", third = ""] = words;
+    const result =
+      revision === undefined
+        ? await client.cas(key, { value: second }, third, { signal })
+        : await client.cas(key, { revision: parseInteger(revision, "--revision") }, second, { signal });
+    print(
+      result.swapped ? `ok, ${revisionText(result.revision)}` : `not written: ${await conflict(client, key, signal)}`,
+    );
+    return result;
+  },
+};
+
+/** The result does not contain the present value, so this reads the key again. */
+async function conflict(client: Client, key: string, signal: AbortSignal): Promise<string> {
+  const entry = await client.get(key, { signal }).catch(() => undefined);
+  if (entry === undefined) return "the key has another value, or does not exist";
+  return entry === null ? "the key does not exist" : `the key has another value, ${revisionText(entry.revision)}`;
+}
+
+const incr: ConsoleCommand = {
+  name: "incr",
+  aliases: ["increment"],
+  usage: "incr KEY [BY]",
+  help: "add 1 or BY to a number",
+  words: [1, 2],
+  run: async ({ words: [key = "", by = "1"] }, { client, signal, print }) => {
+    const result = await client.increment(key, parseInteger(by, "BY"), { signal });
+    print(String(result.value));
+    return result;
+  },
+};
+
+const append: ConsoleCommand = {
+  name: "append",
+  usage: "append KEY TEXT",
+  help: "add text to the end of a value",
+  words: [2, 2],
+  run: async ({ words: [key = "", text = ""] }, { client, signal, print }) => {
+    const result = await client.append(key, text, { signal });
+    print(`ok, ${result.bytes} bytes, ${revisionText(result.revision)}`);
+    return result;
+  },
+};
+
+const BENCH_PUTS_MAX = 10_000_000;
+const BENCH_CALLERS = 100;
+const BENCH_KEYS = 10_000;
+
+const bench: ConsoleCommand = {
+  name: "bench",
+  usage: "bench N",
+  help: `write N values under bench/, ${BENCH_CALLERS} at a time, and measure the speed`,
+  words: [1, 1],
+  run: async ({ words: [count = ""] }, { client, clock, signal, print }) => {
+    const total = parseInteger(count, "N");
+    if (total < 1 || total > BENCH_PUTS_MAX) throw invalidArgument(`N has to be from 1 to ${BENCH_PUTS_MAX}.`);
+    const latenciesMs = new Float64Array(total);
+    let started = 0;
+    let finished = 0;
+    const startMs = clock.nowMs();
+    const caller = async (): Promise<void> => {
+      while (started < total && !signal.aborted) {
+        const key = `bench/${started++ % BENCH_KEYS}`;
+        const sentMs = clock.nowMs();
+        await client.put(key, "x".repeat(64), { signal });
+        latenciesMs[finished++] = clock.nowMs() - sentMs;
+      }
+    };
+    await Promise.all(Array.from({ length: Math.min(BENCH_CALLERS, total) }, caller));
+    const seconds = (clock.nowMs() - startMs) / 1000;
+    const sorted = latenciesMs.subarray(0, finished).sort();
+    const percentileMs = (share: number): number =>
+      Number((sorted[Math.min(finished - 1, Math.floor(finished * share))] ?? 0).toFixed(2));
+    const result = {
+      puts: finished,
+      ops: Math.round(finished / seconds),
+      p50_ms: percentileMs(0.5),
+      p99_ms: percentileMs(0.99),
+    };
+    print(`${result.puts} puts, ${result.ops} per second, p50 ${result.p50_ms} ms, p99 ${result.p99_ms} ms`);
+    return result;
+  },
+};
+
+export const KEY_VALUE_COMMANDS: readonly ConsoleCommand[] = [
+  put,
+  get,
+  del,
+  list,
+  watch,
+  cas,
+  incr,
+  append,
+  txn,
+  bench,
+];

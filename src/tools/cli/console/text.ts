@@ -1,0 +1,76 @@
+/** Terminal output: colours, escaping, tables, and how values and sizes are shown. */
+
+import { stripVTControlCharacters } from "node:util";
+import { Chalk, type ChalkInstance, default as chalk, chalkStderr } from "chalk";
+import type { LeaderInfo, Value } from "../../../client.ts";
+
+// Chalk respects FORCE_COLOR, but not NO_COLOR (https://no-color.org).
+const isColourOff = (process.env["NO_COLOR"] ?? "") !== "" && process.env["FORCE_COLOR"] === undefined;
+const plain = new Chalk({ level: 0 });
+
+export const colours: ChalkInstance = isColourOff ? plain : chalk;
+export const errorColours: ChalkInstance = isColourOff ? plain : chalkStderr;
+
+/** Without red, which stands for errors. */
+const PALETTE = ["cyan", "magenta", "yellow", "blue", "green", "cyanBright", "magentaBright", "blueBright"] as const;
+const paletteOf = new Map<string, (typeof PALETTE)[number]>();
+
+/** The colour of a node or another process, assigned at its first use. */
+export function colourOf(name: string): (text: string) => string {
+  const colour = paletteOf.get(name) ?? PALETTE[paletteOf.size % PALETTE.length] ?? "cyan";
+  paletteOf.set(name, colour);
+  return (text) => colours[colour](text);
+}
+
+/** Shows control characters other than line breaks and tabs as text, so that no input can control the terminal. */
+export const escapeControls = (text: string): string =>
+  text.replace(/\p{Cc}/gu, (char) =>
+    char === "\n" || char === "\t" ? char : `\\x${char.charCodeAt(0).toString(16).padStart(2, "0")}`,
+  );
+
+/** The same for text that has to stay on one line. */
+export const onOneLine = (text: string): string => escapeControls(text).replaceAll("\n", "\\n").replaceAll("\t", " ");
+
+/** Aligns columns. The first row is the header. Cells may have colours. */
+export function table(rows: readonly (readonly string[])[]): string {
+  const widths: number[] = [];
+  for (const row of rows) for (const [i, cell] of row.entries()) widths[i] = Math.max(widths[i] ?? 0, widthOf(cell));
+  const lines = rows.map((row) =>
+    row
+      .map((cell, i) => cell + " ".repeat((widths[i] ?? 0) - widthOf(cell)))
+      .join("  ")
+      .trimEnd(),
+  );
+  const [header = "", ...body] = lines;
+  return [colours.dim(header), ...body].join("\n");
+}
+
+const widthOf = (text: string): number => stripVTControlCharacters(text).length;
+
+export const byteSize = (bytes: number): string =>
+  bytes < 2 ** 20 ? `${(bytes / 2 ** 10).toFixed(1)} KiB` : `${(bytes / 2 ** 20).toFixed(1)} MiB`;
+
+const utf8 = new TextDecoder("utf-8", { fatal: true });
+
+/** A value of the key-value store as text, or its length if it is not text. */
+export function valueText(value: Value): string {
+  if (typeof value === "string") return escapeControls(value);
+  try {
+    return escapeControls(utf8.decode(value));
+  } catch {
+    return `<${value.byteLength} bytes>`;
+  }
+}
+
+/** An entry for JSON output. Binary values become `{ base64 }`. */
+export const jsonEntry = <Entry extends { readonly value: Value }>(entry: Entry): unknown =>
+  typeof entry.value === "string"
+    ? entry
+    : { ...entry, value: { base64: Buffer.from(entry.value).toString("base64") } };
+
+export const revisionText = (revision: number): string => colours.dim(`revision ${revision}`);
+
+export function leaderText(leader: LeaderInfo | null): string {
+  if (leader === null) return colours.dim("no leader");
+  return `leader: ${colourOf(leader.id)(leader.id)}, term ${leader.term}, ${leader.url}`;
+}

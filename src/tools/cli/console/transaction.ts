@@ -1,0 +1,114 @@
+/** The `txn` command: several operations that take effect together. */
+
+import type { Comparison, OperationResult, TransactionOperation } from "../../../client.ts";
+import { type ConsoleCommand, invalidArgument, parseInteger } from "./command.ts";
+import { colours, jsonEntry, onOneLine, revisionText, valueText } from "./text.ts";
+
+const USAGE = "txn [if COMPARISON...] then OPERATION [; ...] [else OPERATION [; ...]]";
+const COMPARISONS = "KEY=VALUE, !=, < or > for values, and KEY@N, @!=N, @<N or @>N for revisions";
+const OPERATIONS = "get KEY, put KEY VALUE, del KEY, incr KEY [BY] or append KEY TEXT";
+const WORDS_MAX = 1_000;
+
+export const txn: ConsoleCommand = {
+  name: "txn",
+  usage: USAGE,
+  help: "several operations at once, for example: txn if a=1 b@0 then put a 2 ; del c else get a",
+  words: [1, WORDS_MAX],
+  run: async ({ words }, { client, signal, print }) => {
+    const transaction = parseTransaction(words);
+    const { succeeded, results, revision } = await client.transaction(transaction, { signal });
+    const operations = succeeded ? transaction.then : transaction.else;
+    const lines = operations.map((operation, i) => resultText(operation, results[i] ?? null));
+    print([`${succeeded ? "then" : "else"} ${revisionText(revision)}`, ...lines].join("\n"));
+    return { succeeded, results: results.map(jsonResult), revision };
+  },
+};
+
+interface ParsedTransaction {
+  readonly if: readonly Comparison[];
+  readonly then: readonly TransactionOperation[];
+  readonly else: readonly TransactionOperation[];
+}
+
+function parseTransaction(given: readonly string[]): ParsedTransaction {
+  const words = [...given];
+  const comparisons: Comparison[] = [];
+  if (words[0] === "if") {
+    words.shift();
+    for (let word = words[0]; word !== undefined && word !== "then"; word = words[0]) {
+      comparisons.push(parseComparison(word));
+      words.shift();
+    }
+  }
+  if (words.shift() !== "then") throw invalidArgument(`Usage: ${USAGE}`);
+  const then = takeOperations(words);
+  const otherwise = words.shift() === "else" ? takeOperations(words) : [];
+  if (words.length > 0) throw invalidArgument(`Usage: ${USAGE}`);
+  return { if: comparisons, then, else: otherwise };
+}
+
+function parseComparison(word: string): Comparison {
+  const match = /^(?<key>.+?)(?:@(?<by>=|!=|<|>)?(?<revision>\d+)|(?<relation>=|!=|<|>)(?<value>.*))$/s.exec(word);
+  const { key = "", by, revision, relation, value = "" } = match?.groups ?? {};
+  if (match === null) throw invalidArgument(`"${word}" is not a comparison. Use ${COMPARISONS}.`);
+  return revision === undefined
+    ? { key, value: operand(relation, value) }
+    : { key, revision: operand(by, parseInteger(revision, "A revision")) };
+}
+
+function operand<T>(relation: string | undefined, value: T) {
+  if (relation === "!=") return { not: value };
+  if (relation === "<") return { lessThan: value };
+  return relation === ">" ? { greaterThan: value } : value;
+}
+
+/** Removes the operations before the end or `else` from `words`. */
+function takeOperations(words: string[]): TransactionOperation[] {
+  const operations = [takeOperation(words)];
+  while (words.length > 0 && words[0] !== "else") {
+    if (words[0] !== ";") {
+      throw invalidArgument(`Put a ";" between two operations, with spaces around it, before "${words[0]}".`);
+    }
+    words.shift();
+    operations.push(takeOperation(words));
+  }
+  return operations;
+}
+
+/** Counts words rather than searching for separators: a value may be ";" or "else". */
+function takeOperation(words: string[]): TransactionOperation {
+  const [name, key, value] = words;
+  const remove = (count: number): void => void words.splice(0, count);
+  if (key === undefined) throw invalidArgument(`An operation is ${OPERATIONS}.`);
+  if (name === "get" || name === "del") {
+    remove(2);
+    return name === "get" ? { get: key } : { delete: key };
+  }
+  if (name === "incr") {
+    const hasNumber = value !== undefined && value !== ";" && value !== "else";
+    remove(hasNumber ? 3 : 2);
+    return { increment: key, by: hasNumber ? parseInteger(value, "BY") : 1 };
+  }
+  if (value === undefined || (name !== "put" && name !== "append")) {
+    throw invalidArgument(`An operation is ${OPERATIONS}.`);
+  }
+  remove(3);
+  return name === "put" ? { put: key, value } : { append: key, value };
+}
+
+type Result = OperationResult<TransactionOperation>;
+
+/** The operation and its result, on one line. */
+function resultText(operation: TransactionOperation, result: Result): string {
+  const { get, put, delete: deleted, increment, append } = operation;
+  const key = onOneLine(get ?? put ?? deleted ?? increment ?? append ?? "");
+  const noSuchKey = colours.dim("(no such key)");
+  if (result === null) return `get ${key} ${noSuchKey}`;
+  if ("key" in result) return `get ${key} ${valueText(result.value)} ${revisionText(result.revision)}`;
+  if ("existed" in result) return `del ${key} ${result.existed ? revisionText(result.revision) : noSuchKey}`;
+  if ("bytes" in result) return `append ${key} ${result.bytes} bytes ${revisionText(result.revision)}`;
+  if ("value" in result) return `incr ${key} ${result.value} ${revisionText(result.revision)}`;
+  return `put ${key} ${revisionText(result.revision)}`;
+}
+
+const jsonResult = (result: Result): unknown => (result !== null && "key" in result ? jsonEntry(result) : result);

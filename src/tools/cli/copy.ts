@@ -1,0 +1,75 @@
+/** `conclave copy`: copies the key-value store of a cluster to etcd, or back, while programs use it. */
+
+import { copyStore } from "../../adapters/etcd/copy.ts";
+import { connect, type EtcdClient } from "../../adapters/etcd/index.ts";
+import { realEnvironment } from "../../platform/runtime/real-environment.ts";
+import { invalidArgument } from "./console/index.ts";
+import { CLUSTER_HELP, CLUSTER_OPTIONS, connectByOptions } from "./processes/cluster.ts";
+import { type CommandCall, helpFor, onStop, parseOptions } from "./processes/command.ts";
+
+const help = (command: string): string =>
+  helpFor(
+    command,
+    ["(--to-etcd URL | --from-etcd URL) [--prefix TEXT] [--replace]", "[--url URL | --config FILE]"],
+    `Copies all keys, and then each change, until Ctrl-C. At the end it compares all keys: the exit code is 0 if both stores
+have the same. Locks, leases and state machines are not copied.
+
+  --to-etcd URL    copy from the cluster to etcd, such as http://10.0.0.1:2379; can be repeated
+  --from-etcd URL  copy from etcd to the cluster
+  --prefix TEXT    the option "prefix" of the programs that use etcd; by default none
+  --replace        replace the keys of the target; by default it must be empty
+${CLUSTER_HELP}
+
+The environment variables of etcdctl name the user and the certificates for etcd: ETCDCTL_USER=NAME:PASSWORD,
+ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY.`,
+  );
+
+const OPTIONS = {
+  "to-etcd": { type: "string", multiple: true },
+  "from-etcd": { type: "string", multiple: true },
+  prefix: { type: "string", default: "" },
+  replace: { type: "boolean", default: false },
+  ...CLUSTER_OPTIONS,
+} as const;
+
+export async function run({ command, args }: CommandCall): Promise<void> {
+  const { values } = parseOptions(help(command), args, OPTIONS);
+  const { "to-etcd": to, "from-etcd": from, prefix, replace } = values;
+  if ((to === undefined) === (from === undefined)) throw invalidArgument("Use either --to-etcd or --from-etcd.");
+  const etcd = await connectToEtcd(to ?? from ?? [], prefix);
+  const { client } = await connectByOptions(values);
+  const stopping = new AbortController();
+  onStop(() => stopping.abort());
+  // The comparison at the end waits for both stores. A second Ctrl-C ends it.
+  let interrupts = 0;
+  process.on("SIGINT", () => {
+    if (++interrupts > 1) process.exit(1);
+  });
+  const keys = await copyStore({
+    environment: realEnvironment,
+    source: to === undefined ? etcd : client,
+    target: to === undefined ? client : etcd,
+    replace,
+    signal: stopping.signal,
+    onFollowing: (copied) => {
+      console.log(`copied ${copied} keys, and now copies each change`);
+      console.log("stop the programs that write to the old store, and then press Ctrl-C");
+    },
+  });
+  console.log(`verified ${keys} keys: both stores have the same`);
+  await Promise.all([client.close(), etcd.close()]);
+  process.exit(0);
+}
+
+function connectToEtcd(nodes: readonly string[], prefix: string): Promise<EtcdClient> {
+  const { ETCDCTL_USER: user, ETCDCTL_CACERT: ca, ETCDCTL_CERT: cert, ETCDCTL_KEY: key } = process.env;
+  const [, name = "", password = ""] = /^([^:]+):(.*)$/s.exec(user ?? "") ?? [];
+  if (user !== undefined && name === "") throw invalidArgument("Set ETCDCTL_USER to NAME:PASSWORD, or remove it.");
+  const files = Object.entries({ ca, cert, key }).filter(([, path]) => path !== undefined);
+  return connect({
+    nodes,
+    prefix,
+    ...(user === undefined ? {} : { user: { name, password } }),
+    ...(files.length === 0 ? {} : { tls: Object.fromEntries(files) }),
+  });
+}

@@ -1,0 +1,92 @@
+/** `conclave init`: writes files that run a cluster with Docker, Kubernetes or systemd. */
+
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import * as path from "node:path";
+import { invalidArgument } from "./console/index.ts";
+import { TYPED_COMMAND } from "./processes/child.ts";
+import { type CommandCall, helpFor, parseOptions } from "./processes/command.ts";
+
+const help = (command: string): string =>
+  helpFor(
+    command,
+    ["docker|kubernetes|systemd [--name NAME] [--out DIR]"],
+    `Writes files that run a cluster of three nodes, with regular backups:
+
+  docker      a Dockerfile, and a compose file for one host
+  kubernetes  a StatefulSet, and a CronJob for backups; "docker" writes the Dockerfile for their image
+  systemd     a hardened unit for nodes, and a timer for backups
+
+  --name NAME  the name of the cluster; by default shop
+  --out DIR    the folder for the files; by default this one. Existing files are never replaced`,
+  );
+
+interface Target {
+  readonly files: readonly string[];
+  /** A command that needs the folder of the project. */
+  readonly first?: string;
+  /** The commands that start the cluster. */
+  readonly next: readonly string[];
+}
+
+const TARGETS: Readonly<Record<string, Target>> = {
+  docker: {
+    files: ["Dockerfile", "compose.yaml"],
+    next: [
+      `echo "CONCLAVE_KEY=$(${TYPED_COMMAND} key)" >> .env`,
+      "docker compose up --build --detach",
+      "docker compose exec n1 node_modules/.bin/conclave client status",
+    ],
+  },
+  kubernetes: {
+    files: ["kubernetes.yaml", "kubernetes-backup.yaml"],
+    first: `${TYPED_COMMAND} init docker --name shop && docker build --tag shop .  # Push the image, and write its name into both files.`,
+    next: [
+      // Not as an option: other users of the host could read it.
+      `${TYPED_COMMAND} key | kubectl create secret generic shop --from-file=key=/dev/stdin`,
+      "kubectl apply -f kubernetes.yaml -f kubernetes-backup.yaml",
+    ],
+  },
+  systemd: {
+    files: ["conclave@.service", "conclave-backup.service", "conclave-backup.timer"],
+    next: [
+      `${TYPED_COMMAND} key | sudo install -m 600 /dev/stdin /etc/conclave.key  # Copy this file to the other hosts.`,
+      "sudo cp conclave@.service conclave-backup.* /etc/systemd/system",
+      "sudo systemctl enable --now conclave@n1",
+    ],
+  },
+};
+
+/** The name of the cluster in the templates. */
+const TEMPLATE_NAME = /\bshop\b/g;
+/** A name that Kubernetes accepts for a service, with room for the numbers of pods. */
+const NAME = /^[a-z]([a-z0-9-]{0,38}[a-z0-9])?$/;
+
+export async function run({ command, args }: CommandCall): Promise<void> {
+  const options = { name: { type: "string", default: "shop" }, out: { type: "string", default: "." } } as const;
+  const { values, positionals } = parseOptions(help(command), args, options, ["TARGET"]);
+  const { name, out } = values;
+  const [word = ""] = positionals;
+  const target = Object.hasOwn(TARGETS, word) ? TARGETS[word] : undefined;
+  if (target === undefined) throw invalidArgument(`Use ${Object.keys(TARGETS).join(", ")}, not "${word}".`);
+  if (!NAME.test(name))
+    throw invalidArgument(`--name has to have lowercase letters, digits and dashes, not "${name}".`);
+  const existing = target.files.find((file) => existsSync(path.join(out, file)));
+  if (existing !== undefined) {
+    throw invalidArgument(`${path.join(out, existing)} exists. Remove it, or choose another folder with --out.`);
+  }
+  mkdirSync(out, { recursive: true });
+  const isProject = path.resolve(out) === path.resolve();
+  // An image contains packages of the project, so it is built there.
+  const project = path.relative(out, ".").replaceAll(path.sep, "/");
+  const dockerfile = path.join(path.relative(".", out), "Dockerfile").replaceAll(path.sep, "/");
+  const build = isProject ? "." : `{ context: "${project}", dockerfile: "${dockerfile}" }`;
+  for (const file of target.files) {
+    const template = readFileSync(path.join(import.meta.dirname, "init", file), "utf8");
+    const text = template.replaceAll(TEMPLATE_NAME, name).replace("build: .", () => `build: ${build}`);
+    writeFileSync(path.join(out, file), text, { flag: "wx" });
+  }
+  const { first, next: others } = target;
+  const commands = [...(first === undefined ? [] : [first]), ...(isProject ? [] : [`cd ${out}`]), ...others];
+  const next = commands.map((line) => line.replaceAll(TEMPLATE_NAME, name));
+  console.log(`Created ${target.files.join(", ")}. To start the cluster:\n\n  ${next.join("\n  ")}`);
+}

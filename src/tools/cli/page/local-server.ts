@@ -1,0 +1,61 @@
+/** Serves the live page to browsers on this computer. */
+
+import { standardRandom } from "../../../platform/runtime/clock.ts";
+import type { Page, PageContent } from "../../../platform/runtime/environment.ts";
+import { network } from "../../../platform/runtime/network.ts";
+import { LOOPBACK } from "../../../platform/security/admission.ts";
+import { readKeys } from "../../../platform/security/key-variables.ts";
+import { getPage } from "../../../server/ui/page.ts";
+import { UI_HEADERS } from "../../../transport/mailbox/pages.ts";
+import type { RecordedMember } from "../../../transport/protocol/recording.ts";
+
+const HOST = "127.0.0.1";
+/** The page has no WebSockets. */
+const NO_SOCKETS = { allowedOrigins: [], connectionsMax: 0, messageBytesMax: 0 };
+
+export interface LocalServer {
+  /** The address of the page. */
+  readonly url: string;
+  close(): Promise<void>;
+}
+
+/**
+ * Serves the page. If this process has a key, the address contains a secret: other users of this computer could use the key otherwise.
+ *
+ * @param port 0 for a free one
+ * @param pages what the live page requests, by path
+ */
+export async function servePage(
+  port: number,
+  pages: Readonly<Record<string, Omit<Page, "right">>>,
+): Promise<LocalServer> {
+  const document = { answer: async () => ({ headers: UI_HEADERS, body: await getPage() }) };
+  const start = readKeys().length === 0 ? "" : `/${standardRandom.id()}`;
+  const local = Object.entries({ "/ui": document, ...pages }).map(([path, page]) => [start + path, onlyLocal(page)]);
+  const options = { host: HOST, port, ...NO_SOCKETS, pages: Object.fromEntries(local) };
+  const listener = await network.listen(options, (socket) => socket.terminate());
+  return { url: `http://${HOST}:${listener.port}${start}/ui`, close: listener.close };
+}
+
+export const json = (value: object): PageContent => ({
+  headers: { "content-type": "application/json" },
+  body: JSON.stringify(value),
+});
+
+/** Returns the members with the addresses at which this server has their recordings. */
+export const withLocalUrls = (members: readonly RecordedMember[]): readonly RecordedMember[] =>
+  members.map((member) => ({ ...member, recordingUrl: `recording?node=${encodeURIComponent(member.id)}` }));
+
+/** Other web sites in the same browser could load an answer as a script, and find out its values. */
+const ONLY_THIS_SITE = { "cross-origin-resource-policy": "same-origin", "x-content-type-options": "nosniff" };
+
+const onlyLocal = ({ answer, ...page }: Omit<Page, "right">): Page => ({
+  ...page,
+  right: "none",
+  answer: async (request) => {
+    // A web site could give its own name the address of this computer, and then read the page.
+    const isLocal = LOOPBACK.test(request.host.replace(/:\d+$/, ""));
+    const content = isLocal ? await answer(request) : { status: 403, body: "Use 127.0.0.1.\n" };
+    return { ...content, headers: { ...content.headers, ...ONLY_THIS_SITE } };
+  },
+});

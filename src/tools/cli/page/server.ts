@@ -1,0 +1,85 @@
+/** The live page with the data of a running cluster, and with actions. It uses the key of this process. */
+
+import type { Client } from "../../../client.ts";
+import type { Page, PageContent, PageRequest } from "../../../platform/runtime/environment.ts";
+import type { Access } from "../../../transport/protocol/live-data.ts";
+import type { Recording } from "../../../transport/protocol/recording.ts";
+import { invalidArgument } from "../console/index.ts";
+import type { Supervisor } from "../processes/supervisor.ts";
+import { runAction } from "./actions.ts";
+import { readData, reasonOf, runQuery } from "./data.ts";
+import { ownIdentity } from "./identity.ts";
+import { json, type LocalServer, servePage, withLocalUrls } from "./local-server.ts";
+
+interface LivePageOptions {
+  readonly client: Client;
+  /** The URLs of nodes to ask before the members are known. */
+  readonly urls: readonly string[];
+  /** Default: a free port. */
+  readonly port?: number;
+  /** Controls the processes of the nodes; null if another process has started them. */
+  readonly supervisor: Supervisor | null;
+}
+
+export function serveLivePage({ client, urls, port = 0, supervisor }: LivePageOptions): Promise<LocalServer> {
+  const identity = ownIdentity();
+  const readRecording = recordingReader(client, urls);
+  return servePage(port, {
+    "/ui/recording": page(({ query }) => readRecording(query.get("node"), Number(query.get("after")))),
+    "/ui/access": page(() => {
+      const access: Access = { right: identity.right, processes: supervisor?.nodes ?? null };
+      return json(access);
+    }),
+    "/ui/data": page(async ({ query }) => {
+      const request = { prefix: query.get("prefix") ?? "", after: query.get("after") ?? "" };
+      return json(await readData(client, identity, request));
+    }),
+    "/ui/query": page(async ({ query }) => {
+      const [name = "", method = "", args = ""] = ["machine", "query", "args"].map((field) => query.get(field) ?? "");
+      return { body: await runQuery(client, name, method, args) };
+    }),
+    "/ui/actions": {
+      method: "POST",
+      ...page(async ({ body, host, origin }) => {
+        // Other web sites can send requests to this address, too.
+        if (origin !== `http://${host}`) return { status: 403, body: "Only this page may send actions.\n" };
+        await runAction(body, client, supervisor);
+        return { body: "" };
+      }),
+    },
+  });
+}
+
+/** Answers an expected error with its message. */
+const page = (answer: (request: PageRequest) => PageContent | Promise<PageContent>): Pick<Page, "answer"> => ({
+  answer: async (request) => {
+    try {
+      return await answer(request);
+    } catch (error) {
+      return { status: 502, body: reasonOf(error) };
+    }
+  },
+});
+
+/** Returns a function that reads the recording of a node, or if it is null, of any. */
+function recordingReader(client: Client, urls: readonly string[]) {
+  /** The URLs of all members, by id. */
+  const members = new Map<string, string>();
+  const read = async (url: string, after: number): Promise<Recording> => {
+    const recording: Recording = JSON.parse(await client.cluster.readRecording(url, after));
+    for (const { id, url } of recording.members) members.set(id, url);
+    return { ...recording, members: withLocalUrls(recording.members) };
+  };
+  const readAny = (after: number): Promise<Recording> =>
+    Promise.any([...urls, ...members.values()].map((url) => read(url, after))).catch(({ errors }: AggregateError) => {
+      throw errors[0];
+    });
+  return async (node: string | null, after: number): Promise<PageContent> => {
+    if (node === null) return json(await readAny(after));
+    // A page remains open while this process is restarted.
+    if (!members.has(node)) await readAny(after);
+    const url = members.get(node);
+    if (url === undefined) throw invalidArgument(`${node} is not a member.`);
+    return json(await read(url, after));
+  };
+}

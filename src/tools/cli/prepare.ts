@@ -1,0 +1,60 @@
+/** Prepares the files that `conclave start` needs: a configuration, and the data directories. */
+
+import { rm, writeFile } from "node:fs/promises";
+import * as path from "node:path";
+import { LOCK_FILE } from "../../platform/runtime/data-lock.ts";
+import type { FolderLock } from "../../platform/runtime/environment.ts";
+import { realEnvironment } from "../../platform/runtime/real-environment.ts";
+import { toDiskError } from "../../storage/index.ts";
+
+/** The configuration of a cluster on this computer. */
+export const DEMO_CONFIG = {
+  cluster: "demo",
+  directories: [{ url: "ws://127.0.0.1:7000" }],
+  nodes: [1, 2, 3, 4].map((n) => ({ id: `n${n}`, url: `ws://127.0.0.1:${7100 + n}` })),
+  heartbeatMs: 100,
+  electionTimeoutMinMs: 300,
+  electionTimeoutMaxMs: 600,
+};
+
+/** Writes the demo's configuration. @returns false if the file exists already @throws ConclaveError */
+export async function writeDemoConfig(file: string): Promise<boolean> {
+  try {
+    await writeFile(file, `${JSON.stringify(DEMO_CONFIG, null, 2)}\n`, { flag: "wx" });
+    return true;
+  } catch (error) {
+    if (error instanceof Error && "code" in error && error.code === "EEXIST") return false;
+    throw toDiskError(error, `Cannot write ${path.resolve(file)}`);
+  }
+}
+
+const { disk } = realEnvironment;
+
+/**
+ * Checks that no process uses the data directories of a cluster, and deletes their contents with `clear`. It locks all of
+ * them before it deletes anything, so that a running cluster loses nothing.
+ *
+ * @throws ConclaveError `DATA_LOCKED`, `DISK_FULL`, `DISK_FAILED`
+ */
+export async function prepareDataDirs(dirs: readonly string[], { clear }: { readonly clear: boolean }): Promise<void> {
+  const locks: FolderLock[] = [];
+  try {
+    for (const dir of dirs) {
+      await disk.makeFolder(dir);
+      locks.push(await disk.lock(dir));
+    }
+    if (clear) for (const dir of dirs) await deleteContents(dir);
+  } catch (error) {
+    throw toDiskError(error, "Cannot prepare the data directories");
+  } finally {
+    for (const lock of locks) await lock.release();
+  }
+}
+
+/** Deletes the identity file before the log: if this is interrupted, the node refuses to start with the rest. */
+async function deleteContents(dir: string): Promise<void> {
+  for (const name of await disk.list(dir)) {
+    const isLock = name === LOCK_FILE || name.startsWith(`${LOCK_FILE}.`);
+    if (!isLock) await rm(path.join(dir, name), { recursive: true });
+  }
+}

@@ -1,0 +1,78 @@
+/** Runs commands of Conclave as child processes, on the runtime of this process. */
+
+import { type ChildProcessByStdio, spawn } from "node:child_process";
+import type { Readable, Writable } from "node:stream";
+import { fileURLToPath } from "node:url";
+
+const isBuilt = import.meta.url.endsWith(".js");
+const fileOf = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url));
+
+/** The folder of the package, with its `package.json`. */
+export const PACKAGE_FOLDER = fileOf("../../../../");
+
+/** The program that runs every command. */
+const COMMAND_LINE = fileOf(isBuilt ? "../main.js" : "../../../../scripts/conclave.ts");
+
+/** The text that users type before the name of a command. */
+export const TYPED_COMMAND = isBuilt ? "npx conclave" : "node scripts/conclave.ts";
+
+/**
+ * The environment variable that marks a child process. Such a process leaves Ctrl-C to its parent, and stops when its
+ * standard input ends, because then the parent has ended.
+ */
+export const SUPERVISED = "CONCLAVE_SUPERVISED";
+
+/** A process whose standard streams are pipes. */
+export type Child = ChildProcessByStdio<Writable, Readable, Readable>;
+
+/** Arguments that the runtime needs before the name of a program. */
+export const runtimeArguments: readonly string[] = "Deno" in globalThis ? ["run", "--allow-all"] : [];
+
+/**
+ * A quarter of V8's default size for young objects. It saves 100 MiB per server and halves the pauses of the garbage
+ * collector, at the same throughput.
+ */
+const V8_FLAG = "--max-semi-space-size=8";
+
+function serverArguments(): readonly string[] {
+  if ("Deno" in globalThis) return [...runtimeArguments, `--v8-flags=${V8_FLAG}`];
+  return "Bun" in globalThis ? [] : [V8_FLAG];
+}
+
+/** One malloc arena instead of one per thread, which would keep memory that other threads need. */
+const SERVER_ENVIRONMENT = { MALLOC_ARENA_MAX: "1" } as const;
+
+interface ChildOptions {
+  readonly cwd?: string;
+  readonly env?: Readonly<Record<string, string>>;
+  /** Uses settings that save memory in long-running processes. */
+  readonly isServer?: boolean;
+}
+
+export const spawnCommand = (command: string, args: readonly string[], options: ChildOptions = {}): Child => {
+  const { cwd, env, isServer = false } = options;
+  const runtime = isServer ? serverArguments() : runtimeArguments;
+  return spawn(process.execPath, [...runtime, COMMAND_LINE, command, ...args], {
+    ...(cwd === undefined ? {} : { cwd }),
+    stdio: ["pipe", "pipe", "pipe"],
+    env: { ...(isServer ? SERVER_ENVIRONMENT : {}), ...process.env, ...env, [SUPERVISED]: "1" },
+  });
+};
+
+/** Sends a signal, if the process still runs. Not by `child.kill`: on Deno no further signal would reach it. */
+export function sendSignal({ pid, exitCode, signalCode }: Child, signal: NodeJS.Signals): void {
+  if (pid === undefined || exitCode !== null || signalCode !== null) return;
+  try {
+    process.kill(pid, signal);
+  } catch {
+    // It has just ended. The event follows.
+  }
+}
+
+/** Sends a signal that ends the process. Resolves when it has ended and its output was read. */
+export function stopChild(child: Child, ...signals: readonly NodeJS.Signals[]): Promise<void> {
+  return new Promise((resolve) => {
+    child.once("close", () => resolve());
+    for (const signal of signals) sendSignal(child, signal);
+  });
+}

@@ -1,0 +1,200 @@
+/** Starts the processes of a cluster on this computer as children of this process, and controls them. */
+
+import { createInterface } from "node:readline";
+import { ConclaveError, type ErrorCode, isErrorCode } from "../../../platform/errors.ts";
+import type { ProcessState } from "../../../transport/protocol/live-data.ts";
+import { type LogEntry, logEntry, type ProcessEvent, parseLog } from "../console/index.ts";
+import { type Child, sendSignal, spawnCommand, stopChild } from "./child.ts";
+
+/** A process that has not ended this long after SIGTERM is killed. */
+const STOP_TIMEOUT_MS = 5_000;
+
+interface SupervisedProcess {
+  readonly name: string;
+  readonly command: string;
+  readonly args: readonly string[];
+  /** Null while it does not run. */
+  child: Child | null;
+  /** The supervisor is ending it, or has ended it. */
+  isStopping: boolean;
+  isPaused: boolean;
+  /** It has no links to other nodes. */
+  isIsolated: boolean;
+}
+
+export class Supervisor {
+  readonly #processes = new Map<string, SupervisedProcess>();
+  readonly #onLog: (entry: LogEntry) => void;
+  #wasInterrupted = false;
+
+  /** @param onLog receives the events of all processes, and of the supervisor itself under the name `cluster` */
+  constructor(onLog: (entry: LogEntry) => void) {
+    this.#onLog = onLog;
+  }
+
+  /** The states of the nodes, by id. */
+  get nodes(): Record<string, ProcessState> {
+    const states = this.#nodes.map(({ name, child, isPaused, isIsolated }) => {
+      return [name, { isRunning: child !== null, isPaused, isIsolated }] as const;
+    });
+    return Object.fromEntries(states);
+  }
+
+  get names(): string[] {
+    return [...this.#processes.keys()];
+  }
+
+  /** Ctrl-C has ended a process before it could ignore it. The signal for this process may arrive later. */
+  get wasInterrupted(): boolean {
+    return this.#wasInterrupted;
+  }
+
+  /** Null while the process does not run. */
+  pid(name: string): number | null {
+    return this.#processes.get(name)?.child?.pid ?? null;
+  }
+
+  isPaused(name: string): boolean {
+    return this.#processes.get(name)?.isPaused === true;
+  }
+
+  /**
+   * Starts a command. Resolves when it listens.
+   *
+   * @param name the name of the process in its log
+   * @throws ConclaveError if it ends before
+   */
+  start(name: string, command: string, args: readonly string[]): Promise<void> {
+    const process: SupervisedProcess = {
+      name,
+      command,
+      args,
+      child: null,
+      isStopping: false,
+      isPaused: false,
+      isIsolated: false,
+    };
+    this.#processes.set(name, process);
+    return this.#run(process);
+  }
+
+  /** Starts a process again that has ended. @throws ConclaveError */
+  restart(name: string): Promise<void> {
+    const process = this.#find(name);
+    if (process.child === null) return this.#run(process);
+    throw new ConclaveError("INVALID_ARGUMENT", `${name} is running. Kill it first.`);
+  }
+
+  /** Sends SIGKILL: the process cannot flush or close anything. @throws ConclaveError */
+  async kill(name: string): Promise<void> {
+    const process = this.#find(name);
+    const child = runningChild(process);
+    process.isStopping = true;
+    await stopChild(child, "SIGKILL");
+  }
+
+  /** Sends SIGSTOP: the process keeps its connections, but does nothing. @throws ConclaveError */
+  pause(name: string): void {
+    const process = this.#find(name);
+    sendSignal(runningChild(process), "SIGSTOP");
+    process.isPaused = true;
+  }
+
+  /** Sends SIGCONT. @throws ConclaveError */
+  resume(name: string): void {
+    const process = this.#find(name);
+    sendSignal(runningChild(process), "SIGCONT");
+    process.isPaused = false;
+  }
+
+  /** Breaks the links between a node and all others. Clients still reach it. @throws ConclaveError */
+  isolate(name: string): void {
+    this.#find(name).isIsolated = true;
+    for (const node of this.#nodes) this.#sendUnreachable(node);
+  }
+
+  /** Allows links to other nodes again. @throws ConclaveError */
+  reconnect(name: string): void {
+    this.#find(name).isIsolated = false;
+    for (const node of this.#nodes) this.#sendUnreachable(node);
+  }
+
+  /** Stops all processes, nodes before directories. */
+  async stop(): Promise<void> {
+    const all = [...this.#processes.values()];
+    for (const process of all) process.isStopping = true;
+    for (const command of new Set(all.map((process) => process.command).reverse())) {
+      await Promise.all(all.filter((process) => process.command === command).map(stopProcess));
+    }
+  }
+
+  get #nodes(): SupervisedProcess[] {
+    return [...this.#processes.values()].filter(({ command }) => command === "node");
+  }
+
+  /** Tells a node which others it must not connect to; see `withPartition`. */
+  #sendUnreachable({ name, child, isIsolated }: SupervisedProcess): void {
+    const unreachable = this.#nodes.filter((other) => other.name !== name && (isIsolated || other.isIsolated));
+    child?.stdin.write(`${JSON.stringify(unreachable.map((other) => other.name))}\n`);
+  }
+
+  #find(name: string): SupervisedProcess {
+    const process = this.#processes.get(name);
+    if (process !== undefined) return process;
+    throw new ConclaveError("INVALID_ARGUMENT", `There is no process "${name}", only ${this.names.join(", ")}.`);
+  }
+
+  #emit(event: ProcessEvent): void {
+    this.#onLog(logEntry("cluster", event));
+  }
+
+  #run(process: SupervisedProcess): Promise<void> {
+    const { name, command, args } = process;
+    const logArgs = ["--log-format", "json", "--log-level", "debug"];
+    const child = spawnCommand(command, [...args, ...logArgs], { isServer: true });
+    Object.assign(process, { child, isStopping: false, isPaused: false });
+    if (child.pid !== undefined) this.#emit({ type: "child-started", child: name, pid: child.pid });
+    child.stdin.on("error", () => {}); // The process has ended.
+    this.#sendUnreachable(process);
+    return new Promise((resolve, reject) => {
+      let failure: { readonly code: ErrorCode; readonly message: string } | null = null;
+      createInterface({ input: child.stdout }).on("line", (line) => {
+        const entry = parseLog(line);
+        if (entry === null) return;
+        this.#onLog(entry);
+        const { event } = entry;
+        if (event.type === "failed") {
+          failure = { code: isErrorCode(event.code) ? event.code : "CLOSED", message: event.error };
+        }
+        // A node's process may also run a directory, which listens first.
+        if (event.type === "listening" && entry.process === name) resolve();
+      });
+      createInterface({ input: child.stderr }).on("line", (line) => {
+        failure ??= { code: "CLOSED", message: line };
+        this.#emit({ type: "child-stderr", child: name, line });
+      });
+      child.once("error", ({ message }) => {
+        failure = { code: "CLOSED", message };
+      });
+      child.once("close", (exitCode, signal) => {
+        process.child = null;
+        if (signal === "SIGINT") this.#wasInterrupted = true;
+        this.#emit({ type: "child-exited", child: name, exitCode, signal, expected: process.isStopping });
+        const { code, message } = failure ?? { code: "CLOSED" as const, message: `exit code ${signal ?? exitCode}` };
+        reject(new ConclaveError(code, `${name} did not start: ${message}`)); // No effect once it has listened.
+      });
+    });
+  }
+}
+
+function runningChild({ name, child }: SupervisedProcess): Child {
+  if (child !== null) return child;
+  throw new ConclaveError("INVALID_ARGUMENT", `${name} is not running.`);
+}
+
+async function stopProcess({ child, isPaused }: SupervisedProcess): Promise<void> {
+  if (child === null) return;
+  const timeout = setTimeout(() => sendSignal(child, "SIGKILL"), STOP_TIMEOUT_MS);
+  await stopChild(child, ...(isPaused ? (["SIGCONT"] as const) : []), "SIGTERM");
+  clearTimeout(timeout);
+}

@@ -1,0 +1,30 @@
+/** Keeps what the nodes of a simulated run record, to show it on the live page afterwards. */
+
+import { getConfiguration, type Raft } from "../../../raft/index.ts";
+import type { Recorder } from "../../../server/monitoring/recorder.ts";
+import { getRecording } from "../../../server/monitoring/recording.ts";
+import type { Recording } from "../../../transport/protocol/recording.ts";
+import type { Replay } from "../replay-page.ts";
+
+export class RecordedRun {
+  readonly #processes: { readonly recorder: Recorder; readonly raft: Raft }[] = [];
+
+  /** For `SimulationOptions`. */
+  readonly onNodeStart = (recorder: Recorder, raft: Raft): void => void this.#processes.push({ recorder, raft });
+
+  getReplay(cluster: string): Replay {
+    const replay = new Map<string, Recording[]>();
+    const peers = { isLinked: () => true };
+    for (const { recorder, raft } of this.#processes) {
+      const recordings = replay.get(raft.config.id) ?? [];
+      replay.set(raft.config.id, recordings);
+      const { members } = getConfiguration(raft);
+      for (let recording: Recording | undefined; recording?.hasMore !== false; ) {
+        const after = recording?.next ?? 0;
+        recording = JSON.parse(getRecording({ cluster, raft, peers, recorder }, members, after)) as Recording;
+        recordings.push(recording);
+      }
+    }
+    return replay;
+  }
+}

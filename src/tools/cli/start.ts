@@ -1,0 +1,183 @@
+/** `conclave start`: starts a whole cluster on this computer, each node as a process of its own, and a prompt. */
+
+import * as path from "node:path";
+import type { Client } from "../../client.ts";
+import { type Config, readConfig } from "../../platform/config/index.ts";
+import { standardClock } from "../../platform/runtime/clock.ts";
+import { realEnvironment } from "../../platform/runtime/real-environment.ts";
+import { type ConsoleCommand, formatLog, type LogEntry, logEntry, type Repl, startRepl } from "./console/index.ts";
+import type { LocalServer } from "./page/local-server.ts";
+import { serveLivePage } from "./page/server.ts";
+import { DEMO_CONFIG, prepareDataDirs, writeDemoConfig } from "./prepare.ts";
+import { CONFIG_FILE, connectToCluster, DATA_DIR, directoryName } from "./processes/cluster.ts";
+import { type CommandCall, fail, helpFor, onStop, parseOptions } from "./processes/command.ts";
+import { LOG_HELP, LOG_OPTIONS, logOptions } from "./processes/server.ts";
+import { Supervisor } from "./processes/supervisor.ts";
+
+const help = (command: string): string =>
+  helpFor(
+    command,
+    ["[--config FILE] [--data-dir DIR] [--fresh] [--no-prompt]"],
+    `  --config FILE        the cluster's configuration; by default ${CONFIG_FILE}, created if missing
+  --data-dir DIR       each node stores its data in DIR/ID; by default ${DATA_DIR}
+  --fresh              delete the data of all nodes first
+  --no-prompt          only show logs, also on a terminal
+${LOG_HELP}`,
+  );
+
+const OPTIONS = {
+  config: { type: "string" },
+  "data-dir": { type: "string", default: DATA_DIR },
+  fresh: { type: "boolean", default: false },
+  "no-prompt": { type: "boolean", default: false },
+  ...LOG_OPTIONS,
+} as const;
+
+export async function run({ command, args }: CommandCall): Promise<void> {
+  const { values } = parseOptions(help(command), args, OPTIONS);
+  const log = logOptions(values);
+  const hasPrompt = process.stdin.isTTY === true && process.stdout.isTTY === true && !values["no-prompt"];
+  let repl: Repl | null = null;
+  let client: Client | null = null;
+  let page: LocalServer | null = null;
+  const show = (text: string): void => {
+    if (repl !== null) repl.print(text);
+    else process.stdout.write(`${text}\n`);
+  };
+  const onLog = (entry: LogEntry): void => {
+    const line = formatLog(log, entry);
+    if (line !== null) show(line);
+  };
+  const supervisor = new Supervisor(onLog);
+
+  let isStopping = false;
+  const stop = async (): Promise<void> => {
+    if (isStopping) return;
+    isStopping = true;
+    onLog(logEntry("cluster", { type: "stopping" }));
+    repl?.close();
+    await page?.close();
+    await client?.close();
+    await supervisor.stop();
+    onLog(logEntry("cluster", { type: "stopped" }));
+    process.exit(0);
+  };
+  onStop(() => void stop().catch(fail));
+
+  const configFile = values.config ?? CONFIG_FILE;
+  if (values.config === undefined && (await writeDemoConfig(configFile))) {
+    const { nodes } = DEMO_CONFIG;
+    process.stderr.write(`Created ${configFile} for a cluster of ${nodes.length} nodes on this computer.\n`);
+  }
+  const config = await readConfig(configFile);
+  const dataDirs = config.nodes.map(({ id }) => path.join(values["data-dir"], id));
+  await prepareDataDirs(dataDirs, { clear: values.fresh });
+  if (isStopping) return;
+  try {
+    await startAll(supervisor, config, ["--config", configFile], ["--data-dir", values["data-dir"]]);
+  } catch (error) {
+    if (isStopping) return; // `stop` ends the process.
+    if (supervisor.wasInterrupted) return stop();
+    await supervisor.stop();
+    fail(error);
+  }
+  if (isStopping) return;
+  if (log.format === "json" && !hasPrompt) return;
+  client = await connectToCluster(config);
+  const urls = config.nodes.map(({ url }) => url);
+  page = await serveLivePage({ client, urls, supervisor });
+  show(`\nWatch the cluster in the browser: ${page.url}`);
+  if (!hasPrompt) return;
+  await client.cluster.members().catch(() => {}); // The prompt appears after the first election, or without a leader after a while.
+  if (isStopping) return;
+  show('The cluster is running. Type "help" for a list of commands, or try: put greeting hello\n');
+  repl = startRepl({
+    context: {
+      client,
+      clock: standardClock,
+      disk: realEnvironment.disk,
+      nodes: config.nodes.map(({ id }) => id),
+      isPaused: (name) => supervisor.isPaused(name),
+    },
+    extraCommands: processCommands(supervisor),
+    processes: [...supervisor.names, "leader"],
+  });
+  await repl.closed;
+  repl = null;
+  await stop();
+}
+
+/** Starts all nodes, and the directories that are not part of a node's process. @throws ConclaveError */
+async function startAll(
+  supervisor: Supervisor,
+  config: Config,
+  configArgs: readonly string[],
+  dataArgs: readonly string[],
+): Promise<void> {
+  const directories = config.directories
+    .filter(({ node }) => node === undefined)
+    .map(({ url }) => supervisor.start(directoryName(config, url), "directory", [...configArgs, "--url", url]));
+  const nodes = config.nodes.map(({ id }) => supervisor.start(id, "node", [...configArgs, ...dataArgs, "--id", id]));
+  const results = await Promise.allSettled([...directories, ...nodes]);
+  for (const result of results) if (result.status === "rejected") throw result.reason;
+}
+
+/** Commands for experiments with failures. */
+function processCommands(supervisor: Supervisor): ConsoleCommand[] {
+  const processCommand = (
+    name: string,
+    help: string,
+    act: (process: string) => void | Promise<void>,
+    done: (process: string) => string,
+  ): ConsoleCommand => ({
+    name,
+    usage: `${name} NODE`,
+    help,
+    words: [1, 1],
+    run: async ({ words: [target = ""] }, { client, print, signal }) => {
+      if (target === "leader" && client.leader === null) await client.cluster.members({ signal }); // Waits for a leader.
+      const process = target === "leader" ? (client.leader?.id ?? "") : target;
+      await act(process);
+      print(done(process));
+      return { process };
+    },
+  });
+  return [
+    processCommand(
+      "kill",
+      'kill a process as a crash would; NODE can also be "leader" or "directory"',
+      (name) => supervisor.kill(name),
+      (name) => `killed ${name}; "restart ${name}" starts it again`,
+    ),
+    processCommand(
+      "restart",
+      "start a killed process again",
+      (name) => supervisor.restart(name),
+      (name) => `restarted ${name}`,
+    ),
+    processCommand(
+      "pause",
+      "stop a process for a while, as an overloaded computer would",
+      (name) => supervisor.pause(name),
+      (name) => `paused ${name}; "resume ${name}" continues it`,
+    ),
+    processCommand(
+      "resume",
+      "continue a paused process",
+      (name) => supervisor.resume(name),
+      (name) => `resumed ${name}`,
+    ),
+    processCommand(
+      "isolate",
+      "break the links between a node and all others; clients still reach it",
+      (name) => supervisor.isolate(name),
+      (name) => `isolated ${name}; "reconnect ${name}" ends that`,
+    ),
+    processCommand(
+      "reconnect",
+      "connect an isolated node with the others again",
+      (name) => supervisor.reconnect(name),
+      (name) => `reconnected ${name}`,
+    ),
+  ];
+}

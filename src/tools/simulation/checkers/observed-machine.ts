@@ -1,0 +1,149 @@
+/** Wraps state machines to observe what the replicas apply. */
+
+import { crc32 } from "node:zlib";
+import type { ApplyContext, StateLoader, StateMachine } from "../../../machine/index.ts";
+import { ByteWriter } from "../../../platform/codec/bytes.ts";
+
+/** Returns a state machine that forwards to `machine` everything except the given methods. */
+export function overrideMachine(machine: StateMachine, overrides: Partial<StateMachine>): StateMachine {
+  const forwarded: Record<string, unknown> = {};
+  for (let object: object = machine; object !== Object.prototype; object = Object.getPrototypeOf(object)) {
+    for (const name of Object.getOwnPropertyNames(object)) {
+      const value: unknown = Reflect.get(machine, name);
+      if (name === "constructor" || value === undefined) continue;
+      forwarded[name] ??= typeof value === "function" ? value.bind(machine) : value;
+    }
+  }
+  return { ...(forwarded as unknown as StateMachine), ...overrides };
+}
+
+/** Calls `onApplied` after each command. */
+export const observeCommands = (
+  machine: StateMachine,
+  onApplied: (command: Uint8Array, context: ApplyContext, result: Uint8Array) => void,
+): StateMachine =>
+  overrideMachine(machine, {
+    apply: (command, context) => {
+      const result = machine.apply(command, context);
+      onApplied(command, context, result);
+      return result;
+    },
+  });
+
+export interface ReplicaObserver {
+  /** Returns true if `checkState` should be called before a command of the entry at `index`. */
+  needsState(index: number): boolean;
+  /** Receives the digest of the current state. */
+  checkState(digest: number): void;
+  /** Called after each command, timer and activation. */
+  applied(index: number, command: Uint8Array, result: Uint8Array): void;
+  /** Returns true if the next command is to be applied twice: a fault. */
+  shouldApplyTwice(): boolean;
+  /** A command was applied twice, and this has changed the state. */
+  diverged(): void;
+  /** Called after a snapshot was restored, with the digest of its state. */
+  restored(digest: number): void;
+  /** A backup has replaced the state. */
+  replaced(): void;
+}
+
+/** Observes a replica. Splits its snapshots into small pieces, so that even a small state is transferred in several. */
+export function observeReplica(machine: StateMachine, observer: ReplicaObserver): StateMachine {
+  const beforeCommand = (index: number): void => {
+    if (observer.needsState(index)) observer.checkState(digestOf(machine));
+  };
+  const loadBackup = machine.loadBackup?.bind(machine);
+  return overrideMachine(machine, {
+    apply: (command, context) => {
+      beforeCommand(context.index);
+      const result = machine.apply(command, context);
+      if (observer.shouldApplyTwice()) {
+        const correct = digestOf(machine);
+        machine.apply(command, context);
+        if (digestOf(machine) !== correct) observer.diverged();
+      }
+      observer.applied(context.index, command, result);
+      return result;
+    },
+    fire: (id, generation, context) => {
+      beforeCommand(context.index);
+      machine.fire?.(id, generation, context);
+      observer.applied(context.index, new ByteWriter().text(id).u53(generation).finish(), NO_RESULT);
+    },
+    activate: (version, context) => {
+      beforeCommand(context.index);
+      machine.activate?.(version, context);
+      const command = new ByteWriter().text(version.name).u32(version.version).finish();
+      observer.applied(context.index, command, NO_RESULT);
+    },
+    snapshot: () => {
+      observer.checkState(digestOf(machine));
+      return split(machine.snapshot());
+    },
+    restore: async (parts) => {
+      await machine.restore(joinParts(parts));
+      observer.restored(digestOf(machine));
+    },
+    checkBackup: (part) => machine.checkBackup?.(part.subarray(1)),
+    ...(loadBackup && { loadBackup: () => loadParts(loadBackup(), observer) }),
+  });
+}
+
+/** Loads a backup whose pieces were split into parts. */
+function loadParts(loader: StateLoader, observer: ReplicaObserver): StateLoader {
+  let parts: Uint8Array[] = [];
+  return {
+    add: (part) => {
+      parts.push(part.slice());
+      if (part[0] !== LAST_PART) return;
+      loader.add(concatParts(parts));
+      parts = [];
+    },
+    snapshot: () => [...split(loader.snapshot()), ...parts],
+    finish: () => {
+      const replace = loader.finish();
+      return () => {
+        replace();
+        observer.replaced();
+      };
+    },
+  };
+}
+
+/** Returns the CRC of a snapshot. Equal states have equal snapshots. */
+function digestOf(machine: StateMachine): number {
+  let digest = 0;
+  for (const piece of machine.snapshot()) digest = crc32(piece, digest);
+  return digest;
+}
+
+const NO_RESULT = new Uint8Array(0);
+const PART_BYTES_MAX = 512;
+/** The first byte of a part. */
+const LAST_PART = 1;
+const OTHER_PART = 0;
+
+const toPart = (kind: number, bytes: Uint8Array): Uint8Array =>
+  new ByteWriter(1 + bytes.byteLength).u8(kind).raw(bytes).finish();
+
+function* split(pieces: Iterable<Uint8Array>): Generator<Uint8Array> {
+  for (const piece of pieces) {
+    let offset = 0;
+    for (; offset + PART_BYTES_MAX < piece.byteLength; offset += PART_BYTES_MAX) {
+      yield toPart(OTHER_PART, piece.subarray(offset, offset + PART_BYTES_MAX));
+    }
+    yield toPart(LAST_PART, piece.subarray(offset));
+  }
+}
+
+const concatParts = (parts: readonly Uint8Array[]): Uint8Array =>
+  parts.reduce((piece, part) => piece.raw(part.subarray(1)), new ByteWriter()).finish();
+
+/** Returns the pieces of a snapshot of an observed replica. */
+export async function* joinParts(parts: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  const pending: Uint8Array[] = [];
+  for await (const part of parts) {
+    pending.push(part.slice());
+    if (part[0] === LAST_PART) yield concatParts(pending.splice(0));
+  }
+}

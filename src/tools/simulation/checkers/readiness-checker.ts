@@ -1,0 +1,66 @@
+/** Checks each process of a node when its `/readyz` first answers with 200. */
+
+import type { Environment, Page } from "../../../platform/runtime/environment.ts";
+import { findMember } from "../../../raft/index.ts";
+import type { Host } from "../cluster/host.ts";
+import type { ReportViolation } from "../invariants.ts";
+import type { RaftChecker } from "./raft-checker.ts";
+
+/** A process that has not been ready yet. */
+interface Starting {
+  page: Page | undefined;
+  /** The highest commit index at its start, and the term of the node that had it. */
+  readonly committed: { readonly index: number; readonly term: number };
+}
+
+const REQUEST = { query: new URLSearchParams(), host: "", origin: null, body: "" };
+
+export class ReadinessChecker {
+  readonly #hosts: ReadonlyMap<string, Host>;
+  readonly #raftChecker: RaftChecker;
+  readonly #report: ReportViolation;
+  readonly #starting = new Map<string, Starting>();
+
+  constructor(hosts: ReadonlyMap<string, Host>, raftChecker: RaftChecker, report: ReportViolation) {
+    this.#hosts = hosts;
+    this.#raftChecker = raftChecker;
+    this.#report = report;
+  }
+
+  /** Returns the environment for a new process of a node, through which the checker gets its page. */
+  observe(id: string, environment: Environment): Environment {
+    let committed = { index: 0, term: 0 };
+    for (const { raft } of this.#hosts.values()) {
+      if (raft !== null && raft.commitIndex > committed.index) committed = { index: raft.commitIndex, term: raft.term };
+    }
+    const starting: Starting = { page: undefined, committed };
+    this.#starting.set(id, starting);
+    const { connect, listen } = environment.network;
+    const listenForPage: typeof listen = (options, accept) => {
+      starting.page = options.pages?.["/readyz"];
+      return listen(options, accept);
+    };
+    return { ...environment, network: { connect, listen: listenForPage } };
+  }
+
+  /** Called after each event of a process. */
+  check(id: string): void {
+    const starting = this.#starting.get(id);
+    const host = this.#hosts.get(id);
+    if (starting?.page === undefined || host?.raft == null) return;
+    const answer = starting.page.answer(REQUEST);
+    if (answer instanceof Promise || answer.status === 503) return;
+    this.#starting.delete(id);
+    const { raft, durableLog } = host;
+    const { configuration } = this.#raftChecker;
+    const member = configuration === null ? undefined : findMember(configuration, id);
+    // It may not know yet that it was removed, nor that its leader was replaced.
+    if (configuration === null || (member !== undefined && member.incarnation !== raft.config.incarnation)) {
+      this.#report("ready-means-safe", `${id} is ready, but the committed members do not have it with this disk`);
+    }
+    const { index, term } = starting.committed;
+    if (raft.term >= term && durableLog.lastIndex < index) {
+      this.#report("ready-means-safe", `${id} is ready without entry ${index}, which was committed before its start`);
+    }
+  }
+}

@@ -1,0 +1,93 @@
+/**
+ * A rolling upgrade: the founding members start with an old version of the program, and are restarted one by one. A
+ * rollback takes a node back to the old version for some time.
+ */
+
+import type { StateMachine } from "../../../machine/index.ts";
+import type { Host } from "./host.ts";
+import type { ClusterContext } from "./settings.ts";
+
+export interface RollingUpgradeOptions {
+  createMachine(): StateMachine;
+  /** Creates the state machine of an old version, with which the cluster starts; null for the newest version. */
+  readonly createOldMachine: (() => StateMachine) | null;
+}
+
+/** The part of a simulated cluster that an upgrade uses. A node that was stopped starts again by itself. */
+export interface UpgradedCluster {
+  shutDown(id: string): boolean;
+  kill(id: string): boolean;
+}
+
+/** All nodes are upgraded by then. */
+const UPGRADE_MS_MAX = 2_500;
+const RETRY_MS = 50;
+
+export class RollingUpgrade {
+  readonly #context: ClusterContext;
+  readonly #hosts: ReadonlyMap<string, Host>;
+  readonly #cluster: UpgradedCluster;
+  readonly #options: RollingUpgradeOptions;
+  /** The times at which nodes are upgraded that still run the old version. */
+  readonly #upgradesMs = new Map<string, number>();
+
+  constructor(
+    context: ClusterContext,
+    hosts: ReadonlyMap<string, Host>,
+    cluster: UpgradedCluster,
+    options: RollingUpgradeOptions,
+  ) {
+    this.#context = context;
+    this.#hosts = hosts;
+    this.#cluster = cluster;
+    this.#options = options;
+  }
+
+  /** Lets a founding member start with the old version, if there is one. */
+  schedule(host: Host): void {
+    this.#useOldVersion(host, this.#context.prng.between(0, UPGRADE_MS_MAX));
+  }
+
+  /** Restarts a node with the old version, and upgrades it again later. Returns false if that is not possible. */
+  rollBack(id: string, forMs: number): boolean {
+    const host = this.#hosts.get(id);
+    if (host === undefined || host.runsOldVersion || host.node === null) return false;
+    return this.#useOldVersion(host, forMs) && this.#cluster.shutDown(id);
+  }
+
+  /** Makes a node use the new version from its next start on, even if it is not time yet. */
+  upgradeNow(id: string): void {
+    this.#upgradesMs.delete(id);
+  }
+
+  /** Restarts all nodes that run the old version. */
+  complete(): void {
+    this.#upgradesMs.clear();
+    for (const { id, runsOldVersion } of this.#hosts.values()) if (runsOldVersion) this.#cluster.kill(id);
+  }
+
+  /** Returns true if a node that starts now uses the old version. */
+  isOld(id: string): boolean {
+    return this.#context.scheduler.nowMs < (this.#upgradesMs.get(id) ?? 0);
+  }
+
+  createMachine(id: string): StateMachine {
+    const { createMachine, createOldMachine } = this.#options;
+    return createOldMachine !== null && this.isOld(id) ? createOldMachine() : createMachine();
+  }
+
+  /** Returns false if there is no old version. */
+  #useOldVersion(host: Host, forMs: number): boolean {
+    const { scheduler } = this.#context;
+    if (this.#options.createOldMachine === null) return false;
+    this.#upgradesMs.set(host.id, scheduler.nowMs + forMs);
+    scheduler.schedule(forMs, "workload", null, () => this.#restart(host));
+    return true;
+  }
+
+  #restart(host: Host): void {
+    if (!host.runsOldVersion || host.process === null || host.isShuttingDown) return;
+    if (this.#cluster.shutDown(host.id)) return;
+    this.#context.scheduler.schedule(RETRY_MS, "workload", null, () => this.#restart(host));
+  }
+}

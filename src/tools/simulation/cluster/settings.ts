@@ -1,0 +1,113 @@
+/** The settings and objects that all parts of a simulated cluster share. */
+
+import { parseConfig } from "../../../platform/config/index.ts";
+import { DEFAULT_LIMITS, type Limits } from "../../../platform/limits.ts";
+import type { Timing } from "../../../server/index.ts";
+import type { SimulatedNetwork } from "../engine/network.ts";
+import type { Prng } from "../engine/prng.ts";
+import { type ClockRates, INACCURATE_CLOCKS } from "../engine/process.ts";
+import type { Scheduler } from "../engine/scheduler.ts";
+import type { ReportViolation } from "../invariants.ts";
+
+export const CLUSTER = "simulated";
+/** The name of the directory's host. */
+export const DIRECTORY = "directory";
+export const PORT = 7000;
+
+export const getUrl = (host: string, port = PORT): string => `ws://${host}:${port}`;
+
+/** The deployment of a run, which its seed picks. */
+export interface ClusterSettings {
+  /** The number of nodes at the start. */
+  readonly nodes: number;
+  readonly timing: Timing;
+  /** The factor by which the timing is slower than usual. Faults and pauses of workers last longer by it. */
+  readonly timeScale: number;
+  readonly limits: Limits;
+  /** The nodes get only `peers`, and so the default timing and limits. */
+  readonly hasDefaults: boolean;
+  /** The budget of the idle periods, as a multiple of the other events. */
+  readonly idleShare: number;
+  /** How much faster than another a clock may run, if leaders use leases; null if they do not. */
+  readonly clockDriftMax: number | null;
+  /** The rates of the clocks of the nodes. */
+  readonly clockRates: ClockRates;
+  /** The processes prove who they are with keys. */
+  readonly hasKeys: boolean;
+  /** The URL of the directory, if there is one. */
+  readonly directories: readonly string[];
+  /** Most workers use the client that `join` returns, in the process of a node. */
+  readonly hasWorkersOnNodes: boolean;
+}
+
+export interface ClusterContext extends ClusterSettings {
+  readonly scheduler: Scheduler;
+  readonly network: SimulatedNetwork;
+  readonly prng: Prng;
+  readonly report: ReportViolation;
+}
+
+const TIMING: Timing = { heartbeatMs: 50, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 };
+const DEFAULTS_CHANCE = 0.15;
+const IDLE_SHARE = 1;
+/** An idle hour of three nodes has about 300,000 events, even with a slow timing. So few runs last for hours. */
+const LONG_RUN_CHANCE = 0.015;
+const LONG_RUN = {
+  nodes: 3,
+  timing: { heartbeatMs: 1_000, electionTimeoutMinMs: 3_000, electionTimeoutMaxMs: 6_000 },
+  timeScale: 10,
+  idleShare: 70,
+};
+/** The probability that leaders use leases. The clocks then respect the configured drift. */
+const LEASE_CHANCE = 0.5;
+const LEASE_CLOCKS = { clockDriftMax: 0.12, clockRates: { min: 0.95, max: 1.06 } };
+const OTHER_CLOCKS = { clockDriftMax: null, clockRates: INACCURATE_CLOCKS };
+/** The probability of accurate clocks, which reveal calls that exceed their timeout by little. */
+const ACCURATE_CLOCKS_CHANCE = 0.35;
+const ACCURATE_CLOCKS = { min: 0.995, max: 1.005 };
+/** Keys take time, and make no difference to Raft. */
+const KEYS_CHANCE = 0.25;
+const DIRECTORY_CHANCE = 0.5;
+const WORKERS_ON_NODES_CHANCE = 0.5;
+/** From a snapshot every few dozen entries to one every few hundred. */
+const LOG_BYTES_MAX = [4_096, 8_192, 16_384];
+/** The number of segments in a log of the maximum size. */
+const SEGMENTS = 8;
+
+/**
+ * Returns small limits, so that a short run rotates segments, takes snapshots, transfers them in several chunks, evicts
+ * entries from memory, expires sessions and rejects clients with `BUSY`.
+ */
+const getSmallLimits = (logBytesMax: number): Limits => ({
+  ...DEFAULT_LIMITS,
+  logBytesMax,
+  segmentBytesMax: logBytesMax / SEGMENTS,
+  logCacheBytesMax: 2_048,
+  messageBytesMax: 8_192,
+  appendBytesMax: 1_024,
+  sessionTimeoutMs: 1_000,
+  linkProposalsMax: 1,
+  proposalWaitMsMax: 100,
+});
+
+export function pickSettings(prng: Prng): ClusterSettings {
+  const clocks = prng.chance(LEASE_CHANCE) ? LEASE_CLOCKS : OTHER_CLOCKS;
+  const settings: ClusterSettings = {
+    nodes: prng.pick([3, 3, 5]),
+    timing: TIMING,
+    timeScale: 1,
+    hasDefaults: false,
+    idleShare: IDLE_SHARE,
+    limits: getSmallLimits(prng.pick(LOG_BYTES_MAX)),
+    clockDriftMax: clocks.clockDriftMax,
+    clockRates: prng.chance(ACCURATE_CLOCKS_CHANCE) ? ACCURATE_CLOCKS : clocks.clockRates,
+    hasKeys: prng.chance(KEYS_CHANCE),
+    directories: prng.chance(DIRECTORY_CHANCE) ? [getUrl(DIRECTORY)] : [],
+    hasWorkersOnNodes: prng.chance(WORKERS_ON_NODES_CHANCE),
+  };
+  if (prng.chance(LONG_RUN_CHANCE)) return { ...settings, ...LONG_RUN };
+  if (!prng.chance(DEFAULTS_CHANCE)) return settings;
+  const config = parseConfig({ cluster: CLUSTER, nodes: [{ id: "n1", url: getUrl("n1") }] }, "the defaults");
+  const { limits, clockDriftMax } = config;
+  return { ...settings, timing: config, limits, clockDriftMax, directories: [], hasDefaults: true };
+}

@@ -1,0 +1,433 @@
+/** Simulates a cluster with its clients and faults, all determined by a seed, and checks the invariants. */
+
+import { KeyValueMachine } from "../../features/key-value/machine.ts";
+import { RECIPES } from "../../features/machines.ts";
+import type { StateMachine } from "../../machine/index.ts";
+import { Machines } from "../../machine/machines.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { checkOptions, type OptionTypes } from "../../platform/options.ts";
+import { getLeader, type Raft } from "../../raft/index.ts";
+import type { Recorder } from "../../server/monitoring/recorder.ts";
+import { LivenessChecker } from "./checkers/liveness-checker.ts";
+import { RaftChecker } from "./checkers/raft-checker.ts";
+import { type ClusterEvent, SimulatedCluster } from "./cluster/cluster.ts";
+import { pickSettings } from "./cluster/settings.ts";
+import { type Coverage, countEvent, NO_COVERAGE } from "./coverage.ts";
+import { SimulatedNetwork } from "./engine/network.ts";
+import { Prng } from "./engine/prng.ts";
+import { type EventKind, Scheduler } from "./engine/scheduler.ts";
+import { FaultSchedule } from "./faults/fault-schedule.ts";
+import { IdlePeriods } from "./faults/idle-periods.ts";
+import { FAULT_PROFILES, FAULTS, type FaultKind, PROFILES, type Profile } from "./faults/profiles.ts";
+import type { Invariant } from "./invariants.ts";
+import { ClusterRecovery } from "./recovery.ts";
+import type { Workload, WorkloadContext } from "./workload.ts";
+import { featuresWorkload } from "./workloads/features.ts";
+import { uncheckedWorkload } from "./workloads/unchecked-workload.ts";
+import { Workers } from "./workloads/workers.ts";
+
+/**
+ * The options of `simulate`.
+ *
+ * @example
+ * ```ts
+ * import { type SimulationOptions, simulate } from "conclave/simulation";
+ *
+ * const options: SimulationOptions = { seed: 42, nodes: 5, profile: "partitioned", events: 500 };
+ * console.log((await simulate(options)).violation); // null
+ * ```
+ */
+export interface SimulationOptions {
+  /** An integer of 32 bits that determines the whole run. */
+  readonly seed: number;
+  /** The number of nodes at the start, at least 3; default 3 or 5, depending on the seed. */
+  readonly nodes?: number;
+  /** The selection of faults; default `adversarial`. */
+  readonly profile?: Profile;
+  /**
+   * The number of events during which faults occur. Then the cluster has to recover. Default 10,000.
+   * Events in idle periods do not count.
+   */
+  readonly events?: number;
+  /** Creates the workload: the state machine and its clients. By default the key-value store, locks, queues and others. */
+  readonly workload?: (context: WorkloadContext) => Workload;
+  /** The features that the default workload uses, such as `locks`; by default the seed picks a few. */
+  readonly features?: readonly string[];
+  /** The kinds of faults that occur, such as `crash`; by default the seed picks a few of those of the profile. */
+  readonly faultKinds?: readonly FaultKind[];
+  /** The numbers of the only faults that may occur; all by default. `shrink` uses it. */
+  readonly faults?: readonly number[];
+  /** Called for everything that happens. */
+  readonly onTrace?: (line: TraceLine) => void;
+  /**
+   * Called every few thousand events. The run waits for the promise, which gives the real event loop time for signals and
+   * timers. An error ends the run.
+   */
+  readonly onProgress?: (progress: { readonly events: number; readonly virtualMs: number }) => Promise<void>;
+  /** @internal Receives the recorder and the core of every node process, for the live page. */
+  readonly onNodeStart?: (recorder: Recorder, raft: Raft) => void;
+}
+
+export const SIMULATION_OPTIONS: OptionTypes<SimulationOptions> = {
+  seed: "number",
+  nodes: "number?",
+  profile: PROFILES,
+  events: "number?",
+  workload: "function?",
+  features: "string[]?",
+  faultKinds: "string[]?",
+  faults: "number[]?",
+  onTrace: "function?",
+  onProgress: "function?",
+  onNodeStart: "function?",
+};
+
+/**
+ * A line of the trace. Its type determines the other fields:
+ *
+ * - `event`: an event of the scheduler, such as the arrival of a message.
+ * - `log`: an event that a node or the directory has reported, as in its log.
+ * - `fault`: a fault, with its number.
+ *
+ * @example
+ * ```ts
+ * import { simulate, type TraceLine } from "conclave/simulation";
+ *
+ * const faults: string[] = [];
+ * const onTrace = (line: TraceLine): void => {
+ *   if (line.type === "fault") faults.push(`${line.atMs.toFixed(0)} ms: ${line.kind} ${line.detail}`);
+ * };
+ * const result = await simulate({ seed: 42, events: 500, onTrace });
+ * console.log(faults.length === result.faults.length); // true
+ * ```
+ */
+export type TraceLine = {
+  /** The virtual time since the start of the run. */
+  readonly atMs: number;
+  /** The name of the process; empty if it concerns none. */
+  readonly process: string;
+} & (
+  | { readonly type: "event"; readonly kind: EventKind }
+  | { readonly type: "log"; readonly event: ClusterEvent }
+  | { readonly type: "fault"; readonly number: number; readonly kind: FaultKind; readonly detail: string }
+);
+
+/**
+ * An invariant that was violated.
+ *
+ * @example
+ * ```ts
+ * import { INVARIANTS, simulate, type Violation } from "conclave/simulation";
+ *
+ * const describe = ({ invariant, detail }: Violation): string => `${INVARIANTS[invariant]} ${detail}`;
+ * const { violation } = await simulate({ seed: 42, events: 500 });
+ * console.log(violation === null ? "no violation" : describe(violation)); // no violation
+ * ```
+ */
+export interface Violation {
+  readonly invariant: Invariant;
+  readonly detail: string;
+  readonly atMs: number;
+  /** The number of events before it. */
+  readonly event: number;
+}
+
+/**
+ * The result of `simulate`.
+ *
+ * @example
+ * ```ts
+ * import { type SimulationResult, simulate } from "conclave/simulation";
+ *
+ * const result: SimulationResult = await simulate({ seed: 42, events: 500 });
+ * console.log(result.violation, result.events >= 500); // null true
+ * ```
+ */
+export interface SimulationResult {
+  readonly seed: number;
+  /** The first invariant that was violated; null if none was. */
+  readonly violation: Violation | null;
+  readonly events: number;
+  readonly virtualMs: number;
+  /** The features that the workload has used; empty if it names none. */
+  readonly features: readonly string[];
+  /** The kinds from which the faults were picked. */
+  readonly faultKinds: readonly FaultKind[];
+  /** The numbers of the faults that have occurred. */
+  readonly faults: readonly number[];
+  readonly faultCounts: Readonly<Partial<Record<FaultKind, number>>>;
+  readonly coverage: Coverage;
+  /** The last lines of the trace, without those of the type `event`. */
+  readonly recentTrace: readonly TraceLine[];
+}
+
+export const DEFAULT_EVENTS = 10_000;
+/** Smaller clusters cannot tolerate any fault. */
+export const NODES_MIN = 3;
+
+/** The probability of a rolling upgrade, if the workload has an old state machine. */
+const UPGRADE_CHANCE = 0.3;
+/** The average time between two comparisons of all states, in addition to those that the nodes make. */
+const COMPARISON_INTERVAL_MS = 700;
+const RECENT_LINES = 60;
+const EVENTS_PER_PROGRESS = 2_000;
+/** Enough to complete all promise chains before `onProgress`, so that its duration has no effect on the run. */
+const MICROTASK_TURNS_BEFORE_PROGRESS = 1_000;
+
+/**
+ * Simulates a cluster until an invariant is violated, or until it has recovered from all faults. The same options give the
+ * same run, event by event, on every runtime.
+ *
+ * @example
+ * ```ts
+ * import { simulate } from "conclave/simulation";
+ *
+ * const { violation, coverage } = await simulate({ seed: 42, profile: "faulty", events: 1_000 });
+ * if (violation !== null) throw new Error(`${violation.invariant}: ${violation.detail}`);
+ * console.log(coverage.elections > 0); // true
+ * ```
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
+export async function simulate(options: SimulationOptions): Promise<SimulationResult> {
+  checkOptions("simulate", options, SIMULATION_OPTIONS);
+  const { nodes = NODES_MIN, faultKinds } = options;
+  if (!Number.isInteger(nodes) || nodes < NODES_MIN) {
+    throw new ConclaveError("INVALID_ARGUMENT", `A simulated cluster has at least ${NODES_MIN} nodes, not ${nodes}.`);
+  }
+  const unknown = faultKinds?.length === 0 ? "" : faultKinds?.find((kind) => !Object.hasOwn(FAULTS, kind));
+  if (unknown !== undefined) {
+    const kinds = Object.keys(FAULTS).join(", ");
+    throw new ConclaveError("INVALID_ARGUMENT", `Unknown kind of fault "${unknown}". Use some of ${kinds}.`);
+  }
+  return new Simulation(options).run();
+}
+
+class Simulation {
+  readonly #options: SimulationOptions;
+  readonly #profile: Profile;
+  readonly #prng: Prng;
+  readonly #scheduler: Scheduler;
+  readonly #raftChecker: RaftChecker;
+  readonly #cluster: SimulatedCluster;
+  readonly #workload: Workload;
+  readonly #workers: Workers;
+  readonly #faultSchedule: FaultSchedule;
+  readonly #idle: IdlePeriods;
+  readonly #liveness: LivenessChecker;
+  readonly #recovery: ClusterRecovery;
+  readonly #coverage = { ...NO_COVERAGE };
+  readonly #faults: number[] = [];
+  readonly #faultCounts: Partial<Record<FaultKind, number>> = {};
+  readonly #recentTrace: TraceLine[] = [];
+  #violation: Violation | null = null;
+  /** The option `faultKinds` may add faults to the calm profile that do replace the leader. */
+  readonly #isCalm: boolean;
+  /** The leader that must not be replaced in the calm profile. */
+  #stableLeader: string | null = null;
+
+  constructor(options: SimulationOptions) {
+    const { seed, profile = "adversarial" } = options;
+    const { workload: createWorkload = profile === "diverging" ? uncheckedWorkload : featuresWorkload } = options;
+    this.#options = options;
+    this.#profile = profile;
+    const prng = new Prng(seed);
+    this.#prng = prng;
+    const picked = pickSettings(prng.fork());
+    const settings = { ...picked, nodes: options.nodes ?? picked.nodes };
+    const fastestClock = settings.clockRates.max;
+    const report = (invariant: Invariant, detail: string): void => this.#report(invariant, detail);
+    const count = (counter: keyof Coverage): void => void this.#coverage[counter]++;
+    const scheduler = new Scheduler((owner, kind) => this.#checkEvent(owner?.name ?? "", kind));
+    this.#scheduler = scheduler;
+    const network = new SimulatedNetwork(scheduler, prng.fork());
+    this.#raftChecker = new RaftChecker({
+      report,
+      count,
+      isRegisteredByAll: (id) => this.#cluster.endState.isRegisteredByAll(id),
+      onEntry: (leader, entry) => this.#cluster.eventChecker.checkActivation(leader, entry),
+    });
+    // An upgrade restarts the leader, which must not happen in the calm profile.
+    const isUpgrade = prng.chance(UPGRADE_CHANCE) && profile !== "calm";
+    const workload = createWorkload({
+      nowMs: () => scheduler.nowMs,
+      report,
+      schedule: (delayMs, act) => void scheduler.schedule(delayMs, "workload", null, act),
+      fastestClock,
+      isUpgrade,
+      profile,
+      features: options.features ?? null,
+      count,
+      prng: prng.fork(),
+    });
+    this.#workload = workload;
+    const createOldMachine = workload.oldMachine?.bind(workload) ?? null;
+    const context = { ...settings, scheduler, network, report, prng: prng.fork() };
+    const idle = new IdlePeriods(scheduler, settings.idleShare * DEFAULT_EVENTS);
+    this.#idle = idle;
+    this.#cluster = new SimulatedCluster(context, {
+      bootstrap: profile === "bootstrapped" ? prng.fork() : null,
+      raftChecker: this.#raftChecker,
+      createMachine: () => createMachine(workload),
+      createOldMachine: isUpgrade ? createOldMachine : null,
+      getActors: (client) => workload.actors?.(client) ?? [],
+      onClientStart: (client) => this.#workers.nodeStarted(client),
+      onClientStop: (client) => this.#workers.nodeStopped(client),
+      onEvent: (process, event) => this.#handleEvent(process, event),
+      onNodeDown: (id, hasFailedToStart) => {
+        // With a disk that stays full, a node fails again and again. The run would never end.
+        if (!hasFailedToStart) this.#liveness.disturb();
+        this.#faultSchedule.scheduleRestart(id);
+      },
+      onNodeStart: options.onNodeStart,
+    });
+    const cluster = this.#cluster;
+    this.#workers = new Workers({ scheduler, cluster, prng, workload, report, count, settings, idle });
+    this.#liveness = new LivenessChecker({ context, cluster, idle, workload, count });
+    this.#faultSchedule = new FaultSchedule({
+      scheduler,
+      network,
+      cluster,
+      workers: this.#workers,
+      seed,
+      profile,
+      timing: settings.timing,
+      timeScale: settings.timeScale,
+      isLong: settings.timeScale > 1,
+      idle,
+      isPostponed: () => this.#liveness.isWaiting,
+      onStep: () => this.#liveness.disturb(),
+      kinds: options.faultKinds ?? null,
+      only: options.faults === undefined ? null : new Set(options.faults),
+      onFault: (number, kind, detail) => this.#faultOccurred(number, kind, detail),
+    });
+    this.#isCalm = profile === "calm" && this.#faultSchedule.kinds.every((kind) => kind in FAULT_PROFILES.calm.weights);
+    this.#recovery = new ClusterRecovery({
+      scheduler,
+      network,
+      cluster,
+      workers: this.#workers,
+      faultSchedule: this.#faultSchedule,
+      timeScale: settings.timeScale,
+      profile,
+      report,
+      count,
+      advance: (untilMs, isDone) => this.#advance(untilMs, isDone),
+      hasViolation: () => this.#violation !== null,
+    });
+  }
+
+  async run(): Promise<SimulationResult> {
+    this.#cluster.startFirst();
+    this.#workers.start();
+    this.#faultSchedule.start();
+    this.#scheduleComparison(this.#prng.fork());
+    this.#liveness.start();
+    await this.#runWithFaults();
+    this.#liveness.stop();
+    if (this.#violation === null) await this.#recovery.run();
+    // In the diverging profile, clients may have read a wrong state before it was repaired.
+    if (this.#violation === null && this.#profile !== "diverging") this.#checkWorkload();
+    return {
+      seed: this.#options.seed,
+      violation: this.#violation,
+      events: this.#scheduler.events,
+      virtualMs: this.#scheduler.nowMs,
+      features: this.#workload.features ?? [],
+      faultKinds: this.#faultSchedule.kinds,
+      faults: this.#faults,
+      faultCounts: this.#faultCounts,
+      coverage: this.#coverage,
+      recentTrace: this.#recentTrace,
+    };
+  }
+
+  async #runWithFaults(): Promise<void> {
+    const { events = DEFAULT_EVENTS, onProgress } = this.#options;
+    const scheduler = this.#scheduler;
+    const isDone = (): boolean =>
+      this.#violation !== null || (scheduler.events - this.#idle.events >= events && !this.#liveness.isWaiting);
+    while (!isDone()) {
+      const nextProgress = scheduler.events + EVENTS_PER_PROGRESS;
+      await this.#advance(Number.POSITIVE_INFINITY, () => isDone() || scheduler.events >= nextProgress);
+      for (let turn = 0; turn < MICROTASK_TURNS_BEFORE_PROGRESS; turn++) await null;
+      await onProgress?.({ events: scheduler.events, virtualMs: scheduler.nowMs });
+    }
+  }
+
+  #checkWorkload(): void {
+    try {
+      this.#workload.check?.();
+    } catch (error) {
+      this.#report("workload", String(error));
+    }
+  }
+
+  /** Runs events. An exception that escapes from one of them would end a real process. */
+  async #advance(untilMs: number, isDone: () => boolean): Promise<void> {
+    try {
+      await this.#scheduler.run(untilMs, isDone);
+    } catch (error) {
+      const text = error instanceof Error ? (error.stack ?? error.message) : String(error);
+      this.#report("no-unexpected-error", `${this.#scheduler.owner?.name ?? "the simulation"}: ${text}`);
+    }
+  }
+
+  /** Asks the leader to compare the states of all nodes, and schedules the next comparison. */
+  #scheduleComparison(prng: Prng): void {
+    this.#scheduler.schedule(prng.between(0, 2 * COMPARISON_INTERVAL_MS), "workload", null, () => {
+      if (this.#workers.isStopped) return;
+      this.#cluster.compareStates();
+      this.#idle.afterPeriod(() => this.#scheduleComparison(prng));
+    });
+  }
+
+  /** Called after each event of the scheduler. */
+  #checkEvent(process: string, kind: EventKind): void {
+    this.#options.onTrace?.({ atMs: this.#scheduler.nowMs, process, type: "event", kind });
+    if (process === "") return;
+    this.#raftChecker.check(process);
+    this.#cluster.readinessChecker.check(process);
+    if (this.#isCalm) this.#checkStableLeader();
+  }
+
+  /** The leader is stable once all nodes know it. Before, one of them may have started another election. */
+  #checkStableLeader(): void {
+    const { rafts, leader } = this.#cluster;
+    if (leader === this.#stableLeader) return;
+    if (this.#stableLeader !== null) this.#report("stable-leader", `${this.#stableLeader} was replaced by ${leader}`);
+    const isKnown = [...rafts.values()].every((raft) => getLeader(raft) === leader);
+    if (leader !== null && isKnown) this.#stableLeader = leader;
+  }
+
+  #handleEvent(process: string, event: ClusterEvent): void {
+    countEvent(this.#coverage, event, process === this.#cluster.leader);
+    if (event.type === "states-agree") this.#recovery.stateConfirmed(process, event.index);
+    this.#trace({ atMs: this.#scheduler.nowMs, process, type: "log", event });
+  }
+
+  #faultOccurred(number: number, kind: FaultKind, detail: string): void {
+    this.#liveness.disturb();
+    this.#faults.push(number);
+    this.#faultCounts[kind] = (this.#faultCounts[kind] ?? 0) + 1;
+    this.#trace({ atMs: this.#scheduler.nowMs, process: "", type: "fault", number, kind, detail });
+  }
+
+  #trace(line: TraceLine): void {
+    this.#options.onTrace?.(line);
+    this.#recentTrace.push(line);
+    if (this.#recentTrace.length > RECENT_LINES) this.#recentTrace.shift();
+  }
+
+  /** Keeps the first violation. Others may be consequences of it. */
+  #report(invariant: Invariant, detail: string): void {
+    this.#violation ??= { invariant, detail, atMs: this.#scheduler.nowMs, event: this.#scheduler.events };
+  }
+}
+
+/** Returns the machine of a workload, or what all clusters have: the key-value store and the recipes. */
+function createMachine({ machine, machines }: Workload): StateMachine {
+  if (machine !== undefined && machines === undefined) return machine();
+  const store = machine?.() ?? new KeyValueMachine();
+  return new Machines(store, [...RECIPES, ...(machines ?? [])], { checkDeterminism: true });
+}

@@ -1,0 +1,182 @@
+/** The default workload. Each run picks a few features of the product, and uses them heavily (swarm testing). */
+
+import { KeyValueMachine } from "../../../features/key-value/machine.ts";
+import { CLOCK_DRIFT_MAX } from "../../../features/shared/keep-alive.ts";
+import { ConclaveError } from "../../../platform/errors.ts";
+import type { Profile } from "../faults/profiles.ts";
+import type { Worker, WorkerGroup, Workload, WorkloadContext } from "../workload.ts";
+import { createActorWorkload } from "./features/actor-workload.ts";
+import { createAdministrationWorkload } from "./features/administration-workload.ts";
+import { createBackupWorkload } from "./features/backup-workload.ts";
+import { createBankWorkload } from "./features/bank-workload.ts";
+import { createBarrierWorkload } from "./features/barrier-workload.ts";
+import { createCacheWorkload } from "./features/cache-workload.ts";
+import { createClientWorkload } from "./features/client-workload.ts";
+import { createCounterWorkload } from "./features/counter-workload.ts";
+import { createCronWorkload } from "./features/cron-workload.ts";
+import { createDraftWorkload } from "./features/draft-workload.ts";
+import {
+  type CreateFeatureWorkload,
+  type FeatureContext,
+  type FeatureWorkload,
+  isExpected,
+} from "./features/feature.ts";
+import { createInvalidCallWorkload } from "./features/invalid-call-workload.ts";
+import { createLeaseWorkload } from "./features/lease-workload.ts";
+import { createLockWorkload } from "./features/lock-workload.ts";
+import { LogObserver } from "./features/log-observer.ts";
+import { createNewClusterWorkload } from "./features/new-cluster-workload.ts";
+import { createOnceWorkload } from "./features/once-workload.ts";
+import { createPresenceWorkload } from "./features/presence-workload.ts";
+import { createOldProgram, createProgram } from "./features/programs.ts";
+import { createQueueScheduleWorkload } from "./features/queue-schedule-workload.ts";
+import { createQueueWorkerWorkload } from "./features/queue-worker-workload.ts";
+import { createQueueWorkload } from "./features/queue-workload.ts";
+import { createRateLimitWorkload } from "./features/rate-limit-workload.ts";
+import { createRegistryWorkload } from "./features/registry-workload.ts";
+import { createSettingsWorkload } from "./features/settings-workload.ts";
+import { createTopicWorkload } from "./features/topic-workload.ts";
+import { keyValueWorkload } from "./key-value/workload.ts";
+
+const KEY_VALUE = "key-value";
+/** The only feature that has an old version. */
+const UPGRADED = "machines";
+/** A restore takes back what the checkers of other features have seen, so it is not combined with them. */
+const EXCLUSIVE = "backups";
+
+/** The workloads of all features but the key-value store, by name. */
+const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
+  actors: createActorWorkload,
+  administration: createAdministrationWorkload,
+  [EXCLUSIVE]: createBackupWorkload,
+  barriers: createBarrierWorkload,
+  caches: createCacheWorkload,
+  clients: createClientWorkload,
+  counters: createCounterWorkload,
+  cron: createCronWorkload,
+  drafts: createDraftWorkload,
+  "invalid-calls": createInvalidCallWorkload,
+  leases: createLeaseWorkload,
+  locks: createLockWorkload,
+  [UPGRADED]: createBankWorkload,
+  "new-clusters": createNewClusterWorkload,
+  once: createOnceWorkload,
+  presence: createPresenceWorkload,
+  "queue-schedules": createQueueScheduleWorkload,
+  "queue-workers": createQueueWorkerWorkload,
+  queues: createQueueWorkload,
+  "rate-limits": createRateLimitWorkload,
+  registry: createRegistryWorkload,
+  settings: createSettingsWorkload,
+  topics: createTopicWorkload,
+};
+
+/** The names that the option `features` accepts. */
+export const FEATURES: readonly string[] = [KEY_VALUE, ...Object.keys(WORKLOADS)];
+
+/**
+ * The probability that a run uses only the key-value store. The clients of other features write all the time, and some
+ * mistakes show only if the logs of two nodes are equally long.
+ */
+const ONLY_KEY_VALUE_CHANCE: Readonly<Record<Profile, number>> = {
+  calm: 0.25,
+  faulty: 0.25,
+  partitioned: 0.75,
+  diverging: 1,
+  adversarial: 0.25,
+  bootstrapped: 0.75,
+};
+const ALSO_KEY_VALUE_CHANCE = 0.6;
+const UPGRADED_CHANCE = 0.5;
+const FEATURES_MAX = 3;
+/** Keeps snapshots small. */
+const FEW_CHANGES = { countMax: 4, sizeMax: 64 * 1024 };
+const CLIENTS = 2;
+const WORKERS_PER_CLIENT = 2;
+/** The time after recovery in which everything has to be released. Some locks last for 10 s, by a slow clock. */
+const RELEASE_MS_MAX = 20_000;
+const RELEASE_CHECK_INTERVAL_MS = 100;
+
+/** @throws ConclaveError `INVALID_ARGUMENT` if `context.features` is empty, or not a valid selection */
+export function featuresWorkload(context: WorkloadContext): Workload {
+  const features = selectFeatures(context);
+  const keyValue = keyValueWorkload(context);
+  const featureContext = { ...context, log: new LogObserver(context) };
+  const workloads = features.flatMap((name) => WORKLOADS[name]?.(featureContext) ?? []);
+  const machines = workloads.flatMap((workload) => workload.machines ?? []);
+  const started = new WeakSet<Worker["client"]>();
+  const work = async (worker: Worker): Promise<void> => {
+    const isNew = !started.has(worker.client);
+    started.add(worker.client);
+    const ignoreExpected = (error: unknown): void => {
+      if (!isExpected(error)) throw error;
+    };
+    if (isNew) await Promise.all(workloads.map(async (workload) => workload.start?.(worker)?.catch(ignoreExpected)));
+    await worker.prng.pick(workloads).work(worker).catch(ignoreExpected);
+  };
+  const users: WorkerGroup = {
+    name: "user",
+    clients: CLIENTS,
+    workersPerClient: WORKERS_PER_CLIENT,
+    clockLagMax: CLOCK_DRIFT_MAX,
+    work,
+  };
+  const isExclusive = features.includes(EXCLUSIVE);
+  const createStore = isExclusive ? () => new KeyValueMachine(FEW_CHANGES) : keyValue.machine;
+  const usesKeyValue = features.includes(KEY_VALUE);
+  return {
+    features,
+    machine: () => featureContext.log.observe(createProgram(createStore(), machines)),
+    oldMachine: () => featureContext.log.observe(createOldProgram(createStore())),
+    work: usesKeyValue ? keyValue.work : work,
+    probe: keyValue.probe,
+    groups: workloads.length > 0 ? [users] : [],
+    clientsAtRisk: () => workloads.flatMap((workload) => workload.clientsAtRisk?.() ?? []),
+    finish: async (worker) => {
+      if (!isExclusive) await keyValue.finish(worker);
+      await waitForRelease(featureContext, workloads, worker);
+      for (const workload of workloads) await workload.finish?.(worker);
+    },
+    check: () => {
+      for (const workload of [keyValue, ...workloads]) workload.check?.();
+    },
+  };
+}
+
+/** Picks features even if some are given, so that a run stays the same if it is repeated with those that it picked. */
+function selectFeatures({ features, prng, profile, isUpgrade }: WorkloadContext): string[] {
+  const picked = new Set<string>();
+  if (!prng.chance(ONLY_KEY_VALUE_CHANCE[profile])) {
+    if (isUpgrade && prng.chance(UPGRADED_CHANCE)) picked.add(UPGRADED);
+    for (let count = 1 + prng.below(FEATURES_MAX); picked.size < count; ) picked.add(prng.pick(Object.keys(WORKLOADS)));
+  }
+  if (picked.size === 0 || prng.chance(ALSO_KEY_VALUE_CHANCE)) picked.add(KEY_VALUE);
+  const selected = features ?? (picked.has(EXCLUSIVE) ? [EXCLUSIVE] : [...picked]);
+  const unknown = selected.length === 0 ? "" : selected.find((name) => !FEATURES.includes(name));
+  if (unknown !== undefined) {
+    throw new ConclaveError("INVALID_ARGUMENT", `Unknown feature "${unknown}". Use some of ${FEATURES.join(", ")}.`);
+  }
+  if (selected.includes(EXCLUSIVE) && selected.length > 1) {
+    throw new ConclaveError("INVALID_ARGUMENT", `The feature "${EXCLUSIVE}" can't be combined with others.`);
+  }
+  return FEATURES.filter((name) => selected.includes(name));
+}
+
+async function waitForRelease(
+  { log, report, nowMs }: FeatureContext,
+  workloads: readonly FeatureWorkload[],
+  worker: Worker,
+): Promise<void> {
+  const findUnreleased = async (): Promise<string | null> => {
+    for (const workload of workloads) {
+      const unreleased = (await workload.findUnreleased?.(worker)) ?? null;
+      if (unreleased !== null) return unreleased;
+    }
+    return log.timers.findPending();
+  };
+  const endMs = nowMs() + RELEASE_MS_MAX;
+  for (let found = await findUnreleased(); found !== null; found = await findUnreleased()) {
+    if (nowMs() > endMs) return report("resources-released", found);
+    await worker.sleep(RELEASE_CHECK_INTERVAL_MS);
+  }
+}

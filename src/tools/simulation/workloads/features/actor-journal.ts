@@ -1,0 +1,119 @@
+/** The type of the simulated actors: a journal of the calls that have taken effect. Each call has a name of its own. */
+
+import { type ActorContext, actor } from "../../../../features/actors/definition.ts";
+import { Rejection } from "../../../../machine/typed/definition.ts";
+
+export interface JournalState {
+  /** The number of calls before `calls`. Saved calls are dropped, so that the state stays small. */
+  dropped: number;
+  readonly calls: string[];
+}
+
+/** The result of a call that changes a journal. */
+export interface Entry {
+  readonly call: string;
+  /** From 1 on; 0 if the call has destroyed the actor. */
+  readonly position: number;
+}
+
+type Context = ActorContext<JournalState>;
+
+/** The part of the methods that depends on the process that runs them. */
+export interface JournalHost {
+  readonly version: number;
+  /** Called at the start of each method that can change the state. */
+  onRun(context: Context, call: string): void;
+  /** Returns the number of calls that an actor has saved. */
+  getSavedLength(id: string): number;
+  /** Returns true at random, for a method that should throw. */
+  shouldRefuse(): boolean;
+  sleep(ms: number): Promise<void>;
+}
+
+const TYPE = "journal";
+/** The actor that others call. It calls none, so that no two actors wait for each other. */
+export const LAST_ID = "c";
+/** The only actor that is destroyed. It has no scheduled calls. */
+export const DESTROYED_ID = "d";
+export const KEPT_IDS = [LAST_ID, ..."abefghijklm"];
+export const nameOf = (id: string): string => `${TYPE}/${id}`;
+export const NAMES = [...KEPT_IDS, DESTROYED_ID].map(nameOf);
+
+const IDLE_MS = 300;
+const CALLS_KEPT = 4;
+
+const createState = (): JournalState => ({ dropped: 0, calls: [] });
+
+/** The type as its own methods call it. */
+const OTHER = actor({
+  name: TYPE,
+  state: createState,
+  methods: { add: (_context, call: string, _durationMs: number): Entry => ({ call, position: 0 }) },
+});
+
+export function createJournal({ version, onRun, getSavedLength, shouldRefuse, sleep }: JournalHost) {
+  const append = ({ id, state }: Context, call: string): Entry => {
+    const droppable = id === DESTROYED_ID ? 0 : getSavedLength(id) - CALLS_KEPT - state.dropped;
+    state.dropped += state.calls.splice(0, Math.max(0, droppable)).length;
+    return { call, position: state.dropped + state.calls.push(call) };
+  };
+  const refuseSometimes = (): void => {
+    if (shouldRefuse()) throw new Rejection("REFUSED");
+  };
+  return actor({
+    name: TYPE,
+    version,
+    state: createState,
+    upgrade: (old: JournalState) => old,
+    methods: {
+      async add(context, call: string, durationMs: number) {
+        onRun(context, call);
+        const entry = append(context, call);
+        context.broadcast(call);
+        if (durationMs > 0) await sleep(durationMs);
+        refuseSometimes();
+        return entry;
+      },
+      end(context, call: string): Entry {
+        onRun(context, call);
+        context.destroy();
+        return { call, position: 0 };
+      },
+      /** Adds a call to the last actor. If this method runs again, that still happens once. */
+      forward(context, call: string) {
+        onRun(context, `forward ${call}`);
+        return context.actor(OTHER, LAST_ID).add(call, 0);
+      },
+      /** Would wait for itself. */
+      loop: (context, call: string) => context.actor(OTHER, context.id).add(call, 0),
+      schedule(context, method: "addScheduled" | "forwardScheduled", call: string, isCancelled: boolean) {
+        onRun(context, `schedule ${call}`);
+        const timer = context.schedule(0, method, call);
+        if (isCancelled) context.cancel(timer);
+      },
+      /** Never fails: the clocks of the processes differ by minutes, and with them the time of a repetition. */
+      addScheduled(context, call: string) {
+        onRun(context, call);
+        append(context, call);
+        context.broadcast(call);
+      },
+      async forwardScheduled(context, call: string) {
+        await context.actor(OTHER, LAST_ID).add(call, 0);
+        refuseSometimes();
+      },
+      read: ({ state }) => state,
+      peek: ({ state }) => state,
+      /** Fails, because it interleaves. */
+      cheat: ({ destroy }) => destroy(),
+      /** Fails, because the message is too large. */
+      flood(context, call: string) {
+        append(context, call);
+        context.broadcast(new Uint8Array(2 ** 20));
+      },
+    },
+    interleave: ["peek", "cheat"],
+    idleAfterMs: IDLE_MS,
+  });
+}
+
+export type Journal = ReturnType<typeof createJournal>;

@@ -1,0 +1,115 @@
+/** The owners of actors, and the calls that have taken effect, according to the log. */
+
+import type { SaveRequest } from "../../../../features/actors/machine.ts";
+import { decodeSlots, type SlotChange, type SlotOwner, slotOf, splitName } from "../../../../features/actors/state.ts";
+import { decodeValue } from "../../../../platform/codec/value-codec.ts";
+import { DESTROYED_ID, type Entry, type JournalState, NAMES } from "./actor-journal.ts";
+import type { FeatureContext } from "./feature.ts";
+import type { GrantLog } from "./grant-checker.ts";
+import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
+
+export class ActorLog implements GrantLog {
+  onEnd: (name: string) => void = () => {};
+  readonly #context: FeatureContext;
+  readonly #owners = new Map<number, SlotOwner>();
+  /** The tokens of each slot, in the order of its owners. */
+  readonly #tokens = new Map<number, number[]>();
+  /** The calls of each actor since it was destroyed. */
+  readonly #journals = new Map<string, string[]>();
+  /** The position at which each call has taken effect. */
+  readonly #positions = new Map<string, number>();
+  /** The id of the last save of each actor. A save that is sent again changes nothing. */
+  readonly #saveIds = new Map<string, number>();
+
+  constructor(context: FeatureContext) {
+    this.#context = context;
+    context.log.on("actors", (event, machine) => this.#applied(event, machine));
+  }
+
+  isHolder(name: string, token: number): boolean {
+    const slot = this.#owners.get(slotOf(splitName(name)[1]));
+    return slot?.token === token && slot.owner !== null;
+  }
+
+  getPosition(name: string, token: number): number {
+    return 1 + (this.#tokens.get(slotOf(splitName(name)[1]))?.indexOf(token) ?? -1);
+  }
+
+  /** Returns the calls that an actor has saved. */
+  getCalls(name: string): readonly string[] {
+    return this.#journals.get(name) ?? [];
+  }
+
+  getLength(name: string): number {
+    return this.getCalls(name).length;
+  }
+
+  /** Returns the position at which a call has taken effect; null if it has not. */
+  findCall(call: string): number | null {
+    return this.#positions.get(call) ?? null;
+  }
+
+  /** Returns true if a state agrees with the saved calls, as far as both go. */
+  agrees(name: string, { dropped, calls }: JournalState): boolean {
+    const saved = this.getCalls(name);
+    return dropped <= saved.length && calls.every((call, i) => (saved[dropped + i] ?? call) === call);
+  }
+
+  #applied(event: ObservedMachineEvent, machine: MachineReader): void {
+    if (event.type === "command" && event.name === "save") {
+      if (event.result.type === "done") this.#checkSave(event.args as SaveRequest);
+      return;
+    }
+    if (event.type === "command" && ["renew", "closeCall"].includes(event.name)) return;
+    const slots = machine.query("placement", { name: NAMES[0] }) as SlotChange;
+    for (const slot of decodeSlots(slots)) this.#updateOwner(slot);
+  }
+
+  #updateOwner(slot: SlotOwner): void {
+    const before = this.#owners.get(slot.slot);
+    this.#owners.set(slot.slot, slot);
+    if (before?.token === slot.token && [before.owner, null].includes(slot.owner)) return;
+    if (before !== undefined && slot.token <= before.token) {
+      this.#context.report("fencing-tokens", `slot ${slot.slot} has token ${slot.token} after ${before.token}`);
+    }
+    this.#tokens.set(slot.slot, [...(this.#tokens.get(slot.slot) ?? []), slot.token]);
+    for (const name of NAMES) {
+      if (slotOf(splitName(name)[1]) !== slot.slot) continue;
+      if (before?.owner != null && slot.owner !== null) this.#context.count("actorMoves");
+      this.onEnd(name);
+    }
+  }
+
+  /** A save comes from the owner, keeps all earlier calls, and adds none that has taken effect before. */
+  #checkSave({ name, token, saveId, actor, results }: SaveRequest): void {
+    if (!this.isHolder(name, token))
+      this.#report(`${name} is saved with token ${token}, which is not that of its owner`);
+    if (this.#saveIds.get(name) === saveId) return;
+    this.#saveIds.set(name, saveId);
+    // The state does not show the calls before a `destroy`.
+    for (const [, result] of splitName(name)[1] === DESTROYED_ID ? results : []) {
+      const { call, position } = decodeValue(result) as Entry;
+      if (position === 0) this.#journals.delete(name);
+      this.#add(name, call, position);
+    }
+    const state = actor === null ? { dropped: 0, calls: [] } : (decodeValue(actor.state) as JournalState);
+    const length = this.getLength(name);
+    if (!this.agrees(name, state) || state.dropped + state.calls.length < length) {
+      this.#report(`a save of ${name} drops some of its ${length} calls: ${JSON.stringify(state)}`);
+    }
+    for (const call of state.calls.slice(length - state.dropped)) this.#add(name, call, this.getLength(name) + 1);
+  }
+
+  #add(name: string, call: string, position: number): void {
+    if (this.#positions.has(call)) this.#report(`the call ${call} of ${name} takes effect twice`);
+    this.#positions.set(call, position);
+    if (position === 0) return;
+    const journal = this.#journals.get(name) ?? [];
+    this.#journals.set(name, journal);
+    if (journal.push(call) !== position) this.#report(`${name} has the call ${call} at ${position}, not at its end`);
+  }
+
+  #report(detail: string): void {
+    this.#context.report("actors-exact", detail);
+  }
+}

@@ -1,0 +1,345 @@
+/** Clients that run virtual actors, and call those of each other: one call after the other, or many at once. */
+
+import { Actors } from "../../../../features/actors/client.ts";
+import type { ActorClient } from "../../../../features/actors/definition.ts";
+import { actors } from "../../../../features/actors/machine.ts";
+import { GAP, type Messenger } from "../../../../features/actors/messages.ts";
+import { isRetryable } from "../../../../features/shared/retry.ts";
+import { Rejection } from "../../../../machine/typed/definition.ts";
+import { hasCode } from "../../../../platform/errors.ts";
+import type { Worker } from "../../workload.ts";
+import {
+  createJournal,
+  DESTROYED_ID,
+  type Entry,
+  type Journal,
+  KEPT_IDS,
+  LAST_ID,
+  NAMES,
+  nameOf,
+} from "./actor-journal.ts";
+import { ActorLog } from "./actor-log.ts";
+import { type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload, runInBackground } from "./feature.ts";
+import { GrantChecker } from "./grant-checker.ts";
+
+const DURATION_MS_MAX = 200;
+const SLOW_SHARE = 0.05;
+const TIMEOUTS_MS = [150, 600, 3_000, 3_000];
+/** Each run picks one of these values, and of the following ones. */
+const REFUSED_SHARES = [0.05, 0.1, 0.5];
+const ACTOR_COUNTS = [2, 3, KEPT_IDS.length];
+const HOST_COUNTS = [2, 2, 3, 5];
+/** The share of messages that are late without a fault, as if they had waited at a former leader. */
+const LATE_SHARES = [0, 0, 0.03, 0.2];
+/** The most calls of one operation. */
+const CALLS_MAX = 12;
+/**
+ * The share of operations after which a client leaves. Until a caller leaves, its next calls supersede late attempts.
+ */
+const HOST_LEAVE_SHARE = 0.03;
+const CALLER_LEAVE_SHARE = 0.3;
+/** The share of runs in which some processes have a second version of the type. */
+const VERSIONS_CHANCE = 0.15;
+const LATE_MS_MAX = 2_500;
+/** Some are so late that the cluster has forgotten their calls, if the run lasts that long. */
+const VERY_LATE_SHARE = 0.1;
+const VERY_LATE_MS_MAX = 600_000;
+/** The share of runs that list the actors at their end, which takes a query for each slot. */
+const LIST_CHANCE = 0.3;
+/** A client follows each of the first actors with this probability. */
+const FOLLOW_CHANCE = 0.3;
+const FOLLOWED_MAX = 3;
+
+type JournalClient = ActorClient<Journal["methods"]>;
+
+/**
+ * The actors of a client. They are apart from those of `Client`, so that a host can leave while its client continues.
+ */
+interface Member {
+  readonly worker: Worker;
+  readonly journal: Journal;
+  readonly actors: Actors;
+  readonly isHost: boolean;
+}
+
+/** A subscriber that follows an actor as long as its client runs, and reads the state after each gap. */
+interface Follower {
+  readonly worker: Worker;
+  readonly id: string;
+  readonly heard: ReadonlySet<string>;
+  /** The number of calls in the last state that it has read. */
+  length: number;
+}
+
+export const createActorWorkload: CreateFeatureWorkload = (context) => new ActorWorkload(context);
+
+class ActorWorkload implements FeatureWorkload {
+  readonly #context: FeatureContext;
+  readonly #log: ActorLog;
+  readonly #grants: GrantChecker;
+  readonly #hasVersions: boolean;
+  readonly #refusedShare: number;
+  readonly #lateShare: number;
+  readonly #hostCount: number;
+  readonly #ids: readonly string[];
+  readonly #observedSignals = new WeakSet<AbortSignal>();
+  readonly #members = new Map<Worker["client"], Member>();
+  readonly #followers: Follower[] = [];
+  #created = 0;
+  /** How often each method has started, by its call. */
+  readonly #runs = new Map<string, number>();
+  /** Calls that must never take effect. */
+  readonly #failed = new Set<string>();
+  /** Calls that an actor makes. */
+  readonly #forwarded = new Set<string>();
+  /** Calls that have to take effect later. */
+  readonly #scheduled = new Set<string>();
+
+  constructor(context: FeatureContext) {
+    this.#context = context;
+    this.#log = new ActorLog(context);
+    this.#grants = new GrantChecker(context, this.#log);
+    this.#hasVersions = context.prng.chance(VERSIONS_CHANCE);
+    this.#refusedShare = context.prng.pick(REFUSED_SHARES);
+    this.#lateShare = context.prng.pick(LATE_SHARES);
+    this.#hostCount = context.prng.pick(HOST_COUNTS);
+    this.#ids = KEPT_IDS.slice(0, context.prng.pick(ACTOR_COUNTS));
+  }
+
+  async start(worker: Worker): Promise<void> {
+    for (const id of this.#ids.slice(0, FOLLOWED_MAX)) {
+      if (worker.prng.chance(FOLLOW_CHANCE)) runInBackground(this.#context, worker, this.#follow(worker, id));
+    }
+  }
+
+  async work(worker: Worker): Promise<void> {
+    const { client, prng } = worker;
+    const hosts = [...this.#members.values()].filter((one) => one.isHost && one.worker.process.isAlive);
+    const lacksHost = hosts.length < this.#hostCount;
+    const member = this.#members.get(client) ?? this.#join(worker, lacksHost);
+    if (member.isHost || !lacksHost) {
+      await this.#operate(worker, member);
+      if (!prng.chance(member.isHost ? HOST_LEAVE_SHARE : CALLER_LEAVE_SHARE)) return;
+    }
+    if (this.#members.get(client) === member) this.#members.delete(client);
+    await member.actors.close();
+  }
+
+  clientsAtRisk(): readonly string[] {
+    return this.#grants.holders;
+  }
+
+  async findUnreleased(worker: Worker): Promise<string | null> {
+    const pending = [...this.#scheduled].find((call) => this.#log.findCall(call) === null);
+    const missing = pending === undefined ? this.#findMissed() : `the scheduled call ${pending} has not run`;
+    if (missing !== null) {
+      if (!this.#members.has(worker.client)) this.#join(worker, true, this.#hasVersions ? 2 : 1);
+      return missing;
+    }
+    for (const member of this.#members.values()) if (member.worker.process.isAlive) await member.actors.close();
+    const hosts = await worker.client.machine(actors).hosts();
+    return hosts.length === 0 ? null : `${hosts.length} processes still run actors`;
+  }
+
+  async finish(worker: Worker): Promise<void> {
+    const wrong = [...this.#failed].find((call) => this.#log.findCall(call) !== null);
+    if (wrong !== undefined) this.#report(`the call ${wrong} has failed, and has taken effect`);
+    if (!worker.prng.chance(LIST_CHANCE)) return;
+    const listed = new Set<string>();
+    for await (const id of worker.client.actors.list(this.#createJournal(worker, 1))) listed.add(nameOf(id));
+    const missing = NAMES.find((name) => this.#log.getLength(name) > 0 && !listed.has(name));
+    if (missing !== undefined) this.#report(`${missing} has saved its state, and is not listed`);
+  }
+
+  async #operate(worker: Worker, member: Member): Promise<void> {
+    const choice = worker.prng.next();
+    const count = 1 + worker.prng.below(CALLS_MAX);
+    if (choice < 0.03) await this.#checkStatus(worker);
+    else if (choice < 0.1) await this.#subscribe(worker, member);
+    else if (choice < 0.5) await Promise.all(Array.from({ length: count }, () => this.#call(worker, member)));
+    else for (let i = 0, isAnswered = true; i < count && isAnswered; i++) isAnswered = await this.#call(worker, member);
+  }
+
+  #join(worker: Worker, isHost: boolean, version = this.#hasVersions ? 1 + worker.prng.below(2) : 1): Member {
+    const { client, process } = worker;
+    const journal = this.#createJournal(worker, version);
+    const started = new Actors({
+      environment: process.environment,
+      messenger: createLateMessenger(worker, this.#lateShare),
+      definitions: isHost ? [journal] : [],
+      zone: null,
+      machine: () => client.machine(actors),
+    });
+    const member = { worker, journal, actors: started, isHost };
+    this.#members.set(client, member);
+    return member;
+  }
+
+  #createJournal(worker: Worker, version: number): Journal {
+    return createJournal({
+      version,
+      onRun: ({ id, token, signal }, call) => {
+        const grant = { name: nameOf(id), token, signal };
+        if (!this.#observedSignals.has(signal)) {
+          this.#grants.granted(worker, grant);
+          this.#grants.write(worker, grant);
+        }
+        this.#observedSignals.add(signal);
+        this.#runs.set(call, (this.#runs.get(call) ?? 0) + 1);
+        // A former owner can't know of a save, nor can an actor that a former owner calls.
+        const mayBeSaved = !this.#log.isHolder(grant.name, token) || this.#forwarded.has(call);
+        if (!mayBeSaved && this.#log.findCall(call) !== null) this.#report(`the call ${call} is saved, and runs again`);
+      },
+      getSavedLength: (id) => this.#log.getLength(nameOf(id)),
+      shouldRefuse: () => worker.prng.chance(this.#refusedShare),
+      sleep: worker.sleep,
+    });
+  }
+
+  /** Makes a random call. Returns false if it has no answer. */
+  async #call(worker: Worker, member: Member): Promise<boolean> {
+    const { client, prng } = worker;
+    const options = { timeoutMs: prng.pick(TIMEOUTS_MS) };
+    const isOwn = prng.chance(0.8);
+    const get = (id: string): JournalClient =>
+      isOwn ? member.actors.get(member.journal, id, options) : client.actor(member.journal, id, options);
+    const call = `${++this.#created}`;
+    try {
+      await this.#callMethod(worker, get, call);
+      this.#context.count("actorCalls");
+      return true;
+    } catch (error) {
+      // A call from an earlier run of a method may take effect although a later attempt has failed. With
+      // `MACHINE_MISSING`, that attempt may not have run the method.
+      const earlierRuns = (this.#runs.get(`forward ${call}`) ?? 0) - (hasCode(error, "MACHINE_MISSING") ? 0 : 1);
+      if (!hasCode(error, "UNKNOWN_OUTCOME") && earlierRuns <= 0) this.#failed.add(call);
+      if (error instanceof Rejection && error.code === "REFUSED") return true;
+      if (isRetryable(error) || hasCode(error, "CLOSED")) return false;
+      // All hosts of the new version have left.
+      if (this.#hasVersions && hasCode(error, "MACHINE_MISSING")) return false;
+      throw error;
+    }
+  }
+
+  async #callMethod({ prng }: Worker, get: (id: string) => JournalClient, call: string): Promise<void> {
+    const id = prng.pick(this.#ids);
+    const callerId = prng.pick(this.#ids.filter((other) => other !== LAST_ID));
+    const durationMs = prng.chance(SLOW_SHARE) ? prng.between(0, DURATION_MS_MAX) : 0;
+    const choice = prng.next();
+    if (choice < 0.5) this.#checkEntry(call, await get(id).add(call, durationMs));
+    else if (choice < 0.6) this.#checkEntry(call, await get(DESTROYED_ID).add(call, durationMs));
+    else if (choice < 0.63) this.#checkEntry(call, await get(DESTROYED_ID).end(call));
+    else if (choice < 0.75) {
+      this.#forwarded.add(call);
+      this.#checkEntry(call, await get(callerId).forward(call));
+    } else if (choice < 0.81) {
+      const isCancelled = prng.chance(0.2);
+      if (isCancelled) this.#failed.add(call);
+      await get(id).schedule("addScheduled", call, isCancelled);
+      if (!isCancelled) this.#scheduled.add(call);
+    } else if (choice < 0.85) {
+      this.#forwarded.add(call);
+      await get(callerId).schedule("forwardScheduled", call, false);
+    } else if (choice < 0.97) await this.#read(get(id), nameOf(id), prng.chance(0.3));
+    else await this.#callWrongly(get(id), call, prng.below(3));
+  }
+
+  #checkEntry(call: string, entry: Entry): void {
+    if (entry.call === call && entry.position === this.#log.findCall(call)) return;
+    this.#report(`the call ${call} returns ${JSON.stringify(entry)}, but is saved at ${this.#log.findCall(call)}`);
+  }
+
+  /** A read sees only saved calls. Unless it interleaves, it sees all that were saved before it. */
+  async #read(journal: JournalClient, name: string, interleaves: boolean): Promise<void> {
+    const lengthMin = interleaves ? 0 : this.#log.getLength(name);
+    const state = await (interleaves ? journal.peek() : journal.read());
+    const length = state.dropped + state.calls.length;
+    if (length >= lengthMin && length <= this.#log.getLength(name) && this.#log.agrees(name, state)) return;
+    this.#report(`a read of ${name}, which had saved ${lengthMin} calls, returns ${JSON.stringify(state)}`);
+  }
+
+  async #callWrongly(journal: JournalClient, call: string, kind: number): Promise<void> {
+    this.#failed.add(call);
+    try {
+      await (kind === 0 ? journal.loop(call) : kind === 1 ? journal.flood(call) : journal.cheat());
+      this.#report(`the call ${call} should fail, and returns`);
+    } catch (error) {
+      if (!hasCode(error, "CALL_CYCLE", "TOO_LARGE", "INVALID_ARGUMENT")) throw error;
+    }
+  }
+
+  async #subscribe(worker: Worker, member: Member): Promise<void> {
+    const id = worker.prng.pick(this.#ids);
+    const subscription = await worker.client.actor(member.journal, id).subscribe(this.#createListener(id, new Set()));
+    await this.#call(worker, member);
+    await worker.sleep(worker.prng.between(0, DURATION_MS_MAX));
+    await subscription.close();
+  }
+
+  /** A subscriber gets only saved calls, and each at most once. */
+  #createListener(id: string, heard: Set<string>): (call: string) => void {
+    return (call) => {
+      if (heard.has(call)) this.#report(`a subscriber of ${id} gets the call ${call} twice`);
+      if (this.#log.findCall(call) === null) this.#report(`a subscriber of ${id} gets the unsaved call ${call}`);
+      heard.add(call);
+    };
+  }
+
+  async #follow(worker: Worker, id: string): Promise<void> {
+    const journal = worker.client.actor(this.#createJournal(worker, 1), id);
+    const heard = new Set<string>();
+    const follower = { worker, id, heard, length: 0 };
+    const read = async (): Promise<void> => {
+      for (;;) {
+        try {
+          const { dropped, calls } = await journal.read();
+          follower.length = Math.max(follower.length, dropped + calls.length);
+          return;
+        } catch (error) {
+          if (!isRetryable(error) && !hasCode(error, "MACHINE_MISSING")) throw error;
+          await worker.sleep(DURATION_MS_MAX);
+        }
+      }
+    };
+    const onGap = (): void => runInBackground(this.#context, worker, read());
+    await journal.subscribe(this.#createListener(id, heard), { onGap, timeoutMs: Number.POSITIVE_INFINITY });
+    this.#followers.push(follower);
+    await read();
+  }
+
+  /** Describes a saved call that a follower has neither received nor read. */
+  #findMissed(): string | null {
+    for (const { worker, id, heard, length } of this.#followers) {
+      const missed = this.#log.getCalls(nameOf(id)).find((call, i) => i >= length && !heard.has(call));
+      if (missed === undefined || !worker.process.isAlive) continue;
+      return `${worker.name} misses the call ${missed} of ${nameOf(id)}, and has reported no gap`;
+    }
+    return null;
+  }
+
+  async #checkStatus({ client }: Worker): Promise<void> {
+    for (const { id, awake, busiest } of await client.actors.status()) {
+      const isPossible = busiest.length === (awake ?? 0) && busiest.every(({ name }) => NAMES.includes(name));
+      if (!isPossible) this.#report(`the process ${id} reports ${awake} actors: ${JSON.stringify(busiest)}`);
+    }
+  }
+
+  #report(detail: string): void {
+    this.#context.report("actors-exact", detail);
+  }
+}
+
+/** Returns a messenger that delays some messages, so that later ones overtake them. */
+function createLateMessenger({ client, prng, sleep }: Worker, lateShare: number): Messenger {
+  return {
+    subscribe: (topic, onMessage, options) => client.subscribe(topic, onMessage, options),
+    publish: async (topic, message) => {
+      if (prng.chance(lateShare)) {
+        // Followers have to receive each broadcast before the run ends.
+        const isVeryLate = !(message instanceof Uint8Array) && message !== GAP && prng.chance(VERY_LATE_SHARE);
+        await sleep(prng.between(0, isVeryLate ? VERY_LATE_MS_MAX : LATE_MS_MAX));
+      }
+      return client.publish(topic, message);
+    },
+  };
+}

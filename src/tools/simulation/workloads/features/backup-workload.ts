@@ -1,0 +1,176 @@
+/**
+ * Clients that write to three state machines, save backups and restore them. The history has to be linearizable: a
+ * backup reads all machines at one moment, and a restore sets all of them to its content at another one.
+ */
+
+import { restoreBackup, saveBackup } from "../../../../backup.ts";
+import { KeyValueMachine } from "../../../../features/key-value/machine.ts";
+import { decodePage, encodeQuery } from "../../../../features/key-value/payloads.ts";
+import { machinePieces } from "../../../../machine/replica-snapshot.ts";
+import { machine } from "../../../../machine/typed/definition.ts";
+import { hasCode } from "../../../../platform/errors.ts";
+import { MemoryDisk } from "../../../../platform/runtime/memory-disk.ts";
+import { readBackup } from "../../../../storage/backup-file.ts";
+import { decodeCallResult, encodeCall } from "../../../../transport/protocol/machine-calls.ts";
+import { History } from "../../../testing/history.ts";
+import { checkLinearizability, type Model } from "../../../testing/linearizability.ts";
+import { joinParts } from "../../checkers/observed-machine.ts";
+import type { Worker } from "../../workload.ts";
+import type { CreateFeatureWorkload } from "./feature.ts";
+import { createProgram } from "./programs.ts";
+
+const KEY = "backed-up";
+const FOLDER = "/backups";
+const PATH = `${FOLDER}/1`;
+/** A backup has to be sent in several parts, but the results in all sessions have to fit into one simulated message. */
+const PADDING = " ".repeat(500);
+const TIMEOUT_MS = 2_000;
+const AGE_MS_MAX = 500;
+const BACKUP_SHARE = 0.06;
+const DAMAGED_SHARE = 0.01;
+const CHECK_STEPS_MAX = 100_000_000;
+
+const cell = {
+  version: 1,
+  state: () => ({ value: 0 }),
+  commands: { set: (state: { value: number }, value: number) => void Object.assign(state, { value }) },
+  queries: { get: ({ value }: { value: number }) => value },
+};
+const CELLS = [
+  machine({ ...cell, name: "cell" }),
+  machine({
+    ...cell,
+    name: "custom-cell",
+    snapshot: {
+      save: ({ value }) => new TextEncoder().encode(`${value}`),
+      load: (bytes) => ({ value: Number(new TextDecoder().decode(bytes)) }),
+    },
+  }),
+];
+/** The cells, and then the key. */
+const REGISTERS = [0, 1, 2];
+
+/** Reads or writes the registers whose value is not null. A restore without `force` needs an empty cluster. */
+interface Operation {
+  readonly type: "read" | "write" | "backup" | "restore" | "restore if empty";
+  readonly values: readonly (number | null)[];
+}
+
+type Values = readonly (number | null)[];
+
+const model: Model<Values, Operation, Values> = {
+  initialState: REGISTERS.map(() => 0),
+  step: (state, { type, values }, outcome) => {
+    if (type === "restore if empty" && state.some((value) => value !== 0)) return [];
+    if (outcome?.result.some((value, i) => value !== null && value !== state[i])) return [];
+    return [state.map((value, i) => values[i] ?? value)];
+  },
+  describeState: (state) => state.join(),
+  describeOperation: ({ type, values }) => `${type} ${values.join()}`,
+  describeResult: (result) => result.join() || "ok",
+};
+
+const only = (register: number, value: number): Values => REGISTERS.map((i) => (i === register ? value : null));
+
+async function readContent(disk: MemoryDisk, index: number): Promise<Values> {
+  const store = new KeyValueMachine();
+  const program = createProgram(store, CELLS);
+  await program.restore(joinParts(machinePieces(readBackup(disk, PATH), index)));
+  const values = CELLS.map((definition) => {
+    const result = decodeCallResult(program.query(encodeCall(definition, { type: "query", name: "get", args: null })));
+    return result.type === "done" ? Number(result.value) : 0; // The machine may not have been active yet.
+  });
+  const [entry] = decodePage(store.query(encodeQuery({ op: "get", key: KEY }))).entries;
+  return [...values, Number(entry?.value ?? 0)];
+}
+
+export const createBackupWorkload: CreateFeatureWorkload = ({ nowMs, report }) => {
+  const history = new History<Operation, Values>(nowMs);
+  let written = 0;
+
+  const record = async ({ name }: Worker, operation: Operation, call: () => Promise<Values>): Promise<Values> => {
+    const pending = history.invoke(name, operation);
+    try {
+      const result = await call();
+      pending.ok(result);
+      return result;
+    } catch (error) {
+      if (!hasCode(error, "UNKNOWN_OUTCOME")) pending.fail();
+      throw error;
+    }
+  };
+
+  const write = (worker: Worker, register: number): Promise<Values> => {
+    const [{ client }, target, value] = [worker, CELLS[register], ++written];
+    return record(worker, { type: "write", values: only(register, value) }, async () => {
+      await (target === undefined ? client.put(KEY, `${value}${PADDING}`) : client.machine(target).set(value));
+      return [];
+    });
+  };
+
+  const read = (worker: Worker, register: number): Promise<Values> => {
+    const [{ client }, target] = [worker, CELLS[register]];
+    return record(worker, { type: "read", values: [] }, async () =>
+      only(
+        register,
+        target === undefined ? Number((await client.get(KEY))?.value ?? 0) : await client.machine(target).get(),
+      ),
+    );
+  };
+
+  const saveAndRestore = async (worker: Worker, force: boolean): Promise<void> => {
+    const { client, prng, sleep } = worker;
+    const options = { disk: new MemoryDisk(), timeoutMs: TIMEOUT_MS };
+    await options.disk.makeFolder(FOLDER);
+    const save = async () => readContent(options.disk, (await saveBackup(client, PATH, options)).index);
+    const values = await record(worker, { type: "backup", values: [] }, save).catch((error: unknown) => {
+      // Simulated nodes have smaller messages than a configuration allows, so a chunk of a snapshot may not fit.
+      if (hasCode(error, "ANSWER_TOO_LARGE")) return null;
+      throw error;
+    });
+    if (values === null) return;
+    await sleep(prng.between(0, AGE_MS_MAX));
+    await record(worker, { type: force ? "restore" : "restore if empty", values }, async () => {
+      await restoreBackup(client, PATH, { ...options, force });
+      return [];
+    });
+    for (const register of REGISTERS) await read(worker, register);
+  };
+
+  /** Changes nothing, so it is not recorded. */
+  const restoreDamaged = async ({ client }: Worker): Promise<void> => {
+    try {
+      await client.cluster.restore([Uint8Array.of(1, 255)], { force: true, timeoutMs: TIMEOUT_MS });
+      report("backup-exact", "a damaged backup is restored");
+    } catch (error) {
+      if (!hasCode(error, "DATA_CORRUPT")) throw error;
+    }
+  };
+
+  return {
+    machines: CELLS,
+    work: async (worker) => {
+      const { prng } = worker;
+      const force = prng.chance(0.9);
+      try {
+        if (prng.chance(BACKUP_SHARE)) await saveAndRestore(worker, force);
+        else if (prng.chance(DAMAGED_SHARE)) await restoreDamaged(worker);
+        else await prng.pick([read, write])(worker, prng.pick(REGISTERS));
+      } catch (error) {
+        if (!hasCode(error, "RESTORE_ABANDONED") && (force || !hasCode(error, "NOT_EMPTY"))) throw error;
+      }
+    },
+    finish: (worker) => saveAndRestore(worker, true),
+    check: () => {
+      const { calls } = history;
+      const seen = new Set(calls.flatMap(({ outcome }) => outcome?.result ?? []));
+      // Calls with an unknown outcome that no result depends on would only prolong the search.
+      const relevant = calls.filter(
+        ({ operation, outcome }) =>
+          outcome !== null || operation.values.some((value) => value !== null && seen.has(value)),
+      );
+      const finding = checkLinearizability(model, relevant, { stepsMax: CHECK_STEPS_MAX });
+      if (finding !== null) report("backup-exact", finding.explanation);
+    },
+  };
+};

@@ -1,0 +1,90 @@
+/** Programs that connect, hold a lock and close their client. Their key, if any, is limited, and then revoked. */
+
+import { type Client, connect } from "../../../../client.ts";
+import { hasCode } from "../../../../platform/errors.ts";
+import { createClientSecurity } from "../../cluster/keys.ts";
+import { CLUSTER } from "../../cluster/settings.ts";
+import type { Worker } from "../../workload.ts";
+import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
+
+const TIMEOUT_MS = 1_000;
+const TTL_MS = 2_000;
+/** A client that was closed sooner has not given up waiting for its releases. */
+const CLOSE_MS_MAX = 200;
+/** Keys expire by the real clock, which is years ahead of the virtual one. */
+const KEY_LIFE_MS = 100 * 365 * 24 * 60 * 60 * 1_000;
+
+export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) => {
+  let created = 0;
+
+  /** @param id the only prefix that the key allows */
+  const open = async ({ client, process }: Worker, id: string): Promise<Client> => {
+    const nodes = (await client.cluster.members()).map(({ url }) => url);
+    const allow = { keys: [id], locks: [id], topics: [id] };
+    const security =
+      process.environment.security && createClientSecurity(client.token({ id, allow, expiresInMs: KEY_LIFE_MS }));
+    return connect({
+      nodes,
+      cluster: CLUSTER,
+      timeoutMs: TIMEOUT_MS,
+      environment: { ...process.environment, security },
+    });
+  };
+
+  const checkForbidden = async ({ prng }: Worker, own: Client): Promise<void> => {
+    const calls = {
+      put: () => own.put("other", ""),
+      get: () => own.get("other"),
+      tryLock: () => own.tryLock("other"),
+      publish: () => own.publish("other", null),
+      revokeKey: () => own.cluster.revokeKey("other"),
+    };
+    const [name, call] = prng.pick(Object.entries<() => Promise<unknown>>(calls));
+    try {
+      await call();
+      report("access-limited", `${name} succeeds with a key that does not allow it`);
+    } catch (error) {
+      if (!hasCode(error, "FORBIDDEN")) throw error;
+    }
+  };
+
+  const checkRevocation = async ({ client }: Worker, own: Client, id: string): Promise<void> => {
+    await client.cluster.revokeKey(id);
+    await own.put(id, "after the revocation").catch(() => {});
+    if ((await client.delete(id)).existed) report("access-limited", `the key ${id} writes after it was revoked`);
+  };
+
+  /** Closing ends the calls that wait, and releases what the client holds. */
+  const checkClose = async (worker: Worker, own: Client, id: string): Promise<void> => {
+    const options = { ttlMs: TTL_MS, signal: abortAfter(worker, TIMEOUT_MS) };
+    const held = await own.lock(id, options);
+    const wait = worker.prng.chance(0.5) ? own.watch(id).next() : own.lock(id, { ttlMs: TTL_MS });
+    const waiting = wait.catch((error: unknown) => error);
+    await own.publish(id, null);
+    const startMs = nowMs();
+    const wasHeld = held.isHeld;
+    await own.close();
+    const isReleased = wasHeld && nowMs() - startMs < CLOSE_MS_MAX;
+    const ended = await waiting;
+    if (wasHeld && !hasCode(ended, "CLOSED")) report("calls-answered", `closing ends a call with ${ended}`);
+    if (!held.signal.aborted) report("mutual-exclusion", "a closed client believes to hold its lock");
+    const next = isReleased ? await worker.client.tryLock(id, { ttlMs: TTL_MS }) : undefined;
+    if (next === null) report("resources-released", `the lock ${id} is held after its client was closed`);
+    await next?.release();
+  };
+
+  return {
+    work: async (worker) => {
+      const id = `program ${++created}.`;
+      const own = await open(worker, id);
+      try {
+        const hasKey = worker.process.environment.security !== undefined;
+        await own.delete(id);
+        if (hasKey) await checkForbidden(worker, own);
+        await (hasKey && worker.prng.chance(0.5) ? checkRevocation : checkClose)(worker, own, id);
+      } finally {
+        await own.close();
+      }
+    },
+  };
+};

@@ -1,0 +1,124 @@
+/** Processes that have scheduled the same jobs, as the adapters for cron packages do. One of them makes each run. */
+
+import { findLatest, isIntervalDue, ScheduledJob, type ScheduledRun } from "../../../../features/schedule/client.ts";
+import type { Worker } from "../../workload.ts";
+import { type CreateFeatureWorkload, hasAllowedClock, runInBackground } from "./feature.ts";
+
+const JOBS = [
+  { name: "skip" },
+  { name: "last", missed: "last" },
+  { name: "all", missed: "all" },
+  { name: "repeated", missed: "all", repeat: true },
+  { name: "exclusive", mayOverlap: false },
+  // Its times are ahead of the leader's clock. Those of the others are in 1970, so that every leader finds them due.
+  { name: "early" },
+] as const;
+const INTERVAL_MS = 100;
+const TICK_MS = 500;
+const STEPS_MAX = 3;
+const STEP_MS_MAX = 150;
+/** The lock of a process that was killed lasts for 10 seconds. Workers do not wait that long. */
+const WAIT_MS_MAX = 500;
+
+type JobName = (typeof JOBS)[number]["name"];
+
+/** A job as its processes have observed it. */
+interface ObservedJob {
+  /** The newest time that has become due. */
+  dueMs: number;
+  /** The times of the runs that have started. */
+  readonly started: Set<number>;
+  /** The run that has started last while its signal had not fired. */
+  newest: ScheduledRun | null;
+}
+
+const next = (afterMs: number): number => (Math.floor(afterMs / INTERVAL_MS) + 1) * INTERVAL_MS;
+
+export const createCronWorkload: CreateFeatureWorkload = (context) => {
+  const { log } = context;
+  const report = (name: string, detail: string): void => context.report("schedule-exact", `the job ${name} ${detail}`);
+  const observed = new Map<JobName, ObservedJob>();
+  const jobsOfClients = new WeakMap<Worker["client"], Map<JobName, ScheduledJob>>();
+  /** The number of calls that have not ended, for each process. */
+  const pending = new Map<Worker["process"], number>();
+  /** The elapsed time before the last tick of the interval. */
+  let tickMs = Number.NEGATIVE_INFINITY;
+
+  const getObserved = (name: JobName): ObservedJob => {
+    const job = observed.get(name) ?? { dueMs: 10_000, started: new Set<number>(), newest: null };
+    observed.set(name, job);
+    return job;
+  };
+
+  const run = async (worker: Worker, name: JobName, scheduled: ScheduledRun): Promise<void> => {
+    const { timeMs, signal } = scheduled;
+    const job = getObserved(name);
+    if (timeMs > (name === "early" ? log.latestTimeMs : job.dueMs)) report(name, `runs before its time, ${timeMs}`);
+    if (job.started.has(timeMs) && name !== "repeated") report(name, `runs twice for ${timeMs}`);
+    job.started.add(timeMs);
+    const isExclusive = ["all", "repeated", "exclusive"].includes(name) && hasAllowedClock(context, worker);
+    const holdsLock = (): boolean => isExclusive && !signal.aborted;
+    if (holdsLock()) {
+      const lastMs = job.newest?.timeMs ?? 0;
+      if (name !== "exclusive" && timeMs < lastMs) report(name, `runs for ${timeMs} after ${lastMs}`);
+      job.newest = scheduled;
+    }
+    for (let steps = worker.prng.below(STEPS_MAX); steps > 0; steps--) {
+      await worker.sleep(worker.prng.skewed(0, STEP_MS_MAX));
+      if (holdsLock() && job.newest !== scheduled) report(name, `runs for ${timeMs} and ${job.newest?.timeMs} at once`);
+    }
+  };
+
+  const getJob = (worker: Worker, options: (typeof JOBS)[number]): ScheduledJob => {
+    const { client, process } = worker;
+    const { clock, random } = process.environment;
+    const jobs = jobsOfClients.get(client) ?? new Map<JobName, ScheduledJob>();
+    const job =
+      jobs.get(options.name) ??
+      new ScheduledJob({ ...options, client, next, clock, random, run: (one) => run(worker, options.name, one) });
+    jobsOfClients.set(client, jobs.set(options.name, job));
+    return job;
+  };
+
+  const trigger = async (worker: Worker): Promise<void> => {
+    const { prng, process, sleep } = worker;
+    const options = prng.pick(JOBS);
+    const [job, state] = [getJob(worker, options), getObserved(options.name)];
+    if (options.name === "early") return runInBackground(context, worker, job.runDue(next(log.latestTimeMs)));
+    // Several processes call for the same time, and for some times none does.
+    state.dueMs += INTERVAL_MS * prng.pick([0, 0, 1, 1, 3]);
+    const call = prng.chance(0.2) ? job.runMissed(findLatest(next, state.dueMs + 1) ?? 0) : job.runDue(state.dueMs);
+    const count = (by: number): void => void pending.set(process, (pending.get(process) ?? 0) + by);
+    count(1);
+    const ended = call.finally(() => count(-1));
+    runInBackground(context, worker, ended);
+    await Promise.race([ended, sleep(WAIT_MS_MAX)]);
+  };
+
+  /** The timers of all processes tick, and the job runs about once in each interval. */
+  const tick = async ({ client }: Worker): Promise<void> => {
+    const [startMs, lastMs] = [log.elapsedMs, tickMs];
+    if (!(await isIntervalDue(client, "interval", TICK_MS))) return;
+    if (log.elapsedMs - lastMs < TICK_MS / 2) report("interval", `runs again after ${log.elapsedMs - lastMs} ms`);
+    tickMs = Math.max(tickMs, startMs);
+  };
+
+  return {
+    work: (worker) => (worker.prng.chance(0.1) ? tick(worker) : trigger(worker)),
+    findUnreleased: async () =>
+      [...pending].some(([{ isAlive }, count]) => isAlive && count > 0) ? "a scheduled job still waits to run" : null,
+    finish: async (worker) => {
+      const finishJob = async (options: (typeof JOBS)[number]): Promise<void> => {
+        const job = getObserved(options.name);
+        job.dueMs += INTERVAL_MS;
+        await getJob(worker, options).runDue(job.dueMs);
+        const firstMs = options.name === "repeated" ? Math.min(job.dueMs, ...job.started) : job.dueMs;
+        for (let timeMs = firstMs; timeMs <= job.dueMs; timeMs = next(timeMs)) {
+          if (!job.started.has(timeMs)) report(options.name, `has not run for ${timeMs}`);
+        }
+      };
+      // The lock of "exclusive" may still belong to a process that was killed.
+      await Promise.all(JOBS.filter(({ name }) => name !== "early" && name !== "exclusive").map(finishJob));
+    },
+  };
+};

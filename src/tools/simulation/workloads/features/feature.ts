@@ -1,0 +1,58 @@
+/** The interface between the workload of one feature, such as locks, and the workload that combines them. */
+
+import { CLOCK_DRIFT_MAX } from "../../../../features/shared/keep-alive.ts";
+import { isRetryable } from "../../../../features/shared/retry.ts";
+import type { AnyMachine } from "../../../../machine/typed/definition.ts";
+import { hasCode } from "../../../../platform/errors.ts";
+import type { Worker, WorkloadContext } from "../../workload.ts";
+import type { LogObserver } from "./log-observer.ts";
+
+export interface FeatureContext extends WorkloadContext {
+  readonly log: LogObserver;
+}
+
+export interface FeatureWorkload {
+  /** The state machines that the nodes need in addition to those of every run. */
+  readonly machines?: readonly AnyMachine[];
+  /** The first operation of each client: starts what lasts as long as the client, such as a watch. */
+  start?(worker: Worker): Promise<void> | void;
+  /** As `Workload.work`. Errors for which `isExpected` returns true need not be caught. */
+  work(worker: Worker): Promise<void>;
+  /** As `Workload.clientsAtRisk`. */
+  clientsAtRisk?(): readonly string[];
+  /**
+   * Returns a description of something that was not released yet, such as a lock, or null. Called repeatedly after
+   * recovery, when all workers have stopped.
+   */
+  findUnreleased?(worker: Worker): Promise<string | null>;
+  /** As `Workload.finish`. Called when everything was released. */
+  finish?(worker: Worker): Promise<void>;
+  /** As `Workload.check`. */
+  check?(): void;
+}
+
+export type CreateFeatureWorkload = (context: FeatureContext) => FeatureWorkload;
+
+const ROUNDING = 1e-9;
+
+/** Returns true for the errors with which a call may end while faults occur, or if its signal is aborted. */
+export const isExpected = (error: unknown): boolean =>
+  isRetryable(error) || hasCode(error, "ABORTED", "CLOSED", "LOST");
+
+/** Continues a call without waiting for it. Any error but that of a closed client is a violation. */
+export function runInBackground({ report }: WorkloadContext, { name }: Worker, call: Promise<unknown>): void {
+  call.catch((error: unknown) => {
+    if (!hasCode(error, "CLOSED")) report("no-unexpected-error", `a lasting call of ${name} fails: ${String(error)}`);
+  });
+}
+
+/** Returns a signal that is aborted after a time, by the clock of the client. */
+export function abortAfter({ process }: Worker, ms: number): AbortSignal {
+  const controller = new AbortController();
+  process.environment.clock.setTimer(ms, () => controller.abort());
+  return controller.signal;
+}
+
+/** A client whose clock is slower than is allowed may notice too late that it has lost a lock, a lease or a job. */
+export const hasAllowedClock = ({ fastestClock }: WorkloadContext, { process }: Worker): boolean =>
+  1 - process.clockRate / fastestClock <= CLOCK_DRIFT_MAX + ROUNDING;

@@ -1,0 +1,174 @@
+/**
+ * Reports each command and timer in the log once, when the first replica has applied it. The checkers of the recipes derive
+ * from this who must hold a lock or a job, and do not trust the state machines.
+ */
+
+import type { Emission } from "../../../../client.ts";
+import { RECIPES } from "../../../../features/machines.ts";
+import type { ApplyContext, MachineTimer, StateMachine } from "../../../../machine/index.ts";
+import type { AnyMachine } from "../../../../machine/typed/definition.ts";
+import { decodeValue } from "../../../../platform/codec/value-codec.ts";
+import {
+  type CallResult,
+  decodeCall,
+  decodeCallResult,
+  decodeTypedChanges,
+  encodeCall,
+} from "../../../../transport/protocol/machine-calls.ts";
+import { targetOf } from "../../../../transport/protocol/target.ts";
+import { overrideMachine } from "../../checkers/observed-machine.ts";
+import type { WorkloadContext } from "../../workload.ts";
+import { TimerChecker } from "./timer-checker.ts";
+
+export type ObservedMachineEvent =
+  | { readonly type: "command"; readonly name: string; readonly args: unknown; readonly result: CallResult }
+  | { readonly type: "timer"; readonly id: string };
+
+/** Reads the state of a machine right after an event. */
+export interface MachineReader {
+  query(name: string, args?: unknown): unknown;
+  getChanges<Change>(fromRevision: number): Emission<Change>[];
+}
+
+type ObserverListener = (event: ObservedMachineEvent, machine: MachineReader) => void;
+
+const findDefinition = (machine: string): Pick<AnyMachine, "name" | "key" | "keyless"> =>
+  RECIPES.find(({ name }) => name === machine) ?? { name: machine };
+
+const CHANGES_MAX = 1_000;
+/** A leader that is busy reads the time at which it will be done. */
+const ELAPSED_TOLERANCE_MS = 100;
+const ROUNDING_MS = 1;
+
+export class LogObserver {
+  readonly timers: TimerChecker;
+  readonly #context: WorkloadContext;
+  /** By the name of the state machine. */
+  readonly #listeners = new Map<string, ObserverListener[]>();
+  /** The newest command or timer that any replica has applied. */
+  #last = { index: 0, position: 0, elapsedMs: 0 };
+  #latestTimeMs = 0;
+
+  constructor(context: WorkloadContext) {
+    this.#context = context;
+    this.timers = new TimerChecker(context);
+  }
+
+  /** The elapsed time of the newest command. That of a call is between the values at its start and at its end. */
+  get elapsedMs(): number {
+    return this.#last.elapsedMs;
+  }
+
+  /** The latest time of day that any leader has given to a command. */
+  get latestTimeMs(): number {
+    return this.#latestTimeMs;
+  }
+
+  /** Returns a function that returns the longest time that may have passed since now, by any clock of the cluster. */
+  startStopwatch(): () => number {
+    const { nowMs, fastestClock } = this.#context;
+    const [startMs, elapsedMs] = [nowMs(), this.elapsedMs];
+    return () => Math.max((nowMs() - startMs) * fastestClock, this.elapsedMs - elapsedMs) + ROUNDING_MS;
+  }
+
+  /** Calls the listener for each command and timer of a state machine. */
+  on(machine: string, listener: ObserverListener): void {
+    this.#listeners.set(machine, [...(this.#listeners.get(machine) ?? []), listener]);
+  }
+
+  /** Returns the state machines of a replica, observed. */
+  observe(machines: StateMachine): StateMachine {
+    return overrideMachine(machines, {
+      apply: (command, context) => {
+        if (!this.#isNew(context) || targetOf(command).machine === "") return machines.apply(command, context);
+        const result = machines.apply(command, this.#observeTimers(context));
+        this.#reportCommand(machines, command, result);
+        return result;
+      },
+      fire: (id, generation, context) => {
+        if (!this.#isNew(context)) {
+          machines.fire?.(id, generation, context);
+          return;
+        }
+        const isActive = this.timers.fire(id, generation);
+        machines.fire?.(id, generation, this.#observeTimers(context, isActive));
+        if (!isActive) return;
+        const end = id.indexOf(":");
+        this.#report(machines, id.slice(0, end), { type: "timer", id: id.slice(end + 1) });
+      },
+    });
+  }
+
+  /** Returns true for the first replica that applies an entry. */
+  #isNew({ index, position, elapsedMs, timeMs }: ApplyContext): boolean {
+    const { nowMs, fastestClock, report } = this.#context;
+    const last = this.#last;
+    if (index < last.index || (index === last.index && position <= last.position)) return false;
+    if (elapsedMs < last.elapsedMs) {
+      const change = `from ${last.elapsedMs} to ${elapsedMs} ms`;
+      report(
+        "elapsed-time-monotonic",
+        `the elapsed time goes back ${change} between entries ${last.index} and ${index}`,
+      );
+    }
+    const elapsedMsMax = nowMs() * fastestClock + ELAPSED_TOLERANCE_MS;
+    if (elapsedMs > elapsedMsMax) {
+      const limit = `more than ${elapsedMsMax.toFixed(0)} ms by the fastest clock`;
+      report("elapsed-time-rate", `the elapsed time of entry ${index} is ${elapsedMs} ms, ${limit}`);
+    }
+    this.#last = { index, position, elapsedMs };
+    this.#latestTimeMs = Math.max(this.#latestTimeMs, timeMs);
+    return true;
+  }
+
+  /** @param isActive false if a timer fires that was replaced or cleared before */
+  #observeTimers(context: ApplyContext, isActive = true): ApplyContext {
+    const check = (id: string): void => {
+      if (!isActive)
+        this.#context.report("timer-safety", `a timer that was replaced or cleared changes the timer ${id}`);
+    };
+    return {
+      ...context,
+      timers: {
+        set: (timer: MachineTimer) => {
+          check(timer.id);
+          this.timers.set(timer);
+          context.timers.set(timer);
+        },
+        clear: (id) => {
+          check(id);
+          this.timers.clear(id);
+          context.timers.clear(id);
+        },
+      },
+    };
+  }
+
+  #reportCommand(machines: StateMachine, command: Uint8Array, result: Uint8Array): void {
+    const { machine } = targetOf(command);
+    if (!this.#listeners.has(machine)) return;
+    const call = decodeCall(command, findDefinition(machine));
+    if (call.type !== "command") return;
+    const { name, args } = call;
+    this.#report(machines, machine, { type: "command", name, args, result: decodeCallResult(result) });
+  }
+
+  #report(machines: StateMachine, machine: string, event: ObservedMachineEvent): void {
+    const reader: MachineReader = {
+      query: (name, args) => {
+        const result = decodeCallResult(
+          machines.query(encodeCall(findDefinition(machine), { type: "query", name, args })),
+        );
+        if (result.type !== "done") throw new RangeError(`${machine}.${name} returns ${JSON.stringify(result)}`);
+        return result.value;
+      },
+      getChanges: <Change>(fromRevision: number) => {
+        const query = { type: "changes", topic: null, fromRevision, limit: CHANGES_MAX } as const;
+        const page = decodeTypedChanges(machines.query(encodeCall({ name: machine }, query)));
+        if (page.type !== "changes") throw new RangeError(`the changes of ${machine} are ${page.type}`);
+        return page.changes.map(({ revision, bytes }) => ({ revision, change: decodeValue(bytes) as Change }));
+      },
+    };
+    for (const listener of this.#listeners.get(machine) ?? []) listener(event, reader);
+  }
+}

@@ -1,0 +1,95 @@
+/**
+ * Programs that found a cluster of their own, with one node and its directory. Its data survives a restart, and a
+ * backup moves it to another new cluster.
+ */
+
+import { restoreBackup, saveBackup } from "../../../../backup.ts";
+import { bootstrap, join } from "../../../../join/index.ts";
+import { MemoryDisk } from "../../../../platform/runtime/memory-disk.ts";
+import { ActorSystem } from "../../../../transport/mailbox/index.ts";
+import { DIRECTORY_ACTOR, directoryProtocol } from "../../../../transport/protocol/directory.ts";
+import { createNodeSecurity } from "../../cluster/keys.ts";
+import { getUrl } from "../../cluster/settings.ts";
+import type { Worker } from "../../workload.ts";
+import type { CreateFeatureWorkload } from "./feature.ts";
+
+const FIRST_PORT = 8_000;
+/** A restore sends this value in several parts. */
+const FIRST_VALUE_LENGTH = 300_000;
+const CLAIM_TIMEOUT_MS = 500;
+const FOLDER = "/backups";
+const PATH = `${FOLDER}/1`;
+
+export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
+  let port = FIRST_PORT;
+  /** The processes that run a cluster now. More would take most events of the run. */
+  const busy = new Set<Worker["process"]>();
+
+  const getOptions = ({ process }: Worker) => ({
+    id: "own",
+    dataDir: "/data",
+    config: {
+      cluster: `own-${port}`,
+      nodes: [{ id: "own", url: getUrl(process.name, port++) }],
+      directories: [{ node: "own", url: getUrl(process.name, port++) }],
+    },
+    environment: { ...process.environment, disk: new MemoryDisk(), security: createNodeSecurity() },
+  });
+
+  /** Sends false claims to the directory: one of another process, and one of the node for an old term. */
+  const claimLeadership = async ({ id, config, environment }: ReturnType<typeof getOptions>): Promise<void> => {
+    const [url = "", directoryUrl] = [...config.nodes, ...config.directories].map((one) => one.url);
+    for (const [name, term] of [
+      ["other", 1_000],
+      [id, 1],
+    ] as const) {
+      const system = new ActorSystem({ environment, cluster: config.cluster, name, url, onEvent: () => {} });
+      const directory = system.ref(`${directoryUrl}/${DIRECTORY_ACTOR}`, directoryProtocol);
+      const claim = directory.ask({ type: "claim", term, id, url }, { timeoutMs: CLAIM_TIMEOUT_MS });
+      const isAccepted = await claim.then(
+        () => true,
+        () => false,
+      );
+      await system.close();
+      // The old term is accepted if the node has not announced its own yet.
+      if (isAccepted && name !== id) report("directory-monotonic", "the directory accepts a claim of another process");
+    }
+  };
+
+  const move = async (worker: Worker): Promise<void> => {
+    const value = `${port}`.padEnd(port === FIRST_PORT ? FIRST_VALUE_LENGTH : 0);
+    const [first, second, disk] = [getOptions(worker), getOptions(worker), new MemoryDisk()];
+    await disk.makeFolder(FOLDER);
+    if (worker.prng.chance(0.5)) await bootstrap(first);
+    const use = async (options: typeof first, act: (client: Worker["client"]) => Promise<unknown>): Promise<void> => {
+      const node = await join(options);
+      try {
+        await act(node.client);
+        const [entry, { ready }] = [await node.client.get("key"), await node.client.queue("queue").status()];
+        if (entry?.value !== value || ready !== 1) {
+          report("backup-exact", `a cluster of one node has the value ${entry?.value.slice(0, 10)} and ${ready} jobs`);
+        }
+        if (!node.isLeader) report("status-exact", "the only node of a cluster answers, but does not lead");
+      } finally {
+        await node.close();
+      }
+    };
+    await use(first, (client) => Promise.all([client.put("key", value), client.queue("queue").push(null)]));
+    await use(first, async (client) => {
+      await saveBackup(client, PATH, { disk });
+      await claimLeadership(first);
+    });
+    await use(second, async (client) => {
+      await client.queue("queue").status(); // Waits until its machines are active.
+      await restoreBackup(client, PATH, { disk });
+    });
+  };
+
+  return {
+    work: async (worker) => {
+      if ([...busy].some(({ isAlive }) => isAlive)) return worker.sleep(1_000);
+      busy.add(worker.process);
+      await move(worker).finally(() => busy.delete(worker.process));
+    },
+  };
+};

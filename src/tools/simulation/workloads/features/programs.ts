@@ -1,0 +1,24 @@
+/** The state machines of the simulated nodes: those of the recipes, and the bank, next to the key-value store. */
+
+import { RECIPES } from "../../../../features/machines.ts";
+import type { StateMachine } from "../../../../machine/index.ts";
+import { Machines } from "../../../../machine/machines.ts";
+import type { AnyMachine } from "../../../../machine/typed/definition.ts";
+import { bank, oldBank } from "./bank.ts";
+
+/** A small history of changes, so that slow subscribers miss some, and snapshots stay small. */
+const CHANGES_MAX = 20;
+
+const limitChanges = (machine: AnyMachine): AnyMachine =>
+  machine.changes === undefined ? machine : { ...machine, changes: { ...machine.changes, countMax: CHANGES_MAX } };
+
+const NEW_MACHINES: readonly AnyMachine[] = [...RECIPES.map(limitChanges), bank];
+/** An old program has no recipes. */
+const OLD_MACHINES: readonly AnyMachine[] = [oldBank];
+
+/** @param others further machines of users. With them, commands are checked for determinism, as during development. */
+export const createProgram = (keyValueStore: StateMachine, others: readonly AnyMachine[] = []): StateMachine =>
+  new Machines(keyValueStore, [...NEW_MACHINES, ...others], { checkDeterminism: others.length > 0 });
+
+export const createOldProgram = (keyValueStore: StateMachine): StateMachine =>
+  new Machines(keyValueStore, OLD_MACHINES, { checkDeterminism: false });

@@ -1,0 +1,120 @@
+/** The jobs of a queue, and the clients that have taken them, according to the log. */
+
+import type { AssignedJob } from "../../../../features/queue/state.ts";
+import { joinNames } from "../../../../features/shared/checks.ts";
+import type { FeatureContext } from "./feature.ts";
+import type { GrantLog } from "./grant-checker.ts";
+import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
+
+/** The arguments of a command that concerns a job. */
+interface JobArgs {
+  readonly queue?: string;
+  readonly id?: string;
+  readonly token?: number;
+}
+
+interface ObservedQueue {
+  readonly ready: number;
+  readonly delayed: number;
+  readonly taken: number;
+  readonly dead: number;
+}
+
+/** Returns the name of a job as a grant. */
+export const getJobName = (id: string): string => `job ${id}`;
+
+export class QueueLog implements GrantLog {
+  onEnd: (name: string) => void = () => {};
+  readonly #context: FeatureContext;
+  readonly #queue: string;
+  readonly #pushed = new Set<string>();
+  /** How each completed job has ended: with the token that acknowledged it, or discarded. */
+  readonly #completed = new Map<string, number | "discarded">();
+  /** The tokens with which each job was taken, oldest first. */
+  readonly #tokens = new Map<string, number[]>();
+  /** The tokens of jobs that were returned, or not acknowledged in time. */
+  readonly #endedTokens = new Set<number>();
+
+  constructor(context: FeatureContext, queue: string) {
+    this.#context = context;
+    this.#queue = queue;
+    context.log.on("queues", (event, machine) => this.#applied(event, machine));
+  }
+
+  /** The number of jobs that are not completed. */
+  get openJobs(): number {
+    return this.#pushed.size - this.#completed.size;
+  }
+
+  isHolder(name: string, token: number): boolean {
+    return this.#tokens.get(name)?.at(-1) === token && !this.#endedTokens.has(token);
+  }
+
+  getPosition(name: string, token: number): number {
+    return 1 + (this.#tokens.get(name)?.indexOf(token) ?? -1);
+  }
+
+  #applied(event: ObservedMachineEvent, machine: MachineReader): void {
+    if (event.type === "command") {
+      const args = (event.args ?? {}) as JobArgs;
+      if (args.queue !== this.#queue) return;
+      if (event.result.type === "done") this.#commandApplied(event.name, args, event.result.value);
+    } else {
+      // The job was not acknowledged in time, or its delay has passed.
+      const [start = "", end = ""] = `job ${joinNames(this.#queue, "\n")}`.split("\n");
+      if (event.id.startsWith(start)) this.#endGrant(event.id.slice(start.length, -end.length));
+    }
+    const { ready, delayed, taken, dead } = machine.query("status", { queue: this.#queue }) as ObservedQueue;
+    const count = ready + delayed + taken + dead;
+    if (count !== this.openJobs) this.#report(`contains ${count} jobs instead of ${this.openJobs}`);
+  }
+
+  #commandApplied(command: string, { id = "", token = 0 }: JobArgs, result: unknown): void {
+    if (command === "take" || command === "renew") {
+      const job = (result as { readonly job: AssignedJob | null } | null)?.job ?? null;
+      if (job !== null) this.#taken(job);
+    }
+    if (result !== true) return;
+    if (command === "push") {
+      if (this.#pushed.has(id)) this.#report(`contains job ${id} twice`);
+      this.#pushed.add(id);
+    }
+    if (command === "ack") {
+      const newest = this.#tokens.get(getJobName(id))?.at(-1) ?? 0;
+      if (newest > token) this.#report(`accepts token ${token} for job ${id}, which was taken again with ${newest}`);
+      this.#complete(id, token);
+    }
+    if (command === "nack") this.#endGrant(id);
+    if (command === "discard") this.#complete(id, "discarded");
+  }
+
+  #taken({ id, token }: AssignedJob): void {
+    const name = getJobName(id);
+    const tokens = this.#tokens.get(name) ?? [];
+    this.#tokens.set(name, tokens);
+    const newest = tokens.at(-1) ?? 0;
+    if (token < newest) this.#context.report("fencing-tokens", `${name} is taken with token ${token} after ${newest}`);
+    if (this.#completed.has(id)) this.#report(`gives out job ${id}, which is completed`);
+    if (token <= newest) return; // The client has repeated its request.
+    tokens.push(token);
+    this.onEnd(name);
+  }
+
+  #endGrant(id: string): void {
+    const name = getJobName(id);
+    this.#endedTokens.add(this.#tokens.get(name)?.at(-1) ?? 0);
+    this.onEnd(name);
+  }
+
+  /** A client may repeat its request, and gets the same result. */
+  #complete(id: string, by: number | "discarded"): void {
+    const before = this.#completed.get(id);
+    if (before !== undefined && before !== by) this.#report(`completes job ${id} twice: ${before}, then ${by}`);
+    if (!this.#pushed.has(id)) this.#report(`completes job ${id}, which was never added`);
+    this.#completed.set(id, by);
+  }
+
+  #report(detail: string): void {
+    this.#context.report("queue-exact", `the queue ${this.#queue} ${detail}`);
+  }
+}

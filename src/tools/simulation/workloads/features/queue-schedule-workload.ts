@@ -1,0 +1,111 @@
+/** Clients that decide when a queue gives out jobs: by schedules, by pausing it, and by priorities. */
+
+import type { Job, Queue } from "../../../../client.ts";
+import type { Worker } from "../../workload.ts";
+import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
+
+const SHARED = "scheduled";
+const EVERY_TWO_SECONDS = { cron: "*/2 * * * * *", timeZone: "Europe/Berlin" };
+const INTERVAL_MS = 2_000;
+/** After the clocks have changed: 2024-04-01, 10:00 UTC. */
+const IN_SPRING = { cron: "0 12 1 4 *", timeZone: "Europe/Berlin", nextMs: 1_711_965_600_000 };
+const VISIBLE_MS = 500;
+const WAIT_MS_MAX = 1_000;
+const PRIORITIES = [0, 1, 5];
+const JOBS = 3;
+/** After a longer time, a client may have lost a job on its way, and take it again later. */
+const ORDERED_MS_MAX = 5_000;
+
+/** The id of a scheduled job ends with its time. */
+const getTimeMs = ({ id }: Job<unknown>): number => Number(/\d+$/.exec(id)?.[0]);
+
+export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report }) => {
+  /** The times of the shared schedule whose jobs are done. */
+  const acknowledged = new Set<number>();
+  /** The queues that may have a schedule. */
+  const scheduled = new Set([SHARED]);
+  let created = 0;
+
+  const take = async (worker: Worker, queue: Queue<unknown>): Promise<Job<unknown>> => {
+    const job = await queue.take({ signal: abortAfter(worker, worker.prng.between(0, WAIT_MS_MAX)) });
+    const timeMs = getTimeMs(job);
+    if (timeMs % INTERVAL_MS !== 0 || timeMs > log.latestTimeMs) {
+      report("schedule-exact", `the job ${job.id} is added when the leaders' clocks show at most ${log.latestTimeMs}`);
+    }
+    return job;
+  };
+
+  /** Every process creates the schedule, whatever its clock shows. Each time has one job. */
+  const useShared = async (worker: Worker): Promise<void> => {
+    const queue = worker.client.queue(SHARED, { visibleMs: VISIBLE_MS });
+    if (worker.prng.chance(0.1)) await queue.unschedule("tick");
+    if (worker.prng.chance(0.5)) await queue.schedule("tick", null, EVERY_TWO_SECONDS);
+    const job = await take(worker, queue);
+    await job.ack();
+    if (acknowledged.has(getTimeMs(job))) report("schedule-exact", `the job ${job.id} is done twice`);
+    acknowledged.add(getTimeMs(job));
+  };
+
+  /** With `catchUp`, no time is left out. */
+  const catchUp = async (worker: Worker): Promise<void> => {
+    const name = `catching up ${++created}`;
+    const queue = worker.client.queue(name);
+    scheduled.add(name);
+    const { nextMs, ...inSpring } = IN_SPRING;
+    await queue.schedule("tick", null, inSpring);
+    const [listed] = await queue.schedules();
+    if (listed?.nextMs !== nextMs) report("schedule-exact", `"${inSpring.cron}" is due at ${listed?.nextMs}`);
+    try {
+      await queue.schedule("tick", null, { ...EVERY_TWO_SECONDS, catchUp: true });
+      const getPassedMs = log.startStopwatch();
+      for (let count = 0, lastMs = 0; count < JOBS; count++) {
+        const job = await take(worker, queue);
+        if (count > 0 && getTimeMs(job) !== lastMs + INTERVAL_MS && getPassedMs() < ORDERED_MS_MAX) {
+          report("schedule-exact", `the job ${job.id} follows that of ${lastMs}`);
+        }
+        lastMs = getTimeMs(job);
+        await job.ack();
+      }
+    } finally {
+      await queue.unschedule("tick");
+      scheduled.delete(name);
+    }
+  };
+
+  /** A paused queue gives out no job. Then it gives out the oldest of those with the lowest priority. */
+  const pause = async (worker: Worker): Promise<void> => {
+    const { client, prng, sleep } = worker;
+    const queue = client.queue<number>(`paused ${++created}`);
+    const pushed = Array.from({ length: JOBS }, (_, item) => ({ item, priority: prng.pick(PRIORITIES) }));
+    const expected = pushed.toSorted((a, b) => a.priority - b.priority).map(({ item }) => item);
+    const getPassedMs = log.startStopwatch();
+    await queue.pause();
+    for (const { item, priority } of pushed) await queue.push(item, { priority });
+    let isPaused = true;
+    const resume = async (): Promise<void> => {
+      await sleep(prng.between(0, WAIT_MS_MAX / 4));
+      isPaused = false;
+      await queue.resume();
+    };
+    const takeAll = async (): Promise<void> => {
+      for await (const job of queue.jobs({ signal: abortAfter(worker, WAIT_MS_MAX) })) {
+        if (isPaused) report("queue-exact", "a paused queue gives out a job");
+        if (job.item !== expected.shift() && getPassedMs() < ORDERED_MS_MAX) {
+          report("queue-exact", `a queue gives out job ${job.item} of ${JSON.stringify(pushed)} too early`);
+        }
+        await job.ack();
+        if (expected.length === 0) return;
+      }
+    };
+    await Promise.all([resume(), takeAll()]);
+  };
+
+  return {
+    work: (worker) => worker.prng.pick([useShared, useShared, catchUp, pause])(worker),
+    findUnreleased: async ({ client }) => {
+      for (const name of scheduled) await client.queue(name).unschedule("tick");
+      scheduled.clear();
+      return null;
+    },
+  };
+};

@@ -1,0 +1,159 @@
+/** Clients that add jobs and wait for their results, and workers whose function fails for some of them. */
+
+import type { Job, Queue, QueueEvent, QueueWorker } from "../../../../client.ts";
+import { hasCode } from "../../../../platform/errors.ts";
+import type { Worker } from "../../workload.ts";
+import { abortAfter, type CreateFeatureWorkload, hasAllowedClock } from "./feature.ts";
+
+const QUEUE = "work";
+const OPTIONS = { visibleMs: 600, attemptsMax: 3 };
+const BACKOFF_MS = 100;
+const DELAY_MS_MAX = 500;
+const WAIT_MS_MAX = 1_200;
+const STEPS_MAX = 5;
+const STEP_MS_MAX = 250;
+const FAILURE_SHARE = 0.4;
+
+/** A job as its clients have observed it. Its id is its item. */
+interface ObservedJob {
+  /** A push has succeeded, so the job must not be lost. */
+  isPushed: boolean;
+  mayBeDiscarded: boolean;
+  isDone: boolean;
+  /** The token of the newest attempt. The function returns it. */
+  token: number;
+  /** Returns true if its delay, or that after its last failure, may have passed. */
+  mayBeDue(): boolean;
+}
+
+const getQueue = ({ client }: Worker): Queue<string> => client.queue<string>(QUEUE, OPTIONS);
+
+export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
+  const { log } = context;
+  const jobs = new Map<string, ObservedJob>();
+  const report = (id: string, detail: string): void => context.report("queue-exact", `job ${id} ${detail}`);
+  let lastWorker: QueueWorker | null = null;
+
+  /** Checks an attempt whose signal has not fired: no later one has started. */
+  const checkHolder = (worker: Worker, { id, token, signal }: Job<string>, job: ObservedJob): void => {
+    if (signal.aborted || !hasAllowedClock(context, worker) || (token === job.token && !job.isDone)) return;
+    const other = job.isDone ? "it is done" : `another attempt has token ${job.token}`;
+    context.report("mutual-exclusion", `${worker.name} runs job ${id} with token ${token}, but ${other}`);
+  };
+
+  /** @param isBackoffChecked the worker does not return its jobs when it is closed */
+  const run = async (worker: Worker, taken: Job<string>, isBackoffChecked: boolean): Promise<number> => {
+    const { id, item, attempt, token, signal } = taken;
+    const job = jobs.get(id);
+    if (job === undefined || item !== id) {
+      report(id, `runs with the item ${item}, but was not added`);
+      return token;
+    }
+    if (attempt > OPTIONS.attemptsMax) report(id, `has attempt ${attempt}`);
+    if (token > job.token && !job.mayBeDue()) context.report("timer-safety", `job ${id} runs before its delay is over`);
+    if (token > job.token) job.mayBeDue = () => true;
+    job.token = Math.max(job.token, token);
+    context.count("grants");
+    for (let steps = worker.prng.below(STEPS_MAX); steps >= 0; steps--) {
+      checkHolder(worker, taken, job);
+      if (steps > 0) await worker.sleep(worker.prng.skewed(0, STEP_MS_MAX));
+    }
+    if (worker.prng.chance(0.2)) await taken.progress(attempt);
+    if (!worker.prng.chance(FAILURE_SHARE)) return token;
+    // If the cluster does not learn of the failure, the job returns after `visibleMs`, which is longer.
+    const getPassedMs = log.startStopwatch();
+    await taken.extend();
+    if (isBackoffChecked && !signal.aborted && token === job.token && attempt < OPTIONS.attemptsMax) {
+      job.mayBeDue = () => getPassedMs() >= BACKOFF_MS * 2 ** (attempt - 1);
+    }
+    throw new Error("failed on purpose");
+  };
+
+  const startWorker = (worker: Worker, runJob: (job: Job<string>) => unknown): QueueWorker =>
+    getQueue(worker).work(runJob, {
+      concurrency: 1 + worker.prng.below(2),
+      backoffMs: BACKOFF_MS,
+      onError: (error, job) => {
+        if (job === null) context.report("no-unexpected-error", `a worker of ${worker.name} stops: ${String(error)}`);
+      },
+    });
+
+  const workForAWhile = async (worker: Worker): Promise<void> => {
+    const { prng, sleep } = worker;
+    const options = prng.chance(0.3) ? { timeoutMs: prng.between(0, STEP_MS_MAX) } : {};
+    const running = startWorker(worker, (job) => run(worker, job, !("timeoutMs" in options)));
+    await sleep(prng.between(0, WAIT_MS_MAX));
+    await running.close(options);
+  };
+
+  const awaitResult = async (worker: Worker, id: string, job: ObservedJob, signal?: AbortSignal): Promise<void> => {
+    try {
+      const result = await getQueue(worker).result(id, signal === undefined ? {} : { signal });
+      job.isDone = true;
+      if (result !== job.token) report(id, `has the result of token ${result}, but was last run with ${job.token}`);
+    } catch (error) {
+      if (!hasCode(error, "JOB_FAILED")) throw error;
+      // While faults occur, it may be a dead letter.
+      if (signal === undefined && job.isPushed && !job.mayBeDiscarded) report(id, `was lost: ${error.message}`);
+    }
+  };
+
+  const push = async (worker: Worker): Promise<void> => {
+    const { prng } = worker;
+    const [id, delayMs] = [`${jobs.size}`, prng.chance(0.6) ? 0 : prng.between(0, DELAY_MS_MAX)];
+    const getPassedMs = log.startStopwatch();
+    const mayBeDue = (): boolean => getPassedMs() >= delayMs;
+    const job: ObservedJob = { isPushed: false, mayBeDiscarded: false, isDone: false, token: 0, mayBeDue };
+    jobs.set(id, job);
+    if (!(await getQueue(worker).push(id, { id, delayMs }))) report(id, "is rejected as a duplicate");
+    job.isPushed = true;
+    if (prng.chance(0.1)) {
+      job.mayBeDiscarded = true;
+      await getQueue(worker).discard(id);
+      return;
+    }
+    await awaitResult(worker, id, job, abortAfter(worker, prng.between(0, WAIT_MS_MAX)));
+    if (!job.mayBeDiscarded && (await getQueue(worker).push(id, { id }))) report(id, "is added twice");
+  };
+
+  const reviveDead = async (worker: Worker): Promise<void> => {
+    for await (const { id, attempts } of getQueue(worker).dead()) {
+      if (attempts !== OPTIONS.attemptsMax) report(id, `is dead after ${attempts} attempts`);
+      await getQueue(worker).revive(id);
+    }
+  };
+
+  const checkEvent = (event: QueueEvent): void => {
+    const job = jobs.get(event.id);
+    const isWrong = event.type === "failed" && event.isDead !== (event.attempt === OPTIONS.attemptsMax);
+    if (job === undefined || job.token === 0 || isWrong) report(event.id, `has the event ${JSON.stringify(event)}`);
+    else if (event.type === "done") job.isDone = true;
+  };
+
+  return {
+    start: async (worker) => {
+      if (worker.prng.chance(0.3)) await getQueue(worker).subscribe(checkEvent);
+    },
+    work: (worker) => {
+      const choice = worker.prng.next();
+      if (choice < 0.4) return workForAWhile(worker);
+      return choice < 0.95 ? push(worker) : reviveDead(worker);
+    },
+    findUnreleased: async (worker) => {
+      lastWorker ??= startWorker(worker, ({ id, token }) => {
+        const job = jobs.get(id);
+        if (job?.isDone !== false) report(id, "runs again after it was done");
+        else job.token = token;
+        return token;
+      });
+      await reviveDead(worker);
+      const { ready, delayed, taken, dead } = await getQueue(worker).status();
+      const open = ready + delayed + taken + dead;
+      return open === 0 ? null : `${open} jobs of the queue ${QUEUE} are not done`;
+    },
+    finish: async (worker) => {
+      await lastWorker?.close();
+      await Promise.all([...jobs].map(([id, job]) => awaitResult(worker, id, job)));
+    },
+  };
+};

@@ -1,0 +1,75 @@
+/** Clients that add jobs to a queue, and clients that take them. */
+
+import type { Job, Queue } from "../../../../client.ts";
+import type { Worker } from "../../workload.ts";
+import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
+import { GrantChecker, type ObservedGrant } from "./grant-checker.ts";
+import { getJobName, QueueLog } from "./queue-log.ts";
+
+const QUEUE = "q";
+/** The times in which a job has to be acknowledged. */
+const VISIBLE_MS = [200, 400, 800];
+const ATTEMPTS_MAX = 3;
+const DELAY_MS_MAX = 300;
+const PRIORITIES = [0, 0, 1, 5];
+const WAIT_MS_MAX = 1_000;
+const WRITES_MAX = 8;
+const WRITE_INTERVAL_MS_MAX = 150;
+const EXTENSION_SHARE = 0.3;
+/** How long a client continues after it has lost its job. */
+const LATE_MS_MAX = 300;
+/** The share of jobs that are acknowledged. Others are returned, or abandoned. */
+const ACKNOWLEDGED_SHARE = 0.6;
+const RETURNED_SHARE = 0.2;
+
+export const createQueueWorkload: CreateFeatureWorkload = (context) => {
+  const log = new QueueLog(context, QUEUE);
+  const grants = new GrantChecker(context, log);
+  let pushed = 0;
+
+  const use = async (worker: Worker, job: Job<number>, grant: ObservedGrant): Promise<void> => {
+    const { prng, sleep } = worker;
+    for (let writes = prng.below(WRITES_MAX); writes > 0 && !grant.signal.aborted; writes--) {
+      grants.write(worker, grant);
+      await sleep(prng.between(0, WRITE_INTERVAL_MS_MAX));
+      if (prng.chance(EXTENSION_SHARE) && !grant.signal.aborted) await job.extend();
+    }
+  };
+
+  const take = async (worker: Worker, queue: Queue<number>): Promise<void> => {
+    const { prng, sleep } = worker;
+    const job = await queue.take({ signal: abortAfter(worker, prng.between(0, WAIT_MS_MAX)) });
+    const grant = { name: getJobName(job.id), token: job.token, signal: job.signal };
+    grants.granted(worker, grant);
+    await use(worker, job, grant);
+    // A client that ignores its signal may acknowledge a job that another one has taken since.
+    if (job.signal.aborted) await sleep(prng.between(0, LATE_MS_MAX));
+    const choice = prng.next();
+    if (choice < ACKNOWLEDGED_SHARE) await job.ack();
+    else if (choice < ACKNOWLEDGED_SHARE + RETURNED_SHARE) {
+      const returned = job.nack(prng.chance(0.5) ? {} : { delayMs: prng.between(0, DELAY_MS_MAX) });
+      grants.released(worker, grant);
+      await returned;
+    }
+  };
+
+  return {
+    work: async (worker) => {
+      const { client, prng } = worker;
+      const queue = client.queue<number>(QUEUE, { visibleMs: prng.pick(VISIBLE_MS), attemptsMax: ATTEMPTS_MAX });
+      if (prng.chance(0.5)) await take(worker, queue);
+      else {
+        const delayMs = prng.chance(0.7) ? 0 : prng.between(0, DELAY_MS_MAX);
+        await queue.push(++pushed, { delayMs, priority: prng.pick(PRIORITIES) });
+      }
+    },
+    clientsAtRisk: () => grants.holders,
+    findUnreleased: async ({ client }) => {
+      const queue = client.queue<number>(QUEUE);
+      for await (const { id } of queue.dead()) await queue.discard(id);
+      let { ready } = await queue.status();
+      for (; ready > 0; ready--) await (await queue.take()).ack();
+      return log.openJobs === 0 ? null : `${log.openJobs} jobs of ${QUEUE} are not completed`;
+    },
+  };
+};

@@ -1,0 +1,93 @@
+/** Clients that share a rate limiter, and the fixed windows of the adapters. Times are the elapsed time of the log. */
+
+import { RateLimitStore } from "../../../../adapters/express-rate-limit.ts";
+import { rateLimitClient } from "../../../../adapters/rate-limiter-flexible.ts";
+import { hasCode } from "../../../../platform/errors.ts";
+import type { Worker } from "../../workload.ts";
+import type { CreateFeatureWorkload } from "./feature.ts";
+
+const KEYS = ["ann", "bob"];
+const RATE = { limit: 4, perMs: 800 };
+const WINDOW_MS = 400;
+
+/** A call that was counted between two times, or may have been if it has no end. */
+interface CountedCall {
+  readonly key: string;
+  readonly cost: number;
+  readonly startMs: number;
+  endMs: number;
+}
+
+const sumCosts = (calls: readonly CountedCall[]): number => calls.reduce((sum, { cost }) => sum + cost, 0);
+const getDrained = (ms: number): number => (ms * RATE.limit) / RATE.perMs;
+
+export const createRateLimitWorkload: CreateFeatureWorkload = ({ log, report }) => {
+  const calls = new Set<CountedCall>();
+  let created = 0;
+
+  /** In no interval, more is allowed than the limit and the rate. */
+  const checkAllowed = ({ key, endMs }: CountedCall): void => {
+    let allowed = 0;
+    for (const call of [...calls].reverse()) {
+      if (call.key !== key || call.endMs > endMs) continue;
+      allowed += call.cost;
+      const passedMs = endMs - call.startMs;
+      if (allowed > RATE.limit + getDrained(passedMs)) report("rate-limit", `${allowed} are allowed in ${passedMs} ms`);
+    }
+  };
+
+  /** A call is denied only if there is an interval in which it would exceed the limit and the rate. */
+  const checkDenied = ({ key, cost, startMs }: CountedCall): void => {
+    const others = [...calls].filter((call) => call.key === key).sort((a, b) => (a.endMs < b.endMs ? 1 : -1));
+    const isJustified = others.some(
+      ({ endMs }, i) => sumCosts(others.slice(0, i + 1)) + cost > RATE.limit + getDrained(Math.max(0, startMs - endMs)),
+    );
+    if (!isJustified) report("rate-limit", `a call of ${key} with cost ${cost} is denied below the limit`);
+  };
+
+  const take = async ({ client, prng }: Worker): Promise<void> => {
+    const [key, cost] = [prng.pick(KEYS), prng.below(3)];
+    const call: CountedCall = { key, cost, startMs: log.elapsedMs, endMs: Number.POSITIVE_INFINITY };
+    calls.add(call);
+    try {
+      const { allowed, retryAfterMs } = await client.rateLimiter("limiter", RATE).take(key, cost);
+      call.endMs = log.elapsedMs;
+      if (allowed === retryAfterMs > 0 || retryAfterMs > RATE.perMs) {
+        report("rate-limit", `a call is ${allowed ? "allowed" : "denied"} with a retry after ${retryAfterMs} ms`);
+      }
+      if (allowed) return checkAllowed(call);
+      calls.delete(call);
+      checkDenied(call);
+    } catch (error) {
+      if (!hasCode(error, "UNKNOWN_OUTCOME")) calls.delete(call);
+      throw error;
+    }
+  };
+
+  /** A window of its own has the count of its calls until it ends, and none after that. */
+  const useWindow = async ({ client, prng, sleep }: Worker): Promise<void> => {
+    const [prefix, key] = [`window ${++created}`, "ann"];
+    const store = new RateLimitStore(client, { prefix });
+    store.init({ windowMs: WINDOW_MS });
+    const startMs = log.elapsedMs;
+    if (prng.chance(0.5)) await store.increment(key);
+    else
+      await rateLimitClient(client, prefix)
+        .multi()
+        .set(key, 1, "EX", WINDOW_MS / 1_000)
+        .exec();
+    await store.increment(key);
+    const countedMs = log.elapsedMs;
+    await store.decrement(key);
+    await sleep(prng.between(0, 2 * WINDOW_MS));
+    const isOver = log.elapsedMs >= countedMs + WINDOW_MS;
+    const count = (await store.get(key))?.totalHits;
+    if (isOver ? count !== undefined : count !== 1 && log.elapsedMs < startMs + WINDOW_MS) {
+      report("rate-limit", `a window that ${isOver ? "has" : "has not"} ended has the count ${count}`);
+    }
+    await (prng.chance(0.5) ? store.resetKey(key) : store.resetAll());
+    if ((await store.get(key)) !== undefined) report("rate-limit", "a window has a count after it was reset");
+  };
+
+  return { work: (worker) => (worker.prng.chance(0.1) ? useWindow(worker) : take(worker)) };
+};

@@ -1,0 +1,87 @@
+/** Clients that register instances of a service, list them, and watch them. */
+
+import type { Instance, Registration } from "../../../../client.ts";
+import { Rejection } from "../../../../machine/typed/definition.ts";
+import type { Worker } from "../../workload.ts";
+import { type CreateFeatureWorkload, hasAllowedClock, runInBackground } from "./feature.ts";
+
+const SERVICE = "api";
+/** Clients take this id over from one another. */
+const SHARED_ID = "shared";
+const TTLS_MS = [200, 400, 800];
+const LASTING_TTL_MS = 1_000;
+const STEPS_MAX = 5;
+const STEP_MS_MAX = 300;
+
+const format = (instances: readonly Pick<Instance, "id" | "address" | "token">[]): string =>
+  instances
+    .map(({ id, address, token }) => `${id} at ${address} with token ${token}`)
+    .sort()
+    .join(", ") || "none";
+
+export const createRegistryWorkload: CreateFeatureWorkload = (context) => {
+  /** The registrations that last as long as their clients. */
+  const lasting = new Map<Registration, Worker>();
+  /** The instances that each watcher knows. */
+  const watchers = new Map<Worker, readonly Instance[]>();
+  let created = 0;
+
+  const watch = async (worker: Worker): Promise<void> => {
+    watchers.set(worker, []);
+    try {
+      for await (const instances of worker.client.watchInstances(SERVICE)) watchers.set(worker, instances);
+    } finally {
+      watchers.delete(worker);
+    }
+  };
+
+  /** An instance that believes to be listed during a read is in its result, with its newest `meta`. */
+  const checkListed = async (worker: Worker, registration: Registration, meta: number): Promise<void> => {
+    const { id, token, isListed } = registration;
+    const found = (await worker.client.instances(SERVICE)).find((instance) => instance.id === id);
+    if (!isListed || !registration.isListed || registration.token !== token || !hasAllowedClock(context, worker))
+      return;
+    if (found?.token === token && found.meta === meta) return;
+    const expected = `${id} with token ${token} and meta ${meta}`;
+    context.report("registry-exact", `${worker.name} has registered ${expected}, and finds ${JSON.stringify(found)}`);
+  };
+
+  return {
+    start: async (worker) => {
+      const { client, name, prng } = worker;
+      if (prng.chance(0.5)) runInBackground(context, worker, watch(worker));
+      const id = prng.chance(0.5) ? SHARED_ID : name;
+      try {
+        lasting.set(await client.register(SERVICE, { id, address: name, ttlMs: LASTING_TTL_MS }), worker);
+      } catch (error) {
+        if (!(error instanceof Rejection && error.code === "TAKEN" && id === SHARED_ID)) throw error;
+      }
+    },
+    work: async (worker) => {
+      const { client, name, prng, sleep } = worker;
+      let meta = 0;
+      const options = { id: `${++created}`, address: name, meta, ttlMs: prng.pick(TTLS_MS) };
+      const registration = await client.register(SERVICE, options);
+      try {
+        for (let steps = prng.below(STEPS_MAX); steps > 0; steps--) {
+          if (prng.chance(0.3)) await registration.update(++meta);
+          await checkListed(worker, registration, meta);
+          await sleep(prng.between(0, STEP_MS_MAX));
+        }
+      } finally {
+        await registration.unregister();
+      }
+    },
+    clientsAtRisk: () => [...lasting.values()].map(({ name }) => name),
+    findUnreleased: async ({ client }) => {
+      const listed = format(await client.instances(SERVICE));
+      const running = [...lasting].filter(([{ signal }, { process }]) => process.isAlive && !signal.aborted);
+      const expected = format(running.map(([registration]) => registration));
+      if (listed !== expected) return `the instances are ${listed}, instead of ${expected}`;
+      const late = [...watchers].find(([{ process }, instances]) => process.isAlive && format(instances) !== listed);
+      if (late !== undefined) return `${late[0].name} sees the instances ${format(late[1])}, instead of ${listed}`;
+      await Promise.all(running.map(([registration]) => registration.unregister()));
+      return running.length === 0 ? null : "the last instances are still registered";
+    },
+  };
+};

@@ -1,0 +1,21 @@
+/**
+ * Tools to test programs that use Conclave: a cluster in memory, a disk that simulates crashes, and a check for
+ * linearizability.
+ *
+ * @example
+ * ```ts
+ * import { testCluster } from "conclave/testing";
+ *
+ * await using cluster = await testCluster();
+ * await cluster.client.put("greeting", "hello");
+ * cluster.kill((await cluster.leader()).id);
+ * console.log((await cluster.client.get("greeting"))?.value); // hello
+ * ```
+ */
+
+export { type CrashOptions, type DiskOperation, type Gate, MemoryDisk } from "../../platform/runtime/memory-disk.ts";
+export { type Call, History, type PendingCall } from "./history.ts";
+export { type KeyValueOperation, type KeyValueResult, keyValueModel } from "./key-value-model.ts";
+export { checkLinearizability, type Finding, type Model } from "./linearizability.ts";
+export { RecordedClient } from "./recorded-client.ts";
+export { type TestCluster, type TestClusterOptions, testCluster } from "./test-cluster.ts";

@@ -1,0 +1,107 @@
+/** A client whose calls are recorded, for `checkLinearizability`. */
+
+import type {
+  CallOptions,
+  Client,
+  ReadOptions,
+  Transaction,
+  TransactionOperation,
+  TransactionResult,
+} from "../../client.ts";
+import type { Expected, KeyValueResults, Value } from "../../features/key-value/payloads.ts";
+import { type ErrorCode, hasCode } from "../../platform/errors.ts";
+import type { History } from "./history.ts";
+import type { KeyValueOperation, KeyValueResult } from "./key-value-model.ts";
+
+/** The errors after which a command certainly has no effect. */
+const NO_EFFECT: readonly ErrorCode[] = [
+  "TIMEOUT",
+  "NO_LEADER",
+  "ABORTED",
+  "BUSY",
+  "DISK_FULL",
+  "TOO_LARGE",
+  "ANSWER_TOO_LARGE",
+  "INVALID_ARGUMENT",
+  "NOT_A_NUMBER",
+  "WRONG_TYPE",
+  "CLOSED",
+];
+
+type RecordedMethods = Pick<Client, "get" | "put" | "delete" | "cas" | "increment" | "append" | "transaction">;
+
+/**
+ * Forwards calls to a client, and records them with their results in a history. Do not use stale reads: they are not
+ * linearizable.
+ *
+ * @example
+ * ```ts
+ * import { History, type KeyValueOperation, type KeyValueResult, RecordedClient } from "conclave/testing";
+ *
+ * const history = new History<KeyValueOperation, KeyValueResult>();
+ * const ann = new RecordedClient(client, "ann", history);
+ * await ann.put("greeting", "hello");
+ * console.log(history.calls.length); // 1
+ * ```
+ */
+export class RecordedClient {
+  readonly #client: RecordedMethods;
+  readonly #name: string;
+  readonly #history: History<KeyValueOperation, KeyValueResult>;
+
+  /** @param name the name of the client in the history */
+  constructor(client: RecordedMethods, name: string, history: History<KeyValueOperation, KeyValueResult>) {
+    this.#client = client;
+    this.#name = name;
+    this.#history = history;
+  }
+
+  get(key: string, options: ReadOptions = {}): ReturnType<Client["get"]> {
+    return this.#record({ op: "get", key }, () => this.#client.get(key, options));
+  }
+
+  put(key: string, value: Value, options: CallOptions = {}): Promise<KeyValueResults["put"]> {
+    return this.#record({ op: "put", key, value }, () => this.#client.put(key, value, options));
+  }
+
+  delete(key: string, options: CallOptions = {}): Promise<KeyValueResults["delete"]> {
+    return this.#record({ op: "delete", key }, () => this.#client.delete(key, options));
+  }
+
+  cas(key: string, expected: Expected, value: Value, options: CallOptions = {}): Promise<KeyValueResults["cas"]> {
+    return this.#record({ op: "cas", key, expected, value }, () => this.#client.cas(key, expected, value, options));
+  }
+
+  increment(key: string, by = 1, options: CallOptions = {}): Promise<KeyValueResults["increment"]> {
+    return this.#record({ op: "increment", key, by }, () => this.#client.increment(key, by, options));
+  }
+
+  append(key: string, value: Value, options: CallOptions = {}): Promise<KeyValueResults["append"]> {
+    return this.#record({ op: "append", key, value }, () => this.#client.append(key, value, options));
+  }
+
+  transaction<
+    const Then extends readonly TransactionOperation[] = readonly [],
+    const Else extends readonly TransactionOperation[] = readonly [],
+  >(transaction: Transaction<Then, Else>, options: CallOptions = {}): Promise<TransactionResult<Then, Else>> {
+    return this.#record<TransactionResult<Then, Else>>({ op: "transaction", ...transaction }, () =>
+      this.#client.transaction(transaction, options),
+    );
+  }
+
+  async #record<Result extends KeyValueResult>(
+    operation: KeyValueOperation,
+    send: () => Promise<Result>,
+  ): Promise<Result> {
+    const call = this.#history.invoke(this.#name, operation);
+    try {
+      const result = await send();
+      call.ok(result);
+      return result;
+    } catch (error) {
+      if (operation.op === "get" || hasCode(error, ...NO_EFFECT)) call.fail();
+      else call.unknown();
+      throw error;
+    }
+  }
+}

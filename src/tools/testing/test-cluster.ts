@@ -1,0 +1,302 @@
+/** A cluster in the memory of one process, for the tests of programs that use Conclave. */
+
+/// <reference lib="esnext.disposable" preserve="true" />
+
+import { type Client, type ConnectOptions, connect } from "../../client.ts";
+import { CONNECT_OPTIONS } from "../../features/options.ts";
+import { type ClusterNode, type JoinOptions, join } from "../../join/index.ts";
+import { JOIN_OPTIONS, warnOfFailures } from "../../join/join.ts";
+import { parseConfig } from "../../platform/config/index.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { DEFAULT_LIMITS } from "../../platform/limits.ts";
+import { checkOptions, type OptionTypes } from "../../platform/options.ts";
+import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
+import { MemoryDisk } from "../../platform/runtime/memory-disk.ts";
+import { MemoryNetwork } from "../../platform/runtime/memory-network.ts";
+import { startDirectory } from "../../server/directory/index.ts";
+import type { NodeEvent } from "../../server/index.ts";
+
+/**
+ * The options of `testCluster`.
+ *
+ * @example
+ * ```ts
+ * import { type TestClusterOptions, testCluster } from "conclave/testing";
+ *
+ * const options: TestClusterOptions = { nodes: 1, config: { clockDriftMax: 0.1 } };
+ * await using cluster = await testCluster(options);
+ * console.log(cluster.ids); // [ 'n1' ]
+ * ```
+ */
+export interface TestClusterOptions extends Pick<JoinOptions, "machines" | "actors" | "checkDeterminism"> {
+  /** The number of nodes, from 1 to 31; default 3. Their names are `n1`, `n2` and so on. */
+  readonly nodes?: number;
+  /** Creates a state machine of bytes in place of the key-value store. Called at each start of each node. */
+  readonly machine?: () => NonNullable<JoinOptions["machine"]>;
+  /** Fields of the configuration file, such as `electionTimeoutMinMs`. */
+  readonly config?: Readonly<Record<string, unknown>>;
+  /** Called with each event of a node. By default, errors of state machines are printed as warnings. */
+  onEvent?(id: string, event: NodeEvent): void;
+}
+
+const PROGRAM_OPTIONS: OptionTypes<Program> = { machines: JOIN_OPTIONS.machines, actors: JOIN_OPTIONS.actors };
+
+const TEST_CLUSTER_OPTIONS: OptionTypes<TestClusterOptions> = {
+  nodes: "number?",
+  ...PROGRAM_OPTIONS,
+  machine: "function?",
+  config: "object?",
+  checkDeterminism: "boolean?",
+  onEvent: "function?",
+};
+
+/**
+ * A cluster in the memory of this process. It uses neither the network nor the disk.
+ *
+ * Methods throw a `ConclaveError` with the code `CLOSED` after `close`, and with `INVALID_ARGUMENT` for unknown names.
+ *
+ * @example
+ * ```ts
+ * import type { TestCluster } from "conclave/testing";
+ *
+ * async function killLeader(cluster: TestCluster): Promise<void> {
+ *   cluster.kill((await cluster.leader()).id);
+ * }
+ * await killLeader(cluster);
+ * await cluster.client.put("greeting", "the other nodes continue");
+ * ```
+ */
+export interface TestCluster {
+  /** The names of all nodes, running or not. */
+  readonly ids: readonly string[];
+  /** A client outside of the cluster. In a partition, its name is `client`. */
+  readonly client: Client;
+  /** Returns a running node. */
+  node(id: string): ClusterNode;
+  /** Resolves as soon as there is a leader. */
+  leader(): Promise<ClusterNode>;
+  /** Creates another client outside of the cluster. It is closed with the cluster. */
+  connect(options?: Omit<ConnectOptions, "nodes" | "directories" | "environment">): Promise<Client>;
+  /** Stops a node as a power failure does: it loses everything that its disk has not made durable. */
+  kill(id: string): void;
+  /** Starts a killed node with the data on its disk. Kills it first if it is running. */
+  restart(id: string, options?: Pick<JoinOptions, "machines" | "actors">): Promise<ClusterNode>;
+  /**
+   * Cuts the connections between groups of nodes, until `heal`. Each group is an array of names. Nodes in no group can reach
+   * all others, and so can the directory, from which clients learn of a new leader.
+   */
+  partition(...groups: readonly (readonly string[])[]): void;
+  /** Restores all connections. */
+  heal(): void;
+  /** Closes all nodes and clients. */
+  close(): Promise<void>;
+  [Symbol.asyncDispose](): Promise<void>;
+}
+
+const CLUSTER = "test";
+const CLIENT = "client";
+const DIRECTORY = "directory";
+const PORT = 7_000;
+/** The maximum for a configuration. */
+const NODES_MAX = 31;
+
+const getUrl = (host: string): string => `ws://${host}:${PORT}`;
+
+/**
+ * Starts a cluster in the memory of this process. Resolves when it has a leader, and can lose any minority of its nodes. It
+ * uses the real clock, even if the test has installed fake timers.
+ *
+ * @example
+ * ```ts
+ * import { testCluster } from "conclave/testing";
+ *
+ * await using cluster = await testCluster({ nodes: 3 });
+ * await cluster.client.put("greeting", "hello");
+ * cluster.kill((await cluster.leader()).id);
+ * console.log((await cluster.client.get("greeting"))?.value); // hello
+ * ```
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`, and as `join`
+ */
+export async function testCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
+  checkOptions("testCluster", options, TEST_CLUSTER_OPTIONS);
+  const { nodes: count = 3, machine, machines = [], onEvent = (_id, event) => warnOfFailures(event) } = options;
+  if (!(Number.isInteger(count) && count >= 1 && count <= NODES_MAX)) {
+    throw invalid(`A test cluster has 1 to ${NODES_MAX} nodes, not ${count}.`);
+  }
+  const ids = Array.from({ length: count }, (_, i) => `n${i + 1}`);
+  const hosts = new Map<string, TestHost>(
+    ids.map((id) => [
+      id,
+      { disk: new MemoryDisk(), program: { machines, actors: options.actors }, node: null, kills: 0, restarting: null },
+    ]),
+  );
+  const members = ids.map((id) => ({ id, url: getUrl(id) }));
+  const config = parseConfig(
+    { cluster: CLUSTER, nodes: members, directories: [{ url: getUrl(DIRECTORY) }], ...options.config },
+    "config",
+  );
+  const network = new MemoryNetwork();
+  const clients: Client[] = [];
+  let closing: Promise<void> | null = null;
+
+  const checkOpen = (): void => {
+    if (closing !== null) throw new ConclaveError("CLOSED", "The test cluster is closed.");
+  };
+  const getHost = (id: string): TestHost => {
+    const host = hosts.get(id);
+    if (host === undefined) throw unknownName(id, ids);
+    return host;
+  };
+  const getRunning = (): ClusterNode[] => [...hosts.values()].flatMap(({ node }) => node ?? []);
+
+  /** Calls of `leader` that wait. Resumed when a node starts, is elected or is admitted. */
+  const waiting: (() => void)[] = [];
+  const resume = (): void => {
+    for (const next of waiting.splice(0)) next();
+  };
+  const findLeader = async (isReady = (): boolean => true): Promise<ClusterNode> => {
+    for (;;) {
+      checkOpen();
+      const leaders = getRunning().filter(({ isLeader }) => isLeader);
+      const [newest] = leaders.sort((a, b) => b.status().term - a.status().term);
+      if (newest !== undefined && isReady()) return newest;
+      await new Promise<void>((resolve) => void waiting.push(resolve));
+    }
+  };
+
+  const startNode = async (id: string, changes: Partial<Program> = {}): Promise<ClusterNode> => {
+    const host = getHost(id);
+    // A killed node must not reach the others any more, so each start has an address of its own.
+    const address = `${id}#${host.kills}`;
+    host.program = { ...host.program, ...changes };
+    host.node = await join({
+      id,
+      config,
+      ...host.program,
+      machine: machine?.(),
+      checkDeterminism: options.checkDeterminism,
+      dataDir: "/data",
+      keys: ["none"], // Otherwise CONCLAVE_KEY would apply to the nodes, but not to the clients.
+      onEvent: (event) => {
+        if (event.type === "leader-elected" || event.type === "admitted") resume();
+        onEvent(id, event);
+      },
+      environment: { clock: standardClock, random: standardRandom, network: network.at(address), disk: host.disk },
+    });
+    resume();
+    return host.node;
+  };
+  const kill = (id: string): void => {
+    checkOpen();
+    const host = getHost(id);
+    const { node } = host;
+    if (node === null) return;
+    network.breakOff(`${id}#${host.kills}`);
+    Object.assign(host, { node: null, disk: host.disk.crash(), kills: host.kills + 1 });
+    void node.close().catch(() => {}); // Frees its timers. It is disconnected, and its disk is no longer used.
+  };
+  const restart: TestCluster["restart"] = async (id, changes = {}) => {
+    checkOptions("restart", changes, PROGRAM_OPTIONS);
+    checkOpen();
+    const host = getHost(id);
+    if (host.restarting !== null) return host.restarting;
+    kill(id);
+    host.restarting = startNode(id, changes).finally(() => {
+      host.restarting = null;
+    });
+    return host.restarting;
+  };
+  const connectClient: TestCluster["connect"] = async (given = {}) => {
+    const { nodes: _nodes, directories: _directories, environment: _environment, ...types } = CONNECT_OPTIONS;
+    checkOptions("the connect of a test cluster", given, types);
+    checkOpen();
+    const environment = { clock: standardClock, random: standardRandom, network: network.at(CLIENT) };
+    const urls = { directories: [getUrl(DIRECTORY)], nodes: members.map(({ url }) => url) };
+    const client = await connect({ ...given, ...urls, environment });
+    clients.push(client);
+    return client;
+  };
+
+  const closeAll = async (): Promise<void> => {
+    network.heal();
+    await Promise.allSettled([...hosts.values()].map(({ restarting }) => restarting));
+    await Promise.all(clients.map((client) => client.close()));
+    await Promise.all(getRunning().map((node) => node.close()));
+    await directory.close();
+  };
+  const close = (): Promise<void> => {
+    closing ??= closeAll();
+    resume();
+    return closing;
+  };
+
+  const directory = await startDirectory({
+    environment: { clock: standardClock, random: standardRandom, network: network.at(DIRECTORY) },
+    cluster: CLUSTER,
+    url: getUrl(DIRECTORY),
+    host: DIRECTORY,
+    port: PORT,
+    members,
+    allowedOrigins: [],
+    limits: DEFAULT_LIMITS,
+    onEvent: () => {},
+  });
+  await Promise.all(ids.map((id) => startNode(id)));
+  // Until all nodes are admitted, the cluster needs every one of them.
+  await findLeader(() => getRunning().every((node) => node.status().role !== "joining"));
+
+  return {
+    ids,
+    client: await connectClient(),
+    node: (id) => {
+      const node = hosts.get(id)?.node ?? null;
+      if (node === null) throw invalid(`The node "${id}" is not running.`);
+      return node;
+    },
+    leader: () => findLeader(),
+    connect: connectClient,
+    kill,
+    restart,
+    partition: (...groups) => {
+      checkOpen();
+      checkGroups(groups, [...ids, CLIENT]);
+      for (const [i, group] of groups.entries()) {
+        for (const other of groups.slice(i + 1).flat()) for (const one of group) network.cut(one, other);
+      }
+    },
+    heal: () => {
+      checkOpen();
+      network.heal();
+    },
+    close,
+    [Symbol.asyncDispose]: close,
+  };
+}
+
+/** The parts of a node's program that `restart` can replace. */
+type Program = Pick<JoinOptions, "machines" | "actors">;
+
+/** A node with its disk, which survives restarts. */
+interface TestHost {
+  disk: MemoryDisk;
+  /** Of the last start. */
+  program: Program;
+  /** Null while the node is down. */
+  node: ClusterNode | null;
+  kills: number;
+  /** Set while `restart` is running. */
+  restarting: Promise<ClusterNode> | null;
+}
+
+function checkGroups(groups: readonly unknown[], names: readonly string[]): void {
+  if (groups.length < 2) throw invalid(`A partition needs at least two groups of names, not ${groups.length}.`);
+  for (const group of groups) {
+    if (!Array.isArray(group)) throw invalid(`A group is an array of names, not ${group}.`);
+    for (const name of group) if (!names.includes(name)) throw unknownName(name, names);
+  }
+}
+
+const invalid = (message: string): ConclaveError => new ConclaveError("INVALID_ARGUMENT", message);
+const unknownName = (name: string, names: readonly string[]): ConclaveError =>
+  invalid(`There is no node "${name}". The names are ${names.join(", ")}.`);

@@ -1,0 +1,63 @@
+/** Close codes of a link: those of RFC 6455, section 7.4.1, and our own in the private range. */
+
+import { REJECTION_CODES } from "../../platform/security/security.ts";
+
+export const CloseCode = {
+  normal: 1000,
+  /** The process is stopping. */
+  goingAway: 1001,
+  /** The other side sent a malformed or unexpected frame. */
+  protocolError: 1002,
+  /** The other side sent text; links carry binary messages only. */
+  unsupportedData: 1003,
+  /** The connection ended without a closing handshake. */
+  abnormal: 1006,
+  tooBig: 1009,
+  internalError: 1011,
+
+  /** The two sides have no protocol version in common. */
+  wrongProtocol: 4001,
+  wrongCluster: 4002,
+  /** The name belongs to another process, or to other data. */
+  wrongIdentity: 4003,
+  /** Both sides connected at the same time; the other connection is kept. */
+  duplicate: 4004,
+  handshakeTimeout: 4005,
+  /** Nothing was received for `silenceMaxMs`. */
+  silent: 4006,
+  /** The other side reads more slowly than this side sends. */
+  sendBufferFull: 4007,
+
+  /** The other side requires a key, has another key, or does not accept this one any longer. */
+  keyRequired: REJECTION_CODES.KEY_REQUIRED,
+  wrongKey: REJECTION_CODES.WRONG_KEY,
+  keyExpired: REJECTION_CODES.KEY_EXPIRED,
+  /** The key has expired since the link was opened: connect again with a new one. */
+  renewKey: 4011,
+} as const;
+
+/** How a link ended. */
+export interface Closing {
+  readonly code: number;
+  readonly reason: string;
+  /** True if this side closed the link. */
+  readonly byUs: boolean;
+}
+
+/** Why one side does not accept the other. */
+export interface LinkRejection {
+  readonly code: number;
+  readonly reason: string;
+}
+
+/** True if connecting again does not help until a person has changed something. */
+export const isRejection = ({ code }: Pick<Closing, "code">): boolean => REJECTIONS.includes(code);
+
+const REJECTIONS: readonly number[] = [
+  CloseCode.wrongProtocol,
+  CloseCode.wrongCluster,
+  CloseCode.wrongIdentity,
+  CloseCode.keyRequired,
+  CloseCode.wrongKey,
+  CloseCode.keyExpired,
+];

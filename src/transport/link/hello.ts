@@ -1,0 +1,157 @@
+/**
+ * The hello: the first message of each side of a link.
+ *
+ * It is a list of fields, each a tag (u8), a length (u16) and a value. Its sender is not authenticated yet, so decoding takes
+ * linear time and memory. Fields with unknown tags are skipped: later versions of the protocol can add some.
+ */
+
+import { ByteReader, ByteWriter, decodeText, encodeText } from "../../platform/codec/bytes.ts";
+import { CloseCode, type LinkRejection } from "./close.ts";
+
+/**
+ * The protocol versions that this program speaks. A version also defines the entries of the log, and the snapshots. They are
+ * written in the highest version that the cluster has activated, see `server/machine-activation.ts`.
+ */
+export const PROTOCOL_VERSIONS: VersionRange = { lowest: 1, highest: 1 };
+const TEXT_CHARS_MAX = 255;
+/** The tag and the length of a field. */
+const FIELD_HEADER_BYTES = 3;
+
+export interface VersionRange {
+  readonly lowest: number;
+  readonly highest: number;
+}
+
+/** How far the disk of a node has come, see `server/membership/watermarks.ts`. */
+export type Watermark = readonly [term: number, entryTerm: number, entryIndex: number];
+
+/** Texts have 1 to 255 characters. */
+export interface Hello {
+  readonly versions: VersionRange;
+  /** Names of optional abilities, without spaces. A link uses those that both sides have, and ignores the others. */
+  readonly features: readonly string[];
+  /** The name of the cluster. Processes of different clusters do not connect. */
+  readonly cluster: string;
+  /** A random id of this run of the process. */
+  readonly process: string;
+  /** The name of the process: a node's id, or what the process does. */
+  readonly name: string;
+  /** A random id of the data directory, which changes if the data is lost. */
+  readonly incarnation: string;
+  /** The id of the cluster that the data belongs to; null for a process without data, or before it joins a cluster. */
+  readonly clusterId: string | null;
+  /** The term and the last entry with which a node has started; null for other processes. */
+  readonly watermark: Watermark | null;
+  /** The address of the process, if it listens. */
+  readonly url: string | null;
+}
+
+const Tag = {
+  versions: 1,
+  cluster: 2,
+  process: 3,
+  name: 4,
+  incarnation: 5,
+  clusterId: 6,
+  url: 7,
+  features: 8,
+  watermark: 10,
+  /** Always the last field. */
+  authentication: 9,
+} as const;
+const TEXTS = ["cluster", "process", "name", "incarnation", "clusterId", "url"] as const;
+
+/** Matches every cluster: for a client that does not know the cluster's name. */
+export const ANY_CLUSTER = "*";
+
+export function encodeHello(hello: Hello): Uint8Array {
+  const { lowest, highest } = hello.versions;
+  const writer = new ByteWriter().u8(Tag.versions).u16(4).u16(lowest).u16(highest);
+  const field = (tag: number, text: string): void => {
+    const bytes = encodeText(text);
+    writer.u8(tag).u16(bytes.byteLength).raw(bytes);
+  };
+  for (const name of TEXTS) if (hello[name] !== null) field(Tag[name], hello[name]);
+  if (hello.features.length > 0) field(Tag.features, hello.features.join(" "));
+  if (hello.watermark !== null) {
+    const [term, entryTerm, entryIndex] = hello.watermark;
+    const bytes = new ByteWriter().u53(term).u53(entryTerm).u53(entryIndex).finish();
+    writer.u8(Tag.watermark).u16(bytes.byteLength).raw(bytes);
+  }
+  return writer.finish();
+}
+
+/** Returns a hello that ends with data for the `Authenticator` of the other side. */
+export function withAuthentication(hello: Uint8Array, data: Uint8Array): Uint8Array {
+  if (data.byteLength === 0) return hello;
+  const writer = new ByteWriter(hello.byteLength + FIELD_HEADER_BYTES + data.byteLength).raw(hello);
+  return writer.u8(Tag.authentication).u16(data.byteLength).raw(data).finish();
+}
+
+/** The inverse of `withAuthentication`. */
+export function splitAuthentication(bytes: Uint8Array): { readonly hello: Uint8Array; readonly data: Uint8Array } {
+  const data = fieldsIn(bytes).get(Tag.authentication);
+  if (data === undefined) return { hello: bytes, data: new Uint8Array(0) };
+  return { hello: bytes.subarray(0, bytes.byteLength - FIELD_HEADER_BYTES - data.byteLength), data };
+}
+
+/** Returns `null` if the bytes are not a valid hello. */
+export function decodeHello(bytes: Uint8Array): Hello | null {
+  try {
+    const fields = fieldsIn(bytes);
+    const versions = new ByteReader(fields.get(Tag.versions) ?? new Uint8Array(0));
+    const mark = new ByteReader(fields.get(Tag.watermark) ?? new Uint8Array(0));
+    return {
+      versions: { lowest: versions.u16(), highest: versions.u16() },
+      features: fields.has(Tag.features) ? textIn(fields, Tag.features).split(" ") : [],
+      cluster: textIn(fields, Tag.cluster),
+      process: textIn(fields, Tag.process),
+      name: textIn(fields, Tag.name),
+      incarnation: textIn(fields, Tag.incarnation),
+      clusterId: fields.has(Tag.clusterId) ? textIn(fields, Tag.clusterId) : null,
+      watermark: mark.remaining === 0 ? null : [mark.u53(), mark.u53(), mark.u53()],
+      url: fields.has(Tag.url) ? textIn(fields, Tag.url, 0) : null,
+    };
+  } catch {
+    return null;
+  }
+}
+
+function fieldsIn(bytes: Uint8Array): ReadonlyMap<number, Uint8Array> {
+  const reader = new ByteReader(bytes);
+  const fields = new Map<number, Uint8Array>();
+  while (reader.remaining > 0) fields.set(reader.u8(), reader.raw(reader.u16()));
+  return fields;
+}
+
+function textIn(fields: ReadonlyMap<number, Uint8Array>, tag: number, charsMin = 1): string {
+  const text = decodeText(fields.get(tag) ?? new Uint8Array(0));
+  if (text.length < charsMin || text.length > TEXT_CHARS_MAX)
+    throw new RangeError(`field ${tag} is missing or too long`);
+  return text;
+}
+
+/** The protocol version and the features that both sides of a link have. */
+export interface Agreement {
+  /** The highest protocol version that both sides speak. */
+  readonly version: number;
+  readonly features: readonly string[];
+}
+
+/** Checks that two processes can have a link at all: a protocol version in common, and the same cluster. */
+export function agree(own: Hello, remote: Hello): Agreement | LinkRejection {
+  const version = Math.min(own.versions.highest, remote.versions.highest);
+  if (version < Math.max(own.versions.lowest, remote.versions.lowest)) {
+    const ranges = `${own.name} speaks ${versionText(own)}, ${remote.name} ${versionText(remote)}`;
+    return { code: CloseCode.wrongProtocol, reason: `${ranges}: update the older one` };
+  }
+  const anyCluster = [own, remote].some(({ cluster, url }) => cluster === ANY_CLUSTER && url === null);
+  if (remote.cluster !== own.cluster && !anyCluster) {
+    const clusters = `${own.name} belongs to cluster ${own.cluster}, ${remote.name} to ${remote.cluster}`;
+    return { code: CloseCode.wrongCluster, reason: `${clusters}: correct the URL or \`cluster\`` };
+  }
+  return { version, features: own.features.filter((name) => remote.features.includes(name)) };
+}
+
+const versionText = ({ versions: { lowest, highest } }: Hello): string =>
+  lowest === highest ? `protocol version ${lowest}` : `protocol versions ${lowest} to ${highest}`;

@@ -1,0 +1,495 @@
+/**
+ * One WebSocket connection between two processes: handshake, frames, keep-alive, flow control, close. Whatever the other side
+ * does, the link ends in `onClose`, never in an exception.
+ *
+ *     dialer                      acceptor
+ *     hello     ------------->    checks version and cluster
+ *               <-------------    hello
+ *     verifies the acceptor
+ *     proof     ------------->    verifies the dialer
+ *     open      <-------------    accepted, open
+ *
+ * The acceptor's hello and the proof also authenticate their senders (`platform/security/authenticator.ts`). Before `accepted`, each side
+ * takes nothing but these messages, in this order, each of them short, and all of them within `handshakeTimeoutMs`.
+ */
+
+import { ByteWriter } from "../../platform/codec/bytes.ts";
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { runSoon } from "../../platform/runtime/clock.ts";
+import type { AcceptedSocket, Clock, Network, Socket, Timer } from "../../platform/runtime/environment.ts";
+import { admit } from "../../platform/security/admission.ts";
+import {
+  type Authenticator,
+  type Exchange,
+  KEY_LENGTH_MAX,
+  type Verifier,
+  WITHOUT_KEYS,
+} from "../../platform/security/authenticator.ts";
+import { type Identity, nameOf, UNRESTRICTED } from "../../platform/security/rights.ts";
+import { isRejectionCode, REJECTION_CODES, type Security } from "../../platform/security/security.ts";
+import { CloseCode, type Closing, type LinkRejection } from "./close.ts";
+import { FlowControl } from "./flow-control.ts";
+import {
+  FIRST_FREE_KIND,
+  FRAMES_MAX,
+  type Frame,
+  HEADER_BYTES,
+  join,
+  LinkKind,
+  linkFrame,
+  MalformedFrame,
+  parseFrames,
+  splitFrame,
+  TrafficClass,
+  trafficOf,
+} from "./frame.ts";
+import {
+  type Agreement,
+  agree,
+  decodeHello,
+  encodeHello,
+  type Hello,
+  splitAuthentication,
+  withAuthentication,
+} from "./hello.ts";
+
+export interface LinkLimits {
+  /** The largest frame, header included, and the largest WebSocket message. */
+  readonly messageBytesMax: number;
+  /** A link that holds more than this for a slow reader is closed. */
+  readonly sendBufferBytesMax: number;
+  /** The time to connect, after `Network.connectDelayMsMax`. A host that does not answer delays a retry this long. */
+  readonly connectTimeoutMs: number;
+  /** How long the handshake may take after that. Clients may have to fetch a token for it. */
+  readonly handshakeTimeoutMs: number;
+  /** A ping is sent if nothing was received for this long. */
+  readonly pingAfterMs: number;
+  /** The link is closed if nothing was received for this long. */
+  readonly silenceMaxMs: number;
+}
+
+export const DEFAULT_LINK_LIMITS: LinkLimits = {
+  messageBytesMax: 8 * 1024 * 1024,
+  sendBufferBytesMax: 64 * 1024 * 1024,
+  connectTimeoutMs: 2_000,
+  handshakeTimeoutMs: 10_000,
+  pingAfterMs: 2_000,
+  silenceMaxMs: 8_000,
+};
+
+export interface LinkOwner {
+  readonly clock: Clock;
+  readonly limits: LinkLimits;
+  readonly hello: Hello;
+  readonly security?: Security | undefined;
+  /** Decides whether to talk to a process of the same cluster. The link opens only if both sides return `null`. */
+  verify(remote: Hello): Promise<LinkRejection | null>;
+  onOpen(link: Link): void;
+  onFrames(link: Link, frames: readonly Frame[]): void;
+  /** Called exactly once, last. `link.remote` is null if the handshake did not finish. */
+  onClose(link: Link, closing: Closing): void;
+}
+
+/** `hello`, `proof` and `accepted`: waits for that message. `verifying`: the owner decides. */
+type State = "connecting" | "hello" | "verifying" | "proof" | "accepted" | "open" | "closing" | "closed";
+
+/** The largest message of a handshake. It can contain a token. */
+export const HANDSHAKE_MESSAGE_BYTES_MAX = KEY_LENGTH_MAX + 1024;
+/** Frames of one turn of the event loop are joined to messages of up to this size. A longer frame is a message of its own. */
+const JOINED_BYTES_MAX = 64 * 1024;
+
+/** Timers can't be longer than 24 days, and the time of day can jump. */
+const EXPIRY_CHECK_MS = 60_000;
+
+const NOTHING = new Uint8Array(0);
+
+export class Link {
+  /** True if this side opened the connection. */
+  readonly isDialer: boolean;
+  readonly #owner: LinkOwner;
+  readonly #authenticator: Authenticator;
+  readonly #socket: Socket;
+  /** The same socket, if this side has accepted it. */
+  #accepted: AcceptedSocket | null = null;
+  /** Null unless this side has accepted the connection, and admitted it. */
+  #verifier: Verifier | null = null;
+  #state: State;
+  #claimed: Hello | null = null;
+  #agreement: Agreement | null = null;
+  #exchange: Exchange = { dialerHello: NOTHING, acceptorHello: NOTHING, certificate: null };
+  /** The authentication data in the acceptor's hello. */
+  #answer: Uint8Array = NOTHING;
+  #identity: Identity = UNRESTRICTED;
+  #hasOpened = false;
+  /** Frames that leave at the end of this turn of the event loop. */
+  #outbox: Uint8Array[] = [];
+  #outboxBytes = 0;
+  readonly #calls = new FlowControl(TrafficClass.call, (frame) => this.#post(frame));
+  readonly #bulk = new FlowControl(TrafficClass.bulk, (frame) => this.#post(frame));
+  /** The parts of a bulk frame whose last part has not been received. They are copied: each could be a small part of a message. */
+  #parts: ByteWriter | null = null;
+  #closing: Closing | null = null;
+  #lastReceivedMs: number;
+  #isPingSent = false;
+  #timer: Timer;
+  #expiryTimer: Timer | null = null;
+
+  private constructor(owner: LinkOwner, isDialer: boolean, timeoutMs: number, open: (link: Link) => Socket) {
+    this.#owner = owner;
+    this.#authenticator = owner.security?.authenticator ?? WITHOUT_KEYS;
+    this.isDialer = isDialer;
+    this.#state = isDialer ? "connecting" : "hello";
+    this.#lastReceivedMs = owner.clock.nowMs();
+    this.#timer = this.#openWithin(timeoutMs);
+    this.#socket = open(this);
+  }
+
+  /** Connects to the process that listens at `url`. */
+  static dial(owner: LinkOwner, network: Network, url: string): Link {
+    const options = { messageBytesMax: owner.limits.messageBytesMax, security: owner.security };
+    const onOpen = (link: Link): void => {
+      if (link.#state !== "connecting") return;
+      link.#state = "hello";
+      link.#timer.cancel();
+      link.#timer = link.#openWithin(owner.limits.handshakeTimeoutMs);
+      const dialerHello = withAuthentication(encodeHello(owner.hello), link.#authenticator.offer());
+      link.#exchange = { ...link.#exchange, dialerHello, certificate: link.#socket.certificate ?? null };
+      link.#socket.send(linkFrame(LinkKind.hello, 0, dialerHello));
+    };
+    return new Link(owner, true, owner.limits.connectTimeoutMs + (network.connectDelayMsMax ?? 0), (link) =>
+      network.connect(url, options, { ...link.#handlers(), onOpen: () => onOpen(link) }),
+    );
+  }
+
+  /** Makes a link of a connection that a listener has accepted. */
+  static accept(owner: LinkOwner, socket: AcceptedSocket): Link {
+    const link = new Link(owner, false, owner.limits.handshakeTimeoutMs, () => socket);
+    link.#accepted = socket;
+    socket.handle(link.#handlers());
+    const admission = admit(owner.security, socket.channel);
+    if (admission.type === "admitted") link.#verifier = admission.verifier;
+    else link.#shut(CloseCode.keyRequired, admission.reason);
+    return link;
+  }
+
+  /** The hello of the other side; null until the link has opened. */
+  get remote(): Hello | null {
+    return this.#hasOpened ? this.#claimed : null;
+  }
+
+  /** The hello of the other side, verified or not. */
+  get claimed(): Hello | null {
+    return this.#claimed;
+  }
+
+  /** The protocol version and the features that both sides have; null until the other side has said hello. */
+  get agreement(): Agreement | null {
+    return this.#agreement;
+  }
+
+  /** The rights of the other side. Known once the link has opened. */
+  get identity(): Identity {
+    return this.#identity;
+  }
+
+  /** The IP address of the other side, if that has connected. */
+  get remoteAddress(): string | null {
+    return this.#accepted?.channel.address ?? null;
+  }
+
+  get isOpen(): boolean {
+    return this.#state === "open";
+  }
+
+  /** How many bytes wait in this process to be sent. */
+  get bufferedBytes(): number {
+    return this.#outboxBytes + this.#calls.waitingBytes + this.#bulk.waitingBytes + this.#socket.bufferedBytes;
+  }
+
+  /**
+   * Sends a frame that `endFrame` has returned. All frames of a turn of the event loop leave together.
+   *
+   * @returns false if the frame will not arrive: the link is not open, or the frame is too large
+   */
+  send(frame: Uint8Array): boolean {
+    const { messageBytesMax, sendBufferBytesMax } = this.#owner.limits;
+    if (this.#state !== "open" || frame.byteLength > messageBytesMax) return false;
+    const traffic = trafficOf(frame);
+    if (traffic === TrafficClass.raft) this.#post(frame);
+    else if (traffic === TrafficClass.call) this.#calls.push(frame);
+    else for (const part of splitFrame(frame, JOINED_BYTES_MAX)) this.#bulk.push(part);
+    if (this.bufferedBytes > sendBufferBytesMax)
+      this.#shut(CloseCode.sendBufferFull, "the other side reads too slowly");
+    return this.isOpen;
+  }
+
+  /** Sends everything that waits, then closes. */
+  close(code: number, reason: string): void {
+    this.#calls.drain();
+    this.#bulk.drain();
+    this.#flush();
+    this.#shut(code, reason);
+  }
+
+  #openWithin(timeoutMs: number): Timer {
+    return this.#owner.clock.setTimer(timeoutMs, () => {
+      this.#shut(CloseCode.handshakeTimeout, "the handshake did not finish in time");
+    });
+  }
+
+  #handlers() {
+    return {
+      onMessage: (message: Uint8Array) => this.#receive(message),
+      onText: () => this.#shut(CloseCode.unsupportedData, "text messages are not supported"),
+      onClose: (code: number, reason: string) => this.#closed(code, reason),
+    };
+  }
+
+  /** Handles a message. An exception closes this link and nothing else. */
+  #receive(message: Uint8Array): void {
+    if (this.#state === "closed" || (this.#state === "closing" && !this.#isReplaced)) return;
+    this.#lastReceivedMs = this.#owner.clock.nowMs();
+    this.#isPingSent = false;
+    try {
+      if (this.#state === "open" || this.#state === "closing") this.#deliver(parseFrames(message));
+      else this.#continueHandshake(message);
+    } catch (error) {
+      this.#fail(error);
+    }
+  }
+
+  /** True while another link to the same process replaces this one: what was sent over this one is still delivered. */
+  get #isReplaced(): boolean {
+    return this.#closing?.code === CloseCode.duplicate && this.remote !== null;
+  }
+
+  #fail(error: unknown): void {
+    const isMalformed = error instanceof MalformedFrame;
+    this.#shut(isMalformed ? CloseCode.protocolError : CloseCode.internalError, messageOf(error));
+  }
+
+  /** @throws MalformedFrame if this is not the message that comes next */
+  #continueHandshake(message: Uint8Array): void {
+    switch (this.#state) {
+      case "hello":
+        this.#receiveHello(handshakeBody(message, "hello"));
+        break;
+      case "proof":
+        this.#receiveProof(handshakeBody(message, "proof"));
+        break;
+      case "accepted":
+        handshakeBody(message, "accepted");
+        this.#open();
+        break;
+      default:
+        throw new MalformedFrame("a message came before this side had answered the last one");
+    }
+  }
+
+  #receiveHello(body: Uint8Array): void {
+    const remote = decodeHello(body);
+    if (remote === null) throw new MalformedFrame("the hello is not valid");
+    this.#claimed = remote;
+    const agreement = agree(this.#owner.hello, remote);
+    if ("code" in agreement) {
+      this.#shut(agreement.code, agreement.reason);
+      return;
+    }
+    this.#agreement = agreement;
+    if (this.isDialer) this.#proveTo(remote, body);
+    else if (this.#verifier !== null) this.#answerTo(body, this.#verifier);
+  }
+
+  /** The acceptor's part: says hello, and proves that it is a node. */
+  #answerTo(dialerHello: Uint8Array, verifier: Verifier): void {
+    const { hello } = this.#owner;
+    this.#state = "proof";
+    this.#exchange = { dialerHello, acceptorHello: encodeHello(hello), certificate: this.#socket.certificate ?? null };
+    this.#answer = verifier.answer(splitAuthentication(dialerHello).data, this.#exchange);
+    this.#socket.send(linkFrame(LinkKind.hello, 0, withAuthentication(this.#exchange.acceptorHello, this.#answer)));
+  }
+
+  /** The dialer's part: checks the acceptor's proof, and sends its own. */
+  #proveTo(remote: Hello, body: Uint8Array): void {
+    const { hello, data } = splitAuthentication(body);
+    const exchange = { ...this.#exchange, acceptorHello: hello };
+    this.#verify(async () => {
+      const proof = await this.#authenticator.prove(data, exchange);
+      const rejection = await this.#owner.verify(remote);
+      if (rejection !== null || this.#state !== "verifying") return rejection;
+      this.#state = "accepted";
+      this.#socket.send(linkFrame(LinkKind.proof, 0, proof));
+      return null;
+    });
+  }
+
+  #receiveProof(proof: Uint8Array): void {
+    const [remote, verifier] = [this.#claimed, this.#verifier];
+    if (remote === null || verifier === null) return;
+    this.#verify(async () => {
+      const identity = await verifier.identify(proof, this.#answer, this.#exchange);
+      // Only nodes and directories have names and addresses that others use. No node can have a name with a colon.
+      const isNode = identity.right === "node";
+      const claimed = isNode ? remote : { ...remote, url: null, name: `${remote.name}:${nameOf(identity)}` };
+      const rejection = await this.#owner.verify(claimed);
+      if (rejection !== null || this.#state !== "verifying") return rejection;
+      this.#claimed = claimed;
+      this.#identity = identity;
+      this.#socket.send(linkFrame(LinkKind.accepted));
+      this.#open();
+      return null;
+    });
+  }
+
+  /** Closes the link if `check` returns a rejection or throws. */
+  #verify(check: () => Promise<LinkRejection | null>): void {
+    this.#state = "verifying";
+    check().then(
+      (rejection) => {
+        if (rejection !== null) this.#shut(rejection.code, rejection.reason);
+      },
+      (error) => {
+        const code = error instanceof ConclaveError ? error.code : "";
+        if (isRejectionCode(code)) this.#shut(REJECTION_CODES[code], messageOf(error));
+        else this.#fail(error);
+      },
+    );
+  }
+
+  #open(): void {
+    this.#timer.cancel();
+    this.#hasOpened = true;
+    this.#state = "open";
+    this.#accepted?.endHandshake();
+    this.#checkSilence();
+    this.#checkExpiry();
+    this.#owner.onOpen(this);
+  }
+
+  /** Closes the link when the key of the other side expires. */
+  #checkExpiry(): void {
+    const { clock } = this.#owner;
+    const expiresMs = Math.min(...this.#identity.grants.map((grant) => grant.expiresMs ?? Number.POSITIVE_INFINITY));
+    if (expiresMs === Number.POSITIVE_INFINITY) return;
+    const leftMs = expiresMs - clock.timeMs();
+    if (leftMs <= 0) this.#shut(CloseCode.renewKey, "the key has expired");
+    else this.#expiryTimer = clock.setTimer(Math.min(leftMs, EXPIRY_CHECK_MS), () => this.#checkExpiry());
+  }
+
+  #deliver(frames: readonly Frame[]): void {
+    const forOwner: Frame[] = [];
+    let isPinged = false;
+    for (const frame of frames) {
+      this.#acknowledge(frame);
+      switch (frame.kind) {
+        case LinkKind.ping:
+          isPinged = true;
+          break;
+        case LinkKind.pong:
+          break;
+        case LinkKind.receivedCalls:
+          this.#calls.acknowledge(frame.correlation);
+          break;
+        case LinkKind.receivedBulk:
+          this.#bulk.acknowledge(frame.correlation);
+          break;
+        default: {
+          if (frame.kind < FIRST_FREE_KIND) throw new MalformedFrame(`a frame of kind ${frame.kind} is not expected`);
+          const whole = this.#assemble(frame);
+          if (whole !== null) forOwner.push(whole);
+        }
+      }
+    }
+    if (isPinged) this.#post(linkFrame(LinkKind.pong));
+    if (forOwner.length > 0) this.#owner.onFrames(this, forOwner);
+  }
+
+  #acknowledge({ traffic, body }: Frame): void {
+    if (traffic === TrafficClass.raft) return;
+    const isCall = traffic === TrafficClass.call;
+    const bytes = (isCall ? this.#calls : this.#bulk).receive(HEADER_BYTES + body.byteLength);
+    if (bytes > 0) this.#post(linkFrame(isCall ? LinkKind.receivedCalls : LinkKind.receivedBulk, bytes));
+  }
+
+  /** Joins the parts of a bulk frame. Returns null until the last part is there. */
+  #assemble(frame: Frame): Frame | null {
+    const isPart = frame.traffic === TrafficClass.bulkPart;
+    if (!isPart && (frame.traffic !== TrafficClass.bulk || this.#parts === null)) return frame;
+    this.#parts ??= new ByteWriter();
+    if (this.#parts.length + frame.body.byteLength > this.#owner.limits.messageBytesMax)
+      throw new MalformedFrame("a frame in parts is too large");
+    this.#parts.raw(frame.body);
+    if (isPart) return null;
+    const body = this.#parts.finish();
+    this.#parts = null;
+    return { ...frame, body };
+  }
+
+  #post(frame: Uint8Array): void {
+    const bytesMax = Math.min(JOINED_BYTES_MAX, this.#owner.limits.messageBytesMax);
+    if (this.#outboxBytes + frame.byteLength > bytesMax || this.#outbox.length === FRAMES_MAX) this.#flush();
+    if (this.#outbox.push(frame) === 1) runSoon(() => this.#flush());
+    this.#outboxBytes += frame.byteLength;
+  }
+
+  #flush(): void {
+    const [first] = this.#outbox;
+    if (first === undefined) return;
+    const message = this.#outbox.length === 1 ? first : join(this.#outbox);
+    this.#outbox = [];
+    this.#outboxBytes = 0;
+    if (this.#state === "open") this.#socket.send(message);
+  }
+
+  #checkSilence(): void {
+    const { clock, limits } = this.#owner;
+    const silentMs = clock.nowMs() - this.#lastReceivedMs;
+    if (silentMs >= limits.silenceMaxMs) {
+      this.#shut(CloseCode.silent, `nothing was received for ${Math.round(silentMs)} ms`);
+      return;
+    }
+    if (silentMs >= limits.pingAfterMs && !this.#isPingSent) {
+      this.#isPingSent = true;
+      this.#post(linkFrame(LinkKind.ping));
+    }
+    const nextMs = this.#isPingSent
+      ? Math.min(limits.pingAfterMs, limits.silenceMaxMs - silentMs)
+      : limits.pingAfterMs - silentMs;
+    // After a stall of the event loop this timer fires late, while messages wait in the socket: those are read first.
+    this.#timer = clock.setTimer(nextMs, () =>
+      clock.defer(() => {
+        if (this.#state === "open") this.#checkSilence();
+      }),
+    );
+  }
+
+  /** Closes the link from this side. The connection is broken if the other side does not answer the closing handshake. */
+  #shut(code: number, reason: string): void {
+    if (this.#state === "closed" || this.#state === "closing") return;
+    const isConnecting = this.#state === "connecting";
+    this.#state = "closing";
+    this.#closing = { code, reason, byUs: true };
+    if (isConnecting || code === CloseCode.silent) this.#socket.terminate();
+    else this.#socket.close(code, reason);
+  }
+
+  #closed(code: number, reason: string): void {
+    if (this.#state === "closed") return;
+    this.#state = "closed";
+    this.#timer.cancel();
+    this.#expiryTimer?.cancel();
+    this.#outbox = [];
+    this.#parts = null;
+    this.#owner.onClose(this, this.#closing ?? { code, reason, byUs: false });
+  }
+}
+
+/** The body of a handshake message. @throws MalformedFrame if it is too long, or another message */
+function handshakeBody(message: Uint8Array, kind: "hello" | "proof" | "accepted"): Uint8Array {
+  if (message.byteLength > HANDSHAKE_MESSAGE_BYTES_MAX) {
+    throw new MalformedFrame(`the handshake message "${kind}" was expected, and not ${message.byteLength} bytes`);
+  }
+  const [frame, ...others] = parseFrames(message);
+  if (frame?.kind === LinkKind[kind] && others.length === 0) return frame.body;
+  throw new MalformedFrame(`the handshake message "${kind}" was expected`);
+}

@@ -1,0 +1,76 @@
+/** The types with which actors are written and reached. */
+
+import type { ConclaveError } from "../../platform/errors.ts";
+import type { Identity } from "../../platform/security/rights.ts";
+import type { Hello } from "../link/index.ts";
+import type { Protocol } from "./protocol.ts";
+
+/** Sends messages to an actor, in this process or in another one. */
+export interface ActorRef<M, A> {
+  /** Sends a message without an answer. Returns false if it certainly does not arrive: no link, or a full mailbox here. */
+  tell(message: M): boolean;
+  /**
+   * Sends a message and waits for the answer.
+   *
+   * @throws ConclaveError `TIMEOUT`, `ABORTED`, `UNREACHABLE`, `BUSY`, `CLOSED`, `TOO_LARGE`, `UNKNOWN_ACTOR`, or the code
+   * with which the actor answers
+   */
+  ask(message: M, options: AskOptions): Promise<A>;
+}
+
+export interface AskOptions {
+  readonly timeoutMs: number;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** The process at the other end of one link. After a reconnect it is another `Peer`. */
+export interface Peer {
+  readonly hello: Hello;
+  /** The URL that this side has dialed, otherwise the one that the process states; null if it does not listen. */
+  readonly url: string | null;
+  /** The rights of the process. */
+  readonly identity: Identity;
+  /** The IP address from which the process has connected; null if this side has connected. */
+  readonly remoteAddress: string | null;
+  /** How many bytes wait in this process to be sent over the link. It grows if the other side reads slowly. */
+  readonly bufferedBytes: number;
+  /** Sends a message that `encodeTell` has encoded. Returns false if it certainly does not arrive. */
+  send(encoded: Uint8Array): boolean;
+  /** An actor in that process, reached over this link only. */
+  ref<M, A>(name: string, protocol: Protocol<M, A>): ActorRef<M, A>;
+}
+
+/** Answers an `ask`. Only the first call has an effect. */
+export interface Answer<A> {
+  ok(answer: A): void;
+  fail(error: ConclaveError): void;
+}
+
+export interface Sender {
+  /** The name of the sending actor; "" if the message was not sent by an actor. */
+  readonly name: string;
+  /** The process of the sender; null if it is this one. */
+  readonly peer: Peer | null;
+}
+
+export type Delivery<M, A, I = never> =
+  | { readonly type: "message"; readonly message: M; readonly sender: Sender; readonly answer: Answer<A> | null }
+  /** A watched link was opened or lost. All messages received over the link are delivered before its loss. */
+  | { readonly type: "link"; readonly up: boolean; readonly url: string | null; readonly peer: Peer }
+  /** An event that the actor's own process has posted. */
+  | { readonly type: "internal"; readonly event: I };
+
+/** Handles a batch of deliveries. If it throws, all questions in the batch are answered with `ACTOR_FAILED`. */
+export type Behaviour<M, A, I = never> = (batch: readonly Delivery<M, A, I>[]) => void | Promise<void>;
+
+export interface ActorContext<I = never> {
+  readonly name: string;
+  /** An actor by its address, `ws://host:port/name`. */
+  ref<M, A>(address: string, protocol: Protocol<M, A>): ActorRef<M, A>;
+  /** Keeps a link to a process, and delivers each opening and loss of it. Returns a function that ends this. */
+  keepLink(url: string): () => void;
+  /** Delivers the loss of the link to this peer; at once if the link is already lost. */
+  watch(peer: Peer): void;
+  /** Delivers an event to this actor itself. */
+  post(event: I): void;
+}

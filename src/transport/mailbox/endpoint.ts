@@ -1,0 +1,94 @@
+/** A process known by its URL: the link to it, or the frames that wait for one. */
+
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { type Backoff, type Closing, Dialer, type Link, type LinkOwner } from "../link/index.ts";
+import type { Peer } from "./actor.ts";
+
+/** The most frames that wait for a link. */
+const WAITING_MAX = 1_000;
+
+export interface LinkWatcher {
+  /** The link to `peer` was opened or lost. `url` is null if the peer does not listen. */
+  link(up: boolean, url: string | null, peer: Peer): void;
+}
+
+export class Endpoint {
+  readonly url: string;
+  readonly watchers = new Set<LinkWatcher>();
+  /** True while the event `link-up` counts. It stays true while one link replaces another. */
+  isReportedUp = false;
+  readonly #dialer: Dialer;
+  #link: Link | null = null;
+  #keepers = 0;
+  #waiting: Uint8Array[] = [];
+  #isStopped = false;
+
+  constructor(url: string, environment: ClientEnvironment, owner: LinkOwner, backoff: Backoff) {
+    this.url = url;
+    const isLinkWanted = (): boolean => (this.#keepers > 0 || this.#waiting.length > 0) && this.#link === null;
+    this.#dialer = new Dialer(environment, owner, url, backoff, isLinkWanted);
+  }
+
+  get link(): Link | null {
+    return this.#link;
+  }
+
+  /** The link that this side has made or is making. */
+  get dialedLink(): Link | null {
+    return this.#dialer.link;
+  }
+
+  /** Returns the link that carries the frame, this endpoint if the frame waits for a link, or null if it can't be sent. */
+  send(frame: Uint8Array): Link | Endpoint | null {
+    if (this.#link !== null) return this.#link.send(frame) ? this.#link : null;
+    if (this.#isStopped || this.#waiting.length >= WAITING_MAX) return null;
+    this.#waiting.push(frame);
+    this.#dialer.dial();
+    return this;
+  }
+
+  /** True if nothing needs this endpoint, so that it can be forgotten. */
+  get isIdle(): boolean {
+    return this.#link === null && this.#keepers === 0 && this.#waiting.length === 0 && !this.#dialer.isDialing;
+  }
+
+  /** True if there is no link, and this side is making one. */
+  get isDialing(): boolean {
+    return this.#link === null && this.#dialer.isDialing;
+  }
+
+  /** Keeps a link until `release` was called as often as this. */
+  keep(): void {
+    this.#keepers++;
+    if (this.#link === null) this.#dialer.dial();
+  }
+
+  /** Returns true if the link is no longer kept. */
+  release(): boolean {
+    this.#keepers--;
+    return this.#keepers === 0;
+  }
+
+  attach(link: Link): void {
+    this.#link = link;
+    this.#dialer.pause();
+    for (const frame of this.#waiting.splice(0)) link.send(frame);
+  }
+
+  detach(closing: Closing | null): void {
+    this.#link = null;
+    this.#dialer.retry(closing);
+  }
+
+  /** Drops the frames that wait, after an attempt to connect has failed. */
+  dropWaiting(): void {
+    this.#waiting = [];
+  }
+
+  stop(code: number, reason: string): void {
+    this.#isStopped = true;
+    this.#keepers = 0;
+    this.#dialer.stop(code, reason);
+    this.#link?.close(code, reason);
+  }
+}

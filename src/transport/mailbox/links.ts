@@ -1,0 +1,342 @@
+/** The links of one process: at most one to each other process, no matter which side opened it. */
+
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import type { AcceptedSocket, ClientEnvironment, Listener } from "../../platform/runtime/environment.ts";
+import {
+  type Backoff,
+  CloseCode,
+  type Closing,
+  type Frame,
+  HANDSHAKE_MESSAGE_BYTES_MAX,
+  type Hello,
+  isRejection,
+  Link,
+  type LinkOwner,
+  type LinkRejection,
+} from "../link/index.ts";
+import type { Peer } from "./actor.ts";
+import { Endpoint, type LinkWatcher } from "./endpoint.ts";
+import { createPages, type PageSources } from "./pages.ts";
+import { normalUrl } from "./protocol.ts";
+
+export type LinkEvent =
+  | { readonly type: "link-up"; readonly peer: string }
+  | { readonly type: "link-lost"; readonly peer: string; readonly code: number; readonly reason: string }
+  /** One of the two sides rejected the link during the handshake. */
+  | { readonly type: "link-rejected"; readonly peer: string; readonly code: number; readonly reason: string }
+  /** This side closed the link because the other side broke the protocol. */
+  | { readonly type: "protocol-error"; readonly peer: string; readonly code: number; readonly reason: string };
+
+export interface LinksOptions {
+  readonly environment: ClientEnvironment;
+  readonly backoff: Backoff;
+  readonly link: Pick<LinkOwner, "limits" | "hello">;
+  /** Decides whether to talk to a process. `dialedUrl` is null if the process has connected to this one. */
+  verify(remote: Hello, dialedUrl: string | null): Promise<LinkRejection | null>;
+  /** @param url the one that was dialed, otherwise the one that the process states */
+  peerOf(link: Link, url: string | null): Peer;
+  onFrames(link: Link, peer: Peer, frames: readonly Frame[]): void;
+  /** Questions that were sent over `carrier`, a link or an endpoint, will not be answered. */
+  onLost(carrier: object, reason: string): void;
+  /** Called after every failed attempt to connect. */
+  onConnectFailed(url: string, closing: Closing): void;
+  /** The frames that waited at the endpoint have been sent over the link. */
+  onMoved(endpoint: Endpoint, link: Link): void;
+  onEvent(event: LinkEvent): void;
+}
+
+export interface ListenAt extends PageSources {
+  readonly host: string;
+  /** 0 lets the system choose. */
+  readonly port: number;
+  readonly allowedOrigins?: readonly string[];
+  readonly connectionsMax?: number;
+}
+
+interface OpenLink {
+  readonly peer: Peer;
+  /** The endpoint with the peer's URL; null if the peer does not listen. */
+  readonly endpoint: Endpoint | null;
+  readonly watchers: Set<LinkWatcher>;
+}
+
+/** Room for the headers of WebSocket frames, and for control frames. */
+const WEBSOCKET_BYTES = 1024;
+const DEFAULT_CONNECTIONS_MAX = 20_000;
+/** How long `close` waits for the closing handshakes. */
+const CLOSE_TIMEOUT_MS = 1_000;
+/** How many rejections are remembered, so that each is reported only once. */
+const REJECTIONS_MAX = 256;
+/** How many failed handshakes of unknown processes are reported per minute, so that these can't fill the log. */
+const STRANGERS_REPORTED_MAX = 100;
+const MINUTE_MS = 60_000;
+const STOPPING = "the process is stopping";
+
+export class Links {
+  readonly #options: LinksOptions;
+  readonly #acceptingOwner: LinkOwner;
+  readonly #endpoints = new Map<string, Endpoint>();
+  /** Every connection that is not fully closed, with its peer once the link has opened. */
+  readonly #links = new Map<Link, Peer | null>();
+  readonly #openLinks = new Map<Link, OpenLink>();
+  readonly #byPeer = new Map<Peer, OpenLink>();
+  /** The reason of the last rejection, by URL or name. */
+  readonly #rejections = new Map<string, string>();
+  /** The reports about unknown processes in the minute that began at `sinceMs`. */
+  #strangers = { sinceMs: 0, reported: 0 };
+  #listener: Listener | null = null;
+  #isClosed = false;
+  #onEmpty: () => void = () => {};
+
+  constructor(options: LinksOptions) {
+    this.#options = options;
+    this.#acceptingOwner = this.#owner(null, (link) => {
+      const url = link.remote?.url ?? null;
+      return url === null ? null : this.#endpoint(url);
+    });
+  }
+
+  /** Accepts links. Returns the port. @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
+  async listen(at: ListenAt): Promise<number> {
+    const { environment, link } = this.#options;
+    const options = {
+      host: at.host,
+      port: at.port,
+      allowedOrigins: at.allowedOrigins ?? [],
+      connectionsMax: at.connectionsMax ?? DEFAULT_CONNECTIONS_MAX,
+      messageBytesMax: link.limits.messageBytesMax,
+      // Before the link opens, the dialer sends a hello and a proof.
+      handshakeBytesMax: 2 * HANDSHAKE_MESSAGE_BYTES_MAX + WEBSOCKET_BYTES,
+      security: environment.security,
+      isSecure: link.hello.url?.startsWith("wss:") === true,
+      pages: createPages(at),
+    };
+    this.#listener = await environment.network.listen(options, (socket) => this.#accept(socket));
+    if (this.#isClosed) {
+      await this.#listener.close();
+      throw new ConclaveError("CLOSED", "The actor system was closed.");
+    }
+    return this.#listener.port;
+  }
+
+  get openCount(): number {
+    return this.#openLinks.size;
+  }
+
+  /** Sends a frame to the process at a URL. Returns the link or endpoint that carries it, or null if it can't be sent. */
+  send(url: string, frame: Uint8Array): object | null {
+    return this.#isClosed ? null : this.#endpoint(url).send(frame);
+  }
+
+  /** @throws ConclaveError `INVALID_ARGUMENT` */
+  #endpoint(text: string): Endpoint {
+    const url = normalUrl(text);
+    const known = this.#endpoints.get(url);
+    if (known !== undefined) return known;
+    const owner = this.#owner(url, () => endpoint);
+    const { environment, backoff } = this.#options;
+    const endpoint: Endpoint = new Endpoint(url, environment, owner, backoff);
+    this.#endpoints.set(url, endpoint);
+    return endpoint;
+  }
+
+  /** Keeps a link to a process, and reports to the watcher whenever it is opened or lost. Returns a function that ends this. */
+  keep(watcher: LinkWatcher, url: string): () => void {
+    const endpoint = this.#endpoint(url);
+    if (this.#isClosed) return () => {};
+    endpoint.watchers.add(watcher);
+    const open = endpoint.link === null ? undefined : this.#openLinks.get(endpoint.link);
+    if (open !== undefined) watcher.link(true, endpoint.url, open.peer);
+    endpoint.keep();
+    let isKept = true;
+    return () => {
+      if (!isKept) return;
+      isKept = false;
+      endpoint.watchers.delete(watcher);
+      if (!endpoint.release()) return;
+      this.#endpoints.delete(endpoint.url);
+      endpoint.stop(CloseCode.normal, "no longer needed");
+    };
+  }
+
+  /** Reports to the watcher when this peer's link is lost; at once if it is already lost. */
+  watch(watcher: LinkWatcher, peer: Peer): void {
+    const open = this.#byPeer.get(peer);
+    if (open !== undefined) open.watchers.add(watcher);
+    else watcher.link(false, null, peer);
+  }
+
+  /** Closes links because their key was revoked. */
+  closeRevoked(isAffected: (link: Link) => boolean): void {
+    for (const link of this.#links.keys())
+      if (isAffected(link)) link.close(CloseCode.keyExpired, "the key was revoked");
+  }
+
+  /** Closes links, also those in their handshake. The ones that are needed are made again. */
+  replace(isAffected: (link: Link) => boolean): void {
+    const dialed = [...this.#endpoints.values()].flatMap(({ dialedLink }) => dialedLink ?? []);
+    for (const link of [...this.#links.keys(), ...dialed]) {
+      if (isAffected(link)) link.close(CloseCode.duplicate, "the link is replaced");
+    }
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    for (const endpoint of this.#endpoints.values()) endpoint.stop(CloseCode.goingAway, STOPPING);
+    for (const link of this.#links.keys()) link.close(CloseCode.goingAway, STOPPING);
+    await new Promise<void>((resolve) => {
+      const timer = this.#options.environment.clock.setTimer(CLOSE_TIMEOUT_MS, resolve);
+      this.#onEmpty = () => {
+        timer.cancel();
+        resolve();
+      };
+      if (this.#links.size === 0) this.#onEmpty();
+    });
+    await this.#listener?.close();
+  }
+
+  #accept(socket: AcceptedSocket): void {
+    if (this.#isClosed) socket.terminate();
+    else this.#links.set(Link.accept(this.#acceptingOwner, socket), null);
+  }
+
+  /**
+   * Both sides may connect to each other at the same time. Then the side with the smaller process id rejects the connection of
+   * the other side, before that has sent any message over it.
+   */
+  #checkDuplicate({ url, process }: Hello): LinkRejection | null {
+    if (url === null) return null;
+    let normal: string;
+    try {
+      normal = normalUrl(url);
+    } catch (error) {
+      return { code: CloseCode.protocolError, reason: messageOf(error) };
+    }
+    return this.#endpoints.get(normal)?.isDialing && this.#options.link.hello.process < process
+      ? { code: CloseCode.duplicate, reason: "this side is connecting to the other one" }
+      : null;
+  }
+
+  /** @param dialedUrl null for links that others open */
+  #owner(dialedUrl: string | null, endpointOf: (link: Link) => Endpoint | null): LinkOwner {
+    const { environment, link, verify } = this.#options;
+    return {
+      clock: environment.clock,
+      security: environment.security,
+      limits: link.limits,
+      hello: link.hello,
+      verify: async (remote) =>
+        (await verify(remote, dialedUrl)) ?? (dialedUrl === null ? this.#checkDuplicate(remote) : null),
+      onOpen: (opened) => this.#opened(opened, endpointOf(opened)),
+      onFrames: (from, frames) => {
+        const peer = this.#links.get(from);
+        if (peer != null) this.#options.onFrames(from, peer, frames);
+      },
+      onClose: (closed, closing) => this.#lost(closed, closing, closed.isDialer ? endpointOf(closed) : null),
+    };
+  }
+
+  #opened(link: Link, endpoint: Endpoint | null): void {
+    if (this.#isClosed) {
+      link.close(CloseCode.goingAway, STOPPING);
+      return;
+    }
+    const peer = this.#options.peerOf(link, endpoint?.url ?? null);
+    this.#links.set(link, peer);
+    const existing = endpoint?.link ?? null;
+    if (existing !== null && this.#isPreferred(existing, link)) {
+      link.close(CloseCode.duplicate, "there is another link to this process");
+      return;
+    }
+    if (existing !== null) {
+      this.#detach(existing, null);
+      existing.close(CloseCode.duplicate, "there is another link to this process");
+    }
+    const open: OpenLink = { peer, endpoint, watchers: new Set() };
+    this.#openLinks.set(link, open);
+    this.#byPeer.set(peer, open);
+    if (endpoint === null) return;
+    endpoint.attach(link);
+    this.#options.onMoved(endpoint, link);
+    this.#rejections.delete(endpoint.url);
+    if (!endpoint.isReportedUp) {
+      endpoint.isReportedUp = true;
+      this.#options.onEvent({ type: "link-up", peer: peer.hello.name });
+    }
+    for (const watcher of endpoint.watchers) watcher.link(true, endpoint.url, peer);
+  }
+
+  /**
+   * Chooses between two links to the same URL. If both sides connected at the same time, both must keep the same link: the one
+   * that the side with the smaller process id opened. Otherwise the newer link is kept: the other side has lost the older one,
+   * or was restarted.
+   */
+  #isPreferred(existing: Link, newer: Link): boolean {
+    const remote = newer.remote?.process ?? "";
+    if (existing.remote?.process !== remote || existing.isDialer === newer.isDialer) return false;
+    return existing.isDialer === this.#options.link.hello.process < remote;
+  }
+
+  #lost(link: Link, closing: Closing, dialedFor: Endpoint | null): void {
+    this.#links.delete(link);
+    const endpoint = this.#openLinks.get(link)?.endpoint ?? null;
+    const peer = link.claimed?.name ?? dialedFor?.url ?? "an unknown process";
+    const { code } = closing;
+    const reason = closing.reason || (code === CloseCode.abnormal ? "the connection broke" : `code ${code}`);
+    this.#reportLoss(link, { ...closing, reason }, peer, endpoint ?? dialedFor);
+    if (code !== CloseCode.duplicate && endpoint !== null) endpoint.isReportedUp = false;
+    this.#detach(link, closing);
+    this.#options.onLost(link, `The link to ${peer} was lost: ${reason}`);
+    if (dialedFor !== null && dialedFor.link === null && code !== CloseCode.duplicate) {
+      dialedFor.dropWaiting();
+      this.#options.onLost(dialedFor, `No link to ${dialedFor.url}: ${reason}`);
+      this.#options.onConnectFailed(dialedFor.url, { ...closing, reason });
+    }
+    // A client can state any URL in its hello, so idle endpoints must not accumulate.
+    for (const left of [endpoint, dialedFor]) {
+      if (left?.isIdle && this.#endpoints.get(left.url) === left) this.#endpoints.delete(left.url);
+    }
+    if (this.#isClosed && this.#links.size === 0) this.#onEmpty();
+  }
+
+  #reportLoss(link: Link, { code, reason, byUs }: Closing, peer: string, endpoint: Endpoint | null): void {
+    const isStranger = !link.isDialer && link.remote === null;
+    const onEvent = (event: LinkEvent): void => {
+      if (!isStranger || this.#canReportStranger()) this.#options.onEvent(event);
+    };
+    if (byUs && (code === CloseCode.protocolError || code === CloseCode.unsupportedData || code === CloseCode.tooBig)) {
+      onEvent({ type: "protocol-error", peer, code, reason });
+    }
+    if (isRejection({ code }) || (code === CloseCode.internalError && link.remote === null)) {
+      const { remoteAddress } = link;
+      const name = remoteAddress === null || link.claimed?.url != null ? peer : `${peer} at ${remoteAddress}`;
+      const key = endpoint?.url ?? link.claimed?.url ?? name;
+      if (this.#rejections.get(key) === reason) return;
+      this.#rejections.set(key, reason);
+      const [oldest] = this.#rejections.keys();
+      if (this.#rejections.size > REJECTIONS_MAX && oldest !== undefined) this.#rejections.delete(oldest);
+      onEvent({ type: "link-rejected", peer: name, code, reason });
+    } else if (endpoint?.isReportedUp && this.#openLinks.has(link) && code !== CloseCode.duplicate) {
+      onEvent({ type: "link-lost", peer, code, reason });
+    }
+  }
+
+  #canReportStranger(): boolean {
+    const nowMs = this.#options.environment.clock.nowMs();
+    if (nowMs - this.#strangers.sinceMs >= MINUTE_MS) this.#strangers = { sinceMs: nowMs, reported: 0 };
+    return ++this.#strangers.reported <= STRANGERS_REPORTED_MAX;
+  }
+
+  /** The link no longer carries messages to its peer: reports that to its watchers. */
+  #detach(link: Link, closing: Closing | null): void {
+    const open = this.#openLinks.get(link);
+    if (open === undefined) return;
+    const { peer, endpoint, watchers } = open;
+    this.#openLinks.delete(link);
+    this.#byPeer.delete(peer);
+    endpoint?.detach(closing);
+    for (const watcher of new Set([...watchers, ...(endpoint?.watchers ?? [])])) {
+      watcher.link(false, endpoint?.url ?? null, peer);
+    }
+  }
+}

@@ -1,0 +1,76 @@
+/** The HTTP pages on the port of each process. The live page (`src/server/ui`) is on those of nodes. */
+
+import { METRICS_CONTENT_TYPE } from "../../platform/codec/prometheus.ts";
+import type { Page } from "../../platform/runtime/environment.ts";
+
+export interface PageSources {
+  /** Returns why the process is not ready to serve, or null if it is. Default: it is ready. */
+  readonly whyNotReady?: () => string | null;
+  /** Returns the metrics as text for Prometheus. Default: there are none. */
+  readonly getMetrics?: () => string;
+  readonly ui?: UiSources;
+}
+
+export interface UiSources {
+  /** Returns the live page as HTML. */
+  readonly getPage: () => Promise<string>;
+  /** Returns a `Recording` (transport/protocol/recording.ts) as JSON. */
+  readonly getRecording: (after: number) => string;
+  /** Whether the page of another node may read the recording: its origin is the address of a member. */
+  readonly isMemberOrigin: (origin: string) => boolean;
+}
+
+/** The pages that Kubernetes uses require no right, so they reveal nothing else. */
+export const createPages = ({ whyNotReady = () => null, getMetrics = () => "", ui }: PageSources) =>
+  ({
+    "/livez": { right: "none", answer: () => ({ body: "ok\n" }) },
+    "/readyz": {
+      right: "none",
+      answer: () => {
+        const reason = whyNotReady();
+        return reason === null ? { body: "ok\n" } : { status: 503, body: `not ready: ${reason}\n` };
+      },
+    },
+    "/metrics": {
+      right: "read",
+      answer: () => ({ headers: { "content-type": METRICS_CONTENT_TYPE }, body: getMetrics() }),
+    },
+    ...(ui === undefined ? {} : createUiPages(ui)),
+  }) satisfies Record<string, Page>;
+
+/** The page loads nothing but the recordings of nodes, and no other page may embed it. */
+export const UI_HEADERS = {
+  "content-type": "text/html; charset=utf-8",
+  "content-security-policy":
+    "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; img-src data:; connect-src *; " +
+    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+};
+
+const createUiPages = ({ getPage, getRecording, isMemberOrigin }: UiSources) =>
+  ({
+    "/ui": {
+      right: "none",
+      answer: () =>
+        getPage().then(
+          (body) => ({ headers: UI_HEADERS, body }),
+          // The package on JSR has only sources.
+          () => ({ status: 404, body: 'This installation does not contain the page. "npx conclave ui" shows it.\n' }),
+        ),
+    },
+    "/ui/recording": {
+      right: "read",
+      answer: ({ query, origin }) => {
+        const after = Number(query.get("after") ?? 0);
+        if (!Number.isSafeInteger(after)) return { status: 400, body: '"after" must be a whole number.\n' };
+        const isShared = origin !== null && isMemberOrigin(origin);
+        return {
+          headers: {
+            "content-type": "application/json",
+            vary: "origin",
+            ...(isShared ? { "access-control-allow-origin": origin } : {}),
+          },
+          body: getRecording(after),
+        };
+      },
+    },
+  }) satisfies Record<string, Page>;

@@ -1,0 +1,159 @@
+/** Addresses of actors, and the encoding of their messages. */
+
+import * as v from "valibot";
+import type { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+import { decodeUntrusted, encodeValue, writeValue } from "../../platform/codec/value-codec.ts";
+import { ConclaveError, isErrorCode, messageOf } from "../../platform/errors.ts";
+import type { Right, Scope } from "../../platform/security/rights.ts";
+import type { TrafficClass } from "../link/index.ts";
+
+/** Turns a value into bytes and back. `decode` gets a view of the received message, and throws if the bytes are not valid. */
+export interface Codec<T> {
+  write(writer: ByteWriter, value: T): void;
+  decode(bytes: Uint8Array): T;
+}
+
+/** The messages that an actor accepts, and its answers. */
+export interface Protocol<M, A> {
+  readonly message: Codec<M>;
+  readonly answer: Codec<A>;
+  /** The traffic class of answers. By default, it depends on their size. */
+  readonly answerTraffic?: TrafficClass;
+  /** The right that the sender of a message must have. The actor does not receive other messages. */
+  rightOf(message: M): Right;
+  /** The parts of the state that a message concerns, for senders that are limited to some. */
+  scopesOf?(message: M): Iterable<Scope>;
+  /** The traffic class of a message; `call` if not given. */
+  trafficOf?(message: M): TrafficClass;
+}
+
+/** A message may hold millions of wrong elements: collecting an issue for each would exhaust the memory. */
+const FIRST_ISSUE_ONLY = { abortEarly: true } as const;
+
+/** A codec for plain values, which checks their schema on receipt. For small or infrequent messages. */
+export function packed<T>(schema: v.GenericSchema<unknown, T>): Codec<T> {
+  return {
+    write: writeValue,
+    decode: (bytes) => v.parse(schema, decodeUntrusted(bytes), FIRST_ISSUE_ONLY),
+  };
+}
+
+/** The answer codec of actors that never answer. */
+export const NO_ANSWER: Codec<never> = {
+  write: () => {},
+  decode: () => {
+    throw new ConclaveError("BAD_MESSAGE", "This actor does not answer questions.");
+  },
+};
+
+const errorSchema = v.object({
+  code: v.string(),
+  message: v.string(),
+  details: v.optional(v.record(v.string(), v.unknown()), {}),
+});
+
+/** Encodes an error as an answer. Details that can't be encoded are left out. */
+export function encodeError(thrown: unknown): Uint8Array {
+  const { code, message, details } =
+    thrown instanceof ConclaveError ? thrown : { code: "ACTOR_FAILED", message: messageOf(thrown), details: {} };
+  try {
+    return encodeValue({ code, message, details });
+  } catch {
+    return encodeValue({ code, message: message.toWellFormed(), details: {} });
+  }
+}
+
+export function decodeError(bytes: Uint8Array): ConclaveError {
+  try {
+    const { code, message, details } = v.parse(errorSchema, decodeUntrusted(bytes), FIRST_ISSUE_ONLY);
+    return new ConclaveError(isErrorCode(code) ? code : "ACTOR_FAILED", message, { details });
+  } catch (cause) {
+    return new ConclaveError("BAD_MESSAGE", "An answer could not be decoded.", { cause });
+  }
+}
+
+/** The address of an actor: `ws://host:port/name`. */
+export interface Address {
+  /** The address of the process, such as `ws://host:port`, or with a path where several processes share a port. */
+  readonly url: string;
+  readonly name: string;
+}
+
+/** Returns the canonical form of a process's URL. @throws ConclaveError `INVALID_ARGUMENT` */
+export function normalUrl(text: string): string {
+  const url = urlOf(text);
+  if (url !== null) return url;
+  throw new ConclaveError("INVALID_ARGUMENT", `"${text}" is not a WebSocket URL such as ws://127.0.0.1:7101`);
+}
+
+export const isUrl = (text: string): boolean => urlOf(text) !== null;
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+export function parseAddress(text: string): Address {
+  const whole = normalUrl(text);
+  const end = whole.lastIndexOf("/");
+  const name = end < whole.indexOf("//") + 2 ? "" : decodeName(whole.slice(end + 1));
+  if (name === "" || name.includes("/")) {
+    throw new ConclaveError(
+      "INVALID_ARGUMENT",
+      `"${text}" does not end with the name of an actor: ws://host:port/name`,
+    );
+  }
+  return { url: whole.slice(0, end), name };
+}
+
+/** Canonical forms that were computed before: there are few URLs, and parsing one is slow. */
+const knownUrls = new Map<string, string | null>();
+const KNOWN_URLS_MAX = 1_000;
+
+/** The lookbehind keeps this linear: without it, a match is tried from every slash of a run. */
+const TRAILING_SLASHES = /(?<!\/)\/+$/;
+
+function urlOf(text: string): string | null {
+  const known = knownUrls.get(text);
+  if (known !== undefined) return known;
+  const parsed = URL.canParse(text) ? new URL(text) : null;
+  const isWebSocket = parsed?.protocol === "ws:" || parsed?.protocol === "wss:";
+  const path = parsed?.pathname.replace(TRAILING_SLASHES, "");
+  const url = isWebSocket ? `${parsed.protocol}//${parsed.host}${path}` : null;
+  if (knownUrls.size >= KNOWN_URLS_MAX) knownUrls.clear();
+  knownUrls.set(text, url);
+  return url;
+}
+
+function decodeName(path: string): string {
+  try {
+    return decodeURIComponent(path);
+  } catch {
+    return "";
+  }
+}
+
+/** Stands before the payload of each tell and ask. Without a caller, that field takes one byte. */
+export interface Envelope {
+  /** The name of the receiving actor. */
+  readonly to: string;
+  /** The name of the sending actor; "" if the message was not sent by an actor. */
+  readonly from: string;
+  /**
+   * The identity of the client for which a node forwards the message. Only nodes may set it; a receiver must ignore it on a link
+   * that is not a node's, and take the identity of the link instead.
+   */
+  readonly caller?: string | undefined;
+}
+
+export function writeEnvelope(writer: ByteWriter, { to, from, caller }: Envelope): void {
+  writer.u8(caller === undefined ? 0 : 1);
+  writer.shortText(to).shortText(from);
+  if (caller !== undefined) writer.shortText(caller);
+}
+
+/** Reads an envelope; the payload follows. @throws RangeError, TypeError if the bytes are not valid */
+export function readEnvelope(reader: ByteReader): Envelope {
+  const hasCaller = reader.u8() !== 0;
+  return {
+    to: reader.knownText(),
+    from: reader.knownText(),
+    caller: hasCaller ? reader.knownText() : undefined,
+  };
+}

@@ -1,0 +1,484 @@
+/** The actors of one process, and the messages between them and the actors of other processes. */
+
+import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
+import { busy, ConclaveError, messageOf } from "../../platform/errors.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { findMissingRight, nameOf } from "../../platform/security/rights.ts";
+import {
+  type Backoff,
+  beginFrame,
+  CloseCode,
+  type Closing,
+  DEFAULT_BACKOFF,
+  DEFAULT_LINK_LIMITS,
+  decodeHello,
+  encodeHello,
+  endFrame,
+  FIRST_FREE_KIND,
+  type Frame,
+  type Hello,
+  type Link,
+  type LinkLimits,
+  type LinkRejection,
+  PROTOCOL_VERSIONS,
+  TrafficClass,
+} from "../link/index.ts";
+import type { ActorContext, ActorRef, Answer, Behaviour, Delivery, Peer, Sender } from "./actor.ts";
+import { Asks, unreachable } from "./asks.ts";
+import { Endpoint, type LinkWatcher } from "./endpoint.ts";
+import { type LinkEvent, Links, type ListenAt } from "./links.ts";
+import { Mailbox } from "./mailbox.ts";
+import {
+  type Envelope,
+  encodeError,
+  normalUrl,
+  type Protocol,
+  parseAddress,
+  readEnvelope,
+  writeEnvelope,
+} from "./protocol.ts";
+
+export type ActorEvent =
+  | LinkEvent
+  | { readonly type: "listening"; readonly url: string }
+  /** An actor's handler threw. `count` is how often it has done so. */
+  | { readonly type: "handler-failed"; readonly actor: string; readonly error: string; readonly count: number }
+  /** The option `insecure` is set, or the cluster is about to get its first key. */
+  | { readonly type: "plain-text-accepted"; readonly hasKey: boolean }
+  /** A message was rejected because its sender does not have the right that it requires. */
+  | {
+      readonly type: "access-denied";
+      readonly actor: string;
+      readonly peer: string;
+      /** The subject or id of the key. */
+      readonly key: string;
+      readonly remoteAddress: string | null;
+      readonly reason: string;
+      /** The number of messages that were rejected on this link. */
+      readonly count: number;
+    }
+  /** `rejected` is how many messages to this actor have been rejected so far. */
+  | { readonly type: "mailbox-full"; readonly actor: string; readonly rejected: number };
+
+export interface SystemOptions {
+  readonly environment: ClientEnvironment;
+  readonly cluster: string;
+  /** The name of this process: a node's id, or what the process does. */
+  readonly name: string;
+  /** The id of the data directory. A process without data leaves it out and gets a random one. */
+  readonly incarnation?: string;
+  /** The id of the cluster that the data belongs to. */
+  readonly clusterId?: string | null;
+  readonly watermark?: Hello["watermark"];
+  /** The address at which others reach this process, if it listens. */
+  readonly url?: string;
+  readonly linkLimits?: Partial<LinkLimits>;
+  readonly backoff?: Backoff;
+  /** The most deliveries that wait in one mailbox. Those of one link may take an eighth of the free places. */
+  readonly mailboxMax?: number;
+  /** Decides whether to talk to a process. `dialedUrl` is null if the process has connected to this one. */
+  readonly verify?: (remote: Hello, dialedUrl: string | null) => Promise<LinkRejection | null>;
+  readonly onEvent?: (event: ActorEvent) => void;
+  /** Called after every failed attempt to connect, also if it is repeated. */
+  readonly onConnectFailed?: (url: string, closing: Closing) => void;
+}
+
+const DEFAULT_MAILBOX_MAX = 65_536;
+/** The `retryAfterMs` of a full mailbox, which is usually drained within one turn of the event loop. */
+const MAILBOX_RETRY_MS = 50;
+/** Reports a full mailbox once in this many rejections. */
+const REJECTIONS_PER_EVENT = 1_024;
+/** Longer answers are sent as bulk data. */
+const CALL_BYTES_MAX = 64 * 1024;
+
+const Kind = {
+  tell: FIRST_FREE_KIND,
+  ask: FIRST_FREE_KIND + 1,
+  answer: FIRST_FREE_KIND + 2,
+  error: FIRST_FREE_KIND + 3,
+} as const;
+
+/** Delivers to an actor, whatever its protocol. */
+interface Inbox extends LinkWatcher {
+  /** Decodes and delivers a message from another process. */
+  remote(payload: Uint8Array, sender: Sender, reply: Reply | null): void;
+  /** Delivers a message from this process. */
+  local(message: unknown, sender: Sender, answer: Answer<unknown> | null): boolean;
+  close(): void;
+}
+
+/** Sends an answer over the link that carried the question. By default, its size determines its traffic class. */
+type Reply = (
+  kind: typeof Kind.answer | typeof Kind.error,
+  write: (writer: ByteWriter) => void,
+  traffic?: TrafficClass,
+) => void;
+
+export class ActorSystem {
+  readonly #options: SystemOptions;
+  readonly #url: string | null;
+  /** All links share this object. */
+  readonly #hello: Hello & { clusterId: string | null };
+  readonly #links: Links;
+  readonly #asks: Asks;
+  readonly #actors = new Map<string, Inbox>();
+  /** How often the handler of each actor has thrown. */
+  readonly #failures = new Map<string, number>();
+  readonly #linkLimits: LinkLimits;
+  /** How many messages of each peer were rejected because of missing rights. */
+  readonly #denials = new WeakMap<Peer, number>();
+  #closing: Promise<void> | null = null;
+
+  /** @throws ConclaveError `INVALID_ARGUMENT` if a name or the URL is not valid */
+  constructor(options: SystemOptions) {
+    const { environment, cluster, name } = options;
+    if (!cluster.isWellFormed() || !name.isWellFormed()) {
+      const names = JSON.stringify([cluster, name]);
+      throw new ConclaveError("INVALID_ARGUMENT", `One of the names ${names} contains half of a surrogate pair.`);
+    }
+    this.#options = { ...options, onEvent: harmless(options.onEvent ?? (() => {})) };
+    this.#url = options.url === undefined ? null : normalUrl(options.url);
+    this.#asks = new Asks(environment.clock);
+    this.#linkLimits = { ...DEFAULT_LINK_LIMITS, ...options.linkLimits };
+    const hello: Hello = {
+      versions: PROTOCOL_VERSIONS,
+      features: [],
+      cluster,
+      process: environment.random.id(),
+      name,
+      incarnation: options.incarnation ?? environment.random.id(),
+      clusterId: options.clusterId ?? null,
+      watermark: options.watermark ?? null,
+      url: this.#url,
+    };
+    if (decodeHello(encodeHello(hello)) === null) {
+      const given = JSON.stringify([cluster, name, this.#url]);
+      throw new ConclaveError("INVALID_ARGUMENT", `Names and URLs must have 1 to 255 characters: ${given}`);
+    }
+    this.#hello = hello;
+    this.#links = new Links({
+      environment,
+      backoff: options.backoff ?? DEFAULT_BACKOFF,
+      link: {
+        limits: this.#linkLimits,
+        hello,
+      },
+      verify: options.verify ?? (() => Promise.resolve(null)),
+      peerOf: (link, url) => this.#peerOf(link, url),
+      onFrames: (link, peer, frames) => this.#received(link, peer, frames),
+      onLost: (carrier, reason) => this.#asks.lost(carrier, reason, !(carrier instanceof Endpoint)),
+      onConnectFailed: options.onConnectFailed ?? (() => {}),
+      onMoved: (endpoint, link) => this.#asks.moved(endpoint, link),
+      onEvent: (event) => this.#emit(event),
+    });
+  }
+
+  /** Accepts links. Returns the port. @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
+  async listen(at: ListenAt): Promise<number> {
+    const port = await this.#links.listen(at);
+    this.#emit({ type: "listening", url: this.#url ?? `ws://${at.host}:${port}` });
+    const { security } = this.#options.environment;
+    const acceptsPlainText = security !== undefined && security.encryption?.allowsPlainText !== false;
+    if (acceptsPlainText) this.#emit({ type: "plain-text-accepted", hasKey: security.verifier !== undefined });
+    return port;
+  }
+
+  /**
+   * Starts an actor.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT` if there is an actor with this name
+   */
+  spawn<M, A, I = never>(
+    name: string,
+    protocol: Protocol<M, A>,
+    create: (context: ActorContext<I>) => Behaviour<M, A, I>,
+  ): ActorRef<M, A> {
+    if (this.#actors.has(name)) {
+      throw new ConclaveError("INVALID_ARGUMENT", `This process already has an actor named "${name}".`);
+    }
+    const { clock } = this.#options.environment;
+    const capacity = this.#options.mailboxMax ?? DEFAULT_MAILBOX_MAX;
+    const mailbox: Mailbox<Delivery<M, A, I>> = new Mailbox(clock, capacity, (batch) =>
+      this.#handle(name, behaviour, batch),
+    );
+    const inbox = this.#inbox(name, protocol, mailbox);
+    const behaviour = create({
+      name,
+      ref: (address, other) => this.#ref(name, address, other),
+      keepLink: (url) => this.#links.keep(inbox, url),
+      watch: (peer) => this.#links.watch(inbox, peer),
+      post: (event) => mailbox.putOwn({ type: "internal", event }),
+    });
+    this.#actors.set(name, inbox);
+    return this.#localRef("", name);
+  }
+
+  /** An actor by its address, `ws://host:port/name`, for a caller that is not an actor itself. */
+  ref<M, A>(address: string, protocol: Protocol<M, A>): ActorRef<M, A> {
+    return this.#ref("", address, protocol);
+  }
+
+  /** See `Hello.process`. */
+  get processId(): string {
+    return this.#hello.process;
+  }
+
+  /** Changes the hello, and replaces all links: the other sides have accepted them for the old one. */
+  setClusterId(clusterId: string): void {
+    this.#hello.clusterId = clusterId;
+    this.replaceLinks(() => true);
+  }
+
+  /** Closes links, so that they are made and verified again. @param isAffected gets null if there is no hello yet */
+  replaceLinks(isAffected: (remote: Hello | null) => boolean): void {
+    this.#links.replace((link) => isAffected(link.claimed));
+  }
+
+  /** The number of open links. */
+  get connectionCount(): number {
+    return this.#links.openCount;
+  }
+
+  /** Closes the links of clients whose key is one of these, and accepts no new ones. */
+  rejectKeys(ids: ReadonlySet<string>): void {
+    const { revokedKeys } = this.#options.environment.security ?? {};
+    if (revokedKeys === undefined || ids.size === 0) return;
+    for (const id of ids) revokedKeys.add(id);
+    this.#links.closeRevoked(({ identity }) => identity.grants.some(({ id }) => id !== undefined && ids.has(id)));
+  }
+
+  /** Stops all actors and closes all links. Open questions fail with `CLOSED`. */
+  async close(): Promise<void> {
+    this.#closing ??= this.#end();
+    await this.#closing;
+  }
+
+  async #end(): Promise<void> {
+    this.#asks.closeAll();
+    for (const actor of this.#actors.values()) actor.close();
+    await this.#links.close();
+  }
+
+  #emit(event: ActorEvent): void {
+    this.#options.onEvent?.(event);
+  }
+
+  #inbox<M, A, I>(name: string, protocol: Protocol<M, A>, mailbox: Mailbox<Delivery<M, A, I>>): Inbox {
+    let rejected = 0;
+    const put = (message: M, sender: Sender, answer: Answer<A> | null): boolean => {
+      if (mailbox.put({ type: "message", message, sender, answer }, sender.peer)) return true;
+      if (rejected++ % REJECTIONS_PER_EVENT === 0) this.#emit({ type: "mailbox-full", actor: name, rejected });
+      answer?.fail(busy(`The mailbox of "${name}" is full.`, MAILBOX_RETRY_MS));
+      return false;
+    };
+    return {
+      remote: (payload, sender, reply) => {
+        const answer = reply === null ? null : answerOver(reply, protocol);
+        let message: M;
+        let denied: string | null;
+        try {
+          message = protocol.message.decode(payload);
+          denied = sender.peer === null ? null : findMissingRight(sender.peer.identity, protocol, message);
+        } catch (error) {
+          answer?.fail(new ConclaveError("BAD_MESSAGE", `"${name}" can't decode the message: ${messageOf(error)}`));
+          return;
+        }
+        if (denied === null) put(message, sender, answer);
+        else this.#deny(name, sender, denied, answer);
+      },
+      local: (message, sender, answer) => put(message as M, sender, answer),
+      link: (up, url, peer) => mailbox.putOwn({ type: "link", up, url, peer }),
+      close: () => mailbox.close(),
+    };
+  }
+
+  #deny(actor: string, { peer }: Sender, reason: string, answer: Answer<never> | null): void {
+    answer?.fail(new ConclaveError("FORBIDDEN", reason));
+    if (peer === null) return;
+    const count = (this.#denials.get(peer) ?? 0) + 1;
+    this.#denials.set(peer, count);
+    // At the 1st, 2nd, 4th, 8th, … message of a link.
+    if ((count & (count - 1)) !== 0) return;
+    const { hello, identity, remoteAddress } = peer;
+    this.#emit({ type: "access-denied", actor, peer: hello.name, key: nameOf(identity), remoteAddress, reason, count });
+  }
+
+  #handle<M, A, I>(name: string, behaviour: Behaviour<M, A, I>, batch: readonly Delivery<M, A, I>[]) {
+    const failed = (error: unknown): void => {
+      const count = (this.#failures.get(name) ?? 0) + 1;
+      this.#failures.set(name, count);
+      this.#emit({ type: "handler-failed", actor: name, error: messageOf(error), count });
+      for (const delivery of batch) {
+        if (delivery.type !== "message") continue;
+        delivery.answer?.fail(new ConclaveError("ACTOR_FAILED", `"${name}" failed: ${messageOf(error)}`));
+      }
+    };
+    try {
+      return behaviour(batch)?.catch(failed);
+    } catch (error) {
+      failed(error);
+      return undefined;
+    }
+  }
+
+  #ref<M, A>(from: string, address: string, protocol: Protocol<M, A>): ActorRef<M, A> {
+    const { url, name } = parseAddress(address);
+    if (url === this.#url) return this.#localRef(from, name);
+    return this.#remoteRef(from, name, protocol, (frame) => this.#links.send(url, frame));
+  }
+
+  #localRef<M, A>(from: string, name: string): ActorRef<M, A> {
+    const sender: Sender = { name: from, peer: null };
+    return {
+      tell: (message) => this.#actors.get(name)?.local(message, sender, null) ?? false,
+      ask: (message, options) =>
+        this.#asks.ask<A>(options, null, (_correlation, settle) => {
+          const actor = this.#actors.get(name);
+          if (actor === undefined) settle.fail(unknownActor(name));
+          else actor.local(message, sender, { ok: (value) => settle.ok(value as A), fail: settle.fail });
+        }),
+    };
+  }
+
+  /** @param send returns what carries the frame, or null if it can't be sent */
+  #remoteRef<M, A>(
+    from: string,
+    to: string,
+    protocol: Protocol<M, A>,
+    send: (frame: Uint8Array) => object | null,
+  ): ActorRef<M, A> {
+    const { messageBytesMax } = this.#linkLimits;
+    /** The message is encoded into the very bytes that the link sends. */
+    const frameOf = (kind: number, correlation: number, message: M): Uint8Array =>
+      encodeMessage(beginFrame(kind, correlation), { to, from }, protocol, message);
+    return {
+      tell: (message) => {
+        const frame = frameOf(Kind.tell, 0, message);
+        return frame.byteLength <= messageBytesMax && send(frame) !== null;
+      },
+      ask: (message, options) =>
+        this.#asks.ask<A>(options, protocol.answer, (correlation, settle) => {
+          const frame = frameOf(Kind.ask, correlation, message);
+          if (frame.byteLength > messageBytesMax) {
+            const limit = `messages have at most ${messageBytesMax} bytes`;
+            settle.fail(new ConclaveError("TOO_LARGE", `The message to "${to}" is too large: ${limit}.`));
+            return;
+          }
+          const carrier = send(frame);
+          if (carrier === null) settle.fail(unreachable(`There is no link to "${to}".`, false));
+          else settle.sentOver(carrier);
+        }),
+    };
+  }
+
+  #peerOf(link: Link, url: string | null): Peer {
+    const hello = link.remote;
+    if (hello === null) throw new Error("the link has not opened");
+    return {
+      hello,
+      url,
+      identity: link.identity,
+      remoteAddress: link.remoteAddress,
+      get bufferedBytes() {
+        return link.bufferedBytes;
+      },
+      send: (encoded) => link.send(encoded),
+      ref: (name, protocol) => this.#remoteRef("", name, protocol, (frame) => (link.send(frame) ? link : null)),
+    };
+  }
+
+  #received(link: Link, peer: Peer, frames: readonly Frame[]): void {
+    for (const frame of frames) {
+      switch (frame.kind) {
+        case Kind.tell:
+        case Kind.ask:
+          if (!this.#deliver(link, peer, frame)) return;
+          break;
+        case Kind.answer:
+          this.#asks.answered(frame.correlation, link, frame.body);
+          break;
+        case Kind.error:
+          this.#asks.failed(frame.correlation, link, frame.body);
+          break;
+        default:
+          link.close(CloseCode.protocolError, `frames of kind ${frame.kind} are unknown`);
+          return;
+      }
+    }
+  }
+
+  /** Returns false if the frame was malformed, and the link is closed. */
+  #deliver(link: Link, peer: Peer, frame: Frame): boolean {
+    const reader = new ByteReader(frame.body);
+    let envelope: Envelope;
+    try {
+      envelope = readEnvelope(reader);
+    } catch (error) {
+      link.close(CloseCode.protocolError, `a message has no valid envelope: ${messageOf(error)}`);
+      return false;
+    }
+    const reply = frame.kind === Kind.ask ? replyOver(link, frame.correlation) : null;
+    const actor = this.#actors.get(envelope.to);
+    if (actor !== undefined) actor.remote(reader.raw(reader.remaining), { name: envelope.from, peer }, reply);
+    else reply?.(Kind.error, (writer) => writer.raw(encodeError(unknownActor(envelope.to))));
+    return true;
+  }
+}
+
+function encodeMessage<M>(
+  frame: ByteWriter,
+  envelope: Envelope,
+  { message: codec, trafficOf }: Pick<Protocol<M, never>, "message" | "trafficOf">,
+  message: M,
+): Uint8Array {
+  writeEnvelope(frame, envelope);
+  codec.write(frame, message);
+  return endFrame(frame, trafficOf?.(message) ?? TrafficClass.call);
+}
+
+/** Encodes a message to the actors with that name in other processes. `Peer.send` can send it to many of them. */
+export const encodeTell = <M>(to: string, protocol: Protocol<M, never>, message: M): Uint8Array =>
+  encodeMessage(beginFrame(Kind.tell, 0), { to, from: "" }, protocol, message);
+
+/** Wraps an event listener so that it never throws: peers cause many events, and a log that fails must not end the process. */
+export function harmless<Event>(onEvent: (event: Event) => void): (event: Event) => void {
+  return (event) => {
+    try {
+      onEvent(event);
+    } catch {
+      // There is nowhere left to report it.
+    }
+  };
+}
+
+const unknownActor = (name: string): ConclaveError =>
+  new ConclaveError("UNKNOWN_ACTOR", `This process has no actor named "${name}".`);
+
+function replyOver(link: Link, correlation: number): Reply {
+  const send = (kind: number, write: (writer: ByteWriter) => void, traffic?: TrafficClass): boolean => {
+    const writer = beginFrame(kind, correlation);
+    write(writer);
+    const bySize = writer.length > CALL_BYTES_MAX ? TrafficClass.bulk : TrafficClass.call;
+    return link.send(endFrame(writer, traffic ?? bySize));
+  };
+  return (kind, write, traffic) => {
+    if (send(kind, write, traffic) || !link.isOpen) return;
+    const error = new ConclaveError("ANSWER_TOO_LARGE", "The answer is larger than the largest message of the link.");
+    send(Kind.error, (writer) => writer.raw(encodeError(error)));
+  };
+}
+
+/** Encodes an actor's answer for the link. Only the first call has an effect. */
+function answerOver<M, A>(reply: Reply, protocol: Protocol<M, A>): Answer<A> {
+  let isOpen = true;
+  return {
+    ok: (answer) => {
+      if (isOpen) reply(Kind.answer, (writer) => protocol.answer.write(writer, answer), protocol.answerTraffic);
+      isOpen = false;
+    },
+    fail: (error) => {
+      if (isOpen) reply(Kind.error, (writer) => writer.raw(encodeError(error)));
+      isOpen = false;
+    },
+  };
+}

@@ -1,0 +1,332 @@
+/** The encoding of the payloads of log entries, and of the outcomes of their commands. Raft does not read them. */
+
+import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+
+/** Commands of one client, in their order. */
+export interface CommandBatch {
+  /** `restore`: the steps that restore a backup, see `restore-steps.ts`, instead of commands for the machine. */
+  readonly type: "commands" | "restore";
+  /** The log index of the entry that opened the session. */
+  readonly session: number;
+  /** The secret of the session. */
+  readonly secret?: string;
+  /** The client has received the answers to all commands before this number. */
+  readonly floor: number;
+  /** The number of the first command. The numbers of a session start at 1, and have no gaps. */
+  readonly first: number;
+  readonly commands: readonly Uint8Array[];
+  /** The W3C `traceparent` of each command, "" for none. Missing if no command has one. For tracing only: the state ignores it. */
+  readonly traceparents?: readonly string[];
+}
+
+export type Payload =
+  | CommandBatch
+  /** Opens a session; its id is the index of this entry. Only its client knows the secret, so no other can use the session. */
+  | { readonly type: "open-session"; readonly secret?: string }
+  /** Ends idle sessions. `next` is the number of the session's next command: if it has changed, the session continues. */
+  | { readonly type: "expire-sessions"; readonly sessions: readonly { readonly id: number; readonly next: number }[] }
+  /** Runs expired timers. Timers that were replaced or cleared since are ignored. */
+  | { readonly type: "fire-timers"; readonly timers: readonly FiredTimer[] }
+  /** Creates a machine, or upgrades it to this version. Without a name: activates this protocol version. */
+  | { readonly type: "activate"; readonly name: string; readonly version: number }
+  /** The nodes compare their states after this entry. */
+  | { readonly type: "compare" }
+  /** From now on no process may connect with the key that has this id. */
+  | { readonly type: "revoke-key"; readonly id: string }
+  /** Records the elapsed time, if there was no other entry for a while. */
+  | { readonly type: "record-time" };
+
+/** The times of an entry, set by the leader that receives it. Before that, both are 0. */
+export interface EntryTimes {
+  /** The leader's wall clock, in milliseconds since 1970. It can go back from one entry to the next. */
+  readonly timeMs: number;
+  /** The time that the cluster has run, by the leader's monotonic clock. */
+  readonly elapsedMs: number;
+}
+
+/** An expired timer of a machine. */
+export interface FiredTimer {
+  readonly id: string;
+  /** Differs each time that the timer is set. */
+  readonly generation: number;
+}
+
+/** The first byte of a payload. Messages to a node have other kinds, see `node.ts`. */
+const PayloadKind = {
+  commands: 1,
+  openSession: 2,
+  expireSessions: 3,
+  restore: 4,
+  fireTimers: 5,
+  activate: 6,
+  compare: 7,
+  recordTime: 8,
+  revokeKey: 9,
+  /** Like `commands`, with the `traceparent` before each command. */
+  tracedCommands: 10,
+} as const;
+
+/** The times follow the kind in every payload, so that the leader can write them into the bytes that it received. */
+const TIMES_AT = 1;
+const TIMES_BYTES = 16;
+/** The length of a batch without its secret and its commands. */
+const BATCH_BYTES = TIMES_AT + TIMES_BYTES + 29;
+
+const startPayload = (kind: number, bytes = TIMES_AT + TIMES_BYTES): ByteWriter =>
+  new ByteWriter(bytes).u8(kind).u53(0).u53(0);
+
+/** Batches are the only payloads that clients send. */
+export function encodeBatch(batch: CommandBatch): Uint8Array {
+  const { type, session, secret = "", floor, first, commands, traceparents } = batch;
+  const bytes = commands.reduce((sum, command) => sum + 4 + command.byteLength, 0);
+  const kind = traceparents === undefined ? PayloadKind[type] : PayloadKind.tracedCommands;
+  const writer = startPayload(kind, BATCH_BYTES + secret.length + bytes);
+  writer.u53(session).shortText(secret).u53(floor).u53(first).u32(commands.length);
+  for (const [i, command] of commands.entries()) {
+    if (traceparents !== undefined) writer.shortText(traceparents[i] ?? "");
+    writer.bytes(command);
+  }
+  return writer.finish();
+}
+
+export function encodePayload(payload: Payload): Uint8Array {
+  switch (payload.type) {
+    case "commands":
+    case "restore":
+      return encodeBatch(payload);
+    case "open-session":
+      return startPayload(PayloadKind.openSession)
+        .shortText(payload.secret ?? "")
+        .finish();
+    case "expire-sessions": {
+      const writer = startPayload(PayloadKind.expireSessions).u32(payload.sessions.length);
+      for (const { id, next } of payload.sessions) writer.u53(id).u53(next);
+      return writer.finish();
+    }
+    case "fire-timers": {
+      const writer = startPayload(PayloadKind.fireTimers).u32(payload.timers.length);
+      for (const { id, generation } of payload.timers) writer.text(id).u53(generation);
+      return writer.finish();
+    }
+    case "activate":
+      return startPayload(PayloadKind.activate).text(payload.name).u32(payload.version).finish();
+    case "revoke-key":
+      return startPayload(PayloadKind.revokeKey).text(payload.id).finish();
+    case "compare":
+      return startPayload(PayloadKind.compare).finish();
+    case "record-time":
+      return startPayload(PayloadKind.recordTime).finish();
+  }
+}
+
+/** The payloads that consist of their kind and their times. */
+const EMPTY_TYPES: ReadonlyMap<number, "compare" | "record-time"> = new Map([
+  [PayloadKind.compare, "compare"],
+  [PayloadKind.recordTime, "record-time"],
+]);
+
+/** Returns the id of the key that a payload revokes; null for all other payloads, which are not decoded. */
+export function revokedKeyOf(bytes: Uint8Array): string | null {
+  const payload = bytes[0] === PayloadKind.revokeKey ? decodePayload(bytes) : null;
+  return payload?.type === "revoke-key" ? payload.id : null;
+}
+
+/** @throws RangeError if the bytes are not a valid payload */
+export function decodePayload(bytes: Uint8Array): Payload {
+  const reader = new ByteReader(bytes);
+  const kind = reader.u8();
+  readTimes(reader);
+  const empty = EMPTY_TYPES.get(kind);
+  if (empty !== undefined) {
+    reader.end();
+    return { type: empty };
+  }
+  if (kind === PayloadKind.openSession) {
+    const secret = reader.shortText();
+    reader.end();
+    return { type: "open-session", secret };
+  }
+  if (kind === PayloadKind.expireSessions) {
+    const sessions = Array.from({ length: countOf(reader, 16) }, () => ({ id: reader.u53(), next: reader.u53() }));
+    reader.end();
+    return { type: "expire-sessions", sessions };
+  }
+  if (kind === PayloadKind.fireTimers) {
+    const timers: FiredTimer[] = [];
+    for (let left = countOf(reader, 12); left > 0; left--) timers.push({ id: reader.text(), generation: reader.u53() });
+    reader.end();
+    return { type: "fire-timers", timers };
+  }
+  if (kind === PayloadKind.activate) {
+    const activation = { type: "activate", name: reader.text(), version: reader.u32() } as const;
+    reader.end();
+    return activation;
+  }
+  if (kind === PayloadKind.revokeKey) {
+    const id = reader.text();
+    reader.end();
+    return { type: "revoke-key", id };
+  }
+  const type = batchTypeOf(bytes);
+  if (type === null) throw new RangeError(`unknown kind of payload: ${kind}`);
+  const session = reader.u53();
+  const secret = reader.knownText();
+  const floor = reader.u53();
+  const first = reader.u53();
+  const commands: Uint8Array[] = [];
+  const traceparents: string[] = [];
+  const isTraced = kind === PayloadKind.tracedCommands;
+  for (let left = countOf(reader, 4); left > 0; left--) {
+    if (isTraced) traceparents.push(readTraceparent(reader));
+    commands.push(reader.bytes());
+  }
+  reader.end();
+  const batch = { type, session, secret, floor, first, commands };
+  return isTraced ? { ...batch, traceparents } : batch;
+}
+
+/** Version 00 of the W3C trace context. Neither the id of the trace nor that of the span may be zero. */
+const TRACEPARENT = /^00-(?!0{32})[\da-f]{32}-(?!0{16})[\da-f]{16}-[\da-f]{2}$/;
+
+export const isTraceparent = (text: string): boolean => TRACEPARENT.test(text);
+
+/** @throws RangeError if the text is neither empty nor a valid `traceparent` */
+function readTraceparent(reader: ByteReader): string {
+  const text = reader.shortText();
+  if (text !== "" && !isTraceparent(text)) throw new RangeError("a traceparent is not valid");
+  return text;
+}
+
+/** Returns the commands of a batch; none for other payloads. @throws RangeError if the bytes are not a valid payload */
+export function commandsIn(bytes: Uint8Array): readonly Uint8Array[] {
+  const payload = decodePayload(bytes);
+  return "commands" in payload ? payload.commands : [];
+}
+
+/** Writes the times into a payload in place, because copying large payloads is slow. */
+export function stampTimes(payload: Uint8Array, { timeMs, elapsedMs }: EntryTimes): void {
+  payload.set(new ByteWriter(TIMES_BYTES).u53(timeMs).u53(elapsedMs).finish(), TIMES_AT);
+}
+
+/** @throws RangeError if the payload is too short */
+export function timesOf(payload: Uint8Array): EntryTimes {
+  const reader = new ByteReader(payload);
+  reader.skip(TIMES_AT);
+  return readTimes(reader);
+}
+
+const readTimes = (reader: ByteReader): EntryTimes => ({ timeMs: reader.u53(), elapsedMs: reader.u53() });
+
+/** The type of the batch that the bytes encode; null if they encode something else. */
+export function batchTypeOf({ 0: kind }: Uint8Array): CommandBatch["type"] | null {
+  if (kind === PayloadKind.commands || kind === PayloadKind.tracedCommands) return "commands";
+  return kind === PayloadKind.restore ? "restore" : null;
+}
+
+/** The fields of a batch, with the number of its commands instead of the commands. */
+export interface BatchHead extends Omit<CommandBatch, "commands" | "traceparents" | "type"> {
+  readonly count: number;
+}
+
+/**
+ * Checks a whole batch, but decodes only its head. Returns null if the payload is not a batch.
+ *
+ * @throws RangeError if the batch is not valid
+ */
+export function headOf(bytes: Uint8Array): BatchHead | null {
+  const reader = new ByteReader(bytes);
+  reader.skip(TIMES_AT);
+  if (batchTypeOf(bytes) === null) return null;
+  readTimes(reader);
+  const session = reader.u53();
+  const secret = reader.knownText();
+  const floor = reader.u53();
+  const first = reader.u53();
+  const count = countOf(reader, 4);
+  for (let left = count; left > 0; left--) {
+    if (bytes[0] === PayloadKind.tracedCommands) readTraceparent(reader);
+    reader.skip(reader.u32());
+  }
+  reader.end();
+  return { session, secret, floor, first, count };
+}
+
+/** The outcome of one command of a batch. */
+export type Outcome =
+  | { readonly type: "applied"; readonly result: Uint8Array }
+  /** The command was not applied, because an earlier command is missing. The client has to send both again. */
+  | { readonly type: "gap" }
+  /** The command was applied before, or skipped by its client, and its result is no longer kept. */
+  | { readonly type: "forgotten" }
+  /** The state machine threw. */
+  | { readonly type: "failed" };
+
+/** The result of applying a payload. */
+export type Applied =
+  | { readonly type: "outcomes"; readonly outcomes: readonly Outcome[] }
+  | { readonly type: "session-opened"; readonly session: number }
+  | { readonly type: "session-unknown" }
+  | { readonly type: "sessions-expired"; readonly count: number }
+  | { readonly type: "timers-fired" }
+  | { readonly type: "activated"; readonly name: string; readonly version: number }
+  | { readonly type: "key-revoked"; readonly id: string }
+  | { readonly type: "comparing" };
+
+const OutcomeKind = { applied: 0, gap: 1, forgotten: 2, failed: 3 } as const;
+const OUTCOME_TYPES = ["applied", "gap", "forgotten", "failed"] as const;
+
+export function writeOutcome(writer: ByteWriter, outcome: Outcome): void {
+  writer.u8(OutcomeKind[outcome.type]);
+  if (outcome.type === "applied") writer.bytes(outcome.result);
+}
+
+/** The result is a slice, not a copy. @throws RangeError if the bytes are not a valid outcome */
+export function readOutcome(reader: ByteReader): Outcome {
+  const kind = reader.u8();
+  const type = OUTCOME_TYPES[kind];
+  if (type === undefined) throw new RangeError(`unknown kind of outcome: ${kind}`);
+  return type === "applied" ? { type, result: reader.bytes() } : { type };
+}
+
+const outcomeBytes = (outcome: Outcome): number => (outcome.type === "applied" ? 5 + outcome.result.byteLength : 1);
+
+export function encodeOutcomes(outcomes: readonly Outcome[]): Uint8Array {
+  const bytes = outcomes.reduce((sum, outcome) => sum + outcomeBytes(outcome), 4);
+  const writer = new ByteWriter(bytes).u32(outcomes.length);
+  for (const outcome of outcomes) writeOutcome(writer, outcome);
+  return writer.finish();
+}
+
+/** @throws RangeError if the bytes are not valid outcomes */
+export function decodeOutcomes(bytes: Uint8Array): Outcome[] {
+  const reader = new ByteReader(bytes);
+  const outcomes: Outcome[] = [];
+  for (let left = countOf(reader, 1); left > 0; left--) outcomes.push(readOutcome(reader));
+  reader.end();
+  return outcomes;
+}
+
+/** Encodes queries, or their answers. */
+export function encodeList(items: readonly Uint8Array[]): Uint8Array {
+  const writer = new ByteWriter(items.reduce((sum, item) => sum + 4 + item.byteLength, 4)).u32(items.length);
+  for (const item of items) writer.bytes(item);
+  return writer.finish();
+}
+
+/** @throws RangeError if the bytes are not a valid list, or it has more than `countMax` items */
+export function decodeList(bytes: Uint8Array, countMax: number): Uint8Array[] {
+  const reader = new ByteReader(bytes);
+  const count = countOf(reader, 4);
+  if (count > countMax) throw new RangeError(`a message can have ${countMax} items, not ${count}`);
+  const items: Uint8Array[] = [];
+  for (let left = count; left > 0; left--) items.push(reader.bytes());
+  reader.end();
+  return items;
+}
+
+/** Reads a count. Rejects one that exceeds the remaining bytes, before memory is allocated for the items. */
+function countOf(reader: ByteReader, itemBytesMin: number): number {
+  const count = reader.u32();
+  if (count * itemBytesMin > reader.remaining) throw new RangeError("the bytes end too early");
+  return count;
+}

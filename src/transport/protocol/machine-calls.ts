@@ -1,0 +1,225 @@
+/** The encoding of calls of the machines made with `machine()`, of their results, and of the changes that they emit. */
+
+import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+import { isObject, isPlainObject } from "../../platform/codec/plain-value.ts";
+import { readUntrusted, readValue, writeValue } from "../../platform/codec/value-codec.ts";
+import { readTarget, type Target, writeTarget } from "./target.ts";
+
+/** A call as the machine receives it. */
+export type MachineCall =
+  | { readonly type: "command" | "query"; readonly name: string; readonly args: unknown }
+  /** Asks for the `MachineInterface`; without the name of a machine, for the `MachineDescription` of each. */
+  | { readonly type: "interface" }
+  /** Asks for changes from a revision on. With revision 0, the answer has only the next revision. */
+  | {
+      readonly type: "changes";
+      /** Null for the changes of all topics. */
+      readonly topic: string | null;
+      readonly fromRevision: number;
+      readonly limit: number;
+    };
+
+/** The active version of a machine, and the names of its commands and queries. */
+export interface MachineInterface {
+  readonly version: number;
+  readonly names: readonly string[];
+}
+
+/** The parts of a machine's definition with which other programs can call its queries. */
+export interface MachineDescription {
+  readonly name: string;
+  readonly version: number;
+  readonly queries: readonly string[];
+  /** See `MachineOptions.key`. */
+  readonly key: string | null;
+}
+
+/** The parts of a machine's definition that its calls depend on. */
+export interface Callee {
+  readonly name: string;
+  /** See `MachineOptions.key` and `keyless`. */
+  readonly key?: string;
+  readonly keyless?: readonly string[];
+}
+
+/** @throws TypeError if the arguments can't be encoded */
+export function encodeCall(callee: Callee, call: MachineCall): Uint8Array {
+  const { name: machine, key: field, keyless = [] } = callee;
+  const writer = new ByteWriter(128);
+  const start = (name: string, key: string): ByteWriter =>
+    writeTarget(writer, { type: call.type, machine, name, keys: [key] });
+  switch (call.type) {
+    case "interface":
+      return start("", "").finish();
+    case "changes": {
+      const { topic, fromRevision, limit } = call;
+      start("", topic ?? "").u8(topic === null ? 0 : 1);
+      return writer.u53(fromRevision).u32(limit).finish();
+    }
+    default: {
+      if (keyless.includes(call.name)) {
+        writeValue(writeTarget(writer, { type: call.type, machine, name: call.name, keys: [] }), call.args);
+        return writer.finish();
+      }
+      const { key, rest } = withoutKey(call.args, field);
+      writeValue(start(call.name, key), rest);
+      return writer.finish();
+    }
+  }
+}
+
+/** Takes the key out of the arguments: it is sent in the target, and only there. "" if the arguments have no key. */
+function withoutKey(args: unknown, field: string | undefined): { readonly key: string; readonly rest: unknown } {
+  if (field === undefined || !isObject(args) || !isPlainObject(args)) return { key: "", rest: args };
+  const { [field]: key, ...rest } = args;
+  return typeof key === "string" && key !== "" ? { key, rest } : { key: "", rest: args };
+}
+
+/** @throws RangeError, TypeError if the bytes are not a valid call of this machine */
+export function decodeCall(bytes: Uint8Array, callee: Omit<Callee, "name">): MachineCall {
+  const reader = new ByteReader(bytes);
+  const call = readCall(reader, readTarget(reader), callee);
+  reader.end();
+  return call;
+}
+
+function readCall(
+  reader: ByteReader,
+  { type, name, keys }: Target,
+  { key: field, keyless = [] }: Omit<Callee, "name">,
+): MachineCall {
+  // Without keys, a call is allowed to every caller with access to a part of the machine. Changes are only for those of a topic.
+  const isKeyless = keys.length === 0 && type !== "changes" && keyless.includes(name);
+  const [key] = isKeyless ? [""] : keys;
+  if (key === undefined || keys.length > 1) throw new RangeError(`a call of a machine has one key, not ${keys.length}`);
+  switch (type) {
+    case "command":
+    case "query":
+      return { type, name, args: withKey(readUntrusted(reader), field, key) };
+    case "changes": {
+      const topic = reader.u8() === 1 ? key : null;
+      if (topic === null && key !== "") throw new RangeError(`changes of every topic have no key "${key}"`);
+      return { type, topic, fromRevision: reader.u53(), limit: reader.u32() };
+    }
+    case "interface":
+      return { type };
+    case "bytes":
+      throw new RangeError("this machine accepts only its own commands and queries, not bytes");
+  }
+}
+
+/** Puts the key back. The arguments must not have another one: the caller may not have the right to use that. */
+function withKey(args: unknown, field: string | undefined, key: string): unknown {
+  if (key === "") return args;
+  if (field === undefined || !isObject(args) || !isPlainObject(args) || Object.hasOwn(args, field)) {
+    throw new RangeError(`the key "${key}" does not fit the machine: does the caller have another definition of it?`);
+  }
+  return { [field]: key, ...args };
+}
+
+/** Why a call was rejected: by the machine, or because the cluster does not use the machine. */
+export interface CallRejection {
+  readonly type: "rejected" | "inactive";
+  /** For `rejected`, the code that the machine has chosen. For `inactive`, the name of the machine. */
+  readonly code: string;
+  readonly message: string;
+  readonly details: unknown;
+}
+
+export type CallResult = { readonly type: "done"; readonly value: unknown } | CallRejection;
+
+const Status = { done: 0, rejected: 1, inactive: 2 } as const;
+
+/** @throws TypeError if the value or the details can't be encoded */
+export function encodeCallResult(result: CallResult): Uint8Array {
+  const writer = new ByteWriter(64).u8(Status[result.type]);
+  if (result.type === "done") writeValue(writer, result.value);
+  else {
+    writer.text(result.code).text(result.message);
+    writeValue(writer, result.details);
+  }
+  return writer.finish();
+}
+
+/** @throws RangeError, TypeError if the bytes are not a valid result */
+export function decodeCallResult(bytes: Uint8Array): CallResult {
+  const reader = new ByteReader(bytes);
+  const result = readCallResult(reader);
+  reader.end();
+  return result;
+}
+
+function readCallResult(reader: ByteReader): CallResult {
+  const status = reader.u8();
+  if (status === Status.done) return { type: "done", value: readValue(reader) };
+  const type = status === Status.rejected ? "rejected" : "inactive";
+  if (status > Status.inactive) throw new RangeError(`unknown status of a result: ${status}`);
+  const code = reader.text();
+  const message = reader.text();
+  return { type, code, message, details: readValue(reader) };
+}
+
+/** Creates the result of a call of a machine that the cluster does not use. */
+export const inactive = (machine: string, message: string): CallRejection => ({
+  type: "inactive",
+  code: machine,
+  message,
+  details: undefined,
+});
+
+/** A change that a machine has emitted. Its topic is not sent: only those who know it can subscribe to it. */
+export interface EmittedChange {
+  readonly revision: number;
+  readonly bytes: Uint8Array;
+}
+
+/** A page of changes, oldest first. If the requested ones were discarded, only the revision of the first one that is kept. */
+export type TypedChangesPage =
+  | { readonly type: "changes"; readonly changes: readonly EmittedChange[]; readonly nextRevision: number }
+  | { readonly type: "compacted"; readonly firstRevision: number }
+  | { readonly type: "inactive"; readonly message: string };
+
+const Page = { changes: 0, compacted: 1, inactive: 2 } as const;
+
+export function encodeTypedChanges(page: TypedChangesPage): Uint8Array {
+  const writer = new ByteWriter(64).u8(Page[page.type]);
+  if (page.type === "compacted") return writer.u53(page.firstRevision).finish();
+  if (page.type === "inactive") return writer.text(page.message).finish();
+  writer.u53(page.nextRevision).u32(page.changes.length);
+  for (const { revision, bytes } of page.changes) writer.u53(revision).bytes(bytes);
+  return writer.finish();
+}
+
+/** @throws RangeError, TypeError if the bytes are not a valid page of changes */
+export function decodeTypedChanges(bytes: Uint8Array): TypedChangesPage {
+  const reader = new ByteReader(bytes);
+  const kind = reader.u8();
+  const page = readPage(kind, reader);
+  reader.end();
+  return page;
+}
+
+/** Encodes the answer to a call of a machine that the cluster does not use. */
+export const encodeInactive = (type: Target["type"], rejection: CallRejection): Uint8Array =>
+  type === "changes"
+    ? encodeTypedChanges({ type: "inactive", message: rejection.message })
+    : encodeCallResult(rejection);
+
+function readPage(kind: number, reader: ByteReader): TypedChangesPage {
+  switch (kind) {
+    case Page.compacted:
+      return { type: "compacted", firstRevision: reader.u53() };
+    case Page.inactive:
+      return { type: "inactive", message: reader.text() };
+    case Page.changes: {
+      const nextRevision = reader.u53();
+      const changes: EmittedChange[] = [];
+      for (let left = reader.u32(); left > 0; left--) {
+        changes.push({ revision: reader.u53(), bytes: reader.bytes() });
+      }
+      return { type: "changes", changes, nextRevision };
+    }
+    default:
+      throw new RangeError(`unknown kind of page: ${kind}`);
+  }
+}

@@ -1,0 +1,516 @@
+/** The messages and answers of a node actor. */
+
+import * as v from "valibot";
+import { ByteReader, type ByteWriter, withoutRest } from "../../platform/codec/bytes.ts";
+import type { Rights, Scope } from "../../platform/security/rights.ts";
+import { TrafficClass } from "../link/index.ts";
+import { type Protocol, packed } from "../mailbox/index.ts";
+import { batchTypeOf, type CommandBatch, commandsIn, decodeList } from "./entry.ts";
+import { address, leaderViewSchema } from "./leader.ts";
+import { targetOf } from "./target.ts";
+
+export const NODE_ACTOR = "node";
+
+/**
+ * How fresh a read must be:
+ *
+ * - `linearizable`: returns the latest acknowledged value.
+ * - `lease`: the same, but only if the clocks of the nodes do not drift more than `clockDriftMax` in the configuration allows.
+ *   Faster (section 6.4.1 of the Raft thesis).
+ * - `stale`: returns a value that may be older, but never older than what this client has already read or written.
+ *
+ * @example
+ * ```ts
+ * import type { Consistency } from "conclave/client";
+ *
+ * const consistency: Consistency = "stale";
+ * const price = await client.get("price", { consistency });
+ * ```
+ */
+export type Consistency = "linearizable" | "lease" | "stale";
+
+/** The most queries in one message. */
+export const QUERIES_MAX = 2_048;
+
+const name = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
+const text = v.pipe(v.string(), v.minLength(1), v.maxLength(255));
+const priority = v.pipe(v.number(), v.safeInteger());
+const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
+const watermark = v.pipe(v.tuple([count, count, count]), v.readonly());
+const bytes = v.custom<Uint8Array>((value) => value instanceof Uint8Array, "bytes");
+
+/**
+ * A member of the cluster, with its role and the planned change of its role.
+ *
+ * @example
+ * ```ts
+ * import type { MemberView } from "conclave/client";
+ *
+ * const votes = ({ role }: MemberView): boolean => role === "voter";
+ * console.log((await client.cluster.members()).filter(votes).length); // 3
+ * ```
+ */
+export interface MemberView {
+  readonly id: string;
+  readonly url: string;
+  /**
+   * `voter` and `learner` are permanent. The others last while a membership change is in progress: `incoming` becomes a voter,
+   * `demoting` becomes a learner, and `leaving` is removed.
+   */
+  readonly role: "voter" | "learner" | "incoming" | "demoting" | "leaving";
+  readonly priority: number;
+  /** Identifies the data directory with which the member has joined. Null until then. */
+  readonly incarnation: string | null;
+  /** Set for a learner that becomes a voter when it has caught up. `replaces` is the voter that it replaces, if any. */
+  readonly promotion: { readonly replaces: string | null } | null;
+}
+
+const memberSchema: v.GenericSchema<unknown, MemberView> = v.object({
+  id: name,
+  url: v.string(),
+  role: v.picklist(["voter", "learner", "incoming", "demoting", "leaving"]),
+  priority,
+  incarnation: v.nullable(v.string()),
+  promotion: v.nullable(v.object({ replaces: v.nullable(v.string()) })),
+});
+
+/**
+ * The status of a node, as reported by itself.
+ *
+ * @example
+ * ```ts
+ * import type { NodeStatus } from "conclave/client";
+ *
+ * const behind = ({ commitIndex, appliedIndex }: NodeStatus): number => commitIndex - appliedIndex;
+ * for (const report of await client.cluster.status()) {
+ *   if (!("error" in report)) console.log(`${report.id} is ${behind(report)} entries behind`);
+ * }
+ * ```
+ */
+export interface NodeStatus {
+  readonly id: string;
+  /** The version of Conclave that the node runs. */
+  readonly version: string;
+  /**
+   * `joining`: the node does not vote until every other node has registered it. `stopped`: it was closed, or has failed; see
+   * `failure`.
+   */
+  readonly role: "joining" | "learner" | "follower" | "pre-candidate" | "candidate" | "leader" | "stopped";
+  /** When the node took this role, in Unix time by its own clock. */
+  readonly roleSinceMs: number;
+  /** Why the node has stopped by itself; null if it runs or was closed. */
+  readonly failure: { readonly code: string; readonly message: string } | null;
+  readonly term: number;
+  readonly leader: string | null;
+  readonly lastIndex: number;
+  /** The last entry that is durable on this node's disk. */
+  readonly durableIndex: number;
+  readonly commitIndex: number;
+  readonly appliedIndex: number;
+  readonly sessions: number;
+  /** The last entry that its newest snapshot includes. */
+  readonly snapshotIndex: number;
+  /**
+   * The result of the last comparison of the replicated states. `sound`: no difference was found. `disputed`: the states of the
+   * nodes differ, and no majority agrees. `diverged`: the majority has another state than this node, which rejects requests
+   * until it is repaired.
+   */
+  readonly state: "sound" | "disputed" | "diverged";
+  /** True if the disk with the log is full. The node writes nothing until space is free. */
+  readonly isDiskFull: boolean;
+  /** The longest recent delay of the event loop. */
+  readonly lagMs: number;
+  /** Whether the node has a link to each of the other members. */
+  readonly links: Readonly<Record<string, boolean>>;
+}
+
+const statusSchema: v.GenericSchema<unknown, NodeStatus> = v.object({
+  id: v.string(),
+  version: v.string(),
+  role: v.picklist(["joining", "learner", "follower", "pre-candidate", "candidate", "leader", "stopped"]),
+  roleSinceMs: count,
+  failure: v.nullable(v.object({ code: v.string(), message: v.string() })),
+  term: count,
+  leader: v.nullable(v.string()),
+  lastIndex: count,
+  durableIndex: count,
+  commitIndex: count,
+  appliedIndex: count,
+  sessions: count,
+  snapshotIndex: count,
+  state: v.picklist(["sound", "disputed", "diverged"]),
+  isDiskFull: v.boolean(),
+  lagMs: count,
+  links: v.record(v.string(), v.boolean()),
+});
+
+const controlAnswerSchema = v.variant("type", [
+  v.object({ type: v.literal("session"), session: count }),
+  v.object({ type: v.literal("leader"), view: leaderViewSchema }),
+  v.object({ type: v.literal("status"), status: statusSchema }),
+  v.object({ type: v.literal("members"), members: v.array(memberSchema) }),
+  /** A `Recording` as JSON. */
+  v.object({ type: v.literal("recording"), json: v.string() }),
+  /** A snapshot with its size. `origin` is the header for a backup. */
+  v.object({ type: v.literal("snapshot"), index: count, total: count, origin: bytes }),
+  /** Whole chunks of a snapshot. `next` is the offset of the next chunk; null after the last one. */
+  v.object({
+    type: v.literal("chunks"),
+    bytes,
+    next: v.nullable(count),
+    /** The size of the snapshot, and the node that has written it. Chunks of different nodes do not fit together. */
+    total: count,
+    source: v.string(),
+  }),
+  /** The answer of the state machine; null if it had none before the time was over. */
+  v.object({ type: v.literal("polled"), result: v.nullable(bytes) }),
+  /** The next records of a capture, see `capture.ts`. `hasMore`: others can be read at once. */
+  v.object({ type: v.literal("capture"), records: v.array(bytes), hasMore: v.boolean() }),
+  v.object({ type: v.literal("done") }),
+]);
+
+export type NodeAnswer =
+  /** The outcomes of the commands, in their order. Nodes that have applied the entry `index` have their effects. */
+  | { readonly type: "outcomes"; readonly index: number; readonly outcomes: Uint8Array }
+  /** The answers to the queries, in their order. `index` is the last entry that the node had applied. */
+  | { readonly type: "results"; readonly index: number; readonly results: Uint8Array }
+  | v.InferOutput<typeof controlAnswerSchema>;
+
+/**
+ * A node with its address.
+ *
+ * @example
+ * ```ts
+ * import type { Member } from "conclave";
+ *
+ * const members: readonly Member[] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map((host, i) => ({
+ *   id: `n${i + 1}`,
+ *   url: `ws://${host}:7101`,
+ * }));
+ * ```
+ */
+export interface Member {
+  readonly id: string;
+  readonly url: string;
+}
+
+const incarnation = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
+const digest = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
+
+/**
+ * A change of one member. Several can be requested at once; they take effect together.
+ *
+ * @example
+ * ```ts
+ * import type { MembershipChange } from "conclave/client";
+ *
+ * const change: MembershipChange = { type: "set-priority", id: "n2", priority: 1 };
+ * await cluster.client.cluster.change([change]);
+ * ```
+ */
+export type MembershipChange =
+  /** Adds a learner. With `votes`, it becomes a voter when it has caught up. */
+  | {
+      readonly type: "add";
+      readonly id: string;
+      readonly url: string;
+      readonly votes: boolean;
+      readonly priority: number;
+    }
+  | { readonly type: "remove"; readonly id: string }
+  /** Makes a learner a voter when it has caught up. Rejected if the learner has never been reached. */
+  | { readonly type: "promote"; readonly id: string }
+  /** Makes a voter a learner. */
+  | { readonly type: "demote"; readonly id: string }
+  /** Replaces a member by a new one, when that has caught up. */
+  | { readonly type: "replace"; readonly id: string; readonly by: string; readonly url: string }
+  /** Sets the priority. Nodes with a higher priority are preferred as leader. */
+  | { readonly type: "set-priority"; readonly id: string; readonly priority: number };
+
+const changeSchema: v.GenericSchema<unknown, MembershipChange> = v.variant("type", [
+  v.object({ type: v.literal("add"), id: name, url: address, votes: v.boolean(), priority }),
+  v.object({ type: v.literal("remove"), id: name }),
+  v.object({ type: v.literal("promote"), id: name }),
+  v.object({ type: v.literal("demote"), id: name }),
+  v.object({ type: v.literal("replace"), id: name, by: name, url: address }),
+  v.object({ type: v.literal("set-priority"), id: name, priority }),
+]);
+
+/** The most state machines of a cluster, and the most versions of each that a node supports. */
+const MACHINES_MAX = 1_000;
+const VERSIONS_MAX = 1_000;
+/** The most membership changes in one request. */
+const CHANGES_MAX = 64;
+
+/** Of a session: only its client knows it, so no other can use the session. */
+const secret = v.pipe(v.string(), v.maxLength(64));
+
+const conflictSchema = v.variant("type", [
+  /** The receiver is one of `memberCount` members of the sender's cluster, but has the id of another. */
+  v.object({ type: v.literal("other-cluster"), clusterId: text, memberCount: count, hasLeader: v.boolean() }),
+  /** The receiver has started with less than an earlier process with the same data had on its disk. */
+  v.object({ type: v.literal("rolled-back"), watermark }),
+  /** Another process with the same data runs at this URL, which the sender's configuration at `index` has. */
+  v.object({ type: v.literal("copied"), original: address, index: count }),
+]);
+
+/** The reason why a node rejects the link to one of its members. */
+export type Conflict = v.InferOutput<typeof conflictSchema>;
+
+const controlSchema = v.variant("type", [
+  /** Opens a session for commands. */
+  v.object({ type: v.literal("open-session"), secret }),
+  /** Keeps a session while the link is open. */
+  v.object({ type: v.literal("keep-session"), session: count, secret }),
+  /** A query that waits until the state machine has an answer, at most `waitMs`. */
+  v.object({ type: v.literal("poll"), id: count, waitMs: count, query: bytes }),
+  /** Cancels a poll. */
+  v.object({ type: v.literal("end-poll"), id: count }),
+  /** Returns the leader that this node knows, and sends every new leader to the sender from then on. */
+  v.object({ type: v.literal("subscribe") }),
+  v.object({ type: v.literal("status") }),
+  /** Returns what the node has recorded after the record with that number. */
+  v.object({ type: v.literal("recording"), after: count }),
+  /** The sender has registered the receiver with its incarnation, durably. Sent when a link between members opens. */
+  v.object({ type: v.literal("recognized") }),
+  /** The sender has registered another incarnation of the receiver, which has lost its disk and must join again. */
+  v.object({ type: v.literal("unrecognized") }),
+  /**
+   * From a node that is new, has another address, or has lost its disk: adds it as a learner, which becomes a voter when it has
+   * caught up. `wasMember`: the node was a member with its current data directory, and must not be added as a new one.
+   * `isInOwnLog`: the node's committed log has it as a member, with this incarnation.
+   */
+  v.object({
+    type: v.literal("join"),
+    id: name,
+    url: address,
+    incarnation,
+    wasMember: v.boolean(),
+    isInOwnLog: v.boolean(),
+  }),
+  /** From a node that has rejected the link to this process, over a link for this message alone. */
+  v.object({
+    type: v.literal("conflict"),
+    process: text,
+    from: v.object({ id: name, url: address }),
+    conflict: conflictSchema,
+  }),
+  /** How far the disk of the sender has come. */
+  v.object({ type: v.literal("watermark"), watermark }),
+  /** From a node that receives nothing from a leader: asks whether it was removed. */
+  v.object({ type: v.literal("am-i-a-member") }),
+  /** The receiver was removed by the entry `index`. */
+  v.object({ type: v.literal("not-a-member"), index: count }),
+  /** The disk of the sender is full, or has space again. Sent to all members. */
+  v.object({ type: v.literal("disk-full"), isFull: v.boolean() }),
+  /** The state machines that the sender supports, with their versions. Sent when a link between members opens. */
+  v.object({
+    type: v.literal("machines"),
+    machines: v.pipe(
+      v.array(v.object({ name, versions: v.pipe(v.array(count), v.maxLength(VERSIONS_MAX)) })),
+      v.maxLength(MACHINES_MAX),
+    ),
+  }),
+  /** The digest of the sender's state after the entry `index`. Only digests of the same form can be compared. */
+  v.object({ type: v.literal("state-digest"), index: count, form: v.pipe(v.string(), v.maxLength(32)), digest }),
+  /** Lets the members compare their states. Answered when the leader has applied the entry at which they do. */
+  v.object({ type: v.literal("compare") }),
+  /** Rejects a derived key from now on. Answered when that is committed. */
+  v.object({ type: v.literal("revoke-key"), id: v.pipe(v.string(), v.minLength(1), v.maxLength(200)) }),
+  /**
+   * From a member whose state has diverged, to one whose state was that of the majority at entry `agreedAt` or later: takes a
+   * snapshot, and keeps it like one for a backup.
+   */
+  v.object({ type: v.literal("take-repair-snapshot"), agreedAt: count }),
+  /** Changes the members. Answered when the change is complete. */
+  v.object({ type: v.literal("change"), changes: v.pipe(v.array(changeSchema), v.maxLength(CHANGES_MAX)) }),
+  v.object({ type: v.literal("members") }),
+  /** From a client: takes a snapshot that includes all acknowledged commands, and keeps it while the client reads it. */
+  v.object({ type: v.literal("take-snapshot") }),
+  /** The client has read the snapshot, which can be deleted. */
+  v.object({ type: v.literal("release-snapshot"), index: count }),
+  /** Requests chunks of the snapshot at entry `index`. `offset` is the start of a chunk. */
+  v.object({ type: v.literal("read-snapshot"), index: count, offset: count }),
+  /** Starts to record the inputs of the core for this connection, see `capture.ts`. Answered like `read-capture`. */
+  v.object({ type: v.literal("start-capture") }),
+  /** Returns the next records of the capture, with a digest of the present state at their end if it is requested. */
+  v.object({ type: v.literal("read-capture"), withDigest: v.boolean() }),
+  /** Transfers leadership. If `to` is null, the leader chooses the transfer target. */
+  v.object({ type: v.literal("transfer"), to: v.nullable(v.string()) }),
+]);
+
+export type NodeMessage =
+  /** A Raft message, encoded by `raft-codec.ts`. */
+  | { readonly type: "raft"; readonly packed: Uint8Array }
+  /** A batch of this type, encoded by `entry.ts`. The leader stores the same bytes as the payload of a log entry. */
+  | { readonly type: CommandBatch["type"]; readonly batch: Uint8Array }
+  /** A list of queries, encoded by `entry.ts`. */
+  | {
+      readonly type: "queries";
+      readonly consistency: Consistency;
+      /** True if any node may answer, after asking the leader if necessary. Otherwise only the leader answers. */
+      readonly anywhere: boolean;
+      /** For stale reads: the node waits until it has applied this entry, or rejects the queries. */
+      readonly minIndex: number;
+      readonly queries: Uint8Array;
+    }
+  | v.InferOutput<typeof controlSchema>;
+
+/** The right that each message to a node requires. */
+export const NODE_RIGHTS: Rights<NodeMessage> = {
+  subscribe: "none",
+  members: "none",
+  status: "read",
+  recording: "read",
+  queries: "read",
+  poll: "read",
+  "end-poll": "read",
+  "open-session": "write",
+  "keep-session": "write",
+  commands: "write",
+  restore: "admin",
+  change: "admin",
+  transfer: "admin",
+  compare: "admin",
+  "revoke-key": "admin",
+  "take-snapshot": "admin",
+  "read-snapshot": "admin",
+  "release-snapshot": "admin",
+  "start-capture": "admin",
+  "read-capture": "admin",
+  raft: "node",
+  recognized: "node",
+  unrecognized: "node",
+  join: "node",
+  conflict: "node",
+  watermark: "node",
+  "am-i-a-member": "node",
+  "not-a-member": "node",
+  "disk-full": "node",
+  machines: "node",
+  "state-digest": "node",
+  "take-repair-snapshot": "node",
+};
+
+/** The first byte of a message. Batches start with other kinds below 16, and Raft messages with `FIRST_RAFT_KIND` or above. */
+const Kind = { control: 0, queries: 16 } as const;
+export const FIRST_RAFT_KIND = 32;
+/** The first byte of an answer. */
+const AnswerKind = { control: 0, outcomes: 1, results: 2 } as const;
+const CONSISTENCIES = ["linearizable", "lease", "stale"] as const satisfies readonly Consistency[];
+const ANYWHERE = 0x80;
+
+const control = packed(controlSchema);
+const controlAnswer = packed(controlAnswerSchema);
+
+function writeMessage(writer: ByteWriter, message: NodeMessage): void {
+  switch (message.type) {
+    case "raft":
+      writer.raw(message.packed);
+      break;
+    case "commands":
+    case "restore":
+      writer.raw(message.batch);
+      break;
+    case "queries": {
+      const { consistency, anywhere, minIndex, queries } = message;
+      const flags = CONSISTENCIES.indexOf(consistency) | (anywhere ? ANYWHERE : 0);
+      writer.u8(Kind.queries).u8(flags).u53(minIndex).raw(queries);
+      break;
+    }
+    default:
+      control.write(writer.u8(Kind.control), message);
+  }
+}
+
+function decodeMessage(bytes: Uint8Array): NodeMessage {
+  const batchType = batchTypeOf(bytes);
+  if (batchType !== null) return { type: batchType, batch: withoutRest(bytes) };
+  const [kind = -1] = bytes;
+  if (kind >= FIRST_RAFT_KIND) return { type: "raft", packed: bytes };
+  switch (kind) {
+    case Kind.queries: {
+      const reader = new ByteReader(bytes.subarray(1));
+      const flags = reader.u8();
+      const consistency = CONSISTENCIES[flags & ~ANYWHERE];
+      if (consistency === undefined) throw new RangeError("unknown consistency");
+      const anywhere = (flags & ANYWHERE) !== 0;
+      return {
+        type: "queries",
+        consistency,
+        anywhere,
+        minIndex: reader.u53(),
+        queries: withoutRest(reader.raw(reader.remaining)),
+      };
+    }
+    case Kind.control:
+      return control.decode(bytes.subarray(1));
+    default:
+      throw new RangeError(`unknown kind of message: ${kind}`);
+  }
+}
+
+function writeAnswer(writer: ByteWriter, answer: NodeAnswer): void {
+  switch (answer.type) {
+    case "outcomes":
+      writer.u8(AnswerKind.outcomes).u53(answer.index).raw(answer.outcomes);
+      break;
+    case "results":
+      writer.u8(AnswerKind.results).u53(answer.index).raw(answer.results);
+      break;
+    default:
+      controlAnswer.write(writer.u8(AnswerKind.control), answer);
+  }
+}
+
+function decodeAnswer(bytes: Uint8Array): NodeAnswer {
+  const rest = bytes.subarray(1);
+  switch (bytes[0]) {
+    case AnswerKind.outcomes: {
+      const reader = new ByteReader(rest);
+      return { type: "outcomes", index: reader.u53(), outcomes: reader.raw(reader.remaining) };
+    }
+    case AnswerKind.results: {
+      const reader = new ByteReader(rest);
+      return { type: "results", index: reader.u53(), results: reader.raw(reader.remaining) };
+    }
+    case AnswerKind.control:
+      return controlAnswer.decode(rest);
+    default:
+      throw new RangeError(`unknown kind of answer: ${bytes[0]}`);
+  }
+}
+
+/** Backups and restores concern the whole state. */
+const EVERYTHING: Scope = { machine: null, keys: [""] };
+
+function scopesOf(message: NodeMessage): readonly Scope[] {
+  switch (message.type) {
+    case "commands":
+      return commandsIn(message.batch).flatMap(scopeOf);
+    case "queries":
+      return decodeList(message.queries, QUERIES_MAX).flatMap(scopeOf);
+    case "poll":
+      return scopeOf(message.query);
+    case "restore":
+    case "take-snapshot":
+    case "read-snapshot":
+      return [EVERYTHING];
+    default:
+      return [];
+  }
+}
+
+/** The interface of a machine is not a part of its state. */
+function scopeOf(call: Uint8Array): Scope[] {
+  const target = targetOf(call);
+  return target.type === "interface" ? [] : [target];
+}
+
+export const nodeProtocol: Protocol<NodeMessage, NodeAnswer> = {
+  message: { write: writeMessage, decode: decodeMessage },
+  rightOf: ({ type }) => NODE_RIGHTS[type],
+  scopesOf,
+  answer: { write: writeAnswer, decode: decodeAnswer },
+  trafficOf: ({ type }) => (type === "raft" ? TrafficClass.raft : TrafficClass.call),
+};

@@ -1,0 +1,73 @@
+/** The records of a node's last minutes, for the live page (`src/server/ui`). */
+
+import type { MemberView, NodeStatus } from "./node.ts";
+
+/**
+ * The part of a message that the page shows. `request-vote`, its response and `timeout-now` are always recorded, each by its sender
+ * and by its receiver. Of the others, only the sender records a sample.
+ */
+export type RecordedMessage =
+  | { readonly type: "request-vote"; readonly term: number; readonly isPreVote: boolean }
+  /** `rejection` is null if the vote is granted. */
+  | {
+      readonly type: "request-vote-response";
+      readonly term: number;
+      readonly isPreVote: boolean;
+      readonly rejection: string | null;
+    }
+  | { readonly type: "timeout-now"; readonly term: number }
+  | { readonly type: "heartbeat"; readonly term: number }
+  /** Contains `count` entries, the first of them after `prevLogIndex`. */
+  | { readonly type: "append-entries"; readonly term: number; readonly prevLogIndex: number; readonly count: number };
+
+/** Records the state after every change, but at most a number of times per second. */
+export interface RecordedState
+  extends Pick<NodeStatus, "role" | "term" | "lastIndex" | "durableIndex" | "commitIndex" | "appliedIndex"> {
+  readonly type: "state";
+  /** The term of the entry at `lastIndex`. */
+  readonly lastTerm: number;
+  readonly leader: string | null;
+  readonly isDiskFull: boolean;
+  /** Whether the state differs from that of the majority. */
+  readonly isDiverged: boolean;
+}
+
+export type Recorded =
+  | RecordedState
+  | { readonly type: "sent"; readonly to: string; readonly message: RecordedMessage }
+  | { readonly type: "received"; readonly from: string; readonly message: RecordedMessage }
+  /** An event of the node, see `NodeEvent`. */
+  | { readonly type: "event"; readonly event: { readonly type: string; readonly [field: string]: unknown } }
+  /** The slowest write and flush since the last such record, once per second; null if there was none. */
+  | { readonly type: "durations"; readonly commitMs: number | null; readonly flushMs: number | null };
+
+/** A recorded fact and its time, by the clock of the node: in milliseconds since 1970, with fractions. */
+export type TimedRecord = Recorded & { readonly atMs: number };
+
+/** The answer of `GET /ui/recording?after=NUMBER`, as JSON. */
+export interface Recording {
+  readonly cluster: string;
+  /** The node that answers. */
+  readonly id: string;
+  /** When its process has started. If this changes, the numbers of the records begin again. */
+  readonly startedMs: number;
+  /** The time of its clock as it answers, to estimate how much clocks differ. */
+  readonly nowMs: number;
+  /** The members that this node knows, with the URL of each one's recording. */
+  readonly members: readonly RecordedMember[];
+  /** Oldest first. */
+  readonly records: readonly TimedRecord[];
+  /** The value of `after` for the next request. */
+  readonly next: number;
+  /** True if more records are available at once. */
+  readonly hasMore: boolean;
+  /** The end of a recording that is only replayed, by the same clock on all nodes; null if the node is running. */
+  readonly endMs: number | null;
+}
+
+export interface RecordedMember extends Pick<MemberView, "id" | "url" | "role"> {
+  /** Where the page reads the recording: absolute, or relative to the folder with the parts of the page. */
+  readonly recordingUrl: string;
+  /** Whether the node that answers has a link to it, or is it. */
+  readonly isLinked: boolean;
+}

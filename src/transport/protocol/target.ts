@@ -1,0 +1,98 @@
+/**
+ * The target of a command or query: a header that names the machine, the command and its keys. They are encoded only here, so
+ * that a call can't affect other keys than those for which the rights of the caller were checked.
+ *
+ *     u8         type: see `KINDS`
+ *     short text machine
+ *     short text name
+ *     count      keys, each a short text
+ *
+ * The rest of the bytes is for the machine.
+ */
+
+import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+
+/**
+ * `bytes`: a call of a program's own state machine. `changes`: requests changes that a machine has emitted. `interface`:
+ * requests the version and the commands of a machine, or the descriptions of all.
+ */
+const KINDS = { bytes: 0, command: 1, query: 2, changes: 3, interface: 4 } as const;
+const TYPES = Object.keys(KINDS) as (keyof typeof KINDS)[];
+
+export interface Target {
+  readonly type: keyof typeof KINDS;
+  /** "" for the key-value store, or for a state machine of the program's own. */
+  readonly machine: string;
+  /** The name of the command or query; "" if the type has none. */
+  readonly name: string;
+  /**
+   * The keys that the call reads or changes. Each stands for all keys that begin with it, so "" stands for everything:
+   * a call is allowed if each of its keys begins with a prefix that the caller may use.
+   */
+  readonly keys: readonly string[];
+}
+
+/** Without keys, a call concerns everything. */
+const EVERYTHING = [""] as const;
+
+export function writeTarget(writer: ByteWriter, { type, machine, name, keys }: Target): ByteWriter {
+  writer.u8(KINDS[type]).shortText(machine).shortText(name).count(keys.length);
+  for (const key of keys) writer.shortText(key);
+  return writer;
+}
+
+/** Reads the target. The remaining bytes are for the machine. @throws RangeError, TypeError if the target is not valid */
+export function readTarget(reader: ByteReader): Target {
+  const kind = reader.u8();
+  const type = TYPES[kind];
+  if (type === undefined) throw new RangeError(`unknown type of call: ${kind}`);
+  const machine = reader.knownText();
+  const name = reader.knownText();
+  const count = reader.count();
+  // Most calls have one key.
+  if (count === 1) return { type, machine, name, keys: [reader.shortText()] };
+  if (count > reader.remaining) throw new RangeError("the bytes end too early");
+  const keys: string[] = [];
+  for (let left = count; left > 0; left--) keys.push(reader.shortText());
+  return { type, machine, name, keys };
+}
+
+/** Reads the target of a call for the machine without a name. @throws RangeError, TypeError if the call is for another machine */
+export function readRootTarget(reader: ByteReader): Target {
+  const target = readTarget(reader);
+  if (target.machine !== "") throw new RangeError(`there is no machine "${target.machine}"`);
+  return target;
+}
+
+/** Returns the target of a command or query without decoding the rest. @throws RangeError, TypeError if it is not valid */
+export const targetOf = (call: Uint8Array): Target => readTarget(new ByteReader(call));
+
+/** Describes a command or query for tracing. Returns empty fields if its target is not valid. */
+export function describeCall(call: Uint8Array): Pick<Target, "machine" | "name" | "keys"> {
+  try {
+    const { type, machine, name, keys } = targetOf(call);
+    return { machine, name: name === "" ? type : name, keys };
+  } catch {
+    return { machine: "", name: "", keys: [] };
+  }
+}
+
+/** Returns true if a call is for the root machine, which has no name. Faster than `targetOf`, which that machine calls later. */
+export const isForRootMachine = ({ 1: machineLength }: Uint8Array): boolean => machineLength === 0;
+
+export const isInterfaceQuery = ([kind]: Uint8Array): boolean => kind === KINDS.interface;
+
+/** Encodes a command or query for a program's own state machine. */
+export const encodeBytesCall = (bytes: Uint8Array): Uint8Array =>
+  writeTarget(new ByteWriter(8 + bytes.byteLength), { type: "bytes", machine: "", name: "", keys: EVERYTHING })
+    .raw(bytes)
+    .finish();
+
+/** Returns the bytes that `encodeBytesCall` has encoded. @throws RangeError, TypeError if the call has another type */
+export function decodeBytesCall(call: Uint8Array): Uint8Array {
+  const reader = new ByteReader(call);
+  const { type, name, keys } = readRootTarget(reader);
+  if (type !== "bytes") throw new RangeError(`this state machine has no ${type} "${name}", it accepts only bytes`);
+  if (keys.length !== 1 || keys[0] !== "") throw new RangeError("bytes concern everything, and not single keys");
+  return reader.raw(reader.remaining);
+}

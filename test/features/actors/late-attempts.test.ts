@@ -1,0 +1,238 @@
+/** A call takes effect once, also if one of its attempts arrives after the caller has its answer. */
+
+import * as assert from "uvu/assert";
+import { Attempts, REPEATED_MAX } from "../../../src/features/actors/attempts.ts";
+import { Actors } from "../../../src/features/actors/client.ts";
+import { actors } from "../../../src/features/actors/machine.ts";
+import type { ActorCall, Messenger } from "../../../src/features/actors/messages.ts";
+import { GENERATION_MS } from "../../../src/features/actors/saved-calls.ts";
+import { actor, type Client, Rejection } from "../../../src/index.ts";
+import { ConclaveError } from "../../../src/platform/errors.ts";
+import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
+import { standardClock } from "../../../src/platform/runtime/clock.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
+import { codeOf } from "../../platform/runtime/code-of.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep, virtualHost } from "../../support/virtual-time.ts";
+
+const test = virtualSuite("actors: late attempts");
+
+const LONG = { timeoutMs: 10 * GENERATION_MS };
+/** A cluster that takes little CPU time while minutes pass. */
+const MOSTLY_IDLE = {
+  nodes: 1,
+  checkDeterminism: false,
+  config: { heartbeatMs: 1_000, electionTimeoutMinMs: 3_000, electionTimeoutMaxMs: 4_000 },
+};
+
+/** Returns a type of actors, and how often its method `add` has run. */
+function createCounter(idleAfterMs = 60_000) {
+  const seen = { runs: 0, isRefusing: false };
+  const counter = actor({
+    name: "counter",
+    state: () => ({ sum: 0 }),
+    methods: {
+      add({ state }) {
+        seen.runs++;
+        if (seen.isRefusing) throw new Rejection("REFUSED");
+        return ++state.sum;
+      },
+      sum: ({ state }) => state.sum,
+      end: ({ destroy }) => destroy(),
+    },
+    idleAfterMs,
+  });
+  return { counter, seen };
+}
+
+/** Returns a caller whose messages pass through `publish`. */
+const createCaller = async (client: Client, publish: Messenger["publish"]): Promise<Actors> =>
+  new Actors({
+    environment: await createClientEnvironment({}),
+    messenger: { publish, subscribe: (topic, onMessage, options) => client.subscribe(topic, onMessage, options) },
+    definitions: [],
+    zone: null,
+    machine: () => client.machine(actors),
+  });
+
+/** Returns a caller whose first message waits, as at a paused leader, until `deliver` is called. */
+async function createDelayedCaller(client: Client) {
+  let delayed: Parameters<Messenger["publish"]> | null = null;
+  const caller = await createCaller(client, async (...request) => {
+    if (delayed !== null) return client.publish(...request);
+    delayed = request;
+    return 1;
+  });
+  const deliver = async (): Promise<void> => {
+    assert.ok(delayed);
+    assert.is(await client.publish(...delayed), 1);
+    await sleep(1_000);
+  };
+  return { caller, deliver };
+}
+
+/** Lets the cluster forget all present calls. */
+async function passGenerations(save: () => Promise<unknown>): Promise<void> {
+  for (let i = 0; i < 2; i++) {
+    await sleep(GENERATION_MS);
+    await save();
+  }
+}
+
+for (const [when, idleAfterMs] of [
+  ["awake", 60_000],
+  ["asleep", 0],
+] as const) {
+  test(`a first attempt that arrives after later calls does not run, while the actor is ${when}`, async () => {
+    const { counter, seen } = createCounter(idleAfterMs);
+    await using cluster = await testCluster({ nodes: 1, actors: [counter] });
+    const { caller, deliver } = await createDelayedCaller(cluster.client);
+    const one = caller.get(counter, "a", {});
+    assert.equal([await one.add(), await one.add(), await one.add()], [1, 2, 3]);
+    await sleep(100);
+    await deliver();
+    assert.equal([await one.sum(), seen.runs], [3, 3]);
+  });
+}
+
+test("a call that has failed changes nothing, also if an earlier attempt arrives later", async () => {
+  const { counter, seen } = createCounter();
+  await using cluster = await testCluster({ nodes: 1, actors: [counter] });
+  const { caller, deliver } = await createDelayedCaller(cluster.client);
+  seen.isRefusing = true;
+  assert.is(
+    await caller
+      .get(counter, "a", {})
+      .add()
+      .catch(({ code }) => code),
+    "REFUSED",
+  );
+  seen.isRefusing = false;
+  await deliver();
+  assert.equal([await cluster.client.actor(counter, "a").sum(), seen.runs], [0, 1]);
+});
+
+test(
+  "an attempt does not run after the cluster has forgotten its caller, and the next call of that caller does",
+  async () => {
+    const { counter, seen } = createCounter();
+    await using cluster = await testCluster({ ...MOSTLY_IDLE, actors: [counter] });
+    const { caller, deliver } = await createDelayedCaller(cluster.client);
+    assert.is(await caller.get(counter, "a", {}).add(), 1);
+    await passGenerations(() => cluster.client.actor(counter, "b").add());
+    await deliver();
+    assert.equal([await caller.get(counter, "a", {}).add(), seen.runs], [2, 4]);
+  },
+  LONG,
+);
+
+test(
+  "an actor that was destroyed and then only read for minutes runs its next call once",
+  async () => {
+    const { counter, seen } = createCounter(Number.POSITIVE_INFINITY);
+    await using cluster = await testCluster({ ...MOSTLY_IDLE, actors: [counter] });
+    await cluster.client.actor(counter, "a").end();
+    await passGenerations(() => cluster.client.actor(counter, "b").add());
+    assert.equal([await cluster.client.actor(counter, "a").add(), seen.runs], [1, 3]);
+  },
+  LONG,
+);
+
+test(
+  "the calls of a scheduled method take effect once, also if it is repeated after many minutes",
+  async () => {
+    const { counter } = createCounter();
+    let runs = 0;
+    const job = actor({
+      name: "job",
+      state: () => ({}),
+      methods: {
+        start: ({ schedule }) => void schedule(0, "run"),
+        async run(context) {
+          await context.actor(counter, "a").add();
+          if (++runs === 1) {
+            await passGenerations(() => cluster.client.actor(counter, "b").add());
+            throw new Rejection("LATER");
+          }
+          await context.actor(counter, "c").add();
+        },
+      },
+    });
+    await using cluster = await testCluster({ ...MOSTLY_IDLE, actors: [counter, job] });
+    await cluster.client.actor(job, "1").start();
+    await sleep(2 * GENERATION_MS + 5_000);
+    const sumOf = (id: string): Promise<number> => cluster.client.actor(counter, id).sum();
+    assert.equal([runs, await sumOf("a"), await sumOf("c")], [2, 1, 1]);
+  },
+  LONG,
+);
+
+test(
+  "a scheduled method that has lost its actor makes no calls, also with a signal of its own",
+  async () => {
+    const { counter } = createCounter();
+    const resumed = Promise.withResolvers<void>();
+    let runs = 0;
+    const job = actor({
+      name: "job",
+      state: () => ({}),
+      methods: {
+        start: ({ schedule }) => void schedule(0, "run"),
+        async run(context) {
+          if (++runs === 1) await resumed.promise;
+          await context.actor(counter, "a", { signal: AbortSignal.timeout(5_000) }).add();
+        },
+      },
+    });
+    await using cluster = await testCluster({ ...MOSTLY_IDLE, actors: [counter, job] });
+    await cluster.client.actor(job, "1").start();
+    await sleep(100);
+    virtualHost?.block(1_000);
+    await passGenerations(() => cluster.client.actor(counter, "b").add());
+    resumed.resolve();
+    await sleep(1_000);
+    assert.equal([runs, await cluster.client.actor(counter, "a").sum()], [2, 1]);
+  },
+  LONG,
+);
+
+test("a call whose caller has given up is still saved after the next call of that caller", async () => {
+  const slow = actor({
+    name: "slow",
+    state: () => ({ sum: 0 }),
+    methods: { add: ({ state }, ms: number) => sleep(ms).then(() => ++state.sum) },
+  });
+  await using cluster = await testCluster({ nodes: 1, actors: [slow] });
+  await cluster.client.actor(slow, "a").add(0);
+  assert.is(await codeOf(cluster.client.actor(slow, "a", { timeoutMs: 100 }).add(500)), "UNKNOWN_OUTCOME");
+  await cluster.client.actor(slow, "b").add(0);
+  assert.is(await cluster.client.actor(slow, "a").add(0), 3);
+});
+
+test("a call that can't be repeated has an unknown outcome, because its first attempt may still arrive", async () => {
+  const { counter } = createCounter();
+  await using cluster = await testCluster({ nodes: 1, actors: [counter] });
+  let attempts = 0;
+  const caller = await createCaller(cluster.client, async () => {
+    if (++attempts > 1) throw new ConclaveError("FORBIDDEN", "The key was revoked.");
+    return 1;
+  });
+  assert.is(await codeOf(caller.get(counter, "a", {}).add()), "UNKNOWN_OUTCOME");
+  assert.is(await codeOf(caller.get(counter, "a", {}).add()), "FORBIDDEN");
+});
+
+test("a host that has forgotten a repeated call still does not run its first attempt", async () => {
+  const result = new Uint8Array();
+  const attempts = new Attempts({
+    clock: standardClock,
+    machine: () => ({ status: async () => ({ type: "saved", result }) }) as never,
+    run: async () => ({ type: "done", result, isSaved: false }),
+  });
+  const handle = (number: number, attempt: number, sinceMs = 0) =>
+    attempts.handle({ name: "counter/a", lane: "a", number, attempt, sinceMs, timer: null } as ActorCall);
+  for (let number = 0; number <= REPEATED_MAX; number++) await handle(number, 2);
+  assert.equal(await handle(0, 1), { type: "done", result, isSaved: true });
+  assert.equal(await handle(REPEATED_MAX + 1, 1, 1), { type: "done", result, isSaved: false });
+});
+
+test.run();

@@ -1,0 +1,290 @@
+/** The state machine that places and stores virtual actors. */
+
+import * as assert from "uvu/assert";
+import { actors, type SaveRequest, TIMERS_PAGE_MAX } from "../../../src/features/actors/machine.ts";
+import { type CallAttempt, GENERATION_MS, saveCall } from "../../../src/features/actors/saved-calls.ts";
+import { decodeSlots, newType, SLOTS, type SlotOwner, slotOf } from "../../../src/features/actors/state.ts";
+import { suite } from "../../support/suite.ts";
+import { TestMachine } from "../test-machine.ts";
+
+const test = suite("actors: machine");
+
+const TTL_MS = 1_000;
+const newMachine = () => new TestMachine(actors);
+type Machine = ReturnType<typeof newMachine>;
+
+const join = (machine: Machine, host: string, { version = 1, zone = "", prefer = "" } = {}): void =>
+  machine.command("join", {
+    host,
+    types: [{ name: "room", version, prefer: prefer || null }],
+    zone: zone || null,
+    ttlMs: TTL_MS,
+  });
+const slotsOf = (machine: Machine): readonly SlotOwner[] => decodeSlots(machine.query("placement", { name: "room/" }));
+const ownerOf = (machine: Machine, id: string): SlotOwner => {
+  const found = slotsOf(machine).find(({ slot }) => slot === slotOf(id));
+  assert.ok(found);
+  return found;
+};
+const countsOf = (machine: Machine): Readonly<Record<string, number>> => {
+  const counts: Record<string, number> = {};
+  for (const { owner } of slotsOf(machine)) counts[`${owner}`] = (counts[`${owner}`] ?? 0) + 1;
+  return counts;
+};
+/** Releases the slots that a host is asked for. Returns their number. */
+const releaseMoving = (machine: Machine, host: string): number => {
+  const moving = slotsOf(machine).filter(({ owner, isMoving }) => owner === host && isMoving);
+  const slots = moving.map(({ slot, token }) => ({ type: "room", slot, token }));
+  if (slots.length > 0) machine.command("release", { host, slots });
+  return slots.length;
+};
+const saveRequest = (machine: Machine, given: Partial<SaveRequest> = {}): SaveRequest => ({
+  name: "room/lobby",
+  token: ownerOf(machine, "lobby").token,
+  revision: 0,
+  saveId: 1,
+  actor: { version: 1, state: Uint8Array.of(1), timers: [] },
+  results: [],
+  ...given,
+});
+const callOf = (given: Partial<CallAttempt> = {}): CallAttempt => ({
+  lane: "a",
+  number: 1,
+  attempt: 1,
+  sinceMs: 0,
+  timer: null,
+  ...given,
+});
+const name = "room/lobby";
+const statusOf = (machine: Machine, call: CallAttempt): string => machine.query("status", { name, call }).type;
+/** Saves the actor with some calls, as its present owner. */
+const save = (machine: Machine, calls: readonly CallAttempt[], given: Partial<SaveRequest> = {}): void => {
+  join(machine, "a");
+  const results = calls.map((call) => [call, Uint8Array.of(7)] as const);
+  machine.command(
+    "save",
+    saveRequest(machine, { revision: machine.query("load", { name }).revision, results, ...given }),
+  );
+};
+const nextGeneration = (machine: Machine, given: Partial<SaveRequest> = {}): void => {
+  machine.advance(GENERATION_MS);
+  save(machine, [], given);
+};
+
+test("the first host gets all slots, and each further host its share, a few at a time", () => {
+  const machine = newMachine();
+  join(machine, "a");
+  assert.equal(countsOf(machine), { a: SLOTS });
+  join(machine, "b");
+  assert.equal(countsOf(machine), { a: SLOTS }, "the owner first has to release the slots");
+  const steps: number[] = [];
+  for (let released = releaseMoving(machine, "a"); released > 0; released = releaseMoving(machine, "a"))
+    steps.push(released);
+  assert.equal(countsOf(machine), { a: SLOTS / 2, b: SLOTS / 2 });
+  assert.ok(Math.max(...steps) <= 16, `${steps}`);
+});
+
+test("the slots of an expired host go to the others at once, with new fencing tokens", () => {
+  const machine = newMachine();
+  join(machine, "a");
+  join(machine, "b");
+  const before = ownerOf(machine, "lobby");
+  machine.advance(TTL_MS / 2);
+  assert.is(machine.command("renew", { host: "b" }), true);
+  machine.advance(TTL_MS / 2);
+  assert.equal(countsOf(machine), { b: SLOTS });
+  assert.ok(ownerOf(machine, "lobby").token > before.token);
+  assert.is(machine.command("renew", { host: "a" }), false);
+  machine.command("save", saveRequest(machine));
+  machine.advance(TTL_MS);
+  assert.equal(countsOf(machine), { null: SLOTS });
+});
+
+test("a former owner can't save, and learns that it has lost the actor", () => {
+  const machine = newMachine();
+  join(machine, "a");
+  const stale = saveRequest(machine);
+  assert.is(machine.command("save", stale), 1);
+  machine.advance(TTL_MS);
+  join(machine, "b");
+  assert.throws(() => machine.command("save", { ...stale, revision: 1 }), /LOST/);
+  assert.is(machine.command("save", saveRequest(machine, { revision: 1 })), 2);
+});
+
+test("a save that is sent twice takes effect once, also after later saves and after the actor was deleted", () => {
+  const machine = newMachine();
+  join(machine, "a");
+  const first = saveRequest(machine, { results: [[callOf(), Uint8Array.of(7)]] });
+  assert.is(machine.command("save", first), 1);
+  assert.is(machine.command("save", first), 1);
+  assert.throws(() => machine.command("save", { ...first, saveId: 2 }), /LOST/, "another save with the same revision");
+  assert.is(machine.command("save", saveRequest(machine, { revision: 1, actor: null })), 2);
+  assert.equal(machine.query("load", { name: "room/lobby" }), { actor: null, revision: 2 });
+  assert.throws(() => machine.command("save", first), /LOST/);
+  assert.is(machine.command("save", saveRequest(machine, { revision: 2 })), 3);
+});
+
+test("a call takes effect once, whichever process repeats it", () => {
+  const machine = newMachine();
+  join(machine, "a");
+  const results = [[callOf(), Uint8Array.of(7)]] as const;
+  machine.command("save", saveRequest(machine, { results }));
+  machine.advance(TTL_MS);
+  join(machine, "b");
+  assert.throws(() => machine.command("save", saveRequest(machine, { revision: 1, results })), /REPEATED/);
+  const status = machine.query("status", { name, call: callOf({ attempt: 2 }) });
+  assert.equal(status, { type: "saved", result: Uint8Array.of(7) });
+});
+
+test("the last call of a lane replaces the earlier ones, and they can't be saved again", () => {
+  const machine = newMachine();
+  save(machine, [callOf()]);
+  const { bytes } = machine;
+  save(machine, [callOf({ number: 2 })]);
+  assert.is(machine.bytes, bytes);
+  assert.equal(
+    [1, 2, 3].map((number) => statusOf(machine, callOf({ number }))),
+    ["closed", "saved", "new"],
+  );
+  assert.throws(() => save(machine, [callOf()]), /REPEATED/);
+  assert.throws(() => save(machine, [callOf({ number: 3 }), callOf({ number: 3 })]), /REPEATED/);
+  assert.is(machine.query("status", { name: "cart/1", call: callOf() }).type, "new", "other types have other lanes");
+  assert.throws(() => save(machine, [callOf({ lane: "x".repeat(65) })]), /INVALID_ARGUMENT/);
+});
+
+test("a call is kept for two generations, and can't be saved again after that", () => {
+  const machine = newMachine();
+  save(machine, [callOf()]);
+  nextGeneration(machine);
+  assert.is(statusOf(machine, callOf()), "saved");
+  const later = callOf({ number: 2, sinceMs: machine.query("generation", { name }) });
+  nextGeneration(machine);
+  assert.is(statusOf(machine, callOf()), "forgotten");
+  assert.throws(() => save(machine, [callOf()]), /REPEATED/);
+  save(machine, [later]);
+});
+
+test("after a call was closed, only later attempts can be saved", () => {
+  const machine = newMachine();
+  const close = (attempt: number): string => machine.command("closeCall", { name, call: callOf({ attempt }) }).type;
+  assert.is(close(2), "new");
+  for (const attempt of [1, 2]) assert.throws(() => save(machine, [callOf({ attempt })]), /REPEATED/);
+  save(machine, [callOf({ attempt: 3 })]);
+  assert.is(close(4), "saved");
+});
+
+test("the calls of a scheduled method are kept until two generations after its timer", () => {
+  const machine = newMachine();
+  const timers = [{ id: "t", atMs: 0, method: "ring", args: new Uint8Array(), failures: 0 }];
+  const actor = { version: 1, state: Uint8Array.of(1), timers };
+  const call = callOf({ timer: { name, id: "t", failures: 0 } });
+  save(machine, [], { actor });
+  for (let i = 0; i < 3; i++) nextGeneration(machine, { actor });
+  save(machine, [call], { actor });
+  for (let i = 0; i < 3; i++) nextGeneration(machine, { actor });
+  save(machine, []);
+  nextGeneration(machine);
+  assert.is(statusOf(machine, call), "saved");
+  nextGeneration(machine);
+  assert.is(statusOf(machine, call), "forgotten");
+});
+
+test("a host learns which of its actors have timers", () => {
+  const machine = newMachine();
+  join(machine, "a");
+  const timers = [2_000, 1_000].map((atMs) => ({
+    id: `${atMs}`,
+    atMs,
+    method: "ring",
+    args: new Uint8Array(),
+    failures: 0,
+  }));
+  machine.command("save", saveRequest(machine, { actor: { version: 1, state: Uint8Array.of(1), timers } }));
+  const timersOf = (host: string, untilMs = 1_000, skip = 0) => machine.query("timers", { host, untilMs, skip });
+  assert.equal(timersOf("a", 999).names, []);
+  assert.equal(timersOf("a"), { names: ["room/lobby"], more: false });
+  assert.equal(timersOf("b").names, []);
+  const count = TIMERS_PAGE_MAX + 5;
+  for (let i = 1; i < count; i++) {
+    const { token } = ownerOf(machine, `${i}`);
+    const actor = { version: 1, state: Uint8Array.of(1), timers };
+    machine.command("save", saveRequest(machine, { name: `room/${i}`, token, actor }));
+  }
+  const [first, second] = [timersOf("a"), timersOf("a", 1_000, TIMERS_PAGE_MAX)];
+  assert.equal([first.more, second.more, second.names.length], [true, false, 5]);
+  assert.is(new Set([...first.names, ...second.names]).size, count);
+  machine.command("save", saveRequest(machine, { revision: 1 }));
+  assert.not(timersOf("a").names.includes("room/lobby"));
+});
+
+test("only hosts with the newest version of a type get its slots", () => {
+  const machine = newMachine();
+  join(machine, "a");
+  join(machine, "b", { version: 2 });
+  while (releaseMoving(machine, "a") > 0);
+  assert.equal(countsOf(machine), { b: SLOTS });
+});
+
+test("slots stay in the preferred zone as long as a host of it lives", () => {
+  const machine = newMachine();
+  join(machine, "a", { zone: "eu", prefer: "us" });
+  join(machine, "b", { zone: "us", prefer: "us" });
+  while (releaseMoving(machine, "a") > 0);
+  assert.equal(countsOf(machine), { b: SLOTS });
+  machine.command("leave", { host: "b" });
+  assert.equal(countsOf(machine), { a: SLOTS });
+});
+
+test("a type of actors is deleted when no host runs it and none of its actors was saved", () => {
+  const machine = newMachine();
+  const joinWith = (name: string): void =>
+    machine.command("join", { host: "a", types: [{ name, version: 1, prefer: null }], zone: null, ttlMs: TTL_MS });
+  for (let i = 0; i < 200; i++) {
+    joinWith(`type-${i}`);
+    machine.command("leave", { host: "a" });
+  }
+  join(machine, "a");
+  machine.command("save", saveRequest(machine));
+  machine.command("leave", { host: "a" });
+  assert.is(machine.query("load", { name: "room/lobby" }).revision, 1);
+});
+
+test("a host that leaves keeps its slots until it has released them, whatever other hosts do", () => {
+  const machine = newMachine();
+  join(machine, "a");
+  const { token } = ownerOf(machine, "lobby");
+  machine.command("join", { host: "a", types: [], zone: null, ttlMs: TTL_MS }); // Its present calls still run.
+  join(machine, "b");
+  machine.command("leave", { host: "b" });
+  assert.equal([ownerOf(machine, "lobby").owner, ownerOf(machine, "lobby").token], ["a", token]);
+  machine.command("leave", { host: "a" });
+  assert.equal(slotsOf(machine), []);
+});
+
+test("old calls are forgotten without a save, which may be rejected because there are too many", () => {
+  const machine = newMachine();
+  save(machine, [callOf()]);
+  for (let i = 0; i < 2; i++) {
+    machine.advance(GENERATION_MS);
+    join(machine, "a");
+    machine.command("renew", { host: "a" });
+  }
+  assert.is(statusOf(machine, callOf()), "forgotten");
+});
+
+test("the calls of scheduled methods leave room for others, such as the one that cancels them", () => {
+  const state = actors.state();
+  const type = newType();
+  const bytes = new Uint8Array(1024 * 1024);
+  const timers = [{ id: "t", atMs: 0, method: "run", args: bytes, failures: 0 }];
+  type.slots.get(slotOf("lobby"))?.actors.set("lobby", { version: 1, state: bytes, timers, revision: 1, saveId: 1 });
+  state.types.set("room", type);
+  const timer = { name, id: "t", failures: 0 };
+  const fill = (): void => {
+    for (let i = 0; i < 1_000; i++) saveCall(state, name, callOf({ lane: `${i}`, timer }), bytes);
+  };
+  assert.throws(fill, ({ code }: { code: string }) => code === "BUSY");
+  saveCall(state, name, callOf(), bytes);
+});
+
+test.run();

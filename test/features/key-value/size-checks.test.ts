@@ -1,0 +1,95 @@
+/** The limits of keys and values on the leader, for clients that do not check them. */
+
+import * as assert from "uvu/assert";
+import { encodeCommand, type KeyValueCommand } from "../../../src/features/key-value/payloads.ts";
+import { checkSizes } from "../../../src/features/key-value/size-checks.ts";
+import type { TransactionCommand } from "../../../src/features/key-value/transaction-payloads.ts";
+import { ConclaveError } from "../../../src/platform/errors.ts";
+import { KEY, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { codeOf } from "../../support/network.ts";
+import { suite } from "../../support/suite.ts";
+
+const test = suite("key-value: size checks");
+
+const LIMITS = { keyBytesMax: 10, valueBytesMax: 20 };
+const transaction = (changes: Partial<TransactionCommand>): TransactionCommand => ({
+  ...{ op: "transaction", compare: [], success: [], failure: [], valueBytesMax: 20, bytesMax: 1_000 },
+  ...changes,
+});
+
+function isAccepted(command: KeyValueCommand | TransactionCommand): boolean {
+  try {
+    checkSizes(encodeCommand(command), LIMITS);
+    return true;
+  } catch (error) {
+    assert.is(error instanceof ConclaveError && error.code, "TOO_LARGE");
+    return false;
+  }
+}
+
+test("the sizes of all keys and values in a command are checked, in bytes", () => {
+  const [key, value] = ["€€€k", "v".repeat(20)];
+  const [longKey, longValue] = ["€€€€", `${"€".repeat(6)}vvv`];
+  const bytes = new Uint8Array(21);
+  const commands = (k: string, v: string | Uint8Array): (KeyValueCommand | TransactionCommand)[] => [
+    { op: "put", key: k, value: v },
+    { op: "cas", key: k, expected: { value }, value: v },
+    { op: "cas", key: k, expected: { value: v }, value },
+    { op: "append", key: k, value: v, valueBytesMax: 20 },
+    transaction({ compare: [{ key: k, relation: "equal", value: v }] }),
+    transaction({
+      success: [
+        { op: "get", key },
+        { op: "put", key: k, value: v },
+      ],
+    }),
+    transaction({ failure: [{ op: "append", key: k, value: v }] }),
+  ];
+  for (const command of commands(key, value)) assert.ok(isAccepted(command), JSON.stringify(command));
+  for (const command of [...commands(longKey, value), ...commands(key, longValue), ...commands(key, bytes)]) {
+    assert.not(isAccepted(command), JSON.stringify(command));
+  }
+  for (const op of ["delete", "increment"] as const) {
+    assert.equal(
+      [key, longKey].map((k) => isAccepted({ op, key: k, by: 1 })),
+      [true, false],
+    );
+  }
+});
+
+test("a client can't raise the limit for appends", () => {
+  const append = { op: "append", key: "a", value: "1" } as const;
+  assert.not(isAccepted({ ...append, valueBytesMax: 21 }));
+  assert.not(isAccepted(transaction({ success: [append], valueBytesMax: 21 })));
+  assert.ok(isAccepted(transaction({ success: [{ op: "get", key: "a" }], valueBytesMax: 21 })));
+});
+
+test("an invalid command is left to the state machine", () => {
+  checkSizes(new Uint8Array(50), LIMITS);
+  checkSizes(encodeCommand({ op: "put", key: "a", value: "b".repeat(20) }).subarray(0, 15), LIMITS);
+});
+
+test("a leader rejects commands above its limits, and accepts the others that are sent with them", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    const { client: other } = await start("n1");
+    const client = await connect({ key: KEY, keyBytesMax: 1_000_000, valueBytesMax: 4_000_000 });
+    await client.put("a", "1");
+    const values = ["1", "2".repeat(1_100_000), "3"];
+    const codes = await Promise.all(
+      values.map((value, i) =>
+        client.put(`k${i}`, value).then(
+          () => "done",
+          (error) => error.code,
+        ),
+      ),
+    );
+    assert.equal(codes, ["done", "TOO_LARGE", "done"]);
+    assert.is(await codeOf(client.put("k".repeat(2_000), "1")), "TOO_LARGE");
+    assert.is(await codeOf(client.append("a", "1")), "TOO_LARGE");
+    assert.equal(
+      (await other.list("")).entries.map(({ key }) => key),
+      ["a", "k0", "k2"],
+    );
+  }));
+
+test.run();

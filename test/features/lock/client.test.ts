@@ -1,0 +1,248 @@
+/** Locks, semaphores and elections, with several clients and changing leaders. */
+
+import * as assert from "uvu/assert";
+import { locks } from "../../../src/features/lock/machine.ts";
+import type { Client, Lock } from "../../../src/index.ts";
+import { codeOf } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { isolate, nextOf, whenAborted, withClients } from "../clients.ts";
+
+const test = virtualSuite("lock: client");
+
+test("a lock has one holder at a time, and each holder has a larger token", () =>
+  withClients(async (clients, cluster) => {
+    let holders = 0;
+    const order: number[] = [];
+    const tokens: number[] = [];
+    const [first] = clients;
+    const firstLock = await first.lock("door");
+    const all = clients.map(async (client, i) => {
+      await using lock = await client.lock("door");
+      holders++;
+      assert.is(holders, 1);
+      assert.ok(lock.isHeld);
+      order.push(i);
+      tokens.push(lock.token);
+      if (i === 1) cluster.kill((await cluster.leader()).id);
+      await client.put(`by ${i}`, "done");
+      holders--;
+    });
+    for (;;) {
+      const { waiting } = await inspect(cluster.client, "door:lock");
+      if (waiting === clients.length) break;
+    }
+    await firstLock.release();
+    await Promise.all(all);
+    assert.is(order.length, 3);
+    assert.equal(
+      [firstLock.token, ...tokens],
+      [firstLock.token, ...tokens].toSorted((a, b) => a - b),
+    );
+    assert.ok(await first.tryLock("door"));
+  }));
+
+test("a lock that is released just before its client is closed is free at once, and a lease ends", () =>
+  withClients(async ([a, b]) => {
+    const [lock, lease] = [await a.lock("door"), await a.lease()];
+    await lease.put("here", "yes");
+    void lock.release();
+    void lease.release();
+    await a.close();
+    assert.ok(await b.tryLock("door"));
+    assert.is(await b.leased.get("here"), null);
+  }));
+
+test("the signal of a disconnected holder is aborted before another client gets the lock", () =>
+  withClients(async ([a], cluster) => {
+    const first = await cluster.node("n1").client.lock("door", { ttlMs: 300 });
+    const aborted = whenAborted(first.signal);
+    const request = a.lock("door", { ttlMs: 300 });
+    isolate(cluster, "n1");
+    const second: Lock = await request;
+    assert.not(first.isHeld);
+    assert.is(((await aborted) as { code: string }).code, "LOST");
+    assert.ok(second.token > first.token);
+    cluster.heal();
+    await second.release();
+  }));
+
+test("a lock is held across changes of the leader", () =>
+  withClients(async ([a, b], cluster) => {
+    const lock = await a.lock("door", { ttlMs: 2_000 });
+    for (let i = 0; i < 2; i++) {
+      const { id } = await cluster.leader();
+      cluster.kill(id);
+      await b.put("key", "value"); // Waits for the new leader.
+      await cluster.restart(id);
+    }
+    assert.ok(lock.isHeld);
+    assert.is(await b.tryLock("door"), null);
+  }));
+
+test("a client that is closed before the answer to its request has arrived does not get the lock", () =>
+  withClients(async ([other], cluster) => {
+    for (let turns = 0; turns < 8; turns++) {
+      const held = await other.lock("door");
+      const client = await cluster.connect();
+      await (await client.lock("first")).release(); // The first call takes more turns.
+      const ended = Promise.allSettled([client.lock("door"), client.lock("gate"), client.tryLock("window")]);
+      for (let turn = 0; turn < turns; turn++) await sleep(0);
+      await client.close();
+      await Promise.all([ended, held.release()]);
+      for (const name of ["door", "gate", "window"]) {
+        await using lock = await other.tryLock(name);
+        assert.ok(lock, `${name} is held after ${turns} turns`);
+      }
+    }
+  }));
+
+test("a client that is closed while it waits leaves the queue of the lock", () =>
+  withClients(async ([a, b, c], cluster) => {
+    const lock = await a.lock("door");
+    const closed = codeOf(b.lock("door", { ttlMs: 60_000 }));
+    while ((await inspect(cluster.client, "door:lock")).waiting < 1) await sleep(10);
+    const next = c.lock("door");
+    while ((await inspect(cluster.client, "door:lock")).waiting < 2) await sleep(10);
+    await b.close();
+    assert.is(await closed, "CLOSED");
+    await lock.release();
+    assert.ok((await next).token > lock.token);
+  }));
+
+test("aborting one of several reentrant requests does not affect the others, until the last one is aborted", () =>
+  withClients(async ([a, b], cluster) => {
+    const lock = await b.lock("door");
+    const controllers = [1, 2, 3].map(() => new AbortController());
+    const requests = controllers.map(({ signal }) => a.lock("door", { reentrant: true, signal }));
+    while ((await inspect(cluster.client, "door:lock")).waiting < 1) await sleep(10);
+    for (const i of [0, 2]) {
+      controllers[i]?.abort();
+      assert.is(await codeOf(requests[i] ?? Promise.resolve()), "ABORTED");
+    }
+    assert.is(await codeOf(a.lock("door", { reentrant: true, signal: aborted() })), "ABORTED");
+    await lock.release();
+    const held = await requests[1];
+    controllers[1]?.abort();
+    assert.ok(held?.isHeld);
+    assert.is(await codeOf(a.lock("door", { reentrant: true, signal: aborted() })), "ABORTED");
+    await held?.release();
+    const second = await b.lock("door");
+    const last = new AbortController();
+    const lastRequest = codeOf(a.lock("door", { reentrant: true, signal: last.signal }));
+    while ((await inspect(cluster.client, "door:lock")).waiting < 1) await sleep(10);
+    last.abort();
+    assert.is(await lastRequest, "ABORTED");
+    while ((await inspect(cluster.client, "door:lock")).waiting > 0) await sleep(10);
+    const next = a.lock("door", { reentrant: true });
+    await second.release();
+    assert.ok((await next).token > second.token);
+  }));
+
+test("invalid names of locks are rejected without a request, and with the same error as those of queues", () =>
+  withClients(async ([a], cluster) => {
+    const expected = await errorOf(a.queue("").push(1));
+    cluster.partition(["client"], cluster.ids);
+    for (const name of ["", 5 as unknown as string, "x".repeat(513)]) {
+      const calls = [
+        a.lock(name),
+        a.lock(name, { reentrant: true }),
+        a.tryLock(name),
+        a.semaphore(name, { permits: 1 }),
+        a.elect(name),
+        a.runOnLeader(name, () => {}),
+        a.watchElection(name).next(),
+      ];
+      for (const error of await Promise.all(calls.map(errorOf))) assert.equal(error, expected);
+    }
+    cluster.heal();
+  }));
+
+test("a watch of an election waits until the cluster is available, longer than the timeout of calls", () =>
+  withClients(async ([a], cluster) => {
+    const first = await a.elect("chief", { value: "a" });
+    const observer = await cluster.connect({ timeoutMs: 100 });
+    cluster.partition(["client"], cluster.ids);
+    const leader = nextOf(observer.watchElection("chief"));
+    for (let i = 0; i < 3; i++) assert.match(await codeOf(observer.get("key")), /NO_LEADER|TIMEOUT/);
+    cluster.heal();
+    assert.equal(await leader, { token: first.token, value: "a" });
+    const end = new AbortController();
+    cluster.partition(["client"], cluster.ids);
+    const aborted = codeOf(observer.watchElection("chief", { signal: end.signal }).next());
+    assert.match(await codeOf(observer.get("key")), /NO_LEADER|TIMEOUT/);
+    end.abort();
+    assert.is(await aborted, "ABORTED");
+    cluster.heal();
+  }));
+
+test("runOnLeader runs a function in one process, and in another one if that is disconnected", () =>
+  withClients(async ([a, b], cluster) => {
+    const started: string[] = [];
+    let running = 0;
+    const run = (name: string) => async (context: { signal: AbortSignal }) => {
+      assert.is(++running, 1);
+      started.push(name);
+      await whenAborted(context.signal);
+      running--;
+    };
+    const end = new AbortController();
+    const options = { ttlMs: 1_000, signal: end.signal };
+    const disconnected = codeOf(cluster.node("n1").client.runOnLeader("job", run("n1"), options));
+    while (started.length === 0) await sleep(10);
+    const next = a.runOnLeader("job", run("a"), options);
+    isolate(cluster, "n1");
+    while (started.length === 1) await sleep(10);
+    assert.equal(started, ["n1", "a"]);
+    end.abort();
+    assert.is(await next, undefined);
+    assert.is(await disconnected, "ABORTED");
+    cluster.heal();
+    assert.is(await b.runOnLeader("job", ({ token }) => token > 0), true);
+    const fail = (): string => {
+      throw new Error("failed");
+    };
+    assert.match(String(await b.runOnLeader("job", fail).catch(String)), /failed/);
+  }));
+
+test("when a client is closed, its function of runOnLeader ends before another process runs it, and no call fails", () =>
+  withClients(async ([a, b, c]) => {
+    const events: string[] = [];
+    const run =
+      (name: string) =>
+      async ({ signal }: { signal: AbortSignal }): Promise<void> => {
+        events.push(`${name} starts`);
+        await whenAborted(signal);
+        await c.put("last", name);
+        await c.put("last", name);
+        events.push(`${name} ends`);
+      };
+    const first = a.runOnLeader("job", run("a"), { ttlMs: 5_000 });
+    while (events.length < 1) await sleep(10);
+    const second = b.runOnLeader("job", run("b"));
+    const third = c.runOnLeader("job", run("c"));
+    while ((await inspect(c, "job:election")).waiting < 2) await sleep(10);
+    await a.close();
+    while (events.length < 3) await sleep(10);
+    assert.equal(events, ["a starts", "a ends", "b starts"]);
+    await Promise.all([b.close(), c.close()]);
+    assert.equal(await Promise.all([first, second, third]), [undefined, undefined, undefined]);
+    assert.is(await codeOf(a.runOnLeader("job", run("a"))), "CLOSED");
+  }));
+
+const aborted = (): AbortSignal => AbortSignal.abort();
+
+/** Returns the properties of the error with which a call rejects. */
+const errorOf = async (call: Promise<unknown>): Promise<object> => {
+  const { code, details, message } = await call.then(
+    () => assert.unreachable(),
+    (error) => error,
+  );
+  return { code, details, message };
+};
+
+/** Returns the number of clients that wait for a lock. */
+const inspect = (client: Client, name: string): Promise<{ readonly waiting: number }> =>
+  client.machine(locks).inspect({ name });
+
+test.run();

@@ -1,0 +1,121 @@
+/** Jobs that run once, with clients in this process, and one in a process that is killed. */
+
+import { spawn } from "node:child_process";
+import { mkdtempSync, rmSync } from "node:fs";
+import * as os from "node:os";
+import * as path from "node:path";
+import * as assert from "uvu/assert";
+import { type Client, connect, join } from "../../../src/index.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
+import { codeOf } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { choosePorts, sleep } from "../../support/virtual-time.ts";
+import { isolate } from "../clients.ts";
+
+const test = virtualSuite("recipes: once");
+
+/** Runs a test with two clients of a node that listens on a port of this host. */
+async function withClients(body: (first: Client, second: Client, url: string) => Promise<void>): Promise<void> {
+  const dataDir = mkdtempSync(path.join(os.tmpdir(), "conclave-once-"));
+  const [port] = await choosePorts(1);
+  const url = `ws://127.0.0.1:${port}`;
+  const node = await join({ id: "a", peers: { a: url }, dataDir });
+  const clients = await Promise.all([connect({ nodes: [url] }), connect({ nodes: [url] })]);
+  try {
+    await body(...clients, url);
+  } finally {
+    await Promise.all(clients.map((client) => client.close()));
+    await node.close();
+    rmSync(dataDir, { recursive: true });
+  }
+}
+
+test("a job runs in one of the clients that call it, and the others wait until it is done", () =>
+  withClients(async (first, second) => {
+    let runs = 0;
+    let isDone = false;
+    const job = async (): Promise<void> => {
+      runs++;
+      await second.put("report", "sent");
+      isDone = true;
+    };
+    const calls = [first, second, first, second].map(async (client) => {
+      const hasRun = await client.once("report", job);
+      assert.ok(isDone, "no call ends before the job is done");
+      return hasRun;
+    });
+    assert.equal((await Promise.all(calls)).toSorted(), [false, false, false, true]);
+    assert.is(await second.once("report", job), false);
+    assert.is(runs, 1);
+    assert.is(await second.once("another report", job), true);
+  }));
+
+test("a job that throws is run by the next caller", () =>
+  withClients(async (first, second) => {
+    const failing = first.once("report", () => {
+      throw new Error("no paper");
+    });
+    assert.is(await failing.catch((error: Error) => error.message), "no paper");
+    assert.is(await second.once("report", () => {}), true);
+  }));
+
+test("a job whose caller aborts it counts as not done", () =>
+  withClients(async (first, second) => {
+    const controller = new AbortController();
+    const { signal } = controller;
+    const aborted = first.once(
+      "report",
+      (job) => {
+        controller.abort();
+        assert.ok(job.signal.aborted);
+      },
+      { signal },
+    );
+    assert.is(await codeOf(aborted), "ABORTED");
+    assert.is(await second.once("report", () => {}), true);
+  }));
+
+test("a job runs again after `rememberMs`", () =>
+  withClients(async (first, second) => {
+    const options = { rememberMs: 50 };
+    assert.is(await first.once("report", () => {}, options), true);
+    while (!(await second.once("report", () => {}, options))) await sleep(10);
+  }));
+
+test("an invalid name or time is rejected before the job runs", () =>
+  withClients(async (first) => {
+    const run = (): void => assert.unreachable("the job runs");
+    for (const rememberMs of [0, -1, Number.NaN, Number.POSITIVE_INFINITY]) {
+      assert.is(await codeOf(first.once("report", run, { rememberMs })), "INVALID_ARGUMENT");
+    }
+    assert.is(await codeOf(first.once("report", run, { ttlMs: 1 })), "INVALID_ARGUMENT");
+    for (const name of ["", undefined]) assert.is(await codeOf(first.once(name as string, run)), "INVALID_ARGUMENT");
+  }));
+
+test.real("another client runs the job again if the process that runs it is killed", () =>
+  withClients(async (first, _second, url) => {
+    const program = path.join(import.meta.dirname, "program.ts");
+    const args = "Deno" in globalThis ? ["run", "--allow-all", program, url] : [program, url];
+    const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "inherit"] });
+    await new Promise((resolve) => void child.stdout.once("data", resolve));
+    let isKilled = false;
+    const call = first.once("report", () => assert.ok(isKilled, "the first process no longer runs it"));
+    isKilled = child.kill("SIGKILL");
+    assert.is(await call, true);
+  }),
+);
+
+test("a caller that loses its connection before its run is recorded gets false, like all but one", async () => {
+  await using cluster = await testCluster();
+  const { id: leader } = await cluster.leader();
+  const follower = cluster.ids.find((id) => id !== leader) ?? "";
+  let other: Promise<boolean> | null = null;
+  const job = (): void => {
+    isolate(cluster, follower);
+    other = cluster.client.once("report", () => {}).finally(() => cluster.heal());
+  };
+  const first = await cluster.node(follower).client.once("report", job, { ttlMs: 500 });
+  assert.equal([first, await other], [false, true]);
+});
+
+test.run();

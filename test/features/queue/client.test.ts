@@ -1,0 +1,216 @@
+/** Work queues, with several clients and changing leaders. */
+
+import * as assert from "uvu/assert";
+import { queues } from "../../../src/features/queue/machine.ts";
+import type { Job, Queue } from "../../../src/index.ts";
+import { codeOf } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { isolate, whenAborted, withClients } from "../clients.ts";
+
+const test = virtualSuite("queue: client");
+
+const abortCodeOf = async (signal: AbortSignal): Promise<string> =>
+  ((await whenAborted(signal)) as { code: string }).code;
+
+/** Waits until this many clients wait for a job. */
+async function whenWaiting(queue: Queue<unknown>, count: number): Promise<void> {
+  while ((await queue.status()).waiting < count) await sleep(10);
+}
+
+test("each job is done once, also after a change of leader", () =>
+  withClients(async (clients, cluster) => {
+    const [first] = clients;
+    const done: number[] = [];
+    const end = new AbortController();
+    const workers = clients.map(async (client) => {
+      for await (const job of client.queue<{ n: number }>("work").jobs({ signal: end.signal })) {
+        done.push(job.item.n);
+        await job.ack();
+        if (done.length === 30) end.abort();
+      }
+    });
+    const queue = first.queue<{ n: number }>("work");
+    await whenWaiting(queue, 3);
+    for (let n = 0; n < 30; n++) {
+      assert.ok(await queue.push({ n }, { id: `${n}` }));
+      if (n === 10) cluster.kill((await cluster.leader()).id);
+    }
+    assert.equal(await Promise.all(workers.map((worker) => codeOf(worker))), ["ABORTED", "ABORTED", "ABORTED"]);
+    assert.equal(
+      done.toSorted((a, b) => a - b),
+      Array.from({ length: 30 }, (_, n) => n),
+    );
+    assert.not(await queue.push({ n: 0 }, { id: "0" }), "a job that is done is not added again");
+    const { ready, taken, delayed, dead } = await queue.status();
+    assert.equal([ready, taken, delayed, dead], [0, 0, 0, 0]);
+  }));
+
+test("waiting clients get jobs in the order of their requests", () =>
+  withClients(async ([a, b, c]) => {
+    const queue = a.queue<string>("work");
+    const first = b.queue<string>("work").take();
+    await whenWaiting(queue, 1);
+    const second = c.queue<string>("work").take();
+    await whenWaiting(queue, 2);
+    await queue.push("one");
+    await queue.push("two");
+    assert.is((await first).item, "one");
+    assert.is((await second).item, "two");
+    assert.ok((await second).token > (await first).token);
+  }));
+
+test("the job of a disconnected client is given to another one, after the signal of the job was aborted", () =>
+  withClients(async ([a], cluster) => {
+    const options = { visibleMs: 400 };
+    await a.queue("work").push("item");
+    const lost = await cluster.node("n1").client.queue("work", options).take();
+    isolate(cluster, "n1");
+    const job = await a.queue("work", options).take();
+    assert.ok(lost.signal.aborted);
+    assert.is(await abortCodeOf(lost.signal), "LOST");
+    assert.is(job.attempt, 2);
+    assert.ok(job.token > lost.token);
+    cluster.heal();
+    assert.is(await codeOf(lost.ack({ timeoutMs: 20_000 })), "LOST");
+    assert.is(await codeOf(lost.extend()), "LOST");
+    await lost.nack();
+    await job.extend();
+    await job.ack();
+    await job.ack();
+    assert.is(await abortCodeOf(job.signal), "RELEASED");
+    assert.is((await a.queue("work").status()).taken, 0);
+  }));
+
+test.virtual.slow("a job can be extended several times, also after a change of leader", () =>
+  withClients(async ([a, b], cluster) => {
+    await a.queue("work").push("item");
+    const job = await a.queue("work", { visibleMs: 2_000 }).take();
+    const other = b.queue("work").take();
+    cluster.kill((await cluster.leader()).id);
+    await b.put("key", "value"); // Waits for the new leader.
+    for (let i = 0; i < 3; i++) {
+      // Waits until a job of another queue expires, to let time pass.
+      await b.queue("clock").push("tick");
+      await b.queue("clock", { visibleMs: 1_000, attemptsMax: 1 }).take();
+      while ((await b.queue("clock").status()).dead === i) await sleep(10);
+      await job.extend();
+    }
+    await job.nack();
+    assert.is((await other).attempt, 2);
+  }),
+);
+
+test("a job that fails too often becomes a dead letter, which can be revived or discarded", () =>
+  withClients(async ([a, b]) => {
+    const queue = a.queue<string>("work", { attemptsMax: 2 });
+    const attempt = async (fail: (job: Job<string>) => Promise<void>): Promise<void> => fail(await queue.take());
+    await queue.push("bad", { id: "1" });
+    await queue.push("worse", { id: "2" });
+    for (let i = 0; i < 2; i++) {
+      await attempt((job) => job.nack({ reason: `failure ${job.attempt}` }));
+      await attempt(async (job) => {
+        await using _failing = job;
+      });
+    }
+    const letters = b.queue<string>("work").dead();
+    assert.equal(await letters.next(), {
+      done: false,
+      value: { id: "1", item: "bad", attempts: 2, reason: "failure 2" },
+    });
+    assert.equal(await letters.next(), { done: false, value: { id: "2", item: "worse", attempts: 2, reason: null } });
+    assert.is((await letters.next()).done, true);
+    assert.ok(await queue.discard("1"));
+    assert.not(await queue.revive("1"));
+    assert.ok(await queue.revive("2"));
+    const job = await queue.take();
+    assert.equal([job.item, job.attempt], ["worse", 1]);
+    await job.nack({ delayMs: 50 });
+    assert.is((await queue.status()).delayed, 1);
+    await (await queue.take()).ack();
+  }));
+
+test("a job whose item can't be read becomes a dead letter, and stops no worker", () =>
+  withClients(async ([a, b]) => {
+    const queue = a.queue<string>("work", { attemptsMax: 1 });
+    const request = { queue: "work", id: "broken", item: Uint8Array.of(255, 0), delayMs: 0, priority: 0 };
+    assert.ok(await a.machine(queues).push({ ...request, itemsMax: 10, bytesMax: 1_000 }));
+    await queue.push("good", { id: "good" });
+    const job = await b.queue<string>("work", { attemptsMax: 1 }).take();
+    assert.is(job.item, "good");
+    const letters = await Array.fromAsync(queue.dead());
+    assert.equal(
+      letters.map(({ id, item }) => [id, item]),
+      [["broken", undefined]],
+    );
+    assert.match(letters[0]?.reason ?? "", 'The item of job "broken" is invalid');
+    const tooMany = Array.from({ length: 120_000 }, () => []);
+    assert.is(await codeOf(a.queue("work").push(tooMany)), "INVALID_ARGUMENT");
+  }));
+
+test("urgent jobs are taken first, and none while the queue is paused", () =>
+  withClients(async ([a, b]) => {
+    const queue = a.queue<string>("work");
+    await queue.pause();
+    await queue.push("later", { priority: 10 });
+    await queue.push("never", { id: "cancelled" });
+    await queue.push("now");
+    assert.ok(await queue.discard("cancelled"));
+    const first = b.queue<string>("work").take();
+    await whenWaiting(queue, 1);
+    const { ready, isPaused } = await queue.status();
+    assert.equal([ready, isPaused], [2, true]);
+    await queue.resume();
+    assert.is((await first).item, "now");
+    assert.is((await queue.take()).item, "later");
+    assert.not((await queue.status()).isPaused);
+  }));
+
+test("a queue rejects jobs above its limits, and invalid arguments", () =>
+  withClients(async ([a]) => {
+    const queue = a.queue("work", { itemsMax: 2, bytesMax: 10_000 });
+    await queue.push("1");
+    assert.is(await codeOf(queue.push("x".repeat(10_000))), "BUSY");
+    await queue.push("2");
+    assert.is(await codeOf(queue.push("3")), "BUSY");
+    assert.is(await codeOf(a.queue("work").push("x".repeat(1024 * 1024))), "TOO_LARGE");
+    assert.is(await codeOf(queue.push(() => {})), "INVALID_ARGUMENT");
+    assert.is(await codeOf(queue.push("3", { delayMs: -1 })), "INVALID_ARGUMENT");
+    assert.is(await codeOf(a.queue("work", { visibleMs: 1 }).take()), "INVALID_ARGUMENT");
+  }));
+
+test("a client that is closed returns its jobs, and stops waiting for others", () =>
+  withClients(async ([a, b, c]) => {
+    const queue = c.queue("work", { visibleMs: 60_000 });
+    await queue.push("item");
+    const job = await a.queue("work", { visibleMs: 60_000 }).take();
+    const closed = codeOf(a.queue("work").take());
+    await whenWaiting(queue, 1);
+    const waiting = b.queue("work").take();
+    await whenWaiting(queue, 2);
+    await a.close();
+    assert.is(await closed, "CLOSED");
+    assert.ok(job.signal.aborted);
+    const next = await waiting;
+    assert.equal([next.item, next.attempt], ["item", 1]);
+  }));
+
+test("a client can stop waiting for a job", () =>
+  withClients(async ([a, b]) => {
+    const queue = a.queue("work");
+    const end = new AbortController();
+    const waiting = codeOf(queue.take({ signal: end.signal }));
+    await whenWaiting(queue, 1);
+    end.abort();
+    assert.is(await waiting, "ABORTED");
+    const jobs = b.queue("work").jobs();
+    const next = jobs.next();
+    await whenWaiting(queue, 1);
+    await jobs.return?.();
+    assert.is((await next).done, true);
+    while ((await queue.status()).waiting > 0) await sleep(10);
+    await queue.push("item");
+    assert.is((await queue.status()).ready, 1);
+  }));
+
+test.run();

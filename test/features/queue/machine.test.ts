@@ -1,0 +1,731 @@
+/** The state machine of work queues. */
+
+import * as fc from "fast-check";
+import * as assert from "uvu/assert";
+import { queues } from "../../../src/features/queue/machine.ts";
+import { type AssignedJob, resultTopic } from "../../../src/features/queue/state.ts";
+import { joinNames } from "../../../src/features/shared/checks.ts";
+import { runs, suite } from "../../support/suite.ts";
+import { TestMachine } from "../test-machine.ts";
+
+const test = suite("queue: machine");
+
+const VISIBLE_MS = 1_000;
+const WAITING_TTL_MS = 500;
+const TAKE_OPTIONS = { visibleMs: VISIBLE_MS, attemptsMax: 2, ttlMs: WAITING_TTL_MS };
+const LIMITS = { itemsMax: 1_000, bytesMax: 1_000_000 };
+
+/** The machine, with methods for commands on the queue "q". */
+class TestQueues extends TestMachine<typeof queues.commands, typeof queues.queries> {
+  /** By the token of the job that each has taken. */
+  readonly #takers = new Map<number, string>();
+
+  constructor(version?: number) {
+    super(queues, version);
+  }
+
+  push(id: string, delayMs = 0, queue = "q"): boolean {
+    return this.command("push", { queue, id, item: new Uint8Array([1, 2, 3]), delayMs, ...LIMITS });
+  }
+
+  pushWithPriority(id: string, priority: number, delayMs = 0): boolean {
+    const item = new Uint8Array([priority]);
+    return this.command("push", { queue: "q", id, item, delayMs, priority, ...LIMITS });
+  }
+
+  take(taker: string, wait = true, queue = "q"): AssignedJob | null {
+    return this.#remember(taker, this.command("take", { queue, taker, wait, ...TAKE_OPTIONS }).job);
+  }
+
+  /** Takes a job that is ready. */
+  takeReady(taker: string): AssignedJob {
+    const job = this.take(taker, false);
+    if (job === null) throw new Error("no job is ready");
+    return job;
+  }
+
+  ack(job: AssignedJob): boolean {
+    return this.command("ack", this.#taken(job));
+  }
+
+  nack(job: AssignedJob, delayMs = 0): boolean {
+    return this.command("nack", { ...this.#taken(job), delayMs });
+  }
+
+  renew(taker: string): { readonly job: AssignedJob | null } | null {
+    const renewed = this.command("renew", { queue: "q", taker });
+    this.#remember(taker, renewed?.job ?? null);
+    return renewed;
+  }
+
+  #remember(taker: string, job: AssignedJob | null): AssignedJob | null {
+    if (job !== null) this.#takers.set(job.token, taker);
+    return job;
+  }
+
+  #taken({ id, token }: AssignedJob) {
+    return { queue: "q", id, taker: this.#takers.get(token) ?? "", token };
+  }
+
+  schedule(nextMs: number, options: { readonly cron?: string; readonly catchUp?: boolean } = {}): number | null {
+    const request = { cron: "* * * * *", timeZone: "UTC", catchUp: false, priority: 0, ...options };
+    return this.command("schedule", { queue: "q", id: "s", item: new Uint8Array([4]), nextMs, ...request });
+  }
+
+  continueSchedule(lastMs: number, nextMs: number): number | null {
+    return this.command("continueSchedule", { queue: "q", id: "s", lastMs, nextMs });
+  }
+
+  /** Advances the clock and the time of day. */
+  pass(ms: number, stepMs = 100): void {
+    for (const endMs = this.timeMs + ms; this.timeMs < endMs; ) {
+      this.timeMs += stepMs;
+      this.advance(stepMs);
+    }
+  }
+
+  counts(queue = "q") {
+    const { bytes, isPaused, ...counts } = this.query("status", { queue });
+    return counts;
+  }
+
+  dead(from = 0, limit = 10) {
+    const { letters, next } = this.query("dead", { queue: "q", from, limit });
+    return { ids: letters.map(({ id }) => id), next };
+  }
+}
+
+const EMPTY = { ready: 0, delayed: 0, taken: 0, dead: 0, waiting: 0 };
+
+test("each job goes to one taker, in order, and is deleted when it is acknowledged", () => {
+  const machine = new TestQueues();
+  for (const id of ["a", "b", "c"]) assert.ok(machine.push(id));
+  const jobs = ["1", "2", "3"].map((taker) => machine.takeReady(taker));
+  assert.equal(
+    jobs.map(({ id, attempt, item }) => [id, attempt, [...item]]),
+    ["a", "b", "c"].map((id) => [id, 1, [1, 2, 3]]),
+  );
+  assert.equal(
+    jobs.map(({ token }) => token),
+    jobs.map(({ token }) => token).toSorted((a, b) => a - b),
+  );
+  assert.is(machine.take("4", false), null);
+  assert.equal(machine.counts(), { ...EMPTY, taken: 3 });
+  for (const job of jobs) assert.ok(machine.ack(job));
+  assert.equal(machine.counts(), EMPTY);
+  assert.is(machine.query("status", { queue: "q" }).bytes, 0);
+  assert.is(machine.timers, 0);
+});
+
+test("a job that is not acknowledged in time can be taken again, and its first taker can't acknowledge it", () => {
+  const machine = new TestQueues();
+  machine.push("a");
+  const first = machine.takeReady("1");
+  machine.advance(VISIBLE_MS - 1);
+  assert.equal(machine.renew("1"), { job: first });
+  machine.advance(VISIBLE_MS - 1);
+  assert.is(machine.take("2", false), null);
+  machine.changeLeader();
+  machine.advance(VISIBLE_MS - 1);
+  assert.is(machine.take("2", false), null);
+  machine.advance(1);
+  const second = machine.takeReady("2");
+  assert.is(second.attempt, 2);
+  assert.ok(second.token > first.token);
+  assert.not(machine.ack(first));
+  assert.not(machine.nack(first));
+  assert.is(machine.renew("1"), null);
+  assert.ok(machine.ack(second));
+  assert.not(machine.ack(first));
+});
+
+test("a job is a dead letter after too many attempts, until it is revived or discarded", () => {
+  const machine = new TestQueues();
+  for (const id of ["a", "b", "c"]) machine.push(id);
+  for (const _attempt of [1, 2]) {
+    machine.nack(machine.takeReady("1"));
+    machine.takeReady("2");
+    machine.nack(machine.takeReady("3"));
+    machine.advance(VISIBLE_MS);
+  }
+  assert.equal(machine.counts(), { ...EMPTY, dead: 3 });
+  const { ids } = machine.dead();
+  assert.equal(ids.toSorted(), ["a", "b", "c"]);
+  const page = machine.dead(0, 2);
+  assert.equal([...page.ids, ...machine.dead(page.next ?? 0).ids], ids);
+  assert.is(machine.dead().next, null);
+  assert.not(machine.push("a"), "the dead letter has the same id");
+  assert.ok(machine.command("discard", { queue: "q", id: "b" }));
+  assert.not(machine.command("revive", { queue: "q", id: "b" }));
+  assert.equal(
+    machine.dead().ids,
+    ids.filter((id) => id !== "b"),
+  );
+  assert.is(machine.take("1"), null);
+  assert.ok(machine.command("revive", { queue: "q", id: "a" }));
+  assert.is(machine.renew("1")?.job?.id, "a");
+  assert.is(machine.renew("1")?.job?.attempt, 1);
+  assert.ok(machine.command("revive", { queue: "q", id: "c" }));
+  assert.is(machine.takeReady("2").id, "c");
+  assert.not(machine.command("discard", { queue: "q", id: "c" }));
+});
+
+test("a delayed job is ready after its delay, and a change of leader prolongs a long delay only a little", () => {
+  const machine = new TestQueues();
+  machine.push("soon", 100);
+  machine.push("late", 3_600_000);
+  assert.equal(machine.counts(), { ...EMPTY, delayed: 2 });
+  machine.advance(99);
+  assert.is(machine.take("1", false), null);
+  machine.advance(1);
+  const soon = machine.takeReady("1");
+  machine.nack(soon, 50);
+  machine.advance(49);
+  assert.is(machine.take("1", false), null);
+  machine.advance(1);
+  assert.is(machine.takeReady("1").attempt, 2);
+  machine.advance(1_800_000);
+  machine.changeLeader();
+  machine.advance(1_800_000 - 200);
+  assert.is(machine.counts().delayed, 1);
+  machine.advance(30_200);
+  assert.is(machine.counts().delayed, 0);
+});
+
+test("jobs with a lower priority number are taken first, and those with the same one in order", () => {
+  const machine = new TestQueues();
+  const takeAll = (): string[] => {
+    const taken: string[] = [];
+    for (let job = machine.take("t", false); job !== null; job = machine.take("t", false)) {
+      taken.push(job.id);
+      machine.ack(job);
+    }
+    return taken;
+  };
+  for (const [id, priority] of Object.entries({ e: 100, c: 7, a: 0, d: 7, b: 0 }))
+    machine.pushWithPriority(id, priority);
+  assert.equal(takeAll(), ["a", "b", "c", "d", "e"]);
+  for (const [id, priority] of Object.entries({ h: 2, g: 1, i: 2, f: 0 })) machine.pushWithPriority(id, priority, 50);
+  machine.advance(50);
+  // A failed job keeps its priority, and a returned one also its position.
+  machine.nack(machine.takeReady("1"));
+  machine.takeReady("2");
+  machine.nack(machine.takeReady("3"), 10);
+  machine.takeReady("4");
+  machine.command("leave", { queue: "q", taker: "4" });
+  machine.advance(10);
+  assert.equal(takeAll(), ["g", "h", "i"]);
+  assert.throws(() => machine.pushWithPriority("j", 101), /INVALID_ARGUMENT/);
+  assert.throws(() => machine.pushWithPriority("j", 0.5), /INVALID_ARGUMENT/);
+});
+
+test("a job that no taker has can be discarded, and its id used again", () => {
+  const machine = new TestQueues();
+  const discard = (id: string): boolean => machine.command("discard", { queue: "q", id });
+  for (const id of ["a", "b", "c"]) machine.push(id);
+  machine.push("late", 100);
+  assert.ok(discard("b"));
+  assert.ok(discard("late"));
+  assert.not(discard("late"));
+  assert.ok(machine.push("late", 200));
+  machine.advance(100);
+  assert.equal(machine.counts(), { ...EMPTY, ready: 2, delayed: 1 });
+  const job = machine.takeReady("1");
+  assert.is(job.id, "a");
+  assert.not(discard("a"), "a taker has it");
+  assert.is(machine.takeReady("2").id, "c");
+  assert.ok(discard("late"));
+  assert.is(machine.timers, 2);
+  assert.ok(machine.ack(job));
+});
+
+test("takers get no jobs from a paused queue, and those that wait get them when it is resumed", () => {
+  const machine = new TestQueues();
+  const setPaused = (isPaused: boolean): void => machine.command("setPaused", { queue: "q", isPaused });
+  machine.push("a");
+  const taken = machine.takeReady("1");
+  setPaused(true);
+  assert.ok(machine.ack(taken));
+  assert.ok(machine.query("status", { queue: "q" }).isPaused, "also when it is empty");
+  machine.take("2");
+  machine.take("3");
+  for (const id of ["b", "c", "d"]) machine.push(id);
+  assert.equal(machine.counts(), { ...EMPTY, ready: 3, waiting: 2 });
+  setPaused(false);
+  assert.equal(machine.counts(), { ...EMPTY, ready: 1, taken: 2 });
+  assert.equal([machine.renew("2")?.job?.id, machine.renew("3")?.job?.id], ["b", "c"]);
+  assert.equal(machine.changes(joinNames("q", "3")), [{ type: "assigned" }]);
+  assert.is(machine.takeReady("4").id, "d");
+});
+
+test("takers that find no job wait, and are notified of jobs in the order of their requests", () => {
+  const machine = new TestQueues();
+  for (const taker of ["1", "2", "3", "4"]) assert.is(machine.take(taker), null);
+  assert.equal(machine.counts(), { ...EMPTY, waiting: 4 });
+  assert.ok(machine.command("leave", { queue: "q", taker: "1" }));
+  assert.not(machine.command("leave", { queue: "q", taker: "1" }));
+  assert.is(machine.timers, 3);
+  machine.push("a");
+  assert.is(machine.timers, 3);
+  assert.equal(machine.renew("3"), { job: null });
+  const given = machine.renew("2");
+  assert.is(given?.job?.id, "a");
+  assert.equal(machine.changes(joinNames("q", "2")), [{ type: "assigned" }]);
+  assert.equal(machine.changes(joinNames("q", "3")), []);
+  // The fourth taker is not renewed.
+  machine.advance(WAITING_TTL_MS - 1);
+  assert.ok(machine.renew("3"));
+  machine.advance(1);
+  assert.is(machine.renew("4"), null);
+  assert.equal(machine.counts(), { ...EMPTY, taken: 1, waiting: 1 });
+  // A returned job is given to the next waiting taker.
+  if (given?.job != null) machine.nack(given.job);
+  assert.is(machine.renew("3")?.job?.attempt, 2);
+});
+
+test("a job for a waiting taker that has died soon goes to the next one, and the attempt does not count", () => {
+  const machine = new TestQueues();
+  assert.is(machine.take("dead"), null);
+  machine.advance(WAITING_TTL_MS - 100);
+  assert.is(machine.take("next"), null);
+  machine.push("a");
+  assert.is(machine.renew("next")?.job, null);
+  machine.advance(100);
+  assert.is(machine.renew("next")?.job?.attempt, 1);
+  assert.is(machine.renew("dead"), null);
+});
+
+test("jobs that go to many waiting takers of a killed worker, one after the other, do not use up their attempts", () => {
+  const machine = new TestQueues();
+  const options = { ...TAKE_OPTIONS, visibleMs: 100, wait: true };
+  for (let i = 0; i < 5; i++) machine.command("take", { queue: "q", taker: `dead ${i}`, ...options });
+  machine.push("a");
+  machine.advance(300);
+  assert.is(machine.take("live"), null);
+  machine.advance(300);
+  assert.is(machine.renew("live")?.job?.attempt, 1);
+});
+
+test("a repeated command, whose answer was lost, has the same result", () => {
+  const machine = new TestQueues();
+  assert.ok(machine.push("a"));
+  assert.not(machine.push("a"));
+  const job = machine.takeReady("1");
+  machine.advance(VISIBLE_MS - 1);
+  assert.equal(machine.takeReady("1"), job);
+  machine.advance(VISIBLE_MS - 1);
+  assert.equal(machine.counts(), { ...EMPTY, taken: 1 });
+  assert.ok(machine.ack(job));
+  assert.ok(machine.ack(job));
+  assert.not(machine.command("ack", { queue: "q", id: "a", taker: "1", token: job.token + 1 }));
+  assert.not(machine.push("a"), "the job is done");
+  assert.is(machine.take("2"), null);
+  assert.is(machine.take("2"), null);
+  assert.equal(machine.counts(), { ...EMPTY, waiting: 1 });
+});
+
+test("a taker that leaves returns its job to the front of the queue, and the attempt does not count", () => {
+  const machine = new TestQueues();
+  machine.push("a");
+  machine.push("b");
+  const job = machine.takeReady("1");
+  assert.ok(machine.command("leave", { queue: "q", taker: "1" }));
+  assert.not(machine.ack(job));
+  const again = machine.takeReady("2");
+  assert.equal([again.id, again.attempt], ["a", 1]);
+  assert.is(machine.takeReady("3").id, "b");
+  machine.take("4");
+  machine.command("leave", { queue: "q", taker: "2" });
+  assert.is(machine.renew("4")?.job?.id, "a");
+});
+
+test("the timers of queues and jobs with similar names are independent", () => {
+  const machine = new TestQueues();
+  machine.push("b c", 100, "a");
+  machine.push("c", 200, "a b");
+  machine.advance(100);
+  assert.equal(machine.counts("a"), { ...EMPTY, ready: 1 });
+  assert.equal(machine.counts("a b"), { ...EMPTY, delayed: 1 });
+  machine.advance(100);
+  assert.equal(machine.counts("a b"), { ...EMPTY, ready: 1 });
+});
+
+test("a queue rejects jobs above its limits, which include dead letters, and invalid arguments", () => {
+  const machine = new TestQueues();
+  const push =
+    (id: string, item: Uint8Array, more: Partial<typeof LIMITS & { delayMs: number }> = {}) =>
+    () =>
+      machine.command("push", { queue: "q", id, item, delayMs: 0, ...LIMITS, ...more });
+  const small = new Uint8Array(10);
+  for (const id of ["a", "b"]) push(id, small)();
+  for (const _attempt of [1, 2]) machine.nack(machine.takeReady("1"));
+  for (const _attempt of [1, 2]) machine.nack(machine.takeReady("1"));
+  assert.is(machine.counts().dead, 2);
+  assert.throws(push("c", small, { itemsMax: 2 }), /BUSY/);
+  assert.throws(push("c", small, { bytesMax: 32 }), /BUSY/);
+  assert.ok(push("c", small, { itemsMax: 3, bytesMax: 33 })());
+  machine.command("discard", { queue: "q", id: "a" });
+  assert.ok(push("d", small, { itemsMax: 3, bytesMax: 33 })());
+  assert.throws(push("e", new Uint8Array(1024 * 1024 + 1)), /TOO_LARGE/);
+  assert.throws(push("e", small, { delayMs: -1 }), /INVALID_ARGUMENT/);
+  assert.throws(push("e", small, { itemsMax: 0 }), /INVALID_ARGUMENT/);
+  assert.throws(push("", small), /INVALID_ARGUMENT/);
+  assert.throws(push("e", [1] as unknown as Uint8Array), /INVALID_ARGUMENT/);
+  const take = { queue: "q", taker: "t", wait: true, ...TAKE_OPTIONS };
+  assert.throws(() => machine.command("take", { ...take, visibleMs: 0 }), /INVALID_ARGUMENT/);
+  assert.throws(() => machine.command("take", { ...take, attemptsMax: 0 }), /INVALID_ARGUMENT/);
+  assert.throws(() => machine.query("dead", { queue: "q", from: 0, limit: 0 }), /INVALID_ARGUMENT/);
+  for (let i = 0; i < 10_000; i++) machine.take(`${i}`, true, "other");
+  assert.throws(() => machine.take("one more", true, "other"), /BUSY/);
+});
+
+test.slow("the state keeps only the ids of recently acknowledged jobs", () => {
+  const machine = new TestQueues();
+  machine.push("stays", 3_600_000);
+  const { bytes: jobBytes } = machine.query("status", { queue: "q" });
+  const work = (from: number, count: number): void => {
+    for (let i = from; i < from + count; i++) {
+      machine.push(`job ${1_000_000 + i}`);
+      assert.ok(machine.ack(machine.takeReady("1")));
+    }
+  };
+  work(0, 10_000);
+  const { bytes } = machine;
+  work(10_000, 2_000);
+  assert.ok(machine.bytes < bytes * 1.02);
+  assert.is(machine.query("status", { queue: "q" }).bytes, jobBytes);
+  const before = machine.bytes;
+  for (let i = 0; i < 100; i++) {
+    machine.push(`bad ${i}`);
+    for (const _attempt of [1, 2]) machine.nack(machine.takeReady("1"));
+    assert.ok(machine.command("discard", { queue: "q", id: `bad ${i}` }));
+  }
+  assert.ok(machine.bytes < before + 100);
+  assert.ok(machine.push("job 1000000"));
+  assert.not(machine.push("job 1011999"));
+});
+
+test("after random commands, each job is in one state, and ends acknowledged once or as a dead letter", () => {
+  const steps = fc.array(fc.record({ step: fc.nat(6), which: fc.nat(3), ms: fc.nat(700) }), { maxLength: 60 });
+  void fc.assert(
+    fc.property(steps, (script) => {
+      const machine = new TestQueues();
+      const pushed = new Set<string>();
+      /** By job: the token that has acknowledged it, and that of its last assignment. */
+      const [acked, assigned] = [new Map<string, number>(), new Map<string, number>()];
+      /** The last job of each taker. */
+      const taken = new Map<string, AssignedJob>();
+      const ack = (job: AssignedJob): void => {
+        if (!machine.ack(job)) return;
+        assert.is(job.token, assigned.get(job.id), "acknowledged by another than the last taker");
+        assert.is(acked.get(job.id) ?? job.token, job.token, "acknowledged by two takers");
+        acked.set(job.id, job.token);
+      };
+      for (const { step, which, ms } of script) {
+        const [taker, id] = [`taker ${which}`, `job ${which} ${ms % 5}`];
+        const job = taken.get(taker);
+        if (step === 0 && machine.push(id, ms % 2 === 0 ? 0 : ms)) pushed.add(id);
+        if (step === 1) {
+          const next = machine.take(taker);
+          if (next !== null) {
+            const last = assigned.get(next.id) ?? 0;
+            assert.ok(next.token > last || (next.token === last && next.token === job?.token), "the token is too low");
+            assigned.set(next.id, next.token);
+            taken.set(taker, next);
+          }
+        }
+        if (step === 2 && job !== undefined) ack(job);
+        if (step === 3 && job !== undefined) machine.nack(job, ms % 3);
+        if (step === 4) machine.command("leave", { queue: "q", taker });
+        if (step === 5) machine.advance(ms);
+        if (step === 6) machine.changeLeader();
+        const counts = machine.counts();
+        assert.is(counts.ready + counts.delayed + counts.taken + counts.dead, pushed.size - acked.size);
+      }
+      machine.advance(10_000);
+      for (let job = machine.take("last", false); job !== null; job = machine.take("last", false)) {
+        assigned.set(job.id, job.token);
+        ack(job);
+      }
+      assert.equal(new Set([...acked.keys(), ...machine.dead(0, 1_000).ids]), pushed);
+      assert.is(machine.timers, 0);
+    }),
+    { numRuns: runs(100) },
+  );
+});
+
+test("a dead letter has the reason of its last failure", () => {
+  const machine = new TestQueues();
+  const reasons = () => machine.query("dead", { queue: "q", from: 0, limit: 10 }).letters.map(({ reason }) => reason);
+  const fail = (taker: string, reason?: string): void => {
+    const { id, token } = machine.takeReady(taker);
+    machine.command("nack", { queue: "q", id, taker, token, delayMs: 0, ...(reason === undefined ? {} : { reason }) });
+  };
+  machine.push("a");
+  fail("1", "first");
+  fail("2", "second");
+  machine.push("b");
+  fail("3", "third");
+  fail("4");
+  machine.push("c");
+  for (const taker of ["5", "6"]) {
+    machine.takeReady(taker);
+    machine.advance(VISIBLE_MS);
+  }
+  assert.equal(reasons(), ["second", null, "not acknowledged in time"]);
+  assert.throws(
+    () => machine.command("nack", { queue: "q", id: "a", taker: "1", token: 1, delayMs: 0, reason: "x".repeat(1_001) }),
+    /INVALID/,
+  );
+});
+
+test("the results of the last jobs are kept, and clients that wait for one are notified when the job has ended", () => {
+  const machine = new TestQueues();
+  const outcome = (id: string) => machine.command("awaitResult", { queue: "q", id });
+  const finish = (taker: string, result: Uint8Array | null): void => {
+    const { id, token } = machine.takeReady(taker);
+    assert.ok(machine.command("ack", { queue: "q", id, taker, token, result }));
+  };
+  const ends = (id: string): number => machine.changes(resultTopic("q", id)).length;
+  for (const id of ["a", "b", "c"]) machine.push(id);
+  assert.is(outcome("a").type, "open");
+  assert.is(outcome("c").type, "open");
+  finish("1", new Uint8Array([7]));
+  finish("2", null);
+  assert.equal([ends("a"), ends("b")], [1, 0], "no client waits for b");
+  assert.equal(outcome("a"), { type: "done", result: new Uint8Array([7]) });
+  assert.equal(outcome("b"), { type: "done", result: null });
+  assert.ok(machine.command("discard", { queue: "q", id: "c" }));
+  assert.is(ends("c"), 1);
+  assert.equal(outcome("c"), { type: "unknown" });
+  for (let i = 0; i < 10_000; i++) {
+    machine.push(`small ${i}`);
+    finish("3", null);
+  }
+  machine.push("a");
+  finish("3", null);
+  assert.equal(outcome("a"), { type: "done", result: null }, "not the result of the earlier job with this id");
+  const bytesMax = 64 * 1024;
+  for (let i = 0; i < 300; i++) {
+    machine.push(`large ${i}`);
+    finish("3", new Uint8Array(bytesMax));
+  }
+  assert.ok(machine.bytes < 17 * 1024 * 1024);
+  assert.equal(outcome("a"), { type: "done", result: null });
+  machine.push("d");
+  assert.throws(() => finish("4", new Uint8Array(bytesMax + 1)), /TOO_LARGE/);
+});
+
+test("jobs and takers are kept when the cluster changes from version 1 to 2", () => {
+  const machine = new TestQueues(1);
+  machine.push("dead");
+  for (const _attempt of [1, 2]) machine.nack(machine.takeReady("1"));
+  for (const id of ["a", "b", "c", "d"]) machine.push(id);
+  machine.push("late", 1_000);
+  const taken = machine.takeReady("1");
+  machine.take("2", true, "other");
+  const before = [machine.counts(), machine.counts("other"), machine.dead()];
+  machine.activate(2);
+  assert.equal([machine.counts(), machine.counts("other"), machine.dead()], before);
+  assert.ok(machine.push("e", 0, "other"));
+  assert.equal(machine.counts("other"), { ...EMPTY, taken: 1 });
+  assert.ok(machine.ack(taken));
+  assert.not(machine.push("a"), "it is done");
+  assert.ok(machine.command("discard", { queue: "q", id: "c" }));
+  assert.ok(machine.command("revive", { queue: "q", id: "dead" }));
+  machine.advance(1_000);
+  assert.equal(
+    ["3", "4", "5", "6"].map((taker) => machine.takeReady(taker).id),
+    ["b", "d", "dead", "late"],
+  );
+  assert.is(machine.take("7", false), null);
+});
+
+const START_MS = 1_700_000_000_000;
+const MINUTE_MS = 60_000;
+
+test("a schedule adds one job for each time, which the client that takes the last job has computed", () => {
+  const machine = new TestQueues();
+  assert.is(machine.schedule(START_MS + MINUTE_MS), null);
+  assert.is(machine.schedule(START_MS + 2 * MINUTE_MS), null, "another process creates the same schedule");
+  machine.pass(MINUTE_MS - 100);
+  assert.equal(machine.counts(), EMPTY);
+  machine.pass(100);
+  assert.equal(machine.counts(), { ...EMPTY, ready: 1 });
+  machine.pass(5 * MINUTE_MS);
+  assert.equal(machine.counts(), { ...EMPTY, ready: 1 }, "jobs do not accumulate");
+  assert.not(
+    machine.command("discard", { queue: "q", id: `s ${START_MS + MINUTE_MS}` }),
+    "this would end the schedule",
+  );
+  const job = machine.takeReady("1");
+  assert.equal([job.id, [...job.item]], [`s ${START_MS + MINUTE_MS}`, [4]]);
+  const pending = { id: "s", cron: "* * * * *", timeZone: "UTC", lastMs: START_MS + MINUTE_MS };
+  assert.equal(job.schedule, { ...pending, afterMs: START_MS + 6 * MINUTE_MS });
+  machine.continueSchedule(pending.lastMs, START_MS + 7 * MINUTE_MS);
+  machine.continueSchedule(pending.lastMs, START_MS + 8 * MINUTE_MS);
+  assert.is(machine.renew("1")?.job?.schedule, undefined);
+  assert.ok(machine.ack(job));
+  machine.pass(MINUTE_MS);
+  assert.is(machine.takeReady("2").id, `s ${START_MS + 7 * MINUTE_MS}`);
+  machine.pass(VISIBLE_MS);
+  assert.is(
+    machine.takeReady("3").schedule?.lastMs,
+    START_MS + 7 * MINUTE_MS,
+    "the client was killed before it has computed it",
+  );
+});
+
+test("a host whose clock is ahead does not make a schedule skip a time", () => {
+  const machine = new TestQueues();
+  machine.schedule(START_MS + 500 * MINUTE_MS);
+  assert.is(machine.schedule(START_MS + MINUTE_MS), null);
+  machine.pass(MINUTE_MS);
+  assert.is(machine.takeReady("1").id, `s ${START_MS + MINUTE_MS}`);
+});
+
+test("a schedule can catch up on the times that have passed", () => {
+  const machine = new TestQueues();
+  machine.schedule(START_MS + MINUTE_MS, { catchUp: true });
+  machine.pass(3 * MINUTE_MS + 100);
+  const ids: string[] = [];
+  for (let job = machine.take("t", false); job !== null; job = machine.take("t", false)) {
+    ids.push(job.id);
+    machine.continueSchedule(job.schedule?.lastMs ?? 0, (job.schedule?.afterMs ?? 0) + MINUTE_MS);
+    machine.ack(job);
+  }
+  assert.equal(
+    ids,
+    [1, 2, 3].map((minutes) => `s ${START_MS + minutes * MINUTE_MS}`),
+  );
+  assert.equal(machine.query("schedules", { queue: "q" }), [
+    { id: "s", cron: "* * * * *", timeZone: "UTC", nextMs: START_MS + 4 * MINUTE_MS },
+  ]);
+});
+
+test("a client whose clock is late does not repeat a time, also if the schedule was changed or deleted", () => {
+  const machine = new TestQueues();
+  const firstMs = START_MS + MINUTE_MS;
+  machine.schedule(firstMs);
+  machine.pass(MINUTE_MS);
+  const job = machine.takeReady("1");
+  machine.continueSchedule(firstMs, firstMs + MINUTE_MS);
+  assert.is(machine.schedule(firstMs, { cron: "*/2 * * * *" }), firstMs);
+  assert.is(machine.schedule(firstMs + 2 * MINUTE_MS, { cron: "*/2 * * * *" }), null);
+  assert.ok(machine.ack(job));
+  const unschedule = (): boolean => machine.command("unschedule", { queue: "q", id: "s" });
+  assert.ok(unschedule());
+  assert.not(unschedule());
+  assert.is(machine.timers, 0);
+  assert.is(machine.schedule(firstMs), firstMs, "the job of that time is done");
+  assert.equal(machine.query("list", { queue: "", after: "", limit: 10 }).items, []);
+  assert.is(machine.schedule(firstMs + MINUTE_MS), null);
+});
+
+test("whichever clients fail, and whatever their clocks show, a schedule adds one job for each time, and continues", () => {
+  const steps = fc.array(fc.record({ step: fc.nat(6), which: fc.nat(2), ms: fc.nat(90_000) }), {
+    minLength: 40,
+    maxLength: 40,
+  });
+  const nextMinute = (afterMs: number): number => (Math.floor(afterMs / MINUTE_MS) + 1) * MINUTE_MS;
+  void fc.assert(
+    fc.property(steps, (script) => {
+      const machine = new TestQueues();
+      const seen = new Set<string>();
+      const taken = new Map<number, AssignedJob>();
+      const schedule = (which: number): void => {
+        const clockMs = machine.timeMs + (which - 1) * MINUTE_MS;
+        for (let afterMs: number | null = clockMs; afterMs !== null; ) {
+          const nextMs: number = nextMinute(afterMs);
+          afterMs = machine.schedule(nextMs, { catchUp: which === 0 });
+        }
+      };
+      const take = (which: number, survives: boolean): void => {
+        const job = machine.take(`taker ${which}`, false);
+        if (job === null) return;
+        if (job.attempt === 1 && job.token !== taken.get(which)?.token) {
+          assert.not(seen.has(job.id), `${job.id} is added again`);
+          seen.add(job.id);
+        }
+        taken.set(which, job);
+        if (job.schedule === undefined || !survives) return;
+        const { lastMs } = job.schedule;
+        for (let afterMs: number | null = job.schedule.afterMs; afterMs !== null; ) {
+          const nextMs: number = nextMinute(afterMs);
+          afterMs = machine.continueSchedule(lastMs, nextMs);
+        }
+      };
+      const ack = (which: number): void => {
+        const job = taken.get(which);
+        if (job !== undefined) machine.ack(job);
+      };
+      for (const { step, which, ms } of script) {
+        if (step === 0) schedule(which);
+        if (step === 1) take(which, ms % 4 > 0);
+        if (step === 2) ack(which);
+        if (step === 3 || step === 4) machine.pass(ms, 5_000);
+        if (step === 4) {
+          take(which, true);
+          ack(which);
+        }
+        if (step === 5) machine.timeMs += (ms % 10_000) - 5_000;
+        if (step === 5) machine.changeLeader();
+        if (step === 6 && which === 0) machine.command("unschedule", { queue: "q", id: "s" });
+      }
+      schedule(1);
+      const before = seen.size;
+      for (let i = 0; i < 12; i++) {
+        machine.pass(MINUTE_MS, 5_000);
+        take(0, true);
+        ack(0);
+      }
+      assert.ok(seen.size >= before + 3, "the schedule continues");
+    }),
+    { numRuns: runs(80) },
+  );
+});
+
+test("a change of leader shortly before the time of a schedule delays its job by at most a second", () => {
+  for (const beforeMs of [45_000, 10_000, 2_000, 300]) {
+    const machine = new TestQueues();
+    machine.schedule(START_MS + MINUTE_MS);
+    machine.pass(MINUTE_MS - beforeMs);
+    machine.changeLeader();
+    machine.pass(beforeMs + 1_000);
+    assert.equal(machine.counts(), { ...EMPTY, ready: 1 }, `${beforeMs} ms before`);
+  }
+});
+
+test("the metrics count the jobs of all queues by state, and say since when the oldest one is ready", () => {
+  const machine = new TestQueues();
+  const metrics = () => {
+    const { conclave_queue_oldest_ready_job_timestamp_seconds: oldest, ...counts } = machine.metrics;
+    return { oldest, counts: Object.values(counts) };
+  };
+  assert.equal(Object.keys(machine.metrics), [
+    "conclave_queue_jobs ready",
+    "conclave_queue_jobs delayed",
+    "conclave_queue_jobs taken",
+    "conclave_queue_jobs dead",
+  ]);
+  machine.timeMs = 1_000;
+  machine.push("a", 0, "other");
+  machine.push("a");
+  machine.timeMs = 2_000;
+  machine.push("b");
+  machine.push("c", 500);
+  assert.equal(metrics(), { oldest: 1, counts: [3, 1, 0, 0] });
+  machine.take("t1");
+  machine.take("t2", true, "other");
+  assert.equal(metrics(), { oldest: 2, counts: [1, 1, 2, 0] });
+  machine.timeMs = 3_000;
+  machine.command("leave", { queue: "q", taker: "t1" });
+  assert.is(metrics().oldest, 1, "a job that was returned has waited before");
+  machine.nack(machine.takeReady("t3"));
+  assert.is(metrics().oldest, 2, "a job that has failed waits from then on");
+  machine.takeReady("t4");
+  machine.nack(machine.takeReady("t5"));
+  assert.equal(metrics(), { oldest: undefined, counts: [0, 1, 2, 1] });
+});
+
+test.run();

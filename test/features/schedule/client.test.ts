@@ -1,0 +1,218 @@
+/** Scheduled jobs, with clients in several processes of a cluster in memory. The runs are scheduled for times in the past. */
+
+import * as assert from "uvu/assert";
+import { findLatest, ScheduledJob, type ScheduledJobOptions } from "../../../src/features/schedule/client.ts";
+import { schedules } from "../../../src/features/schedule/machine.ts";
+import type { Client } from "../../../src/index.ts";
+import { standardClock } from "../../../src/platform/runtime/clock.ts";
+import { eventually } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { withClients } from "../clients.ts";
+
+const test = virtualSuite("schedule: client");
+
+const HOUR_MS = 3_600_000;
+const START_MS = Date.UTC(2026, 0, 1);
+const hour = (count: number): number => START_MS + count * HOUR_MS;
+
+const nextHour = (afterMs: number): number => (Math.floor(afterMs / HOUR_MS) + 1) * HOUR_MS;
+
+/** A job that a process has scheduled for each hour. `hours` receives those in which it has run. */
+function scheduleHourly(client: Client, hours: number[], options: Partial<ScheduledJobOptions> = {}): ScheduledJob {
+  const run = ({ timeMs }: { readonly timeMs: number }): void => void hours.push((timeMs - START_MS) / HOUR_MS);
+  return new ScheduledJob({ client, name: "report", next: nextHour, run, ...options });
+}
+
+test("each run happens in one process, although their clocks differ and processes restart", () =>
+  withClients(async (clients) => {
+    const hours: number[] = [];
+    for (let i = 1; i <= 3; i++) {
+      const jobs = clients.map((client) => scheduleHourly(client, hours));
+      await Promise.all(jobs.map((job) => job.runDue(hour(i))));
+    }
+    assert.equal(hours, [1, 2, 3]);
+  }));
+
+test("a run that is due when the leader dies happens in one process", () =>
+  withClients(async (clients, cluster) => {
+    const hours: number[] = [];
+    const jobs = clients.map((client) => scheduleHourly(client, hours));
+    await Promise.all(jobs.map((job) => job.runDue(hour(1))));
+    const runs = jobs.map((job) => job.runDue(hour(2)));
+    cluster.kill((await cluster.leader()).id);
+    await Promise.all(runs);
+    assert.equal(hours, [1, 2]);
+  }));
+
+test("a process whose clock is ahead waits until the run is due by the leader's clock", () =>
+  withClients(async ([first, second]) => {
+    const runs: number[] = [];
+    const timeMs = Date.now() + 300;
+    const run = (): void => void runs.push(Date.now());
+    const jobs = [first, second].map((client) => new ScheduledJob({ client, name: "report", next: nextHour, run }));
+    await Promise.all(jobs.map((job) => job.runDue(timeMs)));
+    assert.is(runs.length, 1);
+    assert.ok((runs[0] ?? 0) >= timeMs);
+  }));
+
+test("a process whose clock is a year ahead does not stop the job in the others", () =>
+  withClients(async ([first, second]) => {
+    const hours: number[] = [];
+    const clock = { ...standardClock, setTimer: () => ({ cancel: () => {} }) };
+    const ahead = scheduleHourly(first, hours, { clock });
+    for (let i = 0; i < 200; i++) void ahead.runDue(Date.now() + 366 * 24 * HOUR_MS + i);
+    await scheduleHourly(second, hours).runDue(hour(1));
+    assert.equal(hours, [1]);
+  }));
+
+for (const [missed, expected] of [
+  ["skip", [1]],
+  ["last", [1, 4]],
+  ["all", [1, 2, 3, 4]],
+] as const) {
+  test(`after all processes were down, the runs that they have missed are made as "${missed}" says`, () =>
+    withClients(async (clients) => {
+      const hours: number[] = [];
+      const start = () => clients.map((client) => scheduleHourly(client, hours, { missed }));
+      await Promise.all(start().map((job) => job.runMissed(hour(0))));
+      assert.equal(hours, [], "a new job has not missed anything");
+      await Promise.all(start().map((job) => job.runDue(hour(1))));
+      await Promise.all(start().map((job) => job.runMissed(hour(4))));
+      assert.equal(hours, expected);
+      await Promise.all(start().map((job) => job.runDue(hour(5))));
+      assert.equal(hours, [...expected, 5]);
+    }));
+}
+
+test("a job that throws passes the error on, and is not run again for the same time", () =>
+  withClients(async ([first, second]) => {
+    const hours: number[] = [];
+    for (const [i, repeat] of [false, true].entries()) {
+      const run = (): void => {
+        throw new Error("no paper");
+      };
+      const failing = scheduleHourly(first, hours, { run, repeat });
+      assert.is(await failing.runDue(hour(i)).catch((error: Error) => error.message), "no paper");
+      await scheduleHourly(second, hours, { repeat }).runDue(hour(i));
+    }
+    assert.equal(hours, []);
+  }));
+
+test("a missed run is not made if another process has made it since, after this one had lost its lock", () =>
+  withClients(async ([first, second]) => {
+    const hours: number[] = [];
+    await scheduleHourly(first, hours).runDue(hour(0));
+    const run = async ({ timeMs }: { readonly timeMs: number }): Promise<void> => {
+      hours.push((timeMs - START_MS) / HOUR_MS);
+      await second.machine(schedules).finish({ name: "report", timeMs: hour(2) });
+    };
+    await scheduleHourly(first, [], { run, missed: "all" }).runMissed(hour(3));
+    assert.equal(hours, [0, 1]);
+  }));
+
+test("all missed runs are made even if some of them fail", () =>
+  withClients(async ([first]) => {
+    const hours: number[] = [];
+    await scheduleHourly(first, hours).runDue(hour(0));
+    const run = ({ timeMs }: { readonly timeMs: number }): void => {
+      hours.push(timeMs);
+      throw new Error("no paper");
+    };
+    const error = await scheduleHourly(first, [], { run, missed: "all" })
+      .runMissed(hour(3))
+      .catch((thrown: unknown) => thrown);
+    assert.instance(error, AggregateError);
+    assert.equal(hours, [0, hour(1), hour(2), hour(3)]);
+  }));
+
+test("a run whose process is killed is repeated in another one with `repeat`, and otherwise not", () =>
+  withClients(async ([second], cluster) => {
+    for (const [i, repeat] of [false, true].entries()) {
+      const hours: number[] = [];
+      const { id, client } = cluster.node(cluster.ids[i] ?? "");
+      const short = {
+        machine: client.machine.bind(client),
+        rateLimiter: client.rateLimiter.bind(client),
+        tryLock: client.tryLock.bind(client),
+        lock: (name: string) => client.lock(name, { ttlMs: 200 }),
+      };
+      let hasStarted = false;
+      const run = (): Promise<void> => {
+        hasStarted = true;
+        return new Promise(() => {});
+      };
+      void scheduleHourly(client, hours, { client: short, run, repeat })
+        .runDue(hour(i))
+        .catch(() => {});
+      await eventually("the start of the run", () => hasStarted);
+      const other = scheduleHourly(second, hours, { repeat }).runDue(hour(i));
+      cluster.kill(id);
+      await other;
+      assert.equal(hours, repeat ? [i] : []);
+      await cluster.restart(id);
+    }
+  }));
+
+test("with `repeat`, a run that is due while another one lasts starts after it, and does not overlap", () =>
+  withClients(async (clients) => {
+    const hours: number[] = [];
+    let running = 0;
+    const run = async ({ timeMs }: { readonly timeMs: number }): Promise<void> => {
+      assert.is(++running, 1);
+      hours.push((timeMs - START_MS) / HOUR_MS);
+      await clients[0].put("report", "sent");
+      running--;
+    };
+    const jobs = clients.map((client) => scheduleHourly(client, hours, { run, repeat: true }));
+    const runs: Promise<void>[] = [];
+    for (let i = 1; i <= 5; i++) runs.push(...jobs.map((job) => job.runDue(hour(i))));
+    await Promise.all(runs);
+    assert.is(hours.at(-1), 5);
+    assert.equal(hours, [...new Set(hours)].sort(), "each hour at most once, and in order");
+  }));
+
+test("without overlapping, a run is skipped while another process still makes the previous one", () =>
+  withClients(async ([first, second]) => {
+    const hours: number[] = [];
+    let finish: (() => void) | null = null;
+    const run = (): Promise<void> => new Promise((resolve) => (finish = resolve));
+    const long = scheduleHourly(first, hours, { run, mayOverlap: false }).runDue(hour(1));
+    const next = scheduleHourly(second, hours, { mayOverlap: false });
+    await eventually("the start of the run", () => finish !== null);
+    await next.runDue(hour(2));
+    assert.equal(hours, []);
+    (finish as (() => void) | null)?.();
+    await long;
+    await next.runDue(hour(3));
+    assert.equal(hours, [3]);
+  }));
+
+test("a run that is due while the cluster can't be reached is made when it is back, unless the next one is due", () =>
+  withClients(async (_, cluster) => {
+    const hours: number[] = [];
+    const client = await cluster.connect({ timeoutMs: 50 });
+    const job = scheduleHourly(client, hours);
+    await job.runDue(hour(1));
+    cluster.partition(["client"], cluster.ids);
+    const runs = [job.runDue(hour(2)), job.runDue(hour(3))];
+    await runs[0];
+    assert.equal(hours, [1]);
+    cluster.heal();
+    await runs[1];
+    assert.equal(hours, [1, 3]);
+  }));
+
+test("the last time before another one is found from the next times alone", () => {
+  const times = [START_MS - 8 * 366 * 24 * HOUR_MS, hour(1), hour(1) + 1, hour(2), hour(40), hour(1_000)];
+  const next = (afterMs: number): number | null => times.find((timeMs) => timeMs > afterMs) ?? null;
+  for (const [i, timeMs] of times.entries()) {
+    assert.is(findLatest(next, timeMs), timeMs);
+    assert.is(findLatest(next, timeMs - 1), times[i - 1] ?? null);
+  }
+  assert.is(
+    findLatest(() => null, standardClock.timeMs()),
+    null,
+  );
+});
+
+test.run();

@@ -1,0 +1,89 @@
+/** The ids with which clients prove that they hold a lock, a lease or a job. Other clients must not learn them. */
+
+import * as assert from "uvu/assert";
+import { barriers } from "../../../src/features/barrier/machine.ts";
+import { caches } from "../../../src/features/cache/machine.ts";
+import { leases } from "../../../src/features/lease/machine.ts";
+import { locks } from "../../../src/features/lock/machine.ts";
+import { queues } from "../../../src/features/queue/machine.ts";
+import { rateLimits } from "../../../src/features/rate-limit/machine.ts";
+import type { MachineCall } from "../../../src/transport/protocol/machine-calls.ts";
+import { suite } from "../../support/suite.ts";
+import { TestMachine } from "../test-machine.ts";
+
+const test = suite("recipes: secret ids");
+
+const TTL_MS = 1_000;
+const OWNERS = ["secret 1", "secret 2", "secret 3"];
+const ALL_CHANGES = { type: "changes", topic: null, fromRevision: 1, limit: 100 } as const;
+
+const query = (name: string, args: unknown): MachineCall => ({ type: "query", name, args });
+
+function checkAnswers(machine: { answerTo(call: MachineCall): Uint8Array }, ...queries: readonly MachineCall[]): void {
+  for (const call of [ALL_CHANGES, ...queries]) {
+    const answer = new TextDecoder().decode(machine.answerTo(call));
+    assert.not(answer.includes("secret"), `${JSON.stringify(call)}: ${answer}`);
+  }
+}
+
+test("queries and changes of locks do not reveal the ids of holders and waiting clients", () => {
+  const machine = new TestMachine(locks);
+  const request = { name: "a", value: 1, ttlMs: TTL_MS, permits: 1, wait: true };
+  for (const owner of OWNERS) machine.command("acquire", { ...request, owner });
+  machine.command("update", { name: "a", owner: "secret 1", value: 2 });
+  machine.command("release", { name: "a", owner: "secret 1" });
+  checkAnswers(machine, query("inspect", { name: "a" }));
+  machine.advance(TTL_MS);
+  checkAnswers(machine);
+});
+
+test("queries and changes of leases do not reveal the ids of their owners", () => {
+  const machine = new TestMachine(leases);
+  for (const owner of OWNERS) {
+    machine.command("grant", { owner, ttlMs: TTL_MS });
+    machine.command("put", { owner, key: `w/${owner.length}`, value: 1 });
+  }
+  checkAnswers(machine, query("list", { key: "", after: "" }), query("get", { key: "w/8" }));
+  machine.advance(TTL_MS);
+  checkAnswers(machine);
+});
+
+test("queries and changes of barriers do not reveal the ids of the clients", () => {
+  const machine = new TestMachine(barriers);
+  for (const owner of OWNERS) machine.command("enter", { name: "b", owner, parties: 2, ttlMs: TTL_MS });
+  checkAnswers(machine, query("inspect", { name: "b" }));
+});
+
+test("queries and changes of queues do not reveal the ids of takers, and only the taker can acknowledge a job", () => {
+  const machine = new TestMachine(queues);
+  const options = { wait: true, visibleMs: TTL_MS, attemptsMax: 1, ttlMs: TTL_MS };
+  for (const taker of OWNERS) machine.command("take", { queue: "q", taker, ...options });
+  const push = { queue: "q", id: "job", item: new Uint8Array(1), delayMs: 0, itemsMax: 10, bytesMax: 100 };
+  machine.command("push", push);
+  checkAnswers(machine, query("status", { queue: "q" }));
+  const token = machine.command("renew", { queue: "q", taker: "secret 1" })?.job?.token ?? 0;
+  const taken = { queue: "q", id: "job", token };
+  assert.not(machine.command("ack", { ...taken, taker: "other" }));
+  assert.not(machine.command("nack", { ...taken, taker: "other", delayMs: 0 }));
+  assert.ok(machine.command("nack", { ...taken, taker: "secret 1", delayMs: 0 }));
+  checkAnswers(machine, query("dead", { queue: "q", from: 0, limit: 10 }));
+});
+
+test("clients can't call the commands of timers", () => {
+  const commands = {
+    "locks.expire": () => new TestMachine(locks).command("expire", { name: "a", owner: "b" }),
+    "leases.expire": () => new TestMachine(leases).command("expire", { owner: "b" }),
+    "barriers.expire": () => new TestMachine(barriers).command("expire", { name: "a", owner: "b" }),
+    "queues.takerExpired": () => new TestMachine(queues).command("takerExpired", { queue: "a", taker: "b" }),
+    "queues.delayElapsed": () => new TestMachine(queues).command("delayElapsed", { queue: "a", id: "b", leftMs: 0 }),
+    "queues.scheduleDue": () => new TestMachine(queues).command("scheduleDue", { queue: "a", id: "b" }),
+    "queues.jobExpired": () =>
+      new TestMachine(queues).command("jobExpired", { queue: "a", id: "b", taker: "c", token: 1 }),
+    "locks.forget": () => new TestMachine(locks).command("forget", { name: "a", endMs: 0 }),
+    "caches.expire": () => new TestMachine(caches).command("expire", { space: "a", key: "b" }),
+    "rateLimits.cleanUp": () => new TestMachine(rateLimits).command("cleanUp", "a"),
+  };
+  for (const [name, call] of Object.entries(commands)) assert.throws(call, /BAD_CALL/, name);
+});
+
+test.run();

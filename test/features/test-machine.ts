@@ -1,0 +1,114 @@
+/** Runs one machine without a cluster, with a clock that the test advances. */
+
+import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
+import { type ApplyContext, Machines, type MachineTimer } from "../../src/machine/index.ts";
+import type { AnyMachine } from "../../src/machine/typed/definition.ts";
+import { decodeValue } from "../../src/platform/codec/value-codec.ts";
+import {
+  type CallResult,
+  decodeCallResult,
+  decodeTypedChanges,
+  encodeCall,
+  type MachineCall,
+} from "../../src/transport/protocol/machine-calls.ts";
+
+type Functions = Readonly<Record<string, (state: never, args: never, context: never) => unknown>>;
+type ArgsOf<F> = F extends (state: never, args: infer Args, context: never) => unknown ? Args : never;
+type ResultOf<F> = F extends (...args: never) => infer Result ? Result : never;
+
+export class TestMachine<C extends Functions, Q extends Functions> {
+  readonly #definition: AnyMachine;
+  readonly #machines: Machines;
+  readonly #timers = new Map<string, MachineTimer & { readonly atMs: number }>();
+  #index = 1;
+  nowMs = 0;
+  /** The leader's wall clock. `advance` does not change it. */
+  timeMs = 1_700_000_000_000;
+
+  constructor(machine: AnyMachine & { readonly commands: C; readonly queries: Q }, version = machine.version) {
+    this.#definition = machine;
+    this.#machines = new Machines(new KeyValueMachine(), [machine], { checkDeterminism: true });
+    this.activate(version);
+  }
+
+  /** Changes to a newer version of the machine. */
+  activate(version: number): void {
+    this.#machines.activate({ name: this.#definition.name, version });
+  }
+
+  /** Applies a command. @throws Error with the code of the rejection as its message */
+  command<K extends keyof C & string>(name: K, args: ArgsOf<C[K]>): ResultOf<C[K]> {
+    const call = encodeCall(this.#definition, { type: "command", name, args });
+    return resultIn(this.#machines.apply(call, this.#context())) as ResultOf<C[K]>;
+  }
+
+  query<K extends keyof Q & string>(name: K, args: ArgsOf<Q[K]>): ResultOf<Q[K]> {
+    const call = encodeCall(this.#definition, { type: "query", name, args });
+    return resultIn(this.#machines.query(call)) as ResultOf<Q[K]>;
+  }
+
+  /** The value of each metric, by its name and the values of its labels. */
+  get metrics(): Readonly<Record<string, unknown>> {
+    const samples = this.#machines
+      .metrics()
+      .flatMap(({ name, samples }) => samples.map((sample) => ({ name, ...sample })));
+    return Object.fromEntries(
+      samples.map(({ name, labels = {}, value }) => [[name, ...Object.values(labels)].join(" "), value]),
+    );
+  }
+
+  /** The encoded answer to a query, as a client receives it. */
+  answerTo(call: MachineCall): Uint8Array {
+    return this.#machines.query(encodeCall(this.#definition, call));
+  }
+
+  /** The changes of a topic, or of all topics if it is null. */
+  changes(topic: string | null = null): unknown[] {
+    const page = decodeTypedChanges(this.answerTo({ type: "changes", topic, fromRevision: 1, limit: 1_000_000 }));
+    return page.type === "changes" ? page.changes.map(({ bytes }) => decodeValue(bytes)) : [page.type];
+  }
+
+  /** Advances the clock, and fires the timers that expire, in order. */
+  advance(ms: number): void {
+    const endMs = this.nowMs + ms;
+    for (;;) {
+      const [next] = [...this.#timers.values()].sort((a, b) => a.atMs - b.atMs);
+      if (next === undefined || next.atMs > endMs) break;
+      this.nowMs = Math.max(this.nowMs, next.atMs);
+      this.#machines.fire(next.id, next.generation, this.#context());
+    }
+    this.nowMs = endMs;
+  }
+
+  /** Restarts every timer with its full delay, like a new leader. */
+  changeLeader(): void {
+    for (const timer of this.#machines.timers()) this.#set(timer);
+  }
+
+  get timers(): number {
+    return [...this.#machines.timers()].length;
+  }
+
+  /** The size of a snapshot, and so of the whole state. */
+  get bytes(): number {
+    return [...this.#machines.snapshot()].reduce((sum, piece) => sum + piece.byteLength, 0);
+  }
+
+  #set(timer: MachineTimer): void {
+    this.#timers.set(timer.id, { ...timer, atMs: this.nowMs + timer.delayMs });
+  }
+
+  #context(): ApplyContext {
+    const timers = {
+      set: (timer: MachineTimer) => this.#set(timer),
+      clear: (id: string) => void this.#timers.delete(id),
+    };
+    return { index: ++this.#index, position: 0, timeMs: this.timeMs, elapsedMs: Math.floor(this.nowMs), timers };
+  }
+}
+
+function resultIn(bytes: Uint8Array): unknown {
+  const result: CallResult = decodeCallResult(bytes);
+  if (result.type === "done") return result.value;
+  throw new Error(result.code);
+}

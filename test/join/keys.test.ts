@@ -1,0 +1,263 @@
+/** Clusters with keys: who may connect, and what each key allows. Real sockets and TLS. */
+
+import * as assert from "uvu/assert";
+import { locks } from "../../src/features/lock/machine.ts";
+import { ScheduledJob } from "../../src/features/schedule/client.ts";
+import { type Client, createKey, type NodeEvent } from "../../src/index.ts";
+import { deriveKey, parseKey } from "../../src/platform/security/key.ts";
+import { codeAfterRejection, KEY, keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
+import { codeOf } from "../support/network.ts";
+import { suite } from "../support/suite.ts";
+
+const test = suite("embed: keys");
+
+test("a read key can read and watch, and not change anything", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    const { client: admin } = await start("n1");
+    await admin.put("a", "1");
+    const reader = await connect({ key: keyFor({ right: "read" }) });
+    assert.is((await reader.get("a"))?.value, "1");
+    const attempts: Record<string, () => Promise<unknown>> = {
+      put: () => reader.put("a", "2"),
+      transaction: () => reader.transaction({ then: [{ put: "a", value: "2" }] }),
+      lock: () => reader.lock("l"),
+      queue: () => reader.queue("q").push("job"),
+      "rate limit": () => reader.rateLimiter("r", { limit: 1, perMs: 1_000 }).take(),
+      lease: () => reader.lease({ ttlMs: 1_000 }),
+      "membership change": () => reader.cluster.change([{ type: "remove", id: "n1" }]),
+      transfer: () => reader.cluster.transferLeadership(),
+    };
+    for (const [name, attempt] of Object.entries(attempts)) assert.is(await codeOf(attempt()), "FORBIDDEN", name);
+    assert.is((await admin.get("a"))?.value, "1");
+  }));
+
+test("a key that is limited to a prefix can use only the keys and changes below it", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    const { client: admin } = await start("n1");
+    await admin.put("b/secret", "1");
+    const limited = await connect({ key: keyFor({ right: "write", allow: { keys: ["a/"] } }) });
+    await limited.put("a/1", "1");
+    assert.equal(
+      (await limited.list("a/")).entries.map(({ key }) => key),
+      ["a/1"],
+    );
+    const watch = limited.watch("a/");
+    const change = watch.next();
+    await limited.put("a/1", "2");
+    assert.is((await change).value?.key, "a/1");
+    await watch.return?.();
+    const attempts: Record<string, () => Promise<unknown>> = {
+      get: () => limited.get("b/secret"),
+      list: () => limited.list(""),
+      "list of a shorter prefix": () => limited.list("a"),
+      put: () => limited.put("b/secret", "2"),
+      watch: () => limited.watch("")[Symbol.asyncIterator]().next(),
+      "transaction that compares another key": () =>
+        limited.transaction({ if: [{ key: "b/secret", value: "1" }], then: [{ put: "a/1", value: "2" }] }),
+      lock: () => limited.lock("a/l"),
+      queue: () => limited.queue("a/q").push("job"),
+    };
+    for (const [name, attempt] of Object.entries(attempts)) assert.is(await codeOf(attempt()), "FORBIDDEN", name);
+  }));
+
+const ALLOWED_RECIPES = {
+  keys: ["a/"],
+  locks: ["a/"],
+  caches: ["a/"],
+  queues: ["a/"],
+  "rate-limits": ["a/"],
+  barriers: ["a/"],
+  schedules: ["a/"],
+  leases: ["key:a/", "service:a/"],
+};
+
+/** Calls each recipe with a name. */
+const recipesWith = (client: Client, name: string): Readonly<Record<string, () => Promise<unknown>>> => ({
+  lock: async () => (await client.lock(name)).release(),
+  "waiting for a lock": async () => {
+    const lock = await client.lock(name);
+    const next = client.lock(name, { ttlMs: 60_000 });
+    while ((await client.machine(locks).inspect({ name: `${name}:lock` })).waiting === 0);
+    await lock.release();
+    await (await next).release();
+  },
+  semaphore: async () => (await client.semaphore(name, { permits: 2 })).release(),
+  elect: async () => (await client.elect(name)).release(),
+  watchElection: () => client.watchElection(name).next(),
+  runOnLeader: () => client.runOnLeader(name, () => {}),
+  once: () => client.once(name, () => {}),
+  barrier: () => client.barrier(name, { parties: 1 }),
+  queue: async () => {
+    const queue = client.queue(name);
+    const [job] = await Promise.all([queue.take(), queue.push("job")]);
+    await job.ack();
+    await queue.status();
+  },
+  "rate limiter": () => client.rateLimiter(name, { limit: 1, perMs: 1_000 }).take(),
+  "scheduled job": () =>
+    new ScheduledJob({ client, name, next: () => null, run: () => {}, repeat: true }).runDue(1_000),
+  lease: async () => {
+    await using lease = await client.lease();
+    await lease.put(name, 1);
+    assert.is((await client.leased.get(name))?.value, 1);
+    assert.is((await client.leased.list(name)).length, 1);
+    await client.leased.watch(name).next();
+  },
+  registry: async () => {
+    const service = name.slice(0, 1);
+    await using _registration = await client.register(service, { address: "ws://here" });
+    assert.is((await client.instances(service)).length, 1);
+  },
+  counter: () => client.counter(name).add(),
+  settings: () => client.settings<{ theme: string }>(name).set("theme", "dark"),
+  "changes of locks": () =>
+    client
+      .machine(locks)
+      .changes({ topic: `${name}:lock`, fromRevision: 1 })
+      .next(),
+});
+
+test("a key that is limited to a prefix can use the recipes only with names below it", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    const { client: admin } = await start("n1");
+    for (const use of Object.values(recipesWith(admin, "b/1"))) await use();
+    const limited = await connect({ key: keyFor({ right: "write", allow: ALLOWED_RECIPES }) });
+    for (const [recipe, use] of Object.entries(recipesWith(limited, "a/1"))) {
+      assert.is(await use().then(() => "done", codeOfError), "done", recipe);
+    }
+    for (const [recipe, use] of Object.entries(recipesWith(limited, "b/1"))) {
+      assert.is(await codeOf(use()), "FORBIDDEN", recipe);
+    }
+    const changes = limited.machine(locks).changes({ fromRevision: 1 });
+    assert.is(await codeOf(changes.next()), "FORBIDDEN", "changes of all locks");
+    const other = await connect({ key: keyFor({ right: "write", allow: { keys: ["a/"] } }) });
+    assert.is(await codeOf(other.lease()), "FORBIDDEN", "a lease without access to any leased key");
+  }));
+
+test("of several commands that are sent together, only those fail that the key does not allow", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    await start("n1");
+    const limited = await connect({ key: keyFor({ right: "write", allow: { keys: ["a/"] } }) });
+    await limited.put("a/0", "0");
+    const keys = ["a/1", "a/2", "b/3", "a/4", "b/5", "a/6"];
+    const codes = await Promise.all(keys.map((key) => limited.put(key, "1").then(() => "done", codeOfError)));
+    assert.equal(codes, ["done", "done", "FORBIDDEN", "done", "FORBIDDEN", "done"]);
+    const reads = await Promise.all(keys.map((key) => limited.get(key).then(() => "done", codeOfError)));
+    assert.equal(reads, codes);
+  }));
+
+test("a client without a key, or with another one, learns why it can't connect", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    await start("n1");
+    for (const [key, expected] of [
+      [undefined, "KEY_REQUIRED"],
+      [createKey(), "WRONG_KEY"],
+      [keyFor({ right: "read", expiresMs: 1 }), "KEY_EXPIRED"],
+    ] as const) {
+      const client = await connect(key === undefined ? {} : { key });
+      assert.is(await codeAfterRejection(client), expected);
+    }
+  }));
+
+test("a client whose token expires connects again with a new one, and no call fails", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    const { client: admin } = await start("n1");
+    let tokens = 0;
+    const key = async (): Promise<string> => {
+      tokens++;
+      return admin.token({ subject: "ann", expiresInMs: 200 });
+    };
+    const client = await connect({ key });
+    for (let i = 0; tokens < 4; i++) await client.put("a", `${i}`);
+  }));
+
+test("a client that fetches tokens stays connected while the key of the cluster is replaced, also with long tokens", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    const next = createKey();
+    const names = Array.from({ length: 200 }, (_, i) => `a/${i}/of-a-user-with-many-rooms`);
+    let issuer = KEY;
+    const key = async (): Promise<string> => deriveKey(parseKey(issuer), { right: "write", allow: { keys: names } });
+    let node = await start("n1");
+    const client = await connect({ key, timeoutMs: 60_000 });
+    await client.put(names[0] ?? "", "1");
+    for (const keys of [[KEY, next], [next, KEY], [next]]) {
+      await node.close();
+      issuer = keys[0] ?? "";
+      node = await start("n1", { keys });
+      await client.put(names[0] ?? "", "2");
+    }
+    assert.throws(() => deriveKey(parseKey(KEY), { right: "read", allow: { keys: [...names, "x".repeat(9_000)] } }));
+  }));
+
+test("a revoked key is rejected by all nodes, at once and after they were restarted", () =>
+  withKeyedCluster(2, async ({ start, connect }) => {
+    const [first] = await Promise.all(["n1", "n2"].map((id) => start(id)));
+    const options = { key: keyFor({ right: "write", id: "shop" }) };
+    const [client, other] = [await connect(options), await connect({ key: keyFor({ right: "write", id: "other" }) })];
+    await Promise.all([client.put("a", "1"), other.put("b", "1")]);
+    await first?.client.cluster.revokeKey("shop", { timeoutMs: 60_000 });
+    assert.is(await codeAfterRejection(client), "KEY_EXPIRED");
+    await first?.close();
+    await start("n1");
+    assert.is(await codeAfterRejection(await connect(options)), "KEY_EXPIRED");
+    await other.put("b", "2");
+  }));
+
+test("the log names the keys that were denied something, and those that have asked for administrative actions", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    const events: NodeEvent[] = [];
+    await start("n1", { onEvent: (event) => void events.push(event) });
+    const reader = await connect({ key: keyFor({ right: "read", subject: "reports" }) });
+    const admin = await connect({ key: keyFor({ right: "admin", subject: "ann" }) });
+    await codeOf(reader.put("a", "1"));
+    await admin.cluster.revokeKey("lost");
+    const found = events.filter(({ type }) => type === "access-denied" || type === "admin-request");
+    const from = { remoteAddress: "127.0.0.1" };
+    const reason = 'This requires the right "write", and the key has "read".';
+    assert.equal(found, [
+      { type: "access-denied", actor: "node", peer: "client:reports", key: "reports", ...from, reason, count: 1 },
+      { type: "admin-request", request: "revoke-key", peer: "client:ann", key: "ann", ...from },
+    ]);
+  }));
+
+test("a process that other hosts can reach does not start without a key", () =>
+  withKeyedCluster(1, async ({ start }) => {
+    assert.is(await codeOf(start("n1", { keys: [], host: "0.0.0.0" })), "KEY_REQUIRED");
+    await start("n1", { keys: [], host: "0.0.0.0", insecure: true });
+  }));
+
+const codeOfError = (error: { code?: string }): string => error.code ?? `${error}`;
+
+const LONG = { timeoutMs: 60_000 };
+
+/** Restarts all nodes one after the other, once for each list of keys, while a client writes all the time. */
+async function rotate(stages: readonly (readonly string[])[]): Promise<void> {
+  await withKeyedCluster(3, async ({ start, nodes, connect, peers }) => {
+    const [first = [], ...later] = stages;
+    await Promise.all(Object.keys(peers).map((id) => start(id, { keys: first })));
+    // Clients get both keys before the first restart, and keep them.
+    const client = await connect({ timeoutMs: 60_000, key: (stages[1] ?? []).join(",") });
+    await client.put("a", "1");
+    for (const keys of later) {
+      for (const id of Object.keys(peers)) {
+        const others = [...nodes].filter(([other]) => other !== id);
+        const write = Promise.all(
+          [client, ...others.map(([, node]) => node.client)].map((one) => one.put("a", id, LONG)),
+        );
+        await nodes.get(id)?.close();
+        await write;
+        await start(id, { keys });
+        await Promise.all([...nodes.values()].map((node) => node.client.put("b", id, LONG)));
+      }
+    }
+  });
+}
+
+test("the key of a cluster is replaced by two rolling restarts, and no call fails", () =>
+  rotate([[KEY], [createKey(), KEY]].flatMap((keys, i) => (i === 0 ? [keys] : [keys, keys.slice(0, 1)]))));
+
+test.slow("a cluster gets its first key by two rolling restarts, and no call fails", () =>
+  rotate([["none"], [KEY, "none"], [KEY]]),
+);
+
+test.run();

@@ -1,0 +1,84 @@
+/** Clusters with keys whose nodes share the HTTP servers of their programs. */
+
+import { mkdtempSync, rmSync } from "node:fs";
+import * as http from "node:http";
+import * as https from "node:https";
+import * as os from "node:os";
+import * as path from "node:path";
+import * as tls from "node:tls";
+import * as assert from "uvu/assert";
+import { type ClusterNode, connect, createKey, type JoinOptions, join } from "../../src/index.ts";
+import { freePorts } from "../../src/tools/cli/processes/ports.ts";
+import { CERTIFICATE } from "../support/certificate.ts";
+import { codeAfterRejection } from "../support/keyed-cluster.ts";
+import { eventually, runtime } from "../support/network.ts";
+import { suite } from "../support/suite.ts";
+
+const test = suite("embed: servers and keys");
+
+const KEY = createKey();
+
+/** Runs a test with two nodes that share servers, and the URLs of the nodes. */
+async function withServers(
+  createServer: () => http.Server,
+  options: Partial<JoinOptions>,
+  body: (nodes: readonly ClusterNode[], urls: readonly string[]) => Promise<void>,
+): Promise<void> {
+  const dataDir = mkdtempSync(path.join(os.tmpdir(), "conclave-servers-"));
+  const ports = await freePorts(2);
+  const servers = ports.map(() => createServer());
+  const scheme = servers[0] instanceof https.Server ? "wss" : "ws";
+  const urls = ports.map((port) => `${scheme}://localhost:${port}/conclave`);
+  const peers = Object.fromEntries(urls.map((url, i) => [`n${i + 1}`, url]));
+  const nodes: ClusterNode[] = [];
+  try {
+    for (const [i, server] of servers.entries()) {
+      await new Promise<void>((resolve) => void server.listen(ports[i], resolve));
+      nodes.push(await join({ id: `n${i + 1}`, peers, dataDir, server, keys: [KEY], ...options }));
+    }
+    await eventually("a leader", () => nodes.some(({ isLeader }) => isLeader));
+    await body(nodes, urls);
+  } finally {
+    await Promise.all(nodes.map((node) => node.close()));
+    for (const server of servers) server.close();
+    rmSync(dataDir, { recursive: true });
+  }
+}
+
+const HTTPS = "nodes with keys can share HTTPS servers whose certificates are not from the cluster";
+if (runtime === "bun" || tls.setDefaultCACertificates === undefined)
+  test.skip(HTTPS, "this runtime can't trust the certificate of the test");
+else {
+  test(HTTPS, async () => {
+    const before = tls.getCACertificates("default");
+    tls.setDefaultCACertificates([...before, CERTIFICATE.cert]);
+    try {
+      await withServers(
+        () => https.createServer(CERTIFICATE),
+        {},
+        async ([node], urls) => {
+          await node?.client.put("a", "1", { timeoutMs: 60_000 });
+          await using client = await connect({ nodes: urls, key: KEY, timeoutMs: 60_000 });
+          assert.is((await client.get("a"))?.value, "1");
+        },
+      );
+    } finally {
+      tls.setDefaultCACertificates(before);
+    }
+  });
+}
+
+test("nodes with keys can share HTTP servers if `insecure` allows plain text, and clients still need a key", () =>
+  withServers(
+    () => http.createServer(),
+    { insecure: true },
+    async ([node], urls) => {
+      await node?.client.put("a", "1", { timeoutMs: 60_000 });
+      await using client = await connect({ nodes: urls, key: KEY, insecure: true, timeoutMs: 60_000 });
+      assert.is((await client.get("a"))?.value, "1");
+      await using other = await connect({ nodes: urls });
+      assert.is(await codeAfterRejection(other), "KEY_REQUIRED");
+    },
+  ));
+
+test.run();

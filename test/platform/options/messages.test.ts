@@ -1,0 +1,125 @@
+/** The errors for wrong options name the option, and say what to do. */
+
+import * as assert from "uvu/assert";
+import * as etcd from "../../../src/adapters/etcd/index.ts";
+import { rateLimitStore } from "../../../src/adapters/fastify-rate-limit.ts";
+import { rateLimitClient } from "../../../src/adapters/rate-limiter-flexible.ts";
+import { Redlock } from "../../../src/adapters/redlock.ts";
+import {
+  bootstrap,
+  type Client,
+  ConclaveError,
+  connect,
+  createKey,
+  join,
+  machine,
+  parseConfig,
+} from "../../../src/index.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
+import { virtualSuite } from "../../support/suite.ts";
+
+const test = virtualSuite("options: messages");
+
+const url = "ws://127.0.0.1:7001";
+const node = { id: "a", peers: { a: url }, dataDir: "/data" };
+const config = { cluster: "demo", nodes: [{ id: "a", url }] };
+const definition = { name: "a", version: 1, state: () => ({}), commands: {} };
+
+const joinWith = (changes: object) => () => join({ ...node, ...changes });
+const wrong = (options: unknown): never => options as never;
+
+const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
+  [joinWith({ joinUrl: url }), 'Unknown option "joinUrl" of join. Did you mean "joinUrls"?'],
+  [joinWith({ joinUrl: undefined }), 'Unknown option "joinUrl" of join.'],
+  [joinWith({ ID: "a" }), 'Unknown option "ID" of join. Did you mean "id"?'],
+  [joinWith({ constructor: 1 }), 'Unknown option "constructor" of join.'],
+  [joinWith({ dataDir: undefined }), 'The option "dataDir" of join is missing.'],
+  [joinWith({ id: 1 }), 'The option "id" of join must have the type string, not number.'],
+  [joinWith({ joinUrls: url }), 'The option "joinUrls" of join must have the type string[], not string.'],
+  [joinWith({ keys: [undefined] }), 'The option "keys" of join must have the type string[], not [undefined].'],
+  [joinWith({ joinUrls: ["10.0.0.1"] }), '"10.0.0.1" in the option "joinUrls" of join is not a URL'],
+  [joinWith({ url: "a" }), '"a" in the option "url" of join is not a URL'],
+  [joinWith({ server: { server: {} } }), 'The option "server" of join must be a server of node:http.'],
+  [joinWith({ tls: { certificate: "a" } }), 'Unknown option "tls.certificate" of join.'],
+  [joinWith({ tls: true }), 'The option "tls" of join must be an object'],
+  [joinWith({ actors: [{ name: "a" }] }), 'The option "actors[0].state" of join is missing.'],
+  [joinWith({ machines: definition }), 'The option "machines" of join must have the type object[], not object.'],
+  [joinWith({ peers: undefined, config, cluster: "b" }), 'The option "cluster" has no effect beside "config".'],
+  [joinWith({ peers: undefined, config, removeAbsentMs: 1 }), 'The option "removeAbsentMs" has no effect'],
+  [joinWith({ peers: undefined, config: Promise.resolve(config) }), "string or object, not Promise."],
+  [
+    joinWith({ server: { on: () => {} }, host: "127.0.0.1" }),
+    'The option "host" of join has no effect beside "server".',
+  ],
+  [joinWith({ port: 1 }), 'Unknown option "port" of join. The known names are id,'],
+  [() => Reflect.apply(createKey, null, [{ right: "read" }]), "createKey has no options."],
+  [(client) => Reflect.apply(client.counter, client, ["a", { ttlMs: 1 }]), "counter has no options."],
+  [(client) => Reflect.apply(client.settings, client, ["a", { ttlMs: 1 }]), "settings has no options."],
+  [({ cluster }) => Reflect.apply(cluster.status, cluster, [{ timeoutMs: 1 }]), "cluster.status has no options."],
+  [(client) => client.on(wrong("leaders"), () => {}), 'A client has no event "leaders". Did you mean "leader"?'],
+  [(client) => rateLimitStore(client, wrong({ name: "a" })), '"name" of rateLimitStore must have the type string'],
+  [(client) => rateLimitClient(client, wrong({ name: "a" })), '"name" of rateLimitClient must have the type string'],
+  [() => bootstrap(wrong({ ...node, forceNewCluster: "a" })), "bootstrap starts an empty cluster."],
+  [() => bootstrap(wrong({ ...node, joinUrls: [url] })), 'bootstrap starts a new cluster, and "joinUrls" names'],
+  [() => connect(wrong(url)), "The options of connect must be an object { nodes, directories,"],
+  [() => connect(wrong(undefined)), "The options of connect must be an object"],
+  [() => etcd.connect(wrong({ nodes: [], user: { name: "a" } })), 'The option "user.password" of connect is missing.'],
+  [() => testCluster({ config: { heartbeat: 1 } }), 'Did you mean "heartbeatMs"?'],
+  [
+    () => parseConfig({ cluster: "a", node: [] }, "a.json"),
+    'a.json: node: unknown key: remove it, or check its spelling. Did you mean "nodes"?',
+  ],
+  [() => parseConfig({ ...config, limits: { valueByteMax: 1 } }, "a.json"), 'Did you mean "valueBytesMax"?'],
+  [() => machine({ ...definition, upgrade: wrong({ form: definition }) }), 'Unknown option "upgrade.form" of machine.'],
+  [
+    (client) => client.put("a", "1", wrong({ ttlMs: 1 })),
+    'Unknown option "ttlMs" of put. The known names are timeoutMs, signal.',
+  ],
+  [(client) => client.put("a", "1", wrong({ signal: new AbortController() })), "type AbortSignal, not object."],
+  [(client) => client.lock("a", wrong(new AbortController().signal)), "reentrant }, not AbortSignal."],
+  [
+    (client) => client.get("a", wrong({ consistency: "stal" })),
+    `"consistency" of get can't be "stal". Did you mean "stale"?`,
+  ],
+  [(client) => client.semaphore("a", wrong({})), 'The option "permits" of semaphore is missing.'],
+  [(client) => client.cas("a", { value: "1", revision: 1 }, "2"), "must be either { value } or { revision }."],
+  [(client) => client.transaction(wrong({ els: [] })), 'not "els". Did you mean "else"?'],
+  [(client) => client.cluster.change([wrong({ type: "remov", id: "a" })]), 'Did you mean "remove"?'],
+  [(client) => client.cluster.change([wrong({ type: "promote", id: "a", priority: 1 })]), 'Unknown option "priority"'],
+  [(client) => new Redlock(client, {}, wrong({})), "Redlock does not support the scripts of Redis."],
+];
+
+test("each mistake in options is an error that names it", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  for (const [call, message] of MISTAKES) {
+    const error = await (async () => call(cluster.client))().catch((reason: unknown) => reason);
+    assert.ok(error instanceof ConclaveError && error.message.includes(message), `${error}, instead of: ${message}`);
+  }
+});
+
+test("an option that is undefined counts as left out", async () => {
+  await using own = await join(wrong({ ...node, joinUrls: undefined, tls: undefined, machines: undefined }));
+  await own.client.put("a", "1", wrong({ timeoutMs: undefined, signal: undefined }));
+  assert.is((await own.client.get("a", wrong({ consistency: undefined })))?.value, "1");
+});
+
+test("bootstrap accepts the options with which the node joins afterwards", async () => {
+  const options = { ...node, peers: { a: url, b: "ws://127.0.0.1:7002" }, machines: [machine(definition)] };
+  await bootstrap(options);
+  await (await join(options)).close();
+});
+
+test("a job and a lock are still held after a call with wrong options", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue("a");
+  await queue.push(1);
+  const job = await queue.take();
+  await job.nack(wrong({ delay: 1 })).catch(() => {});
+  assert.not(job.signal.aborted);
+  const redlock = new Redlock(cluster.client);
+  const lock = await redlock.acquire(["a"], 5_000);
+  await redlock.release(lock, wrong({ retries: 1 })).catch(() => {});
+  await lock.extend(5_000);
+});
+
+test.run();

@@ -1,0 +1,74 @@
+/** Finds the parameters of the public API that are plain objects, such as options and definitions. */
+
+import * as path from "node:path";
+import { type Symbol as Named, SignatureKind, SymbolFlags, type Type } from "typescript/unstable/sync";
+import { EXPORTS } from "../../package/from-sources.ts";
+import { PROJECT } from "../../package/packed.ts";
+import { SOURCES_CONFIG, withCompiler } from "../../package/reference.ts";
+
+/**
+ * Returns names such as `Queue.push(options)`, and for each whether its function returns a promise. Starts at the
+ * exports of all entry points, and follows members, results and type arguments.
+ */
+export function findObjectParameters(): Map<string, boolean> {
+  return withCompiler(SOURCES_CONFIG, ({ program, checker }) => {
+    const found = new Map<string, boolean>();
+    const visited = new Set<unknown>();
+
+    const isOwn = (symbol: Named | undefined): symbol is Named =>
+      symbol?.declarations.some((one) => /\/src\//.test(one.path) && !one.path.includes("/node_modules/")) === true;
+    const isPublic = (member: Named): boolean =>
+      isOwn(member) &&
+      !/^#|^__/.test(member.name) &&
+      !member.getJsDocTags(checker).some(({ name }) => name === "internal");
+    const nameOf = (type: Type): string | null => {
+      const name = (type.getAliasSymbol() ?? type.getSymbol())?.name;
+      return name === undefined || name.startsWith("__") ? null : name;
+    };
+    const partsOf = (type: Type): readonly Type[] => (type.isUnionType() ? type.getTypes() : [type]);
+    const isPlainObject = (type: Type): boolean =>
+      ((type.getSymbol()?.flags ?? 0) & SymbolFlags.Class) === 0 && checker.getPropertiesOfType(type).some(isOwn);
+
+    const visit = (type: Type | undefined, location: string): void => {
+      if (type === undefined || visited.has(type.id)) return;
+      visited.add(type.id);
+      if (type.isUnionType()) for (const part of type.getTypes()) visit(part, location);
+      if (type.isTypeReference() && !isOwn(type.getSymbol())) {
+        for (const argument of checker.getTypeArguments(type)) visit(argument, location);
+      }
+      for (const kind of [SignatureKind.Call, SignatureKind.Construct]) {
+        for (const signature of checker.getSignaturesOfType(type, kind)) {
+          const result = checker.getReturnTypeOfSignature(signature);
+          const returnsPromise = result !== undefined && nameOf(result) === "Promise";
+          for (const parameter of signature.getParameters()) {
+            const given = checker.getTypeOfSymbol(parameter);
+            if (given !== undefined && partsOf(given).some(isPlainObject))
+              found.set(`${location}(${parameter.name})`, returnsPromise);
+          }
+          visit(result, `${location}()`);
+        }
+      }
+      for (const member of checker.getPropertiesOfType(type).filter(isPublic)) {
+        // Clients share methods, and generic types have an instance for each use.
+        const [declaration] = member.declarations;
+        const key = `${declaration?.path}:${declaration?.index}`;
+        if (visited.has(key)) continue;
+        visited.add(key);
+        visit(checker.getTypeOfSymbol(member), `${nameOf(type) ?? location}.${member.name}`);
+      }
+    };
+
+    for (const [entry, file] of Object.entries(EXPORTS)) {
+      const source = program.getSourceFile(path.join(PROJECT, file));
+      const module = source && checker.getSymbolAtLocation(source);
+      if (module === undefined) throw new Error(`${file} exports nothing`);
+      for (const exported of checker.getExportsOfModule(module)) {
+        const symbol = (exported.flags & SymbolFlags.Alias) === 0 ? exported : checker.getAliasedSymbol(exported);
+        const isValue = (symbol.flags & SymbolFlags.Value) !== 0;
+        const name = entry.endsWith("etcd") ? `etcd.${symbol.name}` : symbol.name;
+        visit(isValue ? checker.getTypeOfSymbol(symbol) : checker.getDeclaredTypeOfSymbol(symbol), name);
+      }
+    }
+    return found;
+  });
+}

@@ -1,0 +1,256 @@
+/** Every public function rejects unknown options. The compiler lists the functions, so that none can be forgotten. */
+
+import * as assert from "uvu/assert";
+import { runInOneProcess } from "../../../src/adapters/croner.ts";
+import * as etcd from "../../../src/adapters/etcd/index.ts";
+import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
+import { KeyvStore, keyvStore } from "../../../src/adapters/keyv.ts";
+import { InOneProcess, oneProcessModule } from "../../../src/adapters/nestjs-schedule.ts";
+import { cronCoordinator } from "../../../src/adapters/node-cron.ts";
+import { Redlock } from "../../../src/adapters/redlock.ts";
+import { createAdapter } from "../../../src/adapters/socket.io.ts";
+import * as conclave from "../../../src/index.ts";
+import { shrink, simulate } from "../../../src/tools/simulation/index.ts";
+import * as testing from "../../../src/tools/testing/index.ts";
+import { suite } from "../../support/suite.ts";
+
+const test = suite("options: the public API");
+
+/** Calls of the functions with the given object, by the name of its parameter. */
+type Calls = Readonly<Record<string, (options: never) => unknown>>;
+
+/** Stands for arguments that are not looked at before the options. */
+const UNUSED = undefined as never;
+
+const tally = conclave.machine({
+  name: "tally",
+  version: 1,
+  state: () => ({ sum: 0 }),
+  commands: { add: (state, by: number) => (state.sum += by) },
+  queries: { sum: (state) => state.sum },
+});
+const relay: conclave.Actor<object, { pass: (context: conclave.ActorContext<object>, options: never) => undefined }> =
+  conclave.actor({
+    name: "relay",
+    state: () => ({}),
+    methods: { pass: (context, options: never) => void context.actor(relay, "other", options) },
+  });
+
+/** Returns the functions that reject, and those that throw. */
+async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: Calls; throwing: Calls }> {
+  const { client } = cluster;
+  const [counter, settings, queue] = [client.counter("a"), client.settings("s/"), client.queue("a")];
+  const lease = await client.lease();
+  const registration = await client.register("a", { address: "a" });
+  await queue.push(1);
+  const job = await queue.take();
+  const worker = client.queue("b").work(() => {});
+  const recorded = new testing.RecordedClient(client, "a", new testing.History());
+  const redlock = new Redlock(client);
+  const lock = await redlock.acquire(["a"], 60_000);
+  const run = (): undefined => {};
+  const ofKeyValue = (name: string, store: testing.RecordedClient | conclave.Client): Calls => ({
+    [`${name}.get(options)`]: (o) => store.get("a", o),
+    [`${name}.put(options)`]: (o) => store.put("a", "1", o),
+    [`${name}.delete(options)`]: (o) => store.delete("a", o),
+    [`${name}.cas(expected)`]: (o) => store.cas("a", o, "1"),
+    [`${name}.cas(options)`]: (o) => store.cas("a", { revision: 0 }, "1", o),
+    [`${name}.increment(options)`]: (o) => store.increment("a", 1, o),
+    [`${name}.append(options)`]: (o) => store.append("a", "1", o),
+    [`${name}.transaction(transaction)`]: (o) => store.transaction(o),
+    [`${name}.transaction(options)`]: (o) => store.transaction({}, o),
+  });
+  const rejecting: Calls = {
+    "join(options)": conclave.join,
+    "bootstrap(options)": conclave.bootstrap,
+    "connect(options)": conclave.connect,
+    "etcd.connect(options)": etcd.connect,
+    "startNode(given)": conclave.startNode,
+    "startDirectory(options)": conclave.startDirectory,
+    "saveBackup(given)": (o) => conclave.saveBackup(client, "/backup", o),
+    "restoreBackup(given)": (o) => conclave.restoreBackup(client, "/backup", o),
+    "testCluster(options)": testing.testCluster,
+    "TestCluster.connect(options)": cluster.connect,
+    "TestCluster.restart(options)": (o) => cluster.restart("n1", o),
+    "simulate(options)": simulate,
+    "shrink(options)": (o) => shrink(o, UNUSED),
+    "shrink(shrinkOptions)": (o) => shrink({ seed: 1 }, UNUSED, o),
+    ...ofKeyValue("Client", client),
+    ...ofKeyValue("RecordedClient", recorded),
+    "Client.list(options)": (o) => client.list("a", o),
+    "Client.deletePrefix(options)": (o) => client.deletePrefix("a", o),
+    "Client.lock(options)": (o) => client.lock("b", o),
+    "Client.tryLock(options)": (o) => client.tryLock("b", o),
+    "Client.semaphore(options)": (o) => client.semaphore("a", o),
+    "Client.elect(options)": (o) => client.elect("a", o),
+    "Client.runOnLeader(options)": (o) => client.runOnLeader("b", run, o),
+    "Client.lease(options)": (o) => client.lease(o),
+    "Client.register(options)": (o) => client.register("a", o),
+    "Client.instances(options)": (o) => client.instances("a", o),
+    "Client.once(options)": (o) => client.once("a", run, o),
+    "Client.barrier(options)": (o) => client.barrier("a", o),
+    "Client.publish(options)": (o) => client.publish("a", 1, o),
+    "Client.subscribe(options)": (o) => client.subscribe("a", run, o),
+    "Client.presence(options)": (o) => client.presence("a", o),
+    "Client.command(options)": (o) => client.command(Uint8Array.of(1), o),
+    "Client.query(options)": (o) => client.query(Uint8Array.of(1), o),
+    "ClusterAdmin.members(options)": (o) => client.cluster.members(o),
+    "ClusterAdmin.change(options)": (o) => client.cluster.change([], o),
+    "ClusterAdmin.transferLeadership(options)": (o) => client.cluster.transferLeadership(null, o),
+    "ClusterAdmin.compareStates(options)": (o) => client.cluster.compareStates(o),
+    "ClusterAdmin.revokeKey(options)": (o) => client.cluster.revokeKey("a", o),
+    "ClusterAdmin.restore(options)": (o) => client.cluster.restore([], o),
+    "Counter.add(options)": (o) => counter.add(1, o),
+    "Counter.get(options)": (o) => counter.get(o),
+    "Counter.reset(options)": (o) => counter.reset(0, o),
+    "Settings.get(options)": (o) => settings.get("a", o),
+    "Settings.set(options)": (o) => settings.set("a", 1, o),
+    "Settings.delete(options)": (o) => settings.delete("a", o),
+    "Settings.all(options)": (o) => settings.all(o),
+    "Lease.put(options)": (o) => lease.put("a", 1, o),
+    "Lease.delete(options)": (o) => lease.delete("a", o),
+    "LeasedKeys.get(options)": (o) => client.leased.get("a", o),
+    "LeasedKeys.list(options)": (o) => client.leased.list("a", o),
+    "Registration.update(options)": (o) => registration.update(1, o),
+    "RateLimiter.take(options)": (o) => client.rateLimiter("a", { limit: 1, perMs: 1_000 }).take("a", 1, o),
+    "Queue.push(options)": (o) => queue.push(1, o),
+    "Queue.take(options)": (o) => queue.take(o),
+    "Queue.result(options)": (o) => queue.result("a", o),
+    "Queue.subscribe(options)": (o) => queue.subscribe(run, o),
+    "Queue.schedule(options)": (o) => queue.schedule("a", 1, o),
+    "Queue.unschedule(options)": (o) => queue.unschedule("a", o),
+    "Queue.schedules(options)": (o) => queue.schedules(o),
+    "Queue.dead(options)": (o) => queue.dead(o).next(),
+    "Queue.revive(options)": (o) => queue.revive("a", o),
+    "Queue.discard(options)": (o) => queue.discard("a", o),
+    "Queue.pause(options)": (o) => queue.pause(o),
+    "Queue.resume(options)": (o) => queue.resume(o),
+    "Queue.status(options)": (o) => queue.status(o),
+    "Job.ack(options)": (o) => job.ack(o),
+    "Job.nack(options)": (o) => job.nack(o),
+    "Leadership.proclaim(options)": async (o) => (await client.elect("proclaimed")).proclaim(1, o),
+    "Job.extend(options)": (o) => job.extend(o),
+    "Job.progress(options)": (o) => job.progress(1, o),
+    "QueueWorker.close(options)": (o) => worker.close(o),
+    "ActorClient.subscribe(options)": (o) => client.actor(relay, "a").subscribe(run, o),
+    "ActorContext.actor(options)": (o) => client.actor(relay, "a").pass(o),
+    "ActorsStatus.list(options)": (o) => client.actors.list(relay, o).next(),
+    "ActorsStatus.status(options)": (o) => client.actors.status(o),
+    "Redlock.acquire(settings)": (o) => redlock.acquire(["b"], 1_000, o),
+    "Redlock.extend(settings)": (o) => redlock.extend(lock, 1_000, o),
+    "Redlock.release(settings)": (o) => redlock.release(lock, o),
+    "Redlock.using(settings)": (o) => redlock.using(["c"], 1_000, o, async () => {}),
+    "a command of a machine": (o) => client.machine(tally).add(1, o),
+    "a query of a machine": (o) => client.machine(tally).sum(undefined, o),
+  };
+  const throwing: Calls = {
+    "machine(options)": conclave.machine,
+    "actor(options)": conclave.actor,
+    "changesOf(bounds)": conclave.changesOf,
+    "Machines(options)": (o) => new conclave.Machines(new conclave.KeyValueMachine(), [], o),
+    "KeyValueMachine(changeLogLimits)": (o) => new conclave.KeyValueMachine(o),
+    "MemoryDisk.crash(options)": (o) => new testing.MemoryDisk().crash(o),
+    "checkLinearizability(options)": (o) => testing.checkLinearizability(testing.keyValueModel, [], o),
+    "Client.watch(options)": (o) => client.watch("a", o),
+    "Client.watchElection(options)": (o) => client.watchElection("a", o),
+    "Client.watchInstances(options)": (o) => client.watchInstances("a", o),
+    "Client.token(options)": (o) => client.token(o),
+    "Client.actor(options)": (o) => client.actor(relay, "a", o),
+    "Client.queue(options)": (o) => client.queue("a", o),
+    "Client.rateLimiter(limit)": (o) => client.rateLimiter("a", o),
+    "ClusterAdmin.backup(options)": (o) => client.cluster.backup(o),
+    "MachineClient.changes(options)": (o) => client.machine(tally).changes(o),
+    "Settings.watch(options)": (o) => settings.watch(o),
+    "LeasedKeys.watch(options)": (o) => client.leased.watch("a", o),
+    "Queue.jobs(options)": (o) => queue.jobs(o),
+    "Queue.work(options)": (o) => queue.work(run, o),
+    "runInOneProcess(options)": (o) => runInOneProcess(client, UNUSED, run, o),
+    "InOneProcess(options)": InOneProcess,
+    "oneProcessModule(options)": oneProcessModule,
+    "cronCoordinator(options)": (o) => cronCoordinator(client, o),
+    "RateLimitStore(options)": (o) => new RateLimitStore(client, o),
+    "KeyvStore(options)": (o) => new KeyvStore(client, o),
+    "keyvStore(options)": (o) => keyvStore(client, o),
+    "createAdapter(options)": (o) => createAdapter(client, o),
+    "Redlock(settings)": (o) => new Redlock(client, o),
+  };
+  return { rejecting, throwing };
+}
+
+/** Objects that may have any fields. */
+const NOT_OPTIONS = [
+  // Conclave calls these functions, or uses them only internally.
+  /^(\w+Options|Authenticator|Verifier|Security|Network|Timers|Model|Workload|WorkerGroup|\w*Machines?)\./,
+  /^(Client|ClusterAdmin|etcd\.EtcdClient|ConclaveError|keyValueWorkload)\(/,
+  // Other packages call these functions, or define them.
+  /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|recordSpans)/,
+  // Implementations of interfaces, results of other functions, dates, and entries of the configuration.
+  /\((client|root|model|job|task|definition|machine|failing|at)\)$/,
+  /^hostOf\(/,
+];
+
+function assertInvalid(name: string, error: unknown, message: RegExp): void {
+  assert.ok(conclave.hasCode(error, "INVALID_ARGUMENT"), `${name}: ${error}`);
+  assert.match(error.message, message, `${name}: ${error.message}`);
+}
+
+function thrownBy(call: () => unknown): unknown {
+  try {
+    call();
+    return "nothing was thrown";
+  } catch (error) {
+    return error;
+  }
+}
+
+const startCluster = (): Promise<testing.TestCluster> =>
+  testing.testCluster({ nodes: 1, machines: [tally], actors: [relay] });
+
+for (const [mistake, options, message] of [
+  ["an unknown option", { misspelt: 1 }, /"misspelt"/],
+  ["a number in place of the options", 5_000, /must be/],
+  ["null in place of the options", null, /must be/],
+] as const) {
+  test.virtual(`every public function rejects ${mistake}`, async () => {
+    await using cluster = await startCluster();
+    const { rejecting, throwing } = await createCalls(cluster);
+    for (const [name, call] of Object.entries(rejecting)) {
+      const error = await Promise.resolve(call(options as never)).then(
+        () => "it was not rejected",
+        (reason: unknown) => reason,
+      );
+      assertInvalid(name, error, message);
+    }
+    for (const [name, call] of Object.entries(throwing)) {
+      assertInvalid(
+        name,
+        thrownBy(() => call(options as never)),
+        message,
+      );
+    }
+  });
+}
+
+if (!("Deno" in globalThis || "Bun" in globalThis)) {
+  test(
+    "this file calls every public function that takes options",
+    async () => {
+      const { findObjectParameters } = await import("./object-parameters.ts");
+      const parameters = [...findObjectParameters()].filter(([name]) => !NOT_OPTIONS.some((one) => one.test(name)));
+      await using cluster = await startCluster();
+      const { rejecting, throwing } = await createCalls(cluster);
+      const names = parameters.map(([name]) => name);
+      const isCalled = (name: string, returnsPromise: boolean): boolean =>
+        name in rejecting || (!returnsPromise && name in throwing);
+      assert.equal(
+        parameters.filter((parameter) => !isCalled(...parameter)),
+        [],
+      );
+      const notFound = Object.keys({ ...rejecting, ...throwing }).filter((name) => !names.includes(name));
+      assert.equal(notFound, ["a command of a machine", "a query of a machine"]);
+    },
+    { timeoutMs: 120_000 },
+  );
+}
+
+test.run();

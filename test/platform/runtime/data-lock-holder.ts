@@ -1,0 +1,16 @@
+/** A process or worker thread that tries to lock a folder, reports the result, and holds the lock until it ends. */
+
+import { parentPort, workerData } from "node:worker_threads";
+import { lockFolder } from "../../../src/platform/runtime/data-lock.ts";
+import { codeOf } from "./code-of.ts";
+
+const code = await codeOf(lockFolder(workerData ?? process.argv[2] ?? ""));
+const said = code === "resolved" ? "locked" : code;
+if (parentPort === null) {
+  console.log(said);
+  process.stdin.resume();
+  process.stdin.once("end", () => process.exit(0));
+} else {
+  parentPort.postMessage(said);
+  parentPort.on("message", () => {}); // Keeps the thread running.
+}

@@ -1,0 +1,188 @@
+/** Each accepted connection needs a key, the loopback interface, a certificate or `insecure`. */
+
+import { once } from "node:events";
+import { mkdtempSync } from "node:fs";
+import { createServer, type Server } from "node:http";
+import { connect as connectTcp, type NetConnectOpts } from "node:net";
+import * as os from "node:os";
+import * as path from "node:path";
+import * as assert from "uvu/assert";
+import { connect, type JoinOptions, join, realEnvironment, type SecurityOptions } from "../../../src/index.ts";
+import type { Network } from "../../../src/platform/runtime/environment.ts";
+import { admit, type Channel, normalAddress } from "../../../src/platform/security/admission.ts";
+import { WITHOUT_KEYS } from "../../../src/platform/security/authenticator.ts";
+import { createSecurity } from "../../../src/platform/security/create-security.ts";
+import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
+import { createAuthority, folder, hasOpenSsl } from "../../support/authority.ts";
+import { KEY, keyFor } from "../../support/keyed-cluster.ts";
+import { codeOf, Events } from "../../support/network.ts";
+import { suite } from "../../support/suite.ts";
+
+const test = suite("security: admission");
+
+const OTHER_HOST: Channel = { address: "192.0.2.1", isLoopback: false, isForwarded: false, tls: "none" };
+const CHANNELS: Readonly<Record<string, Channel>> = {
+  loopback: { ...OTHER_HOST, address: "127.0.0.1", isLoopback: true },
+  forwarded: { ...OTHER_HOST, address: "127.0.0.1", isLoopback: true, isForwarded: true },
+  unix: { ...OTHER_HOST, address: null },
+  proxy: { ...OTHER_HOST, address: normalAddress("2001:db8::5") },
+  plain: OTHER_HOST,
+  tls: { ...OTHER_HOST, tls: "server" },
+  mutual: { ...OTHER_HOST, tls: "mutual" },
+};
+
+/** Returns the names of the channels that are admitted, with a star if they need no key. */
+async function admitted(options: SecurityOptions): Promise<string> {
+  const security = createSecurity(options);
+  const nothing = new Uint8Array(0);
+  const exchange = { dialerHello: nothing, acceptorHello: nothing, certificate: null };
+  const names: string[] = [];
+  for (const [name, channel] of Object.entries(CHANNELS)) {
+    const admission = admit(security, channel);
+    if (admission.type !== "admitted") continue;
+    const identified = admission.verifier.identify(nothing, nothing, exchange);
+    names.push(
+      await identified.then(
+        () => `${name}*`,
+        () => name,
+      ),
+    );
+  }
+  return names.join(" ");
+}
+
+test("only loopback and `insecure` admit a connection without a key", async () => {
+  const all = Object.keys(CHANNELS);
+  for (const keys of [[], ["none"], [KEY, "none"]]) {
+    assert.is(await admitted({ keys }), "loopback*");
+    assert.is(await admitted({ keys, insecure: true }), all.map((name) => `${name}*`).join(" "));
+  }
+  assert.is(await admitted({ keys: [KEY] }), "loopback forwarded tls mutual");
+  assert.is(await admitted({ keys: [KEY], proxies: ["2001:DB8:0::5"] }), "loopback forwarded proxy tls mutual");
+  assert.is(await admitted({ keys: [KEY], insecure: true }), all.join(" "));
+});
+
+test("a process without the key of the cluster admits no connection", async () => {
+  assert.is(await admitted({ keys: [keyFor({ right: "admin" }), "none"], insecure: true }), "");
+  for (const channel of Object.values(CHANNELS)) {
+    assert.is(admit({ authenticator: WITHOUT_KEYS }, channel).type, "forbidden");
+  }
+});
+
+const MUTUAL = 'mutual TLS admits no connection without a certificate, also with "none" among the keys';
+if (!hasOpenSsl) test.skip(MUTUAL, "needs the command openssl");
+else {
+  test(MUTUAL, async () => {
+    const tls = { ...createAuthority("mutual")("a"), requestCertificates: true };
+    for (const keys of [[], [KEY, "none"]]) assert.is(await admitted({ keys, tls }), "mutual*");
+    assert.is(await admitted({ keys: [KEY], tls }), "mutual");
+    const [port = 0] = await freePorts(1);
+    const url = `wss://127.0.0.1:${port}`;
+    await using _node = await join({ id: "a", peers: { a: url }, dataDir: path.join(folder, "mutual"), tls });
+    await using stranger = await connect({ nodes: [url], tls: { ca: tls.ca ?? "" } });
+    const failed = new Promise((resolve) => stranger.on("link-failed", () => resolve("rejected")));
+    assert.is(await Promise.race([failed, stranger.get("a", { timeoutMs: 20_000 })]), "rejected");
+    await using client = await connect({ nodes: [url], tls: { ...tls, requestCertificates: false } });
+    assert.is(await client.get("a", { timeoutMs: 20_000 }), null);
+  });
+}
+
+const PEERS = { a: "ws://127.0.0.1:7001" };
+
+test.virtual("a node without a key closes a link from another host, also if its network has accepted it", async () => {
+  const real = realEnvironment.network;
+  const network: Network = {
+    connect: real.connect,
+    listen: (options, accept) =>
+      real.listen(options, (socket) => accept(Object.assign(socket, { channel: OTHER_HOST }))),
+  };
+  await using _node = await join({
+    id: "a",
+    peers: PEERS,
+    dataDir: "/a",
+    environment: { ...realEnvironment, network },
+  });
+  await using client = await connect({ nodes: [PEERS.a] });
+  assert.is(await codeOf(client.put("a", "1")), "KEY_REQUIRED");
+});
+
+test.virtual("a node without a key rejects a token, and does not grant all rights in its place", async () => {
+  await using _node = await join({ id: "a", peers: PEERS, dataDir: "/a" });
+  await using client = await connect({ nodes: [PEERS.a], key: async () => keyFor({ right: "read" }) });
+  assert.is(await codeOf(client.put("a", "1")), "WRONG_KEY");
+});
+
+const UPGRADE = [
+  "Upgrade: websocket",
+  "Connection: Upgrade",
+  "Sec-WebSocket-Version: 13",
+  "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==",
+];
+
+/** Returns the HTTP status of a WebSocket, of a page that requires a right, and of one that requires none. */
+async function statusesAt(address: NetConnectOpts, headers: readonly string[] = []): Promise<number[]> {
+  const statusOf = async (page: string, own: readonly string[] = []): Promise<number> => {
+    const socket = connectTcp(address).on("error", () => {});
+    socket.write([`GET /conclave${page} HTTP/1.1`, "Host: localhost", ...own, ...headers, "", ""].join("\r\n"));
+    const [answer] = await once(socket, "data");
+    socket.destroy();
+    return Number(String(answer).split(" ")[1]);
+  };
+  return [await statusOf("", UPGRADE), await statusOf("/metrics"), await statusOf("/livez")];
+}
+
+/** Starts a node before its server listens. */
+async function withServer(
+  options: Partial<JoinOptions>,
+  body: (server: Server, port: number, warnings: Events<string>) => Promise<void>,
+): Promise<void> {
+  const [port = 0] = await freePorts(1);
+  const server = createServer();
+  const peers = { a: `ws://127.0.0.1:${port}/conclave` };
+  await using _node = await join({ id: "a", peers, dataDir: mkdtempSync(`${folder}/data-`), server, ...options });
+  const warnings = new Events<string>();
+  const onWarning = ({ message }: Error): void => warnings.add(message);
+  process.on("warning", onWarning);
+  try {
+    await body(server, port, warnings);
+  } finally {
+    process.off("warning", onWarning);
+    server.close();
+  }
+}
+
+const outerAddress = Object.values(os.networkInterfaces())
+  .flat()
+  .find((one) => one?.family === "IPv4" && !one.internal)?.address;
+
+const LATER = "a server that listens on all interfaces after `join` rejects other hosts, with a warning";
+if (outerAddress === undefined) test.skip(LATER, "this host has only the loopback interface");
+else {
+  test(LATER, async () => {
+    for (const [options, outer, local, warning] of [
+      [{}, [403, 403, 403], [101, 200, 200], /Set CONCLAVE_KEY/],
+      [{ keys: [KEY] }, [426, 426, 200], [101, 401, 200], /does not use TLS/],
+    ] as const) {
+      await withServer(options, async (server, port, warnings) => {
+        await once(server.listen(port, "0.0.0.0"), "listening");
+        assert.equal(await statusesAt({ host: outerAddress, port }), outer);
+        assert.equal(await statusesAt({ host: "127.0.0.1", port }), local);
+        assert.match((await warnings.first(1))[0] ?? "", warning);
+      });
+    }
+  });
+}
+
+test("a node without a key rejects a local proxy, and the Unix socket on which its server listens afterwards", () =>
+  withServer({}, async (server, port) => {
+    await once(server.listen(port, "127.0.0.1"), "listening");
+    assert.equal(await statusesAt({ host: "127.0.0.1", port }, ["X-Forwarded-For: 192.0.2.1"]), [403, 403, 403]);
+    if (process.platform === "win32") return;
+    await new Promise((resolve) => server.close(resolve));
+    await once(server.listen(path.join(folder, "socket")), "listening");
+    assert.equal(await statusesAt({ path: path.join(folder, "socket") }), [403, 403, 403]);
+    const second = join({ id: "b", peers: { b: `ws://127.0.0.1:${port}/b` }, dataDir: folder, server });
+    assert.is(await codeOf(second), "KEY_REQUIRED");
+  }));
+
+test.run();

@@ -1,0 +1,218 @@
+/** Processes with a key of their own that try to do more than it allows, with messages that no client of Conclave sends. */
+
+import * as assert from "uvu/assert";
+import { encodeCommand } from "../../../src/features/key-value/payloads.ts";
+import { DEFAULT_LIMITS, KeyValueMachine, machine, realEnvironment, type StateMachine } from "../../../src/index.ts";
+import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
+import { createSecurity } from "../../../src/platform/security/create-security.ts";
+import type { Grant } from "../../../src/platform/security/rights.ts";
+import { logIndex, term } from "../../../src/raft/index.ts";
+import { startDirectory } from "../../../src/server/directory/index.ts";
+import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
+import {
+  DIRECTORY_ACTOR,
+  type DirectoryMessage,
+  directoryProtocol,
+} from "../../../src/transport/protocol/directory.ts";
+import { encodeBatch, encodeList } from "../../../src/transport/protocol/entry.ts";
+import type { NodeAnswer, NodeMessage } from "../../../src/transport/protocol/node.ts";
+import { encodeMessage } from "../../../src/transport/protocol/raft-codec.ts";
+import { type Target, writeTarget } from "../../../src/transport/protocol/target.ts";
+import { KEY, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { codeOf } from "../../support/network.ts";
+import { suite } from "../../support/suite.ts";
+
+const test = suite("security: client keys");
+
+const ASK = { timeoutMs: 60_000 };
+const RIGHTS = ["read", "write", "admin"] as const;
+
+const TERM_MAX = { term: term(Number.MAX_SAFE_INTEGER), lastLogIndex: logIndex(1_000), lastLogTerm: term(1_000) };
+const VOTE = encodeMessage({ type: "request-vote", isPreVote: false, isTransfer: true, ...TERM_MAX });
+
+const MESSAGES_OF_NODES: readonly NodeMessage[] = [
+  { type: "raft", packed: VOTE },
+  { type: "recognized" },
+  { type: "unrecognized" },
+  { type: "join", id: "n9", url: "ws://127.0.0.9:1", incarnation: "x", wasMember: false, isInOwnLog: false },
+  { type: "am-i-a-member" },
+  { type: "not-a-member", index: 1_000 },
+  { type: "disk-full", isFull: true },
+  { type: "machines", machines: [] },
+  { type: "state-digest", index: 1, form: "1", digest: "x" },
+  { type: "take-repair-snapshot", agreedAt: 0 },
+];
+
+test("a process with a client key can't act as a node, whatever it says in its hello", () =>
+  withKeyedCluster(2, async (cluster) => {
+    const nodes = await Promise.all(["n1", "n2"].map((id) => cluster.start(id)));
+    await nodes[0]?.client.put("a", "1");
+    const url = cluster.peers["n2"] ?? "";
+    for (const right of RIGHTS) {
+      for (const hello of [{}, { name: "n2" }, { name: "n2", url }, { name: "n3", url: "ws://127.0.0.9:1" }]) {
+        const system = cluster.system(keyFor({ right }), hello);
+        const node = cluster.ref(system, "n1");
+        for (const message of MESSAGES_OF_NODES) {
+          node.tell(message);
+          assert.is(await codeOf(node.ask(message, ASK)), "FORBIDDEN", `${message.type} with ${right}`);
+        }
+      }
+    }
+    await nodes[0]?.client.put("a", "2");
+    for (const node of nodes) {
+      assert.ok(node.status().term < 100);
+      assert.not(node.status().isDiskFull);
+      assert.equal(Object.values(node.status().links), [true], "the links between the nodes stay");
+    }
+    assert.is((await nodes[0]?.client.cluster.members())?.length, 2);
+  }));
+
+test("a node with the key of a client does not start, and says which key it needs", () =>
+  withKeyedCluster(1, async ({ start }) => {
+    const starting = start("n1", { keys: [keyFor({ right: "admin" })] });
+    assert.is(await codeOf(starting), "LISTEN_FAILED");
+  }));
+
+test("a process with a client key can't register at a directory, or claim to be the leader", () =>
+  withKeyedCluster(1, async ({ system }) => {
+    const [port = 0] = await freePorts(1);
+    const url = `ws://127.0.0.1:${port}`;
+    const directory = await startDirectory({
+      environment: { ...realEnvironment, security: createSecurity({ keys: [KEY] }) },
+      ...{ cluster: "conclave", url, host: "127.0.0.1", port, members: [{ id: "n1", url: "ws://127.0.0.9:1" }] },
+      ...{ allowedOrigins: [], limits: DEFAULT_LIMITS, onEvent: () => {} },
+    });
+    const own = { url: "ws://127.0.0.9:1" };
+    const messages: DirectoryMessage[] = [
+      { type: "register", name: "n1", ...own },
+      { type: "register", name: "other", ...own },
+      { type: "unregister", name: "n1" },
+      { type: "claim", term: 1_000, id: "n1", ...own },
+      { type: "members", index: 1_000, members: [{ name: "n1", ...own }] },
+      { type: "resign", term: 1, id: "n1" },
+    ];
+    for (const right of RIGHTS) {
+      const ref = system(keyFor({ right }), { name: "n1", ...own }).ref(`${url}/${DIRECTORY_ACTOR}`, directoryProtocol);
+      for (const message of messages) assert.is(await codeOf(ref.ask(message, ASK)), "FORBIDDEN", message.type);
+      assert.equal(await ref.ask({ type: "list" }, ASK), { type: "members", members: [] });
+      assert.equal(await ref.ask({ type: "subscribe" }, ASK), { type: "leader", view: { term: 0, leader: null } });
+    }
+    await directory.close();
+  }));
+
+const PUT = encodeCommand({ op: "put", key: "a", value: "changed" });
+const target = (changes: Partial<Target>): Uint8Array =>
+  writeTarget(new ByteWriter(), { type: "command", machine: "", name: "put", keys: ["a"], ...changes }).finish();
+
+/** Sends queries, and returns the code of the error or the type of the answer. */
+const outcomeOf = (answer: Promise<NodeAnswer>): Promise<string> =>
+  answer.then(
+    ({ type }) => type,
+    (error) => error.code ?? `${error}`,
+  );
+
+test("a process with a read key can't change anything with commands that it sends as queries", () =>
+  withKeyedCluster(1, async (cluster) => {
+    const { client } = await cluster.start("n1");
+    await client.put("a", "1");
+    const lock = await client.lock("l");
+    const node = cluster.ref(cluster.system(keyFor({ right: "read" })), "n1");
+    const batch = encodeBatch({ type: "commands", session: 1, floor: 1, first: 1, commands: [PUT] });
+    const release = target({ machine: "locks", name: "release", keys: [""] });
+    const calls = [PUT, batch, release, target({ type: "bytes" }), target({ type: "changes" }), new Uint8Array(3)];
+    for (const [i, call] of calls.entries()) {
+      const options = { type: "queries", consistency: "linearizable", anywhere: false, minIndex: 0 } as const;
+      await outcomeOf(node.ask({ ...options, queries: encodeList([call]) }, ASK));
+      await outcomeOf(node.ask({ type: "poll", id: i, waitMs: 10, query: call }, ASK));
+    }
+    const forbidden: NodeMessage[] = [
+      { type: "commands", batch },
+      { type: "restore", batch: encodeBatch({ type: "restore", session: 1, floor: 1, first: 1, commands: [PUT] }) },
+      { type: "open-session", secret: "" },
+      { type: "keep-session", session: 1, secret: "" },
+      { type: "compare" },
+      { type: "take-snapshot" },
+      { type: "read-snapshot", index: 1, offset: 0 },
+      { type: "release-snapshot", index: 1 },
+      { type: "revoke-key", id: "x" },
+    ];
+    for (const message of forbidden) assert.is(await codeOf(node.ask(message, ASK)), "FORBIDDEN", message.type);
+    assert.is((await client.get("a"))?.value, "1");
+    assert.ok(lock.isHeld);
+    await lock.release();
+  }));
+
+/** Keeps the last bytes that it was given. */
+class Register implements StateMachine {
+  #last = new Uint8Array(0);
+  apply(command: Uint8Array): Uint8Array {
+    this.#last = command.slice();
+    return command;
+  }
+  query(): Uint8Array {
+    return this.#last;
+  }
+  snapshot(): Iterable<Uint8Array> {
+    return [this.#last];
+  }
+  async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
+    for await (const piece of pieces) this.#last = piece.slice();
+  }
+}
+
+const limited = (allow: Grant["allow"] = {}): string => keyFor({ right: "write", allow });
+
+test("a key that is limited to a prefix can't use a state machine of bytes, whatever keys it states", () =>
+  withKeyedCluster(1, async (cluster) => {
+    const { client } = await cluster.start("n1", { machine: new Register() });
+    await client.command(Uint8Array.of(7));
+    const node = cluster.ref(cluster.system(limited({ keys: ["a/"], locks: [""] })), "n1");
+    for (const changes of [{ keys: ["a/"] }, { keys: [] }, { keys: ["a/"], machine: "locks" }]) {
+      const query = target({ type: "bytes", name: "", ...changes });
+      const options = { type: "queries", consistency: "linearizable", anywhere: false, minIndex: 0 } as const;
+      const answer = await node.ask({ ...options, queries: encodeList([query]) }, ASK).catch(() => null);
+      const results = answer?.type === "results" ? answer.results : new Uint8Array(0);
+      assert.not(results.includes(7), JSON.stringify(changes));
+    }
+  }));
+
+test("the key-value store rejects a command whose rights were checked for another machine", () => {
+  const store = new KeyValueMachine();
+  store.apply(Buffer.concat([target({ machine: "locks" }), PUT.subarray(target({}).byteLength)]));
+  assert.ok(store.isEmpty());
+  store.apply(PUT);
+  assert.not(store.isEmpty());
+});
+
+test("a limited key can't request the changes of everything with the name of a command that needs no key", () =>
+  withKeyedCluster(1, async (cluster) => {
+    const { client } = await cluster.start("n1");
+    const lease = await client.lease({ ttlMs: 10_000 });
+    await lease.put("b/secret", "hidden");
+    const node = cluster.ref(cluster.system(limited({ leases: ["a/"] })), "n1");
+    const changes = writeTarget(new ByteWriter(), { type: "changes", machine: "leases", name: "grant", keys: [] });
+    const query = changes.u8(0).u53(1).u32(100).finish();
+    const answer = await node.ask({ type: "poll", id: 1, waitMs: 100, query }, ASK).catch(() => null);
+    const result = answer?.type === "polled" ? answer.result : null;
+    assert.not(Buffer.from(result ?? []).includes("hidden"));
+    await lease.release();
+  }));
+
+test("an admin key that is limited to the key-value store can't read or replace all machines by a backup", () =>
+  withKeyedCluster(1, async (cluster) => {
+    await cluster.start("n1");
+    const node = cluster.ref(cluster.system(keyFor({ right: "admin", allow: { keys: [""] } })), "n1");
+    const restore = encodeBatch({ type: "restore", session: 1, floor: 1, first: 1, commands: [PUT] });
+    const messages: NodeMessage[] = [
+      { type: "take-snapshot" },
+      { type: "read-snapshot", index: 1, offset: 0 },
+      { type: "restore", batch: restore },
+    ];
+    for (const message of messages) assert.is(await codeOf(node.ask(message, ASK)), "FORBIDDEN", message.type);
+  }));
+
+test("no machine can have the name that stands for the key-value store in the limits of keys", () => {
+  assert.throws(() => machine({ name: "keys", version: 1, state: () => ({}), commands: {} }), /another name/);
+});
+
+test.run();

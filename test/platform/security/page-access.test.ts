@@ -1,0 +1,65 @@
+/** The rights of HTTP pages, which processes without the protocol of Conclave request, such as Prometheus. */
+
+import { once } from "node:events";
+import type { IncomingMessage } from "node:http";
+import { get } from "node:https";
+import * as assert from "uvu/assert";
+import { admit, IN_PROCESS } from "../../../src/platform/security/admission.ts";
+import { createSecurity } from "../../../src/platform/security/create-security.ts";
+import { findPageDenial } from "../../../src/platform/security/page-access.ts";
+import type { Right } from "../../../src/platform/security/rights.ts";
+import { KEY, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { suite } from "../../support/suite.ts";
+
+const test = suite("security: rights of pages");
+
+async function statusWith(keys: readonly string[], required: Right, authorization?: string): Promise<number> {
+  const admission = admit(createSecurity({ keys }), IN_PROCESS);
+  if (admission.type !== "admitted") throw new Error(admission.reason);
+  return (await findPageDenial(admission.verifier, required, authorization))?.status ?? 200;
+}
+
+const statusFor = (required: Right, authorization?: string): Promise<number> =>
+  statusWith([KEY], required, authorization);
+
+test("a page requires a key of the cluster, as bearer token, with the right of the page", async () => {
+  const reader = keyFor({ right: "read" });
+  assert.is(await statusFor("read", `Bearer ${reader}`), 200);
+  assert.is(await statusFor("read", `Bearer ${keyFor({ right: "read", allow: {} })}`), 200, "a page contains no data");
+  assert.is(await statusFor("write", `Bearer ${reader}`), 403);
+  assert.is(await statusFor("read"), 401);
+  assert.is(await statusFor("read", `Basic ${reader}`), 401);
+  assert.is(await statusFor("read", `Bearer ${reader.slice(0, -9)}`), 401);
+  assert.is(await statusFor("read", `Bearer ${keyFor({ right: "read", expiresMs: 1 })}`), 401);
+});
+
+test("a page without a right needs no key", async () => {
+  assert.is(await statusFor("none"), 200);
+  assert.is(await statusFor("none", "Bearer invalid"), 200);
+});
+
+test("everyone may read all pages of a cluster without keys", async () => {
+  assert.is(await statusWith([], "read"), 200);
+});
+
+/** Without a check of the certificate, which Prometheus does not know. */
+async function statusOf(url: string, headers: Record<string, string> = {}): Promise<number | undefined> {
+  const request = get(url, { headers, rejectUnauthorized: false });
+  const [response]: IncomingMessage[] = await once(request, "response");
+  response?.resume();
+  return response?.statusCode;
+}
+
+test("/metrics of a node with a key requires a key that can read, over TLS", () =>
+  withKeyedCluster(1, async (cluster) => {
+    await (await cluster.start("n1")).client.put("k", "1");
+    const address = new URL(cluster.peers["n1"] ?? "").host;
+    const authorization = `Bearer ${keyFor({ right: "read" })}`;
+    assert.is(await statusOf(`https://${address}/metrics`, { authorization }), 200);
+    assert.is(await statusOf(`https://${address}/metrics`), 401);
+    assert.is(await statusOf(`https://${address}/metrics`, { authorization: "Bearer other" }), 401);
+    assert.is(await statusOf(`https://${address}/readyz`), 200);
+    assert.is((await fetch(`http://${address}/metrics`, { headers: { authorization } })).status, 426);
+  }));
+
+test.run();

@@ -1,0 +1,160 @@
+/** Only proof makes an error final: a client with the right key outlasts whatever answers in place of its node. */
+
+import { once } from "node:events";
+import { type AddressInfo, createServer, type Socket } from "node:net";
+import { createServer as createTlsServer } from "node:tls";
+import * as assert from "uvu/assert";
+import { actor, type Client, type ClusterNode, connect, createKey, join } from "../../../src/index.ts";
+import { deriveKey, parseKey } from "../../../src/platform/security/key.ts";
+import { CERTIFICATE } from "../../support/certificate.ts";
+import { KEY, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { codeOf, Events } from "../../support/network.ts";
+import { suite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+
+const test = suite("security: passing faults");
+
+const answer =
+  (status: string) =>
+  (socket: Socket): void =>
+    void socket.once("data", () => socket.end(`HTTP/1.1 ${status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n`));
+
+/** The ways in which a proxy treats a connection while its server is away. */
+const FAULTS: Readonly<Record<string, (socket: Socket) => void>> = {
+  "closes it": (socket) => socket.destroy(),
+  "closes it after the first bytes": (socket) => socket.once("data", () => socket.end()),
+  "resets it after the first bytes": (socket) => socket.once("data", () => socket.resetAndDestroy()),
+  "closes it within the handshake of TLS": (socket) => socket.once("data", () => socket.end(Uint8Array.of(22, 3, 3))),
+  "answers 502": answer("502 Bad Gateway"),
+  "answers 503": answer("503 Service Unavailable"),
+  "closes it with TLS, and passes the next one to the node": (socket) =>
+    socket.once("data", (bytes) => (bytes[0] === 22 ? socket.destroy() : socket.end("HTTP/1.1 426 TLS\r\n\r\n"))),
+};
+
+for (const [name, fault] of Object.entries(FAULTS)) {
+  test(`a call fails with NO_LEADER if a proxy accepts the connection and ${name}`, async () => {
+    const server = createServer((socket) => fault(socket.on("error", () => {})));
+    await once(server.listen(0, "127.0.0.1").unref(), "listening");
+    const { port } = server.address() as AddressInfo;
+    // The client takes the second address for that of another host, so it does not fall back to plain text.
+    for (const host of ["127.0.0.1", "[::ffff:7f00:1]"]) {
+      await using client = await connect({ nodes: [`ws://${host}:${port}`], key: KEY });
+      await new Promise((resolve) => client.on("link-failed", resolve));
+      assert.is(await codeOf(client.get("a", { timeoutMs: 1 })), "NO_LEADER", host);
+    }
+    server.close();
+  });
+}
+
+test("a client that was away while the key of the cluster was replaced connects with its next token", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    let issuer = KEY;
+    const client = await connect({ key: async () => deriveKey(parseKey(issuer), { right: "write" }) });
+    issuer = createKey();
+    await start("n1", { keys: [issuer] });
+    await client.put("a", "1", { timeoutMs: 20_000 });
+  }));
+
+test("a client whose first token is the error text of a server fetches the next one", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    await start("n1");
+    let fetches = 0;
+    const client = await connect({ key: async () => (++fetches === 1 ? "Bad Gateway" : keyFor({ right: "write" })) });
+    await client.put("a", "1", { timeoutMs: 20_000 });
+  }));
+
+test("a call fails with NO_LEADER if a proxy answers with its own self-signed certificate", async () => {
+  const server = createTlsServer(CERTIFICATE, answer("503 Service Unavailable"));
+  await once(server.listen(0, "127.0.0.1").unref(), "listening");
+  await using client = await connect({ nodes: [`ws://127.0.0.1:${(server.address() as AddressInfo).port}`], key: KEY });
+  await new Promise((resolve) => client.on("link-failed", resolve));
+  assert.is(await codeOf(client.get("a", { timeoutMs: 1 })), "NO_LEADER");
+  server.close();
+});
+
+const room = actor({ name: "room", state: () => ({}), methods: { enter: () => {} } });
+
+const PEERS = { a: "ws://127.0.0.1:7001" };
+const OUTAGE_MS = 30_000;
+
+const start = (keys: readonly string[]): Promise<ClusterNode> => join({ id: "a", peers: PEERS, dataDir: "/a", keys });
+
+/** Starts loops. Each reports its name whenever it works, and its error if it ends. */
+function startLoops(client: Client): Events<string> {
+  const events = new Events<string>();
+  const ended = (error: unknown): void => events.add(`ended: ${error}`);
+  const lead = ({ signal }: { readonly signal: AbortSignal }): Promise<unknown> => {
+    events.add("leader");
+    return new Promise((resolve) => signal.addEventListener("abort", resolve));
+  };
+  client.runOnLeader("mailer", lead).catch(ended);
+  client.queue("mails").work(() => events.add("worker"), { onError: ended });
+  const follow = async (name: string, changes: AsyncIterable<unknown>): Promise<void> => {
+    for await (const _ of changes) events.add(name);
+  };
+  follow("settings", client.settings("ui/").watch()).catch(ended);
+  follow("election", client.watchElection("mailer")).catch(ended);
+  return events;
+}
+
+async function assertWorking(loops: Events<string>, { client }: ClusterNode): Promise<void> {
+  const before = loops.all.length;
+  await client.queue("mails").push("mail");
+  await client.settings<{ theme: string }>("ui/").set("theme", "dark");
+  await sleep(OUTAGE_MS);
+  assert.equal([...new Set(loops.all.slice(before))].sort(), ["election", "leader", "settings", "worker"]);
+  assert.not.match(loops.all.join(), "ended");
+}
+
+for (const [name, keys] of [
+  ["another key", [createKey()]],
+  ["no key", []],
+] as const) {
+  test.virtual(`loops continue after the node was started with ${name} by mistake`, async () => {
+    const first = await start([KEY]);
+    await using client = await connect({ nodes: [PEERS.a], key: KEY });
+    await client.put("a", "1");
+    await first.close();
+    const mistaken = await start(keys);
+    const loops = startLoops(client);
+    await sleep(OUTAGE_MS);
+    assert.is(await codeOf(client.get("a")), "WRONG_KEY");
+    await mistaken.close();
+    await using node = await start([KEY]);
+    await assertWorking(loops, node);
+  });
+}
+
+test.virtual("loops continue after the server of tokens has answered with errors, or with expired tokens", async () => {
+  await using node = await start([KEY]);
+  let token = "502 Bad Gateway";
+  await using client = await connect({ nodes: [PEERS.a], key: async () => token });
+  const loops = startLoops(client);
+  await sleep(OUTAGE_MS);
+  token = keyFor({ right: "write", expiresMs: 1 });
+  await sleep(OUTAGE_MS);
+  assert.is(await codeOf(client.get("a")), "KEY_EXPIRED");
+  token = keyFor({ right: "write" });
+  await assertWorking(loops, node);
+});
+
+test.virtual("loops end with the reason if their key was never accepted, or was revoked", async () => {
+  await using node = await start([KEY]);
+  for (const [key, code] of [
+    [createKey(), "WRONG_KEY"],
+    ["none", "KEY_REQUIRED"],
+  ] as const) {
+    await using client = await connect({ nodes: [PEERS.a], key });
+    assert.is(await codeOf(client.runOnLeader("mailer", () => {})), code);
+    for (const options of [{}, { fromRevision: 1 }]) assert.is(await codeOf(client.watch("a", options).next()), code);
+    assert.is(await codeOf(client.actor(room, "a").enter()), code);
+  }
+  await using client = await connect({ nodes: [PEERS.a], key: keyFor({ right: "write", id: "shop" }) });
+  await client.put("a", "1");
+  const ended = [client.queue("mails").take(), client.watch("b").next()].map(codeOf);
+  await client.put("a", "2");
+  await node.client.cluster.revokeKey("shop");
+  assert.equal(await Promise.all(ended), ["KEY_EXPIRED", "KEY_EXPIRED"]);
+});
+
+test.run();

@@ -1,0 +1,108 @@
+/** Processes without a key that open connections, and then send nothing or almost nothing. */
+
+// Needs its own process: it measures the memory.
+
+import * as net from "node:net";
+import * as tls from "node:tls";
+import * as assert from "uvu/assert";
+import type { NodeEvent } from "../../../src/index.ts";
+import { network } from "../../../src/platform/runtime/network.ts";
+import { createSecurity } from "../../../src/platform/security/create-security.ts";
+import { LinkKind } from "../../../src/transport/link/frame.ts";
+import { KEY, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { closed, connect as connectRaw, eventually, runtime, serve } from "../../support/network.ts";
+import { frame, helloMessage, helloOf } from "../../support/peers.ts";
+import { suite } from "../../support/suite.ts";
+
+const test = suite("security: strangers");
+
+const SLOW = "a connection that sends its request too slowly is closed, also if it uses TLS";
+if (runtime === "bun") test.skip(SLOW, "the HTTP server of Bun has no such limit");
+else {
+  test(SLOW, async () => {
+    const security = createSecurity({ keys: [KEY] });
+    const server = await serve({ upgradeTimeoutMs: 300, ...(security === undefined ? {} : { security }) });
+    const socket = tls.connect({ port: server.listener.port, host: "127.0.0.1", rejectUnauthorized: false });
+    socket.write("GET / HTTP/1.1\r\nX: ");
+    const timer = setInterval(() => socket.write("x"), 50);
+    await new Promise<void>(
+      (resolve) =>
+        void socket
+          .on("error", () => {})
+          .on("data", () => {})
+          .once("close", resolve),
+    );
+    clearInterval(timer);
+    await server.listener.close();
+  });
+}
+
+test("processes without a key can't fill the log of a node", () =>
+  withKeyedCluster(1, async ({ start, peers }) => {
+    const events: NodeEvent[] = [];
+    await start("n1", { insecure: true, onEvent: (event) => void events.push(event) });
+    for (let i = 0; i < 200; i++) {
+      const end = connectRaw(network, peers["n1"] ?? "");
+      await end.events.when("the opening");
+      const hello = helloOf(`invented-${i}`, { cluster: "conclave" });
+      end.socket.send(i % 2 === 0 ? Uint8Array.of(1) : helloMessage(hello));
+      if (i % 2 === 1) await end.events.when("the node's hello", ({ type }) => type === "message");
+      end.socket.send(frame(LinkKind.proof));
+      await closed(end);
+    }
+    const reports = events.filter(({ type }) => type === "protocol-error" || type === "link-rejected");
+    assert.is(reports.length, 100);
+  }));
+
+/** Opens connections again and again, so that there are always as many as the nodes allow. */
+function flood(ports: readonly number[], count: number): () => void {
+  const sockets = new Set<net.Socket>();
+  let isOver = false;
+  const open = (i: number): void => {
+    const target = { port: ports[i % ports.length] ?? 0, host: "127.0.0.1" };
+    const isSilent = i % 10 !== 0;
+    const socket = isSilent ? net.connect(target) : tls.connect({ ...target, rejectUnauthorized: false });
+    sockets.add(socket);
+    socket
+      .on("error", () => {})
+      .once("close", () => {
+        sockets.delete(socket);
+        if (!isOver) setTimeout(open, 1_000, i);
+      });
+  };
+  for (let i = 0; i < count; i++) setTimeout(open, i / 4, i);
+  return () => {
+    isOver = true;
+    for (const socket of sockets) socket.destroy();
+  };
+}
+
+test.slow(
+  "a cluster serves its clients, and members reconnect, while thousands of connections stay silent",
+  () =>
+    withKeyedCluster(3, async ({ start, connect, nodes, peers }) => {
+      const [first] = await Promise.all(Object.keys(peers).map((id) => start(id)));
+      const client = await connect({ key: keyFor({ right: "write" }), timeoutMs: 60_000 });
+      await client.put("a", "0");
+      const before = process.memoryUsage().rss;
+      const stop = flood(
+        Object.values(peers).map((url) => Number(new URL(url).port)),
+        5_000,
+      );
+      try {
+        for (let i = 0; i < 300; i++) await client.put("a", `${i}`);
+        await nodes.get("n3")?.close();
+        await start("n3");
+        await eventually("the link to the restarted node", () => first?.status().links["n3"] === true);
+        const other = await connect({ key: keyFor({ right: "read" }), timeoutMs: 60_000 });
+        assert.is((await other.get("a"))?.value, "299");
+        const grownMiB = (process.memoryUsage().rss - before) / 2 ** 20;
+        assert.ok(grownMiB < 500, `the process has grown by ${grownMiB.toFixed()} MiB`);
+      } finally {
+        stop();
+      }
+    }),
+  { timeoutMs: 240_000 },
+);
+
+test.run();

@@ -1,0 +1,223 @@
+/**
+ * Peers that send invalid messages over real sockets can only close their own link. The messages are recorded from a real
+ * cluster, changed and reordered. They are sent to nodes, to a directory, and by a server to its clients.
+ *
+ *     SEED=17 node test/server/adversarial-peers.test.ts    repeat one run
+ *     RUNS=500 node test/server/adversarial-peers.test.ts   more runs
+ */
+
+import * as process from "node:process";
+import * as assert from "uvu/assert";
+import { type ConnectOptions, connect as connectClient } from "../../src/client.ts";
+import type { Listener } from "../../src/platform/runtime/environment.ts";
+import { network } from "../../src/platform/runtime/network.ts";
+import { logIndex, term } from "../../src/raft/index.ts";
+import { Prng } from "../../src/tools/simulation/engine/prng.ts";
+import { FIRST_FREE_KIND, join, LinkKind, parseFrames } from "../../src/transport/link/frame.ts";
+import { CloseCode } from "../../src/transport/link/index.ts";
+import { DIRECTORY_ACTOR, directoryProtocol } from "../../src/transport/protocol/directory.ts";
+import { NODE_ACTOR, type NodeAnswer, nodeProtocol } from "../../src/transport/protocol/node.ts";
+import { encodeMessage } from "../../src/transport/protocol/raft-codec.ts";
+import { closed, connect, type End, Events, LISTEN, uncaught } from "../support/network.ts";
+import { frame, helloMessage, helloOf, shakeHands } from "../support/peers.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { CLUSTER, type InProcessCluster, withNodes } from "./in-process.ts";
+import { variantOf } from "./message-variants.ts";
+import { type Conversation, recordTraffic } from "./recorded-traffic.ts";
+
+const test = virtualSuite("node: adversarial peers");
+
+const { SEED, RUNS = "4" } = process.env;
+/** With this seed, a message once raised the term to its maximum, so that no leader could be elected any more. */
+const FIRST_SEED = 48;
+const seeds = SEED === undefined ? Array.from({ length: Number(RUNS) }, (_, i) => FIRST_SEED + i) : [Number(SEED)];
+const LINKS_PER_RUN = 50;
+const MESSAGES_MAX = 30;
+const MESSAGE_BYTES_MAX = 8 * 1024 * 1024;
+
+/** Returns recorded messages in random order, most of them changed. */
+const createMessages = (recorded: readonly Uint8Array[], prng: Prng): Uint8Array[] =>
+  Array.from({ length: prng.below(MESSAGES_MAX) }, () => variantOf(prng.pick(recorded), prng));
+
+const ping = frame(LinkKind.ping);
+const isOver = (end: End): boolean => end.events.all.some(({ type }) => type === "close");
+const hasPong = (end: End): boolean =>
+  end.events.all.some(
+    (event) => event.type === "message" && parseFrames(event.bytes).some(({ kind }) => kind === LinkKind.pong),
+  );
+
+/** Repeats a recorded handshake, sends random messages, and waits until the peer has read them. */
+async function attack(url: string, conversations: readonly Conversation[], prng: Prng): Promise<void> {
+  const end = connect(network, url, MESSAGE_BYTES_MAX);
+  await end.events.when("the opening");
+  const handshake = prng.pick(conversations).dialer.slice(0, 2);
+  for (const [i, message] of handshake.entries()) {
+    end.socket.send(prng.chance(0.1) ? variantOf(message, prng) : message);
+    await end.events.until("an answer or the close", () => end.events.all.length >= i + 2 || isOver(end));
+  }
+  const recorded = conversations.flatMap(({ dialer, acceptor }) => [...dialer.slice(2), ...acceptor.slice(2)]);
+  for (const message of createMessages(recorded, prng)) end.socket.send(message);
+  end.socket.send(ping);
+  await end.events.until("the pong or the close", () => isOver(end) || hasPong(end));
+  end.socket.terminate();
+}
+
+/** Starts a server that repeats a recorded handshake, and then sends random messages. */
+const listenAdversarial = (conversations: readonly Conversation[], prng: Prng): Promise<Listener> =>
+  network.listen({ ...LISTEN, messageBytesMax: MESSAGE_BYTES_MAX }, (socket) => {
+    const [hello = ping, accepted = ping] = prng.pick(conversations).acceptor;
+    const recorded = conversations.flatMap(({ acceptor }) => acceptor.slice(2));
+    const answers = [
+      [prng.chance(0.1) ? variantOf(hello, prng) : hello],
+      [accepted, ...createMessages(recorded, prng)],
+    ];
+    socket.handle({
+      onMessage: () => {
+        for (const message of answers.shift() ?? []) socket.send(message);
+      },
+      onText: () => {},
+      onClose: () => {},
+    });
+  });
+
+/** Enough for an election on a busy host. */
+const SERVES_MS_MAX = 20_000;
+
+async function checkServes(cluster: InProcessCluster): Promise<void> {
+  const options = { directories: [cluster.directoryUrl], cluster: CLUSTER, timeoutMs: SERVES_MS_MAX };
+  await using client = await connectClient(options);
+  await client.put("k", "v");
+  assert.is((await client.get("k"))?.value, "v");
+}
+
+/** Runs a test with a cluster and a directory, and checks that no node has stopped and no error was uncaught. */
+async function withStableCluster(
+  body: (cluster: InProcessCluster) => Promise<void>,
+  directories: readonly string[] = [],
+): Promise<void> {
+  const errors = await uncaught(() =>
+    withNodes(
+      2,
+      async (cluster) => {
+        await cluster.startDirectory();
+        const all = [cluster.directoryUrl, ...directories];
+        await Promise.all(cluster.ids.map((id) => cluster.start(id, { directories: all })));
+        await cluster.leader(); // A node without a cluster joins any that has the same initial members.
+        await body(cluster);
+        await checkServes(cluster);
+        assert.equal(cluster.fatal.all, []);
+      },
+      { idle: true },
+    ),
+  );
+  assert.equal(errors, []);
+}
+
+const timeoutMs = 30_000 + 1_000 * seeds.length;
+const conversations = (await recordTraffic(CLUSTER)).filter(({ dialer }) => dialer.length > 2);
+
+test(
+  "nodes and a directory continue after random messages of unknown peers",
+  () =>
+    withStableCluster(async (cluster) => {
+      const urls = [cluster.directoryUrl, ...cluster.members.map(({ url }) => url)];
+      for (const seed of seeds) {
+        const prng = new Prng(seed);
+        for (let left = LINKS_PER_RUN; left > 0; left--) await attack(prng.pick(urls), conversations, prng);
+        await checkServes(cluster).catch((error) => assert.unreachable(`SEED=${seed}: ${error}`));
+      }
+    }),
+  { timeoutMs },
+);
+
+test(
+  "clients and nodes continue after random messages of a server to which they have connected",
+  async () => {
+    const listeners = await Promise.all(seeds.map((seed) => listenAdversarial(conversations, new Prng(seed))));
+    const urls = listeners.map(({ port }) => `ws://127.0.0.1:${port}`);
+    const ask = async (options: ConnectOptions): Promise<void> => {
+      const client = await connectClient({ ...options, cluster: CLUSTER, timeoutMs: 100 });
+      const others = Promise.allSettled([client.cluster.status(), client.cluster.members()]);
+      await Promise.allSettled([client.get("a"), client.put("a", "1"), client.list("")]);
+      await client.close();
+      await others;
+    };
+    try {
+      await withStableCluster(
+        async () => {
+          for (const url of urls) {
+            const servers = [{ nodes: [url] }, { directories: [url] }, { nodes: [url], directories: [url] }];
+            await Promise.all([...servers, ...servers, ...servers].map(ask));
+          }
+        },
+        urls.slice(0, 4),
+      );
+    } finally {
+      await Promise.all(listeners.map((listener) => listener.close()));
+    }
+  },
+  { timeoutMs },
+);
+
+test("a message of 200,000 empty frames closes its link, before, during and after the handshake", () =>
+  withStableCluster(async ({ directoryUrl, members }) => {
+    const hello = helloOf("outsider", { cluster: CLUSTER });
+    const empty = [LinkKind.ping, FIRST_FREE_KIND].map((kind) => join(new Array(200_000).fill(frame(kind))));
+    for (const url of [directoryUrl, ...members.map((member) => member.url)]) {
+      for (const message of empty) {
+        const ends = [1, 2, 3].map(() => connect(network, url, MESSAGE_BYTES_MAX));
+        for (const { events } of ends) await events.when("the opening");
+        const [first, second, third] = ends;
+        first?.socket.send(message);
+        second?.socket.send(Buffer.concat([helloMessage(hello), message]));
+        if (third !== undefined) await shakeHands(third, hello);
+        third?.socket.send(message);
+        const codes: readonly number[] = [CloseCode.tooBig, CloseCode.protocolError];
+        for (const end of ends) assert.ok(codes.includes((await closed(end)).code));
+      }
+    }
+  }));
+
+test("a process that only claims to be a node cannot raise the term, remove a node or report a full disk", () =>
+  withStableCluster(async (cluster) => {
+    const last = { term: term(Number.MAX_SAFE_INTEGER), lastLogIndex: logIndex(1_000), lastLogTerm: term(1_000) };
+    const vote = encodeMessage({ type: "request-vote", isPreVote: false, isTransfer: true, ...last });
+    await checkServes(cluster);
+    for (const name of ["n3", ...cluster.ids]) {
+      const system = cluster.system(name, { url: "ws://127.0.0.9:1" });
+      for (const id of cluster.ids.filter((one) => one !== name)) {
+        const node = cluster.ref(system, id);
+        await node.ask({ type: "status" }, { timeoutMs: 5_000 });
+        node.tell({ type: "raft", packed: vote });
+        node.tell({ type: "not-a-member", index: 1_000 });
+        node.tell({ type: "disk-full", isFull: true });
+        const answer = await node.ask({ type: "status" }, { timeoutMs: 5_000 });
+        assert.ok(answer.type === "status" && answer.status.term < 100);
+      }
+    }
+    await checkServes(cluster);
+  }));
+
+test("a directory cannot take part in elections, even if it claims to be a node", () =>
+  withNodes(
+    2,
+    async (cluster) => {
+      const vote = { isPreVote: false, isTransfer: true, lastLogIndex: logIndex(1), lastLogTerm: term(1) };
+      const packed = encodeMessage({ type: "request-vote", term: term(50), ...vote });
+      const system = cluster.system("n2", { url: cluster.urlOf("n2") });
+      const statuses = new Events<NodeAnswer>();
+      system.spawn(DIRECTORY_ACTOR, directoryProtocol, () => async ([delivery]) => {
+        if (delivery?.type !== "message" || delivery.message.type !== "register") return;
+        const node = delivery.sender.peer?.ref(NODE_ACTOR, nodeProtocol);
+        node?.tell({ type: "raft", packed });
+        node?.ask({ type: "status" }, { timeoutMs: 5_000 }).then((answer) => statuses.add(answer));
+      });
+      await system.listen({ host: "127.0.0.1", port: Number(new URL(cluster.directoryUrl).port) });
+      await cluster.start("n1");
+      const answer = await statuses.when("the status");
+      assert.is(answer.type === "status" && answer.status.term, 0);
+    },
+    { idle: true },
+  ));
+
+test.run();

@@ -1,0 +1,52 @@
+/** A network on which one peer stops reading, so that messages to it stay in the send buffer. */
+
+import { realEnvironment } from "../../src/index.ts";
+import type { AcceptedSocket, Network, SocketHandlers } from "../../src/platform/runtime/environment.ts";
+import { parseFrames } from "../../src/transport/link/frame.ts";
+import { decodeHello } from "../../src/transport/link/hello.ts";
+
+export class CloggedNetwork {
+  /** The name of the peer that reads nothing; null if all peers read. */
+  cloggedPeer: string | null = null;
+  /** The size of the messages to it, now and at most. */
+  heldBytes = 0;
+  heldBytesMax = 0;
+
+  readonly network: Network = {
+    ...realEnvironment.network,
+    listen: (options, accept) => realEnvironment.network.listen(options, (socket) => accept(this.#wrap(socket))),
+  };
+
+  #wrap(socket: AcceptedSocket): AcceptedSocket {
+    let name: string | null = null;
+    const isClogged = (): boolean => name !== null && name === this.cloggedPeer;
+    const getHeldBytes = (): number => (isClogged() ? this.heldBytes : 0);
+    return {
+      send: (message) => {
+        if (isClogged()) this.#hold(message.byteLength);
+        else socket.send(message);
+      },
+      get bufferedBytes() {
+        return socket.bufferedBytes + getHeldBytes();
+      },
+      close: (code, reason) => socket.close(code, reason),
+      terminate: () => socket.terminate(),
+      channel: socket.channel,
+      endHandshake: () => socket.endHandshake(),
+      handle: (handlers: Omit<SocketHandlers, "onOpen">) =>
+        socket.handle({
+          ...handlers,
+          onMessage: (message) => {
+            const [hello] = name === null ? parseFrames(message) : [];
+            if (hello !== undefined) name = decodeHello(hello.body)?.name ?? "";
+            handlers.onMessage(message);
+          },
+        }),
+    };
+  }
+
+  #hold(bytes: number): void {
+    this.heldBytes += bytes;
+    this.heldBytesMax = Math.max(this.heldBytesMax, this.heldBytes);
+  }
+}

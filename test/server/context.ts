@@ -1,0 +1,216 @@
+/** A context for tests of a single part of a node: its clock is set by hand, and nothing else is real. */
+
+import { Replica, type StateMachine } from "../../src/machine/index.ts";
+import { DEFAULT_LIMITS, type Limits } from "../../src/platform/limits.ts";
+import { standardRandom } from "../../src/platform/runtime/clock.ts";
+import { UNRESTRICTED } from "../../src/platform/security/rights.ts";
+import {
+  type Configuration,
+  type ConfigurationEntry,
+  createConfiguration,
+  createRaft,
+  Log,
+  logIndex,
+  type Raft,
+  type RaftInput,
+  term,
+} from "../../src/raft/index.ts";
+import type { NodeContext } from "../../src/server/context.ts";
+import type { NodeEvent } from "../../src/server/events.ts";
+import { Peers } from "../../src/server/membership/peers.ts";
+import { Recorder } from "../../src/server/monitoring/recorder.ts";
+import type { SnapshotStore, Wal } from "../../src/storage/index.ts";
+import type { ActorRef, Peer } from "../../src/transport/mailbox/index.ts";
+import type { NodeAnswer, NodeMessage } from "../../src/transport/protocol/node.ts";
+import { ManualClock } from "../support/network.ts";
+import { helloOf } from "../support/peers.ts";
+
+export interface ContextOptions {
+  /** The members, n1 first, which is the node itself. */
+  readonly members?: readonly string[];
+  readonly configuration?: Configuration;
+  readonly configurations?: readonly ConfigurationEntry[];
+  readonly url?: string;
+  readonly limits?: Partial<Limits>;
+  readonly machine?: Partial<StateMachine>;
+  readonly clock?: ManualClock;
+  readonly directories?: readonly string[];
+  readonly joinUrls?: readonly string[];
+  readonly removeAbsentMs?: number;
+  readonly configured?: NodeContext["configured"];
+  readonly actor?: Partial<NodeContext["actor"]>;
+  readonly readLog?: NodeContext["readLog"];
+  readonly wal?: Partial<Wal>;
+  readonly store?: Partial<SnapshotStore>;
+}
+
+/** Answers every command and query with itself. */
+export const ECHO: StateMachine = {
+  apply: (command) => command,
+  query: (query) => query,
+  snapshot: () => [],
+  restore: async () => {},
+};
+
+const urlOf = (id: string): string => `ws://${id}:7000`;
+
+export interface TestContext extends NodeContext {
+  readonly clock: ManualClock;
+  /** The inputs that were submitted to the core. */
+  readonly inputs: RaftInput[];
+  readonly events: NodeEvent[];
+  /** The errors with which the node was stopped. */
+  readonly failures: unknown[];
+  /** How many turns were requested. */
+  wakes: number;
+}
+
+export function createContext(options: ContextOptions = {}): TestContext {
+  const { members = ["n1", "n2", "n3"], clock = new ManualClock(), url = urlOf("n1") } = options;
+  const founders = members.map((id) => ({ id, url: urlOf(id) }));
+  const raft = raftOf(options.configuration ?? createConfiguration(founders), options.configurations);
+  const identity: NodeContext["identity"] = {
+    clusterId: "c1",
+    initialMembers: [],
+    observed: [],
+    storeObserved: () => Promise.resolve(),
+    registerMember: () => Promise.resolve(true),
+    isRemoved: false,
+    incarnationOf: (id) => id,
+    markAdmitted: () => Promise.resolve(),
+    markRemoved: () => Promise.resolve(),
+  };
+  const context: TestContext = {
+    clock,
+    random: standardRandom,
+    limits: { ...DEFAULT_LIMITS, ...options.limits },
+    cluster: "test",
+    url,
+    directories: options.directories ?? [],
+    configured: options.configured ?? [],
+    joinUrls: options.joinUrls ?? [],
+    hasJoinOption: options.joinUrls !== undefined,
+    removeAbsentMs: options.removeAbsentMs ?? null,
+    raft,
+    replica: new Replica({ ...ECHO, ...options.machine }, () => {}),
+    // Not copied, because tests pass objects with getters.
+    wal: (options.wal ?? {}) as Wal,
+    store: (options.store ?? {}) as SnapshotStore,
+    identity,
+    system: {
+      processId: "n1",
+      adoptClusterId: () => Promise.resolve(),
+      joinExisting: () => {},
+      tellOnce: () => {},
+      stopForGood: (failure) => void context.failures.push(failure),
+    },
+    peers: new Peers(raft, identity.incarnationOf),
+    health: { divergedAt: null, isReplaced: false, divergences: 0 },
+    actor: {
+      ref: () => {
+        throw new Error("nothing is sent in this test");
+      },
+      keepLink: () => () => {},
+      watch: () => {},
+      ...options.actor,
+    },
+    readLog: options.readLog ?? (() => Promise.reject(new Error("no log is read in this test"))),
+    submit: (input) => void context.inputs.push(input),
+    wake: () => void context.wakes++,
+    fail: (error) => void context.failures.push(error),
+    onEvent: (event) => void context.events.push(event),
+    recorder: new Recorder(clock),
+    rejectKeys: () => {},
+    inputs: [],
+    events: [],
+    failures: [],
+    wakes: 0,
+  };
+  return context;
+}
+
+/** The core of n1, a follower in term 1 that has just started. */
+function raftOf(configuration: Configuration, configurations: readonly ConfigurationEntry[] = []): Raft {
+  return createRaft(
+    {
+      id: "n1",
+      incarnation: "n1",
+      heartbeatMs: 50,
+      electionTimeoutMinMs: 300,
+      electionTimeoutMaxMs: 600,
+      earlyElectionDelayMaxMs: 30,
+      appendBytesMax: 1_000,
+      appendsInFlightMax: 1,
+      appendBytesInFlightMax: 1_000,
+      logCacheBytesMax: 1_000_000,
+      clockDriftMax: null,
+    },
+    {
+      hardState: { term: term(1), votedFor: null, commitIndex: logIndex(0) },
+      snapshot: { index: logIndex(0), term: term(0), configuration },
+      log: new Log(),
+      configurations,
+      needsReset: false,
+      isAdmitted: true,
+    },
+    0,
+    1,
+  );
+}
+
+export function lead(raft: Raft): void {
+  raft.role = {
+    name: "leader",
+    noopIndex: logIndex(1),
+    followers: new Map(),
+    transfer: null,
+  } as unknown as Raft["role"];
+}
+
+export const follow = (raft: Raft, leader: string | null): void => {
+  raft.role = { name: "follower", leader, electionDeadlineMs: 1e9, preVoteReason: "election-timeout" };
+};
+
+export interface TestPeer extends Peer {
+  /** The messages that were sent to it. */
+  readonly messages: NodeMessage[];
+}
+
+interface PeerOptions {
+  readonly incarnation?: string;
+  readonly process?: string;
+  readonly url?: string | null;
+  readonly answer?: (message: NodeMessage) => Promise<NodeAnswer>;
+}
+
+/** A process at the other end of a link. */
+export function createPeer(name: string, options: PeerOptions = {}): TestPeer {
+  const { incarnation = name, process = name, url = urlOf(name) } = options;
+  const answer = options.answer ?? (() => Promise.reject(new Error(`${name} answers nothing`)));
+  const messages: NodeMessage[] = [];
+  const ref: ActorRef<NodeMessage, NodeAnswer> = {
+    tell: (message) => {
+      messages.push(message);
+      return true;
+    },
+    ask: (message) => answer(message),
+  };
+  return {
+    hello: helloOf(name, { process, incarnation, url }),
+    url,
+    identity: UNRESTRICTED,
+    remoteAddress: null,
+    bufferedBytes: 0,
+    send: () => true,
+    ref: <M, A>() => ref as unknown as ActorRef<M, A>,
+    messages,
+  };
+}
+
+/** Connects members of these names, and returns them. */
+export function connect({ peers }: NodeContext, ...names: readonly string[]): TestPeer[] {
+  const connected = names.map((name) => createPeer(name));
+  for (const peer of connected) peers.add(peer);
+  peers.update();
+  return connected;
+}

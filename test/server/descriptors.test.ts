@@ -1,0 +1,59 @@
+/** A node waits while its process has no free file descriptors. */
+
+import * as assert from "uvu/assert";
+import type { Client } from "../../src/index.ts";
+import { codeOf } from "../platform/runtime/code-of.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
+import { withNodes } from "./in-process.ts";
+
+const test = virtualSuite("node: file descriptors");
+
+const limits = { segmentBytesMax: 4_096, logBytesMax: 16_384, logCacheBytesMax: 2_048 };
+
+/** Writes enough for new segments and snapshots. */
+async function write(client: Client): Promise<void> {
+  for (let i = 0; i < 40; i++) await client.put("k", `${i} ${"x".repeat(1_000)}`, { timeoutMs: 60_000 });
+}
+
+test("writes wait while there are no free descriptors, and succeed afterwards", ({ disk }) =>
+  withNodes(
+    3,
+    async (cluster) => {
+      const client = await cluster.client();
+      await client.put("k", "first");
+      const events = cluster.eventsOf(await cluster.leader());
+      disk.hasFreeDescriptors = false;
+      const written = write(client);
+      await events.when("the lack of descriptors", ({ type }) => type === "too-many-open-files");
+      await sleep(10_000);
+      disk.hasFreeDescriptors = true;
+
+      await written;
+      await events.when("its end", ({ type }) => type === "can-open-files");
+      assert.equal(cluster.fatal.all, []);
+    },
+    { limits },
+  ));
+
+test("a node that waits for a descriptor can be closed, and starts again with all acknowledged writes", ({ disk }) =>
+  withNodes(
+    1,
+    async (cluster) => {
+      const client = await cluster.client();
+      await client.put("first", "1");
+      disk.hasFreeDescriptors = false;
+      const written = write(client);
+      await cluster.eventsOf("n1").when("the lack of descriptors", ({ type }) => type === "too-many-open-files");
+      await cluster.stop("n1");
+      assert.is(await codeOf(cluster.start("n1")), "DISK_FAILED", "a start does not wait");
+      disk.hasFreeDescriptors = true;
+      await cluster.start("n1");
+
+      await written;
+      assert.is((await client.get("first"))?.value, "1");
+    },
+    { limits },
+  ));
+
+test.run();

@@ -1,0 +1,44 @@
+/** A node stops if another program deletes its files. */
+
+import * as assert from "uvu/assert";
+import { codeOf } from "../platform/runtime/code-of.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
+import { withNodes } from "./in-process.ts";
+
+const test = virtualSuite("node: missing files");
+
+test("no write is acknowledged after the data directories were deleted", () =>
+  withNodes(3, async (cluster) => {
+    const client = await cluster.client();
+    await client.put("k", "1");
+    await sleep(100);
+    for (const id of cluster.ids) await cluster.wipe(id);
+
+    assert.is(await codeOf(client.put("k", "2", { timeoutMs: 1_000 })), "UNKNOWN_OUTCOME");
+    const errors = cluster.fatal.all.map(({ error }) => error);
+    assert.is(errors.length, 3);
+    for (const error of errors) assert.match(`${error.code} ${error.message}`, /^DATA_CORRUPT .*\.log is missing/);
+  }));
+
+for (const prefix of ["identity", "wal-", "snapshot-"]) {
+  test(`an idle node stops within seconds after its first file ${prefix}* was deleted`, ({ disk }) =>
+    withNodes(
+      1,
+      async (cluster) => {
+        const client = await cluster.client();
+        for (let i = 0; i < 26; i++) await client.put("k", "x".repeat(1_000));
+        await sleep(10_000);
+        assert.equal(cluster.fatal.all, [], "the node itself deletes files too");
+        const path = disk.paths().find((one) => one.includes(`/n1/${prefix}`)) ?? "";
+        await disk.remove(path);
+        await sleep(4_100);
+
+        assert.is(cluster.fatal.all[0]?.error.code, "DATA_CORRUPT");
+        assert.match(cluster.fatal.all[0]?.error.message ?? "", `${path} is missing`);
+      },
+      { limits: { segmentBytesMax: 4_096, logBytesMax: 16_384 } },
+    ));
+}
+
+test.run();

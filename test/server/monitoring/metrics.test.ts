@@ -1,0 +1,79 @@
+/** The page /metrics of real nodes. */
+
+import { readFileSync } from "node:fs";
+import * as path from "node:path";
+import * as assert from "uvu/assert";
+import { VERSION } from "../../../src/server/version.ts";
+import { PROJECT } from "../../end-to-end/cluster.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { type InProcessCluster, withNodes } from "../in-process.ts";
+
+const test = virtualSuite("node: metrics");
+
+type Metrics = ReadonlyMap<string, number>;
+
+/** Returns the value of each sample, by its name and labels. */
+async function read(cluster: InProcessCluster, id: string): Promise<Metrics> {
+  const response = await fetch(`${cluster.urlOf(id).replace(/^ws/, "http")}/metrics`);
+  assert.is(response.headers.get("content-type"), "text/plain; version=0.0.4; charset=utf-8");
+  const lines = (await response.text()).split("\n").filter((line) => line !== "" && !line.startsWith("#"));
+  return new Map(lines.map((line) => [line.replace(/ \S+$/, ""), Number(line.split(" ").at(-1))]));
+}
+
+const growth = (before: Metrics, after: Metrics, name: string): number =>
+  (after.get(`conclave_${name}`) ?? Number.NaN) - (before.get(`conclave_${name}`) ?? Number.NaN);
+
+test.real("the metrics of a leader change with a command and a message", () =>
+  withNodes(1, async (cluster) => {
+    const client = await cluster.client();
+    await client.put("a", "1");
+    const leader = await cluster.leader();
+    const before = await read(cluster, leader);
+    await client.put("a", "2");
+    await client.subscribe("a", () => {});
+    await client.publish("a", 1);
+    const after = await read(cluster, leader);
+    assert.ok(growth(before, after, "server_proposals_committed_total") >= 1);
+    assert.ok(growth(before, after, "server_proposals_applied_total") >= 1);
+    assert.ok(growth(before, after, "disk_wal_fsync_duration_seconds_count") >= 1);
+    assert.is(growth(before, after, "topics_messages_sent_total"), 1);
+    assert.is(after.get("conclave_topics_subscriptions"), 1);
+    assert.is(after.get("conclave_server_is_leader"), 1);
+    assert.is(after.get("conclave_server_sessions"), 1);
+    assert.is(after.get("conclave_server_reads_pending"), 0);
+    assert.is(after.get("conclave_disk_snapshot_bytes"), 0);
+    assert.is(after.get(`conclave_info{cluster="test",node="${leader}",version="${VERSION}"}`), 1);
+  }),
+);
+
+test("the metrics of a follower change with an election", () =>
+  withNodes(3, async (cluster) => {
+    const client = await cluster.client();
+    await client.put("a", "1");
+    const leader = await cluster.leader();
+    const other = cluster.ids.find((id) => id !== leader) ?? "";
+    const follower = await read(cluster, other);
+    assert.is(follower.get("conclave_server_is_leader"), 0);
+    await cluster.stop(leader);
+    await cluster.leader();
+    await client.put("a", "2");
+    const elected = await read(cluster, other);
+    assert.ok(growth(follower, elected, "server_leader_changes_seen_total") >= 1);
+    assert.is(elected.get("conclave_server_has_leader"), 1);
+    assert.ok(growth(follower, elected, "server_term") >= 1);
+  }));
+
+test("the leader measures how long each member takes to respond", () =>
+  withNodes(2, async (cluster) => {
+    const leader = await cluster.leader();
+    const other = cluster.ids.find((id) => id !== leader);
+    const name = `conclave_network_peer_round_trip_time_seconds_count{To="${other}"}`;
+    while (!(((await read(cluster, leader)).get(name) ?? 0) > 0)) await sleep(10);
+  }));
+
+test("the version in the metrics is that of the package", () => {
+  assert.is(VERSION, JSON.parse(readFileSync(path.join(PROJECT, "package.json"), "utf8")).version);
+});
+
+test.run();

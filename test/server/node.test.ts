@@ -1,0 +1,101 @@
+/** The node actor with a real log. The test delivers each message, and nothing is sent. */
+
+import * as assert from "uvu/assert";
+import { DEFAULT_LIMITS, KeyValueMachine, realEnvironment } from "../../src/index.ts";
+import { Replica } from "../../src/machine/index.ts";
+import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { createConfiguration, createRaft, logIndex, term } from "../../src/raft/index.ts";
+import type { NodeDelivery, WakeUp } from "../../src/server/delivery-handler.ts";
+import { Recorder } from "../../src/server/monitoring/recorder.ts";
+import { NodeActor } from "../../src/server/node.ts";
+import { Recovery } from "../../src/server/recovery.ts";
+import { SnapshotStore, Wal } from "../../src/storage/index.ts";
+import type { ActorContext, Peer } from "../../src/transport/mailbox/index.ts";
+import { encodeMessage } from "../../src/transport/protocol/raft-codec.ts";
+import { suite } from "../support/suite.ts";
+import { createContext, createPeer } from "./context.ts";
+
+const MEMBERS = ["n1", "n2", "n3"].map((id) => ({ id, url: `ws://${id}:7000` }));
+
+async function startNode(): Promise<{ readonly node: NodeActor; deliver(delivery: NodeDelivery): void }> {
+  const disk = new MemoryDisk(["/n1"]);
+  const start = { index: logIndex(0), term: term(0), configuration: createConfiguration(MEMBERS) };
+  const recovery = new Recovery(start, DEFAULT_LIMITS.logCacheBytesMax);
+  const { clock } = realEnvironment;
+  const { segmentBytesMax } = DEFAULT_LIMITS;
+  const wal = await Wal.open(disk, "/n1", { clock, salt: 1, segmentBytesMax, reserveBytes: 0 }, recovery);
+  const actor: ActorContext<WakeUp> = {
+    name: "node",
+    ref: () => {
+      throw new Error("nothing is sent in this test");
+    },
+    keepLink: () => () => {},
+    watch: () => {},
+    post: () => {},
+  };
+  const config = {
+    id: "n1",
+    incarnation: "n1",
+    clockDriftMax: null,
+    heartbeatMs: 60_000,
+    electionTimeoutMinMs: 600_000,
+    electionTimeoutMaxMs: 900_000,
+    earlyElectionDelayMaxMs: 600_000,
+    appendBytesMax: 1_024,
+    appendsInFlightMax: 1,
+    appendBytesInFlightMax: 1_024,
+    logCacheBytesMax: 1_024,
+  };
+  const resources = {
+    clock,
+    limits: DEFAULT_LIMITS,
+    cluster: "test",
+    url: "ws://n1:7000",
+    directories: [],
+    configured: [],
+    joinUrls: [],
+    hasJoinOption: false,
+    rejectKeys: () => {},
+    removeAbsentMs: null,
+    raft: createRaft(config, { ...recovery.recovered, isAdmitted: true }, clock.nowMs(), 1),
+    replica: new Replica(new KeyValueMachine(), () => {}),
+    wal,
+    store: await SnapshotStore.open(disk, "/n1", { salt: 1 }),
+    identity: createContext().identity,
+    onEvent: () => {},
+    recorder: new Recorder(clock),
+    random: realEnvironment.random,
+    system: createContext().system,
+  };
+  const node = new NodeActor(actor, resources, (error) => {
+    throw error;
+  });
+  return { node, deliver: (delivery) => void node.behaviour([delivery]) };
+}
+
+function heartbeat(peer: Peer, inTerm: number): NodeDelivery {
+  const packed = encodeMessage({ type: "heartbeat", term: term(inTerm), round: 1, commitIndex: logIndex(0) });
+  return { type: "message", message: { type: "raft", packed }, sender: { name: "node", peer }, answer: null };
+}
+
+const test = suite("node: actor");
+
+test("a node handles the messages of a member's new process, and not those of its earlier one", async () => {
+  const { node, deliver } = await startNode();
+  const [before, after] = ["before", "after"].map((process) => createPeer("n2", { process }));
+  assert.ok(before !== undefined && after !== undefined);
+  const { url } = before.hello;
+  deliver({ type: "link", up: true, url, peer: before });
+  deliver(heartbeat(before, 3));
+  assert.is(node.status().term, 3);
+  deliver({ type: "link", up: true, url, peer: after });
+  deliver(heartbeat(before, 5));
+  assert.is(node.status().term, 3, "a late message of the earlier process has no effect");
+  deliver({ type: "link", up: false, url, peer: before });
+  assert.is(node.status().links["n2"], true, "the end of the old link does not end the new one");
+  deliver(heartbeat(after, 4));
+  assert.is(node.status().term, 4);
+  node.stop();
+});
+
+test.run();

@@ -1,0 +1,132 @@
+/** The core starts with the newest snapshot and the valid entries after it, wherever a crash has interrupted the node. */
+
+import fc from "fast-check";
+import * as assert from "uvu/assert";
+import {
+  EMPTY_CONFIGURATION,
+  EntryKind,
+  encodeConfiguration,
+  logIndex,
+  type Snapshot,
+  term,
+} from "../../src/raft/index.ts";
+import { Recovery } from "../../src/server/recovery.ts";
+import type { StoredEntry } from "../../src/storage/index.ts";
+import { suite } from "../support/suite.ts";
+
+const CACHE_BYTES_MAX = 1_000_000;
+
+const test = suite("node: recovery");
+
+const snapshotAt = (index: number, lastTerm: number): Snapshot => ({
+  index: logIndex(index),
+  term: term(lastTerm),
+  configuration: EMPTY_CONFIGURATION,
+});
+
+const entryOf = (index: number, entryTerm: number): StoredEntry => ({
+  index,
+  term: entryTerm,
+  kind: EntryKind.noop,
+  payload: new Uint8Array(0),
+});
+
+/** The terms of the recovered entries after the snapshot. */
+function termsOf({ recovered }: Recovery): number[] {
+  const { log } = recovered;
+  const { index } = log.base;
+  return Array.from({ length: log.lastIndex - index }, (_, i) => log.termAt(logIndex(index + 1 + i)) ?? -1);
+}
+
+/** Recovers a log that has never been compacted. */
+function recoverWith(snapshot: Snapshot): Recovery {
+  const recovery = new Recovery(snapshot, CACHE_BYTES_MAX);
+  recovery.base(0, 0);
+  return recovery;
+}
+
+test("the entries after the snapshot are recovered", () => {
+  const recovery = recoverWith(snapshotAt(3, 2));
+  for (const [i, entryTerm] of [1, 1, 2, 2, 2].entries()) recovery.entry(entryOf(i + 1, entryTerm));
+  assert.equal(termsOf(recovery), [2, 2]);
+  assert.is(recovery.recovered.needsReset, false);
+});
+
+test("entries from before the log was reset to a received snapshot are void, whatever their terms are", () => {
+  const recovery = recoverWith(snapshotAt(5, 4));
+  for (let index = 1; index <= 7; index++) recovery.entry(entryOf(index, 3));
+  recovery.reset(5, 4);
+  recovery.entry(entryOf(6, 4));
+  assert.equal(termsOf(recovery), [4]);
+  assert.is(recovery.recovered.needsReset, false);
+});
+
+test("after a crash before the log was reset to a received snapshot, its entries are void and it needs the reset", () => {
+  const recovery = recoverWith(snapshotAt(5, 4));
+  for (let index = 1; index <= 7; index++) recovery.entry(entryOf(index, 3));
+  assert.equal(termsOf(recovery), []);
+  assert.is(recovery.recovered.needsReset, true);
+});
+
+test("a log that ends before the snapshot needs a reset", () => {
+  const recovery = recoverWith(snapshotAt(5, 1));
+  for (let index = 1; index <= 3; index++) recovery.entry(entryOf(index, 1));
+  assert.is(recovery.recovered.needsReset, true);
+  assert.is(recovery.recovered.log.lastIndex, 5);
+});
+
+test("a compacted log is recovered, unless entries between the snapshot and its start are missing", () => {
+  const recovery = new Recovery(snapshotAt(5, 2), CACHE_BYTES_MAX);
+  recovery.base(4, 2);
+  recovery.entry(entryOf(5, 2));
+  recovery.entry(entryOf(6, 2));
+  assert.equal(termsOf(recovery), [2]);
+  const withGap = new Recovery(snapshotAt(3, 2), CACHE_BYTES_MAX);
+  assert.throws(() => withGap.base(4, 2), /starts after entry 4, but the newest snapshot ends at entry 3/);
+});
+
+test("configurations are recovered from their entries, except from overwritten ones", () => {
+  const payload = encodeConfiguration(EMPTY_CONFIGURATION);
+  const recovery = recoverWith(snapshotAt(0, 0));
+  recovery.entry(entryOf(1, 1));
+  for (const index of [2, 3]) recovery.entry({ ...entryOf(index, 1), kind: EntryKind.configuration, payload });
+  recovery.entry(entryOf(3, 2));
+  assert.equal(
+    recovery.recovered.configurations.map(({ index }) => index),
+    [2],
+  );
+});
+
+test("after any sequence of appended and overwritten entries and resets, the valid entries are recovered", () => {
+  const stepOf = fc.record({ overwritten: fc.nat(3), count: fc.integer({ min: 1, max: 4 }), isReset: fc.boolean() });
+  fc.assert(
+    fc.property(fc.array(stepOf, { maxLength: 12 }), (steps) => {
+      let base = { index: 0, term: 0 };
+      /** The terms of the valid entries after the base. */
+      let valid: number[] = [];
+      const records: ((recovery: Recovery) => void)[] = [];
+      for (const [i, { overwritten, count, isReset }] of steps.entries()) {
+        const newTerm = i + 1;
+        if (isReset) {
+          base = { index: base.index + valid.length + count, term: newTerm };
+          valid = [];
+          const { index } = base;
+          records.push((recovery) => recovery.reset(index, newTerm));
+          continue;
+        }
+        valid = valid.slice(0, Math.max(0, valid.length - overwritten));
+        for (let n = 0; n < count; n++) {
+          valid.push(newTerm);
+          const index = base.index + valid.length;
+          records.push((recovery) => recovery.entry(entryOf(index, newTerm)));
+        }
+      }
+      const recovery = recoverWith(snapshotAt(base.index, base.term));
+      for (const record of records) record(recovery);
+      assert.equal(termsOf(recovery), valid);
+      assert.is(recovery.recovered.needsReset, false);
+    }),
+  );
+});
+
+test.run();

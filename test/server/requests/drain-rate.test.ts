@@ -1,0 +1,165 @@
+/** The number of items that may wait in a queue depends on its measured rate. */
+
+import * as assert from "uvu/assert";
+import { DrainRate } from "../../../src/server/requests/drain-rate.ts";
+import { suite } from "../../support/suite.ts";
+
+const KiB = 1024;
+const MiB = 1024 * KiB;
+/** 8 KiB with its overhead. */
+const ITEM = 7 * KiB;
+
+/** A queue whose items may wait for a second, and its consumer. */
+class Bench {
+  readonly rate = new DrainRate(1_000);
+  nowMs = 50_000;
+  waiting = 0;
+
+  add(count = 1): void {
+    for (let i = 0; i < count; i++) this.rate.add(ITEM, this.nowMs);
+    this.waiting += count;
+  }
+
+  /** Adds items until the queue is full. */
+  fill(): number {
+    let added = 0;
+    for (; this.rate.roomBytes(this.nowMs) > 0 && added < 100_000; added++) this.add();
+    return added;
+  }
+
+  /** Advances the time, and then completes `done` items at once. */
+  pass(ms: number, done = 0): void {
+    this.nowMs += ms;
+    for (let i = 0; i < Math.min(done, this.waiting); i++) this.rate.complete(ITEM, this.nowMs);
+    this.waiting -= Math.min(done, this.waiting);
+  }
+
+  /** Completes `perMs` items in each millisecond. */
+  work(perMs: number, ms: number): void {
+    for (let i = 0; i < ms; i++) this.pass(1, perMs);
+  }
+
+  get waitMs(): number {
+    return this.rate.waitMs(this.nowMs);
+  }
+}
+
+function about(actual: number, expected: number, why = ""): void {
+  assert.ok(Math.abs(actual - expected) <= expected * 0.05, `${actual}, not ${expected} ${why}`);
+}
+
+const test = suite("node: drain rate");
+
+test("without a measurement little may wait, and no waiting time is estimated", () => {
+  const bench = new Bench();
+  assert.is(bench.fill(), MiB / (8 * KiB));
+  bench.pass(10_000);
+  assert.equal([bench.fill(), bench.waitMs], [0, 0]);
+});
+
+test("a burst that was processed at once may be four times as large the next time", () => {
+  const bench = new Bench();
+  const taken: number[] = [];
+  for (let round = 0; round < 5; round++) {
+    taken.push(bench.fill());
+    bench.pass(5, bench.waiting);
+    bench.pass(1_000);
+  }
+  assert.equal(taken, [128, 512, 2_048, 8_192, 32_768]);
+});
+
+test("a slow consumer gets what its rate allows, even if that is less than at first", () => {
+  const bench = new Bench();
+  bench.fill();
+  bench.work(1, 1_000);
+  about(bench.fill(), 1_000, "one per millisecond");
+  bench.work(0.02 * 1_000, 50);
+  const slow = new Bench();
+  slow.fill();
+  for (let i = 0; i < 20; i++) slow.pass(100, 1);
+  about(slow.waitMs, 10_800, "108 items, one per 100 ms");
+  assert.is(slow.fill(), 0);
+  slow.pass(1, 99);
+  about(slow.fill(), 1, "ten per second, of which nine wait already");
+});
+
+test("the rate of a consumer that takes the whole queue at once is measured, too", () => {
+  const bench = new Bench();
+  bench.fill();
+  for (let round = 0; round < 6; round++) {
+    const writing = bench.waiting;
+    bench.pass(writing); // One per millisecond.
+    bench.pass(0, writing);
+    bench.fill();
+    assert.ok(bench.waiting <= 1_050, `${bench.waiting} wait in round ${round}`);
+  }
+  assert.ok(bench.waiting >= 900, `${bench.waiting} wait`);
+});
+
+test("idle time does not lower the rate", () => {
+  const bench = new Bench();
+  for (let second = 0; second < 3_600; second++) {
+    bench.add();
+    bench.pass(2, 1);
+    bench.pass(998);
+  }
+  assert.is(bench.fill(), 128);
+});
+
+test("a consumer that becomes slow is noticed within a few windows", () => {
+  const bench = new Bench();
+  for (let round = 0; round < 5; round++) {
+    bench.fill();
+    bench.pass(5, bench.waiting);
+  }
+  assert.ok(bench.fill() > 10_000);
+  for (let i = 0; i < 30; i++) {
+    bench.pass(50, 50);
+    void bench.waitMs;
+  }
+  assert.ok(bench.waitMs > 10_000, `${bench.waitMs} ms for all items, one per millisecond`);
+  bench.pass(1, bench.waiting - 2_000);
+  assert.is(bench.fill(), 0);
+});
+
+test("a consumer that becomes fast again is noticed, although its queue is short", () => {
+  const bench = new Bench();
+  bench.fill();
+  for (let i = 0; i < 20; i++) {
+    bench.pass(1_000, 1);
+    void bench.waitMs;
+  }
+  bench.pass(1, bench.waiting - 1);
+  assert.is(bench.fill(), 0);
+  let rounds = 0;
+  for (; bench.waiting < 1_000 && rounds < 20; rounds++) {
+    bench.pass(3, bench.waiting);
+    bench.pass(200);
+    bench.fill();
+  }
+  assert.ok(rounds <= 8, `${rounds} rounds`);
+});
+
+test("the rate does not change while nothing is completed", () => {
+  const bench = new Bench();
+  bench.fill();
+  bench.add(1_000);
+  bench.work(1, 500);
+  const { waitMs } = bench;
+  for (let i = 0; i < 10; i++) {
+    bench.pass(1_000);
+    assert.is(bench.waitMs, waitMs);
+  }
+});
+
+test("cancelled items do not count as processed", () => {
+  const bench = new Bench();
+  bench.fill();
+  bench.add(872);
+  bench.work(1, 500);
+  about(bench.waitMs, 500);
+  for (let i = 0; i < 250; i++) bench.rate.cancel(ITEM);
+  about(bench.waitMs, 250);
+});
+
+test.run();

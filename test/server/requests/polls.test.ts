@@ -1,0 +1,309 @@
+/** Queries that wait: answered when there is a result or their time is over, within limits, and in slices. */
+
+import * as assert from "uvu/assert";
+import type { ChangeListener, StateMachine } from "../../../src/machine/index.ts";
+import { ConclaveError } from "../../../src/platform/errors.ts";
+import { Admission } from "../../../src/server/requests/admission.ts";
+import { POLL_WAIT_MS_MAX, Polls } from "../../../src/server/requests/polls.ts";
+import type { Answer } from "../../../src/transport/mailbox/index.ts";
+import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
+import { ManualClock } from "../../support/network.ts";
+import { suite } from "../../support/suite.ts";
+import { createContext, createPeer, follow } from "../context.ts";
+
+/**
+ * A node whose machine needs `costMs` for each query. The first byte of a query is the index from which on it has a result, the
+ * second one the length of the result.
+ */
+function bench(limits: object = {}, changes: object = {}) {
+  const clock = new ManualClock();
+  const state = { costMs: 0, attempts: 0, answers: [] as string[] };
+  const machine: Partial<StateMachine> = {
+    readsTargets: true,
+    poll: ([index = 0, bytes = 0]) => {
+      clock.advance(state.costMs);
+      state.attempts++;
+      if (index === 255) throw new Error("this query fails");
+      return replica.appliedIndex >= index ? new Uint8Array(bytes) : null;
+    },
+    ...changes,
+  };
+  const context = createContext({ clock, limits, machine });
+  const { raft, replica } = context;
+  follow(raft, "n2");
+  const polls = new Polls(context, new Admission(context));
+  const answerTo = (name: string): Answer<NodeAnswer> => ({
+    ok: (one) => {
+      const result = one.type === "polled" && one.result === null ? "nothing yet" : one.type;
+      state.answers.push(`${name}: ${result}`);
+    },
+    fail: (error: ConclaveError) => void state.answers.push(`${name}: ${error.code}`),
+  });
+  let lastId = 0;
+  const client = createPeer("client");
+  return Object.assign(state, {
+    context,
+    clock,
+    polls,
+    client,
+    electionTimeoutMs: raft.config.electionTimeoutMaxMs,
+    run: (): void => polls.run(),
+    /** Adds a poll that is answered from entry `index` on. */
+    add: (name: string, index: number, { waitMs = 1_000, id = ++lastId, peer = client, bytes = 0 } = {}): void =>
+      polls.add({ id, waitMs, query: Uint8Array.of(index, bytes) }, peer, answerTo(name)),
+    applyTo: (index: number): void => {
+      while (replica.appliedIndex < index) replica.apply(replica.appliedIndex + 1, null);
+    },
+    setLeader: (leader: string | null): void => follow(raft, leader),
+  });
+}
+
+const test = suite("node: polls");
+
+test("a poll is answered at once if there is a result, otherwise after an entry that gives one", () => {
+  const node = bench();
+  node.applyTo(1);
+  node.add("a", 1);
+  node.add("b", 2);
+  node.run();
+  assert.equal(node.answers, ["a: polled"]);
+  node.run();
+  assert.is(node.attempts, 2, "nothing was applied, so the query is not repeated");
+  node.applyTo(3);
+  node.run();
+  assert.equal(node.answers, ["a: polled", "b: polled"]);
+});
+
+test("a poll without a result is answered when its time is over, and the answer says that there is none yet", () => {
+  const node = bench();
+  node.add("short", 9, { waitMs: 200 });
+  node.add("long", 9, { waitMs: 1_000 });
+  node.add("unlimited", 9, { waitMs: Number.MAX_SAFE_INTEGER });
+  node.run();
+  const atMs = (ms: number): string[] => {
+    node.clock.advance(ms - node.clock.nowMs());
+    if (node.context.wakes > 0) node.run();
+    return node.answers;
+  };
+  assert.equal(atMs(199), []);
+  assert.equal(atMs(200), ["short: nothing yet"]);
+  assert.equal(atMs(999), ["short: nothing yet"]);
+  assert.equal(atMs(1_000).slice(1), ["long: nothing yet"]);
+  assert.equal(atMs(POLL_WAIT_MS_MAX).slice(2), ["unlimited: nothing yet"]);
+  assert.is(node.clock.timers, 0, "no timer is left");
+});
+
+test("a poll is answered with a result that is applied just as its time is over", () => {
+  const node = bench();
+  node.add("a", 1, { waitMs: 100 });
+  node.run();
+  node.clock.advance(100);
+  node.applyTo(1);
+  node.run();
+  assert.equal(node.answers, ["a: polled"]);
+});
+
+test("many polls are repeated in slices, each of them once", () => {
+  const node = bench();
+  for (let i = 0; i < 10; i++) node.add(`${i}`, i < 5 ? 1 : 9);
+  node.run();
+  assert.is(node.attempts, 10);
+  node.applyTo(1);
+  node.costMs = 2;
+  node.run();
+  assert.equal([node.attempts, node.context.wakes], [13, 1], "a turn ends after five milliseconds");
+  while (node.context.wakes > 0) {
+    node.context.wakes = 0;
+    node.run();
+  }
+  assert.is(node.attempts, 20);
+  assert.equal(node.answers.length, 5);
+});
+
+test("no poll waits forever behind others, however fast entries are applied", () => {
+  const node = bench();
+  for (let i = 0; i < 10; i++) node.add(`${i}`, 9);
+  node.run();
+  node.add("last", 2);
+  node.run();
+  node.costMs = 2;
+  for (let index = 2; node.answers.length === 0; index++) {
+    assert.ok(index < 8, "all polls were repeated by now");
+    node.applyTo(index);
+    node.run();
+  }
+  assert.equal(node.answers, ["last: polled"]);
+});
+
+test("polls are limited in number and bytes, and those that have ended no longer count", () => {
+  const [second, third] = [createPeer("second"), createPeer("third")];
+  const few = bench({ pollsMax: 2 });
+  few.add("a", 1);
+  few.run();
+  few.add("b", 9, { peer: second });
+  assert.throws(() => few.add("c", 9, { peer: third }), /Too many watches/);
+  few.applyTo(1);
+  few.run();
+  few.add("c", 9);
+  assert.throws(() => few.add("d", 9, { peer: third }), /Too many watches/);
+  few.polls.handleLinkLost(few.client);
+  few.add("d", 9, { peer: third });
+
+  const small = bench({ readBytesMax: 4 });
+  small.add("a", 9);
+  small.add("b", 9, { peer: second });
+  assert.throws(() => small.add("c", 9, { peer: third }), /Too many watches/);
+  small.polls.cancel(1, small.client);
+  small.add("c", 9, { peer: third });
+});
+
+test("one connection leaves half of the polls to others", () => {
+  const node = bench({ pollsMax: 10 });
+  for (let i = 0; i < 5; i++) node.add(`${i}`, 9);
+  assert.throws(() => node.add("5", 9), /Too many watches of this connection/);
+  node.add("other", 9, { peer: createPeer("other") });
+});
+
+test("a poll ends without an answer if its connection is lost or the client cancels it", () => {
+  const node = bench();
+  const other = createPeer("other");
+  node.add("a", 1, { id: 7 });
+  node.add("b", 1, { id: 8 });
+  node.add("c", 1, { id: 7, peer: other });
+  node.run();
+  node.polls.cancel(7, node.client);
+  node.polls.cancel(99, node.client);
+  node.polls.handleLinkLost(other);
+  node.applyTo(1);
+  node.run();
+  assert.equal(node.answers, ["b: polled"]);
+  node.add("a again", 1, { id: 7 });
+  assert.throws(() => node.add("duplicate", 1, { id: 7 }), /is already open/);
+});
+
+test("a node without a leader for too long rejects pending and new polls, until it has a leader again", () => {
+  const node = bench();
+  node.add("a", 9, { waitMs: 10_000 });
+  node.run();
+  node.setLeader(null);
+  node.run();
+  node.clock.advance(node.electionTimeoutMs);
+  node.run();
+  assert.equal(node.answers, [], "an election may be in progress");
+  node.clock.advance(1);
+  node.run();
+  assert.equal(node.answers, ["a: NO_LEADER"]);
+  node.add("b", 9);
+  node.run();
+  assert.equal(node.answers.slice(1), ["b: NO_LEADER"]);
+  node.setLeader("n2");
+  node.run();
+  node.add("c", 9);
+  node.run();
+  assert.is(node.answers.length, 2);
+});
+
+test("polls continue if the leader is lost for less than an election timeout at a time", () => {
+  const node = bench();
+  node.add("a", 9, { waitMs: 10_000 });
+  for (const leader of ["n2", null, "n2", null]) {
+    node.setLeader(leader);
+    node.run();
+    node.clock.advance(node.electionTimeoutMs - 1);
+  }
+  node.run();
+  assert.equal(node.answers, []);
+});
+
+/** A machine with topics: the second byte of a query is its topic, if it has one. */
+function benchWithTopics() {
+  let report: ChangeListener = () => {};
+  const changes = {
+    topicOf: ([, topic = 0]: Uint8Array) => (topic === 0 ? null : `${topic}`),
+    onChange: (listener: ChangeListener) => {
+      report = listener;
+    },
+  };
+  const node = bench({ pollsMax: 100 }, changes);
+  return Object.assign(node, {
+    change: (topic: string | null): void => {
+      node.applyTo(node.context.replica.appliedIndex + 1);
+      report(topic);
+      node.run();
+    },
+  });
+}
+
+test("a poll with a topic is repeated only after a change of that topic", () => {
+  const node = benchWithTopics();
+  for (let topic = 1; topic <= 49; topic++) node.add(`${topic}`, 3, { bytes: topic });
+  node.run();
+  assert.is(node.attempts, 49);
+  for (const topic of ["other", "7", "7"]) node.change(topic);
+  assert.is(node.attempts, 51);
+  assert.equal(node.answers, ["7: polled"]);
+  node.polls.cancel(8, node.client);
+  node.change("8");
+  assert.is(node.attempts, 51, "a cancelled poll is not repeated");
+  node.change(null);
+  assert.is(node.answers.length, 48, "null stands for every topic");
+});
+
+test("a poll with a topic also ends when its time is over, when there is no leader, and when all are rejected", () => {
+  const node = benchWithTopics();
+  node.add("short", 9, { bytes: 1, waitMs: 100 });
+  node.add("long", 9, { bytes: 1, waitMs: 10_000 });
+  node.add("third", 9, { bytes: 1, peer: createPeer("other") });
+  node.run();
+  node.clock.advance(100);
+  node.run();
+  assert.equal(node.answers, ["short: nothing yet"]);
+  node.setLeader(null);
+  node.run();
+  node.clock.advance(node.electionTimeoutMs + 1);
+  node.run();
+  assert.equal(node.answers.slice(1), ["long: NO_LEADER", "third: NO_LEADER"]);
+  node.setLeader("n2");
+  node.run();
+  node.add("rejected", 9, { bytes: 1 });
+  node.run();
+  node.polls.rejectAll(new ConclaveError("DIVERGED", "the state is wrong"));
+  assert.equal(node.answers.slice(3), ["rejected: DIVERGED"]);
+});
+
+test("a query that the machine throws at fails only its own poll", () => {
+  const node = bench();
+  node.add("a", 255);
+  node.add("b", 0);
+  node.run();
+  assert.equal(node.answers, ["a: MACHINE_FAILED", "b: polled"]);
+});
+
+test("a poll of a machine without polls is rejected", () => {
+  const node = bench({}, { poll: undefined });
+  node.add("a", 0);
+  node.run();
+  assert.equal(node.answers, ["a: BAD_MESSAGE"]);
+});
+
+test("a result that does not fit into one message is an error", () => {
+  const node = bench({ messageBytesMax: 1_024 + 100 });
+  node.add("a", 0, { bytes: 101 });
+  node.add("b", 0, { bytes: 100 });
+  node.run();
+  assert.equal(node.answers, ["a: ANSWER_TOO_LARGE", "b: polled"]);
+});
+
+test("all polls can be rejected at once, and are not answered again", () => {
+  const node = bench();
+  node.add("a", 9);
+  node.run();
+  node.add("b", 9);
+  node.polls.rejectAll(new ConclaveError("DIVERGED", "the state is wrong"));
+  assert.equal([...node.answers].sort(), ["a: DIVERGED", "b: DIVERGED"]);
+  node.add("c", 0);
+  node.run();
+  assert.equal(node.answers.slice(2), ["c: polled"]);
+});
+
+test.run();

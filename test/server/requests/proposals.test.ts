@@ -1,0 +1,167 @@
+/** Every proposal is answered once: with its outcome, or with an error if that is unknown. */
+
+import * as assert from "uvu/assert";
+import { type ConclaveError, hasCode, retryAfterMs } from "../../../src/platform/errors.ts";
+import { EntryKind, logIndex, type ProposalOutcome, term } from "../../../src/raft/index.ts";
+import { ElapsedClock } from "../../../src/server/elapsed-clock.ts";
+import { Admission } from "../../../src/server/requests/admission.ts";
+import { Proposals } from "../../../src/server/requests/proposals.ts";
+import type { Answer } from "../../../src/transport/mailbox/index.ts";
+import { type Applied, decodeOutcomes, encodePayload } from "../../../src/transport/protocol/entry.ts";
+import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
+import { suite } from "../../support/suite.ts";
+import { connect, createContext, follow } from "../context.ts";
+
+const PAYLOAD = encodePayload({ type: "record-time" });
+
+interface Client extends Answer<NodeAnswer> {
+  readonly answers: (NodeAnswer | ConclaveError)[];
+}
+
+function createClient(): Client {
+  const answers: (NodeAnswer | ConclaveError)[] = [];
+  return { answers, ok: (answer) => void answers.push(answer), fail: (error) => void answers.push(error) };
+}
+
+/** The type of each answer, and the code of each error. */
+const codes = ({ answers }: Client): unknown[] =>
+  answers.map((answer) => ("code" in answer ? answer.code : answer.type));
+
+function isBusy(check: () => void): boolean {
+  try {
+    check();
+    return false;
+  } catch (error) {
+    assert.ok(hasCode(error, "BUSY") && retryAfterMs(error) !== null, String(error));
+    return true;
+  }
+}
+
+function bench(limits: object = {}) {
+  const context = createContext({ limits });
+  const { commands } = new Admission(context);
+  const proposals = new Proposals(context, { commands }, new ElapsedClock(context.clock, context.replica));
+  return {
+    context,
+    proposals,
+    isFull: () => isBusy(() => commands.check(null)),
+    /** Returns the ticket of the proposal. */
+    propose: (client: Client | null = null): number => {
+      proposals.propose(PAYLOAD, client);
+      const input = context.inputs.at(-1);
+      assert.ok(input?.type === "propose");
+      return input.ticket;
+    },
+    apply: (index: number, entryTerm: number, applied: Applied | null): void =>
+      proposals.handleApplied(
+        { index: logIndex(index), term: term(entryTerm), kind: EntryKind.command, payload: PAYLOAD },
+        applied,
+      ),
+  };
+}
+
+const appended = (ticket: number, index: number): ProposalOutcome => ({
+  ticket,
+  index: logIndex(index),
+  term: term(1),
+});
+
+const test = suite("node: proposals");
+
+test("the outcomes of an applied batch are sent to the client that proposed it", () => {
+  const { proposals, propose, apply } = bench();
+  const [first, second] = [createClient(), createClient()];
+  const tickets = [propose(first), propose(second)] as const;
+  assert.is(new Set(tickets).size, 2, "each proposal has its own ticket");
+  proposals.handleOutcomes([appended(tickets[1], 6), appended(tickets[0], 5)]);
+  apply(6, 1, { type: "outcomes", outcomes: [{ type: "gap" }] });
+  assert.equal(first.answers, []);
+  const [answer] = second.answers;
+  assert.ok(answer !== undefined && "type" in answer && answer.type === "outcomes");
+  assert.equal(decodeOutcomes(answer.outcomes), [{ type: "gap" }]);
+  assert.is(answer.index, 6, "the index of the entry");
+});
+
+test("an opened session is answered with its number, an unknown one with SESSION_EXPIRED", () => {
+  const { proposals, propose, apply } = bench();
+  const [opening, unknown] = [createClient(), createClient()];
+  proposals.handleOutcomes([appended(propose(opening), 5), appended(propose(unknown), 6)]);
+  apply(5, 1, { type: "session-opened", session: 5 });
+  apply(6, 1, { type: "session-unknown" });
+  assert.equal(opening.answers, [{ type: "session", session: 5 }]);
+  assert.equal(codes(unknown), ["SESSION_EXPIRED"]);
+});
+
+test("if the entry at the index comes from another leader, the outcome is unknown", () => {
+  const { proposals, propose, apply } = bench();
+  const client = createClient();
+  proposals.handleOutcomes([appended(propose(client), 5)]);
+  apply(5, 2, { type: "outcomes", outcomes: [{ type: "applied", result: PAYLOAD }] });
+  assert.equal(codes(client), ["UNKNOWN_OUTCOME"]);
+});
+
+test("after a loss of leadership the outcome of pending proposals is unknown, and they are not answered again", () => {
+  const { proposals, propose, apply } = bench();
+  const client = createClient();
+  proposals.handleOutcomes([appended(propose(client), 5)]);
+  proposals.abandon();
+  apply(5, 1, { type: "outcomes", outcomes: [] });
+  assert.equal(codes(client), ["UNKNOWN_OUTCOME"]);
+});
+
+test("a node that is not the leader names the leader", () => {
+  const { context, proposals, propose } = bench();
+  const client = createClient();
+  follow(context.raft, "n2");
+  connect(context, "n2");
+  proposals.handleOutcomes([{ ticket: propose(client), rejection: "not-leader" }]);
+  assert.equal(codes(client), ["NOT_LEADER"]);
+  const [error] = client.answers;
+  assert.ok(error !== undefined && "code" in error);
+  assert.equal(error.details, { view: { term: 1, leader: { id: "n2", url: "ws://n2:7000" } } });
+});
+
+test("proposals are rejected with BUSY and a retry time while leadership is transferred", () => {
+  const { proposals, propose } = bench();
+  const client = createClient();
+  proposals.handleOutcomes([{ ticket: propose(client), rejection: "transferring" }]);
+  assert.equal(codes(client), ["BUSY"]);
+  assert.ok((retryAfterMs(client.answers[0]) ?? 0) > 0);
+});
+
+test("proposals count towards the limit until they are applied, whether they are in the log or not", () => {
+  const { proposals, propose, apply, isFull } = bench({ proposalsMax: 2 });
+  proposals.handleOutcomes([appended(propose(createClient()), 5)]);
+  assert.not(isFull());
+  propose();
+  assert.ok(isFull());
+  apply(5, 1, null);
+  assert.not(isFull());
+});
+
+test("the bytes of proposals are limited, and released however a proposal ends", () => {
+  const { proposals, propose, apply, isFull } = bench({ proposalBytesMax: PAYLOAD.byteLength });
+  const fill = (): number => {
+    assert.not(isFull());
+    const ticket = propose(createClient());
+    assert.ok(isFull());
+    return ticket;
+  };
+  proposals.handleOutcomes([{ ticket: fill(), rejection: "transferring" }]);
+  proposals.handleOutcomes([appended(fill(), 5)]);
+  apply(5, 1, null);
+  proposals.handleOutcomes([appended(fill(), 6)]);
+  apply(6, 2, null);
+  proposals.handleOutcomes([appended(fill(), 7)]);
+  proposals.abandon();
+  assert.not(isFull());
+});
+
+test("entries of other leaders and outcomes of unknown tickets have no effect", () => {
+  const { proposals, apply, isFull } = bench();
+  apply(5, 1, { type: "outcomes", outcomes: [] });
+  proposals.handleOutcomes([appended(99, 5)]);
+  assert.not(isFull());
+});
+
+test.run();

@@ -1,0 +1,301 @@
+/** Reads have limits, and are answered in slices, so that no read delays the other work of a node. */
+
+import * as assert from "uvu/assert";
+import { ConclaveError, retryAfterMs } from "../../../src/platform/errors.ts";
+import { logIndex } from "../../../src/raft/index.ts";
+import { Admission } from "../../../src/server/requests/admission.ts";
+import { BEHIND_MS_MAX, Reads } from "../../../src/server/requests/reads.ts";
+import type { Answer } from "../../../src/transport/mailbox/index.ts";
+import { decodeList, encodeList } from "../../../src/transport/protocol/entry.ts";
+import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
+import { ManualClock } from "../../support/network.ts";
+import { suite } from "../../support/suite.ts";
+import { createContext } from "../context.ts";
+
+const KiB = 1024;
+const query = (bytes: number): Uint8Array => new Uint8Array(bytes);
+
+/** A node whose machine needs `costMs` for each query, answers it with itself, and throws if it is empty. */
+function bench(limits: object = {}) {
+  const clock = new ManualClock();
+  const state = { costMs: 0, executed: 0 };
+  const machine = {
+    readsTargets: true as const,
+    query: (given: Uint8Array): Uint8Array => {
+      if (given.byteLength === 0) throw new Error("the query is empty");
+      clock.advance(state.costMs);
+      state.executed++;
+      return given;
+    },
+  };
+  const context = createContext({ clock, limits, machine });
+  const reads = new Reads(context, new Admission(context));
+  const { replica } = context;
+  return Object.assign(state, {
+    context,
+    clock,
+    reads,
+    /** Submits a linearizable read, and returns its ticket. */
+    submit: (queries: readonly Uint8Array[], answer: Answer<NodeAnswer>): number => {
+      reads.add(
+        { consistency: "linearizable", anywhere: true, minIndex: 0, queries: encodeList(queries) },
+        answer,
+        null,
+      );
+      const input = context.inputs.at(-1);
+      assert.ok(input?.type === "read");
+      return input.ticket;
+    },
+    /** The majority has confirmed that the read may be answered once this index is applied. */
+    confirm: (ticket: number, index: number): void => reads.handleOutcomes([{ ticket, index: logIndex(index) }]),
+    addStale: (
+      queries: readonly Uint8Array[],
+      answer: Answer<NodeAnswer>,
+      minIndex = 0,
+      link: object | null = null,
+    ): void =>
+      reads.add({ consistency: "stale", anywhere: true, minIndex, queries: encodeList(queries) }, answer, link),
+    applyTo: (index: number): void => {
+      while (replica.appliedIndex < index) replica.apply(replica.appliedIndex + 1, null);
+    },
+  });
+}
+
+/** Records the number of results of each read, or the code of its error. */
+function createClient() {
+  const answers: (number | string)[] = [];
+  const answer: Answer<NodeAnswer> = {
+    ok: (one) => void answers.push(one.type === "results" ? decodeList(one.results, 1_000).length : one.type),
+    fail: (error: ConclaveError) => void answers.push(error.code),
+  };
+  return { answers, answer };
+}
+
+const test = suite("node: reads");
+
+test("the queries of one message are answered in slices, each in its own turn", () => {
+  const node = bench();
+  const { answers, answer } = createClient();
+  node.costMs = 2;
+  node.addStale([query(1), query(1), query(1), query(1), query(1)], answer);
+  node.reads.run();
+  assert.equal([answers, node.executed, node.context.wakes], [[], 3, 1]);
+  node.reads.run();
+  assert.equal([answers, node.executed, node.context.wakes], [[5], 5, 1]);
+});
+
+test("a turn ends in time even if every read fails", () => {
+  const node = bench({ messageBytesMax: 2 * KiB });
+  const { answers, answer } = createClient();
+  node.costMs = 2;
+  for (let i = 0; i < 100; i++) node.addStale([query(2 * KiB)], answer);
+  node.reads.run();
+  assert.equal([answers.length, node.context.wakes], [3, 1]);
+});
+
+test("reads that wait for processor time have the same limit as those that wait for a majority", () => {
+  const node = bench({ readsMax: 2 });
+  const { answers, answer } = createClient();
+  node.costMs = 100; // Each turn answers one query.
+  const addConfirmed = (): void => node.confirm(node.submit([query(1)], answer), 0);
+  for (let i = 0; i < 2; i++) addConfirmed();
+  node.reads.run();
+  assert.throws(addConfirmed, /Too many reads/);
+  while (answers.length < 2) node.reads.run();
+  addConfirmed();
+});
+
+test("reads are answered in the order in which they become ready", () => {
+  const node = bench();
+  const { answers, answer } = createClient();
+  const ticket = node.submit([query(1), query(1)], answer);
+  node.addStale([query(1)], answer);
+  node.confirm(ticket, 1);
+  node.reads.run();
+  assert.equal(answers, [1], "index 1 is not applied yet");
+  node.applyTo(1);
+  node.reads.run();
+  assert.equal(answers, [1, 2]);
+});
+
+test("a read whose results do not fit into one message fails as soon as they exceed it", () => {
+  const node = bench({ messageBytesMax: 10 * KiB });
+  const { answers, answer } = createClient();
+  node.addStale(
+    Array.from({ length: 100 }, () => query(KiB)),
+    answer,
+  );
+  node.reads.run();
+  assert.equal([answers, node.executed], [["ANSWER_TOO_LARGE"], 9]);
+});
+
+test("pending reads are limited in number and bytes, and answered ones no longer count", () => {
+  const node = bench({ readsMax: 3, readBytesMax: 100 });
+  const { answers, answer } = createClient();
+  const first = node.submit([query(60)], answer);
+  const second = node.submit([query(60)], answer);
+  assert.throws(() => node.submit([], answer), /Too many reads/, "too many bytes");
+  node.confirm(first, 0);
+  node.reads.run();
+  assert.equal(answers, [1]);
+  node.submit([], answer);
+  node.submit([], answer);
+  assert.throws(() => node.submit([], answer), /Too many reads/, "too many messages");
+  node.addStale([], answer);
+  node.reads.handleOutcomes([{ ticket: second, rejection: "not-leader" }]);
+  assert.equal(answers, [1, "NOT_LEADER"]);
+  node.submit([], answer);
+});
+
+test("a query that the machine throws at fails its own message, and the next one is answered", () => {
+  const node = bench();
+  const { answers, answer } = createClient();
+  node.addStale([query(1), query(0)], answer);
+  node.addStale([query(1)], answer);
+  node.reads.run();
+  assert.equal(answers, ["MACHINE_FAILED", 1]);
+});
+
+/** Adds a stale read of a client that has seen `minIndex`, and records the index of the answer, or the code of the error. */
+function readStale({ addStale }: ReturnType<typeof bench>, minIndex: number, link: object | null = null) {
+  const answers: (number | string)[] = [];
+  const errors: ConclaveError[] = [];
+  const answer: Answer<NodeAnswer> = {
+    ok: (one) => void answers.push(one.type === "results" ? one.index : one.type),
+    fail: (error: ConclaveError) => {
+      answers.push(error.code);
+      errors.push(error);
+    },
+  };
+  addStale([query(1)], answer, minIndex, link);
+  return { answers, errors };
+}
+
+test("a stale read waits until the index that its client has seen is applied, and no longer", () => {
+  const node = bench();
+  node.applyTo(1);
+  const [third, second, first] = [readStale(node, 3), readStale(node, 2), readStale(node, 1)];
+  node.reads.run();
+  assert.equal([first.answers, second.answers, third.answers], [[1], [], []], "an answer contains the applied index");
+  node.applyTo(2);
+  node.reads.run();
+  assert.equal([second.answers, third.answers], [[2], []]);
+  node.applyTo(4);
+  node.reads.run();
+  assert.equal(third.answers, [4]);
+});
+
+test("each stale read is answered as soon as its index is applied, whatever the order of arrival", () => {
+  const node = bench();
+  const indexes = [4, 2, 7, 3, 6, 1, 5, 3];
+  const reads = indexes.map((index) => readStale(node, index));
+  for (let applied = 1; applied <= 7; applied++) {
+    node.applyTo(applied);
+    node.reads.run();
+    assert.equal(
+      reads.map(({ answers }) => answers.length === 1),
+      indexes.map((index) => index <= applied),
+    );
+  }
+});
+
+test("if entries are applied between the queries of a read, its answer contains the later index", () => {
+  const node = bench();
+  const indexes: number[] = [];
+  const answer: Answer<NodeAnswer> = {
+    ok: (one) => void indexes.push("index" in one ? one.index : -1),
+    fail: () => {},
+  };
+  node.costMs = 100; // Each turn answers one query.
+  node.addStale([query(1), query(1)], answer);
+  node.reads.run();
+  node.applyTo(1);
+  while (indexes.length === 0) node.reads.run();
+  assert.equal(indexes, [1]);
+});
+
+test("the answer to a linearizable read contains the applied index, not the confirmed one", () => {
+  const node = bench();
+  const answers: NodeAnswer[] = [];
+  const ticket = node.submit([query(1)], { ok: (one) => void answers.push(one), fail: () => {} });
+  node.applyTo(3);
+  node.confirm(ticket, 2);
+  node.reads.run();
+  assert.ok(answers[0]?.type === "results" && answers[0].index === 3);
+});
+
+test("a node that does not catch up in time rejects the stale read, so that the client asks another node", () => {
+  const node = bench();
+  const first = readStale(node, 1);
+  node.clock.advance(BEHIND_MS_MAX - 1);
+  const second = readStale(node, Number.MAX_SAFE_INTEGER);
+  assert.equal(first.answers, []);
+  node.clock.advance(1);
+  assert.equal([first.answers, second.answers], [["BUSY"], []]);
+  const [error] = first.errors;
+  assert.is(error?.details["appliedIndex"], 0);
+  assert.ok((retryAfterMs(error) ?? 0) > 0);
+  node.clock.advance(BEHIND_MS_MAX);
+  assert.equal(second.answers, ["BUSY"]);
+  assert.is(node.clock.timers, 0, "no timer is left");
+  node.applyTo(1);
+  node.reads.run();
+  assert.equal([first.answers.length, node.executed], [1, 0], "a rejected read is not answered later");
+});
+
+test("stale reads that wait for a node to catch up are limited, per connection and in total, and do not block others", () => {
+  const node = bench({ readsMax: 8, linkReadsMax: 2 });
+  const links = Array.from({ length: 6 }, () => ({}));
+  const [greedy = {}] = links;
+  for (let i = 0; i < 2; i++) readStale(node, 1, greedy);
+  assert.throws(() => readStale(node, 1, greedy), /of this connection/);
+  const ready = readStale(node, 0, greedy);
+  node.reads.run();
+  assert.equal(ready.answers, [0], "a read that can be answered at once does not wait");
+  assert.throws(() => {
+    for (const link of links.slice(1)) for (let i = 0; i < 2; i++) readStale(node, 1, link);
+  }, /Too many reads/);
+  node.clock.advance(BEHIND_MS_MAX);
+  readStale(node, 1, greedy); // The others have expired.
+});
+
+test("a read that a majority has confirmed does not expire, unlike stale reads before and after it", () => {
+  const node = bench();
+  const { answers, answer } = createClient();
+  const before = readStale(node, 1);
+  node.confirm(node.submit([query(1), query(1)], answer), 2);
+  const after = readStale(node, 3);
+  node.clock.advance(BEHIND_MS_MAX);
+  assert.equal([before.answers, answers, after.answers], [["BUSY"], [], ["BUSY"]]);
+  node.applyTo(2);
+  node.reads.run();
+  assert.equal(answers, [2]);
+});
+
+test("a node that has stopped leaves no timer", () => {
+  const node = bench();
+  readStale(node, 1);
+  node.reads.stop();
+  assert.is(node.clock.timers, 0);
+});
+
+test("all reads can be rejected at once, whatever they wait for, and no longer count towards the limits", () => {
+  const node = bench({ readsMax: 2 });
+  const submitted = createClient();
+  const ticket = node.submit([query(1)], submitted.answer);
+  const waiting = readStale(node, 5);
+  const ready = readStale(node, 0);
+  node.reads.rejectAll(new ConclaveError("DIVERGED", "the state is wrong"));
+  assert.equal([submitted.answers, waiting.answers, ready.answers], [["DIVERGED"], ["DIVERGED"], ["DIVERGED"]]);
+  node.confirm(ticket, 0);
+  const later = [readStale(node, 0), readStale(node, 0)];
+  node.reads.run();
+  node.clock.advance(BEHIND_MS_MAX);
+  assert.equal(
+    [submitted.answers, waiting.answers, ...later.map(({ answers }) => answers)],
+    [["DIVERGED"], ["DIVERGED"], [0], [0]],
+    "each was answered once",
+  );
+});
+
+test.run();

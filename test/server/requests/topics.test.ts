@@ -1,0 +1,173 @@
+/** The leader's part of publish/subscribe and presence, with clients that read slowly or ask for too much. */
+
+import * as assert from "uvu/assert";
+import { ByteReader } from "../../../src/platform/codec/bytes.ts";
+import type { ConclaveError } from "../../../src/platform/errors.ts";
+import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
+import { Topics } from "../../../src/server/requests/topics.ts";
+import { parseFrames, TrafficClass } from "../../../src/transport/link/frame.ts";
+import type { Peer } from "../../../src/transport/mailbox/index.ts";
+import { readEnvelope } from "../../../src/transport/mailbox/protocol.ts";
+import { NO_VALUE, subscriberProtocol, type TopicRequest } from "../../../src/transport/protocol/topics.ts";
+import { ManualClock, turns } from "../../support/network.ts";
+import { suite } from "../../support/suite.ts";
+import { createPeer } from "../context.ts";
+
+const test = suite("node: topics");
+
+interface Client {
+  readonly peer: Peer;
+  /** The messages from the leader, such as `message rooms/7`. */
+  readonly received: string[];
+  /** The encoded messages. */
+  readonly frames: Uint8Array[];
+  bufferedBytes: number;
+  /** Sends a request, and returns the answer or the code of the error. */
+  ask(type: TopicRequest["type"], topic: string, fields?: Partial<TopicRequest>): Promise<number | string>;
+  leave(): Promise<void>;
+}
+
+/** The topics of a node, without the node. */
+function createHub() {
+  const clock = new ManualClock();
+  const state = { term: 1 as number | null };
+  const watched = new Set<Peer>();
+  const context = { watch: (peer: Peer) => void watched.add(peer), post: () => {} };
+  const topics = new Topics(context, { clock, limits: DEFAULT_LIMITS, getTerm: () => state.term });
+  const connect = (name: string, process = name): Client => {
+    const client: Client = {
+      received: [],
+      frames: [],
+      bufferedBytes: 0,
+      peer: Object.defineProperty(
+        {
+          ...createPeer(name, { process }),
+          send: (encoded: Uint8Array) => {
+            client.frames.push(encoded);
+            client.received.push(format(encoded));
+            return true;
+          },
+        },
+        "bufferedBytes",
+        { get: () => client.bufferedBytes },
+      ),
+      ask: (type, topic, fields = {}) =>
+        new Promise((resolve) => {
+          const answer = { ok: resolve, fail: ({ code }: ConclaveError) => resolve(code) };
+          const message = { type, topic, id: "", value: NO_VALUE, ...fields };
+          void topics.behaviour([{ type: "message", message, sender: { name: "", peer: client.peer }, answer }]);
+        }),
+      leave: async () => topics.behaviour([{ type: "link", up: false, url: null, peer: client.peer }]),
+    };
+    return client;
+  };
+  return { clock, state, watched, topics, connect };
+}
+
+function format(encoded: Uint8Array): string {
+  const [frame] = parseFrames(encoded);
+  assert.is(frame?.traffic, TrafficClass.bulk, "answers to calls do not wait for broadcasts");
+  const reader = new ByteReader(frame?.body ?? NO_VALUE);
+  readEnvelope(reader);
+  const { type, topic, id } = subscriberProtocol.message.decode(reader.raw(reader.remaining));
+  return [type, topic, id].filter((part) => part !== "").join(" ");
+}
+
+test("a message is encoded once for all subscribers", async () => {
+  const { connect } = createHub();
+  const [a, b] = [connect("a"), connect("b")];
+  for (const client of [a, b]) await client.ask("subscribe", "rooms/7");
+  assert.is(await a.ask("publish", "rooms/7", { value: Uint8Array.of(1) }), 2);
+  assert.is(a.frames[0], b.frames[0]);
+});
+
+test("a client that reads slowly gets no messages, and one notification as soon as it has read the last ones", async () => {
+  const { clock, connect } = createHub();
+  const [fast, slow] = [connect("fast"), connect("slow")];
+  for (const client of [fast, slow]) await client.ask("subscribe", "rooms/7");
+  slow.bufferedBytes = DEFAULT_LIMITS.sendBufferBytesMax;
+  for (let i = 0; i < 3; i++) assert.is(await fast.ask("publish", "rooms/7"), 1);
+  clock.advance(1_000);
+  assert.equal(slow.received, [], "it has not read them yet");
+  slow.bufferedBytes = 0;
+  assert.is(await fast.ask("publish", "rooms/7"), 1, "nothing is sent before the notification");
+  clock.advance(1_000);
+  assert.is(await fast.ask("publish", "rooms/7"), 2);
+  assert.equal(slow.received, ["messages-dropped", "message rooms/7"]);
+  assert.is(fast.received.length, 5);
+});
+
+test("subscriptions are limited for each client, and removed with its link", async () => {
+  const { connect, watched } = createHub();
+  const [greedy, other] = [connect("greedy"), connect("other")];
+  for (let i = 0; i < 10_000; i++) await greedy.ask("subscribe", `${i}`);
+  assert.is(await greedy.ask("subscribe", "one more"), "BUSY");
+  assert.is(await greedy.ask("subscribe", "7"), 1, "it has this one already");
+  assert.is(await greedy.ask("unsubscribe", "7"), 0);
+  assert.is(await greedy.ask("subscribe", "one more"), 1, "one client has subscriptions");
+  assert.is(await other.ask("subscribe", "one more"), 2);
+  assert.ok(watched.has(greedy.peer));
+  await greedy.leave();
+  assert.is(await other.ask("publish", "one more"), 1);
+});
+
+test("requests that no client of this release sends are rejected", async () => {
+  const { connect } = createHub();
+  const client = connect("a");
+  assert.is(await client.ask("publish", ""), "INVALID_ARGUMENT");
+  assert.is(await client.ask("subscribe", "x".repeat(513)), "INVALID_ARGUMENT");
+  assert.is(await client.ask("publish", "a", { value: new Uint8Array(2 ** 20 + 1) }), "TOO_LARGE");
+});
+
+test("a node that steps down removes all subscriptions, and notifies their clients", async () => {
+  const { state, connect } = createHub();
+  const [a, b] = [connect("a"), connect("b")];
+  await a.ask("subscribe", "rooms/7");
+  state.term = null;
+  assert.is(await b.ask("publish", "rooms/7"), "NOT_LEADER");
+  assert.equal(a.received, ["stepped-down"]);
+  state.term = 3;
+  assert.is(await b.ask("publish", "rooms/7"), 0);
+});
+
+test("a member keeps its id over a new link, and no other client can take it", async () => {
+  const { connect } = createHub();
+  const [watcher, ann, mallory] = [connect("watcher"), connect("ann"), connect("mallory")];
+  await watcher.ask("watch-members", "rooms/7");
+  await ann.ask("join", "rooms/7", { id: "m1" });
+  assert.is(await mallory.ask("join", "rooms/7", { id: "m1" }), "FORBIDDEN");
+  await mallory.ask("leave", "rooms/7", { id: "m1" });
+  const again = connect("ann over a new link", "ann");
+  await again.ask("join", "rooms/7", { id: "m1" });
+  await ann.leave();
+  assert.equal(watcher.received, ["joined rooms/7 m1", "joined rooms/7 m1"], "it has not left");
+  await again.leave();
+  assert.is(watcher.received.at(-1), "left rooms/7 m1");
+});
+
+test("a topic has at most 1,000 members, with small values", async () => {
+  const { connect } = createHub();
+  const [a, b] = [connect("a"), connect("b")];
+  for (let i = 0; i < 1_000; i++) assert.is(await a.ask("join", "rooms/7", { id: `${i}` }), 0);
+  assert.is(await b.ask("join", "rooms/7", { id: "one more" }), "BUSY");
+  assert.is(await a.ask("join", "rooms/7", { id: "7" }), 0, "it has joined already");
+  assert.is(await b.ask("join", "rooms/8", { id: "x".repeat(65) }), "INVALID_ARGUMENT");
+  assert.is(await b.ask("join", "rooms/8", { id: "b", value: new Uint8Array(1_025) }), "TOO_LARGE");
+  await b.ask("watch-members", "rooms/7");
+  assert.is(b.received.length, 1_000);
+});
+
+test("a broadcast to many clients takes several turns, so that heartbeats are not delayed", async () => {
+  const { clock, connect } = createHub();
+  const clients = Array.from({ length: 500 }, (_, i) => connect(`${i}`));
+  for (const client of clients) await client.ask("subscribe", "all");
+  const answer = clients[0]?.ask("publish", "all");
+  for (const sent of [200, 400, 500]) {
+    await turns();
+    assert.is(clients.filter(({ received }) => received.length === 1).length, sent);
+    clock.turn();
+  }
+  assert.is(await answer, 500);
+});
+
+test.run();

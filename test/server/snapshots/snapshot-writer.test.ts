@@ -1,0 +1,212 @@
+/** Snapshots are written often enough that the log stays within its limit, and never of a wrong state. */
+
+import * as assert from "uvu/assert";
+import { type Configuration, createConfiguration, EntryKind, logIndex, term } from "../../../src/raft/index.ts";
+import type { NodeContext } from "../../../src/server/context.ts";
+import { SnapshotWriter } from "../../../src/server/snapshots/snapshot-writer.ts";
+import type { SnapshotInfo } from "../../../src/storage/index.ts";
+import { codeOf, turns } from "../../support/network.ts";
+import { suite } from "../../support/suite.ts";
+import { createContext } from "../context.ts";
+
+const LOG_BYTES_MAX = 1_000;
+const ENTRY_BYTES = 10;
+const FOUNDERS = createConfiguration([{ id: "n1", url: "ws://n1:7000" }]);
+
+const test = suite("node: snapshot writer");
+
+/** A cluster of one node, whose log can be compacted at any entry. */
+function bench(logBytesMax = LOG_BYTES_MAX) {
+  const state = {
+    /** The indexes of all snapshots. */
+    written: [] as number[],
+    logBytesMost: 0,
+    /** The size that snapshots seem to have. */
+    snapshotBytes: null as number | null,
+    latest: null as SnapshotInfo | null,
+    isDiskFailing: false,
+    isDiskBlocked: false,
+    /** How long it takes to read each of the 10 pieces of the state. */
+    pieceMs: 0,
+  };
+  let firstIndex = 1;
+  let lastIndex = 0;
+  const bytesAfter = (index: number): number => (lastIndex - Math.max(index, firstIndex - 1)) * ENTRY_BYTES;
+  const created = createContext({
+    configuration: FOUNDERS,
+    limits: { logBytesMax },
+    machine: {
+      *snapshot() {
+        for (let i = 0; i < 10; i++) {
+          created.clock.block(state.pieceMs);
+          yield new Uint8Array(1);
+        }
+      },
+    },
+    wal: {
+      get bytes() {
+        return bytesAfter(0);
+      },
+      bytesAfter,
+      compact: async (through) => {
+        await turns(3); // More entries are appended before the files are removed.
+        firstIndex = through + 1;
+      },
+    },
+    store: {
+      get latest() {
+        return state.latest;
+      },
+      write: async ({ index, term: lastTerm, configuration }, pieces): Promise<SnapshotInfo> => {
+        if (state.isDiskFailing) throw new Error("the disk fails");
+        let bytes = 0;
+        for await (const piece of pieces) {
+          bytes += piece.byteLength;
+          while (state.isDiskBlocked) await turns(1);
+        }
+        state.latest = { index, term: lastTerm, configuration, bytes: state.snapshotBytes ?? bytes, checksum: 0 };
+        return state.latest;
+      },
+      keepOnly: () => Promise.resolve(),
+    },
+  });
+  const { raft, replica, health, events } = created;
+  const context: NodeContext = {
+    ...created,
+    submit: (input) => {
+      if (input.type === "snapshot-taken") {
+        state.written.push(input.snapshot.index);
+        raft.snapshot = input.snapshot;
+        writer.requestCompaction();
+      } else if (input.type === "compact") {
+        raft.log.compact(input.index);
+        void writer.compact(input.index);
+      }
+    },
+  };
+  const writer: SnapshotWriter = new SnapshotWriter(context, () => []);
+  /** Appends and applies entries, one in each turn. */
+  const append = async (count: number): Promise<void> => {
+    for (let i = 0; i < count; i++) {
+      const index = logIndex(++lastIndex);
+      raft.log.append({ index, term: term(1), kind: EntryKind.noop, payload: new Uint8Array(0) });
+      replica.apply(index, null);
+      raft.commitIndex = index;
+      raft.appliedIndex = index;
+      state.logBytesMost = Math.max(state.logBytesMost, bytesAfter(0));
+      writer.run();
+      await turns(1);
+    }
+  };
+  const setFounders = (configuration: Configuration): void => {
+    raft.configurations = [{ index: logIndex(0), configuration }];
+  };
+  return Object.assign(state, { clock: created.clock, health, events, writer, append, setFounders });
+}
+
+test("a snapshot is written when the log has reached three quarters of its limit, which it never exceeds", async () => {
+  const one = bench();
+  await one.append(500);
+  assert.is(one.written.length, 6);
+  const distances = one.written.slice(1).map((index, i) => index - (one.written[i] ?? 0));
+  assert.equal(distances, Array(5).fill((LOG_BYTES_MAX * 0.75) / ENTRY_BYTES));
+  assert.ok(one.logBytesMost <= LOG_BYTES_MAX, `the log had ${one.logBytesMost} bytes`);
+});
+
+test("a snapshot is also written after 10,000 small entries, which a start would apply again, if it is much smaller than they are", async () => {
+  const one = bench(1_000_000);
+  one.snapshotBytes = 50_000;
+  await one.append(40_000);
+  // The size is checked every 6,250 entries.
+  assert.equal(
+    one.written.map((index) => Math.round(index / 100) * 100),
+    [12_500, 37_500],
+  );
+});
+
+test("a snapshot is written in short slices with pauses, so that commands are not delayed", async () => {
+  const one = bench();
+  await one.append(1);
+  one.pieceMs = 1;
+  const requested = one.writer.next();
+  one.writer.run();
+  const pauses: (number | null)[] = [];
+  for (;;) {
+    await turns();
+    if (one.clock.timers === 0) break;
+    pauses.push(one.clock.nextMs);
+    one.clock.advance(one.clock.nextMs ?? 0);
+  }
+  assert.equal(pauses, Array(4).fill(6));
+  assert.is((await requested).index, 1);
+});
+
+test("a node that stops does not finish its snapshot", async () => {
+  const one = bench();
+  await one.append(1);
+  one.isDiskBlocked = true;
+  const started = codeOf(one.writer.next());
+  one.writer.run();
+  await turns();
+  one.writer.stop();
+  one.isDiskBlocked = false;
+  assert.is(await started, "CLOSED");
+  assert.equal([one.written, one.events], [[], []]);
+});
+
+test("a failed snapshot is reported, and tried again when the log has grown further", async () => {
+  const one = bench();
+  one.isDiskFailing = true;
+  await one.append(100);
+  const failures = one.events.filter(({ type }) => type === "snapshot-failed").length;
+  assert.ok(failures >= 2 && failures <= 5, `${failures} attempts`);
+  one.isDiskFailing = false;
+  await one.append(10);
+  assert.is(one.written.length, 1);
+});
+
+test("a damaged snapshot is replaced whatever the size of the log", async () => {
+  const one = bench();
+  await one.append(5);
+  one.writer.force();
+  one.writer.run();
+  await turns();
+  assert.equal(one.written, [5]);
+});
+
+test("no snapshot is written, even on request, while the members are not known", async () => {
+  const one = bench();
+  one.setFounders(createConfiguration([]));
+  one.writer.force();
+  await one.append(80);
+  assert.equal(one.written, []);
+  one.setFounders(FOUNDERS);
+  await one.append(1);
+  assert.equal(one.written, [81]);
+});
+
+test("no snapshot is written of a wrong state, and one in progress fails if the state turns out to be wrong", async () => {
+  const one = bench();
+  one.health.divergedAt = 1;
+  await one.append(200);
+  assert.equal([one.written, one.events], [[], []]);
+  one.health.divergedAt = null;
+  one.isDiskBlocked = true;
+  const started = codeOf(one.writer.next());
+  await one.append(1);
+  const waiting = codeOf(one.writer.next());
+  one.health.divergedAt = 201;
+  one.health.divergences++;
+  one.writer.run();
+  assert.is(await waiting, "DIVERGED");
+  one.isDiskBlocked = false;
+  assert.is(await started, "DIVERGED");
+  await one.writer.idle();
+  assert.equal(one.written, []);
+  assert.is(one.events.at(-1)?.type, "snapshot-failed");
+  one.health.divergedAt = null;
+  await one.append(100);
+  assert.ok(one.written.length > 0);
+});
+
+test.run();

@@ -1,0 +1,143 @@
+/** Watches in a real cluster report each change once and in order while nodes fail. */
+
+import * as assert from "uvu/assert";
+import { type Change, type Client, hasCode } from "../../src/client.ts";
+import { encodeQuery } from "../../src/features/key-value/payloads.ts";
+import { codeOf } from "../support/network.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { type InProcessCluster, withNodes } from "./in-process.ts";
+import { ASK } from "./requests.ts";
+
+const test = virtualSuite("node: watches");
+
+/** Returns the changes up to the first one of the key `last`. */
+async function readTo(last: string, watch: AsyncIterable<Change>): Promise<Change[]> {
+  const changes: Change[] = [];
+  for await (const change of watch) {
+    changes.push(change);
+    if (change.key === last) break;
+  }
+  return changes;
+}
+
+/** Writes one key after the other until `isOver`. Returns the revision of each acknowledged write. */
+async function writeUntil(isOver: () => boolean, client: Client, prefix: string): Promise<Map<string, number>> {
+  const acknowledged = new Map<string, number>();
+  for (let i = 0; !isOver(); i++) {
+    try {
+      const { revision } = await client.put(`${prefix}${i}`, `${i}`);
+      acknowledged.set(`${prefix}${i}`, revision);
+    } catch (error) {
+      if (!hasCode(error, "UNKNOWN_OUTCOME")) throw error;
+    }
+  }
+  return acknowledged;
+}
+
+async function restartLeaders(cluster: InProcessCluster, times: number): Promise<void> {
+  for (let i = 0; i < times; i++) {
+    const leader = await cluster.leader();
+    await cluster.stop(leader);
+    await cluster.leader();
+    await cluster.start(leader);
+  }
+}
+
+test("all watches see each change once and in order while leaders change, whichever node they read from", () =>
+  withNodes(3, async (cluster) => {
+    const [writer, reader] = [await cluster.client(), await cluster.client()];
+    await writer.put("first", "");
+    const readers = [
+      ...[undefined, ...cluster.ids].map((node) =>
+        readTo("a/last", reader.watch("a/", node === undefined ? { fromRevision: 1 } : { fromRevision: 1, node })),
+      ),
+      readTo("a/last", writer.watch("a/")),
+    ];
+    let isOver = false;
+    const writing = [writeUntil(() => isOver, writer, "a/"), writeUntil(() => isOver, reader, "b/")];
+    await restartLeaders(cluster, 2);
+    isOver = true;
+    const [acknowledged = new Map<string, number>(), others] = await Promise.all(writing);
+    await writer.put("a/last", "");
+
+    const [seen = [], ...alike] = await Promise.all(readers);
+    for (const other of alike) assert.equal(other, seen);
+    const revisions = seen.map(({ revision }) => revision);
+    assert.equal(
+      revisions,
+      [...new Set(revisions)].sort((a, b) => a - b),
+    );
+    const byKey = new Map(seen.map(({ key, revision }) => [key, revision]));
+    assert.is(byKey.size, seen.length, "each key was written once");
+    for (const [key, revision] of acknowledged) assert.is(byKey.get(key), revision, key);
+    assert.ok(acknowledged.size > 0 && (others?.size ?? 0) > 0);
+  }));
+
+test("a node without a leader ends its polls, and watches continue where they were once there is a leader", () =>
+  withNodes(3, async (cluster) => {
+    const client = await cluster.client();
+    await client.put("a", "1");
+    const leader = await cluster.leader();
+    const [left = "", other = ""] = cluster.ids.filter((id) => id !== leader);
+    const node = cluster.ref(cluster.system(), left);
+    const query = encodeQuery({ op: "changes", prefix: "", fromRevision: 2, limit: 1 });
+    const pending = codeOf(node.ask({ type: "poll", id: 1, waitMs: 60_000, query }, { timeoutMs: 60_000 }));
+    const watch = readTo("b", client.watch("", { fromRevision: 1, node: left }));
+    await Promise.all([cluster.stop(leader), cluster.stop(other)]);
+    assert.is(await pending, "NO_LEADER");
+    await Promise.all([cluster.start(leader), cluster.start(other)]);
+    await client.put("b", "2");
+    assert.equal(
+      (await watch).map(({ key }) => key),
+      ["a", "b"],
+    );
+  }));
+
+test("a poll waits for a change, and is answered without one when its time is over", () =>
+  withNodes(1, async (cluster) => {
+    const client = await cluster.client();
+    await client.put("a", "1");
+    const node = cluster.ref(cluster.system(), "n1");
+    const ask = (id: number, waitMs: number, fromRevision: number) => {
+      const query = encodeQuery({ op: "changes", prefix: "", fromRevision, limit: 1 });
+      return node.ask({ type: "poll", id, waitMs, query }, ASK);
+    };
+    const hasResult = async (answer: ReturnType<typeof ask>): Promise<boolean | string> => {
+      const got = await answer;
+      return got.type === "polled" ? got.result !== null : got.type;
+    };
+    assert.is(await hasResult(ask(1, 60_000, 1)), true);
+    assert.is(await hasResult(ask(2, 20, 2)), false);
+    const waiting = hasResult(ask(3, 60_000, 2));
+    assert.is(await codeOf(ask(3, 60_000, 2)), "BAD_MESSAGE", "the poll is already open");
+    await client.put("a", "2");
+    assert.is(await waiting, true);
+  }));
+
+test("polls that are cancelled or have lost their connection no longer count towards the limit", () =>
+  withNodes(
+    1,
+    async (cluster) => {
+      await (await cluster.client()).put("a", "1");
+      const query = encodeQuery({ op: "changes", prefix: "", fromRevision: 2, limit: 1 });
+      const system = cluster.system();
+      const node = cluster.ref(system, "n1");
+      const poll = (id: number) => codeOf(node.ask({ type: "poll", id, waitMs: 60_000, query }, { timeoutMs: 30_000 }));
+      const [first, second] = [poll(1), poll(2)];
+      assert.is(await poll(3), "BUSY");
+      node.tell({ type: "end-poll", id: 2 });
+      const third = poll(4);
+      assert.is(await poll(5), "BUSY");
+      await system.close();
+      assert.equal(await Promise.all([first, second, third]), ["CLOSED", "CLOSED", "CLOSED"]);
+
+      const other = cluster.ref(cluster.system(), "n1");
+      const again = () => other.ask({ type: "poll", id: 1, waitMs: 0, query }, ASK).catch((error: unknown) => error);
+      let answer = await again();
+      while (hasCode(answer, "BUSY")) answer = await again(); // The node may not have noticed the lost link yet.
+      assert.equal(answer, { type: "polled", result: null });
+    },
+    { limits: { pollsMax: 4 } }, // One connection may use half of them.
+  ));
+
+test.run();

@@ -1,0 +1,180 @@
+/** `conclave backup` with a node in this process. */
+
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import * as os from "node:os";
+import * as path from "node:path";
+import * as assert from "uvu/assert";
+import { testRestore } from "../../../src/backup.ts";
+import {
+  type ClusterNode,
+  type JoinOptions,
+  join,
+  machine,
+  realEnvironment,
+  restoreBackup,
+  type StateMachine,
+  saveBackup,
+} from "../../../src/index.ts";
+import { verifyBackup } from "../../../src/storage/index.ts";
+import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
+import { Running, scriptCommand } from "../../end-to-end/cluster.ts";
+import { codeOf } from "../../support/network.ts";
+import { STEADY_CHILD } from "../../support/steady-clock.ts";
+import { suite } from "../../support/suite.ts";
+
+const test = suite("cli: backup");
+
+interface Host {
+  readonly folder: string;
+  readonly node: ClusterNode;
+  /** Starts `conclave backup` for the cluster of the node. */
+  start(...args: readonly string[]): Running;
+  /** Runs `conclave backup` until it ends. */
+  run(...args: readonly string[]): Promise<{ readonly code: number | null; readonly output: string }>;
+}
+
+async function withNode(body: (host: Host) => Promise<void>, options: Partial<JoinOptions> = {}): Promise<void> {
+  const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-backup-test-"));
+  const [port] = await freePorts(1);
+  const url = `ws://127.0.0.1:${port}`;
+  const node = await join({ id: "a", cluster: "shop", peers: { a: url }, dataDir: folder, ...options });
+  const [runtime, script] = scriptCommand("conclave.ts");
+  const start = (...args: readonly string[]): Running =>
+    new Running(runtime, [...script, "backup", "--url", url, ...args], { NO_COLOR: "1", ...STEADY_CHILD });
+  const run: Host["run"] = async (...args) => {
+    const running = start(...args);
+    const { code } = await running.exited;
+    return { code, output: running.output + running.errors };
+  };
+  try {
+    await node.client.put("greeting", "hello");
+    await body({ folder, node, start, run });
+  } finally {
+    await node.close();
+    rmSync(folder, { recursive: true });
+  }
+}
+
+test("a backup can be restored, and only the newest ones of the cluster are kept", () =>
+  withNode(async ({ folder, run }) => {
+    const to = path.join(folder, "backups");
+    assert.is((await run("--to", to)).code, 0);
+    const [first = ""] = readdirSync(to);
+    assert.match(first, /^shop-\d{4}-.*Z\.backup$/);
+    const others = ["notes.txt", "shop-2-2020-01-01T00-00-00.000Z.backup", "shop-old.backup"];
+    for (const name of others) writeFileSync(path.join(to, name), "");
+    for (const keep of ["2", "2"]) {
+      const { code, output } = await run("--to", to, "--keep", keep);
+      assert.is(code, 0);
+      assert.match(output, /saved .* up to index \d+ in .*\.backup, and restored it as a test\n$/);
+    }
+    const backups = readdirSync(to).filter((name) => !others.includes(name));
+    assert.is(backups.length, 2);
+    assert.not(backups.includes(first), "the oldest one was removed");
+    assert.is(readdirSync(to).length, others.length + 2, "other files remain");
+    const cluster = await testCluster({ nodes: 1 });
+    await restoreBackup(cluster.client, path.join(to, backups.at(-1) ?? ""));
+    assert.is((await cluster.client.get("greeting"))?.value, "hello");
+    await cluster.close();
+  }));
+
+test("a new backup is kept although an older one has a later time in its name, because the clock was wrong", () =>
+  withNode(async ({ folder, run }) => {
+    const to = path.join(folder, "backups");
+    mkdirSync(to);
+    const wrong = "shop-2199-01-01T00-00-00.000Z.backup";
+    writeFileSync(path.join(to, wrong), "");
+    assert.is((await run("--to", to, "--keep", "1")).code, 0);
+    const backups = readdirSync(to);
+    assert.equal([backups.length, backups.includes(wrong)], [1, false]);
+  }));
+
+test.slow("a failed backup ends with exit code 1, and removes no older ones", () =>
+  withNode(async ({ folder, run }) => {
+    const to = path.join(folder, "backups");
+    // A folder in place of the new file, which can't be replaced.
+    mkdirSync(path.join(to, "untested.backup"), { recursive: true });
+    const old = path.join(to, "shop-2020-01-01T00-00-00.000Z.backup");
+    writeFileSync(old, "");
+    const { code, output } = await run("--to", to, "--keep", "1", "--log-format", "json");
+    assert.is(code, 1);
+    const { level, type, code: errorCode } = JSON.parse(output);
+    assert.equal([level, type, errorCode], ["error", "failed", "DISK_FAILED"]);
+    assert.ok(existsSync(old));
+  }),
+);
+
+test.slow("a command receives the backup, and its failure is a failure of the backup", () =>
+  withNode(async ({ folder, run }) => {
+    const file = path.join(folder, "copy.backup");
+    assert.is((await run("--exec", `cat > "${file}"`)).code, 0);
+    assert.ok((await verifyBackup(realEnvironment.disk, file)).index > 0);
+    const { code, output } = await run("--exec", "exit 3");
+    assert.is(code, 1);
+    assert.match(output, 'ERROR BACKUP_FAILED The command "exit 3" has ended with exit code 3.');
+  }),
+);
+
+test.slow("with --every, backups continue until the process is stopped", () =>
+  withNode(async ({ folder, start }) => {
+    const to = path.join(folder, "backups");
+    const running = start("--to", to, "--every", "1s", "--keep", "1");
+    try {
+      await running.text(/(?:.* saved .*\n){3}/);
+    } finally {
+      await running.kill("SIGTERM");
+    }
+    assert.is(readdirSync(to).filter((name) => name.startsWith("shop-")).length, 1);
+  }),
+);
+
+test.slow("a backup with a state machine that the command does not have is saved with a warning", async () => {
+  const tally = machine({
+    name: "tally",
+    version: 1,
+    state: () => ({ sum: 0 }),
+    commands: { add: (state, by: number) => (state.sum += by) },
+  });
+  await withNode(
+    async ({ folder, node, run }) => {
+      await node.client.machine(tally).add(1);
+      const { code, output } = await run("--to", path.join(folder, "backups"));
+      assert.is(code, 0);
+      assert.match(output, /WARN saved .*, but can't test a restore: it contains a state machine/);
+    },
+    { machines: [tally] },
+  );
+});
+
+test("a backup with intact checksums whose content can't be loaded is reported", async () => {
+  const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-backup-test-"));
+  const file = path.join(folder, "bytes.backup");
+  const bytes: StateMachine = {
+    apply: (command) => command,
+    query: (query) => query,
+    snapshot: () => [Uint8Array.of(1, 2, 3)],
+    restore: async () => {},
+  };
+  const cluster = await testCluster({ nodes: 1, machine: () => bytes });
+  const { index } = await saveBackup(cluster.client, file);
+  assert.is(await codeOf(testRestore(file, index)), "DATA_CORRUPT");
+  await cluster.close();
+  rmSync(folder, { recursive: true });
+});
+
+for (const [args, message] of [
+  [[], "Use either --to or --exec."],
+  [["--to", "a", "--exec", "cat"], "Use either --to or --exec."],
+  [["--exec", "cat", "--keep", "2"], "--keep needs --to."],
+  [["--to", "a", "--every", "6"], '--every has to look like 30m, 6h or 1d, not "6".'],
+] as const) {
+  test(`a mistake is reported: ${args.join(" ")}`, async () => {
+    const [runtime, script] = scriptCommand("conclave.ts");
+    const running = new Running(runtime, [...script, "backup", ...args]);
+    assert.is((await running.exited).code, 1);
+    assert.is(running.errors, `INVALID_ARGUMENT ${message}\n`);
+  });
+}
+
+test.run();

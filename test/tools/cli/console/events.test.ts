@@ -1,0 +1,80 @@
+/** Log messages, and `src/tools/cli/console/events.md`, which lists them. `EVENTS=write node test/tools/cli/console/events.test.ts` updates it. */
+
+import { readFileSync, writeFileSync } from "node:fs";
+import * as path from "node:path";
+import { stripVTControlCharacters } from "node:util";
+import * as assert from "uvu/assert";
+import { describeEvent, type ProcessEvent } from "../../../../src/tools/cli/console/index.ts";
+import { suite } from "../../../support/suite.ts";
+import { FIELDS, SAMPLE_EVENTS } from "./sample-events.ts";
+
+const test = suite("console: events");
+
+const FILE = path.join(import.meta.dirname, "..", "..", "..", "..", "src", "tools", "cli", "console", "events.md");
+
+const fieldsOf = ({ type: _, ...fields }: ProcessEvent): string[] => Object.keys(fields);
+
+function listOfEvents(): string {
+  const rows = [...SAMPLE_EVENTS]
+    .sort((a, b) => (a.type < b.type ? -1 : Number(a.type > b.type)))
+    .map((event) => {
+      const { level, text } = describeEvent(event);
+      const message = stripVTControlCharacters(text).replaceAll("|", "\\|");
+      return `| \`${event.type}\` | ${level} | ${fieldsOf(event).join(", ")} | ${message} |`;
+    });
+  const fields = Object.entries(FIELDS).map(([name, meaning]) => `| \`${name}\` | ${meaning} |`);
+  return `# Log events
+
+Nodes, directories and \`conclave start\` log these events. \`--log-level\` selects the lowest level that is shown: \`debug\`, \`info\`
+(the default), \`warn\` or \`error\`. With \`--log-format json\` each line is an object with \`time\`, \`level\`, \`process\`, \`type\` and the
+event's own fields:
+
+\`\`\`json
+{"time":"2026-01-02T03:04:05.678Z","level":"info","process":"n1","type":"following","term":3,"leader":"n2"}
+\`\`\`
+
+Programs get the same events from the option \`onEvent\` of \`join\`.
+
+| event | level | fields | message, with sample values |
+| --- | --- | --- | --- |
+${rows.join("\n")}
+
+## Fields
+
+| field | meaning |
+| --- | --- |
+${fields.join("\n")}
+`;
+}
+
+test("events.md lists every event with its level, its fields and its message", () => {
+  const text = listOfEvents();
+  if (process.env["EVENTS"] === "write") writeFileSync(FILE, text);
+  assert.ok(
+    readFileSync(FILE, "utf8") === text,
+    "out of date: run EVENTS=write node test/tools/cli/console/events.test.ts",
+  );
+});
+
+for (const event of SAMPLE_EVENTS) {
+  test(`the message of "${event.type}" is one line without missing values`, () => {
+    const { text } = describeEvent(event);
+    assert.not.match(text, /\n|undefined|NaN|\[object/);
+  });
+}
+
+test("text from other processes cannot forge a log line or control the terminal", () => {
+  const forged = "bye\n12:00:00.000 n1 leader of term 9\r\u001b[2J\u0007";
+  const events: readonly ProcessEvent[] = [
+    { type: "link-lost", peer: "n2", code: 1000, reason: forged },
+    { type: "link-rejected", peer: forged, code: 4003, reason: "no" },
+    { type: "member-registered", name: forged, url: "ws://127.0.0.1:1" },
+    { type: "members-unreachable", members: [{ id: "n2", urls: [forged] }] },
+  ];
+  for (const event of events) {
+    const text = describeEvent(event).text.replaceAll(new RegExp(`${"\u001b"}\\[[\\d;]*m`, "g"), "");
+    assert.is(/\p{Cc}/u.exec(text), null, JSON.stringify(text));
+  }
+});
+
+test.run();

@@ -1,0 +1,70 @@
+/** Colours (no-color.org, force-color.org) and tables. */
+
+import { spawnSync } from "node:child_process";
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import * as path from "node:path";
+import { stripVTControlCharacters } from "node:util";
+import { Chalk } from "chalk";
+import * as assert from "uvu/assert";
+import { colourOf, table } from "../../../../src/tools/cli/console/index.ts";
+import { suite } from "../../../support/suite.ts";
+
+// Inside the project, where Deno finds the packages.
+const scratch = path.join(import.meta.dirname, "..", "..", "..", "..", ".conclave");
+mkdirSync(scratch, { recursive: true });
+const folder = mkdtempSync(path.join(scratch, "colours-"));
+const script = path.join(folder, "print.ts");
+const consoleUrl = new URL("../../../../src/tools/cli/console/index.ts", import.meta.url).href;
+writeFileSync(
+  script,
+  `import { colourOf, colours } from "${consoleUrl}";\nconsole.log(colours.red("bad") + colourOf("n1")("n1"));\n`,
+);
+
+/** The output of a script that prints in colour, without a terminal. */
+function outputWith(env: Readonly<Record<string, string>>): string {
+  const { NO_COLOR: _no, FORCE_COLOR: _force, ...rest } = process.env;
+  const args = "Deno" in globalThis ? ["run", "--allow-all", "--no-lock", script] : [script];
+  const { stdout, stderr } = spawnSync(process.execPath, args, { env: { ...rest, ...env }, encoding: "utf8" });
+  if (!stdout.includes("bad")) throw new Error(stderr);
+  return stdout.trimEnd();
+}
+
+const test = suite("console: text");
+test.after(() => rmSync(folder, { recursive: true, force: true }));
+
+const RED = "\u001b[31m";
+
+test("a pipe gets no colours", () => assert.is(outputWith({}), "badn1"));
+test("a pipe gets colours with FORCE_COLOR", () => assert.match(outputWith({ FORCE_COLOR: "1" }), RED));
+test("FORCE_COLOR=0 turns colours off", () => assert.is(outputWith({ FORCE_COLOR: "0" }), "badn1"));
+test("NO_COLOR turns colours off", () => assert.is(outputWith({ NO_COLOR: "1" }), "badn1"));
+test("FORCE_COLOR takes precedence over NO_COLOR", () =>
+  assert.match(outputWith({ FORCE_COLOR: "1", NO_COLOR: "1" }), RED));
+test("an empty NO_COLOR has no effect", () => assert.match(outputWith({ FORCE_COLOR: "1", NO_COLOR: "" }), RED));
+
+test("a process always has the same colour", () => {
+  for (const name of ["n1", "n2", "directory"]) assert.is(colourOf(name)("x"), colourOf(name)("x"));
+});
+
+const linesOf = (text: string): string[] => stripVTControlCharacters(text).split("\n");
+
+test("a table aligns its columns, also if some cells have colours", () => {
+  const { red, bold } = new Chalk({ level: 1 });
+  const rows = [
+    ["node", "role"],
+    [red("n1"), bold("leader")],
+    ["node-2", "follower"],
+  ];
+  assert.equal(linesOf(table(rows)), ["node    role", "n1      leader", "node-2  follower"]);
+});
+
+test("rows of a table can have missing cells, and lines have no trailing spaces", () => {
+  assert.equal(linesOf(table([["a", "b", "c"], ["1"], ["", "", "3"]])), ["a  b  c", "1", "      3"]);
+});
+
+test("a table can have 200,000 rows", () => {
+  const rows = Array.from({ length: 200_000 }, (_, i) => [`${i}`, "x"]);
+  assert.is(linesOf(table(rows)).length, rows.length);
+});
+
+test.run();

@@ -1,0 +1,187 @@
+/** The live page of `conclave ui`, over HTTP: what it answers, and to which requests. */
+
+import { request } from "node:http";
+import * as assert from "uvu/assert";
+import { actor, machine } from "../../../src/index.ts";
+import { identityOf } from "../../../src/platform/security/grant.ts";
+import type { Grant } from "../../../src/platform/security/rights.ts";
+import { readablePrefixes } from "../../../src/tools/cli/page/identity.ts";
+import { serveLivePage } from "../../../src/tools/cli/page/server.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
+import type { LiveData } from "../../../src/transport/protocol/live-data.ts";
+import type { Recording } from "../../../src/transport/protocol/recording.ts";
+import { suite } from "../../support/suite.ts";
+
+const test = suite("live page: server");
+
+const tally = machine({
+  name: "tally",
+  version: 2,
+  state: () => new Map([["ann", 3]]),
+  key: "name",
+  commands: { add: (state, { name }: { name: string }) => void state.set(name, (state.get(name) ?? 0) + 1) },
+  queries: { count: (state, { name }: { name: string }) => state.get(name) ?? 0, all: (state) => state },
+});
+
+const withPage = (
+  name: string,
+  body: (url: string, cluster: Awaited<ReturnType<typeof testCluster>>) => Promise<void>,
+  nodes = 1,
+) =>
+  test(name, async () => {
+    await using cluster = await testCluster({ nodes, machines: [tally] });
+    const page = await serveLivePage({ client: cluster.client, urls: [], supervisor: null });
+    try {
+      await body(page.url, cluster);
+    } finally {
+      await page.close();
+    }
+  });
+
+const readData = async (url: string, query = ""): Promise<LiveData> =>
+  (await (await fetch(`${url}/data?${query}`)).json()) as LiveData;
+
+withPage(
+  "the data has keys, locks, elections, queues with dead letters, leases and machines",
+  async (url, { client }) => {
+    await client.put("a/text", "hello");
+    await client.put("a/bytes", Uint8Array.of(1, 255));
+    const lock = await client.lock("invoices");
+    const leadership = await client.elect("reporter", { value: { host: "h1" } });
+    const mails = client.queue("mails", { attemptsMax: 1 });
+    await mails.push({ to: "ann" });
+    await (await mails.take()).nack();
+    const lease = await client.lease();
+    await lease.put("workers/1", "idle");
+
+    const { keys, locks, queues, leased, machines } = await readData(url);
+    assert.equal(
+      keys.items?.map(({ key, value }) => `${key} ${value}`),
+      ["a/bytes 0x01ff", "a/text hello"],
+    );
+    assert.equal(
+      locks.items?.map(({ name, holders }) => [name, holders]),
+      [
+        ["invoices:lock", [{ token: lock.token, value: null }]],
+        ["reporter:election", [{ token: leadership.token, value: "{ host: 'h1' }" }]],
+      ],
+    );
+    const [queue] = queues.items ?? [];
+    assert.equal([queue?.name, queue?.dead, queue?.deadJobs[0]?.item], ["mails", 1, "{ to: 'ann' }"]);
+    assert.equal(
+      leased.items?.map(({ key, value }) => [key, value]),
+      [["key:workers/1", "idle"]],
+    );
+    assert.equal(machines.items, [{ name: "tally", version: 2, queries: ["count", "all"], key: "name" }]);
+
+    const filtered = await readData(url, "prefix=in");
+    assert.equal([filtered.keys.items, filtered.queues.items, filtered.locks.items?.length], [[], [], 1]);
+  },
+);
+
+withPage("the data has the processes that run actors, and the actors in their memory", async (url, cluster) => {
+  const page = actor({ name: "page", state: () => ({ visits: 0 }), methods: { visit: ({ state }) => ++state.visits } });
+  const host = await cluster.connect({ actors: [page], zone: "eu" });
+  await host.actor(page, "home").visit();
+  const { actors } = await readData(url);
+  const home = { name: "page/home", running: null, waiting: 0, calls: 1, lastError: null };
+  assert.equal(
+    actors.items?.map(({ id: _, ...others }) => others),
+    [{ zone: "eu", types: ["page"], awake: 1, busiest: [home] }],
+  );
+});
+
+withPage("keys are read in pages", async (url, { client }) => {
+  await Promise.all(Array.from({ length: 201 }, (_, i) => client.put(`k${String(i).padStart(3, "0")}`, "")));
+  const { keys } = await readData(url);
+  assert.equal([keys.items?.length, keys.more], [200, true]);
+  const next = await readData(url, "after=k199");
+  assert.equal([next.keys.items?.map(({ key }) => key), next.keys.more], [["k200"], false]);
+});
+
+withPage("queries of a program's own machine run with arguments as JSON, and commands do not", async (url) => {
+  const run = async (query: string, args: string): Promise<string> => {
+    const fields = new URLSearchParams({ machine: "tally", query, args });
+    return (await fetch(`${url}/query?${fields}`)).text();
+  };
+  assert.is(await run("count", '{"name": "ann"}'), "3");
+  assert.is(await run("all", ""), "Map(1) { 'ann' => 3 }");
+  assert.match(await run("add", '{"name": "ann"}'), /There is no query "add"/);
+  assert.match(await run("count", "{"), /JSON/);
+});
+
+withPage(
+  "actions are accepted only from the page itself, and only with a bounded body",
+  async (url, { client }) => {
+    const { origin } = new URL(url);
+    const post = async (from: string | null, body: string): Promise<string> => {
+      const headers = from === null ? {} : { origin: from };
+      const response = await fetch(`${url}/actions`, { method: "POST", headers, body });
+      return `${response.status} ${(await response.text()).trim()}`;
+    };
+    const demotion = JSON.stringify({ type: "remove", id: "n3" });
+    for (const foreign of [null, "null", "https://example.org", origin.replace("127.0.0.1", "localhost")]) {
+      assert.is(await post(foreign, demotion), "403 Only this page may send actions.");
+    }
+    assert.match(await post(origin, "{}"), /^502 This is not an action/);
+    assert.match(await post(origin, '{"type":"kill","id":"n1"}'), /^502 Only "conclave start" can kill a node/);
+    assert.match(await post(origin, " ".repeat(70_000)), /^413 /);
+    assert.is((await fetch(`${url}/actions`)).status, 405);
+    assert.is((await client.cluster.members()).length, 3);
+    assert.is(await post(origin, demotion), "200 ");
+    assert.is((await client.cluster.members()).length, 2);
+  },
+  3,
+);
+
+withPage("a web site that gives its own name the address of this computer reads nothing", async (url) => {
+  const { port } = new URL(url);
+  for (const path of ["/ui", "/ui/data", "/ui/access", "/ui/recording"]) {
+    const status = await new Promise((resolve, reject) => {
+      const sent = request({ port, host: "127.0.0.1", path, headers: { host: `evil.example:${port}` } }, (response) => {
+        response.resume();
+        resolve(response.statusCode);
+      });
+      sent.on("error", reject).end();
+    });
+    assert.is(status, 403, path);
+  }
+});
+
+withPage("no other web site can load an answer as a script", async (url) => {
+  for (const path of ["", "/data", "/access", "/query?machine=tally&query=all"]) {
+    const { headers } = await fetch(url + path);
+    const values = ["cross-origin-resource-policy", "x-content-type-options"].map((name) => headers.get(name));
+    assert.equal(values, ["same-origin", "nosniff"], path);
+  }
+});
+
+withPage(
+  "an open page continues after `conclave ui` was restarted",
+  async (_, { client }) => {
+    const urls = (await client.cluster.members()).map((member) => member.url);
+    const restarted = await serveLivePage({ client, urls, supervisor: null });
+    try {
+      const { id } = (await (await fetch(`${restarted.url}/recording?node=n2&after=0`)).json()) as Recording;
+      assert.is(id, "n2");
+      assert.is(await (await fetch(`${restarted.url}/recording?node=n9`)).text(), "n9 is not a member.");
+    } finally {
+      await restarted.close();
+    }
+  },
+  3,
+);
+
+test("a limited key reads only the names that each of its grants allows", () => {
+  const prefixes = (prefix: string, ...allowed: readonly Grant["allow"][]): readonly string[] => {
+    const grants = allowed.map((allow) => ({ right: "read" as const, ...(allow === undefined ? {} : { allow }) }));
+    return readablePrefixes(identityOf(grants), "keys", prefix);
+  };
+  assert.equal(prefixes("a", undefined), ["a"]);
+  assert.equal(prefixes("", { keys: ["b/", "a/", "a/b"] }), ["a/", "b/"]);
+  assert.equal(prefixes("a/x", { keys: ["a/", "b/"] }), ["a/x"]);
+  assert.equal(prefixes("", { keys: ["a/"] }, { keys: ["a/1", "b/"] }), ["a/1"]);
+  assert.equal(prefixes("", { locks: ["a"] }), []);
+});
+
+test.run();

@@ -1,0 +1,130 @@
+/** The alert rules and the dashboard that the package contains. `promtool` comes with Prometheus (Debian: `prometheus`). */
+
+import { spawnSync } from "node:child_process";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import * as os from "node:os";
+import * as path from "node:path";
+import * as assert from "uvu/assert";
+import { RECIPES } from "../../../src/features/machines.ts";
+import { KeyValueMachine, Machines } from "../../../src/index.ts";
+import { PROJECT } from "../../end-to-end/cluster.ts";
+import { withNodes } from "../../server/in-process.ts";
+import { suite } from "../../support/suite.ts";
+
+const test = suite("cli: monitoring");
+
+const FOLDER = path.join(PROJECT, "src", "cli", "monitoring");
+const ALERTS = path.join(FOLDER, "alerts.yml");
+const alerts = readFileSync(ALERTS, "utf8");
+const dashboard = readFileSync(path.join(FOLDER, "dashboard.json"), "utf8");
+const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-monitoring-"));
+test.after(() => rmSync(folder, { recursive: true }));
+
+interface Panel {
+  readonly targets: readonly { readonly expr: string }[];
+}
+const queries = JSON.parse(dashboard).panels.flatMap(({ targets }: Panel) => targets.map(({ expr }) => expr));
+
+test("the alert rules and the dashboard use only metrics that a node has", () =>
+  withNodes(
+    1,
+    async (cluster) => {
+      await cluster.start("n1", { machine: new Machines(new KeyValueMachine(), RECIPES, { checkDeterminism: true }) });
+      const text = await (await fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/metrics`)).text();
+      const known = new Set([...text.matchAll(/^# TYPE (\w+)/gm)].map(([, name]) => name));
+      const used = [...`${alerts}${queries}`.matchAll(/\bconclave_\w+/g)].map(([name]) => name);
+      assert.ok(used.length > 20);
+      assert.equal(
+        used.filter((name) => !known.has(name.replace(/_bucket$/, ""))),
+        [],
+      );
+    },
+    { idle: true },
+  ));
+
+/** Returns the output of a check. The input is a file, since JSON is valid YAML. */
+function promtool(args: readonly string[], input: object): string {
+  const file = path.join(folder, "input.yml");
+  writeFileSync(file, JSON.stringify(input));
+  const { status, stdout, stderr } = spawnSync("promtool", [...args, file], { encoding: "utf8" });
+  assert.is(status, 0, stdout + stderr);
+  return stdout;
+}
+
+/** The metrics of a healthy node and of one that has every problem, in the notation of promtool: `start+increment×times`. */
+const SERIES = [
+  ['up{job="conclave"', "1x30", "0x30"],
+  ["conclave_server_has_leader{", "1x30", "0x30"],
+  ["conclave_server_leader_changes_seen_total{", "0 1x29", "0+1x30"],
+  ["conclave_server_election_timeout_seconds{", "0.3x30", "0.3x30"],
+  ['conclave_disk_wal_fsync_duration_seconds_bucket{le="0.128"', "0+9x30", "0x30"],
+  ['conclave_disk_wal_fsync_duration_seconds_bucket{le="0.256"', "0+9x30", "0+9x30"],
+  ['conclave_disk_wal_fsync_duration_seconds_bucket{le="+Inf"', "0+9x30", "0+9x30"],
+  ["conclave_disk_full{", "0x30", "1x30"],
+  ["conclave_server_state_diverged{", "0x30", "0x30"],
+  ["conclave_server_state_divergences_total{", "0x30", "0 1x29"],
+  ["conclave_event_loop_delay_seconds{", "0.01x30", "0.2x30"],
+] as const;
+
+const hasPromtool = spawnSync("promtool", ["--version"]).status === 0;
+const withPromtool = (name: string, body: () => void): void =>
+  hasPromtool ? test(name, body) : test.skip(name, "this host has no promtool");
+
+withPromtool("each alert fires for a node with the problem, and for no other", () => {
+  const names = [...alerts.matchAll(/alert: (\w+)/g)].map(([, name]) => name);
+  const series = (start: string, instance: string): string =>
+    `${start}${start.endsWith("{") ? "" : ","}instance="${instance}"}`;
+  promtool(["test", "rules"], {
+    rule_files: [ALERTS],
+    tests: [
+      {
+        interval: "1m",
+        input_series: SERIES.flatMap(([start, healthy, broken]) => [
+          { series: series(start, "healthy"), values: healthy },
+          { series: series(start, "broken"), values: broken },
+        ]),
+        promql_expr_test: [
+          {
+            expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})',
+            eval_time: "20m",
+            exp_samples: names.map((name) => ({ labels: `{alertname="${name}",instance="broken"}`, value: 1 })),
+          },
+        ],
+      },
+    ],
+  });
+});
+
+withPromtool("a critical alert fires if no node answers", () => {
+  promtool(["test", "rules"], {
+    rule_files: [ALERTS],
+    tests: [
+      {
+        interval: "1m",
+        input_series: ["n1", "n2"].map((node) => ({ series: `up{job="conclave",instance="${node}"}`, values: "0x9" })),
+        promql_expr_test: [
+          {
+            expr: 'ALERTS{severity="critical",alertstate="firing"}',
+            eval_time: "5m",
+            exp_samples: [
+              {
+                labels: 'ALERTS{alertname="ConclaveNoLeader",alertstate="firing",job="conclave",severity="critical"}',
+                value: 1,
+              },
+            ],
+          },
+        ],
+      },
+    ],
+  });
+});
+
+withPromtool("the queries of the dashboard are valid", () => {
+  const rules = queries.map((query: string, i: number) => ({
+    record: `query:${i}`,
+    expr: query.replaceAll("$__rate_interval", "1m"),
+  }));
+  assert.match(promtool(["check", "rules"], { groups: [{ name: "dashboard", rules }] }), `${rules.length} rules found`);
+});
+
+test.run();

@@ -1,0 +1,85 @@
+/** Assigns each file of src/ to a row of the coverage. All paths are prefixes. */
+
+/** The files that are not counted, by the reason. */
+export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
+  "real sockets, disks, clocks and processes": [
+    "platform/runtime/browser-",
+    "platform/runtime/client-environment",
+    "platform/runtime/clock",
+    "platform/runtime/close-reason",
+    "platform/runtime/connect",
+    "platform/runtime/data-lock",
+    "platform/runtime/disk",
+    "platform/runtime/http",
+    "platform/runtime/network",
+    "platform/runtime/pages",
+    "platform/runtime/real-environment",
+    "platform/runtime/router",
+    "platform/runtime/strangers",
+    "platform/runtime/tls-front",
+    "platform/runtime/web-socket",
+    "platform/runtime/exposure",
+    "platform/runtime/warning",
+  ],
+  "TLS, and keys from variables and files": [
+    "platform/security/admission",
+    "platform/security/certificate",
+    "platform/security/create-security",
+    "platform/security/encryption",
+    "platform/security/key-variables",
+    "platform/security/token-authenticator",
+  ],
+  "the command line, and what only it calls": [
+    "tools/cli/",
+    "platform/config/invitation",
+    "platform/config/json-schema",
+    "server/monitoring/captures",
+    "server/membership/force-new-cluster",
+    "transport/protocol/capture",
+    "raft/capture",
+    "storage/force-new-cluster",
+    "storage/incident-file",
+    "storage/inspect",
+  ],
+  "pages over HTTP": [
+    "server/ui/",
+    "transport/mailbox/pages",
+    "platform/codec/prometheus",
+    "server/monitoring/metrics",
+    "server/monitoring/record",
+    "platform/security/page-access",
+  ],
+  "need other packages or servers": ["adapters/", "platform/runtime/tracing", "features/shared/trace"],
+  "tools for tests and benchmarks": ["tools/", "bench/", "platform/runtime/memory-"],
+  "version 1 of queues, which only 0.1.0 runs": ["features/queue/version-1"],
+};
+
+/** The functions that are not counted in other files, by the reason: patterns of the path and the name. */
+export const EXCLUDED_FUNCTIONS: Readonly<Record<string, RegExp>> = {
+  "the states of version 1, and their upgrades":
+    /^features\/(cache|lock|queue|rate-limit)\/machine.ts (state|upgradeState)$/,
+  "called only by the command line":
+    /^(platform\/security\/key.ts (createKey|parseInvitation)|storage\/identity.ts forceNewCluster)$/,
+  "real servers": /^join\/join.ts onServerClose$/,
+  "real disks": /^(backup.ts testRestore|platform\/config\/config.ts (readConfig|describeReadError))$/,
+};
+
+/** The features that are not a folder of src/ or of src/features/. */
+const ROWS: Readonly<Record<string, readonly string[]>> = {
+  backup: ["backup.ts", "client/backups", "client/restorations", "machine/restoration", "storage/backup-file"],
+  "typed machines": ["machine/typed/", "client/machine-"],
+  "topics and presence": ["client/topic", "client/presence", "server/requests/topics"],
+  client: ["client.ts", "features/base-", "features/client.ts", "features/options.ts"],
+  security: ["platform/security/"],
+  directory: ["server/directory/"],
+  platform: ["index.ts"],
+  "features/shared": ["features/machines.ts"],
+};
+
+/** Returns the row of a file in src/; null if it is not counted. A new folder gets a row of its own. */
+export function getRow(file: string): string | null {
+  const matches = (prefixes: readonly string[]): boolean => prefixes.some((prefix) => file.startsWith(prefix));
+  if (file.endsWith(".bench.ts") || Object.values(EXCLUDED).some(matches)) return null;
+  const folder = file.split("/", file.startsWith("features/") ? 2 : 1).join("/");
+  return Object.entries(ROWS).find(([, prefixes]) => matches(prefixes))?.[0] ?? folder;
+}

@@ -1,0 +1,290 @@
+/** Mutants of virtual actors, and of `once`. */
+
+import type { Mutant } from "./mutant.ts";
+
+export const ACTOR_MUTANTS: readonly Mutant[] = [
+  {
+    name: "former-owner-saves-actor",
+    rule: "Only the present owner can save an actor.",
+    profile: "calm",
+    features: ["actors"],
+    faultKinds: ["slow-client"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/machine.ts",
+        find: "owners?.get(number) === null || tokens?.get(number) !== token",
+        replace: "owners?.get(number) === null",
+      },
+    ],
+  },
+  {
+    name: "actor-moves-with-its-token",
+    rule: "Each owner of an actor has a new fencing token.",
+    profile: "faulty",
+    features: ["actors"],
+    caughtBy: ["actors-exact", "mutual-exclusion", "fencing-tokens", "resources-released"],
+    edits: [
+      {
+        file: "features/actors/slots.ts",
+        find: "tokens.set(slot, context.token());",
+        replace: "if (tokens.get(slot) === 0) tokens.set(slot, context.token());",
+      },
+    ],
+  },
+  {
+    name: "repeated-call-runs-again",
+    rule: "A call whose result is saved does not take effect again.",
+    profile: "faulty",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/machine.ts",
+        find: "        saveCall(state, name, call, result);\n",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "late-attempt-runs-again",
+    rule: "An attempt that arrives after the next call of its caller does not take effect again.",
+    profile: "faulty",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/saved-calls.ts",
+        find: '  if (last !== undefined && last.number > call.number) return { type: "closed" };\n',
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "failed-call-takes-effect-late",
+    rule: "After a call has failed, none of its attempts takes effect.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/machine.ts",
+        find: '      if (status.type === "new") saveCall(state, name, call, null);\n',
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "late-first-attempt-runs-method",
+    rule: "A host does not run the method for a first attempt that a later one has overtaken.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [{ file: "features/actors/attempts.ts", find: " || this.#repeated.has(id)", replace: "" }],
+  },
+  {
+    name: "actor-answers-before-save",
+    rule: "A caller gets an answer only after the changes of its call are saved.",
+    profile: "faulty",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/awake-actor.ts",
+        find: "    this.#pendingAnswers.push(ended);\n",
+        replace: "    this.#pendingAnswers.push(ended);\n    resolve(ended.answer);\n",
+      },
+    ],
+  },
+  {
+    name: "failed-call-changes-actor",
+    rule: "A method that throws changes nothing.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/awake-actor.ts",
+        find: "      this.#state = decodeState(this.#bytes) as object;\n",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "change-before-read-not-saved",
+    rule: "A call that changes nothing does not prevent that earlier changes are saved.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/awake-actor.ts",
+        find: "this.#hasChanged ||= hasChanged;",
+        replace: "this.#hasChanged = hasChanged;",
+      },
+    ],
+  },
+  {
+    name: "actor-released-while-running",
+    rule: "A process releases an actor only after it has stopped it.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["mutual-exclusion", "actors-exact"],
+    edits: [
+      {
+        file: "features/actors/host.ts",
+        find: "this.#drain(slot).then(() => this.#sendRelease([slot]))",
+        replace: "this.#sendRelease([slot])",
+      },
+    ],
+  },
+  {
+    name: "actor-hides-gap",
+    rule: "A subscriber of an actor learns that messages may be missing.",
+    profile: "faulty",
+    features: ["actors"],
+    caughtBy: ["resources-released"],
+    edits: [
+      {
+        file: "features/actors/client.ts",
+        find: "const { onGap, signal } = options;",
+        replace: "const { signal } = options;\n    const onGap = () => {};",
+      },
+    ],
+  },
+  {
+    name: "actor-timer-runs-twice",
+    rule: "A scheduled call is deleted together with the save of its changes.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/awake-actor.ts",
+        find: "this.#timers.filter((other) => other !== timer),",
+        replace: "this.#timers,",
+      },
+    ],
+  },
+  {
+    name: "actor-calls-run-at-once",
+    rule: "An actor handles one call after the other.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/awake-actor.ts",
+        find: "else if (clock.nowMs() < deadlineMs) await this.#run(call, deadlineMs, null, resolve);",
+        replace: "else if (clock.nowMs() < deadlineMs) void this.#run(call, deadlineMs, null, resolve);",
+      },
+    ],
+  },
+  {
+    name: "new-owner-ignores-saved-state",
+    rule: "The next owner of an actor starts with the state that was saved last.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/awake-actor.ts",
+        find: "if (actor === null) this.#state = definition.state();",
+        replace: "if (actor === null || revision > 0) this.#state = definition.state();",
+      },
+    ],
+  },
+  {
+    name: "actor-saves-earlier-state",
+    rule: "A save contains the changes of all calls that it answers.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/awake-actor.ts",
+        find: "    const state = this.#bytes;",
+        replace: "    const state = this.#savedBytes;",
+      },
+    ],
+  },
+  {
+    name: "actors-of-crashed-process-lost",
+    rule: "After a process has crashed, other processes run its actors.",
+    profile: "faulty",
+    features: ["actors"],
+    faultKinds: ["client-crash"],
+    caughtBy: ["resources-released", "calls-answered"],
+    edits: [
+      {
+        file: "features/actors/slots.ts",
+        find: "if (owner === null || !state.hosts.has(owner)) free.push(slot);",
+        replace: "if (owner === null) free.push(slot);",
+      },
+    ],
+  },
+  {
+    name: "forwarded-call-runs-again",
+    rule: "If a method runs again, the calls that it makes take effect once.",
+    profile: "adversarial",
+    features: ["actors"],
+    faultKinds: ["client-crash", "client-pause"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/calls.ts",
+        find: "caller?.placeOf(name, method, encoded) ?? this.#lanes.take()",
+        replace: "this.#lanes.take()",
+      },
+    ],
+  },
+  {
+    name: "scheduled-calls-lost-in-move",
+    rule: "The next owner of an actor makes its scheduled calls.",
+    profile: "faulty",
+    features: ["actors"],
+    faultKinds: ["client-crash", "client-pause"],
+    caughtBy: ["resources-released"],
+    edits: [
+      {
+        file: "features/actors/awake-actor.ts",
+        find: "this.#timers = actor?.timers ?? [];",
+        replace: "this.#timers = [];",
+      },
+    ],
+  },
+  {
+    name: "former-holder-marks-job",
+    rule: "Only the holder of its lock can mark a job of `once` as done.",
+    profile: "adversarial",
+    features: ["once"],
+    faultKinds: ["slow-client", "client-pause", "isolation"],
+    caughtBy: ["once-exact"],
+    edits: [
+      {
+        file: "features/lock/machine.ts",
+        find: "      if (state.done.has(name)) return state.done.get(name) === token;\n",
+        replace: "",
+      },
+      {
+        file: "features/lock/machine.ts",
+        find: "      if (!holders.some((holder) => holder.token === token)) return false;\n",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "finished-job-runs-again",
+    rule: "A job of `once` that is done does not run again within `rememberMs`.",
+    profile: "calm",
+    features: ["once"],
+    caughtBy: ["once-exact"],
+    edits: [
+      {
+        file: "features/lock/machine.ts",
+        find: 'Math.min(leftMs, STEP_MS_MAX), "forget", mark)',
+        replace: '0, "forget", { ...mark, endMs: 0 })',
+      },
+    ],
+  },
+];

@@ -1,0 +1,267 @@
+/** Mutants of the features that are checked through their public methods. */
+
+import type { Mutant } from "./mutant.ts";
+
+export const FEATURE_MUTANTS: readonly Mutant[] = [
+  {
+    name: "lock-queue-reversed",
+    rule: "Clients get a lock in the order of their requests.",
+    profile: "calm",
+    features: ["locks"],
+    caughtBy: ["lock-order"],
+    edits: [
+      {
+        file: "features/lock/machine.ts",
+        find: "for (const [next, request] of lock.waiting) {",
+        replace: "for (const [next, request] of [...lock.waiting].reverse()) {",
+      },
+    ],
+  },
+  {
+    name: "reentrant-lock-released-early",
+    rule: "A reentrant lock is released after its last `release`.",
+    profile: "calm",
+    features: ["locks"],
+    caughtBy: ["mutual-exclusion"],
+    edits: [
+      {
+        file: "features/lock/client.ts",
+        find: "if (leave()) await held.release();",
+        replace: "leave();\n      await held.release();",
+      },
+    ],
+  },
+  {
+    name: "barrier-opens-early",
+    rule: "A barrier opens once all of its parties have arrived.",
+    profile: "calm",
+    features: ["barriers"],
+    caughtBy: ["barrier-complete"],
+    edits: [
+      {
+        file: "features/barrier/machine.ts",
+        find: "barrier.waiting.size < parties)",
+        replace: "barrier.waiting.size < parties - 1)",
+      },
+    ],
+  },
+  {
+    name: "counter-read-is-stale",
+    rule: "A read of a counter sees every addition before it.",
+    profile: "faulty",
+    features: ["counters"],
+    caughtBy: ["linearizable"],
+    edits: [
+      {
+        file: "features/counter/client.ts",
+        find: "store.get(key, options)",
+        replace: 'store.get(key, { consistency: "stale" })',
+      },
+    ],
+  },
+  {
+    name: "watch-of-state-skips-change",
+    rule: "A watch of settings continues right after the state that it has reported.",
+    profile: "faulty",
+    features: ["settings"],
+    caughtBy: ["resources-released", "changes-exact"],
+    edits: [
+      {
+        file: "features/shared/watch-state.ts",
+        find: "if (revision > current.revisionOf(change.key))",
+        replace: "if (revision > current.revisionOf(change.key) + 1)",
+      },
+    ],
+  },
+  {
+    name: "cache-keeps-old-timer",
+    rule: "A value without a time to live does not expire with the value that it has replaced.",
+    profile: "calm",
+    features: ["caches"],
+    caughtBy: ["linearizable"],
+    edits: [
+      {
+        file: "features/cache/machine.ts",
+        find: "if (ttlMs === null) context.clearTimer(timerOf({ space, key }));",
+        replace: "if (ttlMs === null) continue;",
+      },
+    ],
+  },
+  {
+    name: "rate-limiter-forgets-old-buckets",
+    rule: "A rate limiter keeps a bucket until it is empty.",
+    profile: "calm",
+    features: ["rate-limits"],
+    caughtBy: ["rate-limit"],
+    edits: [
+      {
+        file: "features/rate-limit/machine.ts",
+        find: "present?.young.get(key) ?? present?.old.get(key)",
+        replace: "present?.young.get(key)",
+      },
+    ],
+  },
+  {
+    name: "lost-instance-not-registered-again",
+    rule: "An instance that the cluster has removed is registered again.",
+    profile: "calm",
+    faultKinds: ["client-pause", "slow-client"],
+    features: ["registry"],
+    caughtBy: ["resources-released", "registry-exact"],
+    edits: [
+      {
+        file: "features/registry/client.ts",
+        find: "else await this.#put(true, {});",
+        replace: "else this.#putWith = this.#lease;",
+      },
+    ],
+  },
+  {
+    name: "gap-not-reported",
+    rule: "A subscriber learns that it may have missed messages when it has subscribed again.",
+    profile: "faulty",
+    features: ["topics"],
+    caughtBy: ["topics-exact", "resources-released"],
+    edits: [{ file: "client/topics.ts", find: "() => reportGap(listeners),", replace: "() => {}," }],
+  },
+  {
+    name: "dead-member-stays-present",
+    rule: "A member leaves when its process dies.",
+    profile: "calm",
+    features: ["presence"],
+    caughtBy: ["resources-released"],
+    edits: [
+      {
+        file: "server/requests/topics.ts",
+        find: "for (const member of subscriber.members) yield* this.#leave(member);",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "worker-does-not-back-off",
+    rule: "A job whose function has failed runs again after a delay that doubles.",
+    profile: "calm",
+    features: ["queue-workers"],
+    caughtBy: ["timer-safety"],
+    edits: [
+      { file: "features/queue/worker.ts", find: "job.nack({ delayMs, reason })", replace: "job.nack({ reason })" },
+    ],
+  },
+  {
+    name: "paused-queue-gives-out-jobs",
+    rule: "A paused queue gives no job to a client that asks for one.",
+    profile: "calm",
+    features: ["queue-schedules"],
+    caughtBy: ["queue-exact"],
+    edits: [
+      {
+        file: "features/queue/machine.ts",
+        find: "queue.isPaused ? null : firstReady(queue)",
+        replace: "firstReady(queue)",
+      },
+    ],
+  },
+  {
+    name: "scheduled-job-added-early",
+    rule: "A schedule adds its job when the clock of the leader has reached its time.",
+    profile: "calm",
+    features: ["queue-schedules"],
+    caughtBy: ["schedule-exact"],
+    edits: [
+      {
+        file: "features/queue/state.ts",
+        find: "const leftMs = nextMs - context.timeMs;",
+        replace: "const leftMs = nextMs - context.timeMs - 1_000_000;",
+      },
+    ],
+  },
+  {
+    name: "cron-run-claimed-twice",
+    rule: "Only one process can claim a run of a scheduled job.",
+    profile: "calm",
+    features: ["cron"],
+    caughtBy: ["schedule-exact"],
+    edits: [
+      {
+        file: "features/schedule/machine.ts",
+        find: "const isDue = timeMs > doneMs;",
+        replace: "const isDue = timeMs >= doneMs;",
+      },
+    ],
+  },
+  {
+    name: "set-draft-not-cleared",
+    rule: "A Set that a command has cleared is empty afterwards.",
+    profile: "calm",
+    features: ["drafts"],
+    caughtBy: ["drafts-exact"],
+    edits: [{ file: "machine/typed/draft-set.ts", find: "if (isCleared) base.clear();", replace: "" }],
+  },
+  {
+    name: "restore-keeps-machines",
+    rule: "A restore replaces the state of all machines, not only that of the key-value store.",
+    profile: "calm",
+    features: ["backups"],
+    caughtBy: ["backup-exact"],
+    edits: [
+      {
+        file: "machine/machines.ts",
+        find: "const replaceAll = [reader.finish(), root.finish()];",
+        replace: "const replaceAll = [root.finish()];",
+      },
+    ],
+  },
+  {
+    name: "revoked-key-stays-connected",
+    rule: "The connections of a key are closed when it is revoked.",
+    profile: "calm",
+    features: ["clients"],
+    caughtBy: ["access-limited"],
+    edits: [
+      {
+        file: "transport/mailbox/links.ts",
+        find: 'if (isAffected(link)) link.close(CloseCode.keyExpired, "the key was revoked");',
+        replace: ";",
+      },
+    ],
+  },
+  {
+    name: "closed-client-keeps-locks",
+    rule: "A client releases its locks when it is closed.",
+    profile: "calm",
+    features: ["clients"],
+    caughtBy: ["mutual-exclusion", "resources-released"],
+    edits: [
+      {
+        file: "features/shared/open-handles.ts",
+        find: "for (const handle of this.#handles) this.addRelease(handle.release());",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "invalid-priority-accepted",
+    rule: "A queue rejects a job whose priority is out of range.",
+    profile: "calm",
+    features: ["invalid-calls"],
+    caughtBy: ["invalid-rejected"],
+    edits: [
+      {
+        file: "features/queue/machine.ts",
+        find: 'checkInteger("priority", priority, 0, PRIORITY_MAX);\n      checkInteger("itemsMax"',
+        replace: 'checkInteger("itemsMax"',
+      },
+    ],
+  },
+  {
+    name: "new-cluster-ignores-restored-keys",
+    rule: "A new cluster has the keys of the backup that it has restored.",
+    profile: "calm",
+    features: ["new-clusters"],
+    caughtBy: ["backup-exact"],
+    edits: [
+      { file: "features/key-value/machine.ts", find: "own === 0 ? state :", replace: "own === 0 ? this.#state :" },
+    ],
+  },
+];

@@ -1,0 +1,84 @@
+/** The edits of every mutant fit the current code, and result in valid code. */
+
+import { readFileSync, writeFileSync } from "node:fs";
+import * as module from "node:module";
+import * as path from "node:path";
+import * as assert from "uvu/assert";
+import { suite } from "../../../support/suite.ts";
+import { applyEdits } from "./mutant.ts";
+import { DETECTED_MUTANTS, MUTANTS } from "./mutants.ts";
+
+const test = suite("simulation: mutants");
+
+const SRC = path.join(import.meta.dirname, "..", "..", "..", "..", "src");
+const readSource = (file: string): string => readFileSync(path.join(SRC, file), "utf8");
+
+test("there are at least 20 mutants with different names", () => {
+  const names = MUTANTS.map(({ name }) => name);
+  assert.is(new Set(names).size, names.length);
+  assert.ok(MUTANTS.filter(({ redundant }) => redundant === undefined).length >= 20);
+});
+
+test("every mutant changes the files that it names", () => {
+  for (const mutant of MUTANTS) {
+    for (const { file } of mutant.edits) {
+      const source = readSource(file);
+      assert.is.not(applyEdits(mutant, file, source), source, mutant.name);
+    }
+  }
+});
+
+test("an edit whose text is missing or ambiguous is an error that names the mutant", () => {
+  const mutant = { name: "outdated", edits: [{ file: "a.ts", find: "xyz", replace: "" }] } as const;
+  assert.throws(
+    () => applyEdits(mutant, "a.ts", "abc"),
+    /mutant outdated does not fit: src\/a\.ts contains "xyz" 0 times/,
+  );
+  assert.throws(() => applyEdits(mutant, "a.ts", "xyz xyz"), /2 times/);
+  assert.is(applyEdits(mutant, "b.ts", "abc"), "abc");
+});
+
+const stripTypes = "stripTypeScriptTypes" in module ? module.stripTypeScriptTypes : null;
+if (stripTypes === null) test.skip("every mutant is valid TypeScript", "only Node can parse TypeScript");
+else {
+  test("every mutant is valid TypeScript", () => {
+    for (const mutant of MUTANTS) {
+      for (const { file } of mutant.edits) {
+        assert.ok(stripTypes(applyEdits(mutant, file, readSource(file))).length > 0, mutant.name);
+      }
+    }
+  });
+}
+
+const README = path.join(import.meta.dirname, "README.md");
+
+function describeMutants(): string {
+  const rows = DETECTED_MUTANTS.map(({ name, rule, profile }) => `| \`${name}\` | ${rule} | ${profile} |`);
+  const others = MUTANTS.filter((mutant) => !DETECTED_MUTANTS.includes(mutant)).map(
+    ({ name, rule, redundant, rare }) => `| \`${name}\` | ${rule} | ${redundant ?? rare} |`,
+  );
+  return `# Mutants
+
+Each mutant is the real code with one rule broken. The simulator has to detect it, in the given profile of failures:
+\`node scripts/simulate.ts --mutants --only NAME\`. References are to the Raft paper, or to Ongaro's thesis where it says so.
+
+| mutant | broken rule | profile |
+| --- | --- | --- |
+${rows.join("\n")}
+
+## Mutants that the simulator does not detect
+
+Another rule makes up for the broken one, or the situation is too rare. They run only with \`--only\`.
+
+| mutant | broken rule | reason |
+| --- | --- | --- |
+${others.join("\n")}
+`;
+}
+
+test("the README lists every mutant; README=write updates it", () => {
+  if (process.env["README"] === "write") writeFileSync(README, describeMutants());
+  assert.is(readFileSync(README, "utf8"), describeMutants());
+});
+
+test.run();

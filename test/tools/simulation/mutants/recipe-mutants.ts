@@ -1,0 +1,331 @@
+/** Mutants of the recipes, and of state machines: their timers, changes, snapshots and upgrades. */
+
+import type { Mutant } from "./mutant.ts";
+
+export const RECIPE_MUTANTS: readonly Mutant[] = [
+  {
+    name: "lock-renewed-at-response",
+    rule: "A lock is renewed from the time at which the request was sent, not from its response.",
+    profile: "calm",
+    features: ["locks"],
+    faultKinds: ["slow-client"],
+    caughtBy: ["mutual-exclusion"],
+    edits: [
+      {
+        file: "features/shared/keep-alive.ts",
+        find: "if (isAlive) this.#expiringSignal.extend(requestedMs + safeTtlMs(ttlMs));",
+        replace: "if (isAlive) this.#expiringSignal.extend(environment.clock.nowMs() + safeTtlMs(ttlMs));",
+      },
+    ],
+  },
+  {
+    name: "signal-depends-on-timer",
+    rule: "A signal checks the clock when it is read, because a paused process runs its timers late.",
+    profile: "calm",
+    features: ["locks"],
+    faultKinds: ["client-pause"],
+    caughtBy: ["mutual-exclusion"],
+    edits: [
+      {
+        file: "features/shared/expiring-signal.ts",
+        find: "  const isAborted = (): boolean => {\n    check();",
+        replace: "  const isAborted = (): boolean => {",
+      },
+    ],
+  },
+  {
+    name: "renewal-ignored",
+    rule: "A renewal gives a lock its full time to live again.",
+    profile: "faulty",
+    features: ["locks"],
+    caughtBy: ["mutual-exclusion"],
+    edits: [
+      {
+        file: "features/lock/machine.ts",
+        find: "      setTimer({ name, owner }, ttlMs, context);\n      return { token, ttlMs };",
+        replace: "      return { token, ttlMs };",
+      },
+    ],
+  },
+  {
+    name: "lock-granted-twice",
+    rule: "The next client gets a lock only after its holder has released it.",
+    profile: "faulty",
+    features: ["locks"],
+    caughtBy: ["permit-limit"],
+    edits: [
+      {
+        file: "features/lock/machine.ts",
+        find: "if (lock.holders.size >= lock.permits) break;",
+        replace: "if (lock.holders.size > lock.permits) break;",
+      },
+    ],
+  },
+  {
+    name: "former-holder-acknowledges-job",
+    rule: "Only the client that has taken a job last can acknowledge it.",
+    profile: "faulty",
+    features: ["queues"],
+    caughtBy: ["queue-exact", "mutual-exclusion"],
+    edits: [
+      {
+        file: "features/queue/state.ts",
+        find: "return queue !== undefined && taken?.token === token && taken.taker === taker ? queue : null;",
+        replace: "return queue !== undefined && (taken?.token ?? 0) >= token ? queue : null;",
+      },
+    ],
+  },
+  {
+    name: "abandoned-job-lost",
+    rule: "A job that is not acknowledged in time can be taken again.",
+    profile: "faulty",
+    features: ["queues"],
+    caughtBy: ["resources-released"],
+    edits: [
+      {
+        file: "features/queue/state.ts",
+        find: "  if (attempts < options.attemptsMax || isNeeded) {\n    makeReadyAfter(queue, id, delayMs, context);",
+        replace:
+          "  if (attempts < options.attemptsMax || isNeeded) {\n    if (delayMs > 0) makeReadyAfter(queue, id, delayMs, context);",
+      },
+    ],
+  },
+  {
+    name: "timers-fire-after-election",
+    rule: "A new leader restarts every timer with its full delay, because it does not know when the timer was set.",
+    profile: "faulty",
+    features: ["locks", "machines"],
+    faultKinds: ["leadership-transfer", "kill", "client-crash"],
+    caughtBy: ["timer-safety"],
+    edits: [
+      {
+        file: "server/machine-timers.ts",
+        find: "if (this.#isLeader) for (const timer of this.#replica.timers()) this.set(timer);",
+        replace:
+          "if (this.#isLeader) for (const { id, generation } of this.#replica.timers()) this.#run(id, generation, 0);",
+      },
+    ],
+  },
+  {
+    name: "timers-lost-after-election",
+    rule: "A new leader takes over the timers that were set before its election.",
+    profile: "faulty",
+    features: ["locks", "machines"],
+    faultKinds: ["leadership-transfer", "kill", "client-crash"],
+    caughtBy: ["resources-released"],
+    edits: [
+      {
+        file: "server/machine-timers.ts",
+        find: "if (this.#isLeader) for (const timer of this.#replica.timers()) this.set(timer);",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "replaced-timer-fires",
+    rule: "A timer that was replaced does not fire.",
+    profile: "adversarial",
+    features: ["locks", "machines"],
+    faultKinds: ["slow-disks", "slow-disk", "slow-client"],
+    edits: [
+      {
+        file: "machine/typed/typed-machine.ts",
+        find: "if (timer?.generation !== generation) return;",
+        replace: "if (timer === undefined) return;",
+      },
+    ],
+  },
+  {
+    name: "snapshot-without-timers",
+    rule: "Snapshots contain the timers.",
+    profile: "adversarial",
+    features: ["locks", "machines"],
+    faultKinds: ["kill", "isolation"],
+    edits: [
+      {
+        file: "machine/typed/typed-machine-snapshot.ts",
+        find: "  const timerList = [...state.timers.values()];",
+        replace: "  const timerList = [...state.timers.values()].slice(0, 0);",
+      },
+    ],
+  },
+  {
+    name: "snapshot-without-tokens",
+    rule: "Snapshots contain the newest fencing token, so that none is used twice.",
+    profile: "adversarial",
+    features: ["locks"],
+    edits: [
+      {
+        file: "machine/typed/typed-machine-snapshot.ts",
+        find: ".u53(serial).u53(changes.firstRevision)",
+        replace: ".u53(0 * serial).u53(changes.firstRevision)",
+      },
+    ],
+  },
+  {
+    name: "change-revisions-lost-in-snapshot",
+    rule: "Snapshots contain the revisions of the changes, so that no subscriber receives one twice.",
+    profile: "adversarial",
+    features: ["machines"],
+    edits: [
+      {
+        file: "machine/typed/typed-machine-snapshot.ts",
+        find: "const changes = new EmittedChanges(boundsOf(definition), reader.u53() - 1);",
+        replace: "const changes = new EmittedChanges(boundsOf(definition), reader.u53());",
+      },
+    ],
+  },
+  {
+    name: "changes-lost-in-upgrade",
+    rule: "The changes of a state machine continue after an upgrade.",
+    profile: "faulty",
+    features: ["machines"],
+    edits: [
+      {
+        file: "machine/typed/typed-machine.ts",
+        find: "for (const change of old.changes.all()) changes.add(change);",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "rejected-command-not-rolled-back",
+    rule: "A rejected command leaves the state unchanged.",
+    profile: "faulty",
+    features: ["machines"],
+    caughtBy: ["command-atomic"],
+    edits: [
+      {
+        file: "machine/typed/plain-state.ts",
+        find: "      this.#root = draft.commit((collection) => this.#copyForSnapshots(collection));\n      return result;\n    } finally {",
+        replace:
+          "      this.#root = draft.commit((collection) => this.#copyForSnapshots(collection));\n      return result;\n" +
+          "    } catch (error) {\n      this.#root = draft.commit((collection) => this.#copyForSnapshots(collection));\n      throw error;\n    } finally {",
+      },
+    ],
+  },
+  {
+    name: "rejected-command-emits-changes",
+    rule: "A rejected command emits no changes.",
+    profile: "faulty",
+    features: ["machines"],
+    caughtBy: ["changes-exact", "command-atomic"],
+    edits: [
+      {
+        file: "machine/typed/typed-machine.ts",
+        find: "    for (const change of effects.emitted) changes.add(change);",
+        replace: "",
+      },
+      {
+        file: "machine/typed/command-effects.ts",
+        find: "    this.emitted.push({ topic, bytes: encodeValue(plainCopy(change)) });",
+        replace: "    this.addChange({ topic, bytes: encodeValue(plainCopy(change)) });",
+      },
+      {
+        file: "machine/typed/typed-machine.ts",
+        find: "    const result = userState.change((draft) =>",
+        replace:
+          "    effects.addChange = (change) => changes.add(change);\n    const result = userState.change((draft) =>",
+      },
+      {
+        file: "machine/typed/command-effects.ts",
+        find: "  serial: number;\n  readonly #definition",
+        replace:
+          "  serial: number;\n  addChange = (_: { topic: string; bytes: Uint8Array }): void => {};\n  readonly #definition",
+      },
+    ],
+  },
+  {
+    name: "elapsed-time-goes-back",
+    rule: "The elapsed time does not go back when a new leader has not applied the last entries yet.",
+    profile: "adversarial",
+    features: ["machines"],
+    faultKinds: ["leadership-transfer", "slow-disks", "kill"],
+    caughtBy: ["elapsed-time-monotonic"],
+    edits: [
+      {
+        file: "machine/replica.ts",
+        find: "this.#elapsedMs = Math.max(this.#elapsedMs, elapsedMs);",
+        replace: "this.#elapsedMs = elapsedMs;",
+      },
+    ],
+  },
+  {
+    name: "elapsed-time-by-wall-clock",
+    rule: "The elapsed time follows the monotonic clock of the leader, not the wall clock.",
+    profile: "adversarial",
+    features: ["machines"],
+    faultKinds: ["clock-jump", "leadership-transfer"],
+    caughtBy: ["elapsed-time-rate"],
+    edits: [
+      {
+        file: "server/parts.ts",
+        find: "new ElapsedClock(clock, replica)",
+        replace: "new ElapsedClock({ ...clock, nowMs: clock.timeMs }, replica)",
+      },
+    ],
+  },
+  {
+    name: "elapsed-time-restarts-at-wall-clock",
+    rule: "The elapsed time of a new leader continues that of the log, whatever its wall clock shows.",
+    profile: "faulty",
+    features: ["machines"],
+    faultKinds: ["clock-jump", "leadership-transfer"],
+    caughtBy: ["elapsed-time-rate"],
+    edits: [
+      {
+        file: "server/requests/proposals.ts",
+        find: "elapsedMs: elapsedClock.nowMs()",
+        // As if elapsed time were the time of day since the simulated world began.
+        replace: "elapsedMs: clock.timeMs() - 1_700_000_000_000",
+      },
+    ],
+  },
+  {
+    name: "random-numbers-differ",
+    rule: "The random numbers of a command depend only on its position in the log.",
+    profile: "faulty",
+    features: ["machines"],
+    caughtBy: ["state-machine-safety"],
+    edits: [
+      {
+        file: "machine/typed/seeded-random.ts",
+        find: "let state = mixBits(",
+        replace: "let state = ++draws + mixBits(",
+      },
+      {
+        file: "machine/typed/seeded-random.ts",
+        find: "const WEYL",
+        replace: "let draws = 0;\nconst WEYL",
+      },
+    ],
+  },
+  {
+    name: "activated-too-early",
+    rule: "A leader activates a version of a state machine only if all connected members support it.",
+    profile: "partitioned",
+    features: ["machines"],
+    caughtBy: ["activation-supported"],
+    edits: [
+      {
+        file: "server/machine-activation.ts",
+        find: "others.every((id) => canRun(id, one))",
+        replace: "others.some((id) => canRun(id, one))",
+      },
+    ],
+  },
+  {
+    name: "new-clients-wait-for-upgrade",
+    rule: "Clients of a new version can use what the old version supports while that is active.",
+    profile: "faulty",
+    features: ["machines"],
+    caughtBy: ["upgrade-without-outage"],
+    edits: [
+      {
+        file: "client/machine-gate.ts",
+        find: "names.has(method) || active.version",
+        replace: "active.version",
+      },
+    ],
+  },
+];

@@ -1,0 +1,87 @@
+/** Mutants of sessions, retries and deadlines. */
+
+import type { Mutant } from "./mutant.ts";
+
+export const SESSION_MUTANTS: readonly Mutant[] = [
+  {
+    name: "sessions-lost-on-restart",
+    rule: "Sessions are a part of the replicated state, and survive a restart (thesis, 6.3).",
+    profile: "adversarial",
+    edits: [
+      {
+        file: "machine/replica.ts",
+        find: "  query(query: Uint8Array): Uint8Array {",
+        replace: "  forget(): void {\n    this.#sessions.clear();\n  }\n\n  query(query: Uint8Array): Uint8Array {",
+      },
+      {
+        file: "server/start.ts",
+        find: 'const replica = new Replica(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));',
+        replace: `const replica = new (class extends Replica {
+    override apply(index: number, payload: Uint8Array | null): ReturnType<Replica["apply"]> {
+      if (index === commitIndex + 1 && commitIndex > 0) this.forget();
+      return super.apply(index, payload);
+    }
+  })(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));`,
+      },
+    ],
+  },
+  {
+    name: "retry-applied-twice",
+    rule: "A command is applied once, even if its client retries it (thesis, 6.3).",
+    profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["kill", "leadership-transfer", "slow-client", "slow-disk"],
+    edits: [
+      {
+        file: "machine/replica.ts",
+        find: "      if (number === session.next && resultBytes < shareBytes) {\n        session.next++;",
+        replace:
+          "      {\n        if (number < session.next) session.outcomes.pop();\n" +
+          "        session.next = Math.max(session.next, number + 1);",
+      },
+    ],
+  },
+  {
+    name: "reset-taken-for-wrong-key",
+    rule: "A connection that breaks says nothing about the key of a client, and does not end its loops.",
+    profile: "faulty",
+    features: ["key-value"],
+    faultKinds: ["broken-proxy"],
+    edits: [
+      {
+        file: "client/no-leader.ts",
+        find: "failure?.code === REJECTION_CODES[code]",
+        replace: 'failure?.code === (code === "WRONG_KEY" ? 1006 : REJECTION_CODES[code])',
+      },
+      { file: "client/no-leader.ts", find: '(code === "KEY_EXPIRED" || !key.wasAccepted)', replace: "true" },
+    ],
+  },
+  {
+    name: "sent-command-reported-as-unsent",
+    rule: "A client that has sent a command does not report that it had no effect (thesis, 6.3).",
+    profile: "adversarial",
+    rare:
+      "a command has to be committed by a leader that fails, and no other leader may be found before its deadline; " +
+      "a test of the client detects it",
+    edits: [
+      {
+        file: "client/commands.ts",
+        find: "if (command.request !== 0) command.isUncertain = true;\n      command.request = 0;",
+        replace: "command.request = 0;",
+      },
+    ],
+  },
+  {
+    name: "one-deadline-for-all",
+    rule: "A call ends at its own deadline, even if others have a later one.",
+    profile: "adversarial",
+    caughtBy: ["deadline-kept", "calls-answered"],
+    edits: [
+      {
+        file: "platform/runtime/alarm.ts",
+        find: "if (this.#set !== null && this.#set.atMs <= atMs) return;",
+        replace: "if (this.#set !== null) return;",
+      },
+    ],
+  },
+];

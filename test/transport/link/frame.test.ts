@@ -1,0 +1,133 @@
+import * as fc from "fast-check";
+import * as assert from "uvu/assert";
+import {
+  FRAMES_MAX,
+  type Frame,
+  HEADER_BYTES,
+  join,
+  MalformedFrame,
+  parseFrames,
+  splitFrame,
+  TrafficClass,
+} from "../../../src/transport/link/frame.ts";
+import { frame, frameOf } from "../../support/peers.ts";
+import { runs, suite } from "../../support/suite.ts";
+
+const test = suite("link: frame");
+
+const frames = fc.array(
+  fc.record({
+    kind: fc.nat(0xff),
+    correlation: fc.nat(0xffff_ffff),
+    body: fc.uint8Array({ maxLength: 300 }),
+    traffic: fc.constantFrom(...Object.values(TrafficClass)),
+  }),
+  { minLength: 1, maxLength: 20 },
+);
+
+const messageOf = (sent: readonly Frame[]): Uint8Array => join(sent.map(frameOf));
+
+/** Bodies as plain arrays, to compare them. */
+const plain = (parsed: readonly Frame[]) => parsed.map((one) => ({ ...one, body: Array.from(one.body) }));
+
+const example = (): Uint8Array =>
+  frameOf({ kind: 16, correlation: 7, body: Uint8Array.of(1, 2, 3), traffic: TrafficClass.call });
+
+function changed(change: (message: Uint8Array) => void): Uint8Array {
+  const message = example();
+  change(message);
+  return message;
+}
+
+test("frames that were joined to a message are parsed again", () => {
+  void fc.assert(fc.property(frames, (sent) => assert.equal(plain(parseFrames(messageOf(sent))), plain(sent))));
+});
+
+test("a message can be anywhere within a larger buffer", () => {
+  void fc.assert(
+    fc.property(frames, fc.nat(50), (sent, before) => {
+      const message = messageOf(sent);
+      const buffer = new Uint8Array(before + message.byteLength + 9).fill(0xee);
+      buffer.set(message, before);
+      const view = buffer.subarray(before, before + message.byteLength);
+      assert.equal(plain(parseFrames(view)), plain(sent));
+    }),
+  );
+});
+
+test("bodies are views of the message, not copies", () => {
+  const message = example();
+  assert.is(parseFrames(message)[0]?.body.buffer, message.buffer);
+});
+
+test("the header has the documented format", () => {
+  assert.equal(Array.from(example()), [3, 0, 0, 0, 16, 1, 7, 0, 0, 0, 1, 2, 3]);
+});
+
+test("the parts of a split frame are small, and together have its body", () => {
+  void fc.assert(
+    fc.property(fc.uint8Array({ maxLength: 300 }), fc.integer({ min: 1, max: 100 }), (body, partBytesMax) => {
+      const whole = frameOf({ kind: 18, correlation: 7, body, traffic: TrafficClass.bulk });
+      const parts = splitFrame(whole, partBytesMax).flatMap(parseFrames);
+      assert.ok(parts.every((part) => part.kind === 18 && part.correlation === 7 && part.body.length <= partBytesMax));
+      assert.equal(Array.from(join(parts.map((part) => part.body))), Array.from(body));
+      const last = parts.pop();
+      assert.is(last?.traffic, TrafficClass.bulk);
+      assert.ok(parts.every(({ traffic }) => traffic === TrafficClass.bulkPart));
+    }),
+  );
+});
+
+test("a message that is cut off anywhere is malformed", () => {
+  const message = join([example(), example()]);
+  for (let length = 0; length < message.byteLength; length++) {
+    if (length === example().byteLength) continue; // The first frame alone is a message.
+    assert.throws(
+      () => parseFrames(message.subarray(0, length)),
+      (error: unknown) => error instanceof MalformedFrame,
+    );
+  }
+});
+
+const malformed: Record<string, { readonly message: Uint8Array; readonly error: RegExp }> = {
+  "an empty message": { message: new Uint8Array(0), error: /empty/ },
+  "half a header": { message: example().subarray(0, 5), error: /within a header/ },
+  "half a body": { message: example().subarray(0, HEADER_BYTES + 1), error: /longer than its message/ },
+  "a length of four gigabytes": {
+    message: changed((bytes) => bytes.fill(0xff, 0, 4)),
+    error: /longer than its message/,
+  },
+  "an unknown traffic class": { message: changed((bytes) => bytes.fill(4, 5, 6)), error: /traffic class 4/ },
+  "more than 4096 frames": { message: join(new Array(FRAMES_MAX + 1).fill(frame(16))), error: /more than 4096/ },
+};
+
+for (const [name, { message, error }] of Object.entries(malformed)) {
+  test(`${name} is malformed, and the error says why`, () => {
+    assert.throws(
+      () => parseFrames(message),
+      (thrown: unknown) => thrown instanceof MalformedFrame && error.test(thrown.message),
+    );
+  });
+}
+
+test("random bytes throw nothing but MalformedFrame", () => {
+  const parse = (message: Uint8Array): void => {
+    try {
+      parseFrames(message);
+    } catch (error) {
+      assert.instance(error, MalformedFrame);
+    }
+  };
+  void fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), parse), { numRuns: runs(1_000) });
+  // Nearly valid: one byte of a valid message is changed.
+  void fc.assert(
+    fc.property(frames, fc.nat(), fc.nat(255), (sent, at, value) => {
+      const message = messageOf(sent);
+      message[at % message.byteLength] = value;
+      parse(message);
+    }),
+    { numRuns: runs(1_000) },
+  );
+});
+
+test.run();

@@ -1,0 +1,212 @@
+import * as assert from "uvu/assert";
+import * as v from "valibot";
+import { ConclaveError, type ErrorCode } from "../../../src/platform/errors.ts";
+import { Asks, type Settle } from "../../../src/transport/mailbox/asks.ts";
+import { encodeError, packed } from "../../../src/transport/mailbox/protocol.ts";
+import { codeOf, ManualClock, turns } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { encode } from "../../support/systems.ts";
+
+const test = virtualSuite("actor: asks");
+
+const codec = packed(v.number());
+const LINK = { name: "a link" };
+const OTHER = { name: "another link" };
+/** No encoded value begins with this byte. */
+const INVALID = Uint8Array.of(63);
+
+/** Asks one question over a link. `ask` asks further ones. */
+function question(options: { timeoutMs?: number; signal?: AbortSignal; carrier?: object } = {}) {
+  const clock = new ManualClock();
+  const asks = new Asks(clock);
+  const sent: { correlation: number; settle: Settle<number> }[] = [];
+  const ask = (): Promise<number> =>
+    asks.ask({ timeoutMs: options.timeoutMs ?? 1_000, signal: options.signal }, codec, (correlation, settle) => {
+      sent.push({ correlation, settle });
+      settle.sentOver(options.carrier ?? LINK);
+    });
+  const answer = ask();
+  const answerWith = (value: number, correlation = sent[0]?.correlation ?? 0, link = LINK): void =>
+    asks.answered(correlation, link, encode(codec, value));
+  return { clock, asks, sent, ask, answer, answerWith, correlation: sent[0]?.correlation ?? 0 };
+}
+
+const errorBytes = (code: ErrorCode): Uint8Array => encodeError(new ConclaveError(code, "no"));
+
+test("an answer settles its question, and all questions share one timer", async () => {
+  const { clock, answer, answerWith, ask, sent } = question();
+  const second = ask();
+  assert.is(clock.timers, 1);
+  answerWith(7);
+  answerWith(8, sent[1]?.correlation);
+  assert.equal([await answer, await second], [7, 8]);
+  clock.advance(1_000);
+  assert.is(clock.timers, 0);
+});
+
+test("each question has its own deadline", async () => {
+  const { clock, asks, answer } = question();
+  const ended: string[] = [];
+  const long = asks.ask({ timeoutMs: 3_000 }, codec, () => {});
+  const short = asks.ask({ timeoutMs: 10 }, codec, () => {});
+  const all = Object.entries({ answer, long, short }).map(([name, one]) =>
+    codeOf(one).then((code) => ended.push(`${name} ${code}`)),
+  );
+  for (const ms of [10, 990, 2_000]) {
+    clock.advance(ms);
+    await turns(1);
+    ended.push("|");
+  }
+  await Promise.all(all);
+  assert.equal(ended, ["short TIMEOUT", "|", "answer TIMEOUT", "|", "long TIMEOUT", "|"]);
+});
+
+test("questions can be answered in any order", async () => {
+  const { ask, sent, answer, answerWith } = question();
+  const second = ask();
+  answerWith(2, sent[1]?.correlation);
+  answerWith(1);
+  assert.equal([await answer, await second], [1, 2]);
+});
+
+test("open questions have different correlations, and none has the correlation 0", () => {
+  const { ask, sent, answerWith } = question();
+  const open = Array.from({ length: 100 }, () => ask().catch(() => {}));
+  assert.is(open.length, 100);
+  const used = sent.map(({ correlation }) => correlation);
+  assert.is(new Set(used).size, 101);
+  assert.ok(used.every((correlation) => correlation > 0));
+  assert.not.throws(() => answerWith(1, 0));
+});
+
+test("an answer that comes over another link than the question is ignored", async () => {
+  const { asks, answer, answerWith, correlation } = question();
+  answerWith(1, correlation, OTHER);
+  asks.failed(correlation, OTHER, errorBytes("BUSY"));
+  answerWith(2);
+  assert.is(await answer, 2);
+});
+
+test("a second answer is ignored, and so is an answer without a question", async () => {
+  const { asks, answer, answerWith, correlation } = question();
+  answerWith(1);
+  answerWith(2);
+  answerWith(3, 4_711);
+  asks.failed(correlation, LINK, errorBytes("BUSY"));
+  assert.is(await answer, 1);
+});
+
+test("an error keeps its code, message and details", async () => {
+  const { asks, answer, correlation } = question();
+  const error = new ConclaveError("NOT_LEADER", "n2 leads", { details: { leader: "n2" } });
+  asks.failed(correlation, LINK, encodeError(error));
+  const caught = await answer.catch((reason: unknown) => reason);
+  assert.instance(caught, ConclaveError);
+  if (!(caught instanceof ConclaveError)) return;
+  assert.equal([caught.code, caught.message, caught.details], ["NOT_LEADER", "n2 leads", { leader: "n2" }]);
+});
+
+test("an answer or an error that can't be decoded fails the question with BAD_MESSAGE", async () => {
+  const { asks, answer, ask, sent, correlation } = question();
+  const second = ask();
+  asks.answered(correlation, LINK, INVALID);
+  asks.failed(sent[1]?.correlation ?? 0, LINK, INVALID);
+  assert.is(await codeOf(answer), "BAD_MESSAGE");
+  assert.is(await codeOf(second), "BAD_MESSAGE");
+});
+
+test("a question fails with TIMEOUT at its deadline and not before", async () => {
+  const { clock, answer, answerWith } = question({ timeoutMs: 100 });
+  let isSettled = false;
+  void answer
+    .catch(() => {})
+    .then(() => {
+      isSettled = true;
+    });
+  clock.advance(99);
+  await Promise.resolve();
+  assert.is(isSettled, false);
+  clock.advance(1);
+  assert.is(await codeOf(answer), "TIMEOUT");
+  answerWith(1); // Too late: ignored.
+});
+
+test("a question whose signal is already aborted is not sent", async () => {
+  const { answer, sent, clock } = question({ signal: AbortSignal.abort() });
+  assert.is(await codeOf(answer), "ABORTED");
+  assert.is(sent.length, 0);
+  assert.is(clock.timers, 0);
+});
+
+test("a signal that is aborted later ends the question, and its reason is the cause of the error", async () => {
+  const controller = new AbortController();
+  const { answer, clock } = question({ signal: controller.signal });
+  controller.abort("no longer needed");
+  const caught = await answer.catch((reason: unknown) => reason);
+  assert.ok(caught instanceof ConclaveError && caught.code === "ABORTED" && caught.cause === "no longer needed");
+  clock.advance(1_000);
+  assert.is(clock.timers, 0);
+});
+
+test("an answered question removes the listener from its signal", async () => {
+  const controller = new AbortController();
+  const listeners = { added: 0, removed: 0 };
+  const { signal } = controller;
+  const add = signal.addEventListener.bind(signal);
+  const remove = signal.removeEventListener.bind(signal);
+  signal.addEventListener = (...given: Parameters<typeof add>) => {
+    listeners.added++;
+    add(...given);
+  };
+  signal.removeEventListener = (...given: Parameters<typeof remove>) => {
+    listeners.removed++;
+    remove(...given);
+  };
+  const { answer, answerWith } = question({ signal });
+  answerWith(1);
+  await answer;
+  assert.equal(listeners, { added: 1, removed: 1 });
+});
+
+test("the loss of a link fails the questions that were sent over it, and no others", async () => {
+  const { asks, answer, clock } = question();
+  const other = asks.ask({ timeoutMs: 1_000 }, codec, (_correlation, settle) => settle.sentOver(OTHER));
+  asks.lost(LINK, "gone");
+  assert.is(await codeOf(answer), "UNREACHABLE");
+  assert.is(clock.timers, 1);
+  asks.lost(OTHER, "also gone");
+  assert.is(await codeOf(other), "UNREACHABLE");
+});
+
+test("questions that waited at an endpoint depend on the link over which they were sent", async () => {
+  const ENDPOINT = { name: "an endpoint" };
+  const { asks, answer, answerWith, ask } = question({ carrier: ENDPOINT });
+  const second = ask();
+  asks.moved(ENDPOINT, LINK);
+  asks.lost(ENDPOINT, "no longer relevant");
+  answerWith(5);
+  assert.is(await answer, 5);
+  asks.lost(LINK, "gone");
+  assert.is(await codeOf(second), "UNREACHABLE");
+});
+
+test("a question whose sending throws fails with the thrown error", async () => {
+  const clock = new ManualClock();
+  const asks = new Asks(clock);
+  const answer = asks.ask({ timeoutMs: 1_000 }, codec, () => {
+    throw new ConclaveError("INVALID_ARGUMENT", "can't be sent");
+  });
+  assert.is(await codeOf(answer), "INVALID_ARGUMENT");
+  clock.advance(1_000);
+  assert.is(clock.timers, 0);
+});
+
+test("closing fails open and later questions with CLOSED, and leaves no timer", async () => {
+  const { asks, answer, ask, clock } = question();
+  asks.closeAll();
+  assert.is(await codeOf(answer), "CLOSED");
+  assert.is(await codeOf(ask()), "CLOSED");
+  assert.is(clock.timers, 0);
+});
+
+test.run();

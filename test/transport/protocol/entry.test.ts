@@ -1,0 +1,196 @@
+/** The encoding of the payloads of log entries, and of the outcomes of their commands. */
+
+import * as fc from "fast-check";
+import * as assert from "uvu/assert";
+import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
+import {
+  decodeList,
+  decodeOutcomes,
+  decodePayload,
+  encodeList,
+  encodeOutcomes,
+  encodePayload,
+  headOf,
+  type Outcome,
+  type Payload,
+  stampTimes,
+  timesOf,
+} from "../../../src/transport/protocol/entry.ts";
+import {
+  assertHandlesRandomBytes,
+  assertInvalid,
+  assertTruncationsInvalid,
+  record,
+} from "../../platform/codec/invalid-bytes.ts";
+import { cpuMs } from "../../support/cpu-time.ts";
+import { runs, suite } from "../../support/suite.ts";
+
+const test = suite("protocol: entries");
+
+const bytes = fc.uint8Array({ maxLength: 30 });
+const idOf = (digits: number): fc.Arbitrary<string> =>
+  fc.array(fc.constantFrom(..."0123456789abcdef"), { minLength: digits, maxLength: digits }).map((id) => id.join(""));
+const traceparent = fc.oneof(
+  fc.constant(""),
+  fc.tuple(idOf(31), idOf(15), idOf(2)).map(([trace, span, flags]) => `00-${trace}1-${span}1-${flags}`),
+);
+const payload: fc.Arbitrary<Payload> = fc.oneof(
+  fc
+    .tuple(fc.array(fc.tuple(bytes, traceparent)), fc.maxSafeNat(), fc.maxSafeNat(), fc.maxSafeNat(), fc.string())
+    .map(([traced, session, floor, first, secret]) => ({
+      type: "commands" as const,
+      session,
+      secret,
+      floor,
+      first,
+      commands: traced.map(([command]) => command),
+      traceparents: traced.map(([, text]) => text),
+    })),
+  record({
+    type: fc.constantFrom("commands" as const, "restore" as const),
+    session: fc.maxSafeNat(),
+    secret: fc.string(),
+    floor: fc.maxSafeNat(),
+    first: fc.maxSafeNat(),
+    commands: fc.array(bytes),
+  }),
+  record({
+    type: fc.constant("fire-timers" as const),
+    timers: fc.array(record({ id: fc.string(), generation: fc.maxSafeNat() }), { maxLength: 40 }),
+  }),
+  record({ type: fc.constant("activate" as const), name: fc.string(), version: fc.nat(2 ** 32 - 1) }),
+  record({ type: fc.constant("open-session" as const), secret: fc.string() }),
+  fc.constantFrom({ type: "compare" as const }, { type: "record-time" as const }),
+  record({
+    type: fc.constant("expire-sessions" as const),
+    sessions: fc.array(record({ id: fc.maxSafeNat(), next: fc.maxSafeNat() }), { maxLength: 40 }),
+  }),
+);
+const outcome: fc.Arbitrary<Outcome> = fc.oneof(
+  record({ type: fc.constant("applied" as const), result: bytes }),
+  record({ type: fc.constantFrom("gap" as const, "forgotten" as const, "failed" as const) }),
+);
+
+const anyList = (list: Uint8Array): Uint8Array[] => decodeList(list, Number.POSITIVE_INFINITY);
+
+test("a list with too many items is rejected", () => {
+  const list = encodeList([new Uint8Array(0), new Uint8Array(0)]);
+  assert.is(decodeList(list, 2).length, 2);
+  assert.throws(() => decodeList(list, 1), RangeError);
+});
+
+test("decoded payloads equal the encoded ones", () =>
+  fc.assert(fc.property(payload, (one) => assert.equal(decodePayload(encodePayload(one)), one))));
+
+const tryHeadOf = (bytes: Uint8Array): unknown => {
+  try {
+    return headOf(bytes);
+  } catch {
+    return "rejected";
+  }
+};
+
+/** Returns the same result as `tryHeadOf`, but decodes the whole payload. */
+const headByDecoding = (bytes: Uint8Array): unknown => {
+  if (![1, 4, 10].includes(bytes[0] ?? 0)) return bytes.byteLength === 0 ? "rejected" : null;
+  try {
+    const batch = decodePayload(bytes);
+    if (batch.type !== "commands" && batch.type !== "restore") return null;
+    const { session, secret, floor, first, commands } = batch;
+    return { session, secret, floor, first, count: commands.length };
+  } catch {
+    return "rejected";
+  }
+};
+
+test("a leader, which decodes only the head of a batch, accepts exactly the batches that can be applied", () =>
+  fc.assert(
+    fc.property(payload, fc.nat(), fc.nat(255), fc.uint8Array({ maxLength: 60 }), (one, at, byte, anything) => {
+      const whole = encodePayload(one);
+      const changed = Uint8Array.from(whole);
+      changed[at % whole.byteLength] = byte;
+      for (const bytes of [whole, changed, whole.subarray(0, at % whole.byteLength), anything]) {
+        assert.equal(tryHeadOf(bytes), headByDecoding(bytes));
+      }
+    }),
+    { numRuns: runs(1_000) },
+  ));
+
+test("stamping a payload sets its times, and changes nothing else", () =>
+  fc.assert(
+    fc.property(payload, fc.maxSafeNat(), fc.maxSafeNat(), (one, timeMs, elapsedMs) => {
+      const bytes = encodePayload(one);
+      assert.equal(timesOf(bytes), { timeMs: 0, elapsedMs: 0 });
+      stampTimes(bytes, { timeMs, elapsedMs });
+      assert.equal(timesOf(bytes), { timeMs, elapsedMs });
+      assert.equal(decodePayload(bytes), one);
+    }),
+  ));
+
+test("decoded outcomes equal the encoded ones", () =>
+  fc.assert(fc.property(fc.array(outcome), (list) => assert.equal(decodeOutcomes(encodeOutcomes(list)), list))));
+
+test("decoded lists equal the encoded ones", () =>
+  fc.assert(fc.property(fc.array(bytes), (list) => assert.equal(decodeList(encodeList(list), 100), list))));
+
+test("payloads, outcomes and lists with missing or extra bytes are rejected", () =>
+  fc.assert(
+    fc.property(payload, fc.array(outcome), fc.array(bytes), (one, outcomes, list) => {
+      assertTruncationsInvalid(decodePayload, encodePayload(one));
+      assertTruncationsInvalid(decodeOutcomes, encodeOutcomes(outcomes));
+      assertTruncationsInvalid(anyList, encodeList(list));
+    }),
+    { numRuns: runs(30) },
+  ));
+
+test("arbitrary bytes are decoded or rejected, and never crash a decoder", () => {
+  for (const decode of [decodePayload, decodeOutcomes, anyList]) assertHandlesRandomBytes(decode);
+});
+
+test("a count that exceeds the message is rejected", () => {
+  const count = 0xffffffff;
+  const payloadOf = (kind: number): ByteWriter => new ByteWriter().u8(kind).u53(1).u53(1);
+  assertInvalid(decodePayload, payloadOf(1).u53(1).u53(1).u53(1).u32(count).raw(new Uint8Array(9)).finish());
+  assertInvalid(decodePayload, payloadOf(3).u32(count).raw(new Uint8Array(99)).finish());
+  assertInvalid(decodePayload, payloadOf(5).u32(count).raw(new Uint8Array(99)).finish());
+  assertInvalid(decodeOutcomes, new ByteWriter().u32(count).u8(1).finish());
+  assertInvalid(anyList, new ByteWriter().u32(count).u32(0).finish());
+  assertInvalid(anyList, new ByteWriter().u32(1).u32(count).finish());
+});
+
+test("rejecting a count that exceeds the message takes no memory and little time", () => {
+  // An array for this many items would take 240 MB each time.
+  const forged = new ByteWriter().u32(30_000_000).raw(new Uint8Array(99)).finish();
+  const started = cpuMs();
+  for (let i = 0; i < 200; i++) {
+    assertInvalid(anyList, forged);
+    assertInvalid(decodeOutcomes, forged);
+    assertInvalid(decodePayload, Buffer.concat([new Uint8Array(17).fill(3, 0, 1), forged]));
+  }
+  assert.ok(cpuMs() - started < 1000);
+});
+
+test("a batch with an invalid trace context is rejected", () => {
+  const valid = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+  const batch = { type: "commands", session: 1, floor: 1, first: 1, commands: [new Uint8Array(3)] } as const;
+  const encode = (text: string): Uint8Array => encodePayload({ ...batch, traceparents: [text] });
+  assert.is(headOf(encode(valid))?.count, 1);
+  const invalid = [
+    valid.toUpperCase(),
+    `${valid}0`,
+    `${valid}\n`,
+    valid.slice(1),
+    valid.replace("00-", "01-"),
+    valid.replace(/-\w{32}-/, `-${"0".repeat(32)}-`),
+    valid.replace(/-\w{16}-/, `-${"0".repeat(16)}-`),
+  ];
+  for (const text of invalid) for (const decode of [decodePayload, headOf]) assertInvalid(decode, encode(text));
+});
+
+test("payloads and outcomes of an unknown kind are rejected", () => {
+  for (const kind of [0, 9, 11, 255]) assertInvalid(decodePayload, new Uint8Array(17).fill(kind, 0, 1));
+  for (const kind of [4, 255]) assertInvalid(decodeOutcomes, new ByteWriter().u32(1).u8(kind).finish());
+  assertInvalid(decodePayload, new Uint8Array(0));
+});
+
+test.run();

@@ -1,0 +1,256 @@
+/** The encoding of the messages and answers of all actors. */
+
+import * as fc from "fast-check";
+import * as assert from "uvu/assert";
+import * as v from "valibot";
+import type { Right, Rights } from "../../../src/platform/security/rights.ts";
+import type { Codec } from "../../../src/transport/mailbox/index.ts";
+import { packed } from "../../../src/transport/mailbox/index.ts";
+import { clientProtocol } from "../../../src/transport/protocol/client.ts";
+import {
+  type DirectoryAnswer,
+  type DirectoryMessage,
+  directoryProtocol,
+} from "../../../src/transport/protocol/directory.ts";
+import { type CommandBatch, encodePayload } from "../../../src/transport/protocol/entry.ts";
+import {
+  FIRST_RAFT_KIND,
+  type NodeAnswer,
+  type NodeMessage,
+  nodeProtocol,
+} from "../../../src/transport/protocol/node.ts";
+import { runs, suite } from "../../support/suite.ts";
+import { encode } from "../../support/systems.ts";
+
+const count = fc.maxSafeNat();
+const name = fc.string({ minLength: 1, maxLength: 20 });
+const url = fc.constantFrom("ws://127.0.0.1:7101", "wss://example.org:443");
+const bytes = fc.uint8Array({ maxLength: 40 });
+const withKind = (kind: number): fc.Arbitrary<Uint8Array> => bytes.map((rest) => Uint8Array.of(kind, ...rest));
+const leader = fc.option(fc.record({ id: name, url }), { nil: null });
+const view = fc.record({ term: count, leader });
+const literal = <T extends string>(text: T): fc.Arbitrary<T> => fc.constant(text);
+const term = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER });
+
+const change = fc.oneof(
+  fc.record({ type: literal("add"), id: name, url, votes: fc.boolean(), priority: fc.integer() }),
+  fc.record({ type: fc.constantFrom("remove", "promote", "demote"), id: name }),
+  fc.record({ type: literal("replace"), id: name, by: name, url }),
+  fc.record({ type: literal("set-priority"), id: name, priority: fc.integer() }),
+);
+
+const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMessage> } = {
+  raft: fc.record({ type: literal("raft"), packed: withKind(FIRST_RAFT_KIND) }),
+  commands: fc.record({ type: literal("commands"), batch: withKind(1) }),
+  restore: fc.record({ type: literal("restore"), batch: withKind(4) }),
+  queries: fc.record({
+    type: literal("queries"),
+    consistency: fc.constantFrom("linearizable", "lease", "stale"),
+    anywhere: fc.boolean(),
+    minIndex: count,
+    queries: bytes,
+  }),
+  "open-session": fc.record({ type: literal("open-session"), secret: name }),
+  "keep-session": fc.record({ type: literal("keep-session"), session: count, secret: name }),
+  poll: fc.record({ type: literal("poll"), id: count, waitMs: count, query: bytes }),
+  "end-poll": fc.record({ type: literal("end-poll"), id: count }),
+  subscribe: fc.record({ type: literal("subscribe") }),
+  status: fc.record({ type: literal("status") }),
+  recording: fc.record({ type: literal("recording"), after: count }),
+  "revoke-key": fc.record({ type: literal("revoke-key"), id: name }),
+  recognized: fc.record({ type: literal("recognized") }),
+  unrecognized: fc.record({ type: literal("unrecognized") }),
+  join: fc.record({
+    type: literal("join"),
+    id: name,
+    url,
+    incarnation: name,
+    wasMember: fc.boolean(),
+    isInOwnLog: fc.boolean(),
+  }),
+  conflict: fc.record({
+    type: literal("conflict"),
+    process: name,
+    from: fc.record({ id: name, url }),
+    conflict: fc.record({
+      type: literal("other-cluster"),
+      clusterId: name,
+      memberCount: count,
+      hasLeader: fc.boolean(),
+    }),
+  }),
+  watermark: fc.record({ type: literal("watermark"), watermark: fc.tuple(count, count, count) }),
+  "am-i-a-member": fc.record({ type: literal("am-i-a-member") }),
+  "not-a-member": fc.record({ type: literal("not-a-member"), index: count }),
+  "disk-full": fc.record({ type: literal("disk-full"), isFull: fc.boolean() }),
+  machines: fc.record({
+    type: literal("machines"),
+    machines: fc.array(fc.record({ name, versions: fc.array(count, { maxLength: 3 }) }), { maxLength: 3 }),
+  }),
+  "state-digest": fc.record({ type: literal("state-digest"), index: count, form: fc.constant("1.0"), digest: name }),
+  compare: fc.record({ type: literal("compare") }),
+  "take-repair-snapshot": fc.record({ type: literal("take-repair-snapshot"), agreedAt: count }),
+  change: fc.record({ type: literal("change"), changes: fc.array(change, { maxLength: 5 }) }),
+  members: fc.record({ type: literal("members") }),
+  "take-snapshot": fc.record({ type: literal("take-snapshot") }),
+  "release-snapshot": fc.record({ type: literal("release-snapshot"), index: count }),
+  "read-snapshot": fc.record({ type: literal("read-snapshot"), index: count, offset: count }),
+  "start-capture": fc.record({ type: literal("start-capture") }),
+  "read-capture": fc.record({ type: literal("read-capture"), withDigest: fc.boolean() }),
+  transfer: fc.record({ type: literal("transfer"), to: fc.option(name, { nil: null }) }),
+};
+
+const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswer> } = {
+  outcomes: fc.record({ type: literal("outcomes"), index: count, outcomes: bytes }),
+  results: fc.record({ type: literal("results"), index: count, results: bytes }),
+  session: fc.record({ type: literal("session"), session: count }),
+  leader: fc.record({ type: literal("leader"), view }),
+  polled: fc.record({ type: literal("polled"), result: fc.option(bytes, { nil: null }) }),
+  done: fc.record({ type: literal("done") }),
+  recording: fc.record({ type: literal("recording"), json: fc.string() }),
+  capture: fc.record({ type: literal("capture"), records: fc.array(bytes, { maxLength: 3 }), hasMore: fc.boolean() }),
+  members: fc.record({
+    type: literal("members"),
+    members: fc.array(
+      fc.record({
+        id: name,
+        url,
+        role: fc.constantFrom("voter", "learner", "incoming", "demoting", "leaving"),
+        priority: fc.integer(),
+        incarnation: fc.option(name, { nil: null }),
+        promotion: fc.option(fc.record({ replaces: fc.option(name, { nil: null }) }), { nil: null }),
+      }),
+    ),
+  }),
+  snapshot: fc.record({ type: literal("snapshot"), index: count, total: count, origin: bytes }),
+  chunks: fc.record({
+    type: literal("chunks"),
+    bytes,
+    next: fc.option(count, { nil: null }),
+    total: count,
+    source: name,
+  }),
+  status: fc.record({
+    type: literal("status"),
+    status: fc.record({
+      id: name,
+      version: name,
+      role: fc.constantFrom("joining", "learner", "follower", "pre-candidate", "candidate", "leader", "stopped"),
+      roleSinceMs: count,
+      failure: fc.option(fc.record({ code: name, message: name }), { nil: null }),
+      term: count,
+      leader: fc.option(name, { nil: null }),
+      lastIndex: count,
+      durableIndex: count,
+      commitIndex: count,
+      appliedIndex: count,
+      snapshotIndex: count,
+      sessions: count,
+      state: fc.constantFrom("sound", "disputed", "diverged"),
+      isDiskFull: fc.boolean(),
+      lagMs: count,
+      links: fc.record({ n1: fc.boolean(), n2: fc.boolean() }),
+    }),
+  }),
+};
+
+const entry = fc.record({ name, url });
+const DIRECTORY_MESSAGES: { readonly [T in DirectoryMessage["type"]]: fc.Arbitrary<DirectoryMessage> } = {
+  register: fc.record({ type: literal("register"), name, url }),
+  unregister: fc.record({ type: literal("unregister"), name }),
+  list: fc.record({ type: literal("list") }),
+  subscribe: fc.record({ type: literal("subscribe") }),
+  claim: fc.record({ type: literal("claim"), term, id: name, url }),
+  resign: fc.record({ type: literal("resign"), term, id: name }),
+  members: fc.record({ type: literal("members"), index: term, members: fc.array(entry, { maxLength: 5 }) }),
+};
+
+const DIRECTORY_ANSWERS: { readonly [T in DirectoryAnswer["type"]]: fc.Arbitrary<DirectoryAnswer> } = {
+  done: fc.record({ type: literal("done") }),
+  members: fc.record({ type: literal("members"), members: fc.array(entry, { maxLength: 3 }) }),
+  leader: fc.record({ type: literal("leader"), view }),
+};
+
+const anyOf = <T>(all: Readonly<Record<string, fc.Arbitrary<T>>>): fc.Arbitrary<T> => fc.oneof(...Object.values(all));
+
+const test = suite("protocol");
+
+/** Converts a value to plain JSON, because uvu distinguishes objects with and without a prototype. */
+const plain = (value: unknown): unknown =>
+  JSON.parse(JSON.stringify(value, (_key, inner) => (inner instanceof Uint8Array ? [...inner] : inner)));
+
+function testCodec<T>(what: string, codec: Codec<T>, value: fc.Arbitrary<T>): void {
+  test(`decoded ${what} equal the encoded ones`, () =>
+    fc.assert(fc.property(value, (sent) => assert.equal(plain(codec.decode(encode(codec, sent))), plain(sent)))));
+
+  test(`arbitrary bytes are rejected with an error, or are valid ${what}`, () =>
+    fc.assert(
+      fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
+        try {
+          const decoded = codec.decode(bytes);
+          assert.equal(plain(codec.decode(encode(codec, decoded))), plain(decoded));
+        } catch (error) {
+          assert.ok(error instanceof Error && error.constructor.name !== "Assertion", String(error));
+        }
+      }),
+      { numRuns: runs(500) },
+    ));
+}
+
+testCodec("messages to a node", nodeProtocol.message, anyOf(NODE_MESSAGES));
+testCodec("answers of a node", nodeProtocol.answer, anyOf(NODE_ANSWERS));
+testCodec("messages to a directory", directoryProtocol.message, anyOf(DIRECTORY_MESSAGES));
+testCodec("answers of a directory", directoryProtocol.answer, anyOf(DIRECTORY_ANSWERS));
+testCodec("messages to a client", clientProtocol.message, fc.record({ type: literal("leader"), view }));
+
+const anything = packed(v.unknown());
+const control = (value: unknown): Uint8Array => Uint8Array.of(0, ...encode(anything, value));
+
+for (const [what, message] of [
+  ["a session that is not a number", { type: "keep-session", session: "1" }],
+  ["a negative session", { type: "keep-session", session: -1 }],
+  ["a message without a type", {}],
+  ["a batch that is encoded like other messages", { type: "commands", batch: new Uint8Array(0) }],
+  ["a query that is not bytes", { type: "poll", id: 1, waitMs: 1, query: "k" }],
+  ["a number", 7],
+] as const) {
+  test(`a node rejects ${what}`, () => assert.throws(() => nodeProtocol.message.decode(control(message))));
+}
+
+test("a node rejects an empty message, and one of an unknown kind", () => {
+  assert.throws(() => nodeProtocol.message.decode(new Uint8Array(0)));
+  assert.throws(() => nodeProtocol.message.decode(Uint8Array.of(17)));
+});
+
+test("unknown fields of a message are ignored", () => {
+  const decoded = nodeProtocol.message.decode(control({ type: "status", extra: 1 }));
+  assert.equal(plain(decoded), { type: "status" });
+});
+
+test("a client rejects a leader with an invalid address", () => {
+  const message = { type: "leader" as const, view: { term: 1, leader: { id: "n1", url: "not an address" } } };
+  assert.throws(() => clientProtocol.message.decode(encode(clientProtocol.message, message)));
+});
+
+test("commands require the right to write, and restores and membership changes require that of an administrator", () => {
+  const batch = (type: CommandBatch["type"]): Uint8Array =>
+    encodePayload({ type, session: 1, floor: 1, first: 1, commands: [] });
+  const rightOf = (bytes: Uint8Array): Right => nodeProtocol.rightOf(nodeProtocol.message.decode(bytes));
+  assert.is(rightOf(batch("commands")), "write");
+  assert.is(rightOf(batch("restore")), "admin");
+  assert.is(rightOf(control({ type: "change", changes: [] })), "admin");
+  assert.is(rightOf(control({ type: "status" })), "read");
+  assert.is(rightOf(Uint8Array.of(FIRST_RAFT_KIND)), "node");
+});
+
+test("a message type without a declared right does not compile", () => {
+  type Message = { readonly type: "get" } | { readonly type: "put" };
+  // @ts-expect-error: there is no right for "put".
+  const incomplete: Rights<Message> = { get: "read" };
+  assert.ok(incomplete);
+});
+
+test("a client rejects every answer, because it answers no messages itself", () =>
+  assert.throws(() => clientProtocol.answer.decode(new Uint8Array(0))));
+
+test.run();
