@@ -28,17 +28,7 @@ export type { OneProcessOptions, ScheduledRun } from "../features/schedule/clien
 
 type Time = ReturnType<typeof toDate>;
 
-/**
- * The parts of a job of `croner` that `runInOneProcess` uses.
- *
- * @example
- * ```ts
- * import { Cron } from "croner";
- * import type { CronerJob } from "conclave/adapters/croner";
- *
- * const job: CronerJob = new Cron("0 3 * * *", { name: "statistics" });
- * ```
- */
+/** The parts of a job of `croner` that `runInOneProcess` uses. */
 export interface CronerJob {
   readonly name: string | undefined;
   readonly options: { readonly context?: unknown; readonly interval?: number; readonly protect?: unknown };

@@ -15,18 +15,7 @@ import { caches } from "../features/cache/machine.ts";
 import { ConclaveError, hasCode } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 
-/**
- * The options of `keyvStore`.
- *
- * @example
- * ```ts
- * import Keyv from "keyv";
- * import { type KeyvStoreOptions, keyvStore } from "conclave/adapters/keyv";
- *
- * const options: KeyvStoreOptions = { space: "sessions" };
- * const sessions = new Keyv({ store: keyvStore(client, options), ttl: 60_000 });
- * ```
- */
+/** The options of `keyvStore`. */
 export interface KeyvStoreOptions {
   /** Stores with the same space share their keys. Default "keyv". */
   readonly space?: string;

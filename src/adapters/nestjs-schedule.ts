@@ -29,17 +29,7 @@ export type { OneProcessOptions, ScheduledRun } from "../features/schedule/clien
 
 type Time = ReturnType<typeof toDate>;
 
-/**
- * The parts of a job in the `SchedulerRegistry` that `oneProcessModule` uses: a `CronJob` of the package `cron`.
- *
- * @example
- * ```ts
- * import { CronJob } from "cron";
- * import type { NestCronJob } from "conclave/adapters/nestjs-schedule";
- *
- * const job: NestCronJob = new CronJob("0 3 * * *", () => {});
- * ```
- */
+/** The parts of a job in the `SchedulerRegistry` that `oneProcessModule` uses: a `CronJob` of the package `cron`. */
 export interface NestCronJob {
   readonly cronTime: {
     readonly source: string | { toMillis(): number };
@@ -49,36 +39,13 @@ export interface NestCronJob {
   nextDate(): { readonly zoneName: string | null };
 }
 
-/**
- * The parts of the `SchedulerRegistry` of `@nestjs/schedule` that `oneProcessModule` uses.
- *
- * @example
- * ```ts
- * import { SchedulerRegistry } from "@nestjs/schedule";
- * import type { NestRegistry } from "conclave/adapters/nestjs-schedule";
- *
- * const registry: NestRegistry = new SchedulerRegistry();
- * ```
- */
+/** The parts of the `SchedulerRegistry` of `@nestjs/schedule` that `oneProcessModule` uses. */
 export interface NestRegistry {
   doesExist(type: "cron", name: string): boolean;
   getCronJob(name: string): NestCronJob;
 }
 
-/**
- * The options of `oneProcessModule`.
- *
- * @example
- * ```ts
- * import { SchedulerRegistry } from "@nestjs/schedule";
- * import { connect } from "conclave/client";
- * import { oneProcessModule, type OneProcessModuleOptions } from "conclave/adapters/nestjs-schedule";
- *
- * const options: OneProcessModuleOptions = { client: connect({ nodes: [url] }), registry: SchedulerRegistry };
- * const imports = [oneProcessModule(options)];
- * await (await options.client).close();
- * ```
- */
+/** The options of `oneProcessModule`. */
 export interface OneProcessModuleOptions {
   /** Close it when the application has shut down. */
   readonly client: Client | Promise<Client>;

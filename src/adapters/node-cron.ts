@@ -27,50 +27,19 @@ import { standardClock, toDate } from "../platform/runtime/clock.ts";
 
 export type { OneProcessOptions } from "../features/schedule/client.ts";
 
-/**
- * The options of `cronCoordinator`.
- *
- * @example
- * ```ts
- * import { type CronCoordinatorOptions, cronCoordinator } from "conclave/adapters/node-cron";
- *
- * const options: CronCoordinatorOptions = { noOverlap: true };
- * const coordinator = cronCoordinator(client, options);
- * ```
- */
+/** The options of `cronCoordinator`. */
 export interface CronCoordinatorOptions extends OneProcessOptions {
   /** Skips a run while another process still makes the previous one. Default: false. */
   readonly noOverlap?: boolean;
 }
 
-/**
- * The parts of a task of `node-cron` that `runMissed` uses.
- *
- * @example
- * ```ts
- * import cron from "node-cron";
- * import type { CronTask } from "conclave/adapters/node-cron";
- *
- * const task: CronTask = cron.createTask("0 3 * * *", () => {}, { name: "clean-up" });
- * ```
- */
+/** The parts of a task of `node-cron` that `runMissed` uses. */
 export interface CronTask {
   readonly name?: string;
   execute(): Promise<unknown>;
 }
 
-/**
- * Decides whether this process runs a task: a `RunCoordinator` of `node-cron`.
- *
- * @example
- * ```ts
- * import { type CronCoordinator, cronCoordinator } from "conclave/adapters/node-cron";
- *
- * const coordinator: CronCoordinator = cronCoordinator(client);
- * console.log(await coordinator.shouldRun("clean-up:2026-12-23T03:00:00.000Z")); // true
- * console.log(await coordinator.shouldRun("clean-up:2026-12-23T03:00:00.000Z")); // false
- * ```
- */
+/** Decides whether this process runs a task: a `RunCoordinator` of `node-cron`. */
 export interface CronCoordinator {
   /** Returns true in one process for each run. The key consists of the name of the task and the time of the run. */
   shouldRun(key: string): Promise<boolean>;

@@ -43,17 +43,7 @@ interface SpanOptions {
   readonly attributes: Attributes;
 }
 
-/**
- * The parts of the package `@opentelemetry/api` that `recordSpans` uses.
- *
- * @example
- * ```ts
- * import { context, trace } from "@opentelemetry/api";
- * import type { OpenTelemetryApi } from "conclave/adapters/opentelemetry";
- *
- * const api: OpenTelemetryApi = { context, trace };
- * ```
- */
+/** The parts of the package `@opentelemetry/api` that `recordSpans` uses. */
 export interface OpenTelemetryApi {
   readonly context: {
     active(): Context;

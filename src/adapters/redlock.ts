@@ -26,17 +26,7 @@ import { hasCode, messageOf } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import { standardClock, standardRandom } from "../platform/runtime/clock.ts";
 
-/**
- * The settings of `Redlock`, with the same defaults as in the package `redlock`.
- *
- * @example
- * ```ts
- * import { Redlock, type Settings } from "conclave/adapters/redlock";
- *
- * const settings: Partial<Settings> = { retryCount: 3, retryDelay: 100 };
- * const redlock = new Redlock(client, settings);
- * ```
- */
+/** The settings of `Redlock`, with the same defaults as in the package `redlock`. */
 export interface Settings {
   /** The share of a duration by which clocks may differ. A lock expires earlier in this process by this share. Default 0.01. */
   readonly driftFactor: number;
@@ -58,19 +48,7 @@ const SETTINGS: OptionTypes<Partial<Settings>> = {
   automaticExtensionThreshold: "number?",
 };
 
-/**
- * The signal that `using` passes to its routine. It is aborted before another process can hold the lock.
- *
- * @example
- * ```ts
- * import { Redlock, type RedlockAbortSignal } from "conclave/adapters/redlock";
- *
- * async function bill(signal: RedlockAbortSignal): Promise<void> {
- *   if (signal.aborted) throw signal.error;
- * }
- * await new Redlock(client).using(["invoices"], 5_000, bill);
- * ```
- */
+/** The signal that `using` passes to its routine. It is aborted before another process can hold the lock. */
 export type RedlockAbortSignal = AbortSignal & {
   /** The reason, once the signal is aborted. */
   readonly error?: Error;

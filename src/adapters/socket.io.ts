@@ -20,20 +20,7 @@ import { ServerGroup, type ServerGroupOptions } from "./socket.io/server-group.t
 
 const TIMEOUT_MS = 5_000;
 
-/**
- * The options of `createAdapter`.
- *
- * @example
- * ```ts
- * import { createServer } from "node:http";
- * import { Server } from "socket.io";
- * import { type AdapterOptions, createAdapter } from "conclave/adapters/socket.io";
- *
- * const options: AdapterOptions = { name: "chat", timeoutMs: 1_000 };
- * const io = new Server(createServer(), { adapter: createAdapter(client, options) });
- * await io.close();
- * ```
- */
+/** The options of `createAdapter`. */
 export interface AdapterOptions {
   /** Servers with the same name share their clients. Default "socket.io". */
   readonly name?: string;

@@ -17,17 +17,7 @@ export interface BackupsOptions {
   readonly leaderTracker: LeaderTracker;
 }
 
-/**
- * A part of a backup. Each part continues the one before, except that a part with offset 0 starts the file again.
- *
- * @example
- * ```ts
- * import type { BackupPart } from "conclave/client";
- *
- * const percent = ({ offset, bytes, total }: BackupPart): number => (100 * (offset + bytes.byteLength)) / total;
- * for await (const part of client.cluster.backup()) console.log(`${percent(part)} % from ${part.url}`);
- * ```
- */
+/** A part of a backup. Each part continues the one before, except that a part with offset 0 starts the file again. */
 export interface BackupPart {
   readonly bytes: Uint8Array;
   /** The position of `bytes` in the file. */

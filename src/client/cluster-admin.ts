@@ -22,18 +22,7 @@ import {
 import type { Restorations } from "./restorations.ts";
 import { sleep } from "./sleep.ts";
 
-/**
- * The status of a node, or the error if it did not answer.
- *
- * @example
- * ```ts
- * import type { NodeReport } from "conclave/client";
- *
- * const format = (report: NodeReport): string =>
- *   "error" in report ? `${report.url} does not answer: ${report.error.code}` : `${report.id} is ${report.role}`;
- * for (const report of await client.cluster.status()) console.log(format(report));
- * ```
- */
+/** The status of a node, or the error if it did not answer. */
 export type NodeReport =
   | (NodeStatus & { readonly url: string })
   | { readonly id: string | null; readonly url: string; readonly error: ConclaveError };

@@ -17,18 +17,7 @@ import { noLeaderError } from "./no-leader.ts";
 
 export type NodeRef = ActorRef<NodeMessage, NodeAnswer>;
 
-/**
- * The leader of the cluster.
- *
- * @example
- * ```ts
- * import type { LeaderInfo } from "conclave/client";
- *
- * const show = (leader: LeaderInfo | null): void => console.log(`leader: ${leader?.id ?? "none"}`);
- * const stop = client.on("leader", show);
- * stop();
- * ```
- */
+/** The leader of the cluster. */
 export interface LeaderInfo {
   /** The Raft term that it leads. */
   readonly term: number;
@@ -36,18 +25,7 @@ export interface LeaderInfo {
   readonly url: string;
 }
 
-/**
- * A failed attempt to connect to a directory or a node.
- *
- * @example
- * ```ts
- * import type { LinkFailure } from "conclave/client";
- *
- * const show = ({ url, reason }: LinkFailure): void => console.warn(`no connection to ${url}: ${reason}`);
- * const stop = client.on("link-failed", show);
- * stop();
- * ```
- */
+/** A failed attempt to connect to a directory or a node. */
 export interface LinkFailure {
   readonly url: string;
   readonly reason: string;

@@ -26,55 +26,13 @@ import {
 import type { StateMachineClient } from "./state-machine-client.ts";
 import type { WatchPage, WatchSource } from "./watches.ts";
 
-/**
- * A change that a machine has emitted. Revisions are consecutive numbers.
- *
- * @example
- * ```ts
- * import { type Change, changesOf, type Emission, machine } from "conclave";
- * import { testCluster } from "conclave/testing";
- *
- * const chat = machine({
- *   name: "chat",
- *   version: 1,
- *   state: () => ({}),
- *   changes: changesOf<string>(),
- *   commands: { say: (_, text: string, context) => context.emit(text) },
- * });
- * await using cluster = await testCluster({ machines: [chat] });
- * await cluster.client.machine(chat).say("hello");
- * const show = ({ revision, change }: Emission<string>): void => console.log(revision, change); // 1 hello
- * for await (const emission of cluster.client.machine(chat).changes({ fromRevision: 1 })) {
- *   show(emission);
- *   break;
- * }
- * ```
- */
+/** A change that a machine has emitted. Revisions are consecutive numbers. */
 export interface Emission<Change> {
   readonly revision: number;
   readonly change: Change;
 }
 
-/**
- * Options of `changes`, the method of a machine's client.
- *
- * @example
- * ```ts
- * import { type ChangesOptions, changesOf, type Client, machine } from "conclave";
- *
- * const chat = machine({
- *   name: "chat",
- *   version: 1,
- *   state: () => ({}),
- *   changes: changesOf<string>(),
- *   commands: { say: (_, said: { room: string; text: string }, context) => context.emit(said.text, said.room) },
- * });
- * async function read(client: Client, room: string): Promise<void> {
- *   const options: ChangesOptions = { topic: room };
- *   for await (const { change } of client.machine(chat).changes(options)) console.log(change);
- * }
- * ```
- */
+/** Options of `changes`, the method of a machine's client. */
 export interface ChangesOptions extends WatchOptions {
   /** Only changes that were emitted for this topic. */
   readonly topic?: string;
@@ -82,21 +40,7 @@ export interface ChangesOptions extends WatchOptions {
 
 const CHANGES_OPTIONS: OptionTypes<ChangesOptions> = { ...WATCH_OPTIONS, topic: "string?" };
 
-/**
- * The client of a machine, as returned by `client.machine`.
- *
- * @example
- * ```ts
- * import { type MachineClient, machine } from "conclave";
- * import { testCluster } from "conclave/testing";
- *
- * const commands = { add: (state: { sum: number }, by: number) => (state.sum += by) };
- * const tally = machine({ name: "tally", version: 1, state: () => ({ sum: 0 }), commands });
- * await using cluster = await testCluster({ machines: [tally] });
- * const { add }: MachineClient<typeof commands, object, object, never> = cluster.client.machine(tally);
- * console.log(await add(2), await add(3)); // 2 5
- * ```
- */
+/** The client of a machine, as returned by `client.machine`. */
 export type MachineClient<C, Q, A, Change> = MethodsOf<C, A, CallOptions> &
   MethodsOf<Q, A, ReadOptions> & {
     /**

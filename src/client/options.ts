@@ -5,18 +5,7 @@ import type { ClientEnvironment, Random } from "../platform/runtime/environment.
 import type { TlsFiles } from "../platform/security/encryption.ts";
 import type { Consistency } from "../transport/protocol/node.ts";
 
-/**
- * Options of `connect`. At least one directory or node is needed.
- *
- * @example
- * ```ts
- * import { type ConnectOptions, connect } from "conclave/client";
- *
- * const options: ConnectOptions = { directories: ["ws://10.0.0.1:7000", "ws://10.0.0.2:7000"], timeoutMs: 2_000 };
- * const client = await connect(options);
- * await client.close();
- * ```
- */
+/** Options of `connect`. At least one directory or node is needed. */
 export interface ConnectOptions {
   /** The URLs of directories, `ws://host:port`. One that answers is enough. */
   readonly directories?: readonly string[];
@@ -49,17 +38,7 @@ export interface ConnectOptions {
   readonly environment?: ClientEnvironment;
 }
 
-/**
- * Options of every call.
- *
- * @example
- * ```ts
- * import type { CallOptions } from "conclave/client";
- *
- * const options: CallOptions = { timeoutMs: 2_000, signal: AbortSignal.timeout(5_000) };
- * await client.put("greeting", "hello", options);
- * ```
- */
+/** Options of every call. */
 export interface CallOptions {
   /** The call fails after this time. Default: the `timeoutMs` of `connect`. */
   readonly timeoutMs?: number;
@@ -72,17 +51,7 @@ export const SIGNAL_OPTIONS: OptionTypes<Pick<CallOptions, "signal">> = { signal
 
 export const CALL_OPTIONS: OptionTypes<CallOptions> = { timeoutMs: "number?", signal: "AbortSignal?" };
 
-/**
- * Options of every read.
- *
- * @example
- * ```ts
- * import type { ReadOptions } from "conclave/client";
- *
- * const options: ReadOptions = { consistency: "stale", node: "n2" };
- * const greeting = await client.get("greeting", options);
- * ```
- */
+/** Options of every read. */
 export interface ReadOptions extends CallOptions {
   /** Default `linearizable`. */
   readonly consistency?: Consistency;
@@ -96,17 +65,7 @@ export const READ_OPTIONS: OptionTypes<ReadOptions> = {
   node: "string?",
 };
 
-/**
- * Options of `list`.
- *
- * @example
- * ```ts
- * import type { ListOptions } from "conclave/client";
- *
- * const options: ListOptions = { limit: 10, consistency: "stale" };
- * const { entries, more } = await client.list("jobs/", options);
- * ```
- */
+/** Options of `list`. */
 export interface ListOptions extends ReadOptions {
   /** The most entries to return, from 1 to 10,000. Default 100. */
   readonly limit?: number;
@@ -116,21 +75,7 @@ export interface ListOptions extends ReadOptions {
 
 export const LIST_OPTIONS: OptionTypes<ListOptions> = { ...READ_OPTIONS, limit: "number?", after: "string?" };
 
-/**
- * Options of `watch`.
- *
- * @example
- * ```ts
- * import type { WatchOptions } from "conclave/client";
- *
- * const { entries, revision } = await client.list("jobs/");
- * const options: WatchOptions = { fromRevision: revision + 1, signal: AbortSignal.timeout(1) };
- * const watch = async (): Promise<void> => {
- *   for await (const { key } of client.watch("jobs/", options)) console.log(key);
- * };
- * await watch().catch((error) => console.log(error.code)); // ABORTED
- * ```
- */
+/** Options of `watch`. */
 export interface WatchOptions {
   /** The first revision to deliver. Default: the one after the newest, so that only new changes are delivered. */
   readonly fromRevision?: number;
@@ -146,17 +91,7 @@ export const WATCH_OPTIONS: OptionTypes<WatchOptions> = {
   node: "string?",
 };
 
-/**
- * Options of backups.
- *
- * @example
- * ```ts
- * import { type BackupOptions, saveBackup } from "conclave";
- *
- * const options: BackupOptions = { node: "n3", timeoutMs: 60_000 };
- * await saveBackup(client, `${folder}/demo.backup`, options);
- * ```
- */
+/** Options of backups. */
 export interface BackupOptions {
   /** The id of the node to read from. Default: the leader, or another node if the leader has no room for a snapshot. */
   readonly node?: string;
@@ -168,18 +103,7 @@ export interface BackupOptions {
 
 export const BACKUP_OPTIONS: OptionTypes<BackupOptions> = { ...CALL_OPTIONS, node: "string?" };
 
-/**
- * Options of restoring a backup.
- *
- * @example
- * ```ts
- * import { type RestoreOptions, restoreBackup, saveBackup } from "conclave";
- *
- * const options: RestoreOptions = { force: true };
- * await saveBackup(cluster.client, `${folder}/demo.backup`);
- * await restoreBackup(cluster.client, `${folder}/demo.backup`, options);
- * ```
- */
+/** Options of restoring a backup. */
 export interface RestoreOptions {
   /** Replaces the data of the cluster. By default, a cluster with data rejects the backup with `NOT_EMPTY`. */
   readonly force?: boolean;

@@ -13,51 +13,19 @@ import { abortedError } from "./errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "./options.ts";
 import type { RequestFields, TopicRequests } from "./topic-requests.ts";
 
-/**
- * A member of a topic.
- *
- * @example
- * ```ts
- * import type { PresentMember } from "conclave/client";
- *
- * const nameOf = ({ value }: PresentMember): string => String(value);
- * await using presence = await client.presence("rooms/7", { value: "ann" });
- * console.log(presence.members.map(nameOf)); // [ 'ann' ]
- * ```
- */
+/** A member of a topic. */
 export interface PresentMember {
   /** Random. Each call of `presence` with a value has another one. */
   readonly id: string;
   readonly value: unknown;
 }
 
-/**
- * A member that has joined or left.
- *
- * @example
- * ```ts
- * import type { PresenceChange } from "conclave/client";
- *
- * const onChange = ({ type, value }: PresenceChange): void => console.log(value, type);
- * await using presence = await client.presence("rooms/7", { onChange });
- * ```
- */
+/** A member that has joined or left. */
 export interface PresenceChange extends PresentMember {
   readonly type: "joined" | "left";
 }
 
-/**
- * The options of `presence`.
- *
- * @example
- * ```ts
- * import type { PresenceOptions } from "conclave/client";
- *
- * const options: PresenceOptions = { value: { name: "ann" }, signal: AbortSignal.timeout(60_000) };
- * const presence = await client.presence("rooms/7", options);
- * await presence.close();
- * ```
- */
+/** The options of `presence`. */
 export interface PresenceOptions extends CallOptions {
   /** Plain data that all others see, at most 1 KiB. Without it, this client sees the members, and is none itself. */
   readonly value?: unknown;
@@ -73,18 +41,7 @@ export const PRESENCE_OPTIONS: OptionTypes<PresenceOptions> = {
   onChange: "function?",
 };
 
-/**
- * The members of a topic, as returned by `presence`.
- *
- * @example
- * ```ts
- * import type { Presence } from "conclave/client";
- *
- * const presence: Presence = await client.presence("rooms/7", { value: "ann" });
- * console.log(presence.members.some(({ id }) => id === presence.id)); // true
- * await presence.close();
- * ```
- */
+/** The members of a topic, as returned by `presence`. */
 export interface Presence {
   /** The id of this member; null if it only sees the others. */
   readonly id: string | null;

@@ -21,17 +21,7 @@ import { CALL_OPTIONS, type CallOptions } from "./options.ts";
 import { MemberLists, type Presence, type PresenceOptions } from "./presence.ts";
 import { TopicRequests, type TopicRequestsOptions } from "./topic-requests.ts";
 
-/**
- * The options of `subscribe`.
- *
- * @example
- * ```ts
- * import type { SubscribeOptions } from "conclave/client";
- *
- * const options: SubscribeOptions = { onGap: () => console.log("some messages may be missing") };
- * await using subscription = await client.subscribe("rooms/7", (message) => console.log(message), options);
- * ```
- */
+/** The options of `subscribe`. */
 export interface SubscribeOptions extends CallOptions {
   /** Ends the subscription. If it is not active yet, `subscribe` fails with `ABORTED`. */
   readonly signal?: AbortSignal;
@@ -44,17 +34,7 @@ export interface SubscribeOptions extends CallOptions {
 
 export const SUBSCRIBE_OPTIONS: OptionTypes<SubscribeOptions> = { ...CALL_OPTIONS, onGap: "function?" };
 
-/**
- * A subscription, as returned by `subscribe`.
- *
- * @example
- * ```ts
- * import type { Subscription } from "conclave/client";
- *
- * const subscription: Subscription = await client.subscribe("rooms/7", (message) => console.log(message));
- * await subscription.close();
- * ```
- */
+/** A subscription, as returned by `subscribe`. */
 export interface Subscription {
   readonly topic: string;
   /** Ends the subscription. The listener is not called any more. */

@@ -6,17 +6,7 @@ import { TLS_OPTIONS } from "../platform/security/encryption.ts";
 import type { Grant } from "../platform/security/rights.ts";
 import { ACTOR_OPTIONS, type AnyActor } from "./actors/definition.ts";
 
-/**
- * Options of `connect`.
- *
- * @example
- * ```ts
- * import { type ConnectOptions, connect } from "conclave/client";
- *
- * const options: ConnectOptions = { nodes: ["ws://10.0.0.1:7101", "ws://10.0.0.2:7101"], timeoutMs: 10_000 };
- * await using client = await connect(options);
- * ```
- */
+/** Options of `connect`. */
 export interface ConnectOptions extends ClientOptions {
   /** The types of actors that this process runs, see `actor`. Default: none. */
   readonly actors?: readonly AnyActor[] | undefined;
@@ -42,16 +32,7 @@ export const CONNECT_OPTIONS: OptionTypes<ConnectOptions> = {
   zone: "string?",
 };
 
-/**
- * The options of `client.token`.
- *
- * @example
- * ```ts
- * import type { TokenOptions } from "conclave/client";
- *
- * const forReaders: TokenOptions = { right: "read", expiresInMs: 600_000 };
- * ```
- */
+/** The options of `client.token`. */
 export interface TokenOptions extends Omit<Grant, "right" | "expiresMs"> {
   /** Default: `write`. */
   readonly right?: Grant["right"];

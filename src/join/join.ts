@@ -26,17 +26,7 @@ import { isUrl } from "../transport/mailbox/index.ts";
 import { environmentOf } from "./environment.ts";
 import { startConfiguredNode } from "./start.ts";
 
-/**
- * The options of `join`.
- *
- * @example
- * ```ts
- * import { type JoinOptions, join } from "conclave";
- *
- * const options: JoinOptions = { id: "n1", peers: { n1: url }, dataDir: folder, cluster: "demo" };
- * await using node = await join(options);
- * ```
- */
+/** The options of `join`. */
 export interface JoinOptions extends SecurityOptions, Pick<ConnectOptions, "actors" | "zone"> {
   /** The id of this node. */
   readonly id: string;
@@ -114,19 +104,7 @@ export const JOIN_OPTIONS: OptionTypes<JoinOptions> = {
   environment: "object?",
 };
 
-/**
- * A node that runs in this process.
- *
- * @example
- * ```ts
- * import type { ClusterNode } from "conclave";
- *
- * async function report({ id, client, isLeader }: ClusterNode): Promise<void> {
- *   await client.put(`roles/${id}`, isLeader ? "leader" : "follower");
- * }
- * await report(cluster.node("n1"));
- * ```
- */
+/** A node that runs in this process. */
 export interface ClusterNode {
   readonly id: string;
   /** A client of the cluster, which is closed with the node. It reaches this node without a socket. */

@@ -125,17 +125,7 @@ export interface StateMachine {
   checkActivation?(machine: MachineVersion): void;
 }
 
-/**
- * Passed to `apply` with each command. It is the same on every replica.
- *
- * @example
- * ```ts
- * import type { ApplyContext, StateMachine } from "conclave";
- *
- * const stamp: StateMachine["apply"] = (_command: Uint8Array, { timeMs }: ApplyContext) =>
- *   new TextEncoder().encode(new Date(timeMs).toISOString()); // By the leader's clock: the same everywhere.
- * ```
- */
+/** Passed to `apply` with each command. It is the same on every replica. */
 export interface ApplyContext {
   /** The index of the command's log entry. */
   readonly index: number;
@@ -160,30 +150,13 @@ export interface ApplyContext {
  * Schedules timers on the leader. When a timer expires, the leader writes that to the log, and every replica calls
  * `StateMachine.fire`. The machine also has to keep its timers in its own state, for `StateMachine.timers`: after a
  * change of the leader, the new one restarts each timer with its full delay.
- *
- * @example
- * ```ts
- * import type { Timers } from "conclave";
- *
- * const expire = (timers: Timers, id: string, generation: number): void =>
- *   timers.set({ id, generation, delayMs: 60_000 });
- * ```
  */
 export interface Timers {
   set(timer: MachineTimer): void;
   clear(id: string): void;
 }
 
-/**
- * A timer of a state machine.
- *
- * @example
- * ```ts
- * import type { MachineTimer } from "conclave";
- *
- * const again = (timer: MachineTimer): MachineTimer => ({ ...timer, generation: timer.generation + 1 });
- * ```
- */
+/** A timer of a state machine. */
 export interface MachineTimer {
   readonly id: string;
   /** A different number each time the timer is set, so that an expiry of the previous setting is ignored. */
@@ -191,38 +164,11 @@ export interface MachineTimer {
   readonly delayMs: number;
 }
 
-/**
- * Receives the topic of each change of the state, or null if all topics may have changed.
- *
- * @example
- * ```ts
- * import type { ChangeListener } from "conclave";
- *
- * const log: ChangeListener = (topic) => console.log(topic ?? "any topic");
- * ```
- */
+/** Receives the topic of each change of the state, or null if all topics may have changed. */
 export type ChangeListener = (topic: string | null) => void;
 
 /**
  * Loads a state from a backup, piece by piece, while the machine keeps its current one. `finish` then replaces that.
- *
- * @example
- * ```ts
- * import type { StateLoader } from "conclave";
- *
- * function loadBackup(use: (text: string) => void): StateLoader {
- *   const pieces: Uint8Array[] = [];
- *   return {
- *     add: (piece) => void pieces.push(piece.slice()),
- *     snapshot: () => [...pieces],
- *     finish: () => {
- *       const [piece] = pieces;
- *       if (piece === undefined) throw new Error("there is no piece");
- *       return () => use(new TextDecoder().decode(piece));
- *     },
- *   };
- * }
- * ```
  */
 export interface StateLoader {
   /**
@@ -246,31 +192,13 @@ export interface StateLoader {
   finish(): () => void;
 }
 
-/**
- * The name and version of a machine that was made with `machine()`.
- *
- * @example
- * ```ts
- * import type { MachineVersion } from "conclave";
- *
- * const isKnown = ({ name, version }: MachineVersion): boolean => name === "tally" && version <= 2;
- * ```
- */
+/** The name and version of a machine that was made with `machine()`. */
 export interface MachineVersion {
   readonly name: string;
   readonly version: number;
 }
 
-/**
- * A machine that this program can run, and its state in the cluster.
- *
- * @example
- * ```ts
- * import type { SupportedMachine } from "conclave";
- *
- * const isNewer = ({ versions: [newest = 0], active }: SupportedMachine): boolean => newest > (active ?? 0);
- * ```
- */
+/** A machine that this program can run, and its state in the cluster. */
 export interface SupportedMachine {
   readonly name: string;
   /** The supported versions, newest first. */

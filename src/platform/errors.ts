@@ -75,17 +75,7 @@ export const ERROR_CODES = {
   DISK_FAILED: "The disk failed to write or flush. Data that was not yet durable may be lost.",
 } as const;
 
-/**
- * The code of an error, a key of `ERROR_CODES`.
- *
- * @example
- * ```ts
- * import { ConclaveError, type ErrorCode } from "conclave/client";
- *
- * const TEMPORARY: readonly ErrorCode[] = ["TIMEOUT", "NO_LEADER", "BUSY"];
- * const isTemporary = (error: unknown): boolean => error instanceof ConclaveError && TEMPORARY.includes(error.code);
- * ```
- */
+/** The code of an error, a key of `ERROR_CODES`. */
 export type ErrorCode = keyof typeof ERROR_CODES;
 
 export const isErrorCode = (code: string): code is ErrorCode => Object.hasOwn(ERROR_CODES, code);

@@ -2,16 +2,7 @@
 
 import type { OptionTypes } from "./options.ts";
 
-/**
- * Limits on memory, disk space and traffic. Sizes are in bytes, times in milliseconds.
- *
- * @example
- * ```ts
- * import { DEFAULT_LIMITS, type Limits } from "conclave";
- *
- * const limits: Limits = { ...DEFAULT_LIMITS, connectionsMax: 100, logBytesMax: 256 * 1024 * 1024 };
- * ```
- */
+/** Limits on memory, disk space and traffic. Sizes are in bytes, times in milliseconds. */
 export interface Limits {
   /** The longest key that clients and leaders accept. */
   readonly keyBytesMax: number;

@@ -112,17 +112,7 @@ export interface NewClusterEvent {
   readonly index: number;
 }
 
-/**
- * An event of a node, for logs and monitoring.
- *
- * @example
- * ```ts
- * import { join, type NodeEvent } from "conclave";
- *
- * const log = (event: NodeEvent): void => console.log(JSON.stringify(event));
- * await using node = await join({ id: "n1", peers: { n1: url }, dataDir: folder, onEvent: log });
- * ```
- */
+/** An event of a node, for logs and monitoring. */
 export type NodeEvent =
   | RaftEvent
   | MembershipEvent

@@ -14,13 +14,6 @@ import type { Recorder } from "./monitoring/recorder.ts";
 /**
  * How often the leader sends heartbeats, and how long the others wait for them before they elect another leader.
  * `electionTimeoutMinMs` must be longer than a round trip between the nodes, or each leader steps down at once.
- *
- * @example
- * ```ts
- * import type { Timing } from "conclave";
- *
- * const acrossContinents: Timing = { heartbeatMs: 200, electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 3_000 };
- * ```
  */
 export interface Timing {
   readonly heartbeatMs: number;
@@ -34,20 +27,7 @@ const TIMING_OPTIONS: OptionTypes<Timing> = {
   electionTimeoutMaxMs: "number",
 };
 
-/**
- * The options of `startNode`.
- *
- * @example
- * ```ts
- * import type { NodeOptions } from "conclave";
- *
- * const timing: NodeOptions["timing"] = { heartbeatMs: 100, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 };
- * const onFatal: NodeOptions["onFatal"] = ({ code, message }) => {
- *   console.error(code, message);
- *   process.exitCode = 1;
- * };
- * ```
- */
+/** The options of `startNode`. */
 export interface NodeOptions {
   readonly environment: Environment;
   /** The name of the cluster. */

@@ -34,16 +34,7 @@ import { APPEND_HEADROOM_BYTES } from "./requests/admission.ts";
 import { Topics } from "./requests/topics.ts";
 import { getPage } from "./ui/page.ts";
 
-/**
- * A node in this process.
- *
- * @example
- * ```ts
- * import type { RunningNode } from "conclave";
- *
- * const healthOf = (node: RunningNode): number => (node.status().role === "leader" ? 200 : 503);
- * ```
- */
+/** A node in this process. */
 export interface RunningNode {
   status(): NodeStatus;
   /** Resolves once another node leads, or if that takes too long. */

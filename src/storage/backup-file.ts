@@ -18,17 +18,7 @@ const MAGIC = new TextEncoder().encode("CONCBACK");
 /** The header can be read before the cluster is known. */
 const NO_SALT = 0;
 
-/**
- * A complete, intact backup.
- *
- * @example
- * ```ts
- * import { saveBackup, type VerifiedBackup } from "conclave";
- *
- * const format = ({ cluster: name, index }: VerifiedBackup): string => `${name} up to log entry ${index}`;
- * console.log(format(await saveBackup(client, `${folder}/demo.backup`)));
- * ```
- */
+/** A complete, intact backup. */
 export interface VerifiedBackup extends VerifiedSnapshot {
   /** The name of the cluster. */
   readonly cluster: string;

@@ -1,6 +1,6 @@
 /**
  * The examples in doc comments and guides pass the type checker, run, and print the output in their comments, such as
- * `console.log(sum); // 3`. Every public name has an example.
+ * `console.log(sum); // 3`. Every public name has a doc comment.
  *
  * Each example is a separate module, and is checked as strictly as the sources. All code blocks of one guide are one module.
  * These globals exist:
@@ -24,7 +24,7 @@ import { EXPORTS, fromSources } from "./from-sources.ts";
 import { PROJECT, run, SKIP_REASON } from "./packed.ts";
 import type { Example } from "./reference.ts";
 
-/** Classes whose members also need examples. */
+/** Classes whose members also need doc comments. */
 const WITH_MEMBERS = ["Client", "EtcdClient"];
 const EXAMPLE_TIMEOUT_MS = 60_000;
 
@@ -72,9 +72,9 @@ if (SKIP_REASON === null) {
   const compilerOptions = { noUnusedLocals: false, typeRoots: [path.join(PROJECT, "node_modules", "@types")] };
   writeFileSync(configFile, JSON.stringify({ extends: "../../tsconfig.json", compilerOptions, include: ["."] }));
 
-  test("every exported name has a doc comment with an example", () => {
+  test("every exported name has a doc comment", () => {
     assert.ok(publicNames.length > 150, "the names were found");
-    const incomplete = publicNames.filter(({ description, examples: own }) => description === "" || own.length === 0);
+    const incomplete = publicNames.filter(({ description }) => description === "");
     assert.equal(
       incomplete.map(({ name, file, line }) => `${name} ${file}:${line}`),
       [],
@@ -108,7 +108,7 @@ if (SKIP_REASON === null) {
   );
 
   test(
-    "`npm run docs` writes all guides with a search, and a page with an example for every exported name",
+    "`npm run docs` writes all guides with a search, and a page for every exported name",
     async () => {
       const site = path.join(folder, "docs");
       const pages = path.join(site, "api");
@@ -120,14 +120,14 @@ if (SKIP_REASON === null) {
           .map((entry) => path.join(pages, entry, "~", `${name}.html`))
           .find((page) => existsSync(page));
         assert.ok(file, `${name} has a page`);
-        assert.match(readFileSync(file, "utf8"), /Examples[\s\S]*Usage<[\s\S]* from &quot;conclave/);
+        assert.match(readFileSync(file, "utf8"), /Usage<[\s\S]* from &quot;conclave/);
       }
     },
     { timeoutMs: 120_000 },
   );
 
   test.after(() => rmSync(folder, { recursive: true }));
-} else test.skip("every exported name has an example, which runs and prints the documented output", SKIP_REASON);
+} else test.skip("every example runs, and prints the documented output", SKIP_REASON);
 
 /** Writes an example as a module. @returns its file */
 function writeModule(folder: string, { file, line, code }: Example): string {

@@ -18,18 +18,7 @@ import { etcdLocks } from "./locks.ts";
 import { OwnedRecords } from "./owned-records.ts";
 import { RECORD_MARK, Records } from "./records.ts";
 
-/**
- * Options of `connect` for etcd.
- *
- * @example
- * ```ts
- * import { connect, type EtcdOptions } from "conclave/etcd";
- *
- * const options: EtcdOptions = { nodes: ["https://10.0.0.1:2379", "https://10.0.0.2:2379"], prefix: "shop/" };
- * const client = await connect(options);
- * await client.close();
- * ```
- */
+/** Options of `connect` for etcd. */
 export interface EtcdOptions extends Pick<ConnectOptions, "timeoutMs" | "keyBytesMax" | "valueBytesMax" | "callsMax"> {
   /** The URLs of the members of the etcd cluster, `http://host:2379` or `https://host:2379`. One that answers is enough. */
   readonly nodes: readonly string[];

@@ -57,21 +57,7 @@ const VERSION_MAX = 2 ** 31;
 /** Names that a method can't have, because they mean something else on the client's object. */
 const RESERVED_NAMES = ["subscribe", "then", "constructor", "__proto__"];
 
-/**
- * The options of `actor`.
- *
- * @example
- * ```ts
- * import { type ActorContext, type ActorOptions, actor } from "conclave/client";
- *
- * interface Visits {
- *   count: number;
- * }
- * const methods = { visit: ({ state }: ActorContext<Visits>) => ++state.count };
- * const options: ActorOptions<Visits, typeof methods> = { name: "page", state: () => ({ count: 0 }), methods };
- * const page = actor(options);
- * ```
- */
+/** The options of `actor`. */
 export interface ActorOptions<State, M> {
   /** The name of the type in the cluster: a letter, then up to 62 letters, digits, "-" and "_". */
   readonly name: string;
@@ -100,23 +86,7 @@ export interface ActorOptions<State, M> {
   readonly prefer?: string;
 }
 
-/**
- * The first argument of each method.
- *
- * @example
- * ```ts
- * import { type ActorContext, actor } from "conclave/client";
- *
- * function remind({ id, schedule }: ActorContext<{ text: string }>, atMs: number): void {
- *   console.log(`${id} has the timer ${schedule(atMs, "ring")}`);
- * }
- * const note = actor({
- *   name: "note",
- *   state: () => ({ text: "" }),
- *   methods: { remind, ring: ({ state, broadcast }) => broadcast(state.text) },
- * });
- * ```
- */
+/** The first argument of each method. */
 export interface ActorContext<State = unknown> {
   /** The id of this actor, such as `lobby`. */
   readonly id: string;
@@ -149,17 +119,7 @@ export interface ActorContext<State = unknown> {
 
 export type ActorMethods<State> = Readonly<Record<string, (context: ActorContext<State>, ...args: never[]) => unknown>>;
 
-/**
- * A type of actors, as returned by `actor`.
- *
- * @example
- * ```ts
- * import { type Actor, type ActorClient, type Client } from "conclave/client";
- *
- * const first = <State, M>(connected: Client, definition: Actor<State, M>): ActorClient<M> =>
- *   connected.actor(definition, "1");
- * ```
- */
+/** A type of actors, as returned by `actor`. */
 export interface Actor<State, M> extends ActorOptions<State, M> {
   /** Carries only the type, and is never set. */
   readonly stateType?: State;
@@ -186,18 +146,7 @@ export const ACTOR_OPTIONS: OptionTypes<AnyActor> = {
   prefer: "string?",
 };
 
-/**
- * The methods of an actor as its callers see them.
- *
- * @example
- * ```ts
- * import { type ActorClient, actor } from "conclave/client";
- *
- * const methods = { greet: (_: unknown, name: string) => `hello, ${name}` };
- * const greeter = actor({ name: "greeter", state: () => ({}), methods });
- * const greet = (one: ActorClient<typeof methods>): Promise<string> => one.greet("ann");
- * ```
- */
+/** The methods of an actor as its callers see them. */
 export type ActorClient<M> = {
   readonly [K in keyof M]: M[K] extends (context: never, ...args: infer Args) => infer Result
     ? (...args: Args) => Promise<Awaited<Result>>

@@ -100,17 +100,7 @@ export interface AnswerMessage {
   readonly answer: ActorAnswer;
 }
 
-/**
- * The present work of an actor.
- *
- * @example
- * ```ts
- * import type { AwakeActorStatus } from "conclave/client";
- *
- * const isStuck = ({ running, waiting }: AwakeActorStatus): boolean => running !== null && waiting > 100;
- * for (const { busiest } of await client.actors.status()) console.log(busiest.filter(isStuck));
- * ```
- */
+/** The present work of an actor. */
 export interface AwakeActorStatus {
   readonly name: string;
   /** The method that runs; null if none does. */

@@ -17,17 +17,7 @@ import {
 } from "./messages.ts";
 import { SLOTS } from "./state.ts";
 
-/**
- * A process that runs actors, as `client.actors.status` returns it.
- *
- * @example
- * ```ts
- * import type { ActorProcess } from "conclave/client";
- *
- * const format = ({ id, awake }: ActorProcess): string => `${id}: ${awake ?? "no answer"}`;
- * for (const process of await client.actors.status()) console.log(format(process));
- * ```
- */
+/** A process that runs actors, as `client.actors.status` returns it. */
 export interface ActorProcess {
   /** A random id, which is new after each start. */
   readonly id: string;
@@ -40,22 +30,7 @@ export interface ActorProcess {
   readonly busiest: readonly AwakeActorStatus[];
 }
 
-/**
- * The existing actors and their present work, as returned by `client.actors`.
- *
- * @example
- * ```ts
- * import { type ActorsStatus, actor } from "conclave/client";
- *
- * const cart = actor({ name: "cart", state: () => ({ items: [] as string[] }), methods: {} });
- * async function count(of: ActorsStatus): Promise<number> {
- *   let carts = 0;
- *   for await (const _id of of.list(cart)) carts++;
- *   return carts;
- * }
- * console.log(await count(client.actors)); // 0
- * ```
- */
+/** The existing actors and their present work, as returned by `client.actors`. */
 export interface ActorsStatus {
   /** Yields the ids of all actors of a type that have saved their state, in no particular order. */
   list<State, M>(definition: Actor<State, M>, options?: ReadOptions): AsyncGenerator<string, void, undefined>;

@@ -10,17 +10,7 @@ import type { OpenHandles } from "../shared/open-handles.ts";
 import { translateRejections } from "../shared/retry.ts";
 import type { barriers } from "./machine.ts";
 
-/**
- * Options of `barrier`.
- *
- * @example
- * ```ts
- * import type { BarrierOptions } from "conclave/client";
- *
- * const options: BarrierOptions = { parties: 2, ttlMs: 5_000 };
- * await Promise.all([client.barrier("start", options), client.barrier("start", options)]);
- * ```
- */
+/** Options of `barrier`. */
 export interface BarrierOptions {
   /** The number of clients that wait for each other, up to 10,000. All must pass the same number. */
   readonly parties: number;

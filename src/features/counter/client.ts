@@ -5,18 +5,7 @@ import { ConclaveError } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import type { KeyValueStore } from "../key-value/client.ts";
 
-/**
- * An integer that any client can add to. It stays within the safe integers of JavaScript.
- *
- * @example
- * ```ts
- * import type { Counter } from "conclave/client";
- *
- * const likes: Counter = client.counter("likes");
- * await likes.reset();
- * console.log(await likes.add(), await likes.add(5), await likes.get()); // 1 6 6
- * ```
- */
+/** An integer that any client can add to. It stays within the safe integers of JavaScript. */
 export interface Counter {
   /** Adds a number, 1 by default, and returns the new value. @throws ConclaveError `NOT_A_NUMBER` */
   add(by?: number, options?: CallOptions): Promise<number>;

@@ -3,47 +3,17 @@
 import { type ByteReader, ByteWriter, textBytes } from "../../platform/codec/bytes.ts";
 import type { ErrorCode } from "../../platform/errors.ts";
 
-/**
- * The value of a key: text or bytes.
- *
- * @example
- * ```ts
- * import type { Value } from "conclave/client";
- *
- * const textOf = (value: Value): string => (typeof value === "string" ? value : new TextDecoder().decode(value));
- * await client.put("drink", Uint8Array.of(116, 101, 97));
- * console.log(textOf((await client.get("drink"))?.value ?? "")); // tea
- * ```
- */
+/** The value of a key: text or bytes. */
 export type Value = string | Uint8Array;
 
-/**
- * A key with its value, and the revision of its last change.
- *
- * @example
- * ```ts
- * import type { KeyValueEntry } from "conclave/client";
- *
- * const format = ({ key, value }: KeyValueEntry): string => `${key}=${value}`;
- * for (const entry of (await client.list("flags/")).entries) console.log(format(entry));
- * ```
- */
+/** A key with its value, and the revision of its last change. */
 export interface KeyValueEntry {
   readonly key: string;
   readonly value: Value;
   readonly revision: number;
 }
 
-/**
- * The results of the commands, by their names. `revision` is the number of changes of the whole store.
- *
- * @example
- * ```ts
- * import type { KeyValueResults } from "conclave/client";
- *
- * const { value, revision }: KeyValueResults["increment"] = await client.increment("visits");
- * ```
- */
+/** The results of the commands, by their names. `revision` is the number of changes of the whole store. */
 export interface KeyValueResults {
   readonly put: { readonly revision: number };
   readonly delete: { readonly existed: boolean; readonly revision: number };

@@ -35,14 +35,6 @@ export {
 
 /**
  * The condition of a compare-and-swap: the current value of the key, or its revision. A key that does not exist has revision 0.
- *
- * @example
- * ```ts
- * import type { Expected } from "conclave/client";
- *
- * const isNew: Expected = { revision: 0 };
- * const { swapped } = await client.cas("owner", isNew, "me");
- * ```
  */
 export type Expected = { readonly value: Value } | { readonly revision: number };
 
@@ -72,20 +64,7 @@ export type KeyValueQuery =
       readonly limit: number;
     };
 
-/**
- * A page of a list: entries in the order of their keys.
- *
- * @example
- * ```ts
- * import type { KeyValuePage } from "conclave/client";
- *
- * let page: KeyValuePage | null = null;
- * do {
- *   page = await client.list("jobs/", { after: page?.entries.at(-1)?.key ?? "" });
- *   for (const { key } of page.entries) console.log(key);
- * } while (page.more);
- * ```
- */
+/** A page of a list: entries in the order of their keys. */
 export interface KeyValuePage {
   readonly entries: readonly KeyValueEntry[];
   /** True if there are more keys with the prefix, after the last one of this page. */
@@ -94,21 +73,7 @@ export interface KeyValuePage {
   readonly revision: number;
 }
 
-/**
- * A change of a key. Each change of the store has the next revision.
- *
- * @example
- * ```ts
- * import type { Change } from "conclave/client";
- *
- * const valueIn = (change: Change): string => (change.type === "put" ? `${change.value}` : "gone");
- * const { revision } = await client.put("flags/dark", "on");
- * for await (const change of client.watch("flags/", { fromRevision: revision })) {
- *   console.log(change.key, valueIn(change)); // flags/dark on
- *   break;
- * }
- * ```
- */
+/** A change of a key. Each change of the store has the next revision. */
 export type Change = (
   | { readonly type: "put"; readonly key: string; readonly value: Value; readonly revision: number }
   | { readonly type: "delete"; readonly key: string; readonly revision: number }

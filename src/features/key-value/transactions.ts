@@ -11,35 +11,14 @@ import {
   type TransactionCommand,
 } from "./transaction-payloads.ts";
 
-/**
- * Relations between the value or revision of a key, and the given ones. All of them must hold.
- *
- * @example
- * ```ts
- * import type { Relations } from "conclave/client";
- *
- * const isOld: Relations<number> = { greaterThan: 0, lessThan: 1_000 };
- * await client.transaction({ if: [{ key: "draft", revision: isOld }], then: [{ delete: "draft" }] });
- * ```
- */
+/** Relations between the value or revision of a key, and the given ones. All of them must hold. */
 export interface Relations<T> {
   readonly not?: T;
   readonly lessThan?: T;
   readonly greaterThan?: T;
 }
 
-/**
- * Compares a key. All fields that are set must hold.
- *
- * @example
- * ```ts
- * import type { Comparison } from "conclave/client";
- *
- * const isFree: Comparison = { key: "seats/7", exists: false };
- * const { succeeded } = await client.transaction({ if: [isFree], then: [{ put: "seats/7", value: "ann" }] });
- * console.log(succeeded); // true
- * ```
- */
+/** Compares a key. All fields that are set must hold. */
 export interface Comparison {
   readonly key: string;
   /**
@@ -58,20 +37,7 @@ type KeyUnder<Name extends OperationName, Arguments = unknown> = { readonly [_ i
   readonly [_ in Exclude<OperationName, Name>]?: never;
 } & Arguments;
 
-/**
- * An operation of a transaction, which reads or changes a key.
- *
- * @example
- * ```ts
- * import type { TransactionOperation } from "conclave/client";
- *
- * const move = (from: string, to: string, by: number): TransactionOperation[] => [
- *   { increment: from, by: -by },
- *   { increment: to, by },
- * ];
- * await client.transaction({ then: move("accounts/ann", "accounts/bob", 30) });
- * ```
- */
+/** An operation of a transaction, which reads or changes a key. */
 export type TransactionOperation =
   | KeyUnder<"get">
   | KeyUnder<"put", { readonly value: Value }>
@@ -80,20 +46,7 @@ export type TransactionOperation =
   | KeyUnder<"increment", { readonly by?: number }>
   | KeyUnder<"append", { readonly value: Value }>;
 
-/**
- * A transaction. All fields are optional: without comparisons, it succeeds.
- *
- * @example
- * ```ts
- * import type { Transaction } from "conclave/client";
- *
- * const claim = (job: string, worker: string): Transaction => ({
- *   if: [{ key: job, value: "open" }],
- *   then: [{ put: job, value: worker }, { increment: `load/${worker}` }],
- * });
- * const { succeeded } = await client.transaction(claim("jobs/7", "w1"));
- * ```
- */
+/** A transaction. All fields are optional: without comparisons, it succeeds. */
 export interface Transaction<
   Then extends readonly TransactionOperation[] = readonly TransactionOperation[],
   Else extends readonly TransactionOperation[] = readonly TransactionOperation[],
@@ -105,18 +58,7 @@ export interface Transaction<
   readonly else?: Else;
 }
 
-/**
- * The result of an operation: the same as that of the method with its name.
- *
- * @example
- * ```ts
- * import type { OperationResult } from "conclave/client";
- *
- * const sumIn = ({ value }: OperationResult<{ increment: string }>): number => value;
- * const { results } = await client.transaction({ then: [{ put: "seen", value: "yes" }, { increment: "visits" }] });
- * if (results.length === 2) console.log(sumIn(results[1]));
- * ```
- */
+/** The result of an operation: the same as that of the method with its name. */
 export type OperationResult<Of> = Of extends { readonly get: string }
   ? KeyValueEntry | null
   : Of extends { readonly put: string }
@@ -127,17 +69,7 @@ export type OperationResult<Of> = Of extends { readonly get: string }
         ? KeyValueResults["increment"]
         : KeyValueResults["append"];
 
-/**
- * The results of operations, in the same order.
- *
- * @example
- * ```ts
- * import type { OperationResults } from "conclave/client";
- *
- * type Both = OperationResults<readonly [{ get: "a" }, { delete: "b" }]>;
- * const existed = ([, { existed }]: Both): boolean => existed;
- * ```
- */
+/** The results of operations, in the same order. */
 export type OperationResults<Of extends readonly TransactionOperation[]> = {
   readonly [Index in keyof Of]: OperationResult<Of[Index]>;
 };
@@ -145,14 +77,6 @@ export type OperationResults<Of extends readonly TransactionOperation[]> = {
 /**
  * The result of a transaction. `succeeded` is true if all comparisons held, and the results are those of `then`. `revision` is
  * that of the store after the transaction.
- *
- * @example
- * ```ts
- * import type { TransactionResult } from "conclave/client";
- *
- * const branchOf = ({ succeeded }: TransactionResult<readonly [], readonly []>): string => (succeeded ? "then" : "else");
- * console.log(branchOf(await client.transaction({ if: [{ key: "missing", exists: true }] }))); // else
- * ```
  */
 export type TransactionResult<
   Then extends readonly TransactionOperation[],

@@ -21,17 +21,7 @@ import { readPages, type StateUpdate, watchState } from "../shared/watch-state.t
 import type { LeaseBackend } from "./backend.ts";
 import type { LeaseChange, LeasedEntry, PutRequest } from "./machine.ts";
 
-/**
- * Options of `lease`.
- *
- * @example
- * ```ts
- * import type { LeaseOptions } from "conclave/client";
- *
- * const options: LeaseOptions = { ttlMs: 2_000 };
- * await using lease = await client.lease(options);
- * ```
- */
+/** Options of `lease`. */
 export interface LeaseOptions {
   /** The time to live: if this client fails, the keys are deleted after this time. From 10 ms to 24 hours; default 10,000 ms. */
   readonly ttlMs?: number;
@@ -41,19 +31,7 @@ export interface LeaseOptions {
 
 export const LEASE_OPTIONS: OptionTypes<LeaseOptions> = { ttlMs: "number?", signal: "AbortSignal?" };
 
-/**
- * A lease, which is renewed until it is released.
- *
- * @example
- * ```ts
- * import type { Lease } from "conclave/client";
- *
- * const lease: Lease = await client.lease();
- * await lease.put("workers/w1", { since: Date.now() });
- * lease.signal.addEventListener("abort", () => console.log("the key is deleted, or soon will be"));
- * await lease.release();
- * ```
- */
+/** A lease, which is renewed until it is released. */
 export interface Lease {
   /** Larger than that of every earlier lease. */
   readonly token: number;
@@ -74,36 +52,12 @@ export interface Lease {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-/**
- * An update of a watch of leased keys.
- *
- * @example
- * ```ts
- * import type { LeasedChange } from "conclave/client";
- *
- * const format = (change: LeasedChange): string =>
- *   change.type === "current" ? `${change.entries.length} keys` : `${change.key}: ${change.type}`;
- * for await (const change of client.leased.watch("desks/")) {
- *   console.log(format(change)); // 0 keys
- *   break;
- * }
- * ```
- */
+/** An update of a watch of leased keys. */
 export type LeasedChange =
   /** All keys. They replace everything that was reported before. */
   { readonly type: "current"; readonly entries: readonly LeasedEntry[] } | LeaseChange;
 
-/**
- * The keys of all leases, of any client.
- *
- * @example
- * ```ts
- * import type { LeasedKeys } from "conclave/client";
- *
- * const exists = async (leased: LeasedKeys, key: string): Promise<boolean> => (await leased.get(key)) !== null;
- * console.log(await exists(client.leased, "workers/none")); // false
- * ```
- */
+/** The keys of all leases, of any client. */
 export interface LeasedKeys {
   /** Returns null if the key does not exist. */
   get(key: string, options?: ReadOptions): Promise<LeasedEntry | null>;

@@ -14,17 +14,7 @@ export type LeaseChange =
   /** `deleted` by its owner, or with its lease when that was released; `expired` with its lease. */
   | { readonly type: "deleted" | "expired"; readonly key: string; readonly token: number };
 
-/**
- * A key that is attached to a lease.
- *
- * @example
- * ```ts
- * import type { LeasedEntry } from "conclave/client";
- *
- * const format = ({ key, value, token }: LeasedEntry): string => `${key} is ${value}, by lease ${token}`;
- * for (const entry of await client.leased.list("workers/")) console.log(format(entry));
- * ```
- */
+/** A key that is attached to a lease. */
 export interface LeasedEntry {
   readonly key: string;
   readonly value: unknown;

@@ -8,20 +8,7 @@ import { joinNames } from "../shared/checks.ts";
 import { retryUntilAvailable } from "../shared/retry.ts";
 import type { Holder, LockOwner, LockRenewal, LockRequest, locks } from "./machine.ts";
 
-/**
- * The leader that an election has chosen.
- *
- * @example
- * ```ts
- * import type { ElectedLeader } from "conclave/client";
- *
- * const format = (leader: ElectedLeader | null): string => (leader === null ? "none" : `${leader.value}`);
- * for await (const leader of client.watchElection("reporter")) {
- *   console.log(format(leader)); // none
- *   break;
- * }
- * ```
- */
+/** The leader that an election has chosen. */
 export interface ElectedLeader {
   /** Its fencing token. */
   readonly token: number;

@@ -19,17 +19,7 @@ import { traceUntilAborted } from "../shared/trace.ts";
 import type { ElectedLeader, LockBackend } from "./backend.ts";
 import type { LockOwner } from "./machine.ts";
 
-/**
- * Options of `lock` and `tryLock`.
- *
- * @example
- * ```ts
- * import type { LockOptions } from "conclave/client";
- *
- * const options: LockOptions = { ttlMs: 5_000, signal: AbortSignal.timeout(2_000) };
- * await using lock = await client.lock("invoices", options);
- * ```
- */
+/** Options of `lock` and `tryLock`. */
 export interface LockOptions {
   /** The time to live: if this client fails, others get the lock after this time. From 10 ms to 24 hours; default 10,000 ms. */
   readonly ttlMs?: number;
@@ -45,17 +35,7 @@ export const TRY_LOCK_OPTIONS: OptionTypes<Omit<LockOptions, "reentrant">> = {
 };
 export const LOCK_OPTIONS: OptionTypes<LockOptions> = { ...TRY_LOCK_OPTIONS, reentrant: "boolean?" };
 
-/**
- * Options of `semaphore`.
- *
- * @example
- * ```ts
- * import type { SemaphoreOptions } from "conclave/client";
- *
- * const options: SemaphoreOptions = { permits: 3, ttlMs: 5_000 };
- * await using permit = await client.semaphore("downloads", options);
- * ```
- */
+/** Options of `semaphore`. */
 export interface SemaphoreOptions extends Omit<LockOptions, "reentrant"> {
   /** The most holders at the same time, up to 1,000,000. All clients must pass the same number. */
   readonly permits: number;
@@ -66,17 +46,6 @@ export const SEMAPHORE_OPTIONS: OptionTypes<SemaphoreOptions> = { permits: "numb
 /**
  * A lock, a permit of a semaphore, or the leadership of an election, while this client holds it. It is renewed until it is
  * released.
- *
- * @example
- * ```ts
- * import type { Lock } from "conclave/client";
- *
- * async function bill({ token, signal }: Lock): Promise<void> {
- *   if (!signal.aborted) await client.put("invoices/7", `written with token ${token}`);
- * }
- * await using lock = await client.lock("invoices");
- * await bill(lock);
- * ```
  */
 export interface Lock {
   readonly name: string;
@@ -97,17 +66,7 @@ export interface Lock {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-/**
- * Options of `elect` and `runOnLeader`.
- *
- * @example
- * ```ts
- * import type { ElectOptions } from "conclave/client";
- *
- * const options: ElectOptions = { value: "http://10.0.0.7:8080", ttlMs: 2_000 };
- * await using leadership = await client.elect("scheduler", options);
- * ```
- */
+/** Options of `elect` and `runOnLeader`. */
 export interface ElectOptions {
   /** A value for observers, such as the address of this process. */
   readonly value?: unknown;
@@ -119,36 +78,13 @@ export interface ElectOptions {
 
 export const ELECT_OPTIONS: OptionTypes<ElectOptions> = { value: "unknown?", ...TRY_LOCK_OPTIONS };
 
-/**
- * The leadership of an election, until it is released.
- *
- * @example
- * ```ts
- * import type { Leadership } from "conclave/client";
- *
- * const leadership: Leadership = await client.elect("scheduler", { value: "starting" });
- * await leadership.proclaim("ready");
- * await leadership.release();
- * ```
- */
+/** The leadership of an election, until it is released. */
 export interface Leadership extends Lock {
   /** Changes the value for observers. @throws ConclaveError `LOST` */
   proclaim(value: unknown, options?: CallOptions): Promise<void>;
 }
 
-/**
- * The arguments of a function that `runOnLeader` runs.
- *
- * @example
- * ```ts
- * import type { LeaderContext } from "conclave/client";
- *
- * async function sweep({ signal, token }: LeaderContext): Promise<void> {
- *   if (!signal.aborted) await client.put("swept", `${token}`);
- * }
- * await client.runOnLeader("sweep", sweep);
- * ```
- */
+/** The arguments of a function that `runOnLeader` runs. */
 export interface LeaderContext {
   /** Aborted before another process may run the function, and with the caller's signal. The function must stop then. */
   readonly signal: AbortSignal;

@@ -11,17 +11,7 @@ import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { isAborted } from "../shared/grant.ts";
 import { retryUntilAvailable, translateRejection } from "../shared/retry.ts";
 
-/**
- * Options of `once`.
- *
- * @example
- * ```ts
- * import type { OnceOptions } from "conclave/client";
- *
- * const options: OnceOptions = { rememberMs: 7 * 24 * 60 * 60 * 1_000 };
- * await client.once("invoices 2026-12", () => console.log("sending"), options); // sending
- * ```
- */
+/** Options of `once`. */
 export interface OnceOptions {
   /** After this time the cluster forgets that the job is done, and the name can be used again. Default: 48 hours. */
   readonly rememberMs?: number;

@@ -40,19 +40,7 @@ import {
 import { type AssignedJob, resultTopic } from "./state.ts";
 import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker.ts";
 
-/**
- * A schedule of a queue.
- *
- * @example
- * ```ts
- * import type { Schedule } from "conclave/client";
- *
- * const describe = ({ id, cron }: Schedule): string => `${id}: ${cron}`;
- * const chores = client.queue<string>("chores");
- * await chores.schedule("dishes", "wash the dishes", { cron: "0 20 * * *" });
- * console.log((await chores.schedules()).map(describe)); // [ 'dishes: 0 20 * * *' ]
- * ```
- */
+/** A schedule of a queue. */
 export interface Schedule {
   readonly id: string;
   readonly cron: string;
@@ -61,20 +49,7 @@ export interface Schedule {
   readonly nextMs: number | null;
 }
 
-/**
- * A dead letter: a job that has failed too often.
- *
- * @example
- * ```ts
- * import type { DeadJob } from "conclave/client";
- *
- * const calls = client.queue<string>("calls", { attemptsMax: 1 });
- * await calls.push("ann");
- * await (await calls.take()).nack();
- * const format = ({ item, attempts }: DeadJob<string>): string => `${item}, after ${attempts}`;
- * for await (const dead of calls.dead()) console.log(format(dead)); // ann, after 1
- * ```
- */
+/** A dead letter: a job that has failed too often. */
 export interface DeadJob<T> {
   readonly id: string;
   /** Undefined if it can't be read. */
@@ -84,17 +59,7 @@ export interface DeadJob<T> {
   readonly reason: string | null;
 }
 
-/**
- * The status of a queue.
- *
- * @example
- * ```ts
- * import type { QueueStatus } from "conclave/client";
- *
- * const isIdle = ({ ready, delayed, taken }: QueueStatus): boolean => ready + delayed + taken === 0;
- * console.log(isIdle(await client.queue("nothing").status())); // true
- * ```
- */
+/** The status of a queue. */
 export interface QueueStatus {
   /** Jobs that can be taken now. */
   readonly ready: number;
@@ -109,20 +74,7 @@ export interface QueueStatus {
   readonly isPaused: boolean;
 }
 
-/**
- * A queue of jobs. Items are plain data of up to 1 MiB.
- *
- * @example
- * ```ts
- * import type { Queue } from "conclave/client";
- *
- * const orders: Queue<{ tea: number }> = client.queue("orders");
- * await orders.push({ tea: 2 });
- * await using job = await orders.take();
- * console.log(job.item.tea); // 2
- * await job.ack();
- * ```
- */
+/** A queue of jobs. Items are plain data of up to 1 MiB. */
 export interface Queue<T> {
   /**
    * Adds a job. Returns false if a job with the same id is in the queue, or was acknowledged recently.

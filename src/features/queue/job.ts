@@ -19,20 +19,7 @@ import { traceUntilAborted } from "../shared/trace.ts";
 import { type queues, REASON_LENGTH_MAX } from "./machine.ts";
 import type { AssignedJob, PendingSchedule } from "./state.ts";
 
-/**
- * Options of `nack`.
- *
- * @example
- * ```ts
- * import type { NackOptions } from "conclave/client";
- *
- * const options: NackOptions = { delayMs: 60_000, reason: "the mail server does not answer" };
- * const mails = client.queue<string>("retried mails");
- * await mails.push("ann");
- * await (await mails.take()).nack(options);
- * console.log((await mails.status()).delayed); // 1
- * ```
- */
+/** Options of `nack`. */
 export interface NackOptions extends CallOptions {
   /** The job can be taken again after this time. Default 0. */
   readonly delayMs?: number;
@@ -42,20 +29,7 @@ export interface NackOptions extends CallOptions {
 
 const NACK_OPTIONS: OptionTypes<NackOptions> = { ...CALL_OPTIONS, delayMs: "number?", reason: "string?" };
 
-/**
- * Options of `ack`.
- *
- * @example
- * ```ts
- * import type { AckOptions } from "conclave/client";
- *
- * const options: AckOptions = { result: { bytes: 4711 } };
- * const scans = client.queue<string>("scans");
- * await scans.push("7.jpg", { id: "7" });
- * await (await scans.take()).ack(options);
- * console.log(await scans.result("7")); // { bytes: 4711 }
- * ```
- */
+/** Options of `ack`. */
 export interface AckOptions extends CallOptions {
   /** Plain data of up to 64 KiB, for `Queue.result`. */
   readonly result?: unknown;
@@ -63,22 +37,7 @@ export interface AckOptions extends CallOptions {
 
 const ACK_OPTIONS: OptionTypes<AckOptions> = { ...CALL_OPTIONS, result: "unknown?" };
 
-/**
- * A job that this client has taken.
- *
- * @example
- * ```ts
- * import type { Job } from "conclave/client";
- *
- * async function resize(job: Job<string>): Promise<void> {
- *   await job.extend(); // This takes longer.
- *   await job.ack();
- * }
- * const photos = client.queue<string>("photos");
- * await photos.push("7.jpg");
- * await resize(await photos.take());
- * ```
- */
+/** A job that this client has taken. */
 export interface Job<T> {
   readonly id: string;
   readonly item: T;
@@ -100,19 +59,7 @@ export interface Job<T> {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-/**
- * An event of a job, for the subscribers of its queue.
- *
- * @example
- * ```ts
- * import type { QueueEvent } from "conclave/client";
- *
- * const show = (event: QueueEvent): void => {
- *   if (event.type === "progress") console.log(`job ${event.id} is at ${event.progress} %`);
- * };
- * await using subscription = await client.queue("movies").subscribe(show);
- * ```
- */
+/** An event of a job, for the subscribers of its queue. */
 export type QueueEvent = {
   readonly id: string;
   readonly attempt: number;

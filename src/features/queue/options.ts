@@ -5,14 +5,6 @@ import type { OptionTypes } from "../../platform/options.ts";
 
 /**
  * Options of `queue`. Clients may use the same queue with different options: those of the client that takes a job apply to it.
- *
- * @example
- * ```ts
- * import type { QueueOptions } from "conclave/client";
- *
- * const options: QueueOptions = { visibleMs: 60_000, attemptsMax: 3 };
- * const mails = client.queue<{ to: string }>("mails", options);
- * ```
  */
 export interface QueueOptions {
   /** A job that is not acknowledged within this time is given to others. From 10 ms to 24 hours; default 30,000 ms. */
@@ -32,18 +24,7 @@ export const QUEUE_OPTIONS: OptionTypes<QueueOptions> = {
   bytesMax: "number?",
 };
 
-/**
- * Options of `push`.
- *
- * @example
- * ```ts
- * import type { PushOptions } from "conclave/client";
- *
- * const options: PushOptions = { id: "reminder-7", delayMs: 60_000 };
- * console.log(await client.queue<string>("reminders").push("ann", options)); // true
- * console.log(await client.queue<string>("reminders").push("ann", options)); // false
- * ```
- */
+/** Options of `push`. */
 export interface PushOptions extends CallOptions {
   /**
    * The id of the job. While a job with the same id is in the queue, and for some time after, it is not added again: so a push
@@ -63,19 +44,7 @@ export const PUSH_OPTIONS: OptionTypes<PushOptions> = {
   priority: "number?",
 };
 
-/**
- * Options of `schedule`.
- *
- * @example
- * ```ts
- * import type { ScheduleOptions } from "conclave/client";
- *
- * const everyWorkday: ScheduleOptions = { cron: "0 9 * * mon-fri", timeZone: "Europe/Berlin" };
- * const reports = client.queue<string>("reports for managers");
- * await reports.schedule("sales", "sales.pdf", everyWorkday);
- * console.log((await reports.schedules()).length); // 1
- * ```
- */
+/** Options of `schedule`. */
 export interface ScheduleOptions extends CallOptions {
   /** Minute, hour, day of the month, month and day of the week, and optionally the second before them. */
   readonly cron: string;

@@ -12,21 +12,7 @@ import { RENEWALS_PER_TTL, RETRY_MS, retryUntilAvailable } from "../shared/retry
 import type { Job, QueueEvent, TakenJob } from "./job.ts";
 import { RESULT_BYTES_MAX } from "./machine.ts";
 
-/**
- * Options of `work`.
- *
- * @example
- * ```ts
- * import type { WorkOptions } from "conclave/client";
- *
- * const options: WorkOptions<string> = {
- *   concurrency: 10,
- *   backoffMs: 5_000, // Then 10 s, 20 s, and so on.
- *   onError: (error, job) => console.error(job?.id, error),
- * };
- * await client.queue<string>("thumbnails").work(async (job) => console.log(job.item), options).close();
- * ```
- */
+/** Options of `work`. */
 export interface WorkOptions<T> {
   /** The most jobs that this worker runs at the same time. Default 1. */
   readonly concurrency?: number;
@@ -45,21 +31,7 @@ const WORK_OPTIONS: OptionTypes<WorkOptions<never>> = {
   onError: "function?",
 };
 
-/**
- * Runs a function for each job of a queue, as returned by `queue.work`.
- *
- * @example
- * ```ts
- * import type { QueueWorker } from "conclave/client";
- *
- * const stopOnSignal = (worker: QueueWorker): void => {
- *   process.once("SIGTERM", () => worker.close({ timeoutMs: 20_000 }));
- * };
- * const worker = client.queue("reports").work(() => console.log("writing a report"));
- * stopOnSignal(worker);
- * await worker.close();
- * ```
- */
+/** Runs a function for each job of a queue, as returned by `queue.work`. */
 export interface QueueWorker {
   /**
    * Stops taking jobs, and waits until the running ones have ended. Those that still run after `timeoutMs` are given to other

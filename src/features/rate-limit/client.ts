@@ -8,14 +8,6 @@ import type { rateLimits } from "./machine.ts";
 
 /**
  * A rate limit: up to `limit` calls at once, and on average `limit` calls in `perMs` milliseconds. Both are integers.
- *
- * @example
- * ```ts
- * import type { RateLimit } from "conclave/client";
- *
- * const perMinute: RateLimit = { limit: 100, perMs: 60_000 };
- * const api = client.rateLimiter("api", perMinute);
- * ```
  */
 export interface RateLimit {
   /** Up to 1,000,000,000. */
@@ -26,18 +18,7 @@ export interface RateLimit {
 
 export const RATE_LIMIT_OPTIONS: OptionTypes<RateLimit> = { limit: "number", perMs: "number" };
 
-/**
- * The answer of a rate limiter.
- *
- * @example
- * ```ts
- * import type { RateLimitResult } from "conclave/client";
- *
- * const statusOf = ({ allowed }: RateLimitResult): number => (allowed ? 200 : 429);
- * const logins = client.rateLimiter("logins", { limit: 5, perMs: 60_000 });
- * console.log(statusOf(await logins.take("ann"))); // 200
- * ```
- */
+/** The answer of a rate limiter. */
 export interface RateLimitResult {
   readonly allowed: boolean;
   /** The total cost of calls that would be allowed now. */
@@ -46,17 +27,7 @@ export interface RateLimitResult {
   readonly retryAfterMs: number;
 }
 
-/**
- * A rate limiter, as returned by `client.rateLimiter`.
- *
- * @example
- * ```ts
- * import type { RateLimiter } from "conclave/client";
- *
- * const sms: RateLimiter = client.rateLimiter("sms", { limit: 1, perMs: 60_000 });
- * console.log((await sms.take("ann")).allowed, (await sms.take("ann")).allowed); // true false
- * ```
- */
+/** A rate limiter, as returned by `client.rateLimiter`. */
 export interface RateLimiter {
   /**
    * Checks whether a call is allowed. If so, counts it.

@@ -14,17 +14,7 @@ import type { Leases, RawLease } from "../lease/client.ts";
 import type { LeasedEntry } from "../lease/machine.ts";
 import { isRetryable, RENEWALS_PER_TTL, RETRY_MS } from "../shared/retry.ts";
 
-/**
- * Options of `register`.
- *
- * @example
- * ```ts
- * import type { RegisterOptions } from "conclave/client";
- *
- * const options: RegisterOptions = { address: "http://10.0.0.7:8080", meta: { zone: "a" }, ttlMs: 2_000 };
- * await using registration = await client.register("search", options);
- * ```
- */
+/** Options of `register`. */
 export interface RegisterOptions {
   /** The id of the instance. A later registration with the same id replaces this one. Default: a random id. */
   readonly id?: string;
@@ -46,17 +36,7 @@ const REGISTER_OPTIONS: OptionTypes<RegisterOptions> = {
   signal: "AbortSignal?",
 };
 
-/**
- * A registered instance of a service.
- *
- * @example
- * ```ts
- * import type { Instance } from "conclave/client";
- *
- * const addressOf = ({ address }: Instance): string => address;
- * console.log((await client.instances("search")).map(addressOf));
- * ```
- */
+/** A registered instance of a service. */
 export interface Instance {
   readonly id: string;
   readonly address: string;
@@ -68,15 +48,6 @@ export interface Instance {
 /**
  * A registration of this process. If the cluster removes it because it could not be renewed, it is registered again as soon as
  * possible.
- *
- * @example
- * ```ts
- * import type { Registration } from "conclave/client";
- *
- * const registration: Registration = await client.register("search", { address: "http://10.0.0.7:8080" });
- * await registration.update({ load: 0.7 });
- * await registration.unregister();
- * ```
  */
 export interface Registration {
   readonly service: string;

@@ -13,18 +13,7 @@ import type { RateLimit, RateLimiter } from "../rate-limit/client.ts";
 import { isRetryable, retryUntilAvailable, translateRejections, waitForRetry } from "../shared/retry.ts";
 import { type Claim, schedules } from "./machine.ts";
 
-/**
- * Options of a job that several processes have scheduled, and that only one of them runs.
- *
- * @example
- * ```ts
- * import { Cron } from "croner";
- * import { runInOneProcess, type OneProcessOptions } from "conclave/adapters/croner";
- *
- * const options: OneProcessOptions = { missed: "last", repeat: true };
- * runInOneProcess(client, new Cron("0 4 * * *", { name: "backup" }), () => console.log("saving"), options).stop();
- * ```
- */
+/** Options of a job that several processes have scheduled, and that only one of them runs. */
 export interface OneProcessOptions {
   /**
    * The runs to make later if all processes were down at their time: none (`skip`), only the last one (`last`), or each of them, in
@@ -44,20 +33,7 @@ export const ONE_PROCESS_OPTIONS: OptionTypes<OneProcessOptions> = {
   repeat: "boolean?",
 };
 
-/**
- * A run of a scheduled job.
- *
- * @example
- * ```ts
- * import { Cron } from "croner";
- * import { runInOneProcess, type ScheduledRun } from "conclave/adapters/croner";
- *
- * const bill = (_job: Cron, _context: unknown, { timeMs, signal }: ScheduledRun): void => {
- *   if (!signal.aborted) console.log("the bills until", new Date(timeMs));
- * };
- * runInOneProcess(client, new Cron("0 0 1 * *", { name: "bills" }), bill, { missed: "all" }).stop();
- * ```
- */
+/** A run of a scheduled job. */
 export interface ScheduledRun {
   /** The time for which the run is scheduled, in milliseconds since 1970. */
   readonly timeMs: number;

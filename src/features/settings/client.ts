@@ -16,23 +16,7 @@ import type { KeyValueStore } from "../key-value/client.ts";
 import { LIST_LIMIT_MAX, type Value } from "../key-value/payloads.ts";
 import { readPages, watchState } from "../shared/watch-state.ts";
 
-/**
- * An update of a watch of settings.
- *
- * @example
- * ```ts
- * import type { SettingsChange } from "conclave/client";
- *
- * const format = <T>(change: SettingsChange<T>): string =>
- *   change.type === "current" ? `current: ${Object.keys(change.values)}` : `${change.key}: ${change.type}`;
- * const ui = client.settings<{ theme: string }>("ui/");
- * await ui.set("theme", "dark");
- * for await (const change of ui.watch()) {
- *   console.log(format(change)); // current: theme
- *   break;
- * }
- * ```
- */
+/** An update of a watch of settings. */
 export type SettingsChange<T> =
   /** All settings. They replace everything that was reported before. */
   | { readonly type: "current"; readonly values: Partial<T> }
@@ -41,15 +25,6 @@ export type SettingsChange<T> =
 
 /**
  * Typed values by name. They are stored as JSON. Values that are not JSON are read as the text or the bytes that they are.
- *
- * @example
- * ```ts
- * import type { Settings } from "conclave/client";
- *
- * const limits: Settings<{ uploadBytes: number }> = client.settings("limits/");
- * await limits.set("uploadBytes", 1_048_576);
- * console.log(await limits.get("uploadBytes")); // 1048576
- * ```
  */
 export interface Settings<T> {
   /** Returns null if the setting does not exist. */

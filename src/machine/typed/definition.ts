@@ -98,22 +98,7 @@ function checkUpgrade({ name, version, key, commands, queries = {} }: AnyMachine
 const invalid = (name: string, why: string): ConclaveError =>
   new ConclaveError("INVALID_ARGUMENT", `The machine "${name}" ${why}.`);
 
-/**
- * The options of `machine`.
- *
- * @example
- * ```ts
- * import { type MachineOptions, machine } from "conclave";
- *
- * const commands = { add: (state: { sum: number }, by: number) => (state.sum += by) };
- * const options: MachineOptions<{ sum: number }, never, typeof commands, object, object> = {
- *   name: "tally",
- *   version: 1,
- *   state: () => ({ sum: 0 }),
- *   commands,
- * };
- * ```
- */
+/** The options of `machine`. */
 export interface MachineOptions<State, Change, C, Q, A> {
   /** The name of the machine in the cluster: a letter, then up to 62 letters, digits, "-" and "_". */
   readonly name: string;
@@ -169,24 +154,6 @@ export type QueryFunction<State> = (state: State, args: never, context: QueryCon
 
 /**
  * The third argument of every command: time, random numbers, ids, changes and timers. It is the same on every replica.
- *
- * @example
- * ```ts
- * import { type CommandContext, machine } from "conclave";
- *
- * const add = (state: Map<string, string>, text: string, context: CommandContext): string => {
- *   const id = context.id();
- *   state.set(id, text);
- *   context.setTimer(id, 60_000, "forget", id);
- *   return id;
- * };
- * const notes = machine({
- *   name: "notes",
- *   version: 1,
- *   state: () => new Map<string, string>(),
- *   commands: { add, forget: (state, id: string) => state.delete(id) },
- * });
- * ```
  */
 export interface CommandContext<Change = unknown> {
   /** The index of the command's log entry. */
@@ -268,16 +235,7 @@ export class Rejection extends Error {
   }
 }
 
-/**
- * The type of the changes that a machine emits, and how many of them the cluster keeps for later subscribers.
- *
- * @example
- * ```ts
- * import { type Changes, changesOf } from "conclave";
- *
- * const moves: Changes<{ from: string; to: string }> = changesOf({ countMax: 1_000 });
- * ```
- */
+/** The type of the changes that a machine emits, and how many of them the cluster keeps for later subscribers. */
 export interface Changes<Change> {
   readonly countMax: number;
   readonly bytesMax: number;
@@ -318,19 +276,6 @@ export const changesOf = <Change>(
  * that keeps its name has to accept the arguments of both versions, and return what both expect. Otherwise give it a
  * new name, and keep the old one until no program calls it any longer. The compiler checks that the old version accepts
  * calls of the new one.
- *
- * @example
- * ```ts
- * import { machine, type Upgrade } from "conclave";
- *
- * const common = { name: "tally", commands: { add: (state: { sum: number }, by: number) => (state.sum += by) } };
- * const first = machine({ ...common, version: 1, state: () => ({ sum: 0 }) });
- * const upgrade: Upgrade<{ sum: number; note: string }> = {
- *   from: first,
- *   state: ({ sum }: { sum: number }) => ({ sum, note: "from version 1" }),
- * };
- * const second = machine({ ...common, version: 2, state: () => ({ sum: 0, note: "" }), upgrade });
- * ```
  */
 export interface Upgrade<State> {
   /** The definition of the previous version. */
@@ -344,23 +289,6 @@ export interface Upgrade<State> {
 /**
  * A custom format of a machine's state in snapshots, for example to make them smaller. The node blocks while it saves
  * or loads the whole state. To change the format, increase the version of the machine.
- *
- * @example
- * ```ts
- * import { machine } from "conclave";
- *
- * const seats = machine({
- *   name: "seats",
- *   version: 1,
- *   state: () => ({ taken: new Set<number>() }),
- *   commands: { take: (state, seat: number) => void state.taken.add(seat) },
- *   snapshot: {
- *     save: ({ taken }) => Uint8Array.from(taken),
- *     load: (bytes) => ({ taken: new Set(bytes) }),
- *   },
- * });
- * console.log(seats.snapshot?.save({ taken: new Set([7, 9]) }).byteLength); // 2
- * ```
  */
 export interface SnapshotFormat<State> {
   /** Encodes the state. Equal states must give equal bytes, because replicas compare them. */
@@ -369,29 +297,7 @@ export interface SnapshotFormat<State> {
   load(bytes: Uint8Array): State;
 }
 
-/**
- * The interface of Standard Schema (standardschema.dev), which valibot, zod, arktype and others implement.
- *
- * @example
- * ```ts
- * import { machine, type StandardSchema } from "conclave";
- *
- * const text: StandardSchema<string> = {
- *   "~standard": {
- *     version: 1,
- *     vendor: "by hand",
- *     validate: (value) => (typeof value === "string" ? { value } : { issues: [{ message: "a text is needed" }] }),
- *   },
- * };
- * const names = machine({
- *   name: "names",
- *   version: 1,
- *   state: () => new Set<string>(),
- *   commands: { add: (state, name: string) => void state.add(name) },
- *   args: { add: text },
- * });
- * ```
- */
+/** The interface of Standard Schema (standardschema.dev), which valibot, zod, arktype and others implement. */
 export interface StandardSchema<Input = unknown, Output = Input> {
   readonly "~standard": {
     readonly version: 1;
@@ -413,35 +319,12 @@ interface SchemaIssue {
 /**
  * The definition of a machine, as returned by `machine`. Pass it to `join` on nodes, and to `client.machine` on
  * clients.
- *
- * @example
- * ```ts
- * import { type Client, type Machine, machine } from "conclave";
- *
- * const tally = machine({
- *   name: "tally",
- *   version: 1,
- *   state: () => ({ sum: 0 }),
- *   commands: { add: (state, by: number) => (state.sum += by) },
- * });
- * ```
  */
 export interface Machine<State, Change, C, Q, A> extends MachineOptions<State, Change, C, Q, A> {
   readonly queries: Q;
 }
 
-/**
- * A machine of any type, for functions that accept every machine.
- *
- * @example
- * ```ts
- * import { type AnyMachine, machine } from "conclave";
- *
- * const tally = machine({ name: "tally", version: 1, state: () => ({ sum: 0 }), commands: {} });
- * const titleOf = ({ name, version }: AnyMachine): string => `${name} ${version}`;
- * console.log(titleOf(tally)); // tally 1
- * ```
- */
+/** A machine of any type, for functions that accept every machine. */
 export interface AnyMachine {
   readonly name: string;
   readonly version: number;

@@ -90,20 +90,7 @@ export const configSchema = object({
   ),
 });
 
-/**
- * A configuration, with all defaults filled in. The fields are described in `cluster.config.schema.json`.
- *
- * @example
- * ```ts
- * import { type Config, parseConfig } from "conclave";
- *
- * const timeoutMs = ({ electionTimeoutMinMs, electionTimeoutMaxMs }: Config): number =>
- *   (electionTimeoutMinMs + electionTimeoutMaxMs) / 2;
- * const nodes = [{ id: "n1", url: "ws://10.0.0.1:7101" }];
- * const directories = [{ url: "ws://10.0.0.1:7000" }];
- * console.log(timeoutMs(parseConfig({ cluster: "demo", nodes, directories }, "demo"))); // 450
- * ```
- */
+/** A configuration, with all defaults filled in. The fields are described in `cluster.config.schema.json`. */
 export interface Config {
   readonly $schema?: string | undefined;
   readonly cluster: string;

@@ -7,18 +7,7 @@ import type { Channel } from "../security/admission.ts";
 import type { Right } from "../security/rights.ts";
 import type { Security } from "../security/security.ts";
 
-/**
- * Clock, random numbers, network and disk of a node.
- *
- * @example
- * ```ts
- * import { type Environment, join, realEnvironment } from "conclave";
- * import { MemoryDisk } from "conclave/testing";
- *
- * const inMemory: Environment = { ...realEnvironment, disk: new MemoryDisk() };
- * await using node = await join({ id: "n1", peers: { n1: url }, dataDir: "/data", environment: inMemory });
- * ```
- */
+/** Clock, random numbers, network and disk of a node. */
 export interface Environment {
   readonly clock: Clock;
   readonly random: Random;
@@ -159,21 +148,6 @@ export type OpenMode = "existing" | "create" | "reading";
 
 /**
  * The part of a file system that logs use. Promises reject with the error of the operating system, which has a `code`.
- *
- * @example
- * ```ts
- * import { type Disk, realEnvironment } from "conclave";
- * import { MemoryDisk } from "conclave/testing";
- *
- * async function note(disk: Disk, path: string, text: string): Promise<void> {
- *   const file = await disk.open(path, "create");
- *   await file.write(0, [new TextEncoder().encode(text)]);
- *   await file.sync();
- *   await file.close();
- * }
- * await note(realEnvironment.disk, `${folder}/note`, "on a disk");
- * await note(new MemoryDisk(["/notes"]), "/notes/1", "in memory");
- * ```
  */
 export interface Disk {
   /** Creates a folder and its parents, durably. */

@@ -8,37 +8,11 @@ import { ConclaveError } from "../errors.ts";
 import { checkOptions } from "../options.ts";
 import type { Disk, DiskFile, FolderLock, OpenMode } from "./environment.ts";
 
-/**
- * The operations of a `Disk` and its files.
- *
- * @example
- * ```ts
- * import { type DiskOperation, MemoryDisk } from "conclave/testing";
- *
- * const counts = new Map<DiskOperation, number>();
- * const disk = new MemoryDisk(["/data"]);
- * disk.onOperation = (operation) => counts.set(operation, (counts.get(operation) ?? 0) + 1);
- * await (await disk.open("/data/log", "create")).write(0, [Uint8Array.of(1)]);
- * console.log(counts.get("create"), counts.get("write")); // 1 1
- * ```
- */
+/** The operations of a `Disk` and its files. */
 export type DiskOperation = "list" | "create" | "open" | "rename" | "remove" | "syncFolder" | FileOperation;
 type FileOperation = "size" | "read" | "write" | "truncate" | "sync" | "close";
 
-/**
- * Which of the changes that were not synced survive a crash; by default none.
- *
- * @example
- * ```ts
- * import { type CrashOptions, MemoryDisk } from "conclave/testing";
- *
- * const torn: CrashOptions = { bytesKept: 1, tail: "zeros", namesKept: 1 };
- * const disk = new MemoryDisk(["/data"]);
- * await (await disk.open("/data/log", "create")).write(0, [Uint8Array.of(7, 7)]);
- * const file = await disk.crash(torn).open("/data/log", "reading");
- * console.log(await file.read(0, 2)); // Uint8Array(2) [ 7, 0 ]
- * ```
- */
+/** Which of the changes that were not synced survive a crash; by default none. */
 export interface CrashOptions {
   /** How many bytes of the writes survive, oldest first. A truncation counts as one byte. */
   readonly bytesKept?: number;
@@ -48,22 +22,7 @@ export interface CrashOptions {
   readonly namesKept?: number;
 }
 
-/**
- * Holds back all operations of one kind until it is released; see `MemoryDisk.hold`.
- *
- * @example
- * ```ts
- * import { type Gate, MemoryDisk } from "conclave/testing";
- *
- * const disk = new MemoryDisk(["/data"]);
- * const file = await disk.open("/data/log", "create");
- * const gate: Gate = disk.hold("sync");
- * const synced = file.sync();
- * await gate.reached; // The sync has started, and a crash now would lose the file.
- * gate.release();
- * await synced;
- * ```
- */
+/** Holds back all operations of one kind until it is released; see `MemoryDisk.hold`. */
 export interface Gate {
   /** Resolves when the first operation waits. */
   readonly reached: Promise<void>;

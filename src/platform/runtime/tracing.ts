@@ -2,21 +2,6 @@
 
 /**
  * The context objects of the tracing channels, by the name of the channel. They contain names and keys, and never values.
- *
- * @example
- * ```ts
- * import { tracingChannel } from "node:diagnostics_channel";
- * import type { TraceContexts } from "conclave/client";
- *
- * const log = (context: unknown): void => {
- *   const { name, keys, attempts } = context as TraceContexts["conclave.command"];
- *   console.log(name, keys, attempts); // put [ 'greeting' ] 1
- * };
- * const { asyncEnd } = tracingChannel("conclave.command");
- * asyncEnd.subscribe(log);
- * await client.put("greeting", "hello");
- * asyncEnd.unsubscribe(log);
- * ```
  */
 export interface TraceContexts {
   /** A command, from its call to its result. */

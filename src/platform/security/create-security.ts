@@ -13,17 +13,7 @@ import { NO_KEY, readKeys, splitKeys } from "./key-variables.ts";
 import type { Grant } from "./rights.ts";
 import type { Security } from "./security.ts";
 
-/**
- * How a process proves who it is, and whom it accepts. An option that can't take effect is an error.
- *
- * @example
- * ```ts
- * import { createKey, join, type SecurityOptions } from "conclave";
- *
- * const options: SecurityOptions = { keys: [createKey()] };
- * await using node = await join({ id: "n1", peers: { n1: url }, dataDir: folder, ...options });
- * ```
- */
+/** How a process proves who it is, and whom it accepts. An option that can't take effect is an error. */
 export interface SecurityOptions {
   /**
    * The key of the cluster, from `npx conclave key`: it encrypts and authenticates all links. To replace it, restart every node

@@ -25,16 +25,7 @@ export interface Encryption {
   readonly allowsPlainText: boolean;
 }
 
-/**
- * The paths of PEM files.
- *
- * @example
- * ```ts
- * import type { TlsFiles } from "conclave";
- *
- * const tls: TlsFiles = { cert: "/etc/conclave/cert.pem", key: "/etc/conclave/key.pem", ca: "/etc/conclave/ca.pem" };
- * ```
- */
+/** The paths of PEM files. */
 export interface TlsFiles {
   /** The certificate of this process, followed by those that connect it to its authority. Clients need none. */
   readonly cert?: string;

@@ -19,16 +19,7 @@ interface Typed {
 /** The right that each type of message requires. A type without a right does not compile. */
 export type Rights<Message extends Typed> = Readonly<Record<Message["type"], Right>>;
 
-/**
- * The rights of the holder of a key.
- *
- * @example
- * ```ts
- * import type { Grant } from "conclave";
- *
- * const grant: Grant = { right: "write", subject: "shop", allow: { keys: ["carts/"], locks: ["checkout"] } };
- * ```
- */
+/** The rights of the holder of a key. */
 export interface Grant {
   /** `read`: queries and watches. `write`: also commands, locks and everything else that changes state. `admin`: also members and backups. */
   readonly right: "read" | "write" | "admin";

@@ -11,16 +11,7 @@ export type RejectionCode = keyof typeof REJECTION_CODES;
 
 export const isRejectionCode = (code: string): code is RejectionCode => Object.hasOwn(REJECTION_CODES, code);
 
-/**
- * The keys and certificates of a process, as part of its environment.
- *
- * @example
- * ```ts
- * import { realEnvironment, type Security } from "conclave";
- *
- * const security: Security | undefined = realEnvironment.security;
- * ```
- */
+/** The keys and certificates of a process, as part of its environment. */
 export interface Security {
   /** Proves to other processes which key this one has. */
   readonly authenticator: Authenticator;

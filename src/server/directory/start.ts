@@ -10,27 +10,7 @@ import type { Member } from "../../transport/protocol/node.ts";
 import { checkMembers } from "../options.ts";
 import { type DirectoryEvent, directoryActor } from "./directory.ts";
 
-/**
- * The options of `startDirectory`.
- *
- * @example
- * ```ts
- * import { DEFAULT_LIMITS, type DirectoryOptions, hostOf, portOf, realEnvironment, startDirectory } from "conclave";
- *
- * const options: DirectoryOptions = {
- *   environment: realEnvironment,
- *   cluster: "demo",
- *   url,
- *   host: hostOf({ url }),
- *   port: portOf(url),
- *   members: [{ id: "n1", url: "ws://10.0.0.1:7101" }],
- *   allowedOrigins: ["https://app.example.org"],
- *   limits: DEFAULT_LIMITS,
- *   onEvent: ({ type }) => console.log(type),
- * };
- * await (await startDirectory(options)).close();
- * ```
- */
+/** The options of `startDirectory`. */
 export interface DirectoryOptions {
   readonly environment: ClientEnvironment;
   readonly cluster: string;
@@ -57,18 +37,7 @@ const DIRECTORY_OPTIONS: OptionTypes<DirectoryOptions> = {
   onEvent: "function",
 };
 
-/**
- * A directory that runs in this process.
- *
- * @example
- * ```ts
- * import type { RunningDirectory } from "conclave";
- *
- * function closeOnSignal(directory: RunningDirectory): void {
- *   process.once("SIGTERM", () => directory.close());
- * }
- * ```
- */
+/** A directory that runs in this process. */
 export interface RunningDirectory {
   readonly port: number;
   close(): Promise<void>;

@@ -50,18 +50,7 @@ export const NO_COVERAGE = {
   unrecoverable: 0,
 };
 
-/**
- * How often a run went through each situation that is worth testing.
- *
- * @example
- * ```ts
- * import { type Coverage, simulate } from "conclave/simulation";
- *
- * const isWorthKeeping = ({ elections, logTruncations }: Coverage): boolean => elections > 1 && logTruncations > 0;
- * const { coverage } = await simulate({ seed: 42, events: 500 });
- * console.log(isWorthKeeping(coverage)); // false
- * ```
- */
+/** How often a run went through each situation that is worth testing. */
 export type Coverage = Readonly<typeof NO_COVERAGE>;
 
 /** Increments a counter. */

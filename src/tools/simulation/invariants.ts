@@ -130,16 +130,7 @@ export const INVARIANTS = {
   workload: "The checks of the workload pass.",
 };
 
-/**
- * The name of an invariant.
- *
- * @example
- * ```ts
- * import { INVARIANTS, type Invariant } from "conclave/simulation";
- *
- * const describe = (invariant: Invariant): string => `${invariant}: ${INVARIANTS[invariant]}`;
- * ```
- */
+/** The name of an invariant. */
 export type Invariant = keyof typeof INVARIANTS;
 
 /** Reports that an invariant was violated. */

@@ -9,19 +9,7 @@ import {
   simulate,
 } from "./simulate.ts";
 
-/**
- * The options of `shrink`.
- *
- * @example
- * ```ts
- * import type { ShrinkOptions } from "conclave/simulation";
- *
- * const options: ShrinkOptions = {
- *   attemptsMax: 50,
- *   onAttempt: ({ attempts, faults, events }) => console.log(`${attempts}: ${faults} faults, ${events} events`),
- * };
- * ```
- */
+/** The options of `shrink`. */
 export interface ShrinkOptions {
   /** The maximum number of runs; default 200. */
   readonly attemptsMax?: number;
@@ -41,17 +29,7 @@ const SHRINK_OPTIONS: OptionTypes<ShrinkOptions> = {
   simulate: "function?",
 };
 
-/**
- * The smallest failing run that `shrink` has found.
- *
- * @example
- * ```ts
- * import type { ShrinkResult } from "conclave/simulation";
- *
- * const getCommand = ({ options }: ShrinkResult): string =>
- *   `npx conclave simulate --seed ${options.seed} --events ${options.events} --faults ${options.faults?.join(",")}`;
- * ```
- */
+/** The smallest failing run that `shrink` has found. */
 export interface ShrinkResult {
   /** The options that reproduce the run. */
   readonly options: SimulationOptions;

@@ -26,17 +26,7 @@ import { featuresWorkload } from "./workloads/features.ts";
 import { uncheckedWorkload } from "./workloads/unchecked-workload.ts";
 import { Workers } from "./workloads/workers.ts";
 
-/**
- * The options of `simulate`.
- *
- * @example
- * ```ts
- * import { type SimulationOptions, simulate } from "conclave/simulation";
- *
- * const options: SimulationOptions = { seed: 42, nodes: 5, profile: "partitioned", events: 500 };
- * console.log((await simulate(options)).violation); // null
- * ```
- */
+/** The options of `simulate`. */
 export interface SimulationOptions {
   /** An integer of 32 bits that determines the whole run. */
   readonly seed: number;
@@ -88,18 +78,6 @@ export const SIMULATION_OPTIONS: OptionTypes<SimulationOptions> = {
  * - `event`: an event of the scheduler, such as the arrival of a message.
  * - `log`: an event that a node or the directory has reported, as in its log.
  * - `fault`: a fault, with its number.
- *
- * @example
- * ```ts
- * import { simulate, type TraceLine } from "conclave/simulation";
- *
- * const faults: string[] = [];
- * const onTrace = (line: TraceLine): void => {
- *   if (line.type === "fault") faults.push(`${line.atMs.toFixed(0)} ms: ${line.kind} ${line.detail}`);
- * };
- * const result = await simulate({ seed: 42, events: 500, onTrace });
- * console.log(faults.length === result.faults.length); // true
- * ```
  */
 export type TraceLine = {
   /** The virtual time since the start of the run. */
@@ -112,18 +90,7 @@ export type TraceLine = {
   | { readonly type: "fault"; readonly number: number; readonly kind: FaultKind; readonly detail: string }
 );
 
-/**
- * An invariant that was violated.
- *
- * @example
- * ```ts
- * import { INVARIANTS, simulate, type Violation } from "conclave/simulation";
- *
- * const describe = ({ invariant, detail }: Violation): string => `${INVARIANTS[invariant]} ${detail}`;
- * const { violation } = await simulate({ seed: 42, events: 500 });
- * console.log(violation === null ? "no violation" : describe(violation)); // no violation
- * ```
- */
+/** An invariant that was violated. */
 export interface Violation {
   readonly invariant: Invariant;
   readonly detail: string;
@@ -132,17 +99,7 @@ export interface Violation {
   readonly event: number;
 }
 
-/**
- * The result of `simulate`.
- *
- * @example
- * ```ts
- * import { type SimulationResult, simulate } from "conclave/simulation";
- *
- * const result: SimulationResult = await simulate({ seed: 42, events: 500 });
- * console.log(result.violation, result.events >= 500); // null true
- * ```
- */
+/** The result of `simulate`. */
 export interface SimulationResult {
   readonly seed: number;
   /** The first invariant that was violated; null if none was. */

@@ -10,18 +10,7 @@ import type { Process } from "./engine/process.ts";
 import type { Profile } from "./faults/profiles.ts";
 import type { ReportViolation } from "./invariants.ts";
 
-/**
- * A sequence of operations in a client: the next one starts a moment after the last one has ended.
- *
- * @example
- * ```ts
- * import type { Worker } from "conclave/simulation";
- *
- * async function deposit({ client, prng }: Worker): Promise<void> {
- *   await client.increment(`accounts/${prng.pick(["ann", "bob"])}`, 1 + prng.below(10));
- * }
- * ```
- */
+/** A sequence of operations in a client: the next one starts a moment after the last one has ended. */
 export interface Worker {
   /** The client that the worker shares with others. It has a host of its own, or is the client of a node. */
   readonly client: Client;
@@ -54,36 +43,6 @@ export interface WorkerGroup {
 /**
  * The state machines and the clients of a simulated cluster. Only `work` is required: replicas that diverge, and the invariants of Raft, are checked
  * for every state machine.
- *
- * @example
- * ```ts
- * import { machine } from "conclave";
- * import { simulate, type Workload } from "conclave/simulation";
- *
- * const counter = machine({
- *   name: "counter",
- *   version: 1,
- *   state: () => ({ sum: 0 }),
- *   commands: { add: (state, by: number) => (state.sum += by) },
- *   queries: { sum: ({ sum }) => sum },
- * });
- *
- * function createWorkload(): Workload {
- *   let acknowledged = 0;
- *   return {
- *     machines: [counter],
- *     work: async ({ client }) => {
- *       await client.machine(counter).add(1);
- *       acknowledged++;
- *     },
- *     finish: async ({ client }) => {
- *       const sum = await client.machine(counter).sum();
- *       if (sum < acknowledged) throw new Error(`${acknowledged - sum} acknowledged commands were lost`);
- *     },
- *   };
- * }
- * console.log((await simulate({ seed: 42, events: 500, workload: createWorkload })).violation); // null
- * ```
  */
 export interface Workload {
   /** State machines that were created with `machine`, as for `join`. */
@@ -115,23 +74,7 @@ export interface Workload {
   check?(): void;
 }
 
-/**
- * The argument of the function that creates a workload.
- *
- * @example
- * ```ts
- * import { simulate, type Workload, type WorkloadContext } from "conclave/simulation";
- *
- * const createWorkload = ({ nowMs, report }: WorkloadContext): Workload => ({
- *   work: async ({ client }) => {
- *     const startMs = nowMs();
- *     await client.put("a", "1", { timeoutMs: 100 });
- *     if (nowMs() - startMs > 10_000) report("deadline-kept", "a call took more than 10 seconds");
- *   },
- * });
- * console.log((await simulate({ seed: 42, events: 500, workload: createWorkload })).violation); // null
- * ```
- */
+/** The argument of the function that creates a workload. */
 export interface WorkloadContext {
   /** Returns the virtual time since the start of the run. */
   nowMs(): number;

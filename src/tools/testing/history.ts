@@ -8,20 +8,7 @@ export interface Moment {
   readonly atMs: number | null;
 }
 
-/**
- * A call of a client.
- *
- * @example
- * ```ts
- * import { type Call, History } from "conclave/testing";
- *
- * const history = new History<string, number>();
- * history.invoke("ann", "increment").ok(1);
- * history.invoke("bob", "increment"); // No answer has arrived yet.
- * const isPending = (call: Call<string, number>): boolean => call.outcome === null;
- * console.log(history.calls.filter(isPending).length); // 1
- * ```
- */
+/** A call of a client. */
 export interface Call<Operation, Result> {
   readonly client: string;
   readonly operation: Operation;
@@ -30,25 +17,7 @@ export interface Call<Operation, Result> {
   readonly outcome: { readonly result: Result; readonly end: Moment } | null;
 }
 
-/**
- * A call whose outcome is not recorded yet. One of the methods can be called, once.
- *
- * @example
- * ```ts
- * import { hasCode } from "conclave/client";
- * import { History, type PendingCall } from "conclave/testing";
- *
- * const history = new History<string, number>();
- * const call: PendingCall<number> = history.invoke("ann", "increment");
- * try {
- *   call.ok((await client.increment("sum")).value);
- * } catch (error) {
- *   if (hasCode(error, "UNKNOWN_OUTCOME")) call.unknown();
- *   else call.fail();
- * }
- * console.log(history.calls[0]?.outcome?.result); // 1
- * ```
- */
+/** A call whose outcome is not recorded yet. One of the methods can be called, once. */
 export interface PendingCall<Result> {
   /** The call has taken effect and returned a result. */
   ok(result: Result): void;

@@ -32,17 +32,7 @@ type KeyOperation =
   | { readonly op: "increment"; readonly key: string; readonly by: number }
   | { readonly op: "append"; readonly key: string; readonly value: Value };
 
-/**
- * An operation of a client on the key-value store: the method and its arguments.
- *
- * @example
- * ```ts
- * import { type KeyValueOperation, keyValueModel } from "conclave/testing";
- *
- * const operation: KeyValueOperation = { op: "increment", key: "visits", by: 2 };
- * console.log(keyValueModel.describeOperation(operation)); // increment "visits" 2
- * ```
- */
+/** An operation of a client on the key-value store: the method and its arguments. */
 export type KeyValueOperation =
   | KeyOperation
   | { readonly op: "cas"; readonly key: string; readonly expected: Expected; readonly value: Value }
@@ -55,17 +45,7 @@ export type KeyValueOperation =
 
 type TransactionCall = Extract<KeyValueOperation, { readonly op: "transaction" }>;
 
-/**
- * The result that the client returned; null for a `get` that found nothing.
- *
- * @example
- * ```ts
- * import type { KeyValueResult } from "conclave/testing";
- *
- * const getRevision = (result: KeyValueResult): number => result?.revision ?? 0;
- * console.log(getRevision(await client.put("a", "1")) > 0); // true
- * ```
- */
+/** The result that the client returned; null for a `get` that found nothing. */
 export type KeyValueResult = (ResultFields & { readonly revision: number }) | null;
 
 interface ResultFields {

@@ -18,29 +18,7 @@
 import { checkOptions } from "../../platform/options.ts";
 import type { Call, Moment } from "./history.ts";
 
-/**
- * The sequential behaviour of the data. States, operations and results are plain data.
- *
- * @example
- * ```ts
- * import { checkLinearizability, History, type Model } from "conclave/testing";
- *
- * const register: Model<string, string, string> = {
- *   initialState: "",
- *   step: (state, operation, outcome) => {
- *     const next = operation.startsWith("write ") ? operation.slice(6) : state;
- *     return outcome === null || outcome.result === next ? [next] : [];
- *   },
- *   describeState: (state) => state,
- *   describeOperation: (operation) => operation,
- *   describeResult: (result) => result,
- * };
- * const history = new History<string, string>();
- * history.invoke("ann", "write 1").ok("1");
- * history.invoke("bob", "read").ok("1");
- * console.log(checkLinearizability(register, history.calls)); // null
- * ```
- */
+/** The sequential behaviour of the data. States, operations and results are plain data. */
 export interface Model<State, Operation, Result> {
   /** The state of a key before the first call. */
   readonly initialState: State;
@@ -70,19 +48,7 @@ export interface CompletedOperation<Operation, Result> {
   readonly result: Result;
 }
 
-/**
- * The reason why a history was not accepted.
- *
- * @example
- * ```ts
- * import { checkLinearizability, type Finding, History, type KeyValueOperation, type KeyValueResult, keyValueModel } from "conclave/testing";
- *
- * const history = new History<KeyValueOperation, KeyValueResult>();
- * history.invoke("ann", { op: "get", key: "a" }).ok(null);
- * const finding: Finding | null = checkLinearizability(keyValueModel, history.calls);
- * if (finding !== null) throw new Error(finding.explanation);
- * ```
- */
+/** The reason why a history was not accepted. */
 export interface Finding<Operation = unknown, Result = unknown> {
   /** `undecided`: the search was stopped because it took too many steps. */
   readonly type: "violation" | "undecided";

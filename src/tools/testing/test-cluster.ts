@@ -16,18 +16,7 @@ import { MemoryNetwork } from "../../platform/runtime/memory-network.ts";
 import { startDirectory } from "../../server/directory/index.ts";
 import type { NodeEvent } from "../../server/index.ts";
 
-/**
- * The options of `testCluster`.
- *
- * @example
- * ```ts
- * import { type TestClusterOptions, testCluster } from "conclave/testing";
- *
- * const options: TestClusterOptions = { nodes: 1, config: { clockDriftMax: 0.1 } };
- * await using cluster = await testCluster(options);
- * console.log(cluster.ids); // [ 'n1' ]
- * ```
- */
+/** The options of `testCluster`. */
 export interface TestClusterOptions extends Pick<JoinOptions, "machines" | "actors" | "checkDeterminism"> {
   /** The number of nodes, from 1 to 31; default 3. Their names are `n1`, `n2` and so on. */
   readonly nodes?: number;
@@ -54,17 +43,6 @@ const TEST_CLUSTER_OPTIONS: OptionTypes<TestClusterOptions> = {
  * A cluster in the memory of this process. It uses neither the network nor the disk.
  *
  * Methods throw a `ConclaveError` with the code `CLOSED` after `close`, and with `INVALID_ARGUMENT` for unknown names.
- *
- * @example
- * ```ts
- * import type { TestCluster } from "conclave/testing";
- *
- * async function killLeader(cluster: TestCluster): Promise<void> {
- *   cluster.kill((await cluster.leader()).id);
- * }
- * await killLeader(cluster);
- * await cluster.client.put("greeting", "the other nodes continue");
- * ```
  */
 export interface TestCluster {
   /** The names of all nodes, running or not. */

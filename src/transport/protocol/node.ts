@@ -18,14 +18,6 @@ export const NODE_ACTOR = "node";
  * - `lease`: the same, but only if the clocks of the nodes do not drift more than `clockDriftMax` in the configuration allows.
  *   Faster (section 6.4.1 of the Raft thesis).
  * - `stale`: returns a value that may be older, but never older than what this client has already read or written.
- *
- * @example
- * ```ts
- * import type { Consistency } from "conclave/client";
- *
- * const consistency: Consistency = "stale";
- * const price = await client.get("price", { consistency });
- * ```
  */
 export type Consistency = "linearizable" | "lease" | "stale";
 
@@ -39,17 +31,7 @@ const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
 const watermark = v.pipe(v.tuple([count, count, count]), v.readonly());
 const bytes = v.custom<Uint8Array>((value) => value instanceof Uint8Array, "bytes");
 
-/**
- * A member of the cluster, with its role and the planned change of its role.
- *
- * @example
- * ```ts
- * import type { MemberView } from "conclave/client";
- *
- * const votes = ({ role }: MemberView): boolean => role === "voter";
- * console.log((await client.cluster.members()).filter(votes).length); // 3
- * ```
- */
+/** A member of the cluster, with its role and the planned change of its role. */
 export interface MemberView {
   readonly id: string;
   readonly url: string;
@@ -74,19 +56,7 @@ const memberSchema: v.GenericSchema<unknown, MemberView> = v.object({
   promotion: v.nullable(v.object({ replaces: v.nullable(v.string()) })),
 });
 
-/**
- * The status of a node, as reported by itself.
- *
- * @example
- * ```ts
- * import type { NodeStatus } from "conclave/client";
- *
- * const behind = ({ commitIndex, appliedIndex }: NodeStatus): number => commitIndex - appliedIndex;
- * for (const report of await client.cluster.status()) {
- *   if (!("error" in report)) console.log(`${report.id} is ${behind(report)} entries behind`);
- * }
- * ```
- */
+/** The status of a node, as reported by itself. */
 export interface NodeStatus {
   readonly id: string;
   /** The version of Conclave that the node runs. */
@@ -176,19 +146,7 @@ export type NodeAnswer =
   | { readonly type: "results"; readonly index: number; readonly results: Uint8Array }
   | v.InferOutput<typeof controlAnswerSchema>;
 
-/**
- * A node with its address.
- *
- * @example
- * ```ts
- * import type { Member } from "conclave";
- *
- * const members: readonly Member[] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map((host, i) => ({
- *   id: `n${i + 1}`,
- *   url: `ws://${host}:7101`,
- * }));
- * ```
- */
+/** A node with its address. */
 export interface Member {
   readonly id: string;
   readonly url: string;
@@ -197,17 +155,7 @@ export interface Member {
 const incarnation = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
 const digest = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
 
-/**
- * A change of one member. Several can be requested at once; they take effect together.
- *
- * @example
- * ```ts
- * import type { MembershipChange } from "conclave/client";
- *
- * const change: MembershipChange = { type: "set-priority", id: "n2", priority: 1 };
- * await cluster.client.cluster.change([change]);
- * ```
- */
+/** A change of one member. Several can be requested at once; they take effect together. */
 export type MembershipChange =
   /** Adds a learner. With `votes`, it becomes a voter when it has caught up. */
   | {

@@ -10,14 +10,6 @@
  *   Clients may read wrong values until then, so their answers are not checked.
  * - `adversarial`: everything except what is special to the other profiles, and more often.
  * - `bootstrapped`: the cluster starts with a bootstrap, during which nodes and links fail, and which is repeated by mistake.
- *
- * @example
- * ```ts
- * import { type Profile, simulate } from "conclave/simulation";
- *
- * const profile: Profile = "calm";
- * console.log((await simulate({ seed: 42, profile, events: 500 })).violation); // null
- * ```
  */
 export type Profile = "calm" | "faulty" | "partitioned" | "diverging" | "adversarial" | "bootstrapped";
 
@@ -104,18 +96,7 @@ export const FAULTS = {
   "double-apply": "A state machine applies a command twice, so that its state diverges.",
 };
 
-/**
- * The name of a fault.
- *
- * @example
- * ```ts
- * import { type FaultKind, simulate } from "conclave/simulation";
- *
- * const { faultCounts } = await simulate({ seed: 42, events: 500 });
- * const countOf = (kind: FaultKind): number => faultCounts[kind] ?? 0;
- * console.log(`${countOf("crash")} crashes, ${countOf("partition")} partitions`);
- * ```
- */
+/** The name of a fault. */
 export type FaultKind = keyof typeof FAULTS;
 
 /** Formats a duration in the description of a fault. */
