@@ -17,7 +17,6 @@ const COMMANDS = new Map([
   ["start-directory", "directory"],
   ["client", "client"],
   ["inspect", "inspect"],
-  ["bench", "bench"],
 ]);
 
 const [, script = "", ...args] = process.argv;
@@ -27,6 +26,7 @@ async function run() {
   const name = path.basename(script, ".ts");
   const command = COMMANDS.get(name);
   if (name === "simulate") await import("./simulate.mts");
+  else if (name === "bench") await import("./bench/command.ts");
   else if (command === undefined) await import("../src/tools/cli/main.ts");
   else {
     const { run } = await import("../src/tools/cli/command-line.ts");

@@ -21,7 +21,6 @@ const ORDER = [
   "index.ts",
   "adapters",
   "tools",
-  "bench",
 ];
 
 /** The packages that the files may import, by the beginning of their paths. */
@@ -37,7 +36,6 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "adapters/": ["node:events"],
   "tools/simulation/": ["node:zlib"],
   "tools/cli/": ["chalk", "valibot", "node:*"],
-  "bench/": ["valibot", "node:*"],
 };
 
 /** Code that depends on the environment: clocks, timers, random numbers, the process, and the Node.js class Buffer. */
@@ -52,14 +50,7 @@ const ENVIRONMENT = [
   /\bAbortSignal\.timeout\b/,
 ];
 /** The folders that may contain such code. All others get it through the interfaces of platform/runtime/. */
-const ENVIRONMENT_FOLDERS = [
-  "platform/security/",
-  "platform/runtime/",
-  "platform/config/",
-  "server/ui/",
-  "tools/cli/",
-  "bench/",
-];
+const ENVIRONMENT_FOLDERS = ["platform/security/", "platform/runtime/", "platform/config/", "server/ui/", "tools/cli/"];
 
 const SRC = path.join(import.meta.dirname, "..", "src");
 const files = readdirSync(SRC, { recursive: true, encoding: "utf8" })

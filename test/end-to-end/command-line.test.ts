@@ -1,8 +1,6 @@
 /** The commands of `conclave` that start servers and other processes. */
 
-import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
-import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
@@ -127,33 +125,5 @@ test.slow("a node does not start if the port of the directory in its process is 
   assert.match(second.errors, /^ADDRESS_IN_USE directory: Port \d+ .*\n$/);
   assert.not(second.lines.some(({ process: name }) => name === "n1"));
 });
-
-test.slow(
-  "`bench` starts its cluster and its load process",
-  async () => {
-    const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-cli-bench-"));
-    try {
-      const args = [
-        ...script,
-        "bench",
-        "--only",
-        "latency",
-        "--seconds",
-        "0.5",
-        "--warm-up",
-        "0",
-        "--nodes",
-        "1",
-        "--json",
-      ];
-      const bench = new Running(command, args, { TMPDIR: folder });
-      assert.equal(await bench.exited, { code: 0, signal: null }, bench.errors);
-      assert.ok(JSON.parse(bench.output).latency.ops > 0, bench.output);
-    } finally {
-      rmSync(folder, { recursive: true });
-    }
-  },
-  { timeoutMs: 90_000 },
-);
 
 test.run();

@@ -9,8 +9,7 @@ import { type CommandCall, fail } from "./processes/command.ts";
 
 interface CommandLineCommand {
   readonly name: string;
-  /** Null for a command that only other commands start. */
-  readonly summary: string | null;
+  readonly summary: string;
   /** Each command is a module of its own, so that a node does not load the simulator. */
   readonly load: () => Promise<{ run(call: CommandCall): Promise<void> }>;
 }
@@ -79,28 +78,20 @@ const COMMANDS: readonly CommandLineCommand[] = [
     load: () => import("./replay.ts"),
   },
   {
-    name: "bench",
-    summary: "measure the speed of a cluster on this computer",
-    load: () => import("./bench.ts"),
-  },
-  {
     name: "simulate",
     summary: "test simulated clusters with failures, and check every invariant",
     load: () => import("./simulate.ts"),
   },
-  { name: "bench-load", summary: null, load: () => import("../../bench/load/main.ts") },
 ];
 
-const PUBLIC_COMMANDS = COMMANDS.filter(({ summary }) => summary !== null);
-
 /** The names of the commands that users can type. */
-export const COMMAND_NAMES: readonly string[] = PUBLIC_COMMANDS.map(({ name }) => name);
+export const COMMAND_NAMES: readonly string[] = COMMANDS.map(({ name }) => name);
 
 const NAME_WIDTH = Math.max(...COMMAND_NAMES.map((name) => name.length));
 
 const help = (): string => `Usage: ${TYPED_COMMAND} COMMAND [OPTIONS]
 
-${PUBLIC_COMMANDS.map(({ name, summary }) => `  ${name.padEnd(NAME_WIDTH)}  ${summary}`).join("\n")}
+${COMMANDS.map(({ name, summary }) => `  ${name.padEnd(NAME_WIDTH)}  ${summary}`).join("\n")}
 
   help COMMAND  show the options of a command, as COMMAND --help does
   --version     show the version`;

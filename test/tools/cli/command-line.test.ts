@@ -46,7 +46,6 @@ test("`help` lists every command", () => {
   const { code, output, errors } = run("--help");
   assert.equal([code, errors], [0, ""]);
   for (const name of COMMAND_NAMES) assert.match(output, new RegExp(`^ {2}${name} +\\S`, "m"));
-  assert.not.match(output, "bench-load", "a command that only other commands start");
   assert.ok(output.split("\n").every((line) => line.length <= 120));
   for (const args of [[], ["help"], ["-h"]]) assert.equal(run(...args), { code, output, errors });
 });
@@ -82,7 +81,6 @@ test.slow("each script is a command with the same options", () => {
     ["start-node.ts", "node"],
     ["start-directory.ts", "directory"],
     ["client.ts", "client"],
-    ["bench.ts", "bench"],
     ["inspect.ts", "inspect"],
   ] as const) {
     const { code, output } = runScript(file, ["--help"]);
@@ -134,10 +132,10 @@ for (const [args, message] of [
 }
 
 test.slow("a mistyped command suggests one only if it is similar", () => {
-  const suggestions = ["strt", "inpsect", "nodes", "simulation", "benchmark", "directoy", "STOP", "put", ""].map(
-    (word) => nearestName(word, COMMAND_NAMES),
+  const suggestions = ["strt", "inpsect", "nodes", "simulation", "directoy", "STOP", "put", ""].map((word) =>
+    nearestName(word, COMMAND_NAMES),
   );
-  assert.equal(suggestions, ["start", "inspect", "node", "simulate", "bench", "directory", null, null, null]);
+  assert.equal(suggestions, ["start", "inspect", "node", "simulate", "directory", null, null, null]);
   for (const name of COMMAND_NAMES) assert.is(nearestName(name, COMMAND_NAMES), name);
 });
 

@@ -1,4 +1,4 @@
-/** Runs commands of Conclave as child processes, on the runtime of this process. */
+/** Runs programs as child processes, on the runtime of this process. */
 
 import { type ChildProcessByStdio, spawn } from "node:child_process";
 import type { Readable, Writable } from "node:stream";
@@ -11,7 +11,7 @@ const fileOf = (relative: string): string => fileURLToPath(new URL(relative, imp
 export const PACKAGE_FOLDER = fileOf("../../../../");
 
 /** The program that runs every command. */
-const COMMAND_LINE = fileOf(isBuilt ? "../main.js" : "../../../../scripts/conclave.ts");
+export const COMMAND_LINE = fileOf(isBuilt ? "../main.js" : "../../../../scripts/conclave.ts");
 
 /** The text that users type before the name of a command. */
 export const TYPED_COMMAND = isBuilt ? "npx conclave" : "node scripts/conclave.ts";
@@ -49,10 +49,10 @@ interface ChildOptions {
   readonly isServer?: boolean;
 }
 
-export const spawnCommand = (command: string, args: readonly string[], options: ChildOptions = {}): Child => {
+export const spawnProgram = (file: string, args: readonly string[], options: ChildOptions = {}): Child => {
   const { cwd, env, isServer = false } = options;
   const runtime = isServer ? serverArguments() : runtimeArguments;
-  return spawn(process.execPath, [...runtime, COMMAND_LINE, command, ...args], {
+  return spawn(process.execPath, [...runtime, file, ...args], {
     ...(cwd === undefined ? {} : { cwd }),
     stdio: ["pipe", "pipe", "pipe"],
     env: { ...(isServer ? SERVER_ENVIRONMENT : {}), ...process.env, ...env, [SUPERVISED]: "1" },

@@ -4,7 +4,7 @@ import { createInterface } from "node:readline";
 import { ConclaveError, type ErrorCode, isErrorCode } from "../../../platform/errors.ts";
 import type { ProcessState } from "../../../transport/protocol/live-data.ts";
 import { type LogEntry, logEntry, type ProcessEvent, parseLog } from "../console/index.ts";
-import { type Child, sendSignal, spawnCommand, stopChild } from "./child.ts";
+import { type Child, COMMAND_LINE, sendSignal, spawnProgram, stopChild } from "./child.ts";
 
 /** A process that has not ended this long after SIGTERM is killed. */
 const STOP_TIMEOUT_MS = 5_000;
@@ -151,7 +151,7 @@ export class Supervisor {
   #run(process: SupervisedProcess): Promise<void> {
     const { name, command, args } = process;
     const logArgs = ["--log-format", "json", "--log-level", "debug"];
-    const child = spawnCommand(command, [...args, ...logArgs], { isServer: true });
+    const child = spawnProgram(COMMAND_LINE, [command, ...args, ...logArgs], { isServer: true });
     Object.assign(process, { child, isStopping: false, isPaused: false });
     if (child.pid !== undefined) this.#emit({ type: "child-started", child: name, pid: child.pid });
     child.stdin.on("error", () => {}); // The process has ended.

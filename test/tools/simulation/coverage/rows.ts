@@ -50,7 +50,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "platform/security/page-access",
   ],
   "need other packages or servers": ["adapters/", "platform/runtime/tracing", "features/shared/trace"],
-  "tools for tests and benchmarks": ["tools/", "bench/", "platform/runtime/memory-"],
+  "tools for tests": ["tools/", "platform/runtime/memory-"],
   "version 1 of queues, which only 0.1.0 runs": ["features/queue/version-1"],
 };
 

@@ -1,0 +1,230 @@
+/** `npm run bench:actors`: measures virtual actors in a cluster of real processes. */
+
+import { type ChildProcess, fork } from "node:child_process";
+import { once } from "node:events";
+import { readdirSync, statSync } from "node:fs";
+import * as os from "node:os";
+import * as path from "node:path";
+import { actor, type Client, connect } from "../../src/client.ts";
+import { type Config, readConfig } from "../../src/platform/config/index.ts";
+import { table } from "../../src/tools/cli/console/index.ts";
+import { connectToCluster } from "../../src/tools/cli/processes/cluster.ts";
+import { fail, integerOption, parseOptions } from "../../src/tools/cli/processes/command.ts";
+import { BenchCluster } from "./cluster.ts";
+import { runCallers } from "./load/callers.ts";
+import { median } from "./samples.ts";
+import { usageOf } from "./usage.ts";
+
+const HELP = `Usage: npm run bench:actors -- [--only speed|failures|sleeping] [--seconds 3] [--failures 5] [--sleeping 1000000]
+
+Measures virtual actors on this computer, with three nodes and up to four other processes that run the actors.
+
+  --only PART   only the calls per second, the time without answers after a process was killed, or actors that sleep
+  --seconds N   the duration of each measurement of speed; by default 3
+  --failures N  the number of times that a process with 10,000 awake actors is killed; by default 5
+  --sleeping N  the number of actors that sleep; by default 1000000`;
+
+const { values } = parseOptions(HELP, process.argv.slice(2), {
+  only: { type: "string", default: "" },
+  seconds: { type: "string", default: "3" },
+  failures: { type: "string", default: "5" },
+  sleeping: { type: "string", default: "1000000" },
+  // For the processes that run actors: the configuration of the cluster, and when an actor sleeps.
+  host: { type: "string" },
+  idle: { type: "string", default: "600000" },
+});
+
+const PROCESSES_MAX = 4;
+const MANY = 100_000;
+const AWAKE = 10_000;
+const CONNECTIONS = 10;
+const OUTSTANDING = 50;
+const MIB = 1_024 * 1_024;
+
+const counter = actor({
+  name: "counter",
+  state: () => ({ sum: 0 }),
+  methods: { add: ({ state }) => ++state.sum, sum: ({ state }) => state.sum, process: () => process.pid },
+  idleAfterMs: Number(values.idle),
+});
+
+const grouped = (value: number): string => Math.round(value).toLocaleString("en-US");
+const onProgress = (text: string): void => void process.stderr.write(`${text}\n`);
+
+type Method = "add" | "sum" | "process";
+
+/** A cluster, the processes that run actors, and clients that call these. */
+class ActorBench {
+  readonly #cluster: BenchCluster;
+  readonly config: Config;
+  readonly clients: readonly Client[];
+  readonly processes: ChildProcess[] = [];
+
+  private constructor(cluster: BenchCluster, config: Config, clients: readonly Client[]) {
+    this.#cluster = cluster;
+    this.config = config;
+    this.clients = clients;
+  }
+
+  static async start(folder: string): Promise<ActorBench> {
+    const cluster = new BenchCluster({ nodes: 3, folder, onFailure: fail });
+    await cluster.start();
+    const config = await readConfig(cluster.config);
+    const clients = await Promise.all(Array.from({ length: CONNECTIONS }, () => connectToCluster(config)));
+    return new ActorBench(cluster, config, clients);
+  }
+
+  get nodes(): readonly number[] {
+    return this.#cluster.ids.map((id) => Number(this.#cluster.pid(id)));
+  }
+
+  /** Starts another process that runs actors. */
+  async addProcess(idleAfterMs = 600_000): Promise<void> {
+    const child = fork(import.meta.filename, ["--host", this.#cluster.config, "--idle", `${idleAfterMs}`]);
+    await once(child, "message");
+    this.processes.push(child);
+  }
+
+  call(method: Method, id: number, connection = id): Promise<number> {
+    return (this.clients[connection % CONNECTIONS] as Client).actor(counter, String(id))[method]();
+  }
+
+  /** Calls a method of each actor from one id up to another, some at a time, and returns the results. */
+  async callAll(method: Method, from: number, to: number): Promise<number[]> {
+    const results: number[] = [];
+    let next = from;
+    const callNext = async (): Promise<void> => {
+      for (let id = next++; id < to; id = next++) results[id - from] = await this.call(method, id);
+    };
+    await Promise.all(Array.from({ length: CONNECTIONS * OUTSTANDING }, callNext));
+    return results;
+  }
+
+  async stop(): Promise<void> {
+    for (const child of this.processes) child.kill("SIGKILL");
+    await Promise.all(this.clients.map((client) => client.close()));
+    await this.#cluster.stop();
+  }
+}
+
+/** Measures calls with and without a save, to one actor and to many, with one process that runs them or several. */
+async function measureSpeed(bench: ActorBench, seconds: number): Promise<string> {
+  const rows: string[][] = [];
+  while (bench.processes.length < PROCESSES_MAX) {
+    await bench.addProcess();
+    const processes = `${bench.processes.length}`;
+    for (const count of [1, MANY]) {
+      for (const method of ["sum", "add"] as const) {
+        onProgress(`${processes} processes, ${grouped(count)} actors, ${method}`);
+        const run = (durationMs: number) => {
+          const endMs = performance.now() + durationMs;
+          const call = async (connection: number): Promise<void> =>
+            void (await bench.call(method, Math.floor(Math.random() * count), connection));
+          const callers = { connections: CONNECTIONS, outstanding: OUTSTANDING };
+          return runCallers({ ...callers, call, shouldContinue: (nowMs) => nowMs < endMs });
+        };
+        await run(1_000 * seconds);
+        const { ops, p50_ms, p99_ms } = await run(1_000 * seconds);
+        const isSaved = method === "add" ? "yes" : "no";
+        rows.push([processes, grouped(count), isSaved, grouped(ops), p50_ms.toFixed(1), p99_ms.toFixed(1)]);
+      }
+    }
+  }
+  return table([["processes", "actors", "saved", "calls/s", "p50 ms", "p99 ms"], ...rows]);
+}
+
+/** Kills a process that runs `AWAKE` actors, and measures the time until all of them have answered again. */
+async function measureFailures(bench: ActorBench, times: number): Promise<string> {
+  const pausesMs: number[] = [];
+  await bench.addProcess();
+  for (let i = 1; i <= times; i++) {
+    await bench.addProcess();
+    const [killed] = bench.processes;
+    const actors = await untilBalanced(bench, killed?.pid);
+    bench.processes.shift()?.kill("SIGKILL");
+    const startMs = performance.now();
+    await Promise.all(actors.map((id) => bench.call("sum", id)));
+    pausesMs.push(performance.now() - startMs);
+    onProgress(`failure ${i} of ${times}: ${grouped(pausesMs.at(-1) ?? 0)} ms`);
+  }
+  return table([
+    ["killed with 10,000 awake actors", "all answer after, median ms", "longest ms"],
+    [`${times} times`, grouped(median(pausesMs)), grouped(Math.max(...pausesMs))],
+  ]);
+}
+
+/** Waits until a process runs about half of the actors, and returns `AWAKE` of them. */
+async function untilBalanced(bench: ActorBench, pid: number | undefined): Promise<readonly number[]> {
+  for (;;) {
+    const processes = await bench.callAll("process", 0, 3 * AWAKE);
+    const actors = [...processes.keys()].filter((id) => processes[id] === pid).slice(0, AWAKE);
+    if (actors.length === AWAKE && new Set(processes).size === bench.processes.length) return actors;
+  }
+}
+
+/** Creates many actors that sleep, and measures their memory, their files, and the time to wake one. */
+async function measureSleeping(bench: ActorBench, count: number): Promise<string> {
+  await bench.addProcess(1_000);
+  const startMs = performance.now();
+  for (let created = 0; created < count; created += MANY) {
+    const to = Math.min(created + MANY, count);
+    await bench.callAll("add", created, to);
+    onProgress(`${grouped(to)} actors`);
+  }
+  const seconds = (performance.now() - startMs) / 1_000;
+  const memory = await Promise.all(bench.nodes.map(async (pid) => (await usageOf(pid)).residentBytes / MIB));
+  const wakeMs = performance.now();
+  const woken = 1_000;
+  for (let i = 0; i < woken; i++) await bench.call("sum", Math.floor(Math.random() * count));
+  const bytes = bytesIn(path.join(folder, "data")) / bench.nodes.length;
+  return table([
+    ["sleeping actors", "created in s", "MiB in memory of each node", "MiB on each disk", "ms to wake one"],
+    [
+      grouped(count),
+      grouped(seconds),
+      memory.map(grouped).join(", "),
+      grouped(bytes / MIB),
+      ((performance.now() - wakeMs) / woken).toFixed(2),
+    ],
+  ]);
+}
+
+const bytesIn = (directory: string): number =>
+  readdirSync(directory, { recursive: true, encoding: "utf8" })
+    .map((file) => statSync(path.join(directory, file)))
+    .reduce((sum, stat) => sum + (stat.isFile() ? stat.size : 0), 0);
+
+const folder = path.join(os.tmpdir(), `conclave-bench-actors-${process.pid}`);
+
+async function main(): Promise<void> {
+  if (values.host !== undefined) {
+    const { nodes, directories, cluster } = await readConfig(values.host);
+    const [first] = directories;
+    await connect({
+      cluster,
+      directories: first ? [first.url] : [],
+      nodes: nodes.map(({ url }) => url),
+      actors: [counter],
+    });
+    process.once("disconnect", () => process.exit());
+    process.send?.("ready");
+    return;
+  }
+  console.log(`node ${process.versions.node}, ${os.availableParallelism()} x ${os.cpus()[0]?.model}`);
+  const measurements = {
+    speed: (bench: ActorBench) => measureSpeed(bench, integerOption("seconds", values.seconds, 1, 1_000)),
+    failures: (bench: ActorBench) => measureFailures(bench, integerOption("failures", values.failures, 1, 1_000)),
+    sleeping: (bench: ActorBench) => measureSleeping(bench, integerOption("sleeping", values.sleeping, 1, 100_000_000)),
+  };
+  for (const [name, measure] of Object.entries(measurements)) {
+    if (values.only !== "" && values.only !== name) continue;
+    const bench = await ActorBench.start(folder);
+    try {
+      console.log(`\n${await measure(bench)}`);
+    } finally {
+      await bench.stop();
+    }
+  }
+}
+
+await main().catch(fail);

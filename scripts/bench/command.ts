@@ -1,0 +1,130 @@
+/** `node scripts/bench.ts`: measures a cluster of real processes, and checks its results. */
+
+import { existsSync, statSync } from "node:fs";
+import { statfs, writeFile } from "node:fs/promises";
+import * as os from "node:os";
+import * as path from "node:path";
+import { toDiskError } from "../../src/storage/index.ts";
+import { errorText, invalidArgument } from "../../src/tools/cli/console/index.ts";
+import { exitCodeOf, fail, onStop, parseOptions } from "../../src/tools/cli/processes/command.ts";
+import { ProgressLine } from "../../src/tools/cli/progress-line.ts";
+import { BenchRun } from "./bench-run.ts";
+import { checkCeiling } from "./ceiling.ts";
+import { Failure } from "./failure.ts";
+import { measureIdle, measureIdleClients } from "./idle.ts";
+import { measureFailover, measureTransfer } from "./leader-changes.ts";
+import { type BenchPlan, help, OPTIONS, readPlan } from "./plan.ts";
+import { jsonOf, type Results } from "./results.ts";
+import { resultsText } from "./text.ts";
+import { measureGrowth, measureThroughput } from "./throughput.ts";
+import { IDLE_CLIENTS } from "./workloads.ts";
+
+const PROGRESS_INTERVAL_MS = 250;
+
+async function run(args: readonly string[]): Promise<void> {
+  const { values } = parseOptions(help("node scripts/bench.ts"), args, OPTIONS);
+  const plan = readPlan(values);
+  if (plan.ceiling !== null) checkCeiling(plan.ceiling);
+  if (values.save !== undefined) checkSave(values.save);
+
+  const progress = new ProgressLine();
+  let activity = "";
+  const benchRun = new BenchRun((text) => {
+    activity = text;
+  });
+  const ticking = setInterval(() => progress.show(() => activity), PROGRESS_INTERVAL_MS);
+  const close = async (): Promise<void> => {
+    clearInterval(ticking);
+    progress.clear();
+    await benchRun.close();
+  };
+  process.on("uncaughtException", (error) => benchRun.fail(error));
+  let isStopping = false;
+  onStop((reason) => {
+    isStopping = true;
+    close().then(() => process.exit(exitCodeOf(reason)), fail);
+  });
+
+  await warnAboutMemoryDisk(benchRun.folder);
+  const results = emptyResults(plan);
+  try {
+    await measureAll(benchRun, plan, results);
+  } catch (error) {
+    if (isStopping) return; // `onStop` ends the process.
+    await close();
+    if (!(error instanceof Failure)) fail(error);
+    if (error.code === "INTERRUPTED") process.exit(exitCodeOf("SIGINT"));
+    process.stderr.write(`${errorText(error)}\n`);
+    process.exit(1);
+  }
+  await close();
+  const text = values.json === true ? jsonOf(results) : resultsText(results);
+  const save = async (): Promise<void> => {
+    if (values.save !== undefined) await writeFile(values.save, `${jsonOf(results, 2)}\n`);
+  };
+  // Exits after the output was written: some runtimes would drop the rest.
+  process.stdout.write(`${text}\n`, () =>
+    save().then(
+      () => process.exit(0),
+      (error: unknown) => fail(toDiskError(error, "--save")),
+    ),
+  );
+}
+
+async function measureAll(benchRun: BenchRun, plan: BenchPlan, results: Results): Promise<void> {
+  const isChosen = (name: string): boolean => plan.workloads.includes(name);
+  await measureThroughput(benchRun, plan, results);
+  if (isChosen("transfer")) results.transfer = await measureTransfer(benchRun, plan);
+  if (isChosen("failover")) results.failover = await measureFailover(benchRun, plan);
+  if (isChosen("idle")) results.idle = await measureIdle(benchRun, plan);
+  for (const { name, clients } of IDLE_CLIENTS) {
+    if (isChosen(name)) results.idleClients[name] = await measureIdleClients(benchRun, plan, name, clients);
+  }
+  if (isChosen("growth")) results.growth = await measureGrowth(benchRun, plan);
+}
+
+function emptyResults({ nodes, valueBytes, seconds, warmUpSeconds }: BenchPlan): Results {
+  const [{ model: cpu = "unknown" } = {}] = os.cpus();
+  return {
+    nodes,
+    value_bytes: valueBytes,
+    seconds,
+    warm_up_seconds: warmUpSeconds,
+    started: new Date().toISOString(),
+    machine: {
+      runtime: runtimeName(),
+      platform: `${os.platform()} ${os.release()}`,
+      cpu,
+      cpus: os.availableParallelism(),
+    },
+    throughput: {},
+    idleClients: {},
+  };
+}
+
+function runtimeName(): string {
+  for (const name of ["deno", "bun"]) {
+    const version = process.versions[name];
+    if (version !== undefined) return `${name} ${version}`;
+  }
+  return `node ${process.versions.node}`;
+}
+
+/** The type of a file system in memory (TMPFS_MAGIC). */
+const TMPFS = 0x0102_1994;
+
+async function warnAboutMemoryDisk(folder: string): Promise<void> {
+  if (process.platform !== "linux" || (await statfs(folder)).type !== TMPFS) return;
+  process.stderr.write(`${folder} is in memory, where writes are too fast. Use TMPDIR=DIR to select a disk.\n`);
+}
+
+/** Fails before the benchmark, not minutes later. @throws ConclaveError `INVALID_ARGUMENT` */
+function checkSave(file: string): void {
+  const folder = path.dirname(path.resolve(file));
+  if (!existsSync(folder)) throw invalidArgument(`--save: the folder ${folder} does not exist.`);
+  if (statSync(file, { throwIfNoEntry: false })?.isDirectory() === true) {
+    throw invalidArgument(`--save: ${file} is a folder. Name a file.`);
+  }
+}
+
+run(process.argv.slice(2)).catch(fail);

@@ -1,0 +1,75 @@
+/** Conclave with three nodes, each a process with its data on disk. */
+
+import type { Client } from "../../../src/client.ts";
+import { readConfig } from "../../../src/platform/config/index.ts";
+import { connectToCluster } from "../../../src/tools/cli/processes/cluster.ts";
+import { BenchCluster } from "../cluster.ts";
+import { untilCaughtUp, untilLeader } from "../leader-changes.ts";
+import { LOCK_TTL_MS, QUEUE, type System, type SystemClient } from "./system.ts";
+
+/** @param folder is created, and removed by `stop` */
+export async function startConclave(folder: string, onFailure: (error: Error) => void): Promise<System> {
+  const cluster = new BenchCluster({ nodes: 3, folder, onFailure });
+  await cluster.start();
+  const config = await readConfig(cluster.config);
+  const observer = await connectToCluster(config);
+  let failed = "";
+  return {
+    name: "Conclave",
+    hasJobs: true,
+    connect: async () => clientOf(await connectToCluster(config), await connectToCluster(config)),
+    async fail(failure) {
+      failed = (await untilLeader(observer)).id;
+      if (failure === "kill") await cluster.kill(failed);
+      else process.kill(Number(cluster.pid(failed)), "SIGSTOP");
+    },
+    async repair() {
+      await untilLeader(observer, ({ id }) => id !== failed);
+      const pid = cluster.pid(failed);
+      if (pid === null) await cluster.restart(failed);
+      else process.kill(pid, "SIGCONT");
+      await untilCaughtUp(observer, failed);
+    },
+    async stop() {
+      await observer.close();
+      await cluster.stop();
+    },
+  };
+}
+
+function clientOf(client: Client, worker: Client): SystemClient {
+  const jobs = client.queue<string>(QUEUE);
+  let isClosed = false;
+  return {
+    async withLock(name, work) {
+      await using lock = await client.lock(name, { ttlMs: LOCK_TTL_MS });
+      await work(lock);
+    },
+    async addJob(id) {
+      await jobs.push(id);
+    },
+    async runJobs({ concurrency, run, onDone }) {
+      const runInTurn = async (): Promise<void> => {
+        while (!isClosed) {
+          try {
+            const job = await worker.queue<string>(QUEUE).take();
+            await run(job.item);
+            await job.ack();
+            onDone?.(job.item);
+          } catch {
+            // The job was lost, or the cluster did not answer in time. The queue gives the job to another worker.
+          }
+        }
+      };
+      for (let i = 0; i < concurrency; i++) void runInTurn();
+    },
+    async countJobs() {
+      const { ready, delayed, taken } = await jobs.status();
+      return ready + delayed + taken;
+    },
+    async close() {
+      isClosed = true;
+      await Promise.all([client.close(), worker.close()]);
+    },
+  };
+}
