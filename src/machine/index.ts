@@ -14,7 +14,7 @@
  * | typed/typed-machine.ts, typed/command-effects.ts | runs such a machine |
  * | typed/plain-state.ts, typed/draft.ts | the state of such a machine, and its transactions |
  * | typed/typed-machine-snapshot.ts, typed/plain-snapshot.ts, typed/custom-snapshot.ts | its snapshots |
- * | typed/emitted-changes.ts | the changes that it has emitted, for subscribers |
+ * | change-feed.ts | the latest changes of a machine, for watches |
  * | typed/determinism.ts, typed/seeded-random.ts | forbids clocks and random numbers, and replaces the latter |
  */
 

@@ -1,6 +1,5 @@
 /** Fake nodes and a fake directory, whose answers a test can script. Links and the replicated state are real. */
 
-import type { ChangeLogLimits } from "../../src/features/key-value/change-log.ts";
 import { decodeCommand, decodeQuery, encodeQuery, type KeyValueQuery } from "../../src/features/key-value/payloads.ts";
 import {
   type Client,
@@ -10,6 +9,7 @@ import {
   KeyValueMachine,
   realEnvironment,
 } from "../../src/index.ts";
+import type { FeedBounds } from "../../src/machine/change-feed.ts";
 import { Replica } from "../../src/machine/index.ts";
 import { ActorSystem, type Answer, type Peer } from "../../src/transport/mailbox/index.ts";
 import { clientProtocol } from "../../src/transport/protocol/client.ts";
@@ -75,7 +75,7 @@ export class FakeState {
   readonly listeners = new Set<() => void>();
   #index = 0;
 
-  constructor(bounds?: ChangeLogLimits) {
+  constructor(bounds?: FeedBounds) {
     this.replica = new Replica(new KeyValueMachine(bounds), () => {});
   }
 
@@ -384,7 +384,7 @@ export interface Fakes {
   readonly unusedUrl: string;
 }
 
-export async function withFakes(body: (fakes: Fakes) => Promise<void>, bounds?: ChangeLogLimits): Promise<void> {
+export async function withFakes(body: (fakes: Fakes) => Promise<void>, bounds?: FeedBounds): Promise<void> {
   const [first = 0, second = 0, third = 0, dead = 0] = await choosePorts(4);
   const state = new FakeState(bounds);
   const [n1, n2] = [new FakeNode("n1", first, state), new FakeNode("n2", second, state)];

@@ -1,12 +1,13 @@
 /** The key-value store as a replicated state machine. */
 
+import type { ChangeFeed, FeedBounds, FeedQuery } from "../../machine/change-feed.ts";
 import type { ApplyContext, StateLoader, StateMachine } from "../../machine/machine.ts";
 import { messageOf } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { emptyTree } from "../../platform/runtime/tree.ts";
-import { CHANGE_LOG_LIMITS, ChangeLog, type ChangeLogLimits } from "./change-log.ts";
 import {
+  type Change,
   DELETED_KEYS_MAX,
   decodeCommand,
   decodeQuery,
@@ -23,7 +24,7 @@ import {
   type Value,
 } from "./payloads.ts";
 import { checkSizes } from "./size-checks.ts";
-import { copyValue, type KeyValueState, readSnapshot, StateReader, writeSnapshot } from "./snapshot.ts";
+import { copyValue, type KeyValueState, newFeed, readSnapshot, StateReader, writeSnapshot } from "./snapshot.ts";
 import { encodeTransactionOutcome, type TransactionCommand } from "./transaction-payloads.ts";
 import { TransactionPlan } from "./transaction-plan.ts";
 import {
@@ -43,12 +44,8 @@ const FOUND_KEY_BYTES = 128;
 const PAGE_BYTES_MAX = 2 * 1024 * 1024;
 /** Exceeds the number of changes that can be lost when a new cluster is forced. */
 const SKIPPED_REVISIONS = 1_000_000;
-/**
- * After this many changes of other keys, a watch gets an empty page, and continues after them: so that it does not scan them again,
- * and does not fail when they are dropped.
- */
-const SCANNED_MAX = 1_000;
-const SCANNED_SIZE_MAX = 1024 * 1024;
+/** How many changes the store keeps for watches. */
+export const FEED_BOUNDS: FeedBounds = { countMax: 65_536, bytesMax: 8 * 1024 * 1024 };
 
 /**
  * The state machine of the key-value store.
@@ -63,15 +60,15 @@ const SCANNED_SIZE_MAX = 1024 * 1024;
  */
 export class KeyValueMachine implements StateMachine {
   readonly readsTargets = true;
-  readonly #changeLogLimits: ChangeLogLimits;
+  readonly #feedBounds: FeedBounds;
   #state: KeyValueState;
   #work = new Work(0);
 
-  /** @param changeLogLimits for tests. They must be the same on all nodes. */
-  constructor(changeLogLimits: ChangeLogLimits = CHANGE_LOG_LIMITS) {
-    checkOptions("KeyValueMachine", changeLogLimits, { countMax: "number", sizeMax: "number" });
-    this.#changeLogLimits = changeLogLimits;
-    this.#state = { entries: emptyTree(), changes: new ChangeLog(changeLogLimits) };
+  /** @param feedBounds for tests. They must be the same on all nodes. */
+  constructor(feedBounds: FeedBounds = FEED_BOUNDS) {
+    checkOptions("KeyValueMachine", feedBounds, { countMax: "number", bytesMax: "number" });
+    this.#feedBounds = feedBounds;
+    this.#state = { entries: emptyTree(), changes: newFeed(feedBounds) };
   }
 
   apply(bytes: Uint8Array, { index }: Pick<ApplyContext, "index"> = { index: 0 }): Uint8Array {
@@ -86,8 +83,7 @@ export class KeyValueMachine implements StateMachine {
       case "put":
         return encodeResult("put", { revision: this.#set(command.key, command.value) });
       case "delete": {
-        const existed = this.#entries.delete(command.key);
-        if (existed) this.#changes.delete(command.key);
+        const existed = this.#delete(command.key);
         return encodeResult("delete", { existed, revision: this.#revision });
       }
       case "deletePrefix":
@@ -120,7 +116,7 @@ export class KeyValueMachine implements StateMachine {
       case "list":
         return encodePage(this.#list(query.prefix, query.after, query.limit));
       case "changes":
-        return encodeChanges(this.#findChanges(query));
+        return encodeChanges(this.#changes.read(feedQueryOf(query)));
       case undefined:
         return encodePage(this.#page([], false));
     }
@@ -130,13 +126,8 @@ export class KeyValueMachine implements StateMachine {
   poll(bytes: Uint8Array): Uint8Array | null {
     const query = tryDecodeQuery(bytes);
     if (query?.op !== "changes") return this.query(bytes);
-    const page = this.#findChanges(query);
-    const isReady =
-      page.type === "compacted" ||
-      page.changes.length > 0 ||
-      page.nextRevision - query.fromRevision >= SCANNED_MAX ||
-      page.scannedSize >= SCANNED_SIZE_MAX;
-    return isReady ? encodeChanges(page) : null;
+    const page = this.#changes.poll(feedQueryOf(query));
+    return page === null ? null : encodeChanges(page);
   }
 
   snapshot(): Iterable<Uint8Array> {
@@ -144,12 +135,12 @@ export class KeyValueMachine implements StateMachine {
   }
 
   async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
-    this.#state = await readSnapshot(pieces, this.#changeLogLimits);
+    this.#state = await readSnapshot(pieces, this.#feedBounds);
   }
 
   /** Skips revisions, so that the revision of a lost change is not used again. Watches fail with `COMPACTED`. */
   skipNumbers(): void {
-    const changes = new ChangeLog(this.#changeLogLimits, this.#revision + SKIPPED_REVISIONS);
+    const changes = newFeed(this.#feedBounds, this.#revision + SKIPPED_REVISIONS);
     this.#state = { entries: this.#entries, changes };
   }
 
@@ -158,7 +149,7 @@ export class KeyValueMachine implements StateMachine {
   }
 
   loadBackup(): StateLoader {
-    const reader = new StateReader(this.#changeLogLimits);
+    const reader = new StateReader(this.#feedBounds);
     return {
       add: (piece) => reader.add(piece),
       snapshot: () => reader.pieces(),
@@ -175,7 +166,7 @@ export class KeyValueMachine implements StateMachine {
    */
   #replace(state: KeyValueState): void {
     const own = this.#revision;
-    const changes = new ChangeLog(this.#changeLogLimits, Math.max(own, state.changes.lastRevision) + 1);
+    const changes = newFeed(this.#feedBounds, Math.max(own, state.changes.lastRevision) + 1);
     this.#state = own === 0 ? state : { entries: state.entries, changes };
   }
 
@@ -183,7 +174,7 @@ export class KeyValueMachine implements StateMachine {
     return this.#state.entries;
   }
 
-  get #changes(): ChangeLog {
+  get #changes(): ChangeFeed<Change> {
     return this.#state.changes;
   }
 
@@ -197,17 +188,21 @@ export class KeyValueMachine implements StateMachine {
    * @param bytes the size of the value, if it is known
    */
   #set(key: string, value: Value, more = false, bytes: number | null = null): number {
-    const change = this.#changes.put(key, copyValue(value), more);
+    const put = { type: "put", key, value: copyValue(value), revision: this.#revision + 1 } as const;
+    const change = more ? { ...put, more } : put;
+    this.#changes.add(change);
     if (bytes !== null) rememberValueBytes(change, bytes);
     // The change is stored as the entry, too, to save memory.
     this.#entries.set(key, change);
     return change.revision;
   }
 
-  #findChanges({ prefix, fromRevision, limit }: KeyValueQuery & { readonly op: "changes" }) {
-    const { firstRevision } = this.#changes;
-    if (fromRevision < firstRevision) return { type: "compacted", firstRevision } as const;
-    return { type: "changes" as const, ...this.#changes.find(prefix, fromRevision, Math.min(limit, LIST_LIMIT_MAX)) };
+  /** @returns whether the key existed */
+  #delete(key: string, more = false): boolean {
+    if (!this.#entries.delete(key)) return false;
+    const change = { type: "delete", key, revision: this.#revision + 1 } as const;
+    this.#changes.add(more ? { ...change, more } : change);
+    return true;
   }
 
   #page(entries: readonly KeyValueEntry[], more: boolean): KeyValuePage {
@@ -225,10 +220,7 @@ export class KeyValueMachine implements StateMachine {
       }
       keys.push(key);
     }
-    for (const key of keys) {
-      this.#entries.delete(key);
-      this.#changes.delete(key);
-    }
+    for (const key of keys) this.#delete(key);
     return encodeResult("deletePrefix", { deleted: keys.length, revision: this.#revision });
   }
 
@@ -253,7 +245,7 @@ export class KeyValueMachine implements StateMachine {
     for (const [i, { key, value, bytes }] of plan.changes.entries()) {
       const more = i + 1 < plan.changes.length;
       if (value !== null) this.#set(key, value, more, bytes);
-      else if (this.#entries.delete(key)) this.#changes.delete(key, more);
+      else this.#delete(key, more);
     }
     return answer;
   }
@@ -273,6 +265,12 @@ export class KeyValueMachine implements StateMachine {
     return this.#page(entries, false);
   }
 }
+
+const feedQueryOf = ({ prefix, fromRevision, limit }: KeyValueQuery & { readonly op: "changes" }): FeedQuery => ({
+  key: prefix,
+  fromRevision,
+  limit: Math.min(limit, LIST_LIMIT_MAX),
+});
 
 /** Returns null if the bytes are not a valid query. */
 function tryDecodeQuery(bytes: Uint8Array): KeyValueQuery | null {

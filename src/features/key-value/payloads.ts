@@ -1,6 +1,7 @@
 /** The encoding of the commands, queries and answers of the key-value machine. */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+import { type ChangesPage, decodeChangesPage, encodeChangesPage } from "../../transport/protocol/changes-page.ts";
 import { readRootTarget, writeTarget } from "../../transport/protocol/target.ts";
 import {
   type KeyValueEntry,
@@ -81,11 +82,6 @@ export type Change = (
   /** Set if the next change is part of the same transaction. */
   readonly more?: true;
 };
-
-/** A page of changes, oldest first. If the requested ones were discarded, only the revision of the first one that is kept. */
-export type ChangesPage =
-  | { readonly type: "changes"; readonly changes: readonly Change[]; readonly nextRevision: number }
-  | { readonly type: "compacted"; readonly firstRevision: number };
 
 /** The size of a target with a short name and a short key, without these two. */
 const TARGET_BYTES = 5;
@@ -274,28 +270,7 @@ export function readChange(reader: ByteReader): Change {
   return kind === tag ? change : { ...change, more: true };
 }
 
-const PageKind = { changes: 0, compacted: 1 } as const;
-
-export function encodeChanges(page: ChangesPage): Uint8Array {
-  const writer = new ByteWriter(64).u8(PageKind[page.type]);
-  if (page.type === "compacted") return writer.u53(page.firstRevision).finish();
-  writer.u53(page.nextRevision).u32(page.changes.length);
-  for (const change of page.changes) writeChange(writer, change);
-  return writer.finish();
-}
+export const encodeChanges = (page: ChangesPage<Change>): Uint8Array => encodeChangesPage(page, writeChange);
 
 /** @throws RangeError, TypeError if the bytes are not a valid page of changes */
-export function decodeChanges(bytes: Uint8Array): ChangesPage {
-  const reader = new ByteReader(bytes);
-  const kind = reader.u8();
-  if (kind !== PageKind.changes && kind !== PageKind.compacted) {
-    throw new RangeError(`unknown kind of page: ${kind}`);
-  }
-  const revision = reader.u53();
-  const changes: Change[] = [];
-  if (kind === PageKind.changes) for (let left = reader.u32(); left > 0; left--) changes.push(readChange(reader));
-  reader.end();
-  return kind === PageKind.changes
-    ? { type: "changes", changes, nextRevision: revision }
-    : { type: "compacted", firstRevision: revision };
-}
+export const decodeChanges = (bytes: Uint8Array): ChangesPage<Change> => decodeChangesPage(bytes, readChange);

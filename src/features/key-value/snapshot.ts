@@ -1,8 +1,8 @@
-/** Snapshots of the key-value store, as a series of byte arrays: first the keys, then the change log. */
+/** Snapshots of the key-value store, as a series of byte arrays: first the keys, then the latest changes. */
 
+import { ChangeFeed, type FeedBounds } from "../../machine/change-feed.ts";
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { emptyTree, type Tree } from "../../platform/runtime/tree.ts";
-import { ChangeLog, type ChangeLogLimits } from "./change-log.ts";
 import {
   type Change,
   type KeyValueEntry,
@@ -16,8 +16,15 @@ import {
 export interface KeyValueState {
   /** In a tree, because it keeps the keys in order, and is cheap to clone for snapshots. */
   readonly entries: Tree<string, KeyValueEntry>;
-  readonly changes: ChangeLog;
+  readonly changes: ChangeFeed<Change>;
 }
+
+/** Estimates the size of a change: in UTF-16 units for text, to avoid encoding it. */
+const bytesOf = (change: Change): number => 32 + change.key.length + (change.type === "put" ? change.value.length : 0);
+
+/** @param lastRevision the revision before that of the first change */
+export const newFeed = (bounds: FeedBounds, lastRevision = 0): ChangeFeed<Change> =>
+  new ChangeFeed({ ...bounds, match: "prefix", bytesOf }, lastRevision);
 
 /** A piece ends when it has this size. Its last entry can exceed it. */
 const PIECE_BYTES_MAX = 64 * 1024;
@@ -59,20 +66,20 @@ function* writeItems<Item>(
 }
 
 /** @throws RangeError, TypeError if the pieces are not a valid snapshot */
-export async function readSnapshot(pieces: AsyncIterable<Uint8Array>, limits: ChangeLogLimits): Promise<KeyValueState> {
-  const reader = new StateReader(limits);
+export async function readSnapshot(pieces: AsyncIterable<Uint8Array>, bounds: FeedBounds): Promise<KeyValueState> {
+  const reader = new StateReader(bounds);
   for await (const piece of pieces) reader.add(piece);
   return reader.finish();
 }
 
 /** Reads a snapshot whose pieces arrive one by one. */
 export class StateReader {
-  readonly #limits: ChangeLogLimits;
+  readonly #bounds: FeedBounds;
   /** Null before the first piece. `revision` is the last revision of the whole snapshot. */
   #read: (KeyValueState & { readonly revision: number }) | null = null;
 
-  constructor(limits: ChangeLogLimits) {
-    this.#limits = limits;
+  constructor(bounds: FeedBounds) {
+    this.#bounds = bounds;
   }
 
   /** @throws RangeError, TypeError if the piece is not valid, or is from another snapshot */
@@ -81,7 +88,7 @@ export class StateReader {
     const kind = reader.u8();
     const firstRevision = reader.u53();
     const revision = reader.u53();
-    this.#read ??= { entries: emptyTree(), changes: new ChangeLog(this.#limits, firstRevision - 1), revision };
+    this.#read ??= { entries: emptyTree(), changes: newFeed(this.#bounds, firstRevision - 1), revision };
     const read = this.#read;
     if (revision !== read.revision) throw new RangeError(`expected revision ${read.revision}, not ${revision}`);
     if (kind === PieceKind.entries) readEntries(reader, read.entries);
@@ -114,10 +121,10 @@ function readEntries(reader: ByteReader, entries: KeyValueState["entries"]): voi
   }
 }
 
-function readChanges(reader: ByteReader, changes: ChangeLog): void {
+function readChanges(reader: ByteReader, changes: ChangeFeed<Change>): void {
   while (reader.remaining > 0) {
     const change = readChange(reader);
-    changes.restore(change.type === "put" ? { ...change, value: copyValue(change.value) } : change);
+    changes.add(change.type === "put" ? { ...change, value: copyValue(change.value) } : change);
   }
 }
 

@@ -15,8 +15,8 @@ export class CommandEffects implements CommandContext {
   readonly elapsedMs: number;
   readonly random: () => number;
   readonly revision: number;
-  /** The changes that the command has emitted. */
-  readonly emitted: { readonly topic: string; readonly bytes: Uint8Array }[] = [];
+  /** The changes that the command has emitted. The key of each is its topic. */
+  readonly emitted: { readonly key: string; readonly bytes: Uint8Array }[] = [];
   /** The timers that the command has set, by id. Null clears the timer. */
   readonly timers = new Map<string, CommandTimer | null>();
   /** The last number that was used for an id, token or timer generation. */
@@ -47,7 +47,7 @@ export class CommandEffects implements CommandContext {
     this.#checkRunning();
     const { changes, name } = this.#definition;
     if (changes === undefined) throw new TypeError(`"${name}" emits a change, but its definition has no "changes"`);
-    this.emitted.push({ topic, bytes: encodeValue(plainCopy(change)) });
+    this.emitted.push({ key: topic, bytes: encodeValue(plainCopy(change)) });
   }
 
   setTimer(id: string, delayMs: number, command: string, args?: unknown): void {

@@ -5,10 +5,10 @@
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { ChangeFeed, type FeedChange } from "../change-feed.ts";
 import type { MachineTimer } from "../machine.ts";
 import { CustomStateReader, splitSnapshot } from "./custom-snapshot.ts";
 import type { AnyMachine } from "./definition.ts";
-import { type ChangeBounds, EmittedChanges } from "./emitted-changes.ts";
 import { PlainStateReader } from "./plain-snapshot.ts";
 import { checkSynchronous, PlainState } from "./plain-state.ts";
 
@@ -24,17 +24,23 @@ export interface TypedMachineState {
   readonly definition: AnyMachine;
   /** The state that commands change. */
   readonly userState: PlainState<unknown>;
-  readonly changes: EmittedChanges;
+  readonly changes: ChangeFeed<Emitted>;
   /** The timers by id, in the order in which they were set. */
   readonly timers: Map<string, CommandTimer>;
   /** The last number used for a token, an id or the generation of a timer. Each number is used only once. */
   readonly serial: number;
 }
 
-const NO_CHANGES: ChangeBounds = { countMax: 0, bytesMax: 0 };
+/** A change that the machine has emitted. Its key is its topic. */
+interface Emitted extends FeedChange {
+  readonly bytes: Uint8Array;
+}
 
-/** Returns how many changes the machine keeps. */
-export const boundsOf = ({ changes }: AnyMachine): ChangeBounds => changes ?? NO_CHANGES;
+const bytesOf = ({ bytes }: Emitted): number => bytes.byteLength;
+
+/** @param lastRevision the revision before that of the first change */
+export const newFeed = ({ changes }: AnyMachine, lastRevision = 0): ChangeFeed<Emitted> =>
+  new ChangeFeed({ countMax: 0, bytesMax: 0, ...changes, match: "exact", bytesOf }, lastRevision);
 
 /**
  * @throws ConclaveError `MACHINE_FAILED` if the function `state` of the definition throws or returns an invalid state
@@ -42,7 +48,7 @@ export const boundsOf = ({ changes }: AnyMachine): ChangeBounds => changes ?? NO
 export const initialState = (definition: AnyMachine): TypedMachineState => ({
   definition,
   userState: initialUserState(definition),
-  changes: new EmittedChanges(boundsOf(definition)),
+  changes: newFeed(definition),
   timers: new Map(),
   serial: 0,
 });
@@ -106,12 +112,12 @@ const userStateReader = ({ name, snapshot }: AnyMachine): UserStateReader =>
 
 function* taggedPieces(
   head: Uint8Array,
-  changes: ReturnType<EmittedChanges["all"]>,
+  changes: readonly Emitted[],
   timers: readonly CommandTimer[],
   userState: Iterable<Uint8Array>,
 ): Generator<Uint8Array> {
   yield head;
-  yield* packed(Piece.changes, changes, (writer, { topic, bytes }) => void writer.text(topic).bytes(bytes));
+  yield* packed(Piece.changes, changes, (writer, { key, bytes }) => void writer.text(key).bytes(bytes));
   yield* packed(Piece.timers, timers, (writer, { id, generation, delayMs, command, args }) => {
     writer.text(id).u53(generation).u53(delayMs).text(command).bytes(args);
   });
@@ -153,7 +159,7 @@ export class TypedMachineStateReader {
     if (kind === Piece.head && this.#state === null) {
       const definition = definitionOf(this.#newest, reader.u32());
       const serial = reader.u53();
-      const changes = new EmittedChanges(boundsOf(definition), reader.u53() - 1);
+      const changes = newFeed(definition, reader.u53() - 1);
       this.#state = { definition, userState: userStateReader(definition), changes, timers: new Map(), serial };
       const lastRevision = changes.lastRevision + reader.u32();
       this.#head = { bytes: piece.slice(), lastRevision, timers: reader.u32() };
@@ -164,7 +170,9 @@ export class TypedMachineStateReader {
     if (state === null) throw new RangeError("the first piece of the machine's snapshot is missing");
     if (kind === Piece.state) state.userState.add(reader.raw(reader.remaining));
     else if (kind === Piece.changes) {
-      while (reader.remaining > 0) state.changes.add({ topic: reader.text(), bytes: reader.bytes().slice() });
+      for (let revision = state.changes.lastRevision + 1; reader.remaining > 0; revision++) {
+        state.changes.add({ key: reader.text(), revision, bytes: reader.bytes().slice() });
+      }
     } else if (kind === Piece.timers) while (reader.remaining > 0) readTimer(reader, state.timers);
     else throw new RangeError(`unknown piece of kind ${kind}`);
   }

@@ -20,13 +20,12 @@ import { CommandEffects } from "./command-effects.ts";
 import { type AnyMachine, Rejection } from "./definition.ts";
 import { runDeterministic } from "./determinism.ts";
 import { plainCopy } from "./draft.ts";
-import { EmittedChanges } from "./emitted-changes.ts";
 import { checkRoot, checkSynchronous, PlainState } from "./plain-state.ts";
 import {
-  boundsOf,
   type CommandTimer,
   definitionOf,
   initialState,
+  newFeed,
   nextVersion,
   snapshotPieces,
   type TypedMachineState,
@@ -105,16 +104,9 @@ export class TypedMachine implements StateMachine {
   /** Returns null if there are no new changes yet. All other queries are answered immediately. */
   poll(bytes: Uint8Array): Uint8Array | null {
     const call = this.#decode(bytes);
-    if (call.type !== "changes") return this.query(bytes);
-    const { changes } = this.#state;
-    const page = this.#changesPage(call);
-    const hasNews =
-      page.type !== "changes" ||
-      page.changes.length > 0 ||
-      call.fromRevision === 0 ||
-      page.nextRevision <= changes.lastRevision || // The next page may have some.
-      changes.isOutdated(call.fromRevision);
-    return hasNews ? encodeTypedChanges(page) : null;
+    if (call.type !== "changes" || call.fromRevision === 0) return this.query(bytes);
+    const page = this.#state.changes.poll({ ...call, key: call.topic });
+    return page === null ? null : encodeTypedChanges(page);
   }
 
   topicOf(bytes: Uint8Array): string | null {
@@ -166,7 +158,7 @@ export class TypedMachine implements StateMachine {
         }
         return state;
       });
-      const changes = new EmittedChanges(boundsOf(definition), old.changes.firstRevision - 1);
+      const changes = newFeed(definition, old.changes.firstRevision - 1);
       for (const change of old.changes.all()) changes.add(change);
       return { ...old, definition, changes, userState: new PlainState(root) };
     } catch (cause) {
@@ -197,7 +189,7 @@ export class TypedMachine implements StateMachine {
 
   skipNumbers(): void {
     const { definition, changes, serial } = this.#state;
-    const skipped = new EmittedChanges(boundsOf(definition), changes.lastRevision + SKIPPED_NUMBERS);
+    const skipped = newFeed(definition, changes.lastRevision + SKIPPED_NUMBERS);
     this.#state = { ...this.#state, changes: skipped, serial: serial + SKIPPED_NUMBERS };
   }
 
@@ -232,7 +224,7 @@ export class TypedMachine implements StateMachine {
     const { changes: own, serial } = this.#state;
     if (serial === 0) return state;
     const lastRevision = Math.max(own.lastRevision, state.changes.lastRevision) + 1;
-    const changes = new EmittedChanges(boundsOf(state.definition), lastRevision);
+    const changes = newFeed(state.definition, lastRevision);
     return { ...state, serial: Math.max(serial, state.serial), changes };
   }
 
@@ -265,7 +257,7 @@ export class TypedMachine implements StateMachine {
     );
     effects.end();
     this.#state = { ...this.#state, serial: effects.serial + 1 }; // One more, so that the machine is not empty.
-    for (const change of effects.emitted) changes.add(change);
+    for (const change of effects.emitted) changes.add({ ...change, revision: changes.lastRevision + 1 });
     this.#reportChanges(effects.emitted);
     for (const [id, timer] of effects.timers) setOrClear(timers, context, id, timer);
     return result;
@@ -273,7 +265,7 @@ export class TypedMachine implements StateMachine {
 
   #reportChanges(emitted: CommandEffects["emitted"]): void {
     const { changes } = this.#state;
-    for (const { topic } of emitted) this.#onChange(topic);
+    for (const { key } of emitted) this.#onChange(key);
     if (emitted.length === 0 || !changes.isOutdated(this.#checkedRevision)) return;
     this.#checkedRevision = changes.lastRevision + 1;
     this.#onChange(null);
@@ -285,7 +277,9 @@ export class TypedMachine implements StateMachine {
   }
 
   #changesPage({ topic, fromRevision, limit }: MachineCall & { readonly type: "changes" }): TypedChangesPage {
-    return this.#state.changes.page(topic, fromRevision, limit);
+    const { changes } = this.#state;
+    if (fromRevision === 0) return { type: "changes", changes: [], nextRevision: changes.lastRevision + 1 };
+    return changes.read({ key: topic, fromRevision, limit });
   }
 }
 

@@ -3,6 +3,7 @@
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { isObject, isPlainObject } from "../../platform/codec/plain-value.ts";
 import { readUntrusted, readValue, writeValue } from "../../platform/codec/value-codec.ts";
+import { type ChangesPage, decodeChangesPage, encodeChangesPage } from "./changes-page.ts";
 import { readTarget, type Target, writeTarget } from "./target.ts";
 
 /** A call as the machine receives it. */
@@ -173,53 +174,24 @@ export interface EmittedChange {
   readonly bytes: Uint8Array;
 }
 
-/** A page of changes, oldest first. If the requested ones were discarded, only the revision of the first one that is kept. */
-export type TypedChangesPage =
-  | { readonly type: "changes"; readonly changes: readonly EmittedChange[]; readonly nextRevision: number }
-  | { readonly type: "compacted"; readonly firstRevision: number }
-  | { readonly type: "inactive"; readonly message: string };
+export type TypedChangesPage = ChangesPage<EmittedChange> | { readonly type: "inactive"; readonly message: string };
 
-const Page = { changes: 0, compacted: 1, inactive: 2 } as const;
+/** The first byte of the page of an inactive machine. No other page starts with it. */
+const INACTIVE_PAGE = 255;
 
-export function encodeTypedChanges(page: TypedChangesPage): Uint8Array {
-  const writer = new ByteWriter(64).u8(Page[page.type]);
-  if (page.type === "compacted") return writer.u53(page.firstRevision).finish();
-  if (page.type === "inactive") return writer.text(page.message).finish();
-  writer.u53(page.nextRevision).u32(page.changes.length);
-  for (const { revision, bytes } of page.changes) writer.u53(revision).bytes(bytes);
-  return writer.finish();
-}
+export const encodeTypedChanges = (page: TypedChangesPage): Uint8Array =>
+  page.type === "inactive"
+    ? new ByteWriter().u8(INACTIVE_PAGE).text(page.message).finish()
+    : encodeChangesPage(page, (writer, { revision, bytes }) => writer.u53(revision).bytes(bytes));
 
 /** @throws RangeError, TypeError if the bytes are not a valid page of changes */
-export function decodeTypedChanges(bytes: Uint8Array): TypedChangesPage {
-  const reader = new ByteReader(bytes);
-  const kind = reader.u8();
-  const page = readPage(kind, reader);
-  reader.end();
-  return page;
-}
+export const decodeTypedChanges = (bytes: Uint8Array): TypedChangesPage =>
+  bytes[0] === INACTIVE_PAGE
+    ? { type: "inactive", message: new ByteReader(bytes.subarray(1)).text() }
+    : decodeChangesPage(bytes, (reader) => ({ revision: reader.u53(), bytes: reader.bytes() }));
 
 /** Encodes the answer to a call of a machine that the cluster does not use. */
 export const encodeInactive = (type: Target["type"], rejection: CallRejection): Uint8Array =>
   type === "changes"
     ? encodeTypedChanges({ type: "inactive", message: rejection.message })
     : encodeCallResult(rejection);
-
-function readPage(kind: number, reader: ByteReader): TypedChangesPage {
-  switch (kind) {
-    case Page.compacted:
-      return { type: "compacted", firstRevision: reader.u53() };
-    case Page.inactive:
-      return { type: "inactive", message: reader.text() };
-    case Page.changes: {
-      const nextRevision = reader.u53();
-      const changes: EmittedChange[] = [];
-      for (let left = reader.u32(); left > 0; left--) {
-        changes.push({ revision: reader.u53(), bytes: reader.bytes() });
-      }
-      return { type: "changes", changes, nextRevision };
-    }
-    default:
-      throw new RangeError(`unknown kind of page: ${kind}`);
-  }
-}

@@ -3,7 +3,7 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import {
-  type ChangesPage,
+  type Change,
   decodeChanges,
   decodeCommand,
   decodePage,
@@ -32,6 +32,7 @@ import {
   type TransactionOutcome,
 } from "../../../src/features/key-value/transaction-payloads.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
+import type { ChangesPage } from "../../../src/transport/protocol/changes-page.ts";
 import {
   assertHandlesRandomBytes,
   assertInvalid,
@@ -95,7 +96,7 @@ const change = fc
     record({ type: fc.constant("delete" as const), key: text, revision: fc.maxSafeNat() }),
   )
   .chain((one) => fc.constantFrom(one, { ...one, more: true as const }));
-const changesPage: fc.Arbitrary<ChangesPage> = fc.oneof(
+const changesPage: fc.Arbitrary<ChangesPage<Change>> = fc.oneof(
   record({
     type: fc.constant("changes" as const),
     changes: fc.array(change, { maxLength: 5 }),

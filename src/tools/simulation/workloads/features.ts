@@ -90,7 +90,7 @@ const ALSO_KEY_VALUE_CHANCE = 0.6;
 const UPGRADED_CHANCE = 0.5;
 const FEATURES_MAX = 3;
 /** Keeps snapshots small. */
-const FEW_CHANGES = { countMax: 4, sizeMax: 64 * 1024 };
+const FEW_CHANGES = { countMax: 4, bytesMax: 64 * 1024 };
 const CLIENTS = 2;
 const WORKERS_PER_CLIENT = 2;
 /** The time after recovery in which everything has to be released. Some locks last for 10 s, by a slow clock. */

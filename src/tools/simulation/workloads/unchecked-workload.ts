@@ -9,7 +9,7 @@ import { createProgram } from "./features/programs.ts";
 const KEYS = ["a", "b", "c"];
 /** Makes snapshots large enough to be transferred in several chunks. */
 const LARGE_VALUE_REPETITIONS = 500;
-const CHANGE_LIMITS = { countMax: 20, sizeMax: 64 * 1024 };
+const CHANGE_LIMITS = { countMax: 20, bytesMax: 64 * 1024 };
 const PLEDGE_MS_MAX = 600;
 
 export function uncheckedWorkload(): Workload {

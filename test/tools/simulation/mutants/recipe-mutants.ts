@@ -170,8 +170,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/typed/typed-machine-snapshot.ts",
-        find: "const changes = new EmittedChanges(boundsOf(definition), reader.u53() - 1);",
-        replace: "const changes = new EmittedChanges(boundsOf(definition), reader.u53());",
+        find: "const changes = newFeed(definition, reader.u53() - 1);",
+        replace: "const changes = newFeed(definition, reader.u53());",
       },
     ],
   },
@@ -183,7 +183,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/typed/typed-machine.ts",
-        find: "for (const change of old.changes.all()) changes.add(change);",
+        find: "for (const change of old.changes.all()) changes.add({ ...change, revision: changes.lastRevision + 1 });",
         replace: "",
       },
     ],
@@ -213,19 +213,19 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/typed/typed-machine.ts",
-        find: "    for (const change of effects.emitted) changes.add(change);",
+        find: "    for (const change of effects.emitted) changes.add({ ...change, revision: changes.lastRevision + 1 });",
         replace: "",
       },
       {
         file: "machine/typed/command-effects.ts",
-        find: "    this.emitted.push({ topic, bytes: encodeValue(plainCopy(change)) });",
-        replace: "    this.addChange({ topic, bytes: encodeValue(plainCopy(change)) });",
+        find: "    this.emitted.push({ key: topic, bytes: encodeValue(plainCopy(change)) });",
+        replace: "    this.addChange({ key: topic, bytes: encodeValue(plainCopy(change)) });",
       },
       {
         file: "machine/typed/typed-machine.ts",
         find: "    const result = userState.change((draft) =>",
         replace:
-          "    effects.addChange = (change) => changes.add(change);\n    const result = userState.change((draft) =>",
+          "    effects.addChange = (change) => changes.add({ ...change, revision: changes.lastRevision + 1 });\n    const result = userState.change((draft) =>",
       },
       {
         file: "machine/typed/command-effects.ts",

@@ -56,7 +56,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     caughtBy: ["watch-exact"],
     edits: [
       {
-        file: "features/key-value/change-log.ts",
+        file: "machine/change-feed.ts",
         find: " || this.#isCut)",
         replace: ")",
       },

@@ -11,9 +11,9 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     caughtBy: ["watch-exact"],
     edits: [
       {
-        file: "features/key-value/change-log.ts",
-        find: "return { changes, nextRevision: revision, scannedSize };",
-        replace: "return { changes, nextRevision: revision + 1, scannedSize };",
+        file: "machine/change-feed.ts",
+        find: "changes, nextRevision: revision };",
+        replace: "changes, nextRevision: revision + 1 };",
       },
     ],
   },
@@ -25,9 +25,9 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     caughtBy: ["watch-exact"],
     edits: [
       {
-        file: "features/key-value/machine.ts",
-        find: 'if (fromRevision < firstRevision) return { type: "compacted", firstRevision } as const;',
-        replace: "if (fromRevision < firstRevision) fromRevision = firstRevision;",
+        file: "machine/change-feed.ts",
+        find: 'if (query.fromRevision < firstRevision) return { type: "compacted", firstRevision };',
+        replace: "if (query.fromRevision < firstRevision) query = { ...query, fromRevision: firstRevision };",
       },
     ],
   },

@@ -37,7 +37,7 @@ const READS_OF_READERS = 0.95;
 const WATCH_SHARE = 0.4;
 const WATCHED_PREFIXES = ["", ...KEYS, ...TRANSACTION_KEYS, "counter"];
 /** A small history of changes, so that slow watches miss some. */
-const CHANGE_LIMITS = { countMax: 20, sizeMax: 64 * 1024 };
+const CHANGE_LIMITS = { countMax: 20, bytesMax: 64 * 1024 };
 const LEASE_READ_SHARE = 0.7;
 const FOLLOWER_READ_SHARE = 0.3;
 /** The share of transactions that depend on a previous read. */

@@ -2,11 +2,9 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { CHANGE_LOG_LIMITS, type ChangeLogLimits } from "../../../src/features/key-value/change-log.ts";
-import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import { FEED_BOUNDS, KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import {
   type Change,
-  type ChangesPage,
   decodeChanges,
   encodeCommand,
   encodeQuery,
@@ -14,6 +12,8 @@ import {
   type Value,
 } from "../../../src/features/key-value/payloads.ts";
 import type { Operation, TransactionCommand } from "../../../src/features/key-value/transaction-payloads.ts";
+import type { FeedBounds } from "../../../src/machine/change-feed.ts";
+import type { ChangesPage } from "../../../src/transport/protocol/changes-page.ts";
 import { fromDisk } from "../../support/pieces.ts";
 import { runs, suite } from "../../support/suite.ts";
 
@@ -23,7 +23,7 @@ const test = suite("key-value: change log");
 class Store {
   readonly machine: KeyValueMachine;
 
-  constructor(limits?: ChangeLogLimits) {
+  constructor(limits?: FeedBounds) {
     this.machine = new KeyValueMachine(limits);
   }
   do(command: KeyValueCommand | TransactionCommand): void {
@@ -42,7 +42,7 @@ class Store {
   putAll(...keys: readonly string[]): void {
     this.transaction(...keys.map((key) => ({ op: "put" as const, key, value: "" })));
   }
-  page(prefix: string, fromRevision = 1, limit = 1_000): ChangesPage {
+  page(prefix: string, fromRevision = 1, limit = 1_000): ChangesPage<Change> {
     return decodeChanges(this.machine.query(encodeQuery({ op: "changes", prefix, fromRevision, limit })));
   }
   changes(prefix: string, fromRevision = 1, limit = 1_000): readonly Change[] {
@@ -50,7 +50,7 @@ class Store {
     if (page.type === "compacted") throw new Error(`compacted: ${page.firstRevision}`);
     return page.changes;
   }
-  poll(prefix: string, fromRevision: number): ChangesPage | null {
+  poll(prefix: string, fromRevision: number): ChangesPage<Change> | null {
     const answer = this.machine.poll(encodeQuery({ op: "changes", prefix, fromRevision, limit: 1_000 }));
     return answer === null ? null : decodeChanges(answer);
   }
@@ -145,7 +145,7 @@ test("a poll for anything but changes is answered at once", () => {
 });
 
 test("the oldest changes are discarded above the limit, and a request for them gets the first revision that is kept", () => {
-  const store = new Store({ countMax: 3, sizeMax: 1_000 });
+  const store = new Store({ countMax: 3, bytesMax: 1_000 });
   for (let i = 1; i <= 5; i++) store.put(`k${i}`);
   assert.equal(store.page("k", 2), { type: "compacted", firstRevision: 3 });
   assert.equal(
@@ -160,7 +160,7 @@ test("the oldest changes are discarded above the limit, and a request for them g
 });
 
 test("a large change discards several older ones, and a change above the size limit is not kept itself", () => {
-  const store = new Store({ countMax: 100, sizeMax: 1_000 });
+  const store = new Store({ countMax: 100, bytesMax: 1_000 });
   for (let i = 1; i <= 5; i++) store.put("k", new Uint8Array(100));
   assert.is(store.firstRevision(), 1);
   store.put("k", "x".repeat(600));
@@ -178,7 +178,7 @@ test("the log keeps 65,536 changes, or 8 MiB", () => {
   assert.is(many.firstRevision(), 70_000 - 65_536 + 1);
   for (let i = 0; i < 20; i++) large.put("k", new Uint8Array(1024 * 1024));
   assert.is(large.firstRevision(), 14);
-  assert.equal(CHANGE_LOG_LIMITS, { countMax: 65_536, sizeMax: 8 * 1024 * 1024 });
+  assert.equal(FEED_BOUNDS, { countMax: 65_536, bytesMax: 8 * 1024 * 1024 });
 });
 
 test("pages have limits for their size and for the changes that they skip, and together they have all changes", () => {
@@ -257,7 +257,7 @@ test("a page never ends within a transaction, even if it exceeds the limits", ()
 });
 
 test("the changes of a transaction are discarded together, and at once if they exceed the limits", () => {
-  const store = new Store({ countMax: 5, sizeMax: 1_000 });
+  const store = new Store({ countMax: 5, bytesMax: 1_000 });
   store.putAll("a", "b", "c");
   store.putAll("d", "e");
   assert.is(store.firstRevision(), 1);
@@ -290,7 +290,7 @@ const step = fc.oneof(
 test("a restored machine has the same change log, and discards the same changes later", () =>
   fc.assert(
     fc.asyncProperty(fc.array(step, { maxLength: 40 }), fc.array(step, { maxLength: 20 }), async (before, after) => {
-      const limits = { countMax: 8, sizeMax: 300 };
+      const limits = { countMax: 8, bytesMax: 300 };
       const [store, restored] = [new Store(limits), new Store(limits)];
       restored.put("old", "replaced by the snapshot");
       for (const one of before) store.do(one);
@@ -307,7 +307,7 @@ test("a restored machine has the same change log, and discards the same changes 
   ));
 
 test("a snapshot has the change log at the time of the call, even if it changes while the pieces are read", () => {
-  const store = new Store({ countMax: 4, sizeMax: 1_000 });
+  const store = new Store({ countMax: 4, bytesMax: 1_000 });
   for (let i = 0; i < 6; i++) store.put("k", `${i}`);
   const atOnce = [...store.machine.snapshot()];
   const pieces = store.machine.snapshot();

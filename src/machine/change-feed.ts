@@ -1,0 +1,189 @@
+/**
+ * The latest changes of a machine, for watches. They are part of the replicated state, so that a watch can continue at
+ * any node.
+ */
+
+import type { ChangesPage } from "../transport/protocol/changes-page.ts";
+
+export interface FeedChange {
+  /** What watches select the change by: a key of the store, or a topic. */
+  readonly key: string;
+  /** Each change has the next revision. */
+  readonly revision: number;
+  /** Set if the next change is part of the same transaction. A transaction is read and dropped as a whole. */
+  readonly more?: true;
+}
+
+/** How many changes are kept. Not a setting of a node, because the states of replicas would differ. */
+export interface FeedBounds {
+  readonly countMax: number;
+  readonly bytesMax: number;
+}
+
+export interface FeedOptions<Change> extends FeedBounds {
+  /** Whether a watch gets the changes whose keys start with its own, or those with the same key. */
+  readonly match: "prefix" | "exact";
+  readonly bytesOf: (change: Change) => number;
+}
+
+/** What a watch asks for. */
+export interface FeedQuery {
+  /** Null for all changes. */
+  readonly key: string | null;
+  readonly fromRevision: number;
+  /** The most changes of a page. It is exceeded to complete a transaction. */
+  readonly limit: number;
+}
+
+/** A page ends at these limits, so that reading it does not block the node. */
+const PAGE_BYTES_MAX = 256 * 1024;
+const PAGE_SCANNED_MAX = 10_000;
+/** A watch that has no news is told to continue at a later revision after this many changes of other keys. */
+const BEHIND_MAX = 1_000;
+
+export class ChangeFeed<Change extends FeedChange> {
+  readonly #options: FeedOptions<Change>;
+  /** In order of their revision. Those before `#first` were dropped. */
+  #changes: (Change | undefined)[] = [];
+  /** For each change, `#addedBytes` before it was added. */
+  #offsets: number[] = [];
+  #first = 0;
+  /** The bytes of all changes, with those that were dropped. */
+  #addedBytes = 0;
+  /** For exact matches: the last revision of each key that still has changes. */
+  readonly #lastOfKey: Map<string, number> | null;
+  #lastRevision: number;
+  /** The last dropped change is part of a transaction whose other changes have to be dropped, too. */
+  #isCut = false;
+
+  /** @param lastRevision the revision before that of the first change */
+  constructor(options: FeedOptions<Change>, lastRevision = 0) {
+    this.#options = options;
+    this.#lastOfKey = options.match === "exact" ? new Map() : null;
+    this.#lastRevision = lastRevision;
+  }
+
+  get lastRevision(): number {
+    return this.#lastRevision;
+  }
+
+  /** The revision of the oldest change. If there is none, the next revision. */
+  get firstRevision(): number {
+    return this.#lastRevision + 1 - this.count;
+  }
+
+  /** The number of changes that are kept. */
+  get count(): number {
+    return this.#changes.length - this.#first;
+  }
+
+  /** The size of the changes that are kept. */
+  get bytes(): number {
+    return this.#bytesFrom(this.firstRevision);
+  }
+
+  /** True if the last transaction has all of its changes. */
+  get isComplete(): boolean {
+    return this.#changes.at(-1)?.more !== true;
+  }
+
+  /** Adds a change, and drops the oldest ones beyond the bounds. @throws RangeError if its revision is not the next */
+  add(change: Change): void {
+    if (change.revision !== this.#lastRevision + 1) {
+      throw new RangeError(`expected the change with revision ${this.#lastRevision + 1}, not ${change.revision}`);
+    }
+    const { countMax, bytesMax, bytesOf } = this.#options;
+    this.#lastRevision = change.revision;
+    this.#changes.push(change);
+    this.#offsets.push(this.#addedBytes);
+    this.#addedBytes += bytesOf(change);
+    this.#lastOfKey?.set(change.key, change.revision);
+    while (this.count > 0 && (this.count > countMax || this.bytes > bytesMax || this.#isCut)) this.#dropOldest();
+  }
+
+  /** Returns a copy of the changes, oldest first. */
+  all(): readonly Change[] {
+    return this.#changes.slice(this.#first) as Change[];
+  }
+
+  /** Returns the next changes for a watch, oldest first. */
+  read(query: FeedQuery): ChangesPage<Change> {
+    const { firstRevision } = this;
+    if (query.fromRevision < firstRevision) return { type: "compacted", firstRevision };
+    if (this.#mayHaveChanges(query)) return this.#scan(query);
+    return { type: "changes", changes: [], nextRevision: Math.max(query.fromRevision, this.#lastRevision + 1) };
+  }
+
+  /** Like `read`, but returns null if the watch can wait for more changes. */
+  poll(query: FeedQuery): ChangesPage<Change> | null {
+    const page = this.read(query);
+    if (page.type === "compacted" || page.changes.length > 0) return page;
+    // The watch would scan the same changes again, and never get to those after a full page.
+    const hasScannedMany = this.#mayHaveChanges(query) && page.nextRevision - query.fromRevision >= BEHIND_MAX;
+    return hasScannedMany || this.isOutdated(query.fromRevision) ? page : null;
+  }
+
+  /** Whether a watch has to continue from a later revision soon, because changes from this one on will be dropped. */
+  isOutdated(fromRevision: number): boolean {
+    const { countMax, bytesMax } = this.#options;
+    const behind = this.#lastRevision + 1 - fromRevision;
+    if (behind <= 0) return false;
+    const isHalfFull = this.count * 2 > countMax || this.bytes * 2 > bytesMax;
+    if (behind * 2 >= this.count && (isHalfFull || behind >= BEHIND_MAX)) return true;
+    // A few large changes can take the place of many small ones.
+    return this.#bytesFrom(Math.max(fromRevision, this.firstRevision)) * 8 > bytesMax;
+  }
+
+  #mayHaveChanges({ key, fromRevision }: FeedQuery): boolean {
+    return key === null || this.#lastOfKey === null || (this.#lastOfKey.get(key) ?? 0) >= fromRevision;
+  }
+
+  #scan({ key, fromRevision, limit }: FeedQuery): ChangesPage<Change> {
+    const { match, bytesOf } = this.#options;
+    const changes: Change[] = [];
+    const end = fromRevision + PAGE_SCANNED_MAX;
+    let revision = fromRevision;
+    let bytes = 0;
+    let isInTransaction = false;
+    while (isInTransaction || (revision < end && changes.length < limit && bytes < PAGE_BYTES_MAX)) {
+      const change = this.#changes[this.#positionOf(revision)];
+      if (change === undefined) break;
+      revision++;
+      isInTransaction = change.more === true;
+      if (key === null || (match === "exact" ? change.key === key : change.key.startsWith(key))) {
+        changes.push(change);
+        bytes += bytesOf(change);
+      } else if (!isInTransaction) endTransaction(changes);
+    }
+    return { type: "changes", changes, nextRevision: revision };
+  }
+
+  #dropOldest(): void {
+    const oldest = this.#changes[this.#first];
+    this.#changes[this.#first++] = undefined;
+    this.#isCut = oldest?.more === true;
+    if (oldest !== undefined && this.#lastOfKey?.get(oldest.key) === oldest.revision)
+      this.#lastOfKey.delete(oldest.key);
+    // Copies the arrays so rarely that each change is moved only once on average.
+    if (this.#first < 1_000 || this.#first < this.count) return;
+    this.#changes = this.#changes.slice(this.#first);
+    this.#offsets = this.#offsets.slice(this.#first);
+    this.#first = 0;
+  }
+
+  #bytesFrom(revision: number): number {
+    return this.#addedBytes - (this.#offsets[this.#positionOf(revision)] ?? this.#addedBytes);
+  }
+
+  #positionOf(revision: number): number {
+    return this.#changes.length - 1 - (this.#lastRevision - revision);
+  }
+}
+
+/** Marks the last change of a page as the end of its transaction, whose later changes are of other keys. */
+function endTransaction<Change extends FeedChange>(changes: Change[]): void {
+  const last = changes.at(-1);
+  if (last?.more !== true) return;
+  const { more: _, ...end } = last;
+  changes[changes.length - 1] = end as Change;
+}
