@@ -1,10 +1,10 @@
 /** Backups: the whole content of a cluster in a file. */
 
-import { BACKUP_OPTIONS, RESTORE_OPTIONS } from "./client/options.ts";
-import type { BackupOptions, BackupPart, ClusterAdmin, RestoreOptions } from "./client.ts";
+import { BACKUP_OPTIONS } from "./client/options.ts";
+import type { BackupOptions, BackupPart, ClusterAdmin } from "./client.ts";
 import { KeyValueMachine } from "./features/key-value/machine.ts";
 import { RECIPES } from "./features/machines.ts";
-import { Machines, machinePieces, readSettings } from "./machine/index.ts";
+import { Machines, Replica } from "./machine/index.ts";
 import { ConclaveError, hasCode, messageOf } from "./platform/errors.ts";
 import { checkOptions } from "./platform/options.ts";
 import type { Disk, DiskFile } from "./platform/runtime/environment.ts";
@@ -59,41 +59,6 @@ export async function saveBackup(
 }
 
 /**
- * Verifies a backup, and then restores it into a cluster, which must be empty unless `force` is set. The clusters may have
- * different names.
- *
- * @example
- * ```ts
- * import { restoreBackup, saveBackup } from "conclave";
- * import { testCluster } from "conclave/testing";
- *
- * await saveBackup(client, `${folder}/demo.backup`);
- * await using empty = await testCluster();
- * await restoreBackup(empty.client, `${folder}/demo.backup`);
- * ```
- *
- * @throws ConclaveError `DATA_CORRUPT` if the file is damaged: then nothing was changed; `DISK_FAILED`; and those of
- * `ClusterAdmin.restore`
- */
-export async function restoreBackup(
-  client: { readonly cluster: Pick<ClusterAdmin, "restore" | "revokeKey"> },
-  path: string,
-  given: RestoreOptions & DiskOption = {},
-): Promise<VerifiedBackup> {
-  checkOptions("restoreBackup", given, { ...RESTORE_OPTIONS, disk: "object?" });
-  const { disk = realEnvironment.disk, ...options } = given;
-  const verified = await verifyBackup(disk, path);
-  const { elapsedMs, revokedKeys } = await readSettings(readBackup(disk, path)).catch((error: unknown) => {
-    throw toCorruptError(path, error);
-  });
-  const { force: _force, elapsedMs: _elapsedMs, ...callOptions } = options;
-  // The new cluster may have the key from which these were derived.
-  for (const id of revokedKeys) await client.cluster.revokeKey(id, callOptions);
-  await client.cluster.restore(piecesOf(disk, path, verified.index), { elapsedMs, ...options });
-  return verified;
-}
-
-/**
  * Loads a backup into the memory of this process, as a node loads a snapshot.
  *
  * @param index the last log entry that the backup includes
@@ -104,7 +69,7 @@ export async function testRestore(path: string, index: number): Promise<boolean>
   const { disk } = realEnvironment;
   const machine = new Machines(new KeyValueMachine(), RECIPES, { checkDeterminism: false });
   try {
-    await machine.restore(machinePieces(readBackup(disk, path), index));
+    await new Replica(machine, () => {}).restore(index, readBackup(disk, path));
     return true;
   } catch (error) {
     if (hasCode(error, "MACHINE_MISSING")) return false;
@@ -121,14 +86,6 @@ async function writeBackup(file: DiskFile, parts: AsyncIterable<BackupPart>): Pr
     await file.sync();
   } finally {
     await file.close();
-  }
-}
-
-async function* piecesOf(disk: Disk, path: string, index: number): AsyncGenerator<Uint8Array> {
-  try {
-    yield* machinePieces(readBackup(disk, path), index);
-  } catch (error) {
-    throw toCorruptError(path, error);
   }
 }
 

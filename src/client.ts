@@ -22,7 +22,7 @@ export type { BackupPart } from "./client/backups.ts";
 export type { ClusterAdmin, NodeReport } from "./client/cluster-admin.ts";
 export type { LeaderInfo, LinkFailure } from "./client/leader-tracker.ts";
 export type { ChangesOptions, Emission, MachineClient } from "./client/machine-client.ts";
-export type { BackupOptions, RestoreOptions } from "./client/options.ts";
+export type { BackupOptions } from "./client/options.ts";
 export type { Presence, PresenceChange, PresenceOptions, PresentMember } from "./client/presence.ts";
 export type { SubscribeOptions, Subscription } from "./client/topics.ts";
 export {

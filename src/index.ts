@@ -14,7 +14,7 @@
  * ```
  */
 
-export { restoreBackup, saveBackup } from "./backup.ts";
+export { saveBackup } from "./backup.ts";
 export * from "./client.ts";
 export { KeyValueMachine } from "./features/key-value/machine.ts";
 export { bootstrap, type ClusterNode, type JoinOptions, join } from "./join/index.ts";
@@ -34,7 +34,6 @@ export {
   Rejection,
   type SnapshotFormat,
   type StandardSchema,
-  type StateLoader,
   type StateMachine,
   type SupportedMachine,
   type Timers,

@@ -23,7 +23,6 @@ import { type LeaderInfo, LeaderTracker, type LinkFailure } from "./leader-track
 import { type MachineClient, type MachineClientOptions, machineClient } from "./machine-client.ts";
 import type { CallOptions, ConnectOptions, ReadOptions, WatchOptions } from "./options.ts";
 import { Queries } from "./queries.ts";
-import { Restorations } from "./restorations.ts";
 import type { StateMachineClient } from "./state-machine-client.ts";
 import { Topics } from "./topics.ts";
 import { Watches, type WatchSource } from "./watches.ts";
@@ -57,7 +56,6 @@ export class ClientActor implements StateMachineClient {
   readonly #queries: Queries;
   readonly #watches: Watches;
   readonly #backups: Backups;
-  readonly #restorations: Restorations;
   readonly #machineOptions: MachineClientOptions;
   readonly #machines = new Map<object, ReturnType<typeof machineClient>>();
   readonly #listeners: Listeners = { leader: new Set(), "link-failed": new Set() };
@@ -91,17 +89,16 @@ export class ClientActor implements StateMachineClient {
       ownNode: options.ownNode ?? null,
       knownCluster: this.#knownCluster,
       openSinceMs: () =>
-        Math.min(...[...this.#sessions, this.#queries, this.cluster, this.topics].map((calls) => calls.openSinceMs)),
+        Math.min(...[this.#commands, this.#queries, this.cluster, this.topics].map((calls) => calls.openSinceMs)),
       onConnected: (leader) => {
-        for (const commands of this.#sessions) {
-          if (commands.session !== null) leader.node.tell({ type: "keep-session", ...commands.session });
-          commands.leaderFound();
-        }
+        const { session } = this.#commands;
+        if (session !== null) leader.node.tell({ type: "keep-session", ...session });
+        this.#commands.leaderFound();
         this.#queries.leaderFound();
         this.topics.leaderFound();
       },
       onLost: () => {
-        for (const commands of this.#sessions) commands.leaderLost();
+        this.#commands.leaderLost();
         this.#queries.leaderLost();
         this.topics.leaderLost();
       },
@@ -115,12 +112,11 @@ export class ClientActor implements StateMachineClient {
       timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS,
       callsMax: options.callsMax ?? DEFAULT_CALLS_MAX,
     };
-    this.#commands = new Commands({ ...shared, type: "commands" });
+    this.#commands = new Commands(shared);
     this.#queries = new Queries(shared);
     this.#watches = new Watches({ ...shared, queries: this.#queries, commands: this.#commands });
     this.#backups = new Backups(shared);
-    this.#restorations = new Restorations(shared);
-    this.cluster = createClusterAdmin({ ...shared, backups: this.#backups, restorations: this.#restorations });
+    this.cluster = createClusterAdmin({ ...shared, backups: this.#backups });
     const { valueBytesMax = DEFAULT_LIMITS.valueBytesMax } = options;
     this.topics = new Topics({ ...shared, context, system: this.#system, valueBytesMax });
     this.#machineOptions = { ...shared, client: this };
@@ -185,15 +181,9 @@ export class ClientActor implements StateMachineClient {
     this.#watches.close();
     for (const { close } of this.#machines.values()) close();
     this.#backups.close();
-    this.#restorations.close();
     this.#leaderTracker.close();
     for (const listeners of Object.values(this.#listeners)) listeners.clear();
     await this.#system.close();
-  }
-
-  /** Every open session: one for commands, and one for each restoration in progress. */
-  get #sessions(): readonly Commands[] {
-    return [this.#commands, ...this.#restorations.open];
   }
 
   #spawn(): ActorContext {

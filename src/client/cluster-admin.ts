@@ -15,11 +15,8 @@ import {
   backOffMs,
   CALL_OPTIONS,
   type CallOptions,
-  RESTORE_OPTIONS,
   RETRY_DELAY_MS,
-  type RestoreOptions,
 } from "./options.ts";
-import type { Restorations } from "./restorations.ts";
 import { sleep } from "./sleep.ts";
 
 /** The status of a node, or the error if it did not answer. */
@@ -53,7 +50,6 @@ export interface ClusterAdminOptions {
   readonly timeoutMs: number;
   readonly callsMax: number;
   readonly backups: Backups;
-  readonly restorations: Restorations;
 }
 
 /** Creates the object. The constructor is private, so that the messages between nodes do not become part of the public API. */
@@ -210,7 +206,7 @@ export class ClusterAdmin {
 
   /**
    * Reads a backup of the whole cluster, which includes every command that was acknowledged before the call. The parts make up
-   * a file that `restoreBackup` reads. A part with offset 0 starts the file again: another node has taken over.
+   * the file. A part with offset 0 starts the file again: another node has taken over.
    * `saveBackup` writes the parts to a file.
    *
    * @example
@@ -226,30 +222,6 @@ export class ClusterAdmin {
   backup(options: BackupOptions = {}): AsyncIterable<BackupPart> {
     checkOptions("cluster.backup", options, BACKUP_OPTIONS);
     return this.#options.backups.read(options);
-  }
-
-  /**
-   * Replaces the state of every replica by that of a snapshot, in one step. Use `restoreBackup` to read the snapshot from a
-   * backup.
-   *
-   * @example
-   * ```ts
-   * import { restoreBackup, saveBackup } from "conclave";
-   * import { testCluster } from "conclave/testing";
-   *
-   * await client.put("greeting", "hello");
-   * await saveBackup(client, `${folder}/demo.backup`);
-   * await using empty = await testCluster();
-   * await restoreBackup(empty.client, `${folder}/demo.backup`); // This calls `restore`.
-   * ```
-   *
-   * @throws ConclaveError `NOT_EMPTY`, `RESTORE_ABANDONED`, `DATA_CORRUPT` if the snapshot is of another state machine; and any
-   * error of `pieces`. Unless the code is `UNKNOWN_OUTCOME`, nothing was changed
-   */
-  async restore(pieces: AsyncIterable<Uint8Array> | Iterable<Uint8Array>, options: RestoreOptions = {}): Promise<void> {
-    checkOptions("cluster.restore", options, RESTORE_OPTIONS);
-    if (this.#closing.signal.aborted) throw closedError();
-    await this.#options.restorations.restore(pieces, options);
   }
 
   /**

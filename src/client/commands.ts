@@ -73,8 +73,6 @@ class OpenCommand extends OpenCall<never> {
 
 export interface CommandsOptions {
   readonly environment: ClientEnvironment;
-  /** Commands of the state machine, or the steps of a restoration. */
-  readonly type: CommandBatch["type"];
   readonly leaderTracker: LeaderTracker;
   readonly lastSeen: LastSeenIndex;
   readonly timeoutMs: number;
@@ -233,7 +231,7 @@ export class Commands {
       if (command.trace !== null) command.trace.attempts++;
     }
     const bytes = encodeBatch({
-      type: this.#options.type,
+      type: "commands",
       session,
       secret: this.#secret,
       floor: this.#floor(),
@@ -242,7 +240,7 @@ export class Commands {
       ...traceparentsOf(batch),
     });
     leader.node
-      .ask({ type: this.#options.type, batch: bytes }, { timeoutMs: ASK_TIMEOUT_MS })
+      .ask({ type: "commands", batch: bytes }, { timeoutMs: ASK_TIMEOUT_MS })
       .then((answer) => {
         if (answer.type !== "outcomes") throw invalidResponse();
         const outcomes = decodeOutcomes(answer.outcomes);

@@ -103,27 +103,6 @@ export interface BackupOptions {
 
 export const BACKUP_OPTIONS: OptionTypes<BackupOptions> = { ...CALL_OPTIONS, node: "string?" };
 
-/** Options of restoring a backup. */
-export interface RestoreOptions {
-  /** Replaces the data of the cluster. By default, a cluster with data rejects the backup with `NOT_EMPTY`. */
-  readonly force?: boolean;
-  /**
-   * The `elapsedMs` of the cluster that the snapshot is from. The elapsed time of this cluster continues from there if it is
-   * behind. Default 0; `restoreBackup` reads it from the backup.
-   */
-  readonly elapsedMs?: number;
-  /** The timeout of each step. Default 30,000 ms, and for the first step the `timeoutMs` of `connect`. */
-  readonly timeoutMs?: number;
-  /** Cancels the restoration: with `UNKNOWN_OUTCOME` if the last step was sent, otherwise nothing was changed. */
-  readonly signal?: AbortSignal;
-}
-
-export const RESTORE_OPTIONS: OptionTypes<RestoreOptions> = {
-  ...CALL_OPTIONS,
-  force: "boolean?",
-  elapsedMs: "number?",
-};
-
 /** Requests without a response for this time are lost, whatever the deadlines of their calls. */
 export const ASK_TIMEOUT_MS = 60_000;
 /** The delay before a retry, if the server did not ask for another one. */

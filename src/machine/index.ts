@@ -9,7 +9,6 @@
  * | replica.ts, session.ts | applies entries to the machine, each command of a client session once |
  * | replica-snapshot.ts, snapshot-iterator.ts | snapshots of the machine and the sessions |
  * | digest.ts | the hash of a snapshot, by which replicas compare their states |
- * | restoration.ts | restores a backup |
  * | typed/definition.ts | `machine()`, which defines a machine by plain functions |
  * | typed/typed-machine.ts, typed/command-effects.ts | runs such a machine |
  * | typed/plain-state.ts, typed/draft.ts | the state of such a machine, and its transactions |
@@ -24,14 +23,13 @@ export type {
   ChangeListener,
   MachineTimer,
   MachineVersion,
-  StateLoader,
   StateMachine,
   SupportedMachine,
   Timers,
 } from "./machine.ts";
 export { Machines } from "./machines.ts";
 export { Replica, type TimerScheduler } from "./replica.ts";
-export { checkProtocolVersion, machinePieces, readSettings } from "./replica-snapshot.ts";
+export { checkProtocolVersion } from "./replica-snapshot.ts";
 export {
   type AnyMachine,
   type Changes,

@@ -88,24 +88,10 @@ export interface StateMachine {
    * clients may have seen. Numbers that must stay unique, such as revisions and fencing tokens, have to skip far ahead.
    */
   skipNumbers?(): void;
-  /**
-   * Starts to restore a backup, whose pieces arrive through the log. Without this method, the machine can't be restored
-   * from a backup.
-   */
-  loadBackup?(): StateLoader;
-  /** Whether the machine has no data that restoring a backup would replace. Without this method, it is never empty. */
-  isEmpty?(): boolean;
   /** Returns all timers that are set. */
   timers?(): Iterable<MachineTimer>;
   /** Handles an expired timer, like a command. Must ignore it if the timer was cleared or set again since. */
   fire?(id: string, generation: number, context: ApplyContext): void;
-  /**
-   * Checks a piece of a backup before the leader proposes it.
-   *
-   * @internal
-   * @throws ConclaveError `MACHINE_MISSING` if this program does not have the version of a machine in the backup
-   */
-  checkBackup?(piece: Uint8Array): void;
   /** @internal Returns metrics of the state. */
   metrics?(): readonly Metric[];
   /** Returns the machines made with `machine()` that this program can run. */
@@ -166,31 +152,6 @@ export interface MachineTimer {
 
 /** Receives the topic of each change of the state, or null if all topics may have changed. */
 export type ChangeListener = (topic: string | null) => void;
-
-/**
- * Loads a state from a backup, piece by piece, while the machine keeps its current one. `finish` then replaces that.
- */
-export interface StateLoader {
-  /**
-   * Adds the next piece of a snapshot. Every replica calls it at the same position in the log, so it must be
-   * deterministic, and as fast as a command. The piece is valid only during the call: copy the bytes that you keep.
-   *
-   * @throws if the piece is invalid
-   */
-  add(piece: Uint8Array): void;
-  /**
-   * Returns pieces that bring a new `StateLoader` to the same point. They reflect the moment of the call, and the first
-   * one is read immediately, as with `StateMachine.snapshot`.
-   */
-  snapshot(): Iterable<Uint8Array>;
-  /**
-   * Checks that the loaded state is complete. The machine's state does not change yet.
-   *
-   * @returns a function that replaces the machine's state, and must not throw
-   * @throws if pieces are missing
-   */
-  finish(): () => void;
-}
 
 /** The name and version of a machine that was made with `machine()`. */
 export interface MachineVersion {

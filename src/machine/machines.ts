@@ -17,13 +17,12 @@ import {
   callFor,
   type MachineTimer,
   type MachineVersion,
-  type StateLoader,
   type StateMachine,
   type SupportedMachine,
 } from "./machine.ts";
 import { closeSourcesAfter, takeFirstPiece } from "./snapshot-iterator.ts";
 import type { AnyMachine } from "./typed/definition.ts";
-import { TypedMachine, type TypedMachineOptions } from "./typed/typed-machine.ts";
+import { type SnapshotLoader, TypedMachine, type TypedMachineOptions } from "./typed/typed-machine.ts";
 
 /** Separates the name of a machine from the id of its timer or the topic of its change. Names do not contain it. */
 const COLON = ":";
@@ -56,8 +55,6 @@ export class Machines implements StateMachine {
   readonly #root: StateMachine;
   readonly #definitions: ReadonlyMap<string, AnyMachine>;
   readonly #options: TypedMachineOptions;
-  /** Defined only if the root machine can be restored from a backup. */
-  readonly loadBackup?: () => StateLoader;
   /** The active machines by name, in alphabetical order. */
   #active: ReadonlyMap<string, TypedMachine> = new Map();
   #listener: ChangeListener = () => {};
@@ -74,8 +71,6 @@ export class Machines implements StateMachine {
     if (this.#definitions.size < definitions.length) {
       throw new ConclaveError("INVALID_ARGUMENT", "Two machines have the same name.");
     }
-    const { loadBackup } = root;
-    if (loadBackup !== undefined) this.loadBackup = () => this.#loadBackup(loadBackup.call(root));
   }
 
   apply(command: Uint8Array, context: ApplyContext): Uint8Array {
@@ -131,25 +126,15 @@ export class Machines implements StateMachine {
   }
 
   async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
-    const machines = new Map<string, TypedMachine>();
-    const reader = new NamedMachinesReader(({ name, version }) => {
-      const machine = this.#create(name, version);
-      machines.set(name, machine);
-      return machine.loadSnapshot();
-    });
+    const reader = new NamedMachinesReader(({ name, version }) => this.#create(name, version));
     // The other machines are replaced only after the root machine was restored. If anything fails, nothing has changed.
     await this.#root.restore(rootPieces(pieces, reader));
-    reader.finish()();
-    this.#active = machines;
+    this.#active = reader.finish();
   }
 
   skipNumbers(): void {
     for (const machine of this.#active.values()) machine.skipNumbers();
     this.#root.skipNumbers?.();
-  }
-
-  isEmpty(): boolean {
-    return this.#root.isEmpty?.() === true && [...this.#active.values()].every((machine) => machine.isEmpty());
   }
 
   *timers(): Iterable<MachineTimer> {
@@ -201,50 +186,6 @@ export class Machines implements StateMachine {
     return encodeCallResult({ type: "done", value });
   }
 
-  checkBackup(piece: Uint8Array): void {
-    let machines: readonly MachineVersion[];
-    try {
-      machines = piece[0] === Piece.names ? readNames(piece) : [];
-    } catch {
-      return; // The end of a large piece, whose beginning was sent before. It can start with any byte.
-    }
-    for (const { name, version } of machines) {
-      if (version <= (this.#active.get(name)?.version ?? 0)) this.#create(name, version);
-    }
-  }
-
-  /**
-   * Accepts a backup only if its machines are active, in the same versions or newer ones. Replicas may run different programs,
-   * and all have to decide the same: one that does not have an old version stops.
-   */
-  #loadBackup(root: StateLoader): StateLoader {
-    /** The names of the machines in the backup. All others are reset. */
-    const loaded = new Set<string>();
-    const reader = new NamedMachinesReader(({ name, version }) => {
-      const machine = this.#active.get(name);
-      if (machine === undefined || machine.version < version) {
-        throw new RangeError(versionMismatch(name, version, machine?.version));
-      }
-      loaded.add(name);
-      return machine.loadBackup();
-    });
-    return {
-      add: (piece) => {
-        if (piece[0] === Piece.root) root.add(piece.subarray(1));
-        else reader.add(piece);
-      },
-      snapshot: () =>
-        reader.namesPiece === null ? [] : piecesOf(reader.namesPiece, reader.snapshots(), root.snapshot()),
-      finish: () => {
-        const replaceAll = [reader.finish(), root.finish()];
-        return () => {
-          for (const replace of replaceAll) replace();
-          for (const [name, machine] of this.#active) if (!loaded.has(name)) machine.reset();
-        };
-      },
-    };
-  }
-
   /** @throws ConclaveError `MACHINE_MISSING`, `MACHINE_FAILED` */
   #create(name: string, version: number): TypedMachine {
     const definition = this.#definitions.get(name);
@@ -276,11 +217,6 @@ function targetIn(bytes: Uint8Array): Target {
 
 const notActive = (name: string): CallRejection =>
   inactive(name, `Machine "${name}" is not active yet: each member of the cluster has to run a program that has it.`);
-
-const versionMismatch = (name: string, version: number, active: number | undefined): string =>
-  active === undefined
-    ? `it contains machine "${name}", which is not active in this cluster`
-    : `it contains version ${version} of machine "${name}", but version ${active} is active in this cluster`;
 
 /** Returns the context for a named machine: the ids of its timers start with its name. */
 const contextFor = (name: string, { timers, ...context }: ApplyContext): ApplyContext => ({
@@ -341,48 +277,37 @@ async function* rootPieces(pieces: AsyncIterable<Uint8Array>, reader: NamedMachi
   reader.finish();
 }
 
-/** Loads the named machines from the pieces of a snapshot. */
+/** Creates the named machines from the pieces of a snapshot. */
 class NamedMachinesReader {
-  readonly #load: (machine: MachineVersion) => StateLoader;
-  /** The machines in the order of the first piece; null before that. */
-  #machines: readonly StateLoader[] | null = null;
-  #names: Uint8Array | null = null;
-  #finished: readonly (() => void)[] | null = null;
+  readonly #create: (machine: MachineVersion) => TypedMachine;
+  readonly #machines = new Map<string, TypedMachine>();
+  /** The loaders of the machines in the order of the first piece; null before that. */
+  #loaders: readonly SnapshotLoader[] | null = null;
+  #isFinished = false;
 
-  /** @param load is called for each machine in the snapshot, and returns the loader for its pieces */
-  constructor(load: (machine: MachineVersion) => StateLoader) {
-    this.#load = load;
-  }
-
-  get namesPiece(): Uint8Array | null {
-    return this.#names;
-  }
-
-  snapshots(): Iterable<Uint8Array>[] {
-    return (this.#machines ?? []).map((machine) => machine.snapshot());
+  constructor(create: (machine: MachineVersion) => TypedMachine) {
+    this.#create = create;
   }
 
   /** @throws if the piece is invalid */
   add(piece: Uint8Array): void {
     const reader = new ByteReader(piece);
     const kind = reader.u8();
-    if (kind === Piece.names && this.#machines === null) {
-      this.#machines = readNames(piece).map(this.#load);
-      this.#names = piece.slice();
+    if (kind === Piece.names && this.#loaders === null) {
+      for (const named of readNames(piece)) this.#machines.set(named.name, this.#create(named));
+      this.#loaders = [...this.#machines.values()].map((machine) => machine.loadSnapshot());
       return;
     }
-    const machine = kind === Piece.named ? this.#machines?.[reader.u32()] : undefined;
-    if (machine === undefined || this.#finished !== null) throw new RangeError(`unexpected piece of kind ${kind}`);
-    machine.add(reader.raw(reader.remaining));
+    const loader = kind === Piece.named ? this.#loaders?.[reader.u32()] : undefined;
+    if (loader === undefined || this.#isFinished) throw new RangeError(`unexpected piece of kind ${kind}`);
+    loader.add(reader.raw(reader.remaining));
   }
 
-  /** Returns a function that replaces the state of all machines. @throws if a piece is missing */
-  finish(): () => void {
-    if (this.#machines === null) throw new RangeError("the names of the machines are missing");
-    this.#finished ??= this.#machines.map((machine) => machine.finish());
-    const replaceAll = this.#finished;
-    return () => {
-      for (const replace of replaceAll) replace();
-    };
+  /** Returns the machines by name. @throws if a piece is missing */
+  finish(): ReadonlyMap<string, TypedMachine> {
+    if (this.#loaders === null) throw new RangeError("the names of the machines are missing");
+    if (!this.#isFinished) for (const loader of this.#loaders) loader.finish();
+    this.#isFinished = true;
+    return this.#machines;
   }
 }

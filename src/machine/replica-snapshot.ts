@@ -3,8 +3,6 @@
  *
  *     protocolVersion   the active protocol version, if it is not the first one
  *     sessions          client sessions, each with its stored outcomes
- *     restoration       if a backup is being restored: its progress, and the pieces of it that have arrived
- *     restorationPiece
  *     revokedKeys       the ids of revoked keys, if there are any
  *     sessionsEnd       number of sessions, elapsed time
  *     machine           the pieces of `StateMachine.snapshot`
@@ -18,7 +16,6 @@ import { ConclaveError } from "../platform/errors.ts";
 import { emptyTree } from "../platform/runtime/tree.ts";
 import { PROTOCOL_VERSIONS } from "../transport/link/index.ts";
 import { type Outcome, readOutcome, writeOutcome } from "../transport/protocol/entry.ts";
-import type { RestorationSnapshot, SavedRestoration } from "./restoration.ts";
 import { firstStoredNumber, newSession, type Session, type SessionTree, storeOutcome } from "./session.ts";
 
 const Tag = {
@@ -26,8 +23,6 @@ const Tag = {
   sessionsEnd: 2,
   machine: 3,
   end: 4,
-  restoration: 5,
-  restorationPiece: 6,
   revokedKeys: 7,
   protocolVersion: 8,
 } as const;
@@ -46,13 +41,12 @@ export interface ReplicaState {
   readonly elapsedMs: number;
   readonly sessions: SessionTree;
   readonly revokedKeys: readonly string[];
-  readonly restoration: RestorationSnapshot | null;
   readonly machine: Iterable<Uint8Array>;
 }
 
 export function* snapshotPieces(
   index: number,
-  { protocolVersion, elapsedMs, sessions, revokedKeys, restoration, machine }: ReplicaState,
+  { protocolVersion, elapsedMs, sessions, revokedKeys, machine }: ReplicaState,
 ): Generator<Uint8Array> {
   if (protocolVersion > FIRST_PROTOCOL_VERSION) {
     yield new ByteWriter(5).u8(Tag.protocolVersion).u32(protocolVersion).finish();
@@ -65,10 +59,6 @@ export function* snapshotPieces(
     piece = sessionsPiece();
   }
   yield piece.finish();
-  if (restoration !== null) {
-    yield tagged(Tag.restoration, restoration.head);
-    for (const bytes of restoration.pieces) yield tagged(Tag.restorationPiece, bytes);
-  }
   if (revokedKeys.length > 0) {
     const writer = new ByteWriter(64).u8(Tag.revokedKeys);
     for (const id of revokedKeys) writer.text(id);
@@ -101,34 +91,25 @@ function* itemsOf(sessions: SessionTree): Generator<(writer: ByteWriter) => void
 }
 
 /** The parts of a snapshot before the pieces of the machine. */
-interface SnapshotHead extends Omit<ReplicaState, "restoration" | "machine"> {
-  /** Copies, because the machine has to be restored first. */
-  readonly restoration: SavedRestoration | null;
-}
+type SnapshotHead = Omit<ReplicaState, "machine">;
 
 /** @throws RangeError if the pieces are not a snapshot; as `checkProtocolVersion` */
 export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<SnapshotHead> {
   let protocolVersion = FIRST_PROTOCOL_VERSION;
   const sessions = new SessionsReader();
   const revokedKeys: string[] = [];
-  let restoration: SavedRestoration | null = null;
-  const restorationPieces: Uint8Array[] = [];
   for (;;) {
     const reader = await nextPiece(pieces);
     const tag = reader.u8();
     if (tag === Tag.sessionsEnd) {
       const read = sessions.finish();
       checkCount("sessions", reader.u53(), read.size);
-      return { protocolVersion, elapsedMs: reader.u53(), sessions: read, revokedKeys, restoration };
+      return { protocolVersion, elapsedMs: reader.u53(), sessions: read, revokedKeys };
     }
     if (tag === Tag.sessions) sessions.read(reader);
     else if (tag === Tag.protocolVersion) protocolVersion = checkProtocolVersion(reader.u32());
     else if (tag === Tag.revokedKeys) while (reader.remaining > 0) revokedKeys.push(reader.text());
-    else if (tag === Tag.restoration) {
-      restoration = { head: reader.raw(reader.remaining).slice(), pieces: restorationPieces };
-    } else if (tag === Tag.restorationPiece && restoration !== null) {
-      restorationPieces.push(reader.raw(reader.remaining).slice());
-    } else throw new RangeError(`unexpected piece with tag ${tag} among the sessions`);
+    else throw new RangeError(`unexpected piece with tag ${tag} among the sessions`);
   }
 }
 
@@ -184,42 +165,6 @@ class SessionsReader {
       `a session has outcomes before command ${this.#number}, but its next command is ${session.next}`,
     );
   }
-}
-
-/**
- * Yields only the machine's pieces of a snapshot. Another cluster can restore these, but not the sessions.
- *
- * @throws RangeError if the pieces are not a snapshot of that index, and any error of `pieces`
- */
-export async function* machinePieces(pieces: AsyncIterable<Uint8Array>, index: number): AsyncGenerator<Uint8Array> {
-  const iterator = pieces[Symbol.asyncIterator]();
-  try {
-    await skipHead(iterator);
-    yield* readMachine(iterator, index);
-  } finally {
-    await iterator.return?.();
-  }
-}
-
-/**
- * Returns what a cluster that restores the snapshot needs besides the machine: the elapsed time, and the ids of revoked keys.
- *
- * @throws RangeError if the pieces are not a snapshot; as `checkProtocolVersion`
- */
-export async function readSettings(
-  pieces: AsyncIterable<Uint8Array>,
-): Promise<Pick<ReplicaState, "elapsedMs" | "revokedKeys">> {
-  const iterator = pieces[Symbol.asyncIterator]();
-  try {
-    return await readHead(iterator);
-  } finally {
-    await iterator.return?.();
-  }
-}
-
-/** Skips everything before the pieces of the machine. */
-async function skipHead(pieces: AsyncIterator<Uint8Array>): Promise<void> {
-  while ((await nextPiece(pieces)).u8() !== Tag.sessionsEnd);
 }
 
 /** Reads an outcome with a copy of its result. A view would keep the whole piece in memory. */

@@ -12,7 +12,6 @@ import { tracing } from "../platform/runtime/tracing.ts";
 import { emptyTree } from "../platform/runtime/tree.ts";
 import {
   type Applied,
-  batchTypeOf,
   type CommandBatch,
   commandsIn,
   decodePayload,
@@ -22,7 +21,6 @@ import {
   type Payload,
   timesOf,
 } from "../transport/protocol/entry.ts";
-import { encodeStepResult } from "../transport/protocol/restore-steps.ts";
 import { describeCall } from "../transport/protocol/target.ts";
 import {
   type ApplyContext,
@@ -41,7 +39,6 @@ import {
   readMachine,
   snapshotPieces,
 } from "./replica-snapshot.ts";
-import { Restoration } from "./restoration.ts";
 import {
   bytesOf,
   dropBefore,
@@ -88,7 +85,6 @@ export class Replica {
   /** The size of the stored results of all sessions. */
   #storedBytes = 0;
   #revokedKeys: ReadonlySet<string> = new Set();
-  #restoration: Restoration;
   /** The number of snapshots taken so far. */
   #snapshotCount = 0;
   #appliedIndex = 0;
@@ -102,7 +98,6 @@ export class Replica {
 
   constructor(machine: StateMachine, onFailure: OnMachineFailure) {
     this.#machine = machine;
-    this.#restoration = this.#newRestoration();
     this.#onFailure = onFailure;
   }
 
@@ -202,7 +197,6 @@ export class Replica {
     this.#setTime(timesOf(payload));
     switch (decoded.type) {
       case "commands":
-      case "restore":
         return this.#applyBatch(index, decoded);
       case "open-session":
         this.#sessions.set(index, newSession(this.#snapshotCount, decoded.secret ?? ""));
@@ -212,7 +206,6 @@ export class Replica {
         for (const { id } of idle) {
           this.#storedBytes -= this.#sessions.get(id)?.outcomeBytes ?? 0;
           this.#sessions.delete(id);
-          this.#restoration.sessionEnded(id);
         }
         return { type: "sessions-expired", count: idle.length };
       }
@@ -236,9 +229,7 @@ export class Replica {
   /** Checks the commands of a batch before it enters the log. @throws ConclaveError as `StateMachine.checkCommand` */
   checkCommands(batch: Uint8Array, limits: Limits): void {
     const machine = this.#machine;
-    const type = batchTypeOf(batch);
-    if (type === "restore") for (const step of commandsIn(batch)) this.#restoration.check(step);
-    if (machine.checkCommand === undefined || type !== "commands") return;
+    if (machine.checkCommand === undefined) return;
     for (const command of commandsIn(batch)) machine.checkCommand(callFor(machine, command), limits);
   }
 
@@ -278,23 +269,20 @@ export class Replica {
     this.#checkNotRestoring();
     this.#snapshotCount++;
     const index = this.#appliedIndex;
-    const restoration = this.#restoration.snapshot();
     const machine = takeFirstPiece(this.#machine.snapshot());
     const parts = {
       protocolVersion: this.#protocolVersion,
       elapsedMs: this.#elapsedMs,
       sessions: this.#sessions.clone(),
       revokedKeys: [...this.#revokedKeys],
-      restoration,
       machine,
     };
-    const sources = restoration === null ? [machine] : [machine, restoration.pieces];
-    return { index, pieces: takeFirstPiece(closeSourcesAfter(snapshotPieces(index, parts), sources)) };
+    return { index, pieces: takeFirstPiece(closeSourcesAfter(snapshotPieces(index, parts), [machine])) };
   }
 
   /**
    * Replaces the state and the applied index with those of a snapshot. No entry can be applied until this has finished.
-   * If it fails, nothing has changed, unless the error is in a backup that was being restored.
+   * If it fails, nothing has changed.
    *
    * @throws RangeError, or any error of the machine, if the pieces are not a snapshot of `index`, or can't be read
    */
@@ -312,13 +300,10 @@ export class Replica {
       const head = await readHead(iterator);
       const { protocolVersion, elapsedMs, sessions, revokedKeys } = head;
       await this.#machine.restore(readMachine(iterator, index));
-      const restoration = this.#newRestoration();
-      if (head.restoration !== null) restoration.resume(head.restoration);
       this.#protocolVersion = protocolVersion;
       this.#sessions = sessions;
       this.#storedBytes = [...sessions.entries()].reduce((sum, [, { outcomeBytes }]) => sum + outcomeBytes, 0);
       this.#revokedKeys = new Set(revokedKeys);
-      this.#restoration = restoration;
       this.#appliedIndex = index;
       this.#elapsedMs = elapsedMs;
       this.#timerScheduler.reset();
@@ -357,11 +342,7 @@ export class Replica {
       let outcome = outcomeOf(session, number);
       if (number === session.next && resultBytes < shareBytes) {
         session.next++;
-        const isStep = batch.type === "restore";
-        const context = this.#contextOf(index, position);
-        outcome = isStep
-          ? this.#applyStep(batch.session, command)
-          : this.#trace(context, command, batch.traceparents?.[position] ?? "");
+        outcome = this.#trace(this.#contextOf(index, position), command, batch.traceparents?.[position] ?? "");
         resultBytes += bytesOf(outcome);
         storeOutcome(session, bytesOf(outcome) > shareBytes ? { type: "forgotten" } : outcome);
       }
@@ -381,34 +362,10 @@ export class Replica {
     return copy;
   }
 
-  /** Applies one step of restoring a backup. */
-  #applyStep(session: number, step: Uint8Array): Outcome {
-    return { type: "applied", result: encodeStepResult(this.#restoration.apply(session, step)) };
-  }
-
   #setTime({ timeMs, elapsedMs }: EntryTimes): void {
     this.#timeMs = timeMs;
-    this.#raiseElapsed(elapsedMs);
-  }
-
-  /**
-   * The first entries of a new leader may have an earlier time, if it had not applied the last entries of the old one
-   * yet.
-   */
-  #raiseElapsed(elapsedMs: number): void {
+    // The first entries of a new leader may have an earlier time, if it had not applied the last ones of the old leader.
     this.#elapsedMs = Math.max(this.#elapsedMs, elapsedMs);
-  }
-
-  /**
-   * A restored state may contain elapsed times of the cluster in which the backup was made. The elapsed time of this
-   * cluster must not be earlier.
-   */
-  #newRestoration(): Restoration {
-    return new Restoration(this.#machine, (elapsedMs) => {
-      this.#raiseElapsed(elapsedMs);
-      this.#timerScheduler.reset();
-      this.#onChange(null);
-    });
   }
 
   #contextOf(index: number, position: number): ApplyContext {

@@ -4,7 +4,6 @@ import { ConclaveError, messageOf } from "../platform/errors.ts";
 import { nameOf } from "../platform/security/rights.ts";
 import { isResponse } from "../raft/index.ts";
 import type { Answer, Delivery, Peer, Sender } from "../transport/mailbox/index.ts";
-import { headOf } from "../transport/protocol/entry.ts";
 import type { NodeAnswer, NodeMessage, NodeStatus } from "../transport/protocol/node.ts";
 import { decodeMessage } from "../transport/protocol/raft-codec.ts";
 import type { NodeContext } from "./context.ts";
@@ -190,9 +189,7 @@ export class DeliveryHandler {
   /** Reports who has asked for an administrative action, whether it succeeds or not. */
   #recordAdminRequest(message: NodeMessage, { hello, identity, remoteAddress }: Peer): void {
     const { type } = message;
-    // A restore has many steps.
-    const isRecorded = type === "restore" ? headOf(message.batch)?.first === 1 : isAdminRequest(type);
-    if (!isRecorded) return;
+    if (!isAdminRequest(type)) return;
     const request = type as AdminEvent["request"];
     this.#context.onEvent({ type: "admin-request", request, peer: hello.name, key: nameOf(identity), remoteAddress });
   }
@@ -203,8 +200,7 @@ export class DeliveryHandler {
     const { admission, proposals, sessions, reads, polls, membershipChanges, transfers } = this.#parts;
     const { membership, announcer, stateCheck, captures } = this.#parts;
     switch (message.type) {
-      case "commands":
-      case "restore": {
+      case "commands": {
         admission.checkCommand(peer);
         const session = admission.checkBatch(message.batch);
         if (peer !== null) sessions.hold(session, peer);

@@ -31,7 +31,7 @@ export interface UnreachableMember {
 export interface AdminEvent {
   readonly type: "admin-request";
   /** `change`: of the members. `take-snapshot`: for a backup. */
-  readonly request: "change" | "transfer" | "revoke-key" | "take-snapshot" | "restore";
+  readonly request: "change" | "transfer" | "revoke-key" | "take-snapshot";
   readonly peer: string;
   /** The subject or id of the key. */
   readonly key: string;

@@ -1,9 +1,7 @@
-/** Backups and restorations by a client, while messages are lost and nodes fail. */
+/** Backups by a client, while messages are lost and nodes fail. */
 
 import * as assert from "uvu/assert";
 import type { BackupPart } from "../../src/client.ts";
-import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { encodeCommand } from "../../src/features/key-value/payloads.ts";
 import type { Answer } from "../../src/transport/mailbox/index.ts";
 import type { NodeAnswer, NodeMessage } from "../../src/transport/protocol/node.ts";
 import { codeOf } from "../support/network.ts";
@@ -228,128 +226,6 @@ test("a backup can end early, and ends with ABORTED, CLOSED or NO_LEADER like al
     assert.is(await codeOf(fileOf(reader.cluster.backup())), "CLOSED");
     const lost = await client({ nodes: [unusedUrl] });
     assert.is(await codeOf(fileOf(lost.cluster.backup({ timeoutMs: 50 }))), "NO_LEADER");
-  }));
-
-/** The pieces of a snapshot with a number of keys, whose values are large enough for a piece each. */
-function piecesWith(keys: number, valueBytes = 70_000): Uint8Array[] {
-  const machine = new KeyValueMachine();
-  for (let i = 0; i < keys; i++) {
-    machine.apply(encodeCommand({ op: "put", key: `k${i}`, value: "x".repeat(valueBytes) }));
-  }
-  return [...machine.snapshot()];
-}
-
-const operationsOf = ({ batches }: FakeNode): string[] => batches.all.flatMap(({ operations }) => operations);
-
-test("a restoration sends its steps in order in a session of its own, and long pieces in parts", () =>
-  withFakes(async ({ client, n1 }) => {
-    const restorer = await client();
-    await restorer.cluster.restore(piecesWith(1, 600_000));
-    const parts = ["part", "part", "piece"];
-    assert.equal(operationsOf(n1), ["begin", ...parts, "piece", ...parts, "piece", "end"]);
-    assert.is((await restorer.get("k0"))?.value, "x".repeat(600_000));
-    await restorer.put("own", "1");
-    assert.is(n1.opened.all.length, 2);
-  }));
-
-test("each step of a restoration takes effect once although answers are lost and the leader changes", () =>
-  withFakes(async ({ client, n1, n2 }) => {
-    const restorer = await client();
-    let batches = 0;
-    n1.commandScript = [
-      (batch, answer) => {
-        batches++;
-        n1.apply(batch, batches === 1 ? answer : null); // It takes effect, but the answer is lost.
-        if (batches === 2) for (const node of [n1, n2]) node.push(n2.leading(2));
-        return true;
-      },
-    ];
-    await restorer.cluster.restore(piecesWith(30));
-    assert.is((await restorer.list("", { limit: 1 })).revision, 30);
-    assert.ok(batches > 1 && operationsOf(n2).includes("end"));
-    assert.is([...operationsOf(n1), ...operationsOf(n2)].filter((step) => step === "begin").length, 1);
-  }));
-
-test("a restoration changes nothing if the cluster has data, or if its session expires", () =>
-  withFakes(async ({ client, state, n1 }) => {
-    const restorer = await client();
-    await restorer.put("own", "1");
-    assert.is(await codeOf(restorer.cluster.restore(piecesWith(1))), "NOT_EMPTY");
-    assert.equal(operationsOf(n1), ["put own", "begin", "abandon"]);
-
-    async function* interrupted(): AsyncGenerator<Uint8Array> {
-      const [first, ...others] = piecesWith(20);
-      if (first !== undefined) yield first;
-      state.expire(n1.opened.all.at(-1) ?? 0);
-      yield* others;
-    }
-    assert.is(await codeOf(restorer.cluster.restore(interrupted(), { force: true })), "RESTORE_ABANDONED");
-    assert.is(await codeOf(restorer.cluster.restore(["text"] as never, { force: true })), "INVALID_ARGUMENT");
-    assert.equal(
-      (await restorer.list("")).entries.map(({ key }) => key),
-      ["own"],
-    );
-    assert.not(operationsOf(n1).includes("end"));
-  }));
-
-test("if the pieces can't be read, the restoration ends with their error and changes nothing", () =>
-  withFakes(async ({ client, n1 }) => {
-    const restorer = await client();
-    async function* failingLate(): AsyncGenerator<Uint8Array> {
-      yield* piecesWith(1);
-      throw scriptedError("DATA_CORRUPT");
-    }
-    assert.is(await codeOf(restorer.cluster.restore(failingLate())), "DATA_CORRUPT");
-    assert.equal(operationsOf(n1).slice(-1), ["abandon"]);
-    assert.equal((await restorer.list("")).entries, []);
-    await restorer.cluster.restore(piecesWith(1));
-    assert.is((await restorer.list("")).entries.length, 1);
-  }));
-
-test("a restoration reads only a few pieces before the leader has answered", () =>
-  withFakes(async ({ client, n1 }) => {
-    const restorer = await client();
-    let given = 0;
-    async function* counted(): AsyncGenerator<Uint8Array> {
-      for (const piece of piecesWith(60)) {
-        given++;
-        yield piece;
-      }
-    }
-    const held: (() => void)[] = [];
-    n1.commandScript = [
-      (batch, answer) => {
-        if (batch.operations[0] === "begin") n1.apply(batch, answer);
-        else held.push(() => n1.apply(batch, answer));
-        return true;
-      },
-    ];
-    const restoring = restorer.cluster.restore(counted());
-    await n1.batches.when("a batch of pieces", ({ operations }) => operations.includes("piece"));
-    await n1.batches.until("the window is full", () => operationsOf(n1).length >= 17);
-    assert.is(given, 17);
-    n1.commandScript = [];
-    for (const apply of held) apply();
-    await restoring;
-    assert.is((await restorer.list("", { limit: 1 })).revision, 60);
-  }));
-
-test("a restoration without an answer ends with UNKNOWN_OUTCOME only after its last step was sent", () =>
-  withFakes(async ({ client, n1 }) => {
-    const restorer = await client();
-    const endWith = async (step: string): Promise<string> => {
-      n1.commandScript = [
-        (batch, answer) => {
-          if (!batch.operations.includes(step)) n1.apply(batch, answer);
-          return true;
-        },
-      ];
-      return codeOf(restorer.cluster.restore(piecesWith(1), { timeoutMs: 300 }));
-    };
-    assert.is(await endWith("piece"), "RESTORE_ABANDONED");
-    assert.is(await endWith("end"), "UNKNOWN_OUTCOME");
-    await restorer.close();
-    assert.is(await codeOf(restorer.cluster.restore([])), "CLOSED");
   }));
 
 test.run();

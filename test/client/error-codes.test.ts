@@ -60,7 +60,6 @@ const OUTCOMES: Readonly<Record<ErrorCode, Outcomes>> = {
   ABORTED: forChanges("ABORTED"),
   COMPACTED: forChanges("COMPACTED"),
   NOT_EMPTY: forChanges("NOT_EMPTY"),
-  RESTORE_ABANDONED: forChanges("RESTORE_ABANDONED"),
   NOT_A_NUMBER: forChanges("NOT_A_NUMBER"),
   WRONG_TYPE: forChanges("WRONG_TYPE"),
   MACHINE_INACTIVE: forChanges("MACHINE_INACTIVE"),

@@ -37,7 +37,6 @@ import {
   nodeProtocol,
   QUERIES_MAX,
 } from "../../src/transport/protocol/node.ts";
-import { decodeStep } from "../../src/transport/protocol/restore-steps.ts";
 import { TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../../src/transport/protocol/topics.ts";
 import { Events } from "../support/network.ts";
 import { choosePorts } from "../support/virtual-time.ts";
@@ -47,7 +46,7 @@ type NodeAnswerTo = Answer<NodeAnswer>;
 /** A batch of commands as a node has received it. */
 export interface ReceivedBatch extends Omit<CommandBatch, "commands"> {
   readonly commands: readonly Uint8Array[];
-  /** Each command in words, such as `put a`; for a restoration the types of its steps. */
+  /** Each command in words, such as `put a`. */
   readonly operations: readonly string[];
 }
 
@@ -162,7 +161,6 @@ export class FakeNode {
         if (answer === null) continue;
         switch (message.type) {
           case "commands":
-          case "restore":
             this.#commands(message.batch, answer);
             break;
           case "queries":
@@ -226,7 +224,6 @@ export class FakeNode {
     const payload = decodePayload(bytes);
     if (!("commands" in payload)) throw new Error(`a client proposed ${payload.type}`);
     const operations = payload.commands.map((command) => {
-      if (payload.type === "restore") return decodeStep(command).type;
       const decoded = decodeCommand(command);
       if (decoded.op === "transaction") return decoded.op;
       return `${decoded.op} ${decoded.op === "deletePrefix" ? decoded.prefix : decoded.key}`;

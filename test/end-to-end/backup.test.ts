@@ -4,7 +4,7 @@ import { existsSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
-import { Cluster, type Running, withCluster } from "./cluster.ts";
+import { type Cluster, type Running, withCluster } from "./cluster.ts";
 
 const test = suite("end-to-end: backup");
 
@@ -36,30 +36,6 @@ test.slow(
       assert.ok(existsSync(file));
       isWriting = false;
       await writer;
-
-      const other = await Cluster.start(1, { cluster: "other" });
-      try {
-        const restored = await run(other, "restore", file);
-        assert.is((await restored.exited).code, 0, restored.errors);
-        const reader = await other.client();
-        const first = Number((await reader.get("first"))?.value);
-        const second = Number((await reader.get("second"))?.value);
-        assert.ok(
-          first >= 1 && first - second <= 1 && first >= second,
-          `the backup is inconsistent: ${first} and ${second}`,
-        );
-        const found = await Promise.all(entries.map(({ key }) => reader.get(key)));
-        assert.equal(
-          found.map((entry) => entry?.value),
-          entries.map(({ value }) => value),
-        );
-        await reader.put("key-0", "changed");
-        const repeated = await run(other, "restore", file);
-        assert.is((await repeated.exited).code, 1);
-        assert.is((await reader.get("key-0"))?.value, "changed", "restore does not replace existing data");
-      } finally {
-        await other.stop();
-      }
     }),
   { timeoutMs: 90_000 },
 );

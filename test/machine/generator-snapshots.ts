@@ -5,22 +5,9 @@ import { overrideMachine } from "../../src/tools/simulation/checkers/observed-ma
 
 /** Returns the machine with snapshots that are generators: they run only when their first piece is read. */
 export function withGenerators(machine: StateMachine): StateMachine {
-  const { loadBackup } = machine;
   return overrideMachine(machine, {
     *snapshot() {
       yield* machine.snapshot();
     },
-    ...(loadBackup && {
-      loadBackup: () => {
-        const loader = loadBackup.call(machine);
-        return {
-          add: (piece) => loader.add(piece),
-          *snapshot() {
-            yield* loader.snapshot();
-          },
-          finish: () => loader.finish(),
-        };
-      },
-    }),
   });
 }

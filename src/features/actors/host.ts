@@ -195,7 +195,7 @@ class Membership {
       renew: (options) => machine().renew({ host }, options),
       release: (options) => machine().leave({ host }, options),
     });
-    this.#removeListener = placement.onChange((isReset) => (isReset ? this.#lease?.expired() : this.#updateSlots()));
+    this.#removeListener = placement.onChange(() => this.#updateSlots());
     this.#updateSlots();
   }
 

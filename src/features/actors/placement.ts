@@ -23,17 +23,14 @@ export class Placement {
   readonly #types = new Map<string, Map<number, SlotOwner>>();
   /** Why the owners of a type cannot be watched, by type. */
   readonly #errors = new Map<string, unknown>();
-  readonly #listeners = new Set<(isReset: boolean) => void>();
+  readonly #listeners = new Set<() => void>();
 
   constructor(options: PlacementOptions) {
     this.#options = options;
   }
 
-  /**
-   * Calls a listener after every change. Returns a function that removes it. `isReset`: a backup may have been restored, so that what
-   * this process knows of its actors is not true any more.
-   */
-  onChange(listener: (isReset: boolean) => void): () => void {
+  /** Calls a listener after every change. Returns a function that removes it. */
+  onChange(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }
@@ -67,15 +64,12 @@ export class Placement {
     const { environment, signal } = this.#options;
     while (!signal.aborted) {
       try {
-        let isFirst = true;
         for await (const update of this.#updates(type)) {
           for (const change of update.type === "current" ? update.entries : [update.change]) {
             for (const slot of decodeSlots(change)) slots.set(slot.slot, slot);
           }
-          const isReset = update.type === "current" && !isFirst;
-          isFirst = false;
           this.#errors.delete(type);
-          for (const listener of [...this.#listeners]) listener(isReset);
+          for (const listener of [...this.#listeners]) listener();
         }
       } catch (error) {
         this.#errors.set(type, error);

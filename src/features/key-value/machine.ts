@@ -1,7 +1,7 @@
 /** The key-value store as a replicated state machine. */
 
 import type { ChangeFeed, FeedBounds, FeedQuery } from "../../machine/change-feed.ts";
-import type { ApplyContext, StateLoader, StateMachine } from "../../machine/machine.ts";
+import type { ApplyContext, StateMachine } from "../../machine/machine.ts";
 import { messageOf } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
 import { checkOptions } from "../../platform/options.ts";
@@ -24,7 +24,7 @@ import {
   type Value,
 } from "./payloads.ts";
 import { checkSizes } from "./size-checks.ts";
-import { copyValue, type KeyValueState, newFeed, readSnapshot, StateReader, writeSnapshot } from "./snapshot.ts";
+import { copyValue, type KeyValueState, newFeed, readSnapshot, writeSnapshot } from "./snapshot.ts";
 import { encodeTransactionOutcome, type TransactionCommand } from "./transaction-payloads.ts";
 import { TransactionPlan } from "./transaction-plan.ts";
 import {
@@ -55,7 +55,7 @@ export const FEED_BOUNDS: FeedBounds = { countMax: 65_536, bytesMax: 8 * 1024 * 
  * import { KeyValueMachine } from "conclave";
  *
  * const machine = new KeyValueMachine(); // The default `machine` of `startNode`.
- * console.log(machine.isEmpty()); // true
+ * console.log([...machine.snapshot()].length); // 2
  * ```
  */
 export class KeyValueMachine implements StateMachine {
@@ -142,32 +142,6 @@ export class KeyValueMachine implements StateMachine {
   skipNumbers(): void {
     const changes = newFeed(this.#feedBounds, this.#revision + SKIPPED_REVISIONS);
     this.#state = { entries: this.#entries, changes };
-  }
-
-  isEmpty(): boolean {
-    return this.#entries.size === 0;
-  }
-
-  loadBackup(): StateLoader {
-    const reader = new StateReader(this.#feedBounds);
-    return {
-      add: (piece) => reader.add(piece),
-      snapshot: () => reader.pieces(),
-      finish: () => {
-        const state = reader.finish();
-        return () => this.#replace(state);
-      },
-    };
-  }
-
-  /**
-   * Keeps the change log of the backup only if this store has never been changed. Otherwise watches may have seen other
-   * changes with the same revisions: the log is emptied, and continues with a revision that neither store has used.
-   */
-  #replace(state: KeyValueState): void {
-    const own = this.#revision;
-    const changes = newFeed(this.#feedBounds, Math.max(own, state.changes.lastRevision) + 1);
-    this.#state = own === 0 ? state : { entries: state.entries, changes };
   }
 
   get #entries(): KeyValueState["entries"] {

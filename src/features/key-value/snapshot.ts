@@ -73,7 +73,7 @@ export async function readSnapshot(pieces: AsyncIterable<Uint8Array>, bounds: Fe
 }
 
 /** Reads a snapshot whose pieces arrive one by one. */
-export class StateReader {
+class StateReader {
   readonly #bounds: FeedBounds;
   /** Null before the first piece. `revision` is the last revision of the whole snapshot. */
   #read: (KeyValueState & { readonly revision: number }) | null = null;
@@ -94,13 +94,6 @@ export class StateReader {
     if (kind === PieceKind.entries) readEntries(reader, read.entries);
     else if (kind === PieceKind.changes) readChanges(reader, read.changes);
     else throw new RangeError(`unknown kind of piece: ${kind}`);
-  }
-
-  /** Returns the pieces that were added so far as pieces for another reader. */
-  pieces(): Iterable<Uint8Array> {
-    if (this.#read === null) return [];
-    const { entries, changes, revision } = this.#read;
-    return writePieces(entries.clone(), changes.all(), changes.firstRevision, revision);
   }
 
   /** @throws RangeError if pieces are missing */

@@ -174,7 +174,6 @@ class ActiveRegistration implements Registration {
   }
 
   async #registerAgain(): Promise<void> {
-    const lostToken = this.token;
     while (!this.signal.aborted) {
       try {
         await this.#acquireLease({});
@@ -183,10 +182,7 @@ class ActiveRegistration implements Registration {
         return;
       } catch (error) {
         await this.#lease?.release();
-        // A backup that was restored may contain the instance of an earlier process, which expires.
-        const isOutdated =
-          isTaken(error) && Number((error.details as { token?: number } | undefined)?.token) < lostToken;
-        if (isTaken(error) && !isOutdated) this.#replaced();
+        if (isTaken(error)) this.#replaced();
         else if (hasCode(error, "CLOSED")) this.#controller.abort(error);
         else await this.#sleep(hasCode(error, "BUSY") ? this.#ttlMs / RENEWALS_PER_TTL : RETRY_MS);
       }

@@ -41,10 +41,6 @@ export class CustomStateReader {
     this.#pieces.push(piece.slice());
   }
 
-  pieces(): Iterable<Uint8Array> {
-    return this.#byteLength === null ? [] : [new ByteWriter().u53(this.#byteLength).finish(), ...this.#pieces];
-  }
-
   finish(): unknown {
     if (this.#byteLength === null || this.#missingBytes > 0) {
       throw new RangeError("the last pieces of a state are missing");

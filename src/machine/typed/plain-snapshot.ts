@@ -136,35 +136,30 @@ interface Found {
 
 /** Reads a state from the pieces of a `PlainSnapshot`. */
 export class PlainStateReader {
-  readonly #pieces: Uint8Array[] = [];
   readonly #found: Found[] = [];
   #root: unknown;
+  #pieceCount = 0;
   /** How many of `#found` are complete or being filled. */
   #startedCount = 0;
   /** How many items are missing in the last of them. */
   #missingItems = 0;
   #isFinished = false;
 
-  /** Adds a copy of the next piece. @throws RangeError, TypeError if it is invalid */
+  /** Adds the next piece. @throws RangeError, TypeError if it is invalid */
   add(piece: Uint8Array): void {
     const reader = new ByteReader(piece);
     const number = reader.count();
-    const expected = this.#pieces.length;
+    const expected = this.#pieceCount;
     if (number !== expected) throw new RangeError(`expected piece ${expected} of a state, not piece ${number}`);
     if (number === 0) this.#root = this.#read(reader, 0);
     while (reader.remaining > 0) this.#readNext(reader);
-    this.#pieces.push(new Uint8Array(piece));
-  }
-
-  /** Returns the pieces added so far, for another reader. */
-  pieces(): Iterable<Uint8Array> {
-    return [...this.#pieces];
+    this.#pieceCount++;
   }
 
   /** Returns the root of the state. Can be called once. @throws RangeError if pieces are missing */
   finish(): unknown {
     const isWhole = this.#startedCount === this.#found.length && this.#missingItems === 0;
-    if (this.#pieces.length === 0 || !isWhole) throw new RangeError("the last pieces of a state are missing");
+    if (this.#pieceCount === 0 || !isWhole) throw new RangeError("the last pieces of a state are missing");
     if (this.#isFinished) throw new RangeError("the state has been returned already");
     this.#isFinished = true;
     if (isObject(this.#root)) decodedRoots.add(this.#root);

@@ -143,8 +143,8 @@ function* packed<T>(
 /** Reads a state from its pieces. */
 export class TypedMachineStateReader {
   readonly #newest: AnyMachine;
-  /** The first piece, the revision of the last change, and the number of timers. */
-  #head: { readonly bytes: Uint8Array; readonly lastRevision: number; readonly timers: number } | null = null;
+  /** The revision of the last change, and the number of timers. */
+  #head: { readonly lastRevision: number; readonly timers: number } | null = null;
   #state: (Omit<TypedMachineState, "userState"> & { readonly userState: UserStateReader }) | null = null;
 
   /** @param newest the definition that this program has */
@@ -162,7 +162,7 @@ export class TypedMachineStateReader {
       const changes = newFeed(definition, reader.u53() - 1);
       this.#state = { definition, userState: userStateReader(definition), changes, timers: new Map(), serial };
       const lastRevision = changes.lastRevision + reader.u32();
-      this.#head = { bytes: piece.slice(), lastRevision, timers: reader.u32() };
+      this.#head = { lastRevision, timers: reader.u32() };
       reader.end();
       return;
     }
@@ -175,13 +175,6 @@ export class TypedMachineStateReader {
       }
     } else if (kind === Piece.timers) while (reader.remaining > 0) readTimer(reader, state.timers);
     else throw new RangeError(`unknown piece of kind ${kind}`);
-  }
-
-  /** Returns the pieces added so far, for another reader. */
-  pieces(): Iterable<Uint8Array> {
-    if (this.#state === null || this.#head === null) return [];
-    const { changes, timers, userState } = this.#state;
-    return taggedPieces(this.#head.bytes, changes.all(), [...timers.values()], userState.pieces());
   }
 
   /** @throws RangeError if pieces are missing */

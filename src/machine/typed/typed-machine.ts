@@ -15,7 +15,7 @@ import {
   type MachineInterface,
   type TypedChangesPage,
 } from "../../transport/protocol/machine-calls.ts";
-import type { ApplyContext, ChangeListener, MachineTimer, StateLoader, StateMachine } from "../machine.ts";
+import type { ApplyContext, ChangeListener, MachineTimer, StateMachine } from "../machine.ts";
 import { CommandEffects } from "./command-effects.ts";
 import { type AnyMachine, Rejection } from "./definition.ts";
 import { runDeterministic } from "./determinism.ts";
@@ -38,6 +38,13 @@ const SKIPPED_NUMBERS = 1_000_000;
 export interface TypedMachineOptions {
   /** If true, clocks, random numbers and I/O throw while a command runs. For development. */
   readonly checkDeterminism: boolean;
+}
+
+/** Reads the pieces of a snapshot one by one. Both methods throw if the snapshot is invalid. */
+export interface SnapshotLoader {
+  add(piece: Uint8Array): void;
+  /** Replaces the state of the machine. */
+  finish(): void;
 }
 
 export class TypedMachine implements StateMachine {
@@ -174,58 +181,23 @@ export class TypedMachine implements StateMachine {
   async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
     const loader = this.loadSnapshot();
     for await (const piece of pieces) loader.add(piece);
-    loader.finish()();
+    loader.finish();
   }
 
-  /** Starts to load a snapshot of the same cluster. */
-  loadSnapshot(): StateLoader {
-    return this.#load(false);
-  }
-
-  /** Starts to load a snapshot from a backup, which may be of an older version. */
-  loadBackup(): StateLoader {
-    return this.#load(true);
+  loadSnapshot(): SnapshotLoader {
+    const reader = new TypedMachineStateReader(this.#newest);
+    return {
+      add: (piece) => reader.add(piece),
+      finish: () => {
+        this.#state = this.#runUserCode(() => reader.finish());
+      },
+    };
   }
 
   skipNumbers(): void {
     const { definition, changes, serial } = this.#state;
     const skipped = newFeed(definition, changes.lastRevision + SKIPPED_NUMBERS);
     this.#state = { ...this.#state, changes: skipped, serial: serial + SKIPPED_NUMBERS };
-  }
-
-  isEmpty(): boolean {
-    return this.#state.serial === 0;
-  }
-
-  /** Returns to the initial state. */
-  reset(): void {
-    this.#state = this.#withUnusedNumbers(this.#runUserCode(() => initialState(this.#state.definition)));
-  }
-
-  #load(isBackup: boolean): StateLoader {
-    const reader = new TypedMachineStateReader(this.#newest);
-    return {
-      add: (piece) => reader.add(piece),
-      snapshot: () => reader.pieces(),
-      finish: () => {
-        const state = this.#runUserCode(() => reader.finish());
-        const loaded = isBackup ? this.#upgraded(state, this.#state.definition) : state;
-        return () => {
-          this.#state = isBackup ? this.#withUnusedNumbers(loaded) : loaded;
-        };
-      },
-    };
-  }
-
-  /**
-   * Changes a state from elsewhere so that it does not use revisions, ids or tokens again that this machine has used.
-   */
-  #withUnusedNumbers(state: TypedMachineState): TypedMachineState {
-    const { changes: own, serial } = this.#state;
-    if (serial === 0) return state;
-    const lastRevision = Math.max(own.lastRevision, state.changes.lastRevision) + 1;
-    const changes = newFeed(state.definition, lastRevision);
-    return { ...state, serial: Math.max(serial, state.serial), changes };
   }
 
   #decode(bytes: Uint8Array): MachineCall | { readonly type: "invalid"; readonly reason: string } {
@@ -256,7 +228,7 @@ export class TypedMachine implements StateMachine {
       ),
     );
     effects.end();
-    this.#state = { ...this.#state, serial: effects.serial + 1 }; // One more, so that the machine is not empty.
+    this.#state = { ...this.#state, serial: effects.serial };
     for (const change of effects.emitted) changes.add({ ...change, revision: changes.lastRevision + 1 });
     this.#reportChanges(effects.emitted);
     for (const [id, timer] of effects.timers) setOrClear(timers, context, id, timer);

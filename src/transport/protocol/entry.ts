@@ -4,8 +4,7 @@ import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 
 /** Commands of one client, in their order. */
 export interface CommandBatch {
-  /** `restore`: the steps that restore a backup, see `restore-steps.ts`, instead of commands for the machine. */
-  readonly type: "commands" | "restore";
+  readonly type: "commands";
   /** The log index of the entry that opened the session. */
   readonly session: number;
   /** The secret of the session. */
@@ -56,7 +55,6 @@ const PayloadKind = {
   commands: 1,
   openSession: 2,
   expireSessions: 3,
-  restore: 4,
   fireTimers: 5,
   activate: 6,
   compare: 7,
@@ -77,9 +75,9 @@ const startPayload = (kind: number, bytes = TIMES_AT + TIMES_BYTES): ByteWriter 
 
 /** Batches are the only payloads that clients send. */
 export function encodeBatch(batch: CommandBatch): Uint8Array {
-  const { type, session, secret = "", floor, first, commands, traceparents } = batch;
+  const { session, secret = "", floor, first, commands, traceparents } = batch;
   const bytes = commands.reduce((sum, command) => sum + 4 + command.byteLength, 0);
-  const kind = traceparents === undefined ? PayloadKind[type] : PayloadKind.tracedCommands;
+  const kind = traceparents === undefined ? PayloadKind.commands : PayloadKind.tracedCommands;
   const writer = startPayload(kind, BATCH_BYTES + secret.length + bytes);
   writer.u53(session).shortText(secret).u53(floor).u53(first).u32(commands.length);
   for (const [i, command] of commands.entries()) {
@@ -92,7 +90,6 @@ export function encodeBatch(batch: CommandBatch): Uint8Array {
 export function encodePayload(payload: Payload): Uint8Array {
   switch (payload.type) {
     case "commands":
-    case "restore":
       return encodeBatch(payload);
     case "open-session":
       return startPayload(PayloadKind.openSession)
@@ -167,8 +164,7 @@ export function decodePayload(bytes: Uint8Array): Payload {
     reader.end();
     return { type: "revoke-key", id };
   }
-  const type = batchTypeOf(bytes);
-  if (type === null) throw new RangeError(`unknown kind of payload: ${kind}`);
+  if (!isBatch(bytes)) throw new RangeError(`unknown kind of payload: ${kind}`);
   const session = reader.u53();
   const secret = reader.knownText();
   const floor = reader.u53();
@@ -181,7 +177,7 @@ export function decodePayload(bytes: Uint8Array): Payload {
     commands.push(reader.bytes());
   }
   reader.end();
-  const batch = { type, session, secret, floor, first, commands };
+  const batch = { type: "commands", session, secret, floor, first, commands } as const;
   return isTraced ? { ...batch, traceparents } : batch;
 }
 
@@ -217,11 +213,8 @@ export function timesOf(payload: Uint8Array): EntryTimes {
 
 const readTimes = (reader: ByteReader): EntryTimes => ({ timeMs: reader.u53(), elapsedMs: reader.u53() });
 
-/** The type of the batch that the bytes encode; null if they encode something else. */
-export function batchTypeOf({ 0: kind }: Uint8Array): CommandBatch["type"] | null {
-  if (kind === PayloadKind.commands || kind === PayloadKind.tracedCommands) return "commands";
-  return kind === PayloadKind.restore ? "restore" : null;
-}
+export const isBatch = ({ 0: kind }: Uint8Array): boolean =>
+  kind === PayloadKind.commands || kind === PayloadKind.tracedCommands;
 
 /** The fields of a batch, with the number of its commands instead of the commands. */
 export interface BatchHead extends Omit<CommandBatch, "commands" | "traceparents" | "type"> {
@@ -236,7 +229,7 @@ export interface BatchHead extends Omit<CommandBatch, "commands" | "traceparents
 export function headOf(bytes: Uint8Array): BatchHead | null {
   const reader = new ByteReader(bytes);
   reader.skip(TIMES_AT);
-  if (batchTypeOf(bytes) === null) return null;
+  if (!isBatch(bytes)) return null;
   readTimes(reader);
   const session = reader.u53();
   const secret = reader.knownText();

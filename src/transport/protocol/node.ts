@@ -5,7 +5,7 @@ import { ByteReader, type ByteWriter, withoutRest } from "../../platform/codec/b
 import type { Rights, Scope } from "../../platform/security/rights.ts";
 import { TrafficClass } from "../link/index.ts";
 import { type Protocol, packed } from "../mailbox/index.ts";
-import { batchTypeOf, type CommandBatch, commandsIn, decodeList } from "./entry.ts";
+import { commandsIn, decodeList, isBatch } from "./entry.ts";
 import { address, leaderViewSchema } from "./leader.ts";
 import { targetOf } from "./target.ts";
 
@@ -291,7 +291,7 @@ export type NodeMessage =
   /** A Raft message, encoded by `raft-codec.ts`. */
   | { readonly type: "raft"; readonly packed: Uint8Array }
   /** A batch of this type, encoded by `entry.ts`. The leader stores the same bytes as the payload of a log entry. */
-  | { readonly type: CommandBatch["type"]; readonly batch: Uint8Array }
+  | { readonly type: "commands"; readonly batch: Uint8Array }
   /** A list of queries, encoded by `entry.ts`. */
   | {
       readonly type: "queries";
@@ -316,7 +316,6 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   "open-session": "write",
   "keep-session": "write",
   commands: "write",
-  restore: "admin",
   change: "admin",
   transfer: "admin",
   compare: "admin",
@@ -357,7 +356,6 @@ function writeMessage(writer: ByteWriter, message: NodeMessage): void {
       writer.raw(message.packed);
       break;
     case "commands":
-    case "restore":
       writer.raw(message.batch);
       break;
     case "queries": {
@@ -372,8 +370,7 @@ function writeMessage(writer: ByteWriter, message: NodeMessage): void {
 }
 
 function decodeMessage(bytes: Uint8Array): NodeMessage {
-  const batchType = batchTypeOf(bytes);
-  if (batchType !== null) return { type: batchType, batch: withoutRest(bytes) };
+  if (isBatch(bytes)) return { type: "commands", batch: withoutRest(bytes) };
   const [kind = -1] = bytes;
   if (kind >= FIRST_RAFT_KIND) return { type: "raft", packed: bytes };
   switch (kind) {
@@ -429,7 +426,7 @@ function decodeAnswer(bytes: Uint8Array): NodeAnswer {
   }
 }
 
-/** Backups and restores concern the whole state. */
+/** Backups concern the whole state. */
 const EVERYTHING: Scope = { machine: null, keys: [""] };
 
 function scopesOf(message: NodeMessage): readonly Scope[] {
@@ -440,7 +437,6 @@ function scopesOf(message: NodeMessage): readonly Scope[] {
       return decodeList(message.queries, QUERIES_MAX).flatMap(scopeOf);
     case "poll":
       return scopeOf(message.query);
-    case "restore":
     case "take-snapshot":
     case "read-snapshot":
       return [EVERYTHING];

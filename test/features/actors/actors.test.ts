@@ -1,7 +1,6 @@
 /** Virtual actors in a cluster in memory. */
 
 import * as assert from "uvu/assert";
-import { restoreBackup, saveBackup } from "../../../src/backup.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { actors } from "../../../src/features/actors/machine.ts";
@@ -10,7 +9,6 @@ import { actor, type Client } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";
 import { keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
@@ -482,19 +480,6 @@ test("the calls of a method take effect once, also if its process crashes and it
       assert.is(await cluster.client.actor(counter, "ann").sum(), 10);
     },
   );
-});
-
-test("after a backup was restored, actors have the state of the backup", async () => {
-  await using cluster = await testCluster({ actors: [counter] });
-  const { client } = cluster;
-  const one = client.actor(counter, "a");
-  await one.add(1);
-  const disk = new MemoryDisk(["/backups"]);
-  await saveBackup(client, "/backups/a", { disk });
-  await one.add(5);
-  await restoreBackup(client, "/backups/a", { disk, force: true });
-  while ((await one.sum()) !== 1) await new Promise((resolve) => setTimeout(resolve, 20));
-  assert.is(await one.add(1), 2);
 });
 
 test("a scheduled call that is repeated gets new answers from the actors that it calls", async () => {

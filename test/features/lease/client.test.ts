@@ -1,9 +1,7 @@
 /** Leases and the service registry, with several clients and changing leaders. */
 
 import * as assert from "uvu/assert";
-import { restoreBackup, saveBackup } from "../../../src/backup.ts";
 import { leases } from "../../../src/features/lease/machine.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -77,20 +75,6 @@ test("a disconnected instance is not registered again if another process has reg
       (await a.instances("search")).map(({ address, meta }) => [address, meta]),
       [["ws://new", "updated"]],
     );
-  }));
-
-test("an instance is registered again if a backup that was restored has it from an earlier process", () =>
-  withClients(async ([a, b, c]) => {
-    const disk = new MemoryDisk(["/backups"]);
-    const old = await a.register("search", { id: "1", address: "ws://old", ttlMs: 300 });
-    await saveBackup(c, "/backups/a", { disk });
-    const next = await b.register("search", { id: "1", address: "ws://new", ttlMs: 300 });
-    await whenAborted(old.signal);
-    await restoreBackup(c, "/backups/a", { disk, force: true });
-    const addresses = async (): Promise<string> => (await c.instances("search")).map(({ address }) => address).join();
-    while ((await addresses()) !== "ws://old") await new Promise((resolve) => setTimeout(resolve, 5));
-    while ((await addresses()) !== "ws://new") await new Promise((resolve) => setTimeout(resolve, 5));
-    assert.not(next.signal.aborted);
   }));
 
 test.run();

@@ -286,35 +286,6 @@ test("repeated keys, and objects as keys, are rejected", () => {
   assertInvalid((piece) => readFrom([piece]), Uint8Array.of(0, 18, 1, 10, 0));
 });
 
-test("a reader returns copies of the pieces added so far", () => {
-  const pieces = [
-    ...new PlainState(
-      {
-        map: new Map([
-          [1, "one"],
-          [2, "two"],
-        ]),
-      },
-      4,
-    ).snapshot(),
-  ];
-  const reader = new PlainStateReader();
-  assert.equal([...reader.pieces()], []);
-  const returned: [number, Iterable<Uint8Array>][] = [];
-  for (const [i, piece] of pieces.entries()) {
-    const given = piece.slice();
-    reader.add(given);
-    given.fill(0xff);
-    returned.push([i + 1, reader.pieces()]);
-  }
-  for (const [count, some] of returned) assert.equal(hexOf(some), hexOf(pieces.slice(0, count)));
-  const other = new PlainStateReader();
-  for (const piece of returned[0]?.[1] ?? []) other.add(piece);
-  for (const piece of pieces.slice(1)) other.add(piece);
-  assert.is(formatValue(other.finish()), formatValue(reader.finish()));
-  assert.throws(() => reader.finish(), /the state has been returned already/);
-});
-
 test("the root that a reader returns is copied only if a second state uses it", () => {
   const root = readFrom(new PlainState(new Map([["a", 1]])).snapshot()) as Map<string, number>;
   const state = new PlainState(root);

@@ -483,9 +483,6 @@ test("a machine can have a custom snapshot format, of any size", async () => {
   ];
   assert.equal(other.ask("words", "initials"), { type: "done", value: initials });
   assert.equal(piecesOf(other.machines), pieces);
-  const loader = other.machines.loadBackup?.();
-  for (const piece of pieces) loader?.add(piece);
-  assert.equal([...(loader?.snapshot() ?? [])], pieces);
   // A missing or repeated piece is an error.
   for (const [i, piece] of pieces.entries()) {
     if (piece[0] === ROOT) continue;
@@ -495,22 +492,6 @@ test("a machine can have a custom snapshot format, of any size", async () => {
     }
   }
   assert.equal(piecesOf(other.machines), pieces);
-});
-
-test("a snapshot of a partly loaded backup does not contain pieces that are added later", () => {
-  const newFixture = (): Fixture => {
-    const fixture = new Fixture(words);
-    fixture.activate("words");
-    return fixture;
-  };
-  const pieces = piecesOf(withWords("ann", "b".repeat(150_000)).machines);
-  for (let count = 1; count < pieces.length; count++) {
-    const [early, late] = [newFixture().machines.loadBackup?.(), newFixture().machines.loadBackup?.()];
-    for (const piece of pieces.slice(0, count)) for (const one of [early, late]) one?.add(piece);
-    const taken = late?.snapshot();
-    for (const piece of pieces.slice(count)) late?.add(piece);
-    assert.equal([...(taken ?? [])], [...(early?.snapshot() ?? [])], `after ${count} pieces`);
-  }
 });
 
 test("errors in a custom snapshot format do not change the state", async () => {
@@ -528,52 +509,6 @@ test("a snapshot with a machine that the program does not have is rejected with 
   const pieces = piecesOf(bankWithAnn().machines);
   const error = await new Fixture().machines.restore(from(pieces)).catch((reason: unknown) => reason);
   assert.is((error as { code?: string }).code, "MACHINE_MISSING");
-});
-
-test("a backup replaces the state, and revisions and tokens are not used again", () => {
-  const source = bankWithAnn();
-  const pieces = piecesOf(source.machines);
-  const fixture = bankWithAnn();
-  assert.not(fixture.machines.isEmpty());
-  assert.ok(new Fixture(bank).machines.isEmpty());
-  for (let amount = 1; amount <= 5; amount++) fixture.do("bank", "transfer", { from: "ann", to: "bob", amount });
-  const loader = fixture.machines.loadBackup?.();
-  if (loader === undefined) throw new Error("the machine can't be restored");
-  for (const piece of pieces) loader.add(piece);
-  assert.equal([...loader.snapshot()], pieces);
-  const replace = loader.finish();
-  assert.equal(fixture.ask("bank", "balance", { name: "bob" }), { type: "done", value: 15 });
-  replace();
-  assert.equal(fixture.ask("bank", "balance", { name: "bob" }), { type: "done", value: null });
-  assert.equal(fixture.changes("bank", 5), { type: "compacted", firstRevision: 7 });
-  const token = fixture.do("bank", "transfer", { from: "ann", to: "bob", amount: 1 });
-  assert.ok(token.type === "done" && (token.value as { token: number }).token > 11);
-});
-
-test("a backup of an older version is converted, and only a program that has that version can load it", () => {
-  const pieces = piecesOf(bankWithAnn().machines);
-  const load = (definition: AnyMachine): Fixture => {
-    const fixture = new Fixture(definition);
-    fixture.activate("bank", 2);
-    for (const piece of pieces) fixture.machines.checkBackup(piece);
-    fixture.machines.checkBackup(new Uint8Array(100_000).fill(1)); // The end of a large piece.
-    const loader = fixture.machines.loadBackup?.();
-    for (const piece of pieces) loader?.add(piece);
-    loader?.finish()();
-    return fixture;
-  };
-  const ann = bankWithAnn().ask("bank", "balance", { name: "ann" });
-  assert.equal(load(bank2).ask("bank", "balance", { name: "ann" }), ann);
-  const { upgrade, ...alone } = bank2;
-  assert.is(failureOf(() => load(alone)).code, "MACHINE_MISSING");
-});
-
-test("a backup of a machine that is not active is rejected, even if this program has the machine", () => {
-  const pieces = piecesOf(bankWithAnn().machines);
-  const loader = new Fixture(bank).machines.loadBackup?.();
-  assert.throws(() => {
-    for (const piece of pieces) loader?.add(piece);
-  }, /not active in this cluster/);
 });
 
 const bank2 = machine({

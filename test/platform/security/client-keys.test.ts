@@ -127,7 +127,6 @@ test("a process with a read key can't change anything with commands that it send
     }
     const forbidden: NodeMessage[] = [
       { type: "commands", batch },
-      { type: "restore", batch: encodeBatch({ type: "restore", session: 1, floor: 1, first: 1, commands: [PUT] }) },
       { type: "open-session", secret: "" },
       { type: "keep-session", session: 1, secret: "" },
       { type: "compare" },
@@ -178,10 +177,11 @@ test("a key that is limited to a prefix can't use a state machine of bytes, what
 
 test("the key-value store rejects a command whose rights were checked for another machine", () => {
   const store = new KeyValueMachine();
+  const empty = [...store.snapshot()];
   store.apply(Buffer.concat([target({ machine: "locks" }), PUT.subarray(target({}).byteLength)]));
-  assert.ok(store.isEmpty());
+  assert.equal([...store.snapshot()], empty);
   store.apply(PUT);
-  assert.not(store.isEmpty());
+  assert.not.equal([...store.snapshot()], empty);
 });
 
 test("a limited key can't request the changes of everything with the name of a command that needs no key", () =>
@@ -198,16 +198,11 @@ test("a limited key can't request the changes of everything with the name of a c
     await lease.release();
   }));
 
-test("an admin key that is limited to the key-value store can't read or replace all machines by a backup", () =>
+test("an admin key that is limited to the key-value store can't read all machines by a backup", () =>
   withKeyedCluster(1, async (cluster) => {
     await cluster.start("n1");
     const node = cluster.ref(cluster.system(keyFor({ right: "admin", allow: { keys: [""] } })), "n1");
-    const restore = encodeBatch({ type: "restore", session: 1, floor: 1, first: 1, commands: [PUT] });
-    const messages: NodeMessage[] = [
-      { type: "take-snapshot" },
-      { type: "read-snapshot", index: 1, offset: 0 },
-      { type: "restore", batch: restore },
-    ];
+    const messages: NodeMessage[] = [{ type: "take-snapshot" }, { type: "read-snapshot", index: 1, offset: 0 }];
     for (const message of messages) assert.is(await codeOf(node.ask(message, ASK)), "FORBIDDEN", message.type);
   }));
 

@@ -47,7 +47,7 @@ const payload: fc.Arbitrary<Payload> = fc.oneof(
       traceparents: traced.map(([, text]) => text),
     })),
   record({
-    type: fc.constantFrom("commands" as const, "restore" as const),
+    type: fc.constant("commands" as const),
     session: fc.maxSafeNat(),
     secret: fc.string(),
     floor: fc.maxSafeNat(),
@@ -92,10 +92,10 @@ const tryHeadOf = (bytes: Uint8Array): unknown => {
 
 /** Returns the same result as `tryHeadOf`, but decodes the whole payload. */
 const headByDecoding = (bytes: Uint8Array): unknown => {
-  if (![1, 4, 10].includes(bytes[0] ?? 0)) return bytes.byteLength === 0 ? "rejected" : null;
+  if (![1, 10].includes(bytes[0] ?? 0)) return bytes.byteLength === 0 ? "rejected" : null;
   try {
     const batch = decodePayload(bytes);
-    if (batch.type !== "commands" && batch.type !== "restore") return null;
+    if (batch.type !== "commands") return null;
     const { session, secret, floor, first, commands } = batch;
     return { session, secret, floor, first, count: commands.length };
   } catch {

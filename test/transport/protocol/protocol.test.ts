@@ -12,7 +12,7 @@ import {
   type DirectoryMessage,
   directoryProtocol,
 } from "../../../src/transport/protocol/directory.ts";
-import { type CommandBatch, encodePayload } from "../../../src/transport/protocol/entry.ts";
+import { encodePayload } from "../../../src/transport/protocol/entry.ts";
 import {
   FIRST_RAFT_KIND,
   type NodeAnswer,
@@ -42,7 +42,6 @@ const change = fc.oneof(
 const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMessage> } = {
   raft: fc.record({ type: literal("raft"), packed: withKind(FIRST_RAFT_KIND) }),
   commands: fc.record({ type: literal("commands"), batch: withKind(1) }),
-  restore: fc.record({ type: literal("restore"), batch: withKind(4) }),
   queries: fc.record({
     type: literal("queries"),
     consistency: fc.constantFrom("linearizable", "lease", "stale"),
@@ -232,12 +231,10 @@ test("a client rejects a leader with an invalid address", () => {
   assert.throws(() => clientProtocol.message.decode(encode(clientProtocol.message, message)));
 });
 
-test("commands require the right to write, and restores and membership changes require that of an administrator", () => {
-  const batch = (type: CommandBatch["type"]): Uint8Array =>
-    encodePayload({ type, session: 1, floor: 1, first: 1, commands: [] });
+test("commands require the right to write, and membership changes require that of an administrator", () => {
+  const batch = encodePayload({ type: "commands", session: 1, floor: 1, first: 1, commands: [] });
   const rightOf = (bytes: Uint8Array): Right => nodeProtocol.rightOf(nodeProtocol.message.decode(bytes));
-  assert.is(rightOf(batch("commands")), "write");
-  assert.is(rightOf(batch("restore")), "admin");
+  assert.is(rightOf(batch), "write");
   assert.is(rightOf(control({ type: "change", changes: [] })), "admin");
   assert.is(rightOf(control({ type: "status" })), "read");
   assert.is(rightOf(Uint8Array.of(FIRST_RAFT_KIND)), "node");

@@ -237,20 +237,6 @@ const backup: ConsoleCommand = {
   },
 };
 
-const restore: ConsoleCommand = {
-  name: "restore",
-  usage: "restore FILE [--force]",
-  help: "load a backup into this cluster, which has to be empty; --force replaces its data",
-  words: [1, 1],
-  options: { "--force": null },
-  run: async ({ words: [file = ""], options }, { client, disk, signal, print }) => {
-    const { restoreBackup } = await loadBackups();
-    const { cluster, index } = await restoreBackup(client, file, { disk, signal, force: options.has("--force") });
-    print(`restored the data of cluster "${cluster}" up to index ${index}`);
-    return { file, cluster, index };
-  },
-};
-
 export const CLUSTER_COMMANDS: readonly ConsoleCommand[] = [
   leader,
   status,
@@ -260,5 +246,4 @@ export const CLUSTER_COMMANDS: readonly ConsoleCommand[] = [
   compare,
   revokeKey,
   backup,
-  restore,
 ];

@@ -70,7 +70,6 @@ const ADMIN_REQUESTS = {
   transfer: "leadership transfer",
   "revoke-key": "revocation of a key",
   "take-snapshot": "backup",
-  restore: "restore of a backup",
 } as const;
 
 const ROLES = {

@@ -1,7 +1,7 @@
 /** Wraps state machines to observe what the replicas apply. */
 
 import { crc32 } from "node:zlib";
-import type { ApplyContext, StateLoader, StateMachine } from "../../../machine/index.ts";
+import type { ApplyContext, StateMachine } from "../../../machine/index.ts";
 import { ByteWriter } from "../../../platform/codec/bytes.ts";
 
 /** Returns a state machine that forwards to `machine` everything except the given methods. */
@@ -43,8 +43,6 @@ export interface ReplicaObserver {
   diverged(): void;
   /** Called after a snapshot was restored, with the digest of its state. */
   restored(digest: number): void;
-  /** A backup has replaced the state. */
-  replaced(): void;
 }
 
 /** Observes a replica. Splits its snapshots into small pieces, so that even a small state is transferred in several. */
@@ -52,7 +50,6 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
   const beforeCommand = (index: number): void => {
     if (observer.needsState(index)) observer.checkState(digestOf(machine));
   };
-  const loadBackup = machine.loadBackup?.bind(machine);
   return overrideMachine(machine, {
     apply: (command, context) => {
       beforeCommand(context.index);
@@ -84,30 +81,7 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
       await machine.restore(joinParts(parts));
       observer.restored(digestOf(machine));
     },
-    checkBackup: (part) => machine.checkBackup?.(part.subarray(1)),
-    ...(loadBackup && { loadBackup: () => loadParts(loadBackup(), observer) }),
   });
-}
-
-/** Loads a backup whose pieces were split into parts. */
-function loadParts(loader: StateLoader, observer: ReplicaObserver): StateLoader {
-  let parts: Uint8Array[] = [];
-  return {
-    add: (part) => {
-      parts.push(part.slice());
-      if (part[0] !== LAST_PART) return;
-      loader.add(concatParts(parts));
-      parts = [];
-    },
-    snapshot: () => [...split(loader.snapshot()), ...parts],
-    finish: () => {
-      const replace = loader.finish();
-      return () => {
-        replace();
-        observer.replaced();
-      };
-    },
-  };
 }
 
 /** Returns the CRC of a snapshot. Equal states have equal snapshots. */

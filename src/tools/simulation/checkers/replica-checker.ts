@@ -31,8 +31,6 @@ export class ReplicaChecker {
   readonly #applied: AppliedCommand[][] = [];
   /** The state after each compared entry, and the first replica that reached it. */
   readonly #states = new Map<number, { readonly id: string; readonly digest: number }>();
-  /** The entries after which a backup was restored, before the next command. The state after them is ambiguous. */
-  readonly #replacedAfter = new Set<number>();
   /** Replicas whose state has diverged. It is not compared with that of others. */
   readonly #diverged = new Set<string>();
   /** All replicas that have diverged since the last time when every state was correct. */
@@ -99,12 +97,6 @@ export class ReplicaChecker {
     }
   }
 
-  /** A replica has replaced its state by that of a backup. */
-  replaced(id: string): void {
-    const progress = this.#progress.get(id);
-    if (progress !== undefined) this.#replacedAfter.add(this.#lastEntryWithCommands(progress.index));
-  }
-
   /** Returns true if the state of a replica should be compared before it applies a command of the entry at `nextIndex`. */
   needsState(id: string, nextIndex: number): boolean {
     const progress = this.#progress.get(id);
@@ -169,7 +161,6 @@ export class ReplicaChecker {
   }
 
   #compare(id: string, index: number, digest: number): void {
-    if (this.#replacedAfter.has(index)) return;
     const expected = this.#states.get(index);
     if (expected === undefined) this.#states.set(index, { id, digest });
     else if (expected.digest !== digest) {

@@ -155,7 +155,6 @@ export class NodeStarter {
         host.appliesTwice = false;
         replicas.diverged(id);
       },
-      replaced: () => replicas.replaced(id),
       restored: (digest) => {
         if (process.isAlive) this.#stateRestored(host, digest);
       },

@@ -51,7 +51,6 @@ const NO_OBSERVER: ReplicaObserver = {
   shouldApplyTwice: () => false,
   diverged: () => {},
   restored: () => {},
-  replaced: () => {},
 };
 
 export class WrongDisks {

@@ -550,12 +550,11 @@ const FILE = "data/a.backup";
 /** The elapsed time of the cluster in the backup. */
 const ELAPSED_MS = 7_000;
 
-/** A client with a backup, which records the options of its calls and the restored pieces. */
+/** A client with a backup, which records the options of its calls. */
 async function clientWithBackup(): Promise<{
   client: Client;
   disk: MemoryDisk;
   given: unknown[];
-  restored: Uint8Array[];
 }> {
   const replica = new Replica(new KeyValueMachine(), () => {});
   const payload = encodePayload({ type: "record-time" });
@@ -568,7 +567,6 @@ async function clientWithBackup(): Promise<{
   const file = Buffer.concat([encodeBackupHeader("demo"), other.bytesOf("node/snapshot-0000000000000001.snap")]);
   assert.is(file.byteLength, encodeBackupHeader("demo").byteLength + bytes);
   const given: unknown[] = [];
-  const restored: Uint8Array[] = [];
   const cluster = {
     members: async () => [{ id: "n1" }],
     backup: async function* ({ signal: _, ...options }: object & { signal?: AbortSignal }) {
@@ -576,16 +574,12 @@ async function clientWithBackup(): Promise<{
       yield { offset: 0, bytes: new Uint8Array(file.subarray(0, 20)) };
       yield { offset: 20, bytes: new Uint8Array(file.subarray(20)) };
     },
-    restore: async (all: AsyncIterable<Uint8Array>, { signal: _, ...options }: object & { signal?: AbortSignal }) => {
-      given.push(options);
-      for await (const piece of all) restored.push(piece);
-    },
   };
-  return { client: { cluster } as unknown as Client, disk: new MemoryDisk(["data"]), given, restored };
+  return { client: { cluster } as unknown as Client, disk: new MemoryDisk(["data"]), given };
 }
 
-test("backup writes a file, and restore reads it", async () => {
-  const { client, disk, given, restored } = await clientWithBackup();
+test("backup writes a file", async () => {
+  const { client, disk, given } = await clientWithBackup();
   const printed: string[] = [];
   const run = (line: string): Promise<unknown> =>
     runCommand(CLIENT_COMMANDS, splitLine(line), {
@@ -601,25 +595,12 @@ test("backup writes a file, and restore reads it", async () => {
   assert.equal(saved, { file: FILE, cluster: "demo", index: 1, bytes });
   assert.equal(disk.paths(), [FILE]);
   await run("backup data/a.backup --node n2");
-  assert.equal(await run("restore data/a.backup"), { file: FILE, cluster: "demo", index: 1 });
-  assert.ok(restored.length > 0);
-  await run("restore data/a.backup --force");
-  assert.equal(given, [
-    {},
-    { node: "n2" },
-    { elapsedMs: ELAPSED_MS, force: false },
-    { elapsedMs: ELAPSED_MS, force: true },
-  ]);
+  assert.equal(given, [{}, { node: "n2" }]);
   assert.is(printed[0], `saved ${(bytes / 1024).toFixed(1)} KiB of cluster "demo", up to index 1`);
-  assert.is(printed[2], 'restored the data of cluster "demo" up to index 1');
-  for (const wrong of ["backup", "backup a b", "backup a --node n9", "restore", "restore a --node n1"]) {
+  for (const wrong of ["backup", "backup a b", "backup a --node n9"]) {
     const error = await run(wrong).catch((thrown: unknown) => thrown);
     assert.ok(error instanceof ConclaveError && error.code === "INVALID_ARGUMENT", wrong);
   }
-  disk.putFile(FILE, disk.bytesOf(FILE).slice(0, bytes - 1));
-  const error = await run("restore data/a.backup").catch((thrown: unknown) => thrown);
-  assert.ok(error instanceof ConclaveError && error.code === "DATA_CORRUPT");
-  assert.is(given.length, 4, "a damaged backup is not sent");
 });
 
 test("an error of the client is one line with its code", async () => {

@@ -66,7 +66,7 @@ export const EXCLUDED_FUNCTIONS: Readonly<Record<string, RegExp>> = {
 
 /** The features that are not a folder of src/ or of src/features/. */
 const ROWS: Readonly<Record<string, readonly string[]>> = {
-  backup: ["backup.ts", "client/backups", "client/restorations", "machine/restoration", "storage/backup-file"],
+  backup: ["backup.ts", "client/backups", "storage/backup-file"],
   "typed machines": ["machine/typed/", "client/machine-"],
   "topics and presence": ["client/topic", "client/presence", "server/requests/topics"],
   client: ["client.ts", "features/base-", "features/client.ts", "features/options.ts"],

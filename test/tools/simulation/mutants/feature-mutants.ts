@@ -199,20 +199,6 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "machine/typed/draft-set.ts", find: "if (isCleared) base.clear();", replace: "" }],
   },
   {
-    name: "restore-keeps-machines",
-    rule: "A restore replaces the state of all machines, not only that of the key-value store.",
-    profile: "calm",
-    features: ["backups"],
-    caughtBy: ["backup-exact"],
-    edits: [
-      {
-        file: "machine/machines.ts",
-        find: "const replaceAll = [reader.finish(), root.finish()];",
-        replace: "const replaceAll = [root.finish()];",
-      },
-    ],
-  },
-  {
     name: "revoked-key-stays-connected",
     rule: "The connections of a key are closed when it is revoked.",
     profile: "calm",
@@ -252,16 +238,6 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
         find: 'checkInteger("priority", priority, 0, PRIORITY_MAX);\n      checkInteger("itemsMax"',
         replace: 'checkInteger("itemsMax"',
       },
-    ],
-  },
-  {
-    name: "new-cluster-ignores-restored-keys",
-    rule: "A new cluster has the keys of the backup that it has restored.",
-    profile: "calm",
-    features: ["new-clusters"],
-    caughtBy: ["backup-exact"],
-    edits: [
-      { file: "features/key-value/machine.ts", find: "own === 0 ? state :", replace: "own === 0 ? this.#state :" },
     ],
   },
 ];

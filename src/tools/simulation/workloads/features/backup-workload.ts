@@ -1,12 +1,12 @@
 /**
- * Clients that write to three state machines, save backups and restore them. The history has to be linearizable: a
- * backup reads all machines at one moment, and a restore sets all of them to its content at another one.
+ * Clients that write to three state machines, and save backups. The history has to be linearizable: a
+ * backup reads all machines at one moment.
  */
 
-import { restoreBackup, saveBackup } from "../../../../backup.ts";
+import { saveBackup } from "../../../../backup.ts";
 import { KeyValueMachine } from "../../../../features/key-value/machine.ts";
 import { decodePage, encodeQuery } from "../../../../features/key-value/payloads.ts";
-import { machinePieces } from "../../../../machine/replica-snapshot.ts";
+import { Replica } from "../../../../machine/replica.ts";
 import { machine } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import { MemoryDisk } from "../../../../platform/runtime/memory-disk.ts";
@@ -14,7 +14,7 @@ import { readBackup } from "../../../../storage/backup-file.ts";
 import { decodeCallResult, encodeCall } from "../../../../transport/protocol/machine-calls.ts";
 import { History } from "../../../testing/history.ts";
 import { checkLinearizability, type Model } from "../../../testing/linearizability.ts";
-import { joinParts } from "../../checkers/observed-machine.ts";
+import { joinParts, overrideMachine } from "../../checkers/observed-machine.ts";
 import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 import { createProgram } from "./programs.ts";
@@ -25,9 +25,7 @@ const PATH = `${FOLDER}/1`;
 /** A backup has to be sent in several parts, but the results in all sessions have to fit into one simulated message. */
 const PADDING = " ".repeat(500);
 const TIMEOUT_MS = 2_000;
-const AGE_MS_MAX = 500;
 const BACKUP_SHARE = 0.06;
-const DAMAGED_SHARE = 0.01;
 const CHECK_STEPS_MAX = 100_000_000;
 
 const cell = {
@@ -50,9 +48,9 @@ const CELLS = [
 /** The cells, and then the key. */
 const REGISTERS = [0, 1, 2];
 
-/** Reads or writes the registers whose value is not null. A restore without `force` needs an empty cluster. */
+/** Reads or writes the registers whose value is not null. */
 interface Operation {
-  readonly type: "read" | "write" | "backup" | "restore" | "restore if empty";
+  readonly type: "read" | "write" | "backup";
   readonly values: readonly (number | null)[];
 }
 
@@ -60,8 +58,7 @@ type Values = readonly (number | null)[];
 
 const model: Model<Values, Operation, Values> = {
   initialState: REGISTERS.map(() => 0),
-  step: (state, { type, values }, outcome) => {
-    if (type === "restore if empty" && state.some((value) => value !== 0)) return [];
+  step: (state, { values }, outcome) => {
     if (outcome?.result.some((value, i) => value !== null && value !== state[i])) return [];
     return [state.map((value, i) => values[i] ?? value)];
   },
@@ -75,7 +72,8 @@ const only = (register: number, value: number): Values => REGISTERS.map((i) => (
 async function readContent(disk: MemoryDisk, index: number): Promise<Values> {
   const store = new KeyValueMachine();
   const program = createProgram(store, CELLS);
-  await program.restore(joinParts(machinePieces(readBackup(disk, PATH), index)));
+  const machine = overrideMachine(program, { restore: (parts) => program.restore(joinParts(parts)) });
+  await new Replica(machine, () => {}).restore(index, readBackup(disk, PATH));
   const values = CELLS.map((definition) => {
     const result = decodeCallResult(program.query(encodeCall(definition, { type: "query", name: "get", args: null })));
     return result.type === "done" ? Number(result.value) : 0; // The machine may not have been active yet.
@@ -118,49 +116,23 @@ export const createBackupWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     );
   };
 
-  const saveAndRestore = async (worker: Worker, force: boolean): Promise<void> => {
-    const { client, prng, sleep } = worker;
-    const options = { disk: new MemoryDisk(), timeoutMs: TIMEOUT_MS };
-    await options.disk.makeFolder(FOLDER);
-    const save = async () => readContent(options.disk, (await saveBackup(client, PATH, options)).index);
-    const values = await record(worker, { type: "backup", values: [] }, save).catch((error: unknown) => {
+  const backUp = async (worker: Worker): Promise<void> => {
+    const options = { disk: new MemoryDisk([FOLDER]), timeoutMs: TIMEOUT_MS };
+    const save = async () => readContent(options.disk, (await saveBackup(worker.client, PATH, options)).index);
+    await record(worker, { type: "backup", values: [] }, save).catch((error: unknown) => {
       // Simulated nodes have smaller messages than a configuration allows, so a chunk of a snapshot may not fit.
-      if (hasCode(error, "ANSWER_TOO_LARGE")) return null;
-      throw error;
+      if (!hasCode(error, "ANSWER_TOO_LARGE")) throw error;
     });
-    if (values === null) return;
-    await sleep(prng.between(0, AGE_MS_MAX));
-    await record(worker, { type: force ? "restore" : "restore if empty", values }, async () => {
-      await restoreBackup(client, PATH, { ...options, force });
-      return [];
-    });
-    for (const register of REGISTERS) await read(worker, register);
-  };
-
-  /** Changes nothing, so it is not recorded. */
-  const restoreDamaged = async ({ client }: Worker): Promise<void> => {
-    try {
-      await client.cluster.restore([Uint8Array.of(1, 255)], { force: true, timeoutMs: TIMEOUT_MS });
-      report("backup-exact", "a damaged backup is restored");
-    } catch (error) {
-      if (!hasCode(error, "DATA_CORRUPT")) throw error;
-    }
   };
 
   return {
     machines: CELLS,
     work: async (worker) => {
       const { prng } = worker;
-      const force = prng.chance(0.9);
-      try {
-        if (prng.chance(BACKUP_SHARE)) await saveAndRestore(worker, force);
-        else if (prng.chance(DAMAGED_SHARE)) await restoreDamaged(worker);
-        else await prng.pick([read, write])(worker, prng.pick(REGISTERS));
-      } catch (error) {
-        if (!hasCode(error, "RESTORE_ABANDONED") && (force || !hasCode(error, "NOT_EMPTY"))) throw error;
-      }
+      if (prng.chance(BACKUP_SHARE)) await backUp(worker);
+      else await prng.pick([read, write])(worker, prng.pick(REGISTERS));
     },
-    finish: (worker) => saveAndRestore(worker, true),
+    finish: backUp,
     check: () => {
       const { calls } = history;
       const seen = new Set(calls.flatMap(({ outcome }) => outcome?.result ?? []));

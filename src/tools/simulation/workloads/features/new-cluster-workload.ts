@@ -1,9 +1,8 @@
 /**
- * Programs that found a cluster of their own, with one node and its directory. Its data survives a restart, and a
- * backup moves it to another new cluster.
+ * Programs that found a cluster of their own, with one node and its directory. Its data survives a restart.
  */
 
-import { restoreBackup, saveBackup } from "../../../../backup.ts";
+import { saveBackup } from "../../../../backup.ts";
 import { bootstrap, join } from "../../../../join/index.ts";
 import { MemoryDisk } from "../../../../platform/runtime/memory-disk.ts";
 import { ActorSystem } from "../../../../transport/mailbox/index.ts";
@@ -14,7 +13,6 @@ import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 
 const FIRST_PORT = 8_000;
-/** A restore sends this value in several parts. */
 const FIRST_VALUE_LENGTH = 300_000;
 const CLAIM_TIMEOUT_MS = 500;
 const FOLDER = "/backups";
@@ -58,7 +56,7 @@ export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
 
   const move = async (worker: Worker): Promise<void> => {
     const value = `${port}`.padEnd(port === FIRST_PORT ? FIRST_VALUE_LENGTH : 0);
-    const [first, second, disk] = [getOptions(worker), getOptions(worker), new MemoryDisk()];
+    const [first, disk] = [getOptions(worker), new MemoryDisk()];
     await disk.makeFolder(FOLDER);
     if (worker.prng.chance(0.5)) await bootstrap(first);
     const use = async (options: typeof first, act: (client: Worker["client"]) => Promise<unknown>): Promise<void> => {
@@ -78,10 +76,6 @@ export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
     await use(first, async (client) => {
       await saveBackup(client, PATH, { disk });
       await claimLeadership(first);
-    });
-    await use(second, async (client) => {
-      await client.queue("queue").status(); // Waits until its machines are active.
-      await restoreBackup(client, PATH, { disk });
     });
   };
 
