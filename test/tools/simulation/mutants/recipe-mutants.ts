@@ -183,7 +183,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/typed/typed-machine.ts",
-        find: "for (const change of old.changes.all()) changes.add({ ...change, revision: changes.lastRevision + 1 });",
+        find: "for (const change of old.changes.all()) changes.add(change);",
         replace: "",
       },
     ],
