@@ -285,7 +285,7 @@ export class WorkQueue<T> implements Queue<T> {
 
   async status(options: ReadOptions = {}): Promise<QueueStatus> {
     checkOptions("queue.status", options, READ_OPTIONS);
-    return { isPaused: false, ...(await this.#machine.status({ queue: this.#name }, options)) };
+    return this.#machine.status({ queue: this.#name }, options);
   }
 
   /** Computes the next time of the schedule that has added a job. Returns why that has failed, or null. */

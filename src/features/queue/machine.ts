@@ -26,7 +26,6 @@ import {
   jobIdOf,
   makeReady,
   makeReadyAfter,
-  newResults,
   newState,
   type OfJob,
   type OfTakenJob,
@@ -47,7 +46,6 @@ import {
   unassign,
   willContinue,
 } from "./state.ts";
-import { queuesVersion1, type StateVersion1 } from "./version-1.ts";
 
 interface PushRequest extends OfJob {
   readonly item: Uint8Array;
@@ -95,20 +93,18 @@ interface QueueCounts {
   readonly dead: number;
   readonly waiting: number;
   readonly bytes: number;
-  /** Missing in version 1. */
-  readonly isPaused?: boolean;
+  readonly isPaused: boolean;
 }
 
 /** The state machine of `client.queue`. */
 export const queues = machine({
   name: "queues",
-  version: 2,
+  version: 1,
   state: newState,
   key: "queue",
   timerCommands: ["delayElapsed", "jobExpired", "scheduleDue", "takerExpired"],
   changes: changesOf<QueueChange>({ countMax: 65_536 }),
   metrics: metricsOf,
-  upgrade: { from: queuesVersion1, state: upgradeState },
   commands: {
     /** Adds a job. False if a job with that id is in the queue, or was acknowledged recently. */
     push(state, { queue: name, id, item, delayMs, priority = 0, itemsMax, bytesMax }: PushRequest, context): boolean {
@@ -360,10 +356,7 @@ export const queues = machine({
     ) {
       checkInteger("limit", limit, 1, PAGE_MAX);
       const queue = state.queues.get(name);
-      const letters: (Pick<DeadLetter, "item" | "attempts"> & {
-        readonly id: string;
-        readonly reason?: string | null;
-      })[] = [];
+      const letters: (Pick<DeadLetter, "item" | "attempts" | "reason"> & { readonly id: string })[] = [];
       const { first, next } = queue?.deadOrder ?? { first: 0, next: 0 };
       let position = Math.max(first, from);
       for (let bytes = 0; position < next && letters.length < limit && bytes < PAGE_BYTES_MAX; position++) {
@@ -449,28 +442,4 @@ function checkTakeOptions({ visibleMs, attemptsMax, ttlMs }: TakeOptions): void 
   checkTtl(visibleMs, "visibleMs");
   checkTtl(ttlMs);
   checkInteger("attemptsMax", attemptsMax, 1, ATTEMPTS_MAX);
-}
-
-/** Adds priorities, and the positions of ready jobs. */
-function upgradeState(old: StateVersion1): State {
-  const queues = new Map<string, QueueState>();
-  for (const [name, queue] of old.queues) {
-    const positions = new Map([...queue.ready.at].map(([position, id]) => [id, position]));
-    const jobs = [...queue.jobs].map(
-      ([id, job]) =>
-        [id, { ...job, priority: 0, schedule: null, isAwaited: false, position: positions.get(id) ?? null }] as const,
-    );
-    const dead = [...queue.dead].map(
-      ([id, letter]) => [id, { ...letter, priority: 0, schedule: null, reason: null }] as const,
-    );
-    queues.set(name, {
-      ...queue,
-      jobs: new Map(jobs),
-      ready: new Map([[0, queue.ready]]),
-      dead: new Map(dead),
-      isPaused: false,
-      schedules: new Map(),
-    });
-  }
-  return { ...old, queues, results: newResults() };
 }

@@ -162,7 +162,7 @@ export interface OfTaker {
   readonly taker: string;
 }
 
-export const newResults = (): RecentResults => ({ values: new Map(), order: newOrderedSet(), bytes: 0 });
+const newResults = (): RecentResults => ({ values: new Map(), order: newOrderedSet(), bytes: 0 });
 export const newState = (): State => ({ queues: new Map(), done: newRecentTokens(), results: newResults() });
 
 /** Keeps a result until there are too many others, in place of that of an earlier job with the same id. */

@@ -20,8 +20,8 @@ class TestQueues extends TestMachine<typeof queues.commands, typeof queues.queri
   /** By the token of the job that each has taken. */
   readonly #takers = new Map<number, string>();
 
-  constructor(version?: number) {
-    super(queues, version);
+  constructor() {
+    super(queues);
   }
 
   push(id: string, delayMs = 0, queue = "q"): boolean {
@@ -514,31 +514,6 @@ test("the results of the last jobs are kept, and clients that wait for one are n
   assert.equal(outcome("a"), { type: "done", result: null });
   machine.push("d");
   assert.throws(() => finish("4", new Uint8Array(bytesMax + 1)), /TOO_LARGE/);
-});
-
-test("jobs and takers are kept when the cluster changes from version 1 to 2", () => {
-  const machine = new TestQueues(1);
-  machine.push("dead");
-  for (const _attempt of [1, 2]) machine.nack(machine.takeReady("1"));
-  for (const id of ["a", "b", "c", "d"]) machine.push(id);
-  machine.push("late", 1_000);
-  const taken = machine.takeReady("1");
-  machine.take("2", true, "other");
-  const before = [machine.counts(), machine.counts("other"), machine.dead()];
-  machine.activate(2);
-  assert.equal([machine.counts(), machine.counts("other"), machine.dead()], before);
-  assert.ok(machine.push("e", 0, "other"));
-  assert.equal(machine.counts("other"), { ...EMPTY, taken: 1 });
-  assert.ok(machine.ack(taken));
-  assert.not(machine.push("a"), "it is done");
-  assert.ok(machine.command("discard", { queue: "q", id: "c" }));
-  assert.ok(machine.command("revive", { queue: "q", id: "dead" }));
-  machine.advance(1_000);
-  assert.equal(
-    ["3", "4", "5", "6"].map((taker) => machine.takeReady(taker).id),
-    ["b", "d", "dead", "late"],
-  );
-  assert.is(machine.take("7", false), null);
 });
 
 const START_MS = 1_700_000_000_000;

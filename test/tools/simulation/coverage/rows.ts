@@ -51,13 +51,11 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
   ],
   "need other packages or servers": ["adapters/", "platform/runtime/tracing", "features/shared/trace"],
   "tools for tests": ["tools/", "platform/runtime/memory-"],
-  "version 1 of queues, which only 0.1.0 runs": ["features/queue/version-1"],
 };
 
 /** The functions that are not counted in other files, by the reason: patterns of the path and the name. */
 export const EXCLUDED_FUNCTIONS: Readonly<Record<string, RegExp>> = {
-  "the states of version 1, and their upgrades":
-    /^features\/(cache|lock|queue|rate-limit)\/machine.ts (state|upgradeState)$/,
+  "the states of version 1, and their upgrades": /^features\/(cache|lock|rate-limit)\/machine.ts state$/,
   "called only by the command line":
     /^(platform\/security\/key.ts (createKey|parseInvitation)|storage\/identity.ts forceNewCluster)$/,
   "real servers": /^join\/join.ts onServerClose$/,
