@@ -31,6 +31,7 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "storage/": ["valibot", "node:zlib"],
   "transport/": ["valibot"],
   "server/ui/": ["node:*"],
+  "features/schedule/cron.ts": ["croner"],
   "client.ts": ["#environment"],
   "join/": ["node:*"],
   "adapters/": ["node:events"],

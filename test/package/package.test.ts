@@ -12,7 +12,7 @@ import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./p
 
 const PACKAGE_BYTES_MAX = 1_600_000;
 const PAGE_BYTES_MAX = 82_000;
-const DEPENDENCIES_MAX = 6;
+const DEPENDENCIES_MAX = 7;
 const SLOW = { timeoutMs: 200_000 };
 
 /** One version of each release line of Node. The first is the oldest supported one. */
@@ -69,7 +69,7 @@ if (SKIP_REASON !== null) {
     assert.equal(unwanted, []);
   });
 
-  slow("the package has at most six dependencies, without install scripts", async () => {
+  slow("the package has at most seven dependencies, without install scripts", async () => {
     const { project } = await installed;
     const { dependencies } = manifestOf(path.join(project, "node_modules", "conclave"));
     assert.ok(Object.keys(dependencies).length <= DEPENDENCIES_MAX);

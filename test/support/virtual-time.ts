@@ -7,6 +7,7 @@
  * timers, `Date`, `performance.now`, `AbortSignal.timeout` and `fetch` are virtual too. Real I/O fails the test.
  */
 
+import { loadCroner } from "../../src/features/schedule/cron.ts";
 import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
 import { disk } from "../../src/platform/runtime/disk.ts";
 import type { Clock, Disk, ListenOptions, Network, Random, Timer } from "../../src/platform/runtime/environment.ts";
@@ -51,6 +52,7 @@ export const sleep = (ms: number): Promise<void> => new Promise((resolve) => voi
 
 /** Tests use `test.virtual` or `virtualSuite`. @throws Error if the body has not ended after `limitMs` of virtual time */
 export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<void>, limitMs: number): Promise<void> {
+  await loadCroner();
   const scheduler = new Scheduler();
   const owner = { name: "host", isAlive: true, pausedUntilMs: 0, beforeEvent: () => {} };
   const nowMs = (): number => Math.max(scheduler.nowMs, owner.pausedUntilMs);

@@ -13,7 +13,7 @@ import {
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 import { checkOptions, rejectInvalid } from "../../platform/options.ts";
-import { CronTimes } from "../../platform/runtime/cron.ts";
+import { parseCron } from "../schedule/cron.ts";
 import { joinNames } from "../shared/checks.ts";
 import { type GrantRequest, isAborted, requestGrant } from "../shared/grant.ts";
 import { retryUntilAvailable, translateRejections } from "../shared/retry.ts";
@@ -232,11 +232,11 @@ export class WorkQueue<T> implements Queue<T> {
   async schedule(id: string, item: T, options: ScheduleOptions): Promise<void> {
     checkOptions("queue.schedule", options, SCHEDULE_OPTIONS);
     const { cron, timeZone = "UTC", catchUp = false, priority = 0, ...callOptions } = options;
-    const times = new CronTimes(cron, timeZone);
+    const next = await parseCron(cron, timeZone);
     const schedule = { queue: this.#name, id, cron, timeZone, catchUp, priority, item: encodePlain("item", item) };
     let afterMs: number | null = this.#client.environment.clock.timeMs();
     while (afterMs !== null) {
-      const nextMs: number = times.next(afterMs) ?? 0;
+      const nextMs: number = next(afterMs);
       afterMs = await translateRejections(this.#machine.schedule({ ...schedule, nextMs }, callOptions));
     }
   }
@@ -293,9 +293,9 @@ export class WorkQueue<T> implements Queue<T> {
     if (schedule === undefined) return null;
     const { id, cron, timeZone, lastMs, afterMs } = schedule;
     try {
-      const times = new CronTimes(cron, timeZone);
+      const next = await parseCron(cron, timeZone);
       for (let passedMs: number | null = afterMs; passedMs !== null; ) {
-        const nextMs: number = times.next(passedMs) ?? 0;
+        const nextMs: number = next(passedMs);
         const request = { queue: this.#name, id, lastMs, nextMs };
         passedMs = await retryUntilAvailable(this.#client.environment, () =>
           this.#machine.continueSchedule(request, { signal }),

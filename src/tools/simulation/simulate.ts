@@ -2,6 +2,7 @@
 
 import { KeyValueMachine } from "../../features/key-value/machine.ts";
 import { RECIPES } from "../../features/machines.ts";
+import { loadCroner } from "../../features/schedule/cron.ts";
 import type { StateMachine } from "../../machine/index.ts";
 import { Machines } from "../../machine/machines.ts";
 import { ConclaveError } from "../../platform/errors.ts";
@@ -157,6 +158,7 @@ export async function simulate(options: SimulationOptions): Promise<SimulationRe
     const kinds = Object.keys(FAULTS).join(", ");
     throw new ConclaveError("INVALID_ARGUMENT", `Unknown kind of fault "${unknown}". Use some of ${kinds}.`);
   }
+  await loadCroner();
   return new Simulation(options).run();
 }
 

@@ -1,0 +1,49 @@
+/**
+ * The times of a cron expression in a time zone. They depend on the host's time zone data and on its version of
+ * `croner`, so state machines must not compute them: a client does, and sends the result.
+ */
+
+import { invalidArgument } from "../../client/errors.ts";
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { toDate } from "../../platform/runtime/clock.ts";
+
+let croner: typeof import("croner") | null = null;
+
+/** Loads `croner` on first use. That is real I/O, so a simulation calls this before it starts. */
+export async function loadCroner(): Promise<typeof import("croner")> {
+  try {
+    croner ??= await import("croner");
+    return croner;
+  } catch (cause) {
+    const message = `Cron expressions need the package "croner", which could not be loaded: ${messageOf(cause)}`;
+    throw new ConclaveError("NOT_SUPPORTED", message, { cause });
+  }
+}
+
+/**
+ * Returns a function that finds the first time of an expression after another time, in milliseconds since 1970.
+ *
+ * @param expression five fields, six with the seconds first, or a name such as `@daily`
+ * @throws ConclaveError `INVALID_ARGUMENT`, also from the returned function; `NOT_SUPPORTED`
+ */
+export async function parseCron(expression: string, timeZone: string): Promise<(afterMs: number) => number> {
+  const { Cron } = await loadCroner();
+  const invalid = (why: string, cause?: unknown): ConclaveError =>
+    invalidArgument(`The cron expression "${expression}" in the time zone "${timeZone}" is invalid: ${why}`, cause);
+  const translateErrors = <T>(run: () => T): T => {
+    try {
+      return run();
+    } catch (cause) {
+      throw invalid(messageOf(cause), cause);
+    }
+  };
+  // Accepts steps such as "0/10", and treats "0 2,3 * * *" like "0 2 * * *" when the clocks change.
+  const options = { mode: "5-or-6-parts", sloppyRanges: true, fixedTimeRule: "no-wildcard" } as const;
+  const cron = translateErrors(() => new Cron(expression, { ...options, timezone: timeZone }));
+  if (cron.getOnce() !== null) throw invalid("it is a date. Use `delayMs` of `push` for a single job.");
+  return (afterMs) => {
+    const next = translateErrors(() => cron.nextRun(toDate(afterMs)));
+    if (next === null) throw invalid("it never matches a date.");
+    return next.getTime();
+  };
+}
