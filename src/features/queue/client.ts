@@ -170,6 +170,7 @@ export class WorkQueue<T> implements Queue<T> {
         await job.release();
         throw abortedError(options.signal);
       }
+      if (job.signal.aborted) continue;
       if (problem === null) return job;
       // Another client may be able to run it.
       await job.nack({ delayMs: RETURNED_MS, reason: problem }).catch(() => {});
@@ -231,13 +232,12 @@ export class WorkQueue<T> implements Queue<T> {
 
   async schedule(id: string, item: T, options: ScheduleOptions): Promise<void> {
     checkOptions("queue.schedule", options, SCHEDULE_OPTIONS);
-    const { cron, timeZone = "UTC", catchUp = false, priority = 0, ...callOptions } = options;
+    const { cron, timeZone = "UTC", missed = "last", priority = 0, ...callOptions } = options;
     const next = await parseCron(cron, timeZone);
-    const schedule = { queue: this.#name, id, cron, timeZone, catchUp, priority, item: encodePlain("item", item) };
-    let afterMs: number | null = this.#client.environment.clock.timeMs();
-    while (afterMs !== null) {
-      const nextMs: number = next(afterMs);
-      afterMs = await translateRejections(this.#machine.schedule({ ...schedule, nextMs }, callOptions));
+    const schedule = { queue: this.#name, id, cron, timeZone, missed, priority, item: encodePlain("item", item) };
+    for (let afterMs: number | null = this.#client.environment.clock.timeMs(); afterMs !== null; ) {
+      const timeMs: number = next(afterMs);
+      afterMs = await translateRejections(this.#machine.schedule({ ...schedule, timeMs }, callOptions));
     }
   }
 
@@ -288,19 +288,17 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#machine.status({ queue: this.#name }, options);
   }
 
-  /** Computes the next time of the schedule that has added a job. Returns why that has failed, or null. */
-  async #continueSchedule({ schedule, signal }: TakenJob<T>): Promise<string | null> {
-    if (schedule === undefined) return null;
-    const { id, cron, timeZone, lastMs, afterMs } = schedule;
+  /**
+   * Computes the next time of the schedule that has added a job, and releases the job if the schedule skips it. Returns
+   * why that has failed, or null.
+   */
+  async #continueSchedule(job: TakenJob<T>): Promise<string | null> {
+    if (job.schedule === undefined) return null;
+    const { id, cron, timeZone, lastMs, afterMs } = job.schedule;
     try {
-      const next = await parseCron(cron, timeZone);
-      for (let passedMs: number | null = afterMs; passedMs !== null; ) {
-        const nextMs: number = next(passedMs);
-        const request = { queue: this.#name, id, lastMs, nextMs };
-        passedMs = await retryUntilAvailable(this.#client.environment, () =>
-          this.#machine.continueSchedule(request, { signal }),
-        );
-      }
+      const request = { queue: this.#name, id, lastMs, nextMs: (await parseCron(cron, timeZone))(afterMs) };
+      const ask = () => this.#machine.continueSchedule(request, { signal: job.signal });
+      if (!(await retryUntilAvailable(this.#client.environment, ask))) await job.release();
       return null;
     } catch (error) {
       return messageOf(error); // This host may not know the time zone, or the job has expired.

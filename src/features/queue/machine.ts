@@ -4,18 +4,20 @@
  * takers. The log decides about all times, by timers of the leader.
  */
 
-import { changesOf, machine, Rejection } from "../../machine/typed/definition.ts";
+import { changesOf, machine } from "../../machine/typed/definition.ts";
 import type { Metric } from "../../platform/codec/prometheus.ts";
 import { checkInteger, checkNames, checkNumber, checkTtl, full, invalid, joinNames } from "../shared/checks.ts";
 import { type PageRequest, pageOf } from "../shared/named-page.ts";
 import { append, prepend } from "../shared/ordered-set.ts";
 import { rememberToken } from "../shared/recent-results.ts";
+import { scheduleCommands } from "./schedules.ts";
 import {
   type AssignedJob,
   addJob,
   addWaitingTaker,
   assign,
   bytesOf,
+  checkItem,
   type DeadLetter,
   DONE_MAX,
   deleteIfEmpty,
@@ -23,28 +25,24 @@ import {
   failAttempt,
   firstReady,
   getOrCreateQueue,
-  jobIdOf,
   makeReady,
   makeReadyAfter,
   newState,
   type OfJob,
   type OfTakenJob,
   type OfTaker,
+  PRIORITY_MAX,
   type QueueChange,
   type QueueState,
   queueWithTaken,
   rememberResult,
   removeDeadLetter,
   removeJob,
-  removeSchedule,
   removeTaker,
   restartTimer,
-  runSchedule,
-  type ScheduleState,
   type State,
   type TakeOptions,
   unassign,
-  willContinue,
 } from "./state.ts";
 
 interface PushRequest extends OfJob {
@@ -57,10 +55,8 @@ interface PushRequest extends OfJob {
   readonly bytesMax: number;
 }
 
-export const PRIORITY_MAX = 100;
 /** The longest text that says why an attempt has failed, in UTF-16 units. */
 export const REASON_LENGTH_MAX = 1_000;
-const ITEM_BYTES_MAX = 1024 * 1024;
 export const RESULT_BYTES_MAX = 64 * 1024;
 const ITEMS_MAX = 10_000_000;
 const BYTES_MAX = 4 * 1024 * 1024 * 1024;
@@ -68,9 +64,6 @@ const ATTEMPTS_MAX = 1_000_000;
 const DELAY_MS_MAX = 366 * 24 * 60 * 60 * 1_000;
 /** The most waiting takers of one queue. */
 const WAITING_MAX = 10_000;
-/** The most schedules of one queue. */
-const SCHEDULES_MAX = 1_000;
-const SCHEDULE_ITEM_BYTES_MAX = 64 * 1024;
 const PAGE_MAX = 1_000;
 const PAGE_BYTES_MAX = 1024 * 1024;
 
@@ -79,12 +72,6 @@ type JobOutcome =
   | { readonly type: "done"; readonly result: Uint8Array | null }
   | { readonly type: "failed"; readonly reason: string | null }
   | { readonly type: "unknown" };
-
-type ScheduleRequest = OfJob &
-  Omit<ScheduleState, "lastMs" | "nextMs"> & {
-    /** The first time of the expression after the present. */
-    readonly nextMs: number;
-  };
 
 interface QueueCounts {
   readonly ready: number;
@@ -249,71 +236,7 @@ export const queues = machine({
       deleteIfEmpty(state, queue);
     },
 
-    /**
-     * Creates or changes a schedule. Returns null, or a time that `nextMs` must exceed: the schedule has already added a job for that
-     * time, and the clock of the client is late.
-     */
-    schedule(state, { queue: name, id, ...request }: ScheduleRequest, context): number | null {
-      const { cron, timeZone, catchUp, item, priority, nextMs } = request;
-      checkNames(name, id, cron, timeZone);
-      checkItem(item, SCHEDULE_ITEM_BYTES_MAX);
-      checkInteger("priority", priority, 0, PRIORITY_MAX);
-      checkInteger("nextMs", nextMs, 0, Number.MAX_SAFE_INTEGER);
-      const queue = getOrCreateQueue(state, name);
-      const present = queue.schedules.get(id);
-      if (present === undefined && queue.schedules.size >= SCHEDULES_MAX) {
-        throw full("schedules", { schedules: SCHEDULES_MAX });
-      }
-      const next = { cron, timeZone, catchUp, item, priority };
-      // The clock of the client that has computed the present time may have been ahead.
-      const isEarlier = nextMs < (present?.nextMs ?? 0) && nextMs > context.timeMs;
-      const isSame = present?.cron === cron && present.timeZone === timeZone && !isEarlier;
-      if (isSame && willContinue(queue, id, present)) {
-        queue.schedules.set(id, { ...present, ...next });
-        return null;
-      }
-      const lastMs = hasAdded(state, queue, id, nextMs) ? nextMs : (present?.lastMs ?? 0);
-      if (nextMs <= lastMs) {
-        deleteIfEmpty(state, queue);
-        return lastMs;
-      }
-      queue.schedules.set(id, { ...next, lastMs, nextMs });
-      runSchedule(queue, id, context);
-      return null;
-    },
-
-    /**
-     * Sets the next time of a schedule, which was computed by the client that has taken its last job. Returns null, or a time that
-     * `nextMs` must exceed, like `schedule`.
-     */
-    continueSchedule(
-      state,
-      { queue: name, id, lastMs, nextMs }: OfJob & { readonly lastMs: number; readonly nextMs: number },
-      context,
-    ): number | null {
-      checkInteger("nextMs", nextMs, lastMs + 1, Number.MAX_SAFE_INTEGER);
-      const queue = state.queues.get(name);
-      const schedule = queue?.schedules.get(id);
-      if (queue === undefined || schedule?.lastMs !== lastMs || schedule.nextMs !== null) return null;
-      if (hasAdded(state, queue, id, nextMs)) return nextMs;
-      queue.schedules.set(id, { ...schedule, nextMs });
-      runSchedule(queue, id, context);
-      return null;
-    },
-
-    /** Deletes a schedule. Jobs that it has added remain. False if there is none with that id. */
-    unschedule(state, { queue: name, id }: OfJob, context): boolean {
-      const queue = state.queues.get(name);
-      if (queue === undefined || !removeSchedule(queue, id, context)) return false;
-      deleteIfEmpty(state, queue);
-      return true;
-    },
-
-    /** The time of a schedule may have come. Committed by the timer that `runSchedule` starts. */
-    scheduleDue(state, { queue: name, id }: OfJob, context): void {
-      const queue = state.queues.get(name);
-      if (queue !== undefined) runSchedule(queue, id, context);
-    },
+    ...scheduleCommands,
 
     /** A step of a delay is over. Committed by the timer that `makeReadyAfter` starts. */
     delayElapsed(state, { queue: name, id, leftMs }: OfJob & { readonly leftMs: number }, context): void {
@@ -342,11 +265,11 @@ export const queues = machine({
 
     /** All schedules of a queue, without their items. */
     schedules: (state, { queue }: Pick<OfJob, "queue">) =>
-      [...(state.queues.get(queue)?.schedules ?? [])].map(([id, { cron, timeZone, nextMs }]) => ({
+      [...(state.queues.get(queue)?.schedules ?? [])].map(([id, { cron, timeZone, timeMs, isAdded }]) => ({
         id,
         cron,
         timeZone,
-        nextMs,
+        nextMs: isAdded ? null : timeMs,
       })),
 
     /** Dead letters from a position on, the oldest first. `next` is the position of the next page; null if there is none. */
@@ -371,12 +294,6 @@ export const queues = machine({
     },
   },
 });
-
-/** Whether a schedule has already added the job for a time. */
-function hasAdded({ done }: State, { name, jobs, dead }: QueueState, schedule: string, timeMs: number): boolean {
-  const job = jobIdOf(schedule, timeMs);
-  return jobs.has(job) || dead.has(job) || done.tokens.has(joinNames(name, job));
-}
 
 function statusOf(queue: QueueState | undefined): QueueCounts {
   const ready = [...(queue?.ready.values() ?? [])].reduce((sum, { at }) => sum + at.size, 0);
@@ -422,13 +339,6 @@ function metricsOf({ queues }: State): Metric[] {
       samples: counts.ready === 0 ? [] : [{ value: oldestMs / 1_000 }],
     },
   ];
-}
-
-function checkItem(item: unknown, bytesMax = ITEM_BYTES_MAX): void {
-  if (!(item instanceof Uint8Array)) throw invalid("The item must be a Uint8Array.");
-  const { byteLength } = item;
-  if (byteLength <= bytesMax) return;
-  throw new Rejection("TOO_LARGE", undefined, `The item has ${byteLength} bytes, and the limit is ${bytesMax}.`);
 }
 
 function checkReason(reason: unknown): void {

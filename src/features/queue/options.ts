@@ -2,6 +2,7 @@
 
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import type { OptionTypes } from "../../platform/options.ts";
+import { MISSED_RUNS, type MissedRuns } from "../schedule/last-runs.ts";
 
 /**
  * Options of `queue`. Clients may use the same queue with different options: those of the client that takes a job apply to it.
@@ -51,10 +52,11 @@ export interface ScheduleOptions extends CallOptions {
   /** An IANA time zone, such as "Europe/Berlin". Default: "UTC". */
   readonly timeZone?: string;
   /**
-   * While the last job of the schedule waits for a worker, no other is added. If true, one is added later for each time that has passed
-   * until then. Default: false.
+   * The jobs to run later if no worker was there at their time, or the cluster was down: none (`skip`), one that stands
+   * for all (`last`), or each of them, in order (`all`). With `skip`, a job is deleted if no worker has taken it within
+   * a minute. Default: `last`.
    */
-  readonly catchUp?: boolean;
+  readonly missed?: MissedRuns;
   /** As in `PushOptions`. */
   readonly priority?: number;
 }
@@ -63,6 +65,6 @@ export const SCHEDULE_OPTIONS: OptionTypes<ScheduleOptions> = {
   ...CALL_OPTIONS,
   cron: "string",
   timeZone: "string?",
-  catchUp: "boolean?",
+  missed: MISSED_RUNS,
   priority: "number?",
 };

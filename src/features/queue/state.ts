@@ -1,7 +1,8 @@
 /** The state of the queue machine, and the steps that its commands share. */
 
-import type { CommandContext } from "../../machine/typed/definition.ts";
-import { joinNames } from "../shared/checks.ts";
+import { type CommandContext, Rejection } from "../../machine/typed/definition.ts";
+import { type LastRuns, type MissedRuns, newLastRuns } from "../schedule/last-runs.ts";
+import { invalid, joinNames } from "../shared/checks.ts";
 import { append, newOrderedSet, type OrderedSet, prepend, remove, shift } from "../shared/ordered-set.ts";
 import { newRecentTokens, type RecentTokens } from "../shared/recent-results.ts";
 
@@ -75,21 +76,17 @@ export interface JobState {
   isAwaited: boolean;
 }
 
-/**
- * Adds jobs at the times of a cron expression. Time zones depend on the host, so clients compute the times: the first one when they
- * create the schedule, and each further one when they take the job of the last. So jobs do not accumulate while nothing takes them.
- */
+/** Adds jobs at the times of a cron expression. */
 export interface ScheduleState {
   readonly cron: string;
   readonly timeZone: string;
-  /** Also adds jobs for times that have passed while the last job waited. */
-  readonly catchUp: boolean;
+  readonly missed: MissedRuns;
   readonly item: Uint8Array;
   readonly priority: number;
-  /** The time of the last job, in milliseconds since 1970; 0 if there was none. */
-  readonly lastMs: number;
-  /** The time of the next job; null until a client has computed it. */
-  readonly nextMs: number | null;
+  /** The time of the next job, in milliseconds since 1970. */
+  readonly timeMs: number;
+  /** That job was added, and no client has computed the following time yet. */
+  readonly isAdded: boolean;
 }
 
 /** The options of a request for a job. */
@@ -132,6 +129,8 @@ export interface State {
   /** The recently acknowledged jobs, by queue and id, with the tokens that acknowledged them. */
   readonly done: RecentTokens;
   readonly results: RecentResults;
+  /** The last jobs of schedules, also of deleted ones, by queue and id. */
+  readonly lastRuns: LastRuns;
 }
 
 interface KeptResult {
@@ -147,13 +146,14 @@ interface RecentResults {
   bytes: number;
 }
 
+export const PRIORITY_MAX = 100;
+const ITEM_BYTES_MAX = 1024 * 1024;
 const RESULTS_BYTES_MAX = 16 * 1024 * 1024;
 
-type Context = CommandContext<QueueChange>;
+export type Context = CommandContext<QueueChange>;
 
 /** Long delays consist of steps: a new leader restarts every timer, which prolongs the delay by one step at most. */
 const DELAY_STEP_MS = 30_000;
-const SCHEDULE_STEP_MS_MIN = 1_000;
 export const DONE_MAX = 10_000;
 
 export interface OfTaker {
@@ -163,7 +163,12 @@ export interface OfTaker {
 }
 
 const newResults = (): RecentResults => ({ values: new Map(), order: newOrderedSet(), bytes: 0 });
-export const newState = (): State => ({ queues: new Map(), done: newRecentTokens(), results: newResults() });
+export const newState = (): State => ({
+  queues: new Map(),
+  done: newRecentTokens(),
+  results: newResults(),
+  lastRuns: newLastRuns(),
+});
 
 /** Keeps a result until there are too many others, in place of that of an earlier job with the same id. */
 export function rememberResult({ results }: State, queue: string, id: string, result: Uint8Array | null): void {
@@ -198,10 +203,16 @@ export function emitEnd(queue: QueueState, id: string, { isAwaited }: JobState, 
   if (isAwaited) context.emit({ type: "ended" }, resultTopic(queue.name, id));
 }
 
+export function checkItem(item: unknown, bytesMax = ITEM_BYTES_MAX): void {
+  if (!(item instanceof Uint8Array)) throw invalid("The item must be a Uint8Array.");
+  const { byteLength } = item;
+  if (byteLength <= bytesMax) return;
+  throw new Rejection("TOO_LARGE", undefined, `The item has ${byteLength} bytes, and the limit is ${bytesMax}.`);
+}
+
 export const bytesOf = (id: string, item: Uint8Array): number => id.length + item.byteLength;
 
 const jobTimer = (queue: string, id: string): string => `job ${joinNames(queue, id)}`;
-const scheduleTimer = (queue: string, id: string): string => `schedule ${joinNames(queue, id)}`;
 const takerTimer = (queue: string, taker: string): string => `taker ${joinNames(queue, taker)}`;
 
 /** Returns the queue. Creates it if it does not exist. */
@@ -330,38 +341,9 @@ function pendingSchedule(queue: QueueState, job: string, of: JobState, context: 
   const { schedule: id } = of;
   const schedule = id === null ? undefined : queue.schedules.get(id);
   if (id === null || schedule === undefined) return null;
-  const { cron, timeZone, catchUp, lastMs, nextMs } = schedule;
-  if (nextMs !== null || job !== jobIdOf(id, lastMs)) return null;
-  return { id, cron, timeZone, lastMs, afterMs: catchUp ? lastMs : Math.max(lastMs, context.timeMs) };
-}
-
-/** Returns true if a client that takes a job will compute the next time. */
-export const willContinue = (queue: QueueState, id: string, { nextMs, lastMs }: ScheduleState): boolean =>
-  nextMs !== null || queue.jobs.has(jobIdOf(id, lastMs));
-
-/** Adds the job of a schedule if its time has come by the clock of the leader, or waits for it. */
-export function runSchedule(queue: QueueState, id: string, context: Context): void {
-  const schedule = queue.schedules.get(id);
-  if (schedule === undefined || schedule.nextMs === null) return;
-  const { item, priority, nextMs } = schedule;
-  const leftMs = nextMs - context.timeMs;
-  if (leftMs > 0) {
-    // Short steps at the end: a new leader restarts the timer, and must not miss the time by much.
-    const stepMs = Math.min(leftMs, Math.max(SCHEDULE_STEP_MS_MIN, Math.min(leftMs / 2, DELAY_STEP_MS)));
-    context.setTimer(scheduleTimer(queue.name, id), stepMs, "scheduleDue", { queue: queue.name, id });
-    return;
-  }
-  queue.schedules.set(id, { ...schedule, lastMs: nextMs, nextMs: null });
-  const job = jobIdOf(id, nextMs);
-  if (queue.jobs.has(job) || queue.dead.has(job)) return;
-  addJob(queue, job, { item, priority, schedule: id });
-  queue.bytes += bytesOf(job, item);
-  makeReady(queue, job, append, context);
-}
-
-export function removeSchedule(queue: QueueState, id: string, context: Context): boolean {
-  context.clearTimer(scheduleTimer(queue.name, id));
-  return queue.schedules.delete(id);
+  const { cron, timeZone, missed, timeMs: lastMs, isAdded } = schedule;
+  if (!isAdded || job !== jobIdOf(id, lastMs)) return null;
+  return { id, cron, timeZone, lastMs, afterMs: missed === "all" ? lastMs : Math.max(lastMs, context.timeMs) };
 }
 
 /** Removes a taker. If it has a job, that is returned as if it had never been taken. False if there is no such taker. */

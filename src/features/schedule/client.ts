@@ -11,6 +11,7 @@ import type { Clock, Random } from "../../platform/runtime/environment.ts";
 import type { Lock } from "../lock/client.ts";
 import type { RateLimit, RateLimiter } from "../rate-limit/client.ts";
 import { isRetryable, retryUntilAvailable, translateRejections, waitForRetry } from "../shared/retry.ts";
+import { MISSED_RUNS, type MissedRuns } from "./last-runs.ts";
 import { type Claim, schedules } from "./machine.ts";
 
 /** Options of a job that several processes have scheduled, and that only one of them runs. */
@@ -19,7 +20,7 @@ export interface OneProcessOptions {
    * The runs to make later if all processes were down at their time: none (`skip`), only the last one (`last`), or each of them, in
    * order (`all`). Default: `skip`.
    */
-  readonly missed?: "skip" | "last" | "all";
+  readonly missed?: MissedRuns;
   /**
    * If a process dies during a run, another one repeats it after about 10 seconds. Runs of the job then never overlap, and `skip` has
    * the effect of `last`, because the cluster does not know which runs were started. Wait for the present run before you close the
@@ -29,7 +30,7 @@ export interface OneProcessOptions {
 }
 
 export const ONE_PROCESS_OPTIONS: OptionTypes<OneProcessOptions> = {
-  missed: ["skip", "last", "all"],
+  missed: MISSED_RUNS,
   repeat: "boolean?",
 };
 

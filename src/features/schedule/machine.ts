@@ -1,25 +1,9 @@
-/**
- * Scheduled jobs as a replicated state machine. A run is identified by the time for which it is scheduled, not by the time at which
- * a process wakes up. For each job the cluster remembers the last of these times that is done, and only later ones are due.
- */
+/** The state machine in which processes claim the runs of scheduled jobs. */
 
 import { machine } from "../../machine/typed/definition.ts";
 import { checkInteger, checkNames } from "../shared/checks.ts";
 import { type PageRequest, pageOf } from "../shared/named-page.ts";
-
-interface JobState {
-  /** Runs up to this time are done. */
-  readonly doneMs: number;
-  /** The process that has claimed the last run; null if it was finished without a claim. */
-  readonly owner: string | null;
-}
-
-interface State {
-  /** By name, the job that was changed last at the end. */
-  readonly jobs: Map<string, JobState>;
-  /** The last run of any forgotten job. An unknown job may be one of those, so only its later runs are due. */
-  forgottenMs: number;
-}
+import { doneUntil, newLastRuns, recordRun } from "./last-runs.ts";
 
 export interface RunRequest {
   readonly name: string;
@@ -41,25 +25,11 @@ export type Claim =
   /** The client's clock is ahead of the leader's. The run is due after this time. */
   | { readonly type: "early"; readonly leftMs: number };
 
-/** If there are more jobs, the one that was not changed for the longest time is forgotten. */
-export const JOBS_MAX = 100_000;
-
-/** @param nowMs the time of day. A job that claims to be done beyond it must not stop all new ones */
-function setJob(state: State, name: string, job: JobState, nowMs: number): void {
-  state.jobs.delete(name);
-  state.jobs.set(name, job);
-  for (const [oldest, { doneMs }] of state.jobs) {
-    if (state.jobs.size <= JOBS_MAX) return;
-    state.jobs.delete(oldest);
-    state.forgottenMs = Math.max(state.forgottenMs, Math.min(doneMs, nowMs));
-  }
-}
-
 /** The state machine of scheduled jobs. */
 export const schedules = machine({
   name: "schedules",
   version: 1,
-  state: (): State => ({ jobs: new Map(), forgottenMs: -1 }),
+  state: newLastRuns,
   key: "name",
   commands: {
     /** Returns whether a run is due, and gives it to the owner. */
@@ -69,12 +39,12 @@ export const schedules = machine({
       // Otherwise a process whose clock is a year ahead would stop the job for a year.
       if (timeMs > context.timeMs) return { type: "early", leftMs: timeMs - context.timeMs };
       const job = state.jobs.get(name);
-      const doneMs = job?.doneMs ?? Math.max(mayBeFirst ? timeMs - 1 : timeMs, state.forgottenMs);
+      const doneMs = doneUntil(state, name, mayBeFirst ? timeMs - 1 : timeMs);
       // The client has not received the first answer.
       if (owner !== null && job?.owner === owner) return { type: "due", doneMs: timeMs - 1 };
       const isDue = timeMs > doneMs;
-      if (isDue && owner !== null) setJob(state, name, { doneMs: timeMs, owner }, context.timeMs);
-      else if (job === undefined) setJob(state, name, { doneMs, owner: null }, context.timeMs);
+      if (isDue && owner !== null) recordRun(state, name, { doneMs: timeMs, owner }, context.timeMs);
+      else if (job === undefined) recordRun(state, name, { doneMs, owner: null }, context.timeMs);
       return isDue ? { type: "due", doneMs } : { type: "done" };
     },
 
@@ -82,7 +52,7 @@ export const schedules = machine({
     finish(state, { name, timeMs }: RunRequest, context): number {
       checkInteger("timeMs", timeMs, 0, Number.MAX_SAFE_INTEGER);
       const doneMs = Math.max(timeMs, state.jobs.get(name)?.doneMs ?? 0);
-      setJob(state, name, { doneMs, owner: null }, context.timeMs);
+      recordRun(state, name, { doneMs, owner: null }, context.timeMs);
       return doneMs;
     },
   },

@@ -4,6 +4,7 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { queues } from "../../../src/features/queue/machine.ts";
 import { type AssignedJob, resultTopic } from "../../../src/features/queue/state.ts";
+import { MISSED_RUNS, type MissedRuns } from "../../../src/features/schedule/last-runs.ts";
 import { joinNames } from "../../../src/features/shared/checks.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
@@ -67,12 +68,12 @@ class TestQueues extends TestMachine<typeof queues.commands, typeof queues.queri
     return { queue: "q", id, taker: this.#takers.get(token) ?? "", token };
   }
 
-  schedule(nextMs: number, options: { readonly cron?: string; readonly catchUp?: boolean } = {}): number | null {
-    const request = { cron: "* * * * *", timeZone: "UTC", catchUp: false, priority: 0, ...options };
-    return this.command("schedule", { queue: "q", id: "s", item: new Uint8Array([4]), nextMs, ...request });
+  schedule(timeMs: number, options: { readonly cron?: string; readonly missed?: MissedRuns } = {}): number | null {
+    const request = { cron: "* * * * *", timeZone: "UTC", missed: "last", priority: 0, ...options } as const;
+    return this.command("schedule", { queue: "q", id: "s", item: new Uint8Array([4]), timeMs, ...request });
   }
 
-  continueSchedule(lastMs: number, nextMs: number): number | null {
+  continueSchedule(lastMs: number, nextMs: number): boolean {
     return this.command("continueSchedule", { queue: "q", id: "s", lastMs, nextMs });
   }
 
@@ -561,7 +562,7 @@ test("a host whose clock is ahead does not make a schedule skip a time", () => {
 
 test("a schedule can catch up on the times that have passed", () => {
   const machine = new TestQueues();
-  machine.schedule(START_MS + MINUTE_MS, { catchUp: true });
+  machine.schedule(START_MS + MINUTE_MS, { missed: "all" });
   machine.pass(3 * MINUTE_MS + 100);
   const ids: string[] = [];
   for (let job = machine.take("t", false); job !== null; job = machine.take("t", false)) {
@@ -576,6 +577,22 @@ test("a schedule can catch up on the times that have passed", () => {
   assert.equal(machine.query("schedules", { queue: "q" }), [
     { id: "s", cron: "* * * * *", timeZone: "UTC", nextMs: START_MS + 4 * MINUTE_MS },
   ]);
+});
+
+test("a schedule that skips missed runs deletes a job that is taken more than a minute late, and continues", () => {
+  const machine = new TestQueues();
+  const timesMs = [1, 2, 3].map((hours) => START_MS + hours * 60 * MINUTE_MS) as [number, number, number];
+  machine.schedule(timesMs[0], { missed: "skip" });
+  machine.pass(61 * MINUTE_MS, 10_000);
+  const late = machine.takeReady("1");
+  assert.ok(machine.continueSchedule(timesMs[0], timesMs[1]));
+  assert.ok(machine.ack(late));
+  machine.pass(61 * MINUTE_MS, 10_000);
+  machine.takeReady("2");
+  for (let i = 0; i < 2; i++) assert.not(machine.continueSchedule(timesMs[1], timesMs[2]));
+  assert.equal(machine.counts(), EMPTY);
+  machine.pass(59 * MINUTE_MS, 10_000);
+  assert.is(machine.takeReady("3").id, `s ${timesMs[2]}`);
 });
 
 test("a client whose clock is late does not repeat a time, also if the schedule was changed or deleted", () => {
@@ -612,7 +629,7 @@ test("whichever clients fail, and whatever their clocks show, a schedule adds on
         const clockMs = machine.timeMs + (which - 1) * MINUTE_MS;
         for (let afterMs: number | null = clockMs; afterMs !== null; ) {
           const nextMs: number = nextMinute(afterMs);
-          afterMs = machine.schedule(nextMs, { catchUp: which === 0 });
+          afterMs = machine.schedule(nextMs, { missed: MISSED_RUNS[which] ?? "last" });
         }
       };
       const take = (which: number, survives: boolean): void => {
@@ -624,11 +641,7 @@ test("whichever clients fail, and whatever their clocks show, a schedule adds on
         }
         taken.set(which, job);
         if (job.schedule === undefined || !survives) return;
-        const { lastMs } = job.schedule;
-        for (let afterMs: number | null = job.schedule.afterMs; afterMs !== null; ) {
-          const nextMs: number = nextMinute(afterMs);
-          afterMs = machine.continueSchedule(lastMs, nextMs);
-        }
+        machine.continueSchedule(job.schedule.lastMs, nextMinute(job.schedule.afterMs));
       };
       const ack = (which: number): void => {
         const job = taken.get(which);
@@ -658,17 +671,6 @@ test("whichever clients fail, and whatever their clocks show, a schedule adds on
     }),
     { numRuns: runs(80) },
   );
-});
-
-test("a change of leader shortly before the time of a schedule delays its job by at most a second", () => {
-  for (const beforeMs of [45_000, 10_000, 2_000, 300]) {
-    const machine = new TestQueues();
-    machine.schedule(START_MS + MINUTE_MS);
-    machine.pass(MINUTE_MS - beforeMs);
-    machine.changeLeader();
-    machine.pass(beforeMs + 1_000);
-    assert.equal(machine.counts(), { ...EMPTY, ready: 1 }, `${beforeMs} ms before`);
-  }
 });
 
 test("the metrics count the jobs of all queues by state, and say since when the oldest one is ready", () => {

@@ -168,6 +168,22 @@ test("a schedule adds one job for each time, although all processes create it, a
     assert.is(await codeOf(queue.schedule("tick", "item", { cron: "often" })), "INVALID_ARGUMENT");
   }));
 
+test("a worker that starts long after the time of a schedule runs its job only if missed runs are not skipped", () =>
+  withClients(async ([client]) => {
+    const queue = client.queue<string>("work");
+    const dueMs = (Math.floor(Date.now() / 60_000) + 1) * 60_000;
+    const cron = `${new Date(dueMs).getUTCMinutes()} * * * *`;
+    await queue.schedule("a", "skipped", { cron, missed: "skip" });
+    await queue.schedule("b", "late", { cron, priority: 1 });
+    await sleep(dueMs - Date.now() + 61_000);
+    assert.is((await queue.take()).item, "late");
+    assert.equal(
+      (await queue.schedules()).map(({ nextMs }) => nextMs),
+      [dueMs + 3_600_000, dueMs + 3_600_000],
+    );
+    assert.is((await queue.status()).ready, 0);
+  }));
+
 test("a client can wait for the result of a job, also if the leader is killed, and learns why it has failed", () =>
   withClients(async ([a, b, c], cluster) => {
     const queue = a.queue<string>("work", { attemptsMax: 1 });

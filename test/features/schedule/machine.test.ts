@@ -1,7 +1,8 @@
 /** The state machine of scheduled jobs. */
 
 import * as assert from "uvu/assert";
-import { JOBS_MAX, schedules } from "../../../src/features/schedule/machine.ts";
+import { JOBS_MAX } from "../../../src/features/schedule/last-runs.ts";
+import { schedules } from "../../../src/features/schedule/machine.ts";
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
 

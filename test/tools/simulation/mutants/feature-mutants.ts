@@ -170,9 +170,9 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["schedule-exact"],
     edits: [
       {
-        file: "features/queue/state.ts",
-        find: "const leftMs = nextMs - context.timeMs;",
-        replace: "const leftMs = nextMs - context.timeMs - 1_000_000;",
+        file: "features/queue/schedules.ts",
+        find: "const leftMs = timeMs - context.timeMs;",
+        replace: "const leftMs = timeMs - context.timeMs - 1_000_000;",
       },
     ],
   },

@@ -46,7 +46,7 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report
     acknowledged.add(getTimeMs(job));
   };
 
-  /** With `catchUp`, no time is left out. */
+  /** With `missed: "all"`, no time is left out. */
   const catchUp = async (worker: Worker): Promise<void> => {
     const name = `catching up ${++created}`;
     const queue = worker.client.queue(name);
@@ -56,7 +56,7 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report
     const [listed] = await queue.schedules();
     if (listed?.nextMs !== nextMs) report("schedule-exact", `"${inSpring.cron}" is due at ${listed?.nextMs}`);
     try {
-      await queue.schedule("tick", null, { ...EVERY_TWO_SECONDS, catchUp: true });
+      await queue.schedule("tick", null, { ...EVERY_TWO_SECONDS, missed: "all" });
       const getPassedMs = log.startStopwatch();
       for (let count = 0, lastMs = 0; count < JOBS; count++) {
         const job = await take(worker, queue);

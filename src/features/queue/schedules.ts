@@ -1,0 +1,127 @@
+/**
+ * The commands for schedules, which add jobs at the times of a cron expression. Replicas could compute different times,
+ * so clients do: the first one when they create the schedule, and each further one when they take the job of the last.
+ * So jobs do not accumulate while nothing takes them.
+ */
+
+import { doneUntil, MISSED_RUNS, recordRun } from "../schedule/last-runs.ts";
+import { checkInteger, checkNames, full, invalid, joinNames } from "../shared/checks.ts";
+import { append } from "../shared/ordered-set.ts";
+import {
+  addJob,
+  bytesOf,
+  type Context,
+  checkItem,
+  deleteIfEmpty,
+  getOrCreateQueue,
+  jobIdOf,
+  makeReady,
+  type OfJob,
+  PRIORITY_MAX,
+  type QueueState,
+  removeJob,
+  type ScheduleState,
+  type State,
+  unassign,
+} from "./state.ts";
+
+/** The most schedules of one queue. */
+const SCHEDULES_MAX = 1_000;
+const ITEM_BYTES_MAX = 64 * 1024;
+/** With `missed: "skip"`, a job is deleted if no worker has taken it this long after its time. */
+const MISSED_AFTER_MS = 60_000;
+
+type ScheduleRequest = OfJob & Omit<ScheduleState, "isAdded">;
+
+export const scheduleCommands = {
+  /**
+   * Creates or changes a schedule. `timeMs` is its first time after the present. Returns null, or a time that `timeMs`
+   * must exceed: the schedule has already added a job for that time, and the clock of the client is late.
+   */
+  schedule(state: State, { queue: name, id, ...request }: ScheduleRequest, context: Context): number | null {
+    const { cron, timeZone, missed, item, priority, timeMs } = request;
+    checkNames(name, id, cron, timeZone);
+    checkItem(item, ITEM_BYTES_MAX);
+    checkInteger("priority", priority, 0, PRIORITY_MAX);
+    checkInteger("timeMs", timeMs, 0, Number.MAX_SAFE_INTEGER);
+    if (!MISSED_RUNS.includes(missed)) throw invalid(`missed must be one of ${MISSED_RUNS.join(", ")}.`);
+    const present = state.queues.get(name)?.schedules.get(id);
+    // The clock of the client that has computed the present time may have been ahead.
+    const isEarlier = present?.isAdded === false && timeMs < present.timeMs && timeMs > context.timeMs;
+    const isKept =
+      present?.cron === cron &&
+      present.timeZone === timeZone &&
+      (present.isAdded ? state.queues.get(name)?.jobs.get(jobIdOf(id, present.timeMs))?.schedule === id : !isEarlier);
+    const doneMs = doneUntil(state.lastRuns, joinNames(name, id));
+    if (!isKept && timeMs <= doneMs) return doneMs;
+    const queue = getOrCreateQueue(state, name);
+    if (present === undefined && queue.schedules.size >= SCHEDULES_MAX) {
+      throw full("schedules", { schedules: SCHEDULES_MAX });
+    }
+    const time = isKept ? { timeMs: present.timeMs, isAdded: present.isAdded } : { timeMs, isAdded: false };
+    queue.schedules.set(id, { cron, timeZone, missed, item, priority, ...time });
+    addJobWhenDue(state, queue, id, context);
+    return null;
+  },
+
+  /**
+   * Sets the next time of a schedule, as computed by the client that has taken the job for `lastMs`. Returns false if
+   * that job is not to be run.
+   */
+  continueSchedule(
+    state: State,
+    { queue: name, id, lastMs, nextMs }: OfJob & { readonly lastMs: number; readonly nextMs: number },
+    context: Context,
+  ): boolean {
+    checkInteger("nextMs", nextMs, lastMs + 1, Number.MAX_SAFE_INTEGER);
+    const queue = state.queues.get(name);
+    const schedule = queue?.schedules.get(id);
+    const job = jobIdOf(id, lastMs);
+    if (queue !== undefined && schedule?.isAdded === true && schedule.timeMs === lastMs) {
+      queue.schedules.set(id, { ...schedule, timeMs: nextMs, isAdded: false });
+      if (schedule.missed === "skip" && context.timeMs - lastMs > MISSED_AFTER_MS) {
+        unassign(queue, job, context);
+        removeJob(queue, job, context);
+      }
+      addJobWhenDue(state, queue, id, context);
+    }
+    return queue?.jobs.has(job) === true;
+  },
+
+  /** Deletes a schedule. Jobs that it has added remain. False if there is none with that id. */
+  unschedule(state: State, { queue: name, id }: OfJob, context: Context): boolean {
+    const queue = state.queues.get(name);
+    if (queue?.schedules.delete(id) !== true) return false;
+    context.clearTimer(timerOf(name, id));
+    deleteIfEmpty(state, queue);
+    return true;
+  },
+
+  /** The deadline of a schedule has passed. */
+  scheduleDue(state: State, { queue: name, id }: OfJob, context: Context): void {
+    const queue = state.queues.get(name);
+    if (queue !== undefined) addJobWhenDue(state, queue, id, context);
+  },
+};
+
+const timerOf = (queue: string, id: string): string => `schedule ${joinNames(queue, id)}`;
+
+/** Adds the next job of a schedule if its time has come by the clock of the leader, or sets a deadline for it. */
+function addJobWhenDue(state: State, queue: QueueState, id: string, context: Context): void {
+  const schedule = queue.schedules.get(id);
+  if (schedule === undefined || schedule.isAdded) return;
+  const { item, priority, timeMs } = schedule;
+  const { name } = queue;
+  const leftMs = timeMs - context.timeMs;
+  if (leftMs > 0) {
+    context.setTimer(timerOf(name, id), leftMs, "scheduleDue", { queue: name, id });
+    return;
+  }
+  queue.schedules.set(id, { ...schedule, isAdded: true });
+  recordRun(state.lastRuns, joinNames(name, id), { doneMs: timeMs, owner: null }, context.timeMs);
+  const job = jobIdOf(id, timeMs);
+  if (queue.jobs.has(job) || queue.dead.has(job)) return;
+  addJob(queue, job, { item, priority, schedule: id });
+  queue.bytes += bytesOf(job, item);
+  makeReady(queue, job, append, context);
+}
