@@ -36,7 +36,7 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "join/": ["node:*"],
   "adapters/": ["node:events"],
   "tools/simulation/": ["node:zlib"],
-  "tools/cli/": ["chalk", "valibot", "node:*"],
+  "tools/cli/": ["chalk", "commander", "valibot", "node:*"],
 };
 
 /** Code that depends on the environment: clocks, timers, random numbers, the process, and the Node.js class Buffer. */

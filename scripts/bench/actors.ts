@@ -5,34 +5,33 @@ import { once } from "node:events";
 import { readdirSync, statSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
+import { Option } from "commander";
 import { actor, type Client, connect } from "../../src/client.ts";
 import { type Config, readConfig } from "../../src/platform/config/index.ts";
 import { table } from "../../src/tools/cli/console/index.ts";
 import { connectToCluster } from "../../src/tools/cli/processes/cluster.ts";
-import { fail, integerOption, parseOptions } from "../../src/tools/cli/processes/command.ts";
+import { createCommand, fail, integer } from "../../src/tools/cli/processes/command.ts";
 import { BenchCluster } from "./cluster.ts";
 import { runCallers } from "./load/callers.ts";
 import { median } from "./samples.ts";
 import { usageOf } from "./usage.ts";
 
-const HELP = `Usage: npm run bench:actors -- [--only speed|failures|sleeping] [--seconds 3] [--failures 5] [--sleeping 1000000]
-
-Measures virtual actors on this computer, with three nodes and up to four other processes that run the actors.
-
-  --only PART   only the calls per second, the time without answers after a process was killed, or actors that sleep
-  --seconds N   the duration of each measurement of speed; by default 3
-  --failures N  the number of times that a process with 10,000 awake actors is killed; by default 5
-  --sleeping N  the number of actors that sleep; by default 1000000`;
-
-const { values } = parseOptions(HELP, process.argv.slice(2), {
-  only: { type: "string", default: "" },
-  seconds: { type: "string", default: "3" },
-  failures: { type: "string", default: "5" },
-  sleeping: { type: "string", default: "1000000" },
+const values = createCommand("npm run bench:actors --")
+  .description("Measures virtual actors on this computer, with three nodes and up to four processes that run them.")
+  .addOption(
+    new Option(
+      "--only <part>",
+      "only the calls per second, the time without answers after a kill, or actors that sleep",
+    ).choices(["speed", "failures", "sleeping"]),
+  )
+  .option("--seconds <n>", "the duration of each measurement of speed", integer(1, 1_000), 3)
+  .option("--failures <n>", "how often a process with 10,000 awake actors is killed", integer(1, 1_000), 5)
+  .option("--sleeping <n>", "the number of actors that sleep", integer(1, 100_000_000), 1_000_000)
   // For the processes that run actors: the configuration of the cluster, and when an actor sleeps.
-  host: { type: "string" },
-  idle: { type: "string", default: "600000" },
-});
+  .addOption(new Option("--host <file>").hideHelp())
+  .addOption(new Option("--idle <ms>").default("600000").hideHelp())
+  .parse()
+  .opts();
 
 const PROCESSES_MAX = 4;
 const MANY = 100_000;
@@ -212,12 +211,12 @@ async function main(): Promise<void> {
   }
   console.log(`node ${process.versions.node}, ${os.availableParallelism()} x ${os.cpus()[0]?.model}`);
   const measurements = {
-    speed: (bench: ActorBench) => measureSpeed(bench, integerOption("seconds", values.seconds, 1, 1_000)),
-    failures: (bench: ActorBench) => measureFailures(bench, integerOption("failures", values.failures, 1, 1_000)),
-    sleeping: (bench: ActorBench) => measureSleeping(bench, integerOption("sleeping", values.sleeping, 1, 100_000_000)),
+    speed: (bench: ActorBench) => measureSpeed(bench, values.seconds),
+    failures: (bench: ActorBench) => measureFailures(bench, values.failures),
+    sleeping: (bench: ActorBench) => measureSleeping(bench, values.sleeping),
   };
   for (const [name, measure] of Object.entries(measurements)) {
-    if (values.only !== "" && values.only !== name) continue;
+    if (values.only !== undefined && values.only !== name) continue;
     const bench = await ActorBench.start(folder);
     try {
       console.log(`\n${await measure(bench)}`);

@@ -6,7 +6,7 @@ import { rm } from "node:fs/promises";
 import * as path from "node:path";
 import * as v from "valibot";
 import { invalidArgument } from "../../src/tools/cli/console/index.ts";
-import { PACKAGE_FOLDER, runtimeArguments } from "../../src/tools/cli/processes/child.ts";
+import { runtimeArguments } from "../../src/tools/cli/processes/child.ts";
 import { type Failure, failed } from "./failure.ts";
 import type { Figures } from "./job.ts";
 import type { CeilingResult } from "./results.ts";
@@ -43,7 +43,7 @@ export class Ceiling {
     mkdirSync(folder, { recursive: true });
     const args = [path.resolve(file), "--nodes", `${nodes}`, "--value", `${valueBytes}`, "--json"];
     const child = spawn(process.execPath, [...runtimeArguments, ...args], {
-      cwd: PACKAGE_FOLDER, // Here the program finds the package `ws`.
+      cwd: import.meta.dirname, // Here the program finds the package `ws`.
       env: { ...process.env, TMPDIR: folder },
       detached: true, // A process group of its own, so that `stop` also ends its children.
       stdio: ["ignore", "pipe", "pipe"],

@@ -6,14 +6,14 @@ import * as os from "node:os";
 import * as path from "node:path";
 import { toDiskError } from "../../src/storage/index.ts";
 import { errorText, invalidArgument } from "../../src/tools/cli/console/index.ts";
-import { exitCodeOf, fail, onStop, parseOptions } from "../../src/tools/cli/processes/command.ts";
+import { createCommand, exitCodeOf, fail, onStop } from "../../src/tools/cli/processes/command.ts";
 import { ProgressLine } from "../../src/tools/cli/progress-line.ts";
 import { BenchRun } from "./bench-run.ts";
 import { checkCeiling } from "./ceiling.ts";
 import { Failure } from "./failure.ts";
 import { measureIdle, measureIdleClients } from "./idle.ts";
 import { measureFailover, measureTransfer } from "./leader-changes.ts";
-import { type BenchPlan, help, OPTIONS, readPlan } from "./plan.ts";
+import { type BenchPlan, define, readPlan } from "./plan.ts";
 import { jsonOf, type Results } from "./results.ts";
 import { resultsText } from "./text.ts";
 import { measureGrowth, measureThroughput } from "./throughput.ts";
@@ -22,7 +22,7 @@ import { IDLE_CLIENTS } from "./workloads.ts";
 const PROGRESS_INTERVAL_MS = 250;
 
 async function run(args: readonly string[]): Promise<void> {
-  const { values } = parseOptions(help("node scripts/bench.ts"), args, OPTIONS);
+  const values = define(createCommand("node scripts/bench.ts")).parse(args, { from: "user" }).opts();
   const plan = readPlan(values);
   if (plan.ceiling !== null) checkCeiling(plan.ceiling);
   if (values.save !== undefined) checkSave(values.save);

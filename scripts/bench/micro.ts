@@ -4,17 +4,15 @@ import { readdir } from "node:fs/promises";
 import * as path from "node:path";
 import { pathToFileURL } from "node:url";
 import { run } from "mitata";
-import { parseOptions } from "../../src/tools/cli/processes/command.ts";
-
-const HELP = `Usage: npm run bench:micro -- [--only NAME]
-
-Measures the time and memory per call of single modules.
-
-  --only NAME  only files whose path contains NAME`;
+import { createCommand } from "../../src/tools/cli/processes/command.ts";
 
 const SRC = path.join(import.meta.dirname, "..", "..", "src");
 
-const { values } = parseOptions(HELP, process.argv.slice(2), { only: { type: "string", default: "" } });
+const values = createCommand("npm run bench:micro --")
+  .description("Measures the time and memory per call of single modules.")
+  .option("--only <name>", "only files whose path contains NAME", "")
+  .parse()
+  .opts();
 const files = (await readdir(SRC, { recursive: true }))
   .filter((file) => file.endsWith(".bench.ts") && file.includes(values.only))
   .sort();

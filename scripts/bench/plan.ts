@@ -1,27 +1,16 @@
 /** The options of `node scripts/bench.ts`. */
 
+import { type Command, InvalidArgumentError } from "commander";
 import { invalidArgument } from "../../src/tools/cli/console/index.ts";
-import { helpFor, integerOption } from "../../src/tools/cli/processes/command.ts";
+import { integer } from "../../src/tools/cli/processes/command.ts";
 import { VALUE_BYTES_MIN } from "./ledger.ts";
 import { COMPARED, DEFAULT_WORKLOADS, WORKLOADS, workloadsNamed } from "./workloads.ts";
 
-export const help = (command: string): string =>
-  helpFor(
-    command,
-    ["[--nodes 3] [--value 64] [--seconds 5] [--warm-up 5] [--only W1,W2] [--json]", "[--save FILE] [--ceiling FILE]"],
-    `Starts a cluster of real processes, measures it under load, and checks every result. Its data is in the temporary
-folder, which should be on a real disk: TMPDIR=DIR selects another one.
+const NODES_MAX = 31;
+const VALUE_BYTES_MAX = 1024 * 1024;
+const SECONDS_MAX = 3_600;
 
-  --nodes N       the number of nodes; by default 3
-  --value BYTES   the size of the values; by default 64
-  --seconds N     the duration of each throughput workload; by default 5
-  --warm-up N     seconds before each measurement, in which V8 compiles the code; by default 5
-  --only W1,W2    only these workloads or groups; "gets" is gets-latency, gets-callers and gets-pipelined
-  --json          print the results as one JSON object
-  --save FILE     also write that object to a file; scripts/bench/print-chart.ts draws it
-  --ceiling FILE  a program that replicates and flushes data without consensus. It runs before and after the workloads
-                  that write, and their results are also shown relative to it
-
+const WORKLOADS_HELP = `
 Throughput workloads, with connections x callers per connection:
   latency             puts, 1 x 1
   callers             puts, 64 x 1
@@ -42,27 +31,34 @@ Other workloads:
   clients-10000       the same with 10,000 clients; only with --only
   growth              speed and memory after 1, 2, 5 and 10 million commands; takes minutes, only with --only
 
-All workloads take about four minutes, and two more with --ceiling. The exit code is 1 if a result was wrong.`,
-  );
+All workloads take about four minutes, and two more with --ceiling. The exit code is 1 if a result was wrong.`;
 
-/** For `parseOptions`. */
-export const OPTIONS = {
-  nodes: { type: "string" },
-  value: { type: "string" },
-  seconds: { type: "string" },
-  "warm-up": { type: "string" },
-  only: { type: "string" },
-  json: { type: "boolean" },
-  save: { type: "string" },
-  ceiling: { type: "string" },
-} as const;
+export const define = (command: Command) =>
+  command
+    .description(
+      "Starts a cluster of real processes, measures it under load, and checks every result. Its data is in the " +
+        "temporary folder, which should be on a real disk: TMPDIR=DIR selects another one.",
+    )
+    .option("--nodes <n>", "the number of nodes", integer(1, NODES_MAX), 3)
+    .option("--value <bytes>", "the size of the values", integer(VALUE_BYTES_MIN, VALUE_BYTES_MAX), 64)
+    .option("--seconds <n>", "the duration of each throughput workload", seconds({ canBeZero: false }), 5)
+    .option(
+      "--warm-up <n>",
+      "seconds before each measurement, in which V8 compiles the code",
+      seconds({ canBeZero: true }),
+      5,
+    )
+    .option("--only <list>", 'only these workloads or groups; "gets" is gets-latency, gets-callers and gets-pipelined')
+    .option("--json", "print the results as one JSON object")
+    .option("--save <file>", "also write that object to a file; scripts/bench/print-chart.ts draws it")
+    .option(
+      "--ceiling <file>",
+      "a program that replicates and flushes data without consensus. It runs before and after the workloads " +
+        "that write, and their results are also shown relative to it",
+    )
+    .addHelpText("after", WORKLOADS_HELP);
 
-/** The options as `parseOptions` returns them. */
-export type BenchArguments = {
-  readonly [Name in keyof typeof OPTIONS]?:
-    | ((typeof OPTIONS)[Name]["type"] extends "boolean" ? boolean : string)
-    | undefined;
-};
+type BenchArguments = ReturnType<ReturnType<typeof define>["opts"]>;
 
 export interface BenchPlan {
   readonly nodes: number;
@@ -75,10 +71,6 @@ export interface BenchPlan {
   readonly ceiling: string | null;
 }
 
-const NODES_MAX = 31;
-const VALUE_BYTES_MAX = 1024 * 1024;
-const SECONDS_MAX = 3_600;
-
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function readPlan(values: BenchArguments): BenchPlan {
   const workloads = readWorkloads(values.only);
@@ -86,22 +78,22 @@ export function readPlan(values: BenchArguments): BenchPlan {
     throw invalidArgument(`--ceiling needs one of these workloads: ${COMPARED.join(", ")}.`);
   }
   return {
-    nodes: integerOption("nodes", values.nodes ?? "3", 1, NODES_MAX),
-    valueBytes: integerOption("value", values.value ?? "64", VALUE_BYTES_MIN, VALUE_BYTES_MAX),
-    seconds: secondsOption("seconds", values.seconds ?? "5", { canBeZero: false }),
-    warmUpSeconds: secondsOption("warm-up", values["warm-up"] ?? "5", { canBeZero: true }),
+    nodes: values.nodes,
+    valueBytes: values.value,
+    seconds: values.seconds,
+    warmUpSeconds: values.warmUp,
     workloads,
     ceiling: values.ceiling ?? null,
   };
 }
 
-function secondsOption(name: string, text: string, { canBeZero }: { readonly canBeZero: boolean }): number {
-  const value = Number(text);
-  if (text.trim() !== "" && (value > 0 || (canBeZero && value === 0)) && value <= SECONDS_MAX) return value;
-  throw invalidArgument(
-    `--${name} has to be a number ${canBeZero ? "from" : "above"} 0 to ${SECONDS_MAX}, not "${text}".`,
-  );
-}
+const seconds =
+  ({ canBeZero }: { readonly canBeZero: boolean }) =>
+  (text: string): number => {
+    const value = Number(text);
+    if (text.trim() !== "" && (value > 0 || (canBeZero && value === 0)) && value <= SECONDS_MAX) return value;
+    throw new InvalidArgumentError(`Use a number ${canBeZero ? "from" : "above"} 0 to ${SECONDS_MAX}.`);
+  };
 
 function readWorkloads(text: string | undefined): readonly string[] {
   if (text === undefined) return DEFAULT_WORKLOADS;

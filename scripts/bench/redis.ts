@@ -3,8 +3,9 @@
 import { readFileSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
+import { Option } from "commander";
 import { table } from "../../src/tools/cli/console/index.ts";
-import { fail, integerOption, parseOptions } from "../../src/tools/cli/processes/command.ts";
+import { createCommand, fail, integer } from "../../src/tools/cli/processes/command.ts";
 import { startConclave } from "./redis/conclave.ts";
 import { countDamage, type Damage } from "./redis/failures.ts";
 import { DEFAULTS, LOG_ALWAYS, LOG_EVERY_SECOND, redisVersion, startSentinel, startServers } from "./redis/redis.ts";
@@ -12,25 +13,18 @@ import { measureSpeed, type SpeedResult } from "./redis/speed.ts";
 import type { System } from "./redis/system.ts";
 import { median } from "./samples.ts";
 
-const HELP = `Usage: npm run bench:redis -- [--only speed|failures] [--rounds 5] [--seconds 3] [--failures 20] [--interval 3] [--freeze]
-
-Compares Conclave with Redis, redlock and BullMQ on this computer. It needs "redis-server" on the PATH.
-
-  --only PART   only the speed, or only the damage after failures
-  --rounds N    the number of times that each speed is measured; by default 5
-  --seconds N   the duration of each measurement; by default 3
-  --failures N  the number of times that the primary or leader of each system is killed; by default 20
-  --interval N  the seconds before each failure, and after each repair; by default 3
-  --freeze      freezes it instead: nothing closes its connections, as if its host was lost`;
-
-const { values } = parseOptions(HELP, process.argv.slice(2), {
-  only: { type: "string", default: "" },
-  rounds: { type: "string", default: "5" },
-  seconds: { type: "string", default: "3" },
-  failures: { type: "string", default: "20" },
-  interval: { type: "string", default: "3" },
-  freeze: { type: "boolean", default: false },
-});
+const values = createCommand("npm run bench:redis --")
+  .description(
+    'Compares Conclave with Redis, redlock and BullMQ on this computer. It needs "redis-server" on the PATH.',
+  )
+  .addOption(new Option("--only <part>", "only the speed, or the damage after failures").choices(["speed", "failures"]))
+  .option("--rounds <n>", "how often each speed is measured", integer(1, 1_000), 5)
+  .option("--seconds <n>", "the duration of each measurement", integer(1, 1_000), 3)
+  .option("--failures <n>", "how often the primary or leader of each system is killed", integer(1, 1_000), 20)
+  .option("--interval <n>", "the seconds before each failure, and after each repair", integer(0, 1_000), 3)
+  .option("--freeze", "freeze it instead: nothing closes its connections, as if its host was lost", false)
+  .parse()
+  .opts();
 
 const folder = path.join(os.tmpdir(), `conclave-bench-redis-${process.pid}`);
 process.once("exit", () => rmSync(folder, { recursive: true, force: true }));
@@ -67,8 +61,8 @@ const compareSpeed = (): Promise<SpeedResult[]> =>
     ],
     (systems) =>
       measureSpeed(systems, {
-        rounds: integerOption("rounds", values.rounds, 1, 1_000),
-        seconds: integerOption("seconds", values.seconds, 1, 1_000),
+        rounds: values.rounds,
+        seconds: values.seconds,
         onProgress,
       }),
   );
@@ -76,8 +70,8 @@ const compareSpeed = (): Promise<SpeedResult[]> =>
 async function compareDamage(): Promise<Damage[]> {
   const options = {
     failure: values.freeze ? ("freeze" as const) : ("kill" as const),
-    times: integerOption("failures", values.failures, 1, 1_000),
-    seconds: integerOption("interval", values.interval, 0, 1_000),
+    times: values.failures,
+    seconds: values.interval,
     onProgress,
   };
   const replicated = [

@@ -150,8 +150,8 @@ test.slow("inspect prints the other nodes if the identity of one is damaged", as
 
 test("inspect prints one line for an invalid argument, and exits with 1", async () => {
   for (const [args, message] of [
-    [[], /^INVALID_ARGUMENT Missing argument PATH/],
-    [["a", "b"], /^INVALID_ARGUMENT Unexpected argument "b"/],
+    [[], /^INVALID_ARGUMENT Missing required argument 'path'/],
+    [["a", "b"], /^INVALID_ARGUMENT Too many arguments/],
     [["--jsn", "a"], /^INVALID_ARGUMENT Unknown option '--jsn'/],
     [[path.join(os.tmpdir(), "not", "there")], /^INVALID_ARGUMENT .*ENOENT/],
     [[await dataOf()], /^INVALID_ARGUMENT .* does not contain the data of a node\.$/],

@@ -6,9 +6,8 @@ import * as path from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
-import { hasCode } from "../../src/index.ts";
 import { messageOf } from "../../src/platform/errors.ts";
-import { readPlan, type SimulateArguments } from "../../src/tools/cli/simulate/arguments.ts";
+import { define, readPlan } from "../../src/tools/cli/simulate/arguments.ts";
 import {
   addResult,
   createTotals,
@@ -29,6 +28,7 @@ import {
   type TraceLine,
 } from "../../src/tools/simulation/index.ts";
 import { PROJECT, Running, scriptCommand } from "../end-to-end/cluster.ts";
+import { throwingCommand } from "../support/arguments.ts";
 import { suite } from "../support/suite.ts";
 import { DivergingMachine } from "../tools/simulation/diverging-machine.ts";
 
@@ -108,48 +108,54 @@ test("an invalid argument prints one line, and exits with 1", () => {
   }
 });
 
+const planOf = (line: string) =>
+  readPlan(
+    define(throwingCommand())
+      .parse(line.match(/\S+/g) ?? [], { from: "user" })
+      .opts(),
+  );
+
 test("--seed, --seeds and --minutes determine the number of runs; without them, simulate runs for one minute", () => {
-  const read = (args: SimulateArguments) => {
-    const { firstSeed, seedsMax, minutesMax } = readPlan(args);
+  const read = (line: string) => {
+    const { firstSeed, seedsMax, minutesMax } = planOf(line);
     return { firstSeed, seedsMax, minutesMax };
   };
   const unlimited = Number.POSITIVE_INFINITY;
-  assert.equal(read({ seed: "7" }), { firstSeed: 7, seedsMax: 1, minutesMax: unlimited });
-  assert.equal(read({ seed: "7", seeds: "3" }), { firstSeed: 7, seedsMax: 3, minutesMax: unlimited });
-  assert.equal(read({ seed: "7", minutes: "2.5" }), { firstSeed: 7, seedsMax: unlimited, minutesMax: 2.5 });
-  assert.equal(read({ seeds: "3" }), { firstSeed: null, seedsMax: 3, minutesMax: unlimited });
-  assert.equal(read({}), { firstSeed: null, seedsMax: unlimited, minutesMax: 1 });
+  assert.equal(read("--seed 7"), { firstSeed: 7, seedsMax: 1, minutesMax: unlimited });
+  assert.equal(read("--seed 7 --seeds 3"), { firstSeed: 7, seedsMax: 3, minutesMax: unlimited });
+  assert.equal(read("--seed 7 --minutes 2.5"), { firstSeed: 7, seedsMax: unlimited, minutesMax: 2.5 });
+  assert.equal(read("--seeds 3"), { firstSeed: null, seedsMax: 3, minutesMax: unlimited });
+  assert.equal(read(""), { firstSeed: null, seedsMax: unlimited, minutesMax: 1 });
 });
 
 test("one seed uses the adversarial profile by default, and several use all profiles in turn", () => {
-  assert.equal([readPlan({ seed: "1" }).profiles, readPlan({ seed: "1" }).options], [["adversarial"], {}]);
-  assert.equal(readPlan({ seeds: "9" }).profiles, PROFILES);
-  const all = { seed: "1", profile: "calm", events: "200", nodes: "4", faults: "3,17" };
-  assert.equal(readPlan(all).profiles, ["calm"]);
-  assert.equal(readPlan(all).options, { events: 200, nodes: 4, faults: [3, 17] });
-  assert.equal(readPlan({ seed: "1", faults: "none" }).options.faults, []);
+  assert.equal([planOf("--seed 1").profiles, planOf("--seed 1").options], [["adversarial"], {}]);
+  assert.equal(planOf("--seeds 9").profiles, PROFILES);
+  const all = planOf("--seed 1 --profile calm --events 200 --nodes 4 --faults 3,17");
+  assert.equal(all.profiles, ["calm"]);
+  assert.equal(all.options, { events: 200, nodes: 4, faults: [3, 17] });
+  assert.equal(planOf("--seed 1 --faults none").options.faults, []);
 });
 
-const INVALID: readonly SimulateArguments[] = [
-  { seed: "4294967296" },
-  { seed: "" },
-  { seeds: "0" },
-  { events: "1.5" },
-  { nodes: "2" },
-  { profile: "mild" },
-  { minutes: "0" },
-  { seed: "1", faults: "a" },
-  { seed: "1", faults: "" },
-  { faults: "1" },
-  { trace: true },
-  { seed: "1", seeds: "2", trace: true },
-  { seed: "1", trace: true, json: true },
-];
-for (const args of INVALID) {
-  test(`invalid arguments are rejected with a reason: ${JSON.stringify(args)}`, () => {
+for (const [line, option] of [
+  ["--seed 4294967296", "--seed"],
+  ["--seed=", "--seed"],
+  ["--seeds 0", "--seeds"],
+  ["--events 1.5", "--events"],
+  ["--nodes 2", "--nodes"],
+  ["--profile mild", "--profile"],
+  ["--minutes 0", "--minutes"],
+  ["--seed 1 --faults a", "--faults"],
+  ["--seed 1 --faults=", "--faults"],
+  ["--faults 1", "--faults"],
+  ["--trace", "--trace"],
+  ["--seed 1 --seeds 2 --trace", "--trace"],
+  ["--seed 1 --trace --json", "--trace"],
+] as const) {
+  test(`invalid arguments are rejected with the name of the option: ${line}`, () => {
     assert.throws(
-      () => readPlan(args),
-      (error: unknown) => hasCode(error, "INVALID_ARGUMENT") && /^--/.test(messageOf(error)),
+      () => planOf(line),
+      (error: unknown) => messageOf(error).includes(option),
     );
   });
 }

@@ -6,40 +6,42 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { open } from "node:fs/promises";
 import * as os from "node:os";
 import * as path from "node:path";
+import { type Command, InvalidArgumentError } from "commander";
 import { saveBackup, testRestore } from "../../backup.ts";
 import { messageOf } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import type { VerifiedBackup } from "../../storage/index.ts";
 import { invalidArgument } from "./console/index.ts";
-import { CLUSTER_HELP, CLUSTER_OPTIONS, connectByOptions } from "./processes/cluster.ts";
-import { type CommandCall, exitCodeOf, helpFor, integerOption, onStop, parseOptions } from "./processes/command.ts";
-import { LOG_HELP, LOG_OPTIONS, logger, logOptions } from "./processes/server.ts";
+import { CONFIG_OPTION, connectByOptions, URL_OPTION } from "./processes/cluster.ts";
+import { exitCodeOf, integer, onStop } from "./processes/command.ts";
+import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger, logOptions } from "./processes/server.ts";
 
-const help = (command: string): string =>
-  helpFor(
-    command,
-    ["(--to DIR [--keep N] | --exec COMMAND) [--every TIME]", "[--url URL | --config FILE]"],
-    `Saves all data of the cluster in a file, and loads the file into memory to test a restore. To restore a backup, use
-"client restore FILE".
-
-  --to DIR        save the backup in this folder, as CLUSTER-TIME.backup; each cluster needs a folder of its own
-  --keep N        then remove all but the newest N backups from the folder; by default none is removed
-  --exec COMMAND  pass the backup to the standard input of a shell command instead, for example
-                  'aws s3 cp - "s3://backups/$(date +%FT%T).backup"'
-  --every TIME    repeat this until the process is stopped: every 30m, 6h or 1d, and a minute after a failure.
-                  Without it, the exit code is 1 after a failure
-${CLUSTER_HELP}
-${LOG_HELP}`,
-  );
-
-const OPTIONS = {
-  to: { type: "string" },
-  keep: { type: "string" },
-  exec: { type: "string" },
-  every: { type: "string" },
-  ...CLUSTER_OPTIONS,
-  ...LOG_OPTIONS,
-} as const;
+export const define = (command: Command) =>
+  command
+    .description(
+      "Saves all data of the cluster in a file, and loads the file into memory to test a restore. To restore a " +
+        'backup, use "client restore FILE".',
+    )
+    .option(
+      "--to <dir>",
+      "save the backup in this folder, as CLUSTER-TIME.backup; each cluster needs a folder of its own",
+    )
+    .option("--keep <n>", "then remove all but the newest N backups; by default none is removed", integer(1, 1_000_000))
+    .option(
+      "--exec <command>",
+      "pass the backup to the standard input of a shell command instead, for example " +
+        `'aws s3 cp - "s3://backups/$(date +%FT%T).backup"'`,
+    )
+    .option(
+      "--every <time>",
+      "repeat this until the process is stopped: every 30m, 6h or 1d, and a minute after a failure. Without it, " +
+        "the exit code is 1 after a failure",
+      parseInterval,
+    )
+    .addOption(URL_OPTION)
+    .addOption(CONFIG_OPTION)
+    .addOption(LOG_FORMAT_OPTION)
+    .addOption(LOG_LEVEL_OPTION);
 
 const UNIT_MS: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
 const RETRY_MS = 60_000;
@@ -50,13 +52,11 @@ const TIME_AND_ENDING = /^\d{4}-\d\d-\d\dT[\d.-]+Z\.backup$/;
 
 const { clock, disk } = realEnvironment;
 
-export async function run({ command, args }: CommandCall): Promise<void> {
-  const { values } = parseOptions(help(command), args, OPTIONS);
-  const { to, exec } = values;
+export async function run(command: ReturnType<typeof define>): Promise<void> {
+  const values = command.opts();
+  const { to, exec, keep = Infinity, every: everyMs = null } = values;
   if ((to === undefined) === (exec === undefined)) throw invalidArgument("Use either --to or --exec.");
   if (to === undefined && values.keep !== undefined) throw invalidArgument("--keep needs --to.");
-  const keep = values.keep === undefined ? Infinity : integerOption("keep", values.keep, 1, 1_000_000);
-  const everyMs = values.every === undefined ? null : parseInterval(values.every);
   const onEvent = logger("backup", logOptions(values));
   const folder = to ?? mkdtempSync(path.join(os.tmpdir(), "conclave-backup-"));
   if (to === undefined) process.on("exit", () => rmSync(folder, { recursive: true }));
@@ -87,7 +87,7 @@ export async function run({ command, args }: CommandCall): Promise<void> {
 /** @returns milliseconds */
 function parseInterval(text: string): number {
   const [, count, unit = ""] = /^([1-9]\d{0,5})([smhd])$/.exec(text) ?? [];
-  if (count === undefined) throw invalidArgument(`--every has to look like 30m, 6h or 1d, not "${text}".`);
+  if (count === undefined) throw new InvalidArgumentError("Use a time such as 30m, 6h or 1d.");
   return Number(count) * (UNIT_MS[unit] ?? 0);
 }
 

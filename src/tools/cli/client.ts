@@ -1,6 +1,7 @@
 /** `conclave client`: a prompt on a terminal, a single command from the arguments, or one command per line from a pipe. */
 
 import { createInterface } from "node:readline";
+import type { Command } from "commander";
 import type { Client } from "../../client.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
@@ -15,33 +16,22 @@ import {
   splitLine,
   startRepl,
 } from "./console/index.ts";
-import { CLUSTER_HELP, CLUSTER_OPTIONS, connectByOptions } from "./processes/cluster.ts";
-import { type CommandCall, exitCodeOf, helpFor, onStop, parseOptions } from "./processes/command.ts";
+import { CONFIG_OPTION, connectByOptions, URL_OPTION } from "./processes/cluster.ts";
+import { exitCodeOf, onStop } from "./processes/command.ts";
 
-const help = (command: string): string =>
-  helpFor(
-    command,
-    ["[--url URL | --config FILE] [--json] [COMMAND ARGUMENTS...]"],
-    `Without a command: a prompt on a terminal, or one command per line from a pipe.
+export const define = (command: Command) =>
+  command
+    .description("Without a command: a prompt on a terminal, or one command per line from a pipe.")
+    .argument("[command...]", "one of the commands below, with its arguments and options")
+    .addOption(URL_OPTION)
+    .addOption(CONFIG_OPTION)
+    .option("--json", "print results as JSON", false)
+    .passThroughOptions()
+    .addHelpText("after", `\nCommands:\n${helpText(CLIENT_COMMANDS)}`);
 
-${CLUSTER_HELP}
-  --json         print results as JSON
-
-${helpText(CLIENT_COMMANDS)}`,
-  );
-
-const OPTIONS = {
-  ...CLUSTER_OPTIONS,
-  json: { type: "boolean", default: false },
-} as const;
-const OPTIONS_WITH_VALUE = ["--url", "-u", "--config"];
-
-export async function run({ command, args }: CommandCall): Promise<void> {
-  // Options after the name of a client command belong to that command.
-  const first = args.findIndex((word, i) => !word.startsWith("-") && !OPTIONS_WITH_VALUE.includes(args[i - 1] ?? ""));
-  const end = first === -1 ? args.length : first;
-  const { values } = parseOptions(help(command), args.slice(0, end), OPTIONS);
-  const words = args.slice(end);
+export async function run(command: ReturnType<typeof define>): Promise<void> {
+  const values = command.opts();
+  const [words] = command.processedArgs;
 
   const stopping = new AbortController();
   let exitCode = 0;

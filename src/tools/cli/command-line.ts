@@ -1,20 +1,24 @@
 /** Finds the command that the user typed, and runs it. */
 
-import { readFileSync } from "node:fs";
-import * as path from "node:path";
-import { nearestName } from "../../platform/options.ts";
-import { invalidArgument } from "./console/index.ts";
-import { PACKAGE_FOLDER, TYPED_COMMAND } from "./processes/child.ts";
-import { type CommandCall, fail } from "./processes/command.ts";
+import type { Command, CommandUnknownOpts } from "commander";
+import { VERSION } from "../../server/version.ts";
+import { TYPED_COMMAND } from "./processes/child.ts";
+import { createCommand, fail } from "./processes/command.ts";
 
-interface CommandLineCommand {
+interface CommandModule {
+  /** Declares the options, the arguments and the help. */
+  define(command: Command): CommandUnknownOpts;
+  run(command: CommandUnknownOpts): Promise<void>;
+}
+
+interface ListedCommand {
   readonly name: string;
   readonly summary: string;
   /** Each command is a module of its own, so that a node does not load the simulator. */
-  readonly load: () => Promise<{ run(call: CommandCall): Promise<void> }>;
+  readonly load: () => Promise<CommandModule>;
 }
 
-const COMMANDS: readonly CommandLineCommand[] = [
+const COMMANDS: readonly ListedCommand[] = [
   {
     name: "start",
     summary: "start a whole cluster on this computer, with a prompt",
@@ -84,47 +88,39 @@ const COMMANDS: readonly CommandLineCommand[] = [
   },
 ];
 
-/** The names of the commands that users can type. */
 export const COMMAND_NAMES: readonly string[] = COMMANDS.map(({ name }) => name);
-
-const NAME_WIDTH = Math.max(...COMMAND_NAMES.map((name) => name.length));
-
-const help = (): string => `Usage: ${TYPED_COMMAND} COMMAND [OPTIONS]
-
-${COMMANDS.map(({ name, summary }) => `  ${name.padEnd(NAME_WIDTH)}  ${summary}`).join("\n")}
-
-  help COMMAND  show the options of a command, as COMMAND --help does
-  --version     show the version`;
 
 /** Resolves when the command has started. The command ends the process itself. */
 export async function runCommandLine(args: readonly string[]): Promise<void> {
-  const [word = "help", ...rest] = args;
-  if (word === "--version" || word === "-v") console.log(version());
-  else if (word !== "help" && word !== "--help" && word !== "-h") await run(word, rest);
-  else if (rest[0] === undefined) console.log(help());
-  else await run(rest[0], ["--help"]);
+  const program = createCommand(TYPED_COMMAND)
+    .version(VERSION, "-v, --version", "show the version")
+    .helpCommand("help [command]", "show the options of a command")
+    .enablePositionalOptions();
+  for (const { name, summary } of COMMANDS) program.command(name).summary(summary);
+  const word = args.find((each) => each !== "help" && !each.startsWith("-"));
+  const command = program.commands.find((each) => each.name() === word);
+  if (command !== undefined) await load(command.name(), command as Command);
+  // Commander suggests a similar command for `nod`, but not for `help nod`.
+  else if (word !== undefined && args[0] === "help") return start(program, [word]);
+  start(program, args.length === 0 ? ["--help"] : args);
 }
 
-/** @param typed what the user typed before the arguments */
-export async function run(name: string, args: readonly string[], typed = `${TYPED_COMMAND} ${name}`): Promise<void> {
-  const command = COMMANDS.find((known) => known.name === name);
-  if (command === undefined) return fail(invalidArgument(unknownCommand(name)));
-  try {
-    const module = await command.load();
-    module.run({ command: typed, args }).catch(fail);
-  } catch (error) {
-    fail(error);
-  }
+/**
+ * Runs one command as a program of its own.
+ *
+ * @param typed the text that users type before the arguments
+ */
+export async function run(name: string, args: readonly string[], typed: string): Promise<void> {
+  const command = createCommand(typed);
+  await load(name, command);
+  start(command, args);
 }
 
-function unknownCommand(name: string): string {
-  if (name.startsWith("-")) return `Unknown option ${name}. Options follow a command: see --help.`;
-  const nearest = nearestName(name, COMMAND_NAMES);
-  return `Unknown command "${name}". ${nearest === null ? "See --help." : `Did you mean "${nearest}"?`}`;
+async function load(name: string, command: Command): Promise<void> {
+  const listed = COMMANDS.find((each) => each.name === name);
+  const module = (await listed?.load().catch(fail)) ?? fail(`There is no command "${name}".`);
+  module.define(command).action(() => module.run(command));
 }
 
-function version(): string {
-  const file = path.join(PACKAGE_FOLDER, "package.json");
-  const { version: text }: { readonly version: string } = JSON.parse(readFileSync(file, "utf8"));
-  return text;
-}
+const start = (command: Command, args: readonly string[]): void =>
+  void command.parseAsync(args, { from: "user" }).catch(fail);

@@ -1,40 +1,31 @@
 /** `conclave copy`: copies the key-value store of a cluster to etcd, or back, while programs use it. */
 
+import type { Command } from "commander";
 import { copyStore } from "../../adapters/etcd/copy.ts";
 import { connect, type EtcdClient } from "../../adapters/etcd/index.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { invalidArgument } from "./console/index.ts";
-import { CLUSTER_HELP, CLUSTER_OPTIONS, connectByOptions } from "./processes/cluster.ts";
-import { type CommandCall, helpFor, onStop, parseOptions } from "./processes/command.ts";
+import { CONFIG_OPTION, connectByOptions, URL_OPTION } from "./processes/cluster.ts";
+import { onStop, repeated } from "./processes/command.ts";
 
-const help = (command: string): string =>
-  helpFor(
-    command,
-    ["(--to-etcd URL | --from-etcd URL) [--prefix TEXT] [--replace]", "[--url URL | --config FILE]"],
-    `Copies all keys, and then each change, until Ctrl-C. At the end it compares all keys: the exit code is 0 if both stores
-have the same. Locks, leases and state machines are not copied.
+export const define = (command: Command) =>
+  command
+    .description(
+      "Copies all keys, and then each change, until Ctrl-C. At the end it compares all keys: the exit code is 0 " +
+        "if both stores have the same. Locks, leases and state machines are not copied.\n\n" +
+        "The environment variables of etcdctl name the user and the certificates for etcd: " +
+        "ETCDCTL_USER=NAME:PASSWORD, ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY.",
+    )
+    .option("--to-etcd <url>", "copy from the cluster to etcd, such as http://10.0.0.1:2379; can be repeated", repeated)
+    .option("--from-etcd <url>", "copy from etcd to the cluster; can be repeated", repeated)
+    .option("--prefix <text>", 'the option "prefix" of the programs that use etcd', "")
+    .option("--replace", "replace the keys of the target, which must be empty otherwise", false)
+    .addOption(URL_OPTION)
+    .addOption(CONFIG_OPTION);
 
-  --to-etcd URL    copy from the cluster to etcd, such as http://10.0.0.1:2379; can be repeated
-  --from-etcd URL  copy from etcd to the cluster
-  --prefix TEXT    the option "prefix" of the programs that use etcd; by default none
-  --replace        replace the keys of the target; by default it must be empty
-${CLUSTER_HELP}
-
-The environment variables of etcdctl name the user and the certificates for etcd: ETCDCTL_USER=NAME:PASSWORD,
-ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY.`,
-  );
-
-const OPTIONS = {
-  "to-etcd": { type: "string", multiple: true },
-  "from-etcd": { type: "string", multiple: true },
-  prefix: { type: "string", default: "" },
-  replace: { type: "boolean", default: false },
-  ...CLUSTER_OPTIONS,
-} as const;
-
-export async function run({ command, args }: CommandCall): Promise<void> {
-  const { values } = parseOptions(help(command), args, OPTIONS);
-  const { "to-etcd": to, "from-etcd": from, prefix, replace } = values;
+export async function run(command: ReturnType<typeof define>): Promise<void> {
+  const values = command.opts();
+  const { toEtcd: to, fromEtcd: from, prefix, replace } = values;
   if ((to === undefined) === (from === undefined)) throw invalidArgument("Use either --to-etcd or --from-etcd.");
   const etcd = await connectToEtcd(to ?? from ?? [], prefix);
   const { client } = await connectByOptions(values);

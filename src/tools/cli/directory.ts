@@ -1,28 +1,23 @@
 /** `conclave directory`: starts one directory of a cluster. */
 
+import type { Command } from "commander";
 import { hostOf, portOf, readConfig } from "../../platform/config/index.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { startDirectory } from "../../server/directory/index.ts";
 import { invalidArgument } from "./console/index.ts";
-import { CONFIG_FILE, directoryName } from "./processes/cluster.ts";
-import { type CommandCall, helpFor, parseOptions } from "./processes/command.ts";
-import { LOG_HELP, LOG_OPTIONS, logger, logOptions, serve } from "./processes/server.ts";
+import { CONFIG_FILE, CONFIG_OPTION, directoryName } from "./processes/cluster.ts";
+import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger, logOptions, serve } from "./processes/server.ts";
 
-const help = (command: string): string =>
-  helpFor(
-    command,
-    ["[--url URL] [--config FILE]"],
-    `Starts a directory, where nodes and clients find each other. A cluster also works without one.
+export const define = (command: Command) =>
+  command
+    .description("Starts a directory, where nodes and clients find each other. A cluster also works without one.")
+    .option("--url <url>", "which directory of the configuration to start; by default the first that no node runs")
+    .addOption(CONFIG_OPTION)
+    .addOption(LOG_FORMAT_OPTION)
+    .addOption(LOG_LEVEL_OPTION);
 
-  --url URL            which directory of the configuration to start; by default the first that no node runs
-  --config FILE        the cluster's configuration; by default ${CONFIG_FILE}
-${LOG_HELP}`,
-  );
-
-const OPTIONS = { url: { type: "string" }, config: { type: "string", default: CONFIG_FILE }, ...LOG_OPTIONS } as const;
-
-export async function run({ command, args }: CommandCall): Promise<void> {
-  const { values } = parseOptions(help(command), args, OPTIONS);
+export async function run(command: ReturnType<typeof define>): Promise<void> {
+  const values = { config: CONFIG_FILE, ...command.opts() };
   const log = logOptions(values);
   const config = await readConfig(values.config);
   const directory = config.directories.find(({ url, node }) =>

@@ -2,23 +2,24 @@
 
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
+import type { Command } from "commander";
 import { invalidArgument } from "./console/index.ts";
 import { TYPED_COMMAND } from "./processes/child.ts";
-import { type CommandCall, helpFor, parseOptions } from "./processes/command.ts";
 
-const help = (command: string): string =>
-  helpFor(
-    command,
-    ["docker|kubernetes|systemd [--name NAME] [--out DIR]"],
-    `Writes files that run a cluster of three nodes, with regular backups:
-
+export const define = (command: Command) =>
+  command
+    .description("Writes files that run a cluster of three nodes, with regular backups.")
+    .argument("<target>", "docker, kubernetes or systemd")
+    .option("--name <name>", "the name of the cluster", "shop")
+    .option("--out <dir>", "the folder for the files; existing files are never replaced", ".")
+    .addHelpText(
+      "after",
+      `
+Targets:
   docker      a Dockerfile, and a compose file for one host
   kubernetes  a StatefulSet, and a CronJob for backups; "docker" writes the Dockerfile for their image
-  systemd     a hardened unit for nodes, and a timer for backups
-
-  --name NAME  the name of the cluster; by default shop
-  --out DIR    the folder for the files; by default this one. Existing files are never replaced`,
-  );
+  systemd     a hardened unit for nodes, and a timer for backups`,
+    );
 
 interface Target {
   readonly files: readonly string[];
@@ -61,11 +62,9 @@ const TEMPLATE_NAME = /\bshop\b/g;
 /** A name that Kubernetes accepts for a service, with room for the numbers of pods. */
 const NAME = /^[a-z]([a-z0-9-]{0,38}[a-z0-9])?$/;
 
-export async function run({ command, args }: CommandCall): Promise<void> {
-  const options = { name: { type: "string", default: "shop" }, out: { type: "string", default: "." } } as const;
-  const { values, positionals } = parseOptions(help(command), args, options, ["TARGET"]);
-  const { name, out } = values;
-  const [word = ""] = positionals;
+export async function run(command: ReturnType<typeof define>): Promise<void> {
+  const { name, out } = command.opts();
+  const [word] = command.processedArgs;
   const target = Object.hasOwn(TARGETS, word) ? TARGETS[word] : undefined;
   if (target === undefined) throw invalidArgument(`Use ${Object.keys(TARGETS).join(", ")}, not "${word}".`);
   if (!NAME.test(name))

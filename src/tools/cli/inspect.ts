@@ -2,6 +2,7 @@
 
 import { readdir, stat } from "node:fs/promises";
 import * as path from "node:path";
+import type { Command } from "commander";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import {
@@ -13,25 +14,21 @@ import {
   verifyBackup,
 } from "../../storage/index.ts";
 import { byteSize, colours, errorText, invalidArgument, table } from "./console/index.ts";
-import { type CommandCall, helpFor, parseOptions } from "./processes/command.ts";
 
-const help = (command: string): string =>
-  helpFor(
-    command,
-    ["[--json] PATH"],
-    `Shows and checks the data of a node, of all nodes in a folder, or of a backup. Nothing is changed. The last write of a
-running node may look incomplete.
-
-  --json  print one JSON object per node
-
-The exit code is 1 if something is damaged.`,
-  );
+export const define = (command: Command) =>
+  command
+    .description(
+      "Shows and checks stored data, and changes nothing. The last write of a running node may look incomplete.\n\n" +
+        "The exit code is 1 if something is damaged.",
+    )
+    .argument("<path>", "the data directory of a node, a folder with several of them, or a backup")
+    .option("--json", "print one JSON object per node");
 
 const { disk } = realEnvironment;
 
-export async function run({ command, args }: CommandCall): Promise<void> {
-  const { values, positionals } = parseOptions(help(command), args, { json: { type: "boolean" } }, ["PATH"]);
-  const [target = ""] = positionals;
+export async function run(command: ReturnType<typeof define>): Promise<void> {
+  const values = command.opts();
+  const [target] = command.processedArgs;
   const isFile = await stat(target).then(
     (found) => found.isFile(),
     () => false,

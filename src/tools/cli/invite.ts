@@ -1,29 +1,32 @@
 /** `conclave invite`: prints one text with which a new node can join a running cluster. */
 
+import type { Command } from "commander";
 import { createInvitation, portOf } from "../../platform/config/index.ts";
 import { isAccessKey } from "../../platform/security/key.ts";
 import { readOwnKey } from "../../platform/security/key-variables.ts";
 import { invalidArgument } from "./console/index.ts";
-import { CONFIG_FILE, configOf, connectToCluster } from "./processes/cluster.ts";
-import { type CommandCall, helpFor, parseOptions } from "./processes/command.ts";
+import { CONFIG_OPTION, configOf, connectToCluster } from "./processes/cluster.ts";
 
-const help = (command: string): string =>
-  helpFor(
-    command,
-    ["[--config FILE]"],
-    `Prints an invitation for a new node: the key, the settings and the addresses of the cluster. Keep it secret.
+export const define = (command: Command) =>
+  command
+    .description(
+      "Prints an invitation for a new node: the key, the settings and the addresses of the cluster. Keep it " +
+        "secret.",
+    )
+    .addOption(CONFIG_OPTION)
+    .addHelpText(
+      "after",
+      `
 On the new host, set CONCLAVE_KEY to it, and start the node with an id and the URL at which others reach it:
 
-  CONCLAVE_KEY=... npx conclave node --id n4 --url ws://10.0.0.4:7101
-
-  --config FILE  the cluster's configuration; by default ${CONFIG_FILE}`,
-  );
+  CONCLAVE_KEY=... npx conclave node --id n4 --url ws://10.0.0.4:7101`,
+    );
 
 /** Members are stored without the default ports, which a configuration has to name. */
 const withPort = (url: string): string => url.replace(/^(wss?:\/\/(?:\[[^\]]*\]|[^/:]+))(?=\/|$)/, `$1:${portOf(url)}`);
 
-export async function run({ command, args }: CommandCall): Promise<void> {
-  const { values } = parseOptions(help(command), args, { config: { type: "string" } });
+export async function run(command: ReturnType<typeof define>): Promise<void> {
+  const values = command.opts();
   const key = readOwnKey();
   if (key === undefined || isAccessKey(key))
     throw invalidArgument("Set CONCLAVE_KEY to the key of the cluster. Without a key, use --join.");

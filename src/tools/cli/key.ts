@@ -1,53 +1,42 @@
 /** `conclave key`: prints a new key for a cluster, or one with fewer rights that is derived from the cluster's key. */
 
+import { type Command, Option } from "commander";
 import { createKey, deriveKey, parseKey } from "../../platform/security/key.ts";
 import { readOwnKey } from "../../platform/security/key-variables.ts";
 import type { Grant } from "../../platform/security/rights.ts";
 import { invalidArgument } from "./console/index.ts";
-import { type CommandCall, helpFor, integerOption, parseOptions } from "./processes/command.ts";
-
-const help = (command: string): string =>
-  helpFor(
-    command,
-    ["[(--client | --read | --admin) [--subject NAME]", " [--allow MACHINE:PREFIX]... [--days N]]"],
-    `Without options: prints a new key for a cluster. Set CONCLAVE_KEY to it on every node, and links are encrypted.
-
-Otherwise prints a key with fewer rights, which is derived from the one in CONCLAVE_KEY:
-
-  --client         may read and write
-  --read           may only read
-  --admin          may also change the members, and save and restore backups
-  --subject NAME   who gets the key, for logs
-  --allow MACHINE:PREFIX
-                   only allows the keys that begin with PREFIX: "keys:flags/" for the key-value store, "locks:mail" for
-                   locks, "queues:" for all queues, or the name of a state machine; can be repeated
-  --days N         the key expires after N days; by default never`,
-  );
-
-const OPTIONS = {
-  client: { type: "boolean" },
-  read: { type: "boolean" },
-  admin: { type: "boolean" },
-  subject: { type: "string" },
-  allow: { type: "string", multiple: true },
-  days: { type: "string" },
-} as const;
+import { integer, repeated } from "./processes/command.ts";
 
 const DAY_MS = 86_400_000;
 const DAYS_MAX = 36_500;
 
-export async function run({ command, args }: CommandCall): Promise<void> {
-  const { values } = parseOptions(help(command), args, OPTIONS);
+export const define = (command: Command) =>
+  command
+    .description(
+      "Without options, prints a new key for a cluster. Set CONCLAVE_KEY to it on every node, and links are " +
+        "encrypted.\n\n" +
+        "With --client, --read or --admin, prints a key with fewer rights, which is derived from the one in " +
+        "CONCLAVE_KEY.",
+    )
+    .addOption(new Option("--client", "may read and write").conflicts(["read", "admin"]))
+    .addOption(new Option("--read", "may only read").conflicts("admin"))
+    .option("--admin", "may also change the members, and save and restore backups")
+    .option("--subject <name>", "the user of the key, for logs")
+    .option(
+      "--allow <machine:prefix>",
+      'only allows the keys that begin with PREFIX: "keys:flags/" for the key-value store, "locks:mail" for ' +
+        'locks, "queues:" for all queues, or the name of a state machine; can be repeated',
+      repeated,
+    )
+    .option("--days <n>", "the key expires after N days; by default never", integer(1, DAYS_MAX));
+
+export async function run(command: ReturnType<typeof define>): Promise<void> {
+  const values = command.opts();
   const { client, read, admin, subject, allow, days } = values;
-  const rights = [
-    ...(client ? ["write"] : []),
-    ...(read ? ["read"] : []),
-    ...(admin ? ["admin"] : []),
-  ] as Grant["right"][];
-  const [right] = rights;
-  if (rights.length > 1) throw invalidArgument("Use only one of --client, --read and --admin.");
+  const right = client ? "write" : read ? "read" : admin ? "admin" : undefined;
   if (right === undefined) {
-    if (args.length > 0) throw invalidArgument("Add --client, --read or --admin: the key of a cluster has no limits.");
+    if (Object.keys(values).length > 0)
+      throw invalidArgument("Add --client, --read or --admin: the key of a cluster has no limits.");
     console.log(createKey());
     return;
   }
@@ -58,7 +47,7 @@ export async function run({ command, args }: CommandCall): Promise<void> {
     right,
     ...(subject === undefined ? {} : { subject }),
     ...(allow === undefined ? {} : { allow: parseAllow(allow) }),
-    ...(days === undefined ? {} : { expiresMs: Date.now() + DAY_MS * integerOption("days", days, 1, DAYS_MAX) }),
+    ...(days === undefined ? {} : { expiresMs: Date.now() + DAY_MS * days }),
   };
   const derived = deriveKey(parseKey(key), grant);
   console.log(derived);

@@ -1,38 +1,37 @@
 /** `conclave record`: writes what the nodes of a running cluster receive and decide to a file, for `conclave replay`. */
 
+import type { Command } from "commander";
 import { DEFAULT_LIMITS } from "../../platform/limits.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { ANY_CLUSTER } from "../../transport/link/index.ts";
 import { byteSize, colourOf, errorText } from "./console/index.ts";
 import { recordIncident } from "./incident/recorder.ts";
-import { CLUSTER_HELP, CLUSTER_OPTIONS, chooseConfig } from "./processes/cluster.ts";
-import { type CommandCall, helpFor, integerOption, onStop, parseOptions } from "./processes/command.ts";
+import { CONFIG_OPTION, chooseConfig, URL_OPTION } from "./processes/cluster.ts";
+import { integer, onStop } from "./processes/command.ts";
 
-const help = (command: string): string =>
-  helpFor(
-    command,
-    ["[--url URL | --config FILE] [--seconds N] FILE"],
-    `Writes everything that the nodes of a running cluster receive and decide to a new FILE, until Ctrl-C. The data of
-clients is not recorded. If the cluster has a key, this needs one with the right "admin".
-
-${CLUSTER_HELP}
-  --seconds N    stop after N seconds
-
-The exit code is 1 if no node could be recorded.`,
-  );
-
-const OPTIONS = { ...CLUSTER_OPTIONS, seconds: { type: "string" } } as const;
 const SECONDS_MAX = 24 * 3_600;
 
-export async function run({ command, args }: CommandCall): Promise<void> {
-  const { values, positionals } = parseOptions(help(command), args, OPTIONS, ["FILE"]);
-  const [path = ""] = positionals;
-  const seconds = values.seconds === undefined ? null : integerOption("seconds", values.seconds, 1, SECONDS_MAX);
+export const define = (command: Command) =>
+  command
+    .description(
+      "Writes everything that the nodes of a running cluster receive and decide to a file, until Ctrl-C. The " +
+        'data of clients is not recorded. If the cluster has a key, this needs one with the right "admin".\n\n' +
+        "The exit code is 1 if no node could be recorded.",
+    )
+    .argument("<file>", "a new file")
+    .addOption(URL_OPTION)
+    .addOption(CONFIG_OPTION)
+    .option("--seconds <n>", "stop after N seconds", integer(1, SECONDS_MAX));
+
+export async function run(command: ReturnType<typeof define>): Promise<void> {
+  const values = command.opts();
+  const [path] = command.processedArgs;
+  const { seconds } = values;
   const config = await chooseConfig(values);
 
   const stopping = new AbortController();
   onStop(() => stopping.abort());
-  if (seconds !== null) setTimeout(() => stopping.abort(), seconds * 1_000);
+  if (seconds !== undefined) setTimeout(() => stopping.abort(), seconds * 1_000);
   let isRecorded = false;
   const options = {
     environment: realEnvironment,

@@ -1,5 +1,6 @@
 /** `conclave replay`: repeats what `conclave record` has recorded, and compares the states with those of the nodes. */
 
+import type { Command } from "commander";
 import { hasCode } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { captureRaft, type Raft } from "../../raft/index.ts";
@@ -10,34 +11,23 @@ import { alignClocks, type RecordingAnswer } from "./incident/clocks.ts";
 import { decodePiece } from "./incident/pieces.ts";
 import { replay } from "./incident/replay.ts";
 import { type Difference, type NodeSummary, Summary } from "./incident/summary.ts";
-import { type CommandCall, helpFor, parseOptions } from "./processes/command.ts";
 import { type Replay, serveReplay } from "./replay-page.ts";
 
-const help = (command: string): string =>
-  helpFor(
-    command,
-    ["[--json | --ui] FILE", "--node ID [--at TIME] FILE"],
-    `Repeats every step of the nodes that \`conclave record\` has written to a FILE, with this release of Conclave, and checks
-that the states are the same.
+export const define = (command: Command) =>
+  command
+    .description(
+      "Repeats every step of the nodes with this release of Conclave, and checks that the states are the same.\n\n" +
+        "The exit code is 1 if a state differs, or if the file is damaged.",
+    )
+    .argument("<file>", 'a file that "conclave record" has written')
+    .option("--json", "print the summary as JSON")
+    .option("--ui", "show the recording in the browser, with its elections and messages")
+    .option("--node <id>", "print the state of this node as JSON, at the end of the recording or at a time")
+    .option("--at <time>", "the time, such as 2026-12-23T17:30:00.250Z");
 
-  --json     print the summary as JSON
-  --ui       show the recording in the browser, with its elections and messages
-  --node ID  print the state of this node as JSON, at the end of the recording or at a time
-  --at TIME  the time, such as 2026-12-23T17:30:00.250Z
-
-The exit code is 1 if a state differs, or if the file is damaged.`,
-  );
-
-const OPTIONS = {
-  json: { type: "boolean" },
-  ui: { type: "boolean" },
-  node: { type: "string" },
-  at: { type: "string" },
-} as const;
-
-export async function run({ command, args }: CommandCall): Promise<void> {
-  const { values, positionals } = parseOptions(help(command), args, OPTIONS, ["FILE"]);
-  const [path = ""] = positionals;
+export async function run(command: ReturnType<typeof define>): Promise<void> {
+  const values = command.opts();
+  const [path] = command.processedArgs;
   const { node, at } = values;
   if (at !== undefined && node === undefined) throw invalidArgument("--at needs --node, which names the node to show.");
   const untilMs = at === undefined ? Infinity : Date.parse(at);

@@ -3,17 +3,10 @@
 import { setImmediate } from "node:timers/promises";
 import { type SimulationResult, shrink, type TraceLine, type Violation } from "../simulation/index.ts";
 import { colours } from "./console/index.ts";
-import { type CommandCall, exitCodeOf, onStop, parseOptions } from "./processes/command.ts";
+import { exitCodeOf, onStop } from "./processes/command.ts";
 import { ProgressLine } from "./progress-line.ts";
 import { serveReplay } from "./replay-page.ts";
-import {
-  help,
-  OPTIONS,
-  readPlan,
-  SEEDS_END,
-  type SimulateArguments,
-  type SimulationPlan,
-} from "./simulate/arguments.ts";
+import { type define, readPlan, SEEDS_END, type SimulateArguments, type SimulationPlan } from "./simulate/arguments.ts";
 import { RecordedRun } from "./simulate/recorded-run.ts";
 import {
   addResult,
@@ -27,6 +20,8 @@ import {
   type RunOptions,
 } from "./simulate/report.ts";
 import { simulateWithRejections } from "./simulate/unhandled-rejections.ts";
+
+export { define } from "./simulate/arguments.ts";
 
 interface FailedRun {
   readonly options: RunOptions;
@@ -170,9 +165,9 @@ class SimulateCommand {
   }
 }
 
-export async function run({ command, args }: CommandCall): Promise<void> {
-  const { values } = parseOptions(help(command), args, OPTIONS);
-  const simulation = new SimulateCommand(values, command);
+export async function run(command: ReturnType<typeof define>): Promise<void> {
+  const values = command.opts();
+  const simulation = new SimulateCommand(values, `${command.parent?.name() ?? ""} ${command.name()}`.trim());
   const stopped = new Promise<void>((resolve) => {
     onStop((reason) => {
       simulation.interrupt(exitCodeOf(reason));

@@ -1,6 +1,7 @@
 /** `conclave start`: starts a whole cluster on this computer, each node as a process of its own, and a prompt. */
 
 import * as path from "node:path";
+import type { Command } from "commander";
 import type { Client } from "../../client.ts";
 import { type Config, readConfig } from "../../platform/config/index.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
@@ -9,34 +10,25 @@ import { type ConsoleCommand, formatLog, type LogEntry, logEntry, type Repl, sta
 import type { LocalServer } from "./page/local-server.ts";
 import { serveLivePage } from "./page/server.ts";
 import { DEMO_CONFIG, prepareDataDirs, writeDemoConfig } from "./prepare.ts";
-import { CONFIG_FILE, connectToCluster, DATA_DIR, directoryName } from "./processes/cluster.ts";
-import { type CommandCall, fail, helpFor, onStop, parseOptions } from "./processes/command.ts";
-import { LOG_HELP, LOG_OPTIONS, logOptions } from "./processes/server.ts";
+import { CONFIG_FILE, CONFIG_OPTION, connectToCluster, DATA_DIR_OPTION, directoryName } from "./processes/cluster.ts";
+import { fail, onStop } from "./processes/command.ts";
+import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logOptions } from "./processes/server.ts";
 import { Supervisor } from "./processes/supervisor.ts";
 
-const help = (command: string): string =>
-  helpFor(
-    command,
-    ["[--config FILE] [--data-dir DIR] [--fresh] [--no-prompt]"],
-    `  --config FILE        the cluster's configuration; by default ${CONFIG_FILE}, created if missing
-  --data-dir DIR       each node stores its data in DIR/ID; by default ${DATA_DIR}
-  --fresh              delete the data of all nodes first
-  --no-prompt          only show logs, also on a terminal
-${LOG_HELP}`,
-  );
+export const define = (command: Command) =>
+  command
+    .description(`Starts a whole cluster on this computer, with a prompt. Creates ${CONFIG_FILE} if it is missing.`)
+    .addOption(CONFIG_OPTION)
+    .addOption(DATA_DIR_OPTION)
+    .option("--fresh", "delete the data of all nodes first", false)
+    .option("--no-prompt", "only show logs, also on a terminal")
+    .addOption(LOG_FORMAT_OPTION)
+    .addOption(LOG_LEVEL_OPTION);
 
-const OPTIONS = {
-  config: { type: "string" },
-  "data-dir": { type: "string", default: DATA_DIR },
-  fresh: { type: "boolean", default: false },
-  "no-prompt": { type: "boolean", default: false },
-  ...LOG_OPTIONS,
-} as const;
-
-export async function run({ command, args }: CommandCall): Promise<void> {
-  const { values } = parseOptions(help(command), args, OPTIONS);
+export async function run(command: ReturnType<typeof define>): Promise<void> {
+  const values = command.opts();
   const log = logOptions(values);
-  const hasPrompt = process.stdin.isTTY === true && process.stdout.isTTY === true && !values["no-prompt"];
+  const hasPrompt = process.stdin.isTTY === true && process.stdout.isTTY === true && values.prompt;
   let repl: Repl | null = null;
   let client: Client | null = null;
   let page: LocalServer | null = null;
@@ -70,11 +62,11 @@ export async function run({ command, args }: CommandCall): Promise<void> {
     process.stderr.write(`Created ${configFile} for a cluster of ${nodes.length} nodes on this computer.\n`);
   }
   const config = await readConfig(configFile);
-  const dataDirs = config.nodes.map(({ id }) => path.join(values["data-dir"], id));
+  const dataDirs = config.nodes.map(({ id }) => path.join(values.dataDir, id));
   await prepareDataDirs(dataDirs, { clear: values.fresh });
   if (isStopping) return;
   try {
-    await startAll(supervisor, config, ["--config", configFile], ["--data-dir", values["data-dir"]]);
+    await startAll(supervisor, config, ["--config", configFile], ["--data-dir", values.dataDir]);
   } catch (error) {
     if (isStopping) return; // `stop` ends the process.
     if (supervisor.wasInterrupted) return stop();

@@ -2,60 +2,66 @@
 
 import { spawnSync } from "node:child_process";
 import * as assert from "uvu/assert";
-import { type BenchArguments, help, readPlan } from "../../../scripts/bench/plan.ts";
+import { define, readPlan } from "../../../scripts/bench/plan.ts";
 import { DEFAULT_WORKLOADS, WORKLOADS } from "../../../scripts/bench/workloads.ts";
-import { hasCode } from "../../../src/platform/errors.ts";
+import { messageOf } from "../../../src/platform/errors.ts";
 import { scriptCommand } from "../../end-to-end/cluster.ts";
+import { throwingCommand } from "../../support/arguments.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("bench: plan");
 
+const planOf = (...args: string[]) => readPlan(define(throwingCommand()).parse(args, { from: "user" }).opts());
+
 test("by default, bench runs all workloads that take less than a minute, with three nodes and values of 64 bytes", () => {
-  const { workloads, ...others } = readPlan({});
+  const { workloads, ...others } = planOf();
   assert.equal(others, { nodes: 3, valueBytes: 64, seconds: 5, warmUpSeconds: 5, ceiling: null });
   assert.equal(workloads, DEFAULT_WORKLOADS);
   assert.not(workloads.includes("growth"));
   assert.ok(["latency", "callers", "pipelined", "failover", "nodes-7"].every((name) => workloads.includes(name)));
 });
 
-test("`--warm-up 0` turns the warm-up off", () => assert.is(readPlan({ "warm-up": "0" }).warmUpSeconds, 0));
+test("`--warm-up 0` turns the warm-up off", () => assert.is(planOf("--warm-up", "0").warmUpSeconds, 0));
 
 test("--only selects workloads and groups, which run in a fixed order", () => {
-  assert.equal(readPlan({ only: "growth,gets,latency" }).workloads, [
+  assert.equal(planOf("--only", "growth,gets,latency").workloads, [
     "latency",
     "gets-latency",
     "gets-callers",
     "gets-pipelined",
     "growth",
   ]);
-  assert.equal(readPlan({ only: "clients" }).workloads, ["clients-1000", "clients-10000"]);
-  assert.equal(readPlan({ only: "pipelined" }).workloads, ["pipelined"]);
+  assert.equal(planOf("--only", "clients").workloads, ["clients-1000", "clients-10000"]);
+  assert.equal(planOf("--only", "pipelined").workloads, ["pipelined"]);
 });
 
-const INVALID_OPTIONS: readonly (readonly [BenchArguments, RegExp])[] = [
-  [{ nodes: "0" }, /^--nodes has to be a whole number from 1 to 31, not "0"\.$/],
-  [{ nodes: "three" }, /--nodes/],
-  [{ value: "9" }, /^--value has to be a whole number from 10 /],
-  [{ value: "1e3" }, /--value/],
-  [{ seconds: "0" }, /^--seconds has to be a number above 0/],
-  [{ seconds: "" }, /--seconds/],
-  [{ "warm-up": "-1" }, /^--warm-up has to be a number from 0 to 3600, not "-1"\.$/],
-  [{ "warm-up": "" }, /--warm-up/],
-  [{ only: "latenci" }, /^Unknown workload "latenci"\. Choose from latency, callers, .*growth\.$/],
-  [{ only: "" }, /^Unknown workload ""/],
-  [{ only: "idle", ceiling: "ceiling.mjs" }, /^--ceiling needs one of these workloads/],
-];
-for (const [given, message] of INVALID_OPTIONS) {
-  test(`bench rejects invalid options: ${JSON.stringify(given)}`, () => {
+for (const [args, message] of [
+  [["--nodes", "0"], /--nodes .* Use a whole number from 1 to 31\.$/],
+  [["--nodes", "three"], /--nodes/],
+  [["--value", "9"], /--value .* Use a whole number from 10 /],
+  [["--value", "1e3"], /--value/],
+  [["--seconds", "0"], /--seconds .* Use a number above 0/],
+  [["--seconds", ""], /--seconds/],
+  [["--warm-up", "-1"], /--warm-up .* Use a number from 0 to 3600\.$/],
+  [["--warm-up", ""], /--warm-up/],
+  [["--only", "latenci"], /^Unknown workload "latenci"\. Choose from latency, callers, .*growth\.$/],
+  [["--only", ""], /^Unknown workload ""/],
+  [["--only", "idle", "--ceiling", "ceiling.mjs"], /^--ceiling needs one of these workloads/],
+] as const) {
+  test(`bench rejects invalid options: ${JSON.stringify(args)}`, () => {
     assert.throws(
-      () => readPlan(given),
-      (error: unknown) => hasCode(error, "INVALID_ARGUMENT") && message.test(error.message),
+      () => planOf(...args),
+      (error: unknown) => message.test(messageOf(error)),
     );
   });
 }
 
 test("`bench --help` lists every workload", () => {
-  for (const name of WORKLOADS) assert.match(help("bench"), new RegExp(`\\b${name}\\b`));
+  let help = "";
+  define(throwingCommand())
+    .configureOutput({ writeOut: (text) => (help += text) })
+    .outputHelp();
+  for (const name of WORKLOADS) assert.match(help, new RegExp(`\\b${name}\\b`));
 });
 
 for (const [script, args, message] of [
@@ -68,7 +74,7 @@ for (const [script, args, message] of [
   ],
   ["bench.ts", ["--save", "/"], /^INVALID_ARGUMENT --save: \/ is a folder.*\n$/],
   ["bench.ts", ["--bogus"], /^INVALID_ARGUMENT .*--bogus.*--help.*\n$/],
-  ["bench/print-chart.ts", [], /^INVALID_ARGUMENT Missing argument RESULTS.*\n$/],
+  ["bench/print-chart.ts", [], /^INVALID_ARGUMENT Missing required argument 'results'.*\n$/],
   ["bench/print-chart.ts", ["/nowhere/results.json"], /^INVALID_ARGUMENT Cannot read \/nowhere\/results\.json: .*\n$/],
 ] as const) {
   test(`a script reports a mistake on one line, and exits with 1: ${script} ${args.join(" ")}`, () => {

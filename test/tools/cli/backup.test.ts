@@ -162,7 +162,10 @@ for (const [args, message] of [
   [[], "Use either --to or --exec."],
   [["--to", "a", "--exec", "cat"], "Use either --to or --exec."],
   [["--exec", "cat", "--keep", "2"], "--keep needs --to."],
-  [["--to", "a", "--every", "6"], '--every has to look like 30m, 6h or 1d, not "6".'],
+  [
+    ["--to", "a", "--every", "6"],
+    "Option '--every <time>' argument '6' is invalid. Use a time such as 30m, 6h or 1d. See --help.",
+  ],
 ] as const) {
   test(`a mistake is reported: ${args.join(" ")}`, async () => {
     const [runtime, script] = scriptCommand("conclave.ts");

@@ -5,7 +5,6 @@ import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, 
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { nearestName } from "../../../src/platform/options.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { IdentityFile, Wal } from "../../../src/storage/index.ts";
 import { COMMAND_NAMES } from "../../../src/tools/cli/command-line.ts";
@@ -90,7 +89,7 @@ test.slow("each script is a command with the same options", () => {
   }
   assert.match(
     runScript("simulate.ts", ["--help"]).output,
-    /^Usage: node scripts\/simulate\.ts --mutants .*^Usage: node scripts\/simulate\.ts \[--seed N\]/ms,
+    /^Usage: node scripts\/simulate\.ts --mutants .*^Usage: node scripts\/simulate\.ts \[options\]/ms,
   );
 });
 
@@ -103,40 +102,48 @@ test("a mistake is reported on one line, with exit code 1", () => {
   assert.equal(run("strat"), {
     code: 1,
     output: "",
-    errors: 'INVALID_ARGUMENT Unknown command "strat". Did you mean "start"?\n',
+    errors: "INVALID_ARGUMENT Unknown command 'strat'. Did you mean start?\n",
   });
 });
 
 for (const [args, message] of [
-  [["sim"], 'Unknown command "sim". Did you mean "simulate"?'],
-  [["help", "nod"], 'Unknown command "nod". Did you mean "node"?'],
-  [["destroy"], 'Unknown command "destroy". See --help.'],
-  [["--json", "client"], "Unknown option --json. Options follow a command: see --help."],
+  [["help", "nod"], "Unknown command 'nod'. Did you mean node?"],
+  [["destroy"], "Unknown command 'destroy'. See --help."],
+  [["--json", "client"], "Unknown option '--json'. See --help."],
+  [["start", "--data-dir", "--fresh"], "Option '--data-dir <dir>' argument missing. See --help."],
   [["client", "--jsn"], "Unknown option '--jsn'. Did you mean --json?"],
   [["client", "--bogus"], "Unknown option '--bogus'. See --help."],
   [["client", "--url", "10.0.0.1:7101"], '--url has to look like ws://10.0.0.1:7101, not "10.0.0.1:7101".'],
-  [["client", "--url", "ws://n1:7101", "--config", "c.json"], "Use either --url or --config, not both."],
-  [["start", "extra"], 'Unexpected argument "extra". See --help.'],
-  [["start", "--log-level", "loud"], '--log-level has to be debug, info, warn or error, not "loud".'],
+  [
+    ["client", "--url", "ws://n1:7101", "--config", "c.json"],
+    "Option '-u, --url <url>' cannot be used with option '--config <file>'. See --help.",
+  ],
+  [["start", "extra"], "Too many arguments for 'start'. Expected 0 arguments but got 1. See --help."],
+  [
+    ["start", "--log-level", "loud"],
+    "Option '--log-level <level>' argument 'loud' is invalid. Allowed choices are debug, info, warn, error. See --help.",
+  ],
   [["node"], "Missing --id. The nodes of cluster.config.json are n1, n2, n3, n4."],
   [["node", "--id", "n9", "--url", "n9:7101"], '"n9:7101" is not a URL such as ws://10.0.0.5:7101.'],
   [
     ["directory", "--url", "ws://127.0.0.1:1"],
     "cluster.config.json has no directory ws://127.0.0.1:1, only ws://127.0.0.1:7000.",
   ],
-  [["inspect"], "Missing argument PATH. See --help."],
+  [["inspect"], "Missing required argument 'path'. See --help."],
 ] as const) {
   test.slow(`a mistake is reported on one line, with exit code 1: ${args.join(" ")}`, () => {
     assert.equal(run(...args), { code: 1, output: "", errors: `INVALID_ARGUMENT ${message}\n` });
   });
 }
 
-test.slow("a mistyped command suggests one only if it is similar", () => {
-  const suggestions = ["strt", "inpsect", "nodes", "simulation", "directoy", "STOP", "put", ""].map((word) =>
-    nearestName(word, COMMAND_NAMES),
-  );
-  assert.equal(suggestions, ["start", "inspect", "node", "simulate", "directory", null, null, null]);
-  for (const name of COMMAND_NAMES) assert.is(nearestName(name, COMMAND_NAMES), name);
+test.slow("a command loads no other command: a node does not load the simulator", () => {
+  if ("Deno" in globalThis || "Bun" in globalThis) return;
+  const hook = `import { registerHooks } from "node:module";
+    registerHooks({ load: (url, context, next) => (console.error(url), next(url, context)) });`;
+  const args = ["--import", `data:text/javascript,${encodeURIComponent(hook)}`, ...script, "node", "--help"];
+  const { stderr } = spawnSync(command, args, { encoding: "utf8" });
+  assert.match(stderr, "cli/node.ts");
+  assert.not.match(stderr, /simulation|cli\/start\.ts/);
 });
 
 test("inspect shows the data of a node", () =>

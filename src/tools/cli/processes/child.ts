@@ -7,9 +7,6 @@ import { fileURLToPath } from "node:url";
 const isBuilt = import.meta.url.endsWith(".js");
 const fileOf = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url));
 
-/** The folder of the package, with its `package.json`. */
-export const PACKAGE_FOLDER = fileOf("../../../../");
-
 /** The program that runs every command. */
 export const COMMAND_LINE = fileOf(isBuilt ? "../main.js" : "../../../../scripts/conclave.ts");
 

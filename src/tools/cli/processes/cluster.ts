@@ -1,13 +1,19 @@
 /** Default file names, process names and clients for a configuration. */
 
 import { existsSync } from "node:fs";
+import { Option } from "commander";
 import { type Client, type ConnectOptions, connect } from "../../../client.ts";
 import { type Config, configOfInvitation, readConfig } from "../../../platform/config/index.ts";
 import { invalidArgument } from "../console/index.ts";
+import { repeated } from "./command.ts";
 
 /** Where commands look for the configuration and the data unless options say otherwise. */
 export const CONFIG_FILE = "cluster.config.json";
-export const DATA_DIR = ".conclave";
+const DATA_DIR = ".conclave";
+
+/** It has no default value, because an invitation replaces only the default file. */
+export const CONFIG_OPTION = new Option("--config <file>", `the cluster's configuration (default: "${CONFIG_FILE}")`);
+export const DATA_DIR_OPTION = new Option("--data-dir <dir>", "a node stores its data in DIR/ID").default(DATA_DIR);
 
 /**
  * Reads the configuration of the cluster: from the given file, from the default one if it exists, or from the invitation in
@@ -35,14 +41,10 @@ export const connectToCluster = (
     messageBytesMax: limits.messageBytesMax,
   });
 
-/** The options with which a command names a running cluster. */
-export const CLUSTER_OPTIONS = {
-  url: { type: "string", short: "u", multiple: true },
-  config: { type: "string" },
-} as const;
-
-export const CLUSTER_HELP = `  -u, --url URL  a node of the cluster, such as ws://10.0.0.1:7101; can be repeated
-  --config FILE  the cluster's configuration; by default ${CONFIG_FILE}`;
+/** Names a running cluster, instead of `CONFIG_OPTION`. */
+export const URL_OPTION = new Option("-u, --url <url>", "a node, such as ws://10.0.0.1:7101; can be repeated")
+  .argParser(repeated)
+  .conflicts("config");
 
 interface ClusterValues {
   readonly url?: readonly string[] | undefined;
@@ -65,7 +67,6 @@ export async function connectByOptions(values: ClusterValues): Promise<{ client:
  * @throws ConclaveError `INVALID_ARGUMENT`, `CONFIG_INVALID`
  */
 export async function chooseConfig({ url = [], config }: ClusterValues): Promise<Config | null> {
-  if (url.length > 0 && config !== undefined) throw invalidArgument("Use either --url or --config, not both.");
   const invalid = url.find((text) => !/^wss?:\/\/./.test(text) || !URL.canParse(text));
   if (invalid !== undefined) throw invalidArgument(`--url has to look like ws://10.0.0.1:7101, not "${invalid}".`);
   if (url.length > 0) return null;

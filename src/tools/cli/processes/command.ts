@@ -1,71 +1,54 @@
-/** Functions for all commands: options, help, errors, and how a command stops. */
+/** Functions for all commands: options, errors, and how a command stops. */
 
 import * as os from "node:os";
-import { type ParseArgsConfig, parseArgs } from "node:util";
-import { ConclaveError, messageOf } from "../../../platform/errors.ts";
-import { nearestName } from "../../../platform/options.ts";
+import { Command, type CommandUnknownOpts, InvalidArgumentError } from "commander";
+import { ConclaveError } from "../../../platform/errors.ts";
 import { errorText, invalidArgument } from "../console/index.ts";
 import { SUPERVISED } from "./child.ts";
 
-/** One call of a command. */
-export interface CommandCall {
-  /** The typed text before the options, such as `npx conclave node`. */
-  readonly command: string;
-  readonly args: readonly string[];
-}
-
-/** The text for `--help`. Each of the `options` lines stands below the one before. */
-export function helpFor(command: string, options: readonly string[], details: string): string {
-  const start = `Usage: ${command} `;
-  return `${start}${options.join(`\n${" ".repeat(start.length)}`)}\n\n${details}`;
-}
-
-type Options = NonNullable<ParseArgsConfig["options"]>;
+const HELP_WIDTH_MAX = 120;
 
 /**
- * Parses the arguments of a command. `--help` prints the help and ends the process, and so does a mistake.
+ * Creates a command that reports a mistake in its arguments as `INVALID_ARGUMENT`, and ends the process.
  *
- * @param required the names of required arguments that are not options
+ * @param typed the text that users type before the arguments, such as `node scripts/client.ts`
  */
-export function parseOptions<const O extends Options>(
-  help: string,
-  args: readonly string[],
-  options: O,
-  required: readonly string[] = [],
-) {
-  try {
-    const { values, positionals } = parseArgs({
-      args: [...args],
-      options: { ...options, help: { type: "boolean", short: "h" } },
-      allowPositionals: true,
-    });
-    if (!("help" in values && values.help === true)) {
-      const unexpected = positionals[required.length];
-      if (unexpected !== undefined) throw new TypeError(`Unexpected argument "${unexpected}"`);
-      const missing = required[positionals.length];
-      if (missing !== undefined) throw new TypeError(`Missing argument ${missing}`);
-      return { values, positionals };
+export const createCommand = (typed: string): Command =>
+  new Command(typed)
+    .helpOption("-h, --help", "show this help")
+    .configureOutput({
+      getOutHelpWidth: () => Math.min(process.stdout.columns ?? HELP_WIDTH_MAX, HELP_WIDTH_MAX),
+      outputError: (text) => fail(invalidArgument(mistakeText(text))),
+    })
+    .hook("preAction", (_, command) => rejectOptionAsValue(command));
+
+/** Returns an error of commander, with its suggestion, as sentences on one line. */
+function mistakeText(text: string): string {
+  const [, first = "", rest = "", remedy = "See --help."] = /^error: (.)(.*?)\.?(?:\n\((.*)\))?\n$/s.exec(text) ?? [];
+  return `${first.toUpperCase()}${rest}. ${remedy}`;
+}
+
+/** With an empty variable in `--data-dir $DIR --fresh`, commander would take `--fresh` for the folder. */
+function rejectOptionAsValue(command: CommandUnknownOpts): void {
+  for (const option of command.options) {
+    const values = [command.getOptionValue(option.attributeName())].flat();
+    if (values.some((value) => typeof value === "string" && value.startsWith("--") && process.argv.includes(value))) {
+      command.error(`error: option '${option.flags}' argument missing`);
     }
-  } catch (error) {
-    fail(invalidArgument(mistakeText(error, [...Object.keys(options), "help"])));
   }
-  console.log(help);
-  return process.exit(0);
 }
 
-function mistakeText(error: unknown, options: readonly string[]): string {
-  const [mistake = ""] = messageOf(error).split(/[.\n]/); // Further sentences of `parseArgs` explain shell syntax.
-  const [, unknown = null] = /^Unknown option '--([^']+)'/.exec(mistake) ?? [];
-  const nearest = unknown === null ? null : nearestName(unknown, options);
-  return `${mistake}. ${nearest === null ? "See --help." : `Did you mean --${nearest}?`}`;
-}
+/** Returns the parser of an option that is a whole number. */
+export const integer =
+  (min: number, max: number) =>
+  (text: string): number => {
+    const value = Number(text);
+    if (/^\d+$/.test(text) && value >= min && value <= max) return value;
+    throw new InvalidArgumentError(`Use a whole number from ${min} to ${max}.`);
+  };
 
-/** Parses an option that is a whole number. @throws ConclaveError `INVALID_ARGUMENT` */
-export function integerOption(name: string, text: string, min: number, max: number): number {
-  const value = Number(text);
-  if (/^\d+$/.test(text) && value >= min && value <= max) return value;
-  throw invalidArgument(`--${name} has to be a whole number from ${min} to ${max}, not "${text}".`);
-}
+/** The parser of an option that can be repeated. */
+export const repeated = (text: string, earlier: string[] | undefined): string[] => [...(earlier ?? []), text];
 
 // A closed pipe, as after `| head`, must not end a server.
 process.stdout.on("error", () => {});

@@ -1,11 +1,12 @@
 /** Functions for commands that run a server: the log, and an orderly end. */
 
+import { Option } from "commander";
 import { ConclaveError } from "../../../platform/errors.ts";
 import {
   formatLog,
-  invalidArgument,
   LOG_FORMATS,
   LOG_LEVELS,
+  type LogLevel,
   type LogOptions,
   logEntry,
   type ProcessEvent,
@@ -13,26 +14,17 @@ import {
 import { SUPERVISED } from "./child.ts";
 import { exitCodeOf, fail, onStop } from "./command.ts";
 
-/** The options of every server, for `parseOptions`. */
-export const LOG_OPTIONS = {
-  "log-format": { type: "string", default: "pretty" },
-  "log-level": { type: "string", default: "info" },
-} as const;
+export const LOG_FORMAT_OPTION = new Option("--log-format <format>", "the format of the log")
+  .choices(LOG_FORMATS)
+  .default("pretty" as const);
+export const LOG_LEVEL_OPTION = new Option("--log-level <level>", "the lowest level to log")
+  .choices(LOG_LEVELS)
+  .default("info" as const);
 
-export const LOG_HELP = `  --log-format FORMAT  pretty (the default) or json
-  --log-level LEVEL    debug, info (the default), warn or error`;
-
-/** @throws ConclaveError `INVALID_ARGUMENT` */
-export const logOptions = (values: { readonly "log-format": string; readonly "log-level": string }): LogOptions => ({
-  format: oneOf(LOG_FORMATS, "log-format", values["log-format"]),
-  level: oneOf(LOG_LEVELS, "log-level", values["log-level"]),
+export const logOptions = (values: { logFormat: LogOptions["format"]; logLevel: LogLevel }): LogOptions => ({
+  format: values.logFormat,
+  level: values.logLevel,
 });
-
-function oneOf<const T extends string>(choices: readonly T[], option: string, text: string): T {
-  const choice = choices.find((known) => known === text);
-  if (choice !== undefined) return choice;
-  throw invalidArgument(`--${option} has to be ${choices.join(", ").replace(/, (?=\w+$)/, " or ")}, not "${text}".`);
-}
 
 /** Returns a function that writes the events of a process to standard output. */
 export const logger =

@@ -1,0 +1,5 @@
+/** Infers the types of options and arguments from their declarations. */
+
+declare module "commander" {
+  export * from "@commander-js/extra-typings";
+}
