@@ -13,7 +13,7 @@ export interface ActorRef<M, A> {
    * Sends a message and waits for the answer.
    *
    * @throws ConclaveError `TIMEOUT`, `ABORTED`, `UNREACHABLE`, `BUSY`, `CLOSED`, `TOO_LARGE`, `UNKNOWN_ACTOR`, or the code
-   * with which the actor answers
+   * with which the actor answers. With the first three, `details.isSent` is false if the message never arrives
    */
   ask(message: M, options: AskOptions): Promise<A>;
 }
@@ -21,6 +21,8 @@ export interface ActorRef<M, A> {
 export interface AskOptions {
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
+  /** Gets a function that aborts the question. It is much cheaper than a signal for each question. */
+  readonly onOpen?: (abort: () => void) => void;
 }
 
 /** The process at the other end of one link. After a reconnect it is another `Peer`. */

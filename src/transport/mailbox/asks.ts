@@ -6,6 +6,7 @@ import { Alarm } from "../../platform/runtime/alarm.ts";
 import { ShortLivedMap } from "../../platform/runtime/collections.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import type { AskOptions } from "./actor.ts";
+import { Endpoint } from "./endpoint.ts";
 import { type Codec, decodeError } from "./protocol.ts";
 
 /** Reports from the sender of a question. */
@@ -13,13 +14,15 @@ export interface Settle<A> {
   ok(answer: A): void;
   fail(error: ConclaveError): void;
   /** The question travels over this link or endpoint: if it is lost, the question fails. */
-  sentOver(carrier: object): void;
+  sentOver(carrier: object, frame: Uint8Array): void;
 }
 
 interface PendingAsk {
   readonly deadlineMs: number;
   readonly timeoutMs: number;
   carrier: object | null;
+  /** The question, while it waits at an endpoint. */
+  frame: Uint8Array | null;
   decode(body: Uint8Array): void;
   fail(error: ConclaveError): void;
 }
@@ -43,7 +46,7 @@ export class Asks {
 
   /** @param codec decodes the answer; null if the actor is in this process */
   ask<A>(
-    { timeoutMs, signal }: AskOptions,
+    { timeoutMs, signal, onOpen }: AskOptions,
     codec: Pick<Codec<A>, "decode"> | null,
     send: (correlation: number, settle: Settle<A>) => void,
   ): Promise<A> {
@@ -53,7 +56,7 @@ export class Asks {
         return;
       }
       if (signal?.aborted === true) {
-        reject(aborted(signal));
+        reject(aborted(signal, false));
         return;
       }
       const correlation = this.#nextCorrelation();
@@ -64,7 +67,10 @@ export class Asks {
       const fail = (error: ConclaveError): void => {
         if (end()) reject(error);
       };
-      const removeListener = signal && onAbort(signal, () => fail(aborted(signal)));
+      const abort = (): void => {
+        if (this.#questions.get(correlation) === question) fail(aborted(signal, !withdraw(question)));
+      };
+      const removeListener = signal && onAbort(signal, abort);
       const ok = (answer: A): void => {
         if (end()) resolve(answer);
       };
@@ -73,6 +79,7 @@ export class Asks {
         deadlineMs,
         timeoutMs,
         carrier: null,
+        frame: null,
         fail,
         decode: (body) => {
           try {
@@ -84,12 +91,14 @@ export class Asks {
       };
       this.#questions.set(correlation, question);
       this.#alarm.setFor(deadlineMs);
+      onOpen?.(abort);
       try {
         send(correlation, {
           ok,
           fail,
-          sentOver: (carrier) => {
+          sentOver: (carrier, frame) => {
             question.carrier = carrier;
+            if (carrier instanceof Endpoint) question.frame = frame;
           },
         });
       } catch (error) {
@@ -113,7 +122,9 @@ export class Asks {
   /** The questions that waited at an endpoint have been sent over a link. */
   moved(from: object, to: object): void {
     for (const question of this.#questions.values()) {
-      if (question.carrier === from) question.carrier = to;
+      if (question.carrier !== from) continue;
+      question.carrier = to;
+      question.frame = null;
     }
   }
 
@@ -135,9 +146,9 @@ export class Asks {
   #expire(): void {
     const nowMs = this.#clock.nowMs();
     let nextMs = Number.POSITIVE_INFINITY;
-    for (const { deadlineMs, timeoutMs, fail } of [...this.#questions.values()]) {
-      if (deadlineMs > nowMs) nextMs = Math.min(nextMs, deadlineMs);
-      else fail(new ConclaveError("TIMEOUT", `No answer was received within ${timeoutMs} ms.`));
+    for (const question of [...this.#questions.values()]) {
+      if (question.deadlineMs > nowMs) nextMs = Math.min(nextMs, question.deadlineMs);
+      else question.fail(timedOut(question.timeoutMs, !withdraw(question)));
     }
     if (nextMs !== Number.POSITIVE_INFINITY) this.#alarm.setFor(Math.max(nextMs, nowMs + EXPIRY_INTERVAL_MS));
   }
@@ -154,5 +165,12 @@ export class Asks {
 export const unreachable = (reason: string, isSent: boolean): ConclaveError =>
   new ConclaveError("UNREACHABLE", reason, { details: { isSent } });
 
-const aborted = (signal: AbortSignal | undefined): ConclaveError =>
-  new ConclaveError("ABORTED", "The call was aborted.", { cause: signal?.reason });
+const timedOut = (timeoutMs: number, isSent: boolean): ConclaveError =>
+  new ConclaveError("TIMEOUT", `No answer was received within ${timeoutMs} ms.`, { details: { isSent } });
+
+const aborted = (signal: AbortSignal | undefined, isSent: boolean): ConclaveError =>
+  new ConclaveError("ABORTED", "The call was aborted.", { cause: signal?.reason, details: { isSent } });
+
+/** Returns true if the question still waited for a link. It is not sent any more. */
+const withdraw = ({ carrier, frame }: PendingAsk): boolean =>
+  carrier instanceof Endpoint && frame !== null && carrier.withdraw(frame);

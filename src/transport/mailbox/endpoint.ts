@@ -47,6 +47,13 @@ export class Endpoint {
     return this;
   }
 
+  /** Removes a frame that waits for a link. Returns false if it does not wait. */
+  withdraw(frame: Uint8Array): boolean {
+    const index = this.#waiting.indexOf(frame);
+    if (index >= 0) this.#waiting.splice(index, 1);
+    return index >= 0;
+  }
+
   /** True if nothing needs this endpoint, so that it can be forgotten. */
   get isIdle(): boolean {
     return this.#link === null && this.#keepers === 0 && this.#waiting.length === 0 && !this.#dialer.isDialing;

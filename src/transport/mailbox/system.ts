@@ -366,7 +366,7 @@ export class ActorSystem {
           }
           const carrier = send(frame);
           if (carrier === null) settle.fail(unreachable(`There is no link to "${to}".`, false));
-          else settle.sentOver(carrier);
+          else settle.sentOver(carrier, frame);
         }),
     };
   }

@@ -23,7 +23,7 @@ function question(options: { timeoutMs?: number; signal?: AbortSignal; carrier?:
   const ask = (): Promise<number> =>
     asks.ask({ timeoutMs: options.timeoutMs ?? 1_000, signal: options.signal }, codec, (correlation, settle) => {
       sent.push({ correlation, settle });
-      settle.sentOver(options.carrier ?? LINK);
+      settle.sentOver(options.carrier ?? LINK, new Uint8Array(0));
     });
   const answer = ask();
   const answerWith = (value: number, correlation = sent[0]?.correlation ?? 0, link = LINK): void =>
@@ -170,7 +170,9 @@ test("an answered question removes the listener from its signal", async () => {
 
 test("the loss of a link fails the questions that were sent over it, and no others", async () => {
   const { asks, answer, clock } = question();
-  const other = asks.ask({ timeoutMs: 1_000 }, codec, (_correlation, settle) => settle.sentOver(OTHER));
+  const other = asks.ask({ timeoutMs: 1_000 }, codec, (_correlation, settle) =>
+    settle.sentOver(OTHER, new Uint8Array(0)),
+  );
   asks.lost(LINK, "gone");
   assert.is(await codeOf(answer), "UNREACHABLE");
   assert.is(clock.timers, 1);
