@@ -3,18 +3,19 @@
  * again. If the node fails, another one takes over with a snapshot of its own.
  */
 
-import { ConclaveError, hasCode } from "../platform/errors.ts";
-import { linkAbort } from "../platform/runtime/abort.ts";
+import { hasCode } from "../platform/errors.ts";
+import { Backoff, isNodeFault, isRetryable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import type { NodeAnswer } from "../transport/protocol/node.ts";
-import { closedError, endReason, invalidResponse } from "./errors.ts";
-import type { LeaderTracker, NodeRef } from "./leader-tracker.ts";
-import { type BackupOptions, RETRY_DELAY_MS } from "./options.ts";
-import { sleep } from "./sleep.ts";
+import type { AnswerTo } from "../transport/protocol/node.ts";
+import { invalidResponse } from "./errors.ts";
+import type { LeaderTracker } from "./leader-tracker.ts";
+import type { BackupOptions } from "./options.ts";
+import type { Requests } from "./requests.ts";
 
 export interface BackupsOptions {
   readonly environment: ClientEnvironment;
   readonly leaderTracker: LeaderTracker;
+  readonly requests: Requests;
 }
 
 /** A part of a backup. Each part continues the one before, except that a part with offset 0 starts the file again. */
@@ -33,175 +34,90 @@ export interface BackupPart {
 /** The longest time without progress. Taking a snapshot of a large state takes longest. */
 const STALL_MS_MAX = 60_000;
 const PART_TIMEOUT_MS = 10_000;
-/** How often a part is requested before another node is tried. */
-const ATTEMPTS_MAX = 5;
-const RETRY_DELAY_MS_MAX = 1_000;
+/** After this many failures of one part, another node takes over. */
+const PART_FAILURES_MAX = 6;
 
-/** A snapshot that a node keeps for this client. */
-interface KeptSnapshot {
-  readonly node: NodeRef;
-  readonly url: string;
-  readonly index: number;
-  readonly total: number;
-  /** The header of the backup file. */
-  readonly origin: Uint8Array;
-}
+/** A snapshot that the node at `url` keeps for this client. */
+type KeptSnapshot = AnswerTo<{ type: "take-snapshot" }> & { readonly url: string };
+type Chunks = AnswerTo<{ type: "read-snapshot"; index: number; offset: number }>;
 
-/** One call of `read`. */
-interface BackupCall {
-  /** The id of the only node to read from; null for any. */
-  readonly wanted: string | null;
-  readonly signal: AbortSignal;
-  readonly stallMs: number;
-  /** The backup fails if there is no progress until then. */
-  deadlineMs: number;
-  /** Why the last node rejected a request. */
-  rejection: ConclaveError | null;
-  /** No part has arrived since the last snapshot was taken, so another one does not count as progress. */
-  awaitsPart: boolean;
-}
-
-type ChunksAnswer = Extract<NodeAnswer, { type: "chunks" }>;
-
-export class Backups {
-  readonly #options: BackupsOptions;
-  readonly #open = new Set<AbortController>();
-  #isClosed = false;
-
-  constructor(options: BackupsOptions) {
-    this.#options = options;
-  }
-
-  async *read({ node, signal, timeoutMs = STALL_MS_MAX }: BackupOptions): AsyncGenerator<BackupPart, void, undefined> {
-    const controller = new AbortController();
-    const ended = linkAbort(controller, signal);
-    const backup: BackupCall = {
-      wanted: node ?? null,
-      signal: ended,
-      stallMs: timeoutMs,
-      deadlineMs: this.#nowMs + timeoutMs,
-      rejection: null,
-      awaitsPart: false,
-    };
-    this.#open.add(controller);
+/** See `ClusterAdmin.backup`. */
+export async function* readBackup(
+  options: BackupsOptions,
+  { node, signal, timeoutMs: stallMs = STALL_MS_MAX }: BackupOptions,
+): AsyncGenerator<BackupPart, void, undefined> {
+  const { environment, leaderTracker } = options;
+  const backoff = new Backoff(environment);
+  let progressMs = environment.clock.nowMs();
+  const leftMs = (): number => Math.max(0, progressMs + stallMs - environment.clock.nowMs());
+  let preferred: string | null = null;
+  // A snapshot counts as progress, unless the one before was lost before its first part.
+  for (let hasRead = true; ; ) {
+    const snapshot = await takeSnapshot(options, node, preferred, leftMs(), signal);
+    const { url, index } = snapshot;
+    if (hasRead) progressMs = environment.clock.nowMs();
+    hasRead = false;
+    const releaseLink = leaderTracker.holdLink(url);
     try {
-      if (this.#isClosed) throw closedError();
-      while (!(yield* this.#readFromAnyNode(backup))) await this.#sleep(backup, RETRY_DELAY_MS_MAX);
+      for await (const part of readParts(options, snapshot, leftMs, signal)) {
+        yield part;
+        progressMs = environment.clock.nowMs();
+        hasRead = true;
+      }
+      return;
     } catch (error) {
-      throw endReason(error, ended);
+      const isLost = isRetryable(error) || isNodeFault(error) || hasCode(error, "COMPACTED");
+      if (!isLost || hasCode(error, "ANSWER_TOO_LARGE", "CLOSED")) throw error;
     } finally {
-      this.#open.delete(controller);
-      controller.abort();
+      leaderTracker.tell(url, { type: "release-snapshot", index });
+      releaseLink();
     }
+    const { candidates } = leaderTracker;
+    preferred = candidates[candidates.indexOf(url) + 1] ?? null;
+    await backoff.wait(null, signal);
+    if (leftMs() === 0) throw leaderTracker.timeoutError(stallMs);
   }
+}
 
-  close(): void {
-    this.#isClosed = true;
-    for (const controller of this.#open) controller.abort(closedError());
-  }
+function takeSnapshot(
+  { requests, leaderTracker }: BackupsOptions,
+  id: string | undefined,
+  preferred: string | null,
+  timeoutMs: number,
+  signal: AbortSignal | undefined,
+): Promise<KeptSnapshot> {
+  const to = id === undefined ? "any" : { id };
+  return requests.run({ to, preferred, asksAllNodes: true, repeatable: true, timeoutMs, signal }, async (attempt) => {
+    // The answer outlasts the attempt: the node would keep a snapshot that is not released, and reject other backups.
+    const answer = await attempt.ask({ type: "take-snapshot" }, { timeoutMs: timeoutMs + PART_TIMEOUT_MS });
+    if (attempt.waiting === 0) leaderTracker.tell(attempt.url, { type: "release-snapshot", index: answer.index });
+    return { ...answer, url: attempt.url };
+  });
+}
 
-  get #nowMs(): number {
-    return this.#options.environment.clock.nowMs();
-  }
-
-  /** Tries one node after the other, beginning with the leader. Returns true once a backup is complete. */
-  async *#readFromAnyNode(backup: BackupCall): AsyncGenerator<BackupPart, boolean, undefined> {
-    for (const [url] of this.#options.leaderTracker.candidates(backup.wanted)) {
-      const snapshot = await this.#takeSnapshot(url, backup);
-      if (snapshot === null) continue;
-      try {
-        if (yield* this.#readSnapshot(snapshot, backup)) return true;
-      } finally {
-        snapshot.node.tell({ type: "release-snapshot", index: snapshot.index });
-      }
-    }
-    return false;
-  }
-
-  /** Returns null if the node can't take a snapshot now. */
-  async #takeSnapshot(url: string, backup: BackupCall): Promise<KeptSnapshot | null> {
-    const node = this.#options.leaderTracker.node(url);
-    try {
-      const options = this.#askOptions(backup, Number.POSITIVE_INFINITY);
-      const answer = await node.ask({ type: "take-snapshot" }, options);
-      if (answer.type !== "snapshot") throw invalidResponse();
-      if (!backup.awaitsPart) this.#madeProgress(backup);
-      backup.awaitsPart = true;
-      return { node, url, ...answer };
-    } catch (error) {
-      this.#recordError(error, backup);
-      return null;
-    }
-  }
-
-  /** Returns false if the node can't send the rest. */
-  async *#readSnapshot(snapshot: KeptSnapshot, backup: BackupCall): AsyncGenerator<BackupPart, boolean, undefined> {
-    const { origin, index, url } = snapshot;
-    const total = origin.byteLength + snapshot.total;
-    let offset = 0;
-    let source: string | null = null;
-    while (offset < snapshot.total) {
-      const part = await this.#readChunks(snapshot, offset, backup);
-      if (part === null || (source !== null && part.source !== source)) return false;
-      const bytes = offset === 0 ? concat(origin, part.bytes) : part.bytes;
-      yield { bytes, offset: offset === 0 ? 0 : origin.byteLength + offset, total, index, url };
-      this.#madeProgress(backup);
-      backup.awaitsPart = false;
-      ({ source } = part);
-      offset += part.bytes.byteLength;
-    }
-    return true;
-  }
-
-  /** Returns null if the node can't send this part. */
-  async #readChunks(
-    { node, index, total }: KeptSnapshot,
-    offset: number,
-    backup: BackupCall,
-  ): Promise<ChunksAnswer | null> {
-    for (let attempt = 1; attempt <= ATTEMPTS_MAX; attempt++) {
-      try {
-        const options = this.#askOptions(backup, PART_TIMEOUT_MS);
-        const answer = await node.ask({ type: "read-snapshot", index, offset }, options);
-        if (answer.type === "chunks" && isNextPart(answer, offset, total)) return answer;
-        throw invalidResponse();
-      } catch (error) {
-        this.#recordError(error, backup);
-        if (!hasCode(error, "UNREACHABLE", "TIMEOUT", "BUSY")) return null;
-        if (attempt < ATTEMPTS_MAX) await this.#sleep(backup, RETRY_DELAY_MS * 2 ** attempt);
-      }
-    }
-    return null;
-  }
-
-  #madeProgress(backup: BackupCall): void {
-    backup.deadlineMs = this.#nowMs + backup.stallMs;
-    backup.rejection = null;
-  }
-
-  /** @throws the error if it ends the backup */
-  #recordError(error: unknown, backup: BackupCall): void {
-    if (backup.signal.aborted || !(error instanceof ConclaveError)) throw error;
-    if (hasCode(error, "FORBIDDEN", "ANSWER_TOO_LARGE")) throw error; // Every other node would answer the same.
-    if (!hasCode(error, "UNREACHABLE", "TIMEOUT", "NOT_LEADER", "UNKNOWN_ACTOR", "COMPACTED")) backup.rejection = error;
-  }
-
-  #askOptions({ deadlineMs, signal }: BackupCall, timeoutMsMax: number) {
-    return { timeoutMs: Math.max(0, Math.min(timeoutMsMax, deadlineMs - this.#nowMs)), signal };
-  }
-
-  /** @throws ConclaveError if the backup has made no progress for too long, or was aborted */
-  async #sleep({ signal, deadlineMs, stallMs, rejection }: BackupCall, delayMs: number): Promise<void> {
-    const { environment, leaderTracker } = this.#options;
-    const leftMs = Math.max(0, deadlineMs - this.#nowMs);
-    await sleep(environment, Math.min(leftMs, delayMs * (0.5 + environment.random.next() / 2)), signal);
-    // After a later request, a node would keep a snapshot that is never read.
-    if (this.#nowMs >= deadlineMs) throw rejection ?? leaderTracker.timeoutError(stallMs);
+async function* readParts(
+  { requests }: BackupsOptions,
+  { url, index, origin, total }: KeptSnapshot,
+  leftMs: () => number,
+  signal: AbortSignal | undefined,
+): AsyncGenerator<BackupPart, void, undefined> {
+  const options = { to: { url }, repeatable: true, failuresMax: PART_FAILURES_MAX, signal };
+  let source: string | null = null;
+  for (let offset = 0; offset < total; ) {
+    const chunks = await requests.run({ ...options, timeoutMs: leftMs() }, (attempt) =>
+      attempt.ask({ type: "read-snapshot", index, offset }, { ...attempt.options, timeoutMs: PART_TIMEOUT_MS }),
+    );
+    source ??= chunks.source;
+    if (chunks.source !== source || !isNextPart(chunks, offset, total)) throw invalidResponse();
+    const file = { total: origin.byteLength + total, index, url };
+    if (offset === 0) yield { ...file, bytes: concat(origin, chunks.bytes), offset };
+    else yield { ...file, bytes: chunks.bytes, offset: origin.byteLength + offset };
+    offset += chunks.bytes.byteLength;
   }
 }
 
 /** The chunks continue the snapshot at `offset`, and stay within its announced size. */
-function isNextPart({ bytes, next, total }: ChunksAnswer, offset: number, announced: number): boolean {
+function isNextPart({ bytes, next, total }: Chunks, offset: number, announced: number): boolean {
   const end = offset + bytes.byteLength;
   return total === announced && bytes.byteLength > 0 && end === (next ?? total) && end <= total;
 }

@@ -4,9 +4,8 @@ import { ConclaveError } from "../platform/errors.ts";
 import { onAbort } from "../platform/runtime/abort.ts";
 import { Alarm } from "../platform/runtime/alarm.ts";
 import { List, type ListNode } from "../platform/runtime/collections.ts";
-import type { Clock } from "../platform/runtime/environment.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import { abortedError, closedError, invalidArgument } from "./errors.ts";
-import type { CallOptions } from "./options.ts";
 
 export interface CallStart<T> {
   readonly startMs: number;
@@ -19,12 +18,12 @@ export interface CallStart<T> {
 }
 
 /** One object and no closures for each call: a client may have many thousands open. */
-export class OpenCall<T> {
+export abstract class OpenCall<T> {
   readonly startMs: number;
   readonly deadlineMs: number;
   readonly timeoutMs: number;
   /** The entry in the list of open calls. */
-  openEntry: ListNode<unknown> | null = null;
+  openEntry: ListNode<OpenCall<never>> | null = null;
   readonly #start: CallStart<T>;
   #hasEnded = false;
 
@@ -48,45 +47,50 @@ export class OpenCall<T> {
     if (this.#end()) this.#start.reject(error);
   }
 
+  /** Ends the call before it has a result. */
+  abstract cancel(reason: ConclaveError | "expired"): void;
+
+  /** Releases all that the call holds. Called once. */
+  protected abstract onEnd(): void;
+
   #end(): boolean {
     if (this.#hasEnded) return false;
     this.#hasEnded = true;
     this.#start.onEnd(this);
+    this.onEnd();
     return true;
   }
 }
 
-export interface CallsOptions<C> {
-  readonly clock: Clock;
+export interface CallsOptions {
+  readonly environment: Pick<ClientEnvironment, "clock">;
   /** For calls without a timeout of their own. */
   readonly timeoutMs: number;
   readonly callsMax: number;
-  /** Ends a call before it has a result. */
-  cancel(call: C, reason: "expired" | ConclaveError): void;
 }
 
+type Call = OpenCall<never>;
+
 /** The open calls of one kind. One timer serves all their deadlines. */
-export class Calls<C extends OpenCall<never>> {
-  readonly #options: CallsOptions<C>;
-  readonly #open = new List<C>();
+export class Calls {
+  readonly #options: CallsOptions;
+  readonly #open = new List<Call>();
   /** Functions that remove the listeners from callers' signals. */
-  readonly #unlisten = new Map<C, () => void>();
+  readonly #unlisten = new Map<Call, () => void>();
   readonly #alarm: Alarm;
   #isClosed = false;
 
-  constructor(options: CallsOptions<C>) {
+  constructor(options: CallsOptions) {
     this.#options = options;
-    this.#alarm = new Alarm(options.clock, () => this.#expire());
-  }
-
-  /** The time at which the oldest open call has started; infinite if there is none. */
-  get openSinceMs(): number {
-    return this.#open.first?.startMs ?? Number.POSITIVE_INFINITY;
+    this.#alarm = new Alarm(options.environment.clock, () => this.#expire());
   }
 
   /** @throws ConclaveError `CLOSED`, `BUSY`, `INVALID_ARGUMENT`, `ABORTED` */
-  open<T>(options: CallOptions, create: (start: CallStart<T>) => C): Promise<T> {
-    const { clock, callsMax } = this.#options;
+  open<T>(
+    options: { readonly timeoutMs?: number | undefined; readonly signal?: AbortSignal | undefined },
+    create: (start: CallStart<T>) => Call,
+  ): Promise<T> {
+    const { environment, callsMax } = this.#options;
     const { signal } = options;
     const timeoutMs = options.timeoutMs ?? this.#options.timeoutMs;
     if (this.#isClosed) return Promise.reject(closedError());
@@ -98,7 +102,7 @@ export class Calls<C extends OpenCall<never>> {
     }
     if (signal?.aborted === true) return Promise.reject(abortedError(signal));
     return new Promise((resolve, reject) => {
-      const startMs = clock.nowMs();
+      const startMs = environment.clock.nowMs();
       const deadlineMs = startMs + timeoutMs;
       const call = create({ startMs, deadlineMs, timeoutMs, resolve, reject, onEnd: this.#onEnd });
       call.openEntry = this.#open.add(call);
@@ -107,13 +111,13 @@ export class Calls<C extends OpenCall<never>> {
     });
   }
 
-  readonly #onEnd = (call: C): void => {
-    if (call.openEntry !== null) this.#open.remove(call.openEntry as ListNode<C>);
+  readonly #onEnd = (call: Call): void => {
+    if (call.openEntry !== null) this.#open.remove(call.openEntry);
     if (this.#unlisten.size > 0) this.#unlisten.get(call)?.();
   };
 
-  #listen(call: C, signal: AbortSignal): void {
-    const removeListener = onAbort(signal, () => this.#options.cancel(call, abortedError(signal)));
+  #listen(call: Call, signal: AbortSignal): void {
+    const removeListener = onAbort(signal, () => call.cancel(abortedError(signal)));
     this.#unlisten.set(call, () => {
       this.#unlisten.delete(call);
       removeListener();
@@ -124,17 +128,16 @@ export class Calls<C extends OpenCall<never>> {
   close(): void {
     this.#isClosed = true;
     this.#alarm.cancel();
-    for (const call of [...this.#open]) this.#options.cancel(call, closedError());
+    for (const call of [...this.#open]) call.cancel(closedError());
   }
 
   #expire(): void {
-    const { clock, cancel } = this.#options;
-    const nowMs = clock.nowMs();
+    const nowMs = this.#options.environment.clock.nowMs();
     let nextMs = Number.POSITIVE_INFINITY;
     for (const call of [...this.#open]) {
-      if (call.deadlineMs <= nowMs) cancel(call, "expired");
+      if (call.deadlineMs <= nowMs) call.cancel("expired");
       else nextMs = Math.min(nextMs, call.deadlineMs);
     }
-    if (nextMs !== Number.POSITIVE_INFINITY) this.#alarm.setFor(nextMs);
+    this.#alarm.setFor(nextMs);
   }
 }

@@ -12,7 +12,6 @@ import { ANY_CLUSTER } from "../transport/link/index.ts";
 import { type ActorContext, ActorSystem, type Behaviour } from "../transport/mailbox/index.ts";
 import { CLIENT_ACTOR, type ClientMessage, clientProtocol } from "../transport/protocol/client.ts";
 import { describeCall } from "../transport/protocol/target.ts";
-import { Backups } from "./backups.ts";
 import { callListener } from "./call-listener.ts";
 import { type ClusterAdmin, createClusterAdmin } from "./cluster-admin.ts";
 import { Commands } from "./commands.ts";
@@ -23,6 +22,7 @@ import { type LeaderInfo, LeaderTracker, type LinkFailure } from "./leader-track
 import { type MachineClient, type MachineClientOptions, machineClient } from "./machine-client.ts";
 import type { CallOptions, ConnectOptions, ReadOptions, WatchOptions } from "./options.ts";
 import { Queries } from "./queries.ts";
+import { Requests } from "./requests.ts";
 import type { StateMachineClient } from "./state-machine-client.ts";
 import { Topics } from "./topics.ts";
 import { Watches, type WatchSource } from "./watches.ts";
@@ -52,10 +52,10 @@ export class ClientActor implements StateMachineClient {
   readonly #system: ActorSystem;
   readonly #knownCluster: KnownCluster;
   readonly #leaderTracker: LeaderTracker;
+  readonly #requests: Requests;
   readonly #commands: Commands;
   readonly #queries: Queries;
   readonly #watches: Watches;
-  readonly #backups: Backups;
   readonly #machineOptions: MachineClientOptions;
   readonly #machines = new Map<object, ReturnType<typeof machineClient>>();
   readonly #listeners: Listeners = { leader: new Set(), "link-failed": new Set() };
@@ -88,35 +88,28 @@ export class ClientActor implements StateMachineClient {
       nodes,
       ownNode: options.ownNode ?? null,
       knownCluster: this.#knownCluster,
-      openSinceMs: () =>
-        Math.min(...[this.#commands, this.#queries, this.cluster, this.topics].map((calls) => calls.openSinceMs)),
+      openSinceMs: () => this.#requests.openSinceMs,
       onConnected: (leader) => {
         const { session } = this.#commands;
         if (session !== null) leader.node.tell({ type: "keep-session", ...session });
-        this.#commands.leaderFound();
-        this.#queries.leaderFound();
+        this.#requests.handleLeaderChange(leader);
         this.topics.leaderFound();
       },
       onLost: () => {
-        this.#commands.leaderLost();
-        this.#queries.leaderLost();
+        this.#requests.handleLeaderChange(null);
         this.topics.leaderLost();
       },
       onChange: (leader) => this.#emit("leader", leader),
       onLinkFailed: (failure) => this.#emit("link-failed", failure),
     });
-    const shared = {
-      environment,
-      leaderTracker: this.#leaderTracker,
-      lastSeen: new LastSeenIndex(),
-      timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS,
-      callsMax: options.callsMax ?? DEFAULT_CALLS_MAX,
-    };
+    const { timeoutMs = DEFAULT_TIMEOUT_MS, callsMax = DEFAULT_CALLS_MAX } = options;
+    const base = { environment, leaderTracker: this.#leaderTracker, timeoutMs, callsMax };
+    this.#requests = new Requests(base);
+    const shared = { ...base, requests: this.#requests, lastSeen: new LastSeenIndex() };
     this.#commands = new Commands(shared);
     this.#queries = new Queries(shared);
     this.#watches = new Watches({ ...shared, queries: this.#queries, commands: this.#commands });
-    this.#backups = new Backups(shared);
-    this.cluster = createClusterAdmin({ ...shared, backups: this.#backups });
+    this.cluster = createClusterAdmin(shared);
     const { valueBytesMax = DEFAULT_LIMITS.valueBytesMax } = options;
     this.topics = new Topics({ ...shared, context, system: this.#system, valueBytesMax });
     this.#machineOptions = { ...shared, client: this };
@@ -176,11 +169,10 @@ export class ClientActor implements StateMachineClient {
     this.#isClosed = true;
     this.#commands.close();
     this.#queries.close();
-    this.cluster.close();
     this.topics.close();
     this.#watches.close();
     for (const { close } of this.#machines.values()) close();
-    this.#backups.close();
+    this.#requests.close();
     this.#leaderTracker.close();
     for (const listeners of Object.values(this.#listeners)) listeners.clear();
     await this.#system.close();
@@ -191,9 +183,9 @@ export class ClientActor implements StateMachineClient {
     const behaviour: Behaviour<ClientMessage, never> = (batch) => {
       for (const delivery of batch) {
         if (delivery.type === "message") this.#leaderTracker.update(delivery.message.view, delivery.sender.peer);
-        else if (delivery.type === "link" && delivery.up && delivery.url !== null) {
-          this.#leaderTracker.linkUp(delivery.url, delivery.peer);
-        } else if (delivery.type === "link") this.#leaderTracker.linkLost(delivery.url);
+        if (delivery.type !== "link" || delivery.url === null) continue;
+        if (delivery.up) this.#leaderTracker.linkUp(delivery.url, delivery.peer);
+        else this.#leaderTracker.linkLost(delivery.url);
       }
     };
     this.#system.spawn(CLIENT_ACTOR, clientProtocol, (context) => {

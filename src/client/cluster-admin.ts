@@ -1,59 +1,24 @@
 /** Administration of the cluster: members, leadership, status, and backups. */
 
-import { ConclaveError, type ErrorCode, hasCode, retryAfterMs } from "../platform/errors.ts";
+import { type ConclaveError, hasCode } from "../platform/errors.ts";
 import { checkNoOptions, checkOptions, type OptionTypes, suggestName } from "../platform/options.ts";
-import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import { normalUrl } from "../transport/mailbox/index.ts";
-import type { MembershipChange, MemberView, NodeAnswer, NodeMessage, NodeStatus } from "../transport/protocol/node.ts";
-import type { BackupPart, Backups } from "./backups.ts";
-import { type CallStart, Calls, OpenCall } from "./call.ts";
-import { closedError, invalidArgument, invalidResponse, isTemporaryRejection, toConclaveError } from "./errors.ts";
-import type { ConnectedLeader, LeaderTracker } from "./leader-tracker.ts";
-import {
-  BACKUP_OPTIONS,
-  type BackupOptions,
-  backOffMs,
-  CALL_OPTIONS,
-  type CallOptions,
-  RETRY_DELAY_MS,
-} from "./options.ts";
-import { sleep } from "./sleep.ts";
+import type { MembershipChange, MemberView, NodeStatus } from "../transport/protocol/node.ts";
+import { type BackupPart, type BackupsOptions, readBackup } from "./backups.ts";
+import { invalidArgument, toConclaveError } from "./errors.ts";
+import { BACKUP_OPTIONS, type BackupOptions, CALL_OPTIONS, type CallOptions } from "./options.ts";
 
 /** The status of a node, or the error if it did not answer. */
 export type NodeReport =
   | (NodeStatus & { readonly url: string })
   | { readonly id: string | null; readonly url: string; readonly error: ConclaveError };
 
-type AdminMessage = Extract<NodeMessage, { type: "members" | "compare" | "revoke-key" | "change" | "transfer" }>;
-
-/** With these errors, the leader has done nothing: the request is sent again. */
-const NOT_DONE: readonly ErrorCode[] = ["NOT_LEADER", "UNKNOWN_ACTOR", "BUSY", "DISK_FULL", "DIVERGED"];
-
 const STATUS_TIMEOUT_MS = 1_000;
-
-class AdminRequest extends OpenCall<NodeAnswer> {
-  readonly message: AdminMessage;
-  /** The request was sent and may have taken effect. */
-  isUncertain = false;
-  /** Why the last leader rejected the request, if a retry may succeed. */
-  rejection: ConclaveError | null = null;
-
-  constructor(start: CallStart<NodeAnswer>, message: AdminMessage) {
-    super(start);
-    this.message = message;
-  }
-}
-
-export interface ClusterAdminOptions {
-  readonly environment: ClientEnvironment;
-  readonly leaderTracker: LeaderTracker;
-  readonly timeoutMs: number;
-  readonly callsMax: number;
-  readonly backups: Backups;
-}
+/** A report is about the present, so its request is not repeated. */
+const ONE_ATTEMPT = { repeatable: true, failuresMax: 1, timeoutMs: STATUS_TIMEOUT_MS };
 
 /** Creates the object. The constructor is private, so that the messages between nodes do not become part of the public API. */
-export let createClusterAdmin: (options: ClusterAdminOptions) => ClusterAdmin;
+export let createClusterAdmin: (options: BackupsOptions) => ClusterAdmin;
 
 /**
  * Administration of the cluster, as `client.cluster`.
@@ -68,25 +33,14 @@ export let createClusterAdmin: (options: ClusterAdminOptions) => ClusterAdmin;
  * ```
  */
 export class ClusterAdmin {
-  readonly #options: ClusterAdminOptions;
-  readonly #requests: Calls<AdminRequest>;
-  readonly #closing = new AbortController();
+  readonly #options: BackupsOptions;
 
   static {
     createClusterAdmin = (options) => new ClusterAdmin(options);
   }
 
-  private constructor(options: ClusterAdminOptions) {
+  private constructor(options: BackupsOptions) {
     this.#options = options;
-    this.#requests = new Calls<AdminRequest>({
-      ...options,
-      clock: options.environment.clock,
-      cancel: (request, reason) => {
-        const expired = request.rejection ?? options.leaderTracker.timeoutError(request.timeoutMs);
-        const error = reason === "expired" ? expired : reason;
-        request.reject(request.isUncertain ? unknownOutcome(error) : error);
-      },
-    });
   }
 
   /**
@@ -99,15 +53,16 @@ export class ClusterAdmin {
    */
   async members(options: CallOptions = {}): Promise<readonly MemberView[]> {
     checkOptions("cluster.members", options, CALL_OPTIONS);
-    const answer = await this.#send({ type: "members" }, options);
-    if (answer.type !== "members") throw invalidResponse();
-    this.#options.leaderTracker.addMembers(answer.members);
-    return answer.members;
+    const { requests, leaderTracker } = this.#options;
+    const { members } = await requests.request({ type: "members" }, { ...options, to: "leader", repeatable: true });
+    leaderTracker.addMembers(members);
+    return members;
   }
 
   /**
    * Changes the members: all changes take effect at once, by joint consensus (thesis, section 4.3). Resolves when they are
    * committed. A new member is first a learner. It becomes a voter, or replaces another member, once it has caught up.
+   * While another change is in progress, this one waits.
    *
    * @example
    * ```ts
@@ -116,12 +71,13 @@ export class ClusterAdmin {
    * console.log(last?.role); // learner
    * ```
    *
-   * @throws ConclaveError `CHANGE_IN_PROGRESS`, `INVALID_ARGUMENT`, `UNKNOWN_OUTCOME`
+   * @throws ConclaveError `CHANGE_IN_PROGRESS` if the other change outlasts the timeout, `INVALID_ARGUMENT`, `UNKNOWN_OUTCOME`
    */
   async change(changes: readonly MembershipChange[], options: CallOptions = {}): Promise<void> {
     checkOptions("cluster.change", options, CALL_OPTIONS);
     checkChanges(changes);
-    await this.#send({ type: "change", changes: [...changes] }, options);
+    const message = { type: "change" as const, changes: [...changes] };
+    await this.#options.requests.request(message, { ...options, to: "leader", repeatable: false });
   }
 
   /**
@@ -138,7 +94,7 @@ export class ClusterAdmin {
    */
   async transferLeadership(to: string | null = null, options: CallOptions = {}): Promise<void> {
     checkOptions("cluster.transferLeadership", options, CALL_OPTIONS);
-    await this.#send({ type: "transfer", to }, options);
+    await this.#options.requests.request({ type: "transfer", to }, { ...options, to: "leader", repeatable: false });
   }
 
   /**
@@ -155,23 +111,17 @@ export class ClusterAdmin {
    */
   async status(...rest: []): Promise<NodeReport[]> {
     checkNoOptions("cluster.status", rest);
-    if (this.#closing.signal.aborted) throw closedError();
-    const members = await this.members({ timeoutMs: STATUS_TIMEOUT_MS }).catch(() => null);
-    const nodes = members?.map(({ id, url }) => [normalUrl(url), id] as const) ?? [
-      ...this.#options.leaderTracker.nodes,
-    ];
-    const reports = nodes.map(async ([url, id]): Promise<NodeReport> => {
-      const releaseLink = this.#options.leaderTracker.holdLink(url);
-      try {
-        const node = this.#options.leaderTracker.node(url);
-        const answer = await node.ask({ type: "status" }, { timeoutMs: STATUS_TIMEOUT_MS });
-        if (answer.type !== "status") throw invalidResponse();
-        return { ...answer.status, url };
-      } catch (error) {
-        return { id, url, error: toConclaveError(error) };
-      } finally {
-        releaseLink();
-      }
+    const { requests, leaderTracker } = this.#options;
+    const members = await this.members({ timeoutMs: STATUS_TIMEOUT_MS }).catch((error: unknown) => {
+      if (hasCode(error, "CLOSED")) throw error;
+      return leaderTracker.nodes;
+    });
+    const reports = members.map(({ id, url: given }): Promise<NodeReport> => {
+      const url = normalUrl(given);
+      return requests.request({ type: "status" }, { ...ONE_ATTEMPT, to: { url } }).then(
+        ({ status }) => ({ ...status, url }),
+        (error: unknown) => ({ id, url, error: toConclaveError(error) }),
+      );
     });
     return (await Promise.all(reports)).sort((a, b) => (a.id ?? a.url).localeCompare(b.id ?? b.url));
   }
@@ -187,7 +137,7 @@ export class ClusterAdmin {
    */
   async compareStates(options: CallOptions = {}): Promise<void> {
     checkOptions("cluster.compareStates", options, CALL_OPTIONS);
-    await this.#send({ type: "compare" }, options);
+    await this.#options.requests.request({ type: "compare" }, { ...options, to: "leader", repeatable: true });
   }
 
   /**
@@ -201,7 +151,8 @@ export class ClusterAdmin {
    */
   async revokeKey(id: string, options: CallOptions = {}): Promise<void> {
     checkOptions("cluster.revokeKey", options, CALL_OPTIONS);
-    await this.#send({ type: "revoke-key", id }, options);
+    const message = { type: "revoke-key", id } as const;
+    await this.#options.requests.request(message, { ...options, to: "leader", repeatable: true, isWrite: true });
   }
 
   /**
@@ -221,7 +172,7 @@ export class ClusterAdmin {
    */
   backup(options: BackupOptions = {}): AsyncIterable<BackupPart> {
     checkOptions("cluster.backup", options, BACKUP_OPTIONS);
-    return this.#options.backups.read(options);
+    return readBackup(this.#options, options);
   }
 
   /**
@@ -230,84 +181,10 @@ export class ClusterAdmin {
    * @internal
    */
   async readRecording(url: string, after: number): Promise<string> {
-    const node = this.#options.leaderTracker.node(url);
-    const answer = await node.ask({ type: "recording", after }, { timeoutMs: STATUS_TIMEOUT_MS });
-    if (answer.type !== "recording") throw invalidResponse();
-    return answer.json;
-  }
-
-  /** @internal */
-  get openSinceMs(): number {
-    return this.#requests.openSinceMs;
-  }
-
-  /** @internal */
-  close(): void {
-    this.#closing.abort();
-    this.#requests.close();
-  }
-
-  #send(message: AdminMessage, options: CallOptions): Promise<NodeAnswer> {
-    return this.#requests.open(options, (start: CallStart<NodeAnswer>): AdminRequest => {
-      const request = new AdminRequest(start, message);
-      this.#run(request).catch((error) => request.reject(error));
-      return request;
-    });
-  }
-
-  async #run(request: AdminRequest): Promise<void> {
-    while (!request.hasEnded) {
-      const leader = this.#options.leaderTracker.connect();
-      if (leader === null || !(await this.#sendTo(leader, request))) await this.#backOff(request);
-    }
-  }
-
-  /** @returns false if the request had no effect and has to be sent again */
-  async #sendTo(leader: ConnectedLeader, request: AdminRequest): Promise<boolean> {
-    const { environment, leaderTracker } = this.#options;
-    const { message } = request;
-    const leftMs = request.deadlineMs - environment.clock.nowMs();
-    request.isUncertain = message.type === "change" || message.type === "transfer";
-    const signal = request.isUncertain ? undefined : leader.lost;
-    const releaseLink = leaderTracker.holdLink(leader.url);
-    try {
-      request.resolve(await leader.node.ask(message, { timeoutMs: Math.max(0, leftMs), signal }));
-      return true;
-    } catch (error) {
-      if (signal?.aborted === true) return false; // The next leader gets the request.
-      if (hasCode(error, ...NOT_DONE)) {
-        request.isUncertain = false;
-        request.rejection = isTemporaryRejection(error) ? error : null;
-        if (!hasCode(error, "BUSY", "DISK_FULL")) leaderTracker.suspect(leader);
-        return false;
-      }
-      const isUnknown = hasCode(error, "UNKNOWN_OUTCOME") && !request.isUncertain;
-      const isLost = hasCode(error, "UNREACHABLE", "TIMEOUT", "ACTOR_FAILED") || isUnknown;
-      if (isLost) leaderTracker.suspect(leader);
-      if (isLost && !request.isUncertain) return false;
-      request.reject(isLost ? unknownOutcome(error) : toConclaveError(error));
-      return true;
-    } finally {
-      releaseLink();
-    }
-  }
-
-  /** Waits as long as the leader asked for, but not much longer than the deadline. */
-  #backOff({ rejection, deadlineMs }: AdminRequest): Promise<void> {
-    const { clock, random } = this.#options.environment;
-    const waitMs = retryAfterMs(rejection);
-    const delayMs = waitMs === null ? RETRY_DELAY_MS : backOffMs(waitMs, random);
-    const latestMs = Math.max(0, deadlineMs - clock.nowMs()) + RETRY_DELAY_MS;
-    return sleep(this.#options.environment, Math.min(delayMs, latestMs), this.#closing.signal);
+    const options = { ...ONE_ATTEMPT, to: { url: normalUrl(url) } };
+    return (await this.#options.requests.request({ type: "recording", after }, options)).json;
   }
 }
-
-const unknownOutcome = (cause: ConclaveError): ConclaveError =>
-  new ConclaveError(
-    "UNKNOWN_OUTCOME",
-    `The request may or may not have taken effect: ${cause.message} Check the members and the leader.`,
-    { cause },
-  );
 
 const CHANGE_OPTIONS: { readonly [Change in MembershipChange as Change["type"]]: OptionTypes<Change> } = {
   add: { type: "string", id: "string", url: "string", votes: "boolean", priority: "number" },

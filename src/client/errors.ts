@@ -1,6 +1,6 @@
 /** The errors that calls of a client fail with. */
 
-import { ConclaveError, type ErrorCode, hasCode, messageOf } from "../platform/errors.ts";
+import { ConclaveError, type ErrorCode, messageOf } from "../platform/errors.ts";
 
 export const invalidArgument = (message: string, cause?: unknown): ConclaveError =>
   new ConclaveError("INVALID_ARGUMENT", message, { cause });
@@ -19,9 +19,8 @@ export const closedError = (): ConclaveError => new ConclaveError("CLOSED", "The
 export const timeoutError = (timeoutMs: number): ConclaveError =>
   new ConclaveError("TIMEOUT", `The cluster did not answer within ${timeoutMs} ms.`);
 
-/** A server rejected the call for now, and may accept it later. At the deadline, callers get this error, not a timeout. */
-export const isTemporaryRejection = (error: unknown): error is ConclaveError =>
-  hasCode(error, "BUSY", "DISK_FULL", "DIVERGED");
+export const unknownOutcome = (why: string, cause?: unknown): ConclaveError =>
+  new ConclaveError("UNKNOWN_OUTCOME", `The request may or may not have taken effect: ${why}`, { cause });
 
 /** The node answered, but not what it was asked for. */
 export const invalidResponse = (): ConclaveError =>

@@ -4,36 +4,37 @@
  */
 
 import type { AnyMachine } from "../machine/typed/definition.ts";
-import { ConclaveError, hasCode } from "../platform/errors.ts";
+import { ConclaveError } from "../platform/errors.ts";
+import { Backoff, isRetryable } from "../platform/retry.ts";
 import { runSoon } from "../platform/runtime/clock.ts";
-import { List, type ListNode } from "../platform/runtime/collections.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { MachineInterface } from "../transport/protocol/machine-calls.ts";
-import { type CallStart, Calls, OpenCall } from "./call.ts";
-import { timeoutError } from "./errors.ts";
-import { type CallOptions, RETRY_DELAY_MS } from "./options.ts";
-import { sleep } from "./sleep.ts";
+import { type CallStart, Calls, type CallsOptions, OpenCall } from "./call.ts";
+import { timeoutError, toConclaveError } from "./errors.ts";
+import type { CallOptions } from "./options.ts";
 
-const RETRY_DELAY_MS_MAX = 250;
 const FETCH_TIMEOUT_MS = 2_000;
 
 class WaitingCall extends OpenCall<void> {
   /** The name of the command or query. */
   readonly method: string;
-  entry: ListNode<WaitingCall> | null = null;
   /** Why the cluster could not run the call when it was last asked. */
   rejection: ConclaveError | null = null;
+  protected readonly onEnd: () => void;
 
-  constructor(method: string, start: CallStart<void>) {
+  constructor(start: CallStart<void>, method: string, onEnd: () => void) {
     super(start);
     this.method = method;
+    this.onEnd = onEnd;
+  }
+
+  cancel(reason: ConclaveError | "expired"): void {
+    this.reject(reason === "expired" ? (this.rejection ?? timeoutError(this.timeoutMs)) : reason);
   }
 }
 
-export interface GateOptions {
+export interface GateOptions extends CallsOptions {
   readonly environment: ClientEnvironment;
-  readonly timeoutMs: number;
-  readonly callsMax: number;
   /** The definition in this program. */
   readonly machine: AnyMachine;
   /** Returns the active version of the machine. @throws ConclaveError `MACHINE_INACTIVE` */
@@ -42,22 +43,15 @@ export interface GateOptions {
 
 export class MachineGate {
   readonly #options: GateOptions;
-  readonly #calls: Calls<WaitingCall>;
-  readonly #waiting = new List<WaitingCall>();
-  readonly #closing = new AbortController();
+  readonly #calls: Calls;
+  readonly #waiting = new Set<WaitingCall>();
+  /** Aborted when the last waiting call has ended. */
+  #polling: AbortController | null = null;
   #canRun: (method: string) => boolean = () => false;
-  #isPolling = false;
 
   constructor(options: GateOptions) {
     this.#options = options;
-    this.#calls = new Calls<WaitingCall>({
-      ...options,
-      clock: options.environment.clock,
-      cancel: (call, reason) => {
-        this.#removeEntry(call);
-        call.reject(reason === "expired" ? (call.rejection ?? timeoutError(call.timeoutMs)) : reason);
-      },
-    });
+    this.#calls = new Calls(options);
   }
 
   /** Runs a call as soon as the cluster can run the method, with the time that is left. */
@@ -70,42 +64,36 @@ export class MachineGate {
     const { clock } = this.#options.environment;
     let deadlineMs = 0;
     const wait = (start: CallStart<void>): WaitingCall => {
-      const call = new WaitingCall(method, start);
+      const call = new WaitingCall(start, method, () => this.#remove(call));
       deadlineMs = call.deadlineMs;
-      call.entry = this.#waiting.add(call);
+      this.#waiting.add(call);
+      if (this.#polling === null) void this.#poll();
       return call;
     };
-    if (!this.#isPolling) void this.#poll();
     return this.#calls
       .open<void>(options, wait)
       .then(() => run({ ...options, timeoutMs: Math.max(0, deadlineMs - clock.nowMs()) }));
   }
 
   close(): void {
-    this.#closing.abort();
     this.#calls.close();
   }
 
   /** Fetches the active version until no call waits. */
   async #poll(): Promise<void> {
-    this.#isPolling = true;
     const { environment, fetchInterface } = this.#options;
-    const { signal } = this.#closing;
-    try {
-      for (let delayMs = RETRY_DELAY_MS; ; delayMs = Math.min(delayMs * 2, RETRY_DELAY_MS_MAX)) {
-        try {
-          this.#release(await fetchInterface({ timeoutMs: FETCH_TIMEOUT_MS, signal }));
-        } catch (error) {
-          if (hasCode(error, "CLOSED")) return;
-          for (const call of this.#waiting) call.rejection = error instanceof ConclaveError ? error : null;
+    this.#polling = new AbortController();
+    const { signal } = this.#polling;
+    for (const backoff = new Backoff(environment); !signal.aborted; await backoff.wait(null, signal)) {
+      try {
+        this.#release(await fetchInterface({ timeoutMs: FETCH_TIMEOUT_MS, signal }));
+      } catch (error) {
+        if (signal.aborted) return;
+        for (const call of this.#waiting) {
+          call.rejection = toConclaveError(error);
+          if (!isRetryable(error)) call.reject(call.rejection);
         }
-        if (this.#waiting.size === 0) return;
-        await sleep(environment, delayMs * (0.5 + environment.random.next()), signal);
       }
-    } catch {
-      // Closed: `close` has cancelled the waiting calls.
-    } finally {
-      this.#isPolling = false;
     }
   }
 
@@ -117,10 +105,7 @@ export class MachineGate {
     const canRun = (method: string): boolean => names.has(method) || active.version >= machine.version;
     const release = (): void => {
       const released = [...this.#waiting].filter(({ method }) => canRun(method));
-      for (const call of released) {
-        this.#removeEntry(call);
-        call.resolve();
-      }
+      for (const call of released) call.resolve();
       // New calls wait until the released ones were sent, to keep the order.
       if (released.length > 0) runSoon(release);
       else this.#canRun = canRun;
@@ -129,9 +114,11 @@ export class MachineGate {
     for (const call of this.#waiting) call.rejection = notYetActive(machine, active.version, call.method);
   }
 
-  #removeEntry(call: WaitingCall): void {
-    if (call.entry !== null) this.#waiting.remove(call.entry);
-    call.entry = null;
+  #remove(call: WaitingCall): void {
+    this.#waiting.delete(call);
+    if (this.#waiting.size > 0) return;
+    this.#polling?.abort();
+    this.#polling = null;
   }
 }
 

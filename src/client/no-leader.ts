@@ -3,15 +3,7 @@
 import { ConclaveError } from "../platform/errors.ts";
 import { warnOnce } from "../platform/runtime/warning.ts";
 import { isRejectionCode, REJECTION_CODES, type RejectionCode } from "../platform/security/security.ts";
-import type { Closing } from "../transport/link/index.ts";
-
-/** The state of a directory or node that the client knows. */
-export interface Attempt {
-  readonly url: string;
-  readonly isLinked: boolean;
-  /** The end of the last attempt to connect, if that has failed. */
-  readonly failure: Closing | undefined;
-}
+import type { Source } from "./leader-search.ts";
 
 export interface KeyState {
   /** The cluster has accepted this client before. */
@@ -24,17 +16,18 @@ export interface KeyState {
 const LISTED_MAX = 10;
 
 /** Returns `NO_LEADER`, or the error with which all addresses have rejected the key. */
-export function noLeaderError(timeoutMs: number, all: readonly Attempt[], key: KeyState): ConclaveError {
-  const attempts = all.map(({ url, isLinked, failure }) => ({
+export function noLeaderError(timeoutMs: number, sources: ReadonlyMap<string, Source>, key: KeyState): ConclaveError {
+  const all = [...sources.values()];
+  const attempts = [...sources].map(([url, { linkedTo, failure }]) => ({
     url,
-    reason: isLinked ? "it knows no leader" : (failure?.reason ?? "it has not answered"),
+    reason: linkedTo !== null ? "it knows no leader" : (failure?.reason ?? "it has not answered"),
   }));
   const listed = attempts.slice(0, LISTED_MAX).map(({ url, reason }) => `${url}: ${reason}`);
   if (attempts.length > LISTED_MAX) listed.push(`and ${attempts.length - LISTED_MAX} more`);
   const tried = `Tried ${listed.join("; ")}.`;
   const code = findRejection(all);
   if (code === undefined) {
-    const remedy = all.some(({ isLinked }) => isLinked)
+    const remedy = all.some(({ linkedTo }) => linkedTo !== null)
       ? "A leader needs a majority of the nodes, and the first start all of them: start those that do not run."
       : "Check these URLs, and that the nodes run.";
     const message = `No leader was found within ${timeoutMs} ms. ${tried} ${remedy}`;
@@ -50,11 +43,7 @@ export function noLeaderError(timeoutMs: number, all: readonly Attempt[], key: K
   return new ConclaveError(code, message, { details: { attempts, isFinal } });
 }
 
-/** Whether all addresses have rejected a key that cannot change. Then loops end instead of retrying. */
-export const isFinalRejection = (error: unknown): error is ConclaveError =>
-  error instanceof ConclaveError && error.details["isFinal"] === true;
-
-const findRejection = (all: readonly Attempt[]): RejectionCode | undefined =>
+const findRejection = (all: readonly Source[]): RejectionCode | undefined =>
   Object.keys(REJECTION_CODES)
     .filter(isRejectionCode)
-    .find((code) => all.every(({ isLinked, failure }) => !isLinked && failure?.code === REJECTION_CODES[code]));
+    .find((code) => all.every(({ failure }) => failure?.code === REJECTION_CODES[code]));

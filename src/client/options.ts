@@ -1,7 +1,7 @@
 /** Options of `connect` and of every call. */
 
 import type { OptionTypes } from "../platform/options.ts";
-import type { ClientEnvironment, Random } from "../platform/runtime/environment.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { TlsFiles } from "../platform/security/encryption.ts";
 import type { Consistency } from "../transport/protocol/node.ts";
 
@@ -102,14 +102,3 @@ export interface BackupOptions {
 }
 
 export const BACKUP_OPTIONS: OptionTypes<BackupOptions> = { ...CALL_OPTIONS, node: "string?" };
-
-/** Requests without a response for this time are lost, whatever the deadlines of their calls. */
-export const ASK_TIMEOUT_MS = 60_000;
-/** The delay before a retry, if the server did not ask for another one. */
-export const RETRY_DELAY_MS = 20;
-/** The longest back-off, even if a server asks for more. */
-const BACK_OFF_MS_MAX = 5_000;
-
-/** How long to wait if a server asks to be left alone: at least as long, with jitter so that clients do not return together. */
-export const backOffMs = (requestedMs: number, random: Random): number =>
-  Math.min(requestedMs, BACK_OFF_MS_MAX) * (1 + random.next() / 2);

@@ -76,10 +76,6 @@ export class Topics {
     });
   }
 
-  get openSinceMs(): number {
-    return this.#requests.openSinceMs;
-  }
-
   /** See `Client.publish`. */
   async publish(topic: string, message: unknown, options: CallOptions): Promise<number> {
     checkTopic(topic);
@@ -128,7 +124,6 @@ export class Topics {
   leaderFound(): void {
     if (this.#hasLeader || this.#restoreTimer !== null) this.#restore();
     this.#hasLeader = true;
-    this.#requests.leaderFound();
   }
 
   /** Connects to the next leader after a random delay, to avoid a thundering herd. */

@@ -4,20 +4,23 @@
  */
 
 import { hasCode } from "../platform/errors.ts";
+import { retryUntilAvailable } from "../platform/retry.ts";
 import { linkAbort } from "../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import type { ChangesPage } from "../transport/protocol/changes-page.ts";
 import { closableIterator } from "./closable-iterator.ts";
 import type { Commands } from "./commands.ts";
-import { closedError, compactedError, decodeResponse, endReason, invalidResponse } from "./errors.ts";
-import type { LeaderTracker } from "./leader-tracker.ts";
-import { isFinalRejection } from "./no-leader.ts";
-import { RETRY_DELAY_MS, type WatchOptions } from "./options.ts";
-import { isPermanent, type Queries } from "./queries.ts";
-import { sleep } from "./sleep.ts";
+import { closedError, compactedError, decodeResponse, endReason } from "./errors.ts";
+import type { ConnectedLeader, LeaderTracker } from "./leader-tracker.ts";
+import type { WatchOptions } from "./options.ts";
+import type { Queries } from "./queries.ts";
+import type { Attempt } from "./request-queue.ts";
+import type { Requests } from "./requests.ts";
 
 export interface WatchesOptions {
   readonly environment: ClientEnvironment;
   readonly leaderTracker: LeaderTracker;
+  readonly requests: Requests;
   readonly queries: Queries;
   readonly commands: Commands;
 }
@@ -27,7 +30,6 @@ const POLL_MS = 10_000;
 const FIRST_POLL_MS = 500;
 /** The time for the answer to arrive. */
 const POLL_GRACE_MS = 1_000;
-const RETRY_DELAY_MS_MAX = 1_000;
 /** The most changes in one page, and so in memory. */
 const PAGE_MAX = 1_000;
 /** For one attempt to find the start of a watch. A rejected key is reported after this time. */
@@ -43,15 +45,7 @@ export interface WatchSource<Change> {
   read(answer: Uint8Array): WatchPage<Change>;
 }
 
-export type WatchPage<Change> =
-  | {
-      readonly type: "changes";
-      readonly changes: readonly WithRevision<Change>[];
-      /** Where the next page starts. */
-      readonly nextRevision: number;
-    }
-  /** The requested changes are no longer kept: only those from `firstRevision` on. */
-  | { readonly type: "compacted"; readonly firstRevision: number };
+export type WatchPage<Change> = ChangesPage<WithRevision<Change>>;
 
 type WithRevision<Change> = Change & { readonly revision: number };
 
@@ -60,8 +54,8 @@ interface Watch<Change> {
   /** The id of the only node to ask; null for any. */
   readonly node: string | null;
   readonly signal: AbortSignal;
-  /** The URL of the node that answered last. */
-  url: string | null;
+  /** The node that answered last, and the leader at that time. The watch stays with that node until the leader changes. */
+  last: { readonly url: string; readonly leader: ConnectedLeader | null } | null;
   pageMax: number;
 }
 
@@ -85,7 +79,7 @@ export class Watches {
         fromRevision === undefined ? this.#findStart(source, signal, callerSignal) : Promise.resolve(fromRevision);
       start.catch(() => {}); // The first `next` reports it.
       if (fromRevision === undefined) this.#options.commands.holdUntil(start);
-      return this.#changes({ source, node: node ?? null, signal, url: null, pageMax: PAGE_MAX }, start, controller);
+      return this.#changes({ source, node: node ?? null, signal, last: null, pageMax: PAGE_MAX }, start, controller);
     });
   }
 
@@ -120,86 +114,60 @@ export class Watches {
     }
   }
 
+  /** The revision after the newest change, by a linearizable read. Retries until a leader answers. */
   async #findStart<Change>(source: WatchSource<Change>, ...signals: (AbortSignal | undefined)[]): Promise<number> {
+    const { environment, queries } = this.#options;
     const controller = new AbortController();
+    const signal = linkAbort(controller, ...signals);
+    const read = async (): Promise<number> => {
+      const answer = await queries.query(source.newestQuery, { signal, timeoutMs: START_TIMEOUT_MS });
+      return decodeResponse("BAD_MESSAGE", () => source.newest(answer)) + 1;
+    };
+    this.#open.add(controller);
     try {
-      return await this.#nextRevision(source, linkAbort(controller, ...signals));
+      return await retryUntilAvailable(environment, read, signal);
+    } catch (error) {
+      throw endReason(error, signal);
     } finally {
+      this.#open.delete(controller);
       controller.abort();
     }
   }
 
-  /** The revision after the newest change, by a linearizable read. Retries until a leader answers. */
-  async #nextRevision<Change>(source: WatchSource<Change>, signal: AbortSignal): Promise<number> {
-    for (;;) {
-      try {
-        const answer = await this.#options.queries.query(source.newestQuery, { signal, timeoutMs: START_TIMEOUT_MS });
-        return decodeResponse("BAD_MESSAGE", () => source.newest(answer)) + 1;
-      } catch (error) {
-        if (isPermanent(error) || isFinalRejection(error) || hasCode(error, "CLOSED") || signal.aborted) throw error;
-        await this.#sleep(RETRY_DELAY_MS_MAX, signal);
-      }
-    }
-  }
-
-  /** The next page, from any node. Retries until there is one. */
+  /** The next page. All nodes are asked before the watch fails, because a single one may run an old version. */
   async #page<Change>(watch: Watch<Change>, from: number): Promise<WatchPage<Change> & { readonly type: "changes" }> {
-    for (let round = 0; ; round++) {
-      const errors: unknown[] = [];
-      for (const [url] of this.#options.leaderTracker.candidates(watch.node, watch.url)) {
-        try {
-          const page = await this.#pageFrom(url, watch, from);
-          if (page.type === "changes") return page;
-          throw compactedError(from, page.firstRevision);
-        } catch (error) {
-          if (watch.signal.aborted || hasCode(error, "COMPACTED")) throw error;
-          errors.push(error);
-          watch.url = null;
-        }
-      }
-      // A single node may run an old version. If no node can answer, a retry would fail as well.
-      if (errors.length > 0 && errors.every(isPermanent)) throw errors[0];
-      const noLeader = this.#options.leaderTracker.timeoutError(0);
-      if (isFinalRejection(noLeader)) throw noLeader;
-      await this.#sleep(Math.min(RETRY_DELAY_MS * 2 ** round, RETRY_DELAY_MS_MAX), watch.signal);
-    }
+    const { requests, leaderTracker } = this.#options;
+    const { node, signal, last } = watch;
+    const to = node === null ? "any" : { id: node };
+    const preferred = last?.leader === leaderTracker.leader ? last.url : null;
+    const page = await requests.run(
+      { to, preferred, asksAllNodes: true, repeatable: true, timeoutMs: Number.POSITIVE_INFINITY, signal },
+      (attempt) => this.#poll(attempt, watch, from),
+    );
+    if (page.type === "compacted") throw compactedError(from, page.firstRevision);
+    return page;
   }
 
-  /** The next page from one node. Asks again whenever the node had nothing to report in time. */
-  async #pageFrom<Change>(url: string, watch: Watch<Change>, from: number): Promise<WatchPage<Change>> {
-    for (;;) {
-      try {
-        const answer = await this.#poll(url, watch, from);
-        watch.url = url;
-        if (answer !== null) return decodeResponse("BAD_MESSAGE", () => checkPage(watch.source.read(answer), from));
-      } catch (error) {
-        if (!hasCode(error, "ANSWER_TOO_LARGE") || watch.pageMax === 1) throw error;
-        watch.pageMax = Math.ceil(watch.pageMax / 2);
-      }
-    }
-  }
-
-  /** @returns null if there were no changes in time */
-  async #poll<Change>(url: string, watch: Watch<Change>, from: number): Promise<Uint8Array | null> {
-    const { source, signal, pageMax } = watch;
-    const node = this.#options.leaderTracker.node(url);
+  /** Returns an empty page if there were no changes in time, or if the page has to be smaller. */
+  async #poll<Change>(attempt: Attempt, watch: Watch<Change>, from: number): Promise<WatchPage<Change>> {
+    const { leaderTracker } = this.#options;
+    const { url } = attempt;
     const id = ++this.#lastId;
-    const waitMs = url === watch.url ? POLL_MS : FIRST_POLL_MS;
-    const query = source.query(from, pageMax);
+    const waitMs = url === watch.last?.url ? POLL_MS : FIRST_POLL_MS;
+    const message = { type: "poll", id, waitMs, query: watch.source.query(from, watch.pageMax) } as const;
     try {
-      const options = { timeoutMs: waitMs + POLL_GRACE_MS, signal };
-      const answer = await node.ask({ type: "poll", id, waitMs, query }, options);
-      if (answer.type === "polled") return answer.result;
-      throw invalidResponse();
+      const { result } = await attempt.ask(message, { ...attempt.options, timeoutMs: waitMs + POLL_GRACE_MS });
+      watch.last = { url, leader: leaderTracker.leader };
+      if (result !== null) return decodeResponse("BAD_MESSAGE", () => checkPage(watch.source.read(result), from));
     } catch (error) {
-      if (signal.aborted || hasCode(error, "TIMEOUT")) node.tell({ type: "end-poll", id });
-      throw error;
+      if (hasCode(error, "ABORTED", "TIMEOUT")) leaderTracker.tell(url, { type: "end-poll", id });
+      if (!hasCode(error, "ANSWER_TOO_LARGE") || watch.pageMax === 1) {
+        watch.last = null;
+        throw error;
+      }
+      watch.pageMax = Math.ceil(watch.pageMax / 2);
     }
-  }
-
-  #sleep(delayMs: number, signal: AbortSignal): Promise<void> {
-    const { environment } = this.#options;
-    return sleep(environment, delayMs * (0.5 + environment.random.next()), signal);
+    return { type: "changes", changes: [], nextRevision: from };
   }
 }
 

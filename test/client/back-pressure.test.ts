@@ -1,7 +1,6 @@
 /** Clients wait as long as a busy node asks them to, and limit their unanswered requests. */
 
 import * as assert from "uvu/assert";
-import { backOffMs } from "../../src/client/options.ts";
 import { ConclaveError } from "../../src/client.ts";
 import { encodePage } from "../../src/features/key-value/payloads.ts";
 import { realEnvironment } from "../../src/index.ts";
@@ -174,13 +173,6 @@ test("reads that waited for earlier answers share one request", () =>
     await Promise.all(reads);
     assert.is(fakes.n1.reads.all.length, CLIENT_READS_MAX + 1);
   }));
-
-test("a retry delay is at least as long as requested, has random jitter, and is limited", () => {
-  const at = (share: number): number => backOffMs(100, { ...realEnvironment.random, next: () => share });
-  assert.equal([at(0), at(0.5)], [100, 125]);
-  assert.ok(at(0.999) < 150);
-  assert.is(backOffMs(1e9, { ...realEnvironment.random, next: () => 0 }), 5_000);
-});
 
 test("an invalid `retryAfterMs` is ignored", () => {
   assert.is(retryAfterMs(busy("full", 12.5)), 13);

@@ -77,7 +77,7 @@ test("a client has at most as many unanswered commands as nodes accept for one s
     await all;
   }));
 
-for (const code of ["NOT_LEADER", "DIVERGED", "BUSY", "UNKNOWN_OUTCOME"] as const) {
+for (const code of ["NOT_LEADER", "DIVERGED", "BUSY", "UNKNOWN_OUTCOME", "ACTOR_FAILED"] as const) {
   test(`after ${code} the same commands are sent again, with the same session and numbers`, () =>
     withFakes(async (fakes) => {
       const client = await connectWithSession(fakes);
@@ -543,7 +543,7 @@ for (const [what, script] of INVALID_ANSWERS) {
     }));
 }
 
-for (const code of ["ACTOR_FAILED", "BAD_MESSAGE", "ANSWER_TOO_LARGE", "MACHINE_FAILED"] as const) {
+for (const code of ["BAD_MESSAGE", "ANSWER_TOO_LARGE", "MACHINE_FAILED"] as const) {
   test(`a command that is answered with ${code} ends with UNKNOWN_OUTCOME`, () =>
     withFakes(async (fakes) => {
       const client = await connectWithSession(fakes);

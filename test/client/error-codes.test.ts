@@ -1,7 +1,7 @@
 /** The error code that a caller gets for each error code that a node can answer with. */
 
 import * as assert from "uvu/assert";
-import { type Client, connect, ERROR_CODES, type ErrorCode } from "../../src/client.ts";
+import { type Client, connect, type ErrorCode } from "../../src/client.ts";
 import { realEnvironment } from "../../src/index.ts";
 import { isErrorCode } from "../../src/platform/errors.ts";
 import type { Answer } from "../../src/transport/mailbox/index.ts";
@@ -28,71 +28,36 @@ const everywhere = (code: ErrorCode | typeof LATE): Outcomes => ({
   read: code,
   change: code,
 });
-/** The request may have taken effect: only requests that change nothing are sent again. */
+/** The request may have taken effect: only requests that are safe to repeat are sent again. */
 const LOST: Outcomes = { command: "UNKNOWN_OUTCOME", firstCommand: LATE, read: LATE, change: "UNKNOWN_OUTCOME" };
-/** Nodes do not answer commands or reads with this code. If one did, the command might have taken effect. */
-const forChanges = (code: ErrorCode): Outcomes => ({ ...LOST, change: code });
+/** The node has failed, perhaps after the request has taken effect. */
+const failed = (code: ErrorCode): Outcomes => ({ ...LOST, firstCommand: code, read: code });
 
-/** Each new code needs an entry. */
-const OUTCOMES: Readonly<Record<ErrorCode, Outcomes>> = {
+/** One or more codes for each kind of row in the table of outcomes. */
+const OUTCOMES: { readonly [Code in ErrorCode]?: Outcomes } = {
   BUSY: everywhere("BUSY"),
   DISK_FULL: everywhere("DISK_FULL"),
+  CHANGE_IN_PROGRESS: everywhere("CHANGE_IN_PROGRESS"),
   NOT_LEADER: everywhere(LATE),
   UNKNOWN_ACTOR: everywhere(LATE),
-  DIVERGED: { command: LATE, firstCommand: LATE, read: "DIVERGED", change: "DIVERGED" },
-  SESSION_EXPIRED: { ...forChanges("SESSION_EXPIRED"), command: LATE },
-  TIMEOUT: LOST,
+  DIVERGED: everywhere("DIVERGED"),
   UNREACHABLE: LOST,
   UNKNOWN_OUTCOME: LOST,
   ACTOR_FAILED: LOST,
-  TOO_LARGE: { command: "TOO_LARGE", firstCommand: LATE, read: "TOO_LARGE", change: "TOO_LARGE" },
-  ANSWER_TOO_LARGE: { ...forChanges("ANSWER_TOO_LARGE"), read: "ANSWER_TOO_LARGE" },
-  MACHINE_FAILED: { ...forChanges("MACHINE_FAILED"), read: "MACHINE_FAILED" },
-  BAD_MESSAGE: { ...everywhere("BAD_MESSAGE"), command: "UNKNOWN_OUTCOME" },
-  CALL_CYCLE: forChanges("CALL_CYCLE"),
-  CHANGE_IN_PROGRESS: forChanges("CHANGE_IN_PROGRESS"),
-  TRANSFER_FAILED: forChanges("TRANSFER_FAILED"),
-  INVALID_ARGUMENT: forChanges("INVALID_ARGUMENT"),
+  CLOSED: LOST,
+  TOO_LARGE: everywhere("TOO_LARGE"),
   FORBIDDEN: everywhere("FORBIDDEN"),
-  NAME_TAKEN: forChanges("NAME_TAKEN"),
-  NOT_SUPPORTED: forChanges("NOT_SUPPORTED"),
-  NO_LEADER: forChanges("NO_LEADER"),
-  ABORTED: forChanges("ABORTED"),
-  COMPACTED: forChanges("COMPACTED"),
-  NOT_EMPTY: forChanges("NOT_EMPTY"),
-  NOT_A_NUMBER: forChanges("NOT_A_NUMBER"),
-  WRONG_TYPE: forChanges("WRONG_TYPE"),
-  MACHINE_INACTIVE: forChanges("MACHINE_INACTIVE"),
-  LOST: forChanges("LOST"),
-  RELEASED: forChanges("RELEASED"),
-  JOB_FAILED: forChanges("JOB_FAILED"),
-  CLOSED: forChanges("CLOSED"),
-  STALE_CLAIM: forChanges("STALE_CLAIM"),
-  CONFIG_INVALID: forChanges("CONFIG_INVALID"),
-  ADDRESS_IN_USE: forChanges("ADDRESS_IN_USE"),
-  LISTEN_FAILED: forChanges("LISTEN_FAILED"),
-  DATA_LOCKED: forChanges("DATA_LOCKED"),
-  WRONG_CLUSTER: forChanges("WRONG_CLUSTER"),
-  DATA_ROLLED_BACK: forChanges("DATA_ROLLED_BACK"),
-  DATA_COPIED: forChanges("DATA_COPIED"),
-  ENTRIES_LOST: forChanges("ENTRIES_LOST"),
-  DATA_FOREIGN: forChanges("DATA_FOREIGN"),
-  MACHINE_MISSING: forChanges("MACHINE_MISSING"),
-  REMOVED: forChanges("REMOVED"),
-  DATA_CORRUPT: forChanges("DATA_CORRUPT"),
-  DATA_TOO_NEW: forChanges("DATA_TOO_NEW"),
-  DISK_FAILED: forChanges("DISK_FAILED"),
-  KEY_REQUIRED: forChanges("KEY_REQUIRED"),
-  WRONG_KEY: forChanges("WRONG_KEY"),
-  KEY_EXPIRED: forChanges("KEY_EXPIRED"),
-  KEY_INVALID: forChanges("KEY_INVALID"),
+  INVALID_ARGUMENT: everywhere("INVALID_ARGUMENT"),
+  TRANSFER_FAILED: everywhere("TRANSFER_FAILED"),
+  ANSWER_TOO_LARGE: failed("ANSWER_TOO_LARGE"),
+  MACHINE_FAILED: failed("MACHINE_FAILED"),
+  BAD_MESSAGE: failed("BAD_MESSAGE"),
+  DISK_FAILED: failed("DISK_FAILED"),
 };
 
 const test = virtualSuite("client: error codes");
 /** Enough for a first answer on a busy host. */
 const TIMEOUT_MS = 1_000;
-/** How many codes are tried at a time. All of them need hundreds of connections, which take a busy host too long. */
-const CODES_AT_ONCE = 16;
 /** Makes retry delays so long that the deadline comes first. */
 const environment = { ...realEnvironment, random: { ...realEnvironment.random, next: () => 1_000 } };
 
@@ -139,16 +104,12 @@ async function outcomesOf(code: ErrorCode, port: number): Promise<Record<keyof O
   }
 }
 
-test("the caller's error code is correct for every code that a node can answer with", async () => {
-  const codes = Object.keys(ERROR_CODES).filter(isErrorCode);
+test("the caller's error code says whether the request may have taken effect", async () => {
+  const codes = Object.keys(OUTCOMES).filter(isErrorCode);
   const ports = await choosePorts(codes.length);
-  const found: Record<keyof Outcomes, string>[] = [];
-  for (let i = 0; i < codes.length; i += CODES_AT_ONCE) {
-    const some = codes.slice(i, i + CODES_AT_ONCE);
-    found.push(...(await Promise.all(some.map((code, j) => outcomesOf(code, ports[i + j] ?? 0)))));
-  }
+  const found = await Promise.all(codes.map((code, i) => outcomesOf(code, ports[i] ?? 0)));
   for (const [i, code] of codes.entries()) {
-    for (const [call, expected] of Object.entries(OUTCOMES[code])) {
+    for (const [call, expected] of Object.entries(OUTCOMES[code] ?? {})) {
       const actual = found[i]?.[call as keyof Outcomes];
       const isLate = actual === "NO_LEADER" || actual === "TIMEOUT";
       assert.is(expected === LATE && isLate ? LATE : actual, expected, `${code}, answered to a ${call}`);

@@ -206,7 +206,7 @@ export class FakeNode {
     this.#subscribers.clear();
   }
 
-  /** Answers requests for topics: each with 1, unless the function returns false. Without this, the node is one of an older release. */
+  /** Answers requests for topics: each with 1, unless the function returns false. */
   serveTopics(answers: (request: TopicRequest) => boolean): void {
     this.#system?.spawn(TOPICS_ACTOR, topicsProtocol, () => (batch) => {
       for (const delivery of batch) {

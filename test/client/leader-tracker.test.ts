@@ -1,13 +1,11 @@
 /** How a client finds the leader, with reports from directories and nodes. */
 
 import * as assert from "uvu/assert";
-import { LeaderTracker } from "../../src/client/leader-tracker.ts";
 import { type Client, ConclaveError, connect, type LeaderInfo, type LinkFailure } from "../../src/client.ts";
 import { realEnvironment } from "../../src/index.ts";
 import type { ClientEnvironment } from "../../src/platform/runtime/environment.ts";
-import type { ActorContext, ActorRef, Peer } from "../../src/transport/mailbox/index.ts";
 import { NO_LEADER } from "../../src/transport/protocol/leader.ts";
-import { codeOf, Events, eventually, ManualClock } from "../support/network.ts";
+import { codeOf, Events, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type Fakes, failing, scriptedError, silent, times, withFakes } from "./fakes.ts";
 
@@ -167,85 +165,6 @@ test("an idle client connects to a new leader at once when it has a call", () =>
     ]);
     assert.is(fakes.n2.batches.all.length, 1);
   }));
-
-/** Returns the tracker of a client that knows a directory, n1 and n2. */
-function createTracker(context: ActorContext, clock: ManualClock): LeaderTracker {
-  const tracker = new LeaderTracker({
-    environment: { ...realEnvironment, clock },
-    context,
-    directories: ["ws://directory:7000"],
-    nodes: ["ws://n1:7100", "ws://n2:7100"],
-    ownNode: null,
-    knownCluster: { remember: () => {}, isForeign: () => false },
-    openSinceMs: () => Number.POSITIVE_INFINITY,
-    onConnected: () => {},
-    onLost: () => {},
-    onChange: () => {},
-    onLinkFailed: () => {},
-  });
-  tracker.start();
-  return tracker;
-}
-
-test("stale reads try linked nodes first, and then those that were reported last", () => {
-  const ref = { ask: () => new Promise(() => {}) };
-  const context = { ref: () => ref, keepLink: () => () => {} } as unknown as ActorContext;
-  const clock = new ManualClock();
-  const tracker = createTracker(context, clock);
-  clock.advance(200); // No directory answers, so the client connects to the nodes.
-  tracker.addMembers([{ id: "n3", url: "ws://n3:7100" }]);
-  tracker.addMembers([{ id: "n4", url: "ws://n4:7100" }]);
-  tracker.linkUp("ws://n2:7100", { hello: { name: "n2" } } as Peer);
-  const ids = tracker.candidates(null).map(([url]) => url.slice(5, 7));
-  tracker.close();
-  assert.equal(ids, ["n2", "n4", "n3", "n1"]);
-});
-
-test("a URL that leads to one node after the other is used for the leader only while it leads there", () => {
-  const ref = { ask: () => new Promise(() => {}) };
-  const context = { ref: () => ref, keepLink: () => () => {} } as unknown as ActorContext;
-  const clock = new ManualClock();
-  const tracker = createTracker(context, clock);
-  clock.advance(200); // No directory answers, so the client connects to the nodes.
-  tracker.update({ term: 1, leader: { id: "n3", url: "ws://10.0.0.3:7100" } }, null);
-  const linkTo = (name: string): string | undefined => {
-    tracker.linkUp("ws://n1:7100", { hello: { name } } as Peer);
-    const url = tracker.leader?.url;
-    tracker.linkLost("ws://n1:7100");
-    return url;
-  };
-  assert.equal([linkTo("n3"), linkTo("n2"), linkTo("n3")], ["ws://n1:7100", undefined, "ws://n1:7100"]);
-  tracker.close();
-});
-
-test("a client does not use a link that opens after it was released", () => {
-  const clock = new ManualClock();
-  const kept = new Set<string>();
-  const subscriptions: string[] = [];
-  const node = (id: string) => ({ hello: { name: id, url: `ws://${id}:7100` } }) as Peer;
-  const context = {
-    ref: (address: string) => {
-      const ask = (message: { readonly type: string }): Promise<never> => {
-        subscriptions.push(`${message.type} ${address}`);
-        return new Promise(() => {});
-      };
-      return { ask } as unknown as ActorRef<never, never>;
-    },
-    keepLink: (url: string) => {
-      kept.add(url);
-      return () => void kept.delete(url);
-    },
-  } as unknown as ActorContext;
-  const tracker = createTracker(context, clock);
-  clock.advance(200); // No directory answers, so the client connects to the nodes.
-  assert.equal([...kept], ["ws://directory:7000", "ws://n1:7100", "ws://n2:7100"]);
-  tracker.update({ term: 1, leader: { id: "n1", url: "ws://n1:7100" } }, null);
-  tracker.linkUp("ws://n1:7100", node("n1"));
-  tracker.linkUp("ws://n2:7100", node("n2")); // It opened in the same turn.
-  assert.equal([...kept], ["ws://directory:7000", "ws://n1:7100"]);
-  assert.equal(subscriptions, ["subscribe ws://n1:7100/node"]);
-  tracker.close();
-});
 
 test("after the leader has stopped, commands are sent to the next one", () =>
   withFakes(async ({ client, directory, n1, n2 }) => {

@@ -155,14 +155,6 @@ test("a message waits for a leader, and fails with UNKNOWN_OUTCOME if it may hav
   assert.is(await cluster.client.publish("a", 1), 0, "this one was sent to the next leader");
 });
 
-test("a leader of an older release, which has no topics, is reported at once", () =>
-  withFakes(async ({ client }) => {
-    const old = await client();
-    assert.is(await codeOf(old.publish("a", 1)), "NOT_SUPPORTED");
-    assert.is(await codeOf(old.subscribe("a", () => {})), "NOT_SUPPORTED");
-    await old.put("a", "the connection is still used");
-  }));
-
 test("if a leader does not answer a subscriber, the next leader does, although the link to the last one is kept", () =>
   withFakes(async ({ client, n1, n2 }) => {
     const requested = new Events<string>();

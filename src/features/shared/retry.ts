@@ -1,44 +1,17 @@
 /** Retries of calls while the cluster is unavailable. */
 
 import { Rejection } from "../../machine/typed/definition.ts";
-import { ConclaveError, hasCode, isErrorCode } from "../../platform/errors.ts";
+import { ConclaveError, isErrorCode } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 
 /** The number of renewals of a lock, lease or request within its time to live. */
 export const RENEWALS_PER_TTL = 3;
 export const RETRY_MS = 50;
 
-const RETRYABLE = [
-  "UNKNOWN_OUTCOME",
-  "TIMEOUT",
-  "NO_LEADER",
-  "BUSY",
-  "DISK_FULL",
-  "DIVERGED",
-  "MACHINE_INACTIVE",
-] as const;
-
-/** Returns true if the cluster did not answer, or may accept the same call later. */
-export const isRetryable = (error: unknown): boolean =>
-  hasCode(error, ...RETRYABLE) || (error instanceof ConclaveError && error.details["isFinal"] === false);
+export { isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 
 export const waitForRetry = ({ clock }: Pick<ClientEnvironment, "clock">): Promise<void> =>
   new Promise((resolve) => void clock.setTimer(RETRY_MS, resolve));
-
-/** Repeats a call until the cluster answers. @throws errors that a retry would not solve, such as `ABORTED` and `CLOSED` */
-export async function retryUntilAvailable<T>(
-  environment: Pick<ClientEnvironment, "clock">,
-  call: () => Promise<T>,
-): Promise<T> {
-  for (;;) {
-    try {
-      return await call();
-    } catch (error) {
-      if (!isRetryable(error)) throw error;
-      await waitForRetry(environment);
-    }
-  }
-}
 
 /** Throws rejections of a recipe's machine as a `ConclaveError` with the same code: `INVALID_ARGUMENT`, `BUSY` or `TOO_LARGE`. */
 export const translateRejections = <T>(result: Promise<T>): Promise<T> =>

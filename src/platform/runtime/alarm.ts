@@ -15,6 +15,7 @@ export class Alarm {
 
   /** Calls `onTime` no later than at `atMs`. Has no effect if the alarm is set for an earlier time. */
   setFor(atMs: number): void {
+    if (atMs === Number.POSITIVE_INFINITY) return;
     if (this.#set !== null && this.#set.atMs <= atMs) return;
     this.cancel();
     const fire = (): void => {

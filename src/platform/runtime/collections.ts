@@ -32,6 +32,10 @@ export class List<T> implements Iterable<T> {
     return this.#first?.item;
   }
 
+  get firstNode(): ListNode<T> | null {
+    return this.#first;
+  }
+
   add(item: T): ListNode<T> {
     const node = new ListNode(item, this.#last);
     if (this.#last === null) this.#first = node;

@@ -9,24 +9,13 @@ import type {
   TransactionResult,
 } from "../../client.ts";
 import type { Expected, KeyValueResults, Value } from "../../features/key-value/payloads.ts";
-import { type ErrorCode, hasCode } from "../../platform/errors.ts";
+import { ConclaveError } from "../../platform/errors.ts";
 import type { History } from "./history.ts";
 import type { KeyValueOperation, KeyValueResult } from "./key-value-model.ts";
 
-/** The errors after which a command certainly has no effect. */
-const NO_EFFECT: readonly ErrorCode[] = [
-  "TIMEOUT",
-  "NO_LEADER",
-  "ABORTED",
-  "BUSY",
-  "DISK_FULL",
-  "TOO_LARGE",
-  "ANSWER_TOO_LARGE",
-  "INVALID_ARGUMENT",
-  "NOT_A_NUMBER",
-  "WRONG_TYPE",
-  "CLOSED",
-];
+/** A command that may have taken effect ends with `UNKNOWN_OUTCOME`, unless the state machine has failed on it. */
+const hasNoEffect = (error: unknown): boolean =>
+  error instanceof ConclaveError && error.code !== "UNKNOWN_OUTCOME" && error.code !== "MACHINE_FAILED";
 
 type RecordedMethods = Pick<Client, "get" | "put" | "delete" | "cas" | "increment" | "append" | "transaction">;
 
@@ -99,7 +88,7 @@ export class RecordedClient {
       call.ok(result);
       return result;
     } catch (error) {
-      if (operation.op === "get" || hasCode(error, ...NO_EFFECT)) call.fail();
+      if (operation.op === "get" || hasNoEffect(error)) call.fail();
       else call.unknown();
       throw error;
     }

@@ -304,6 +304,29 @@ export type NodeMessage =
     }
   | v.InferOutput<typeof controlSchema>;
 
+/** The type of the answer to each request of a client. */
+export const ANSWER_TYPES = {
+  "open-session": "session",
+  commands: "outcomes",
+  queries: "results",
+  poll: "polled",
+  status: "status",
+  recording: "recording",
+  members: "members",
+  change: "done",
+  transfer: "done",
+  compare: "done",
+  "revoke-key": "done",
+  "take-snapshot": "snapshot",
+  "read-snapshot": "chunks",
+} as const satisfies { readonly [Type in NodeMessage["type"]]?: NodeAnswer["type"] };
+
+export type NodeRequest = Extract<NodeMessage, { readonly type: keyof typeof ANSWER_TYPES }>;
+export type AnswerTo<Request extends NodeRequest> = Extract<
+  NodeAnswer,
+  { readonly type: (typeof ANSWER_TYPES)[Request["type"]] }
+>;
+
 /** The right that each message to a node requires. */
 export const NODE_RIGHTS: Rights<NodeMessage> = {
   subscribe: "none",

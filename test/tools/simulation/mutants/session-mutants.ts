@@ -65,9 +65,9 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
       "a test of the client detects it",
     edits: [
       {
-        file: "client/commands.ts",
-        find: "if (command.request !== 0) command.isUncertain = true;\n      command.request = 0;",
-        replace: "command.request = 0;",
+        file: "client/request-queue.ts",
+        find: "kind.isRepeatable)) this.recall(attempt, true);",
+        replace: "kind.isRepeatable)) this.recall(attempt, false);",
       },
     ],
   },

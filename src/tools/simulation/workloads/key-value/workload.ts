@@ -56,6 +56,7 @@ const EXPECTED_ERRORS: readonly ErrorCode[] = [
   "NO_LEADER",
   "BUSY",
   "DISK_FULL",
+  "DIVERGED",
 ];
 
 interface StaleRead {

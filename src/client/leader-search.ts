@@ -1,0 +1,378 @@
+/**
+ * The search for the leader, as a pure state machine: events in, effects out. Directories and nodes are sources that
+ * report every change of leader. Nodes are asked if there is no directory, or none that knows a leader.
+ */
+
+import type { Closing } from "../transport/link/index.ts";
+import { type LeaderView, NO_LEADER } from "../transport/protocol/leader.ts";
+import type { Member } from "../transport/protocol/node.ts";
+
+/** The leader of the cluster. */
+export interface LeaderInfo {
+  /** The Raft term that it leads. */
+  readonly term: number;
+  readonly id: string;
+  readonly url: string;
+}
+
+/** A failed attempt to connect to a directory or a node. */
+export interface LinkFailure {
+  readonly url: string;
+  readonly reason: string;
+}
+
+/** A directory or a node. */
+export interface Source {
+  readonly isDirectory: boolean;
+  /** The options name it, so it is never forgotten. */
+  readonly isSeed: boolean;
+  /** Null while it is unknown. */
+  id: string | null;
+  /** The search needs a link to it. */
+  isWanted: boolean;
+  /** The name of the process at the end of the link; null without one. Behind a load balancer, it can change. */
+  linkedTo: string | null;
+  /** The end of the last attempt to connect, if that has failed. */
+  failure: Closing | null;
+}
+
+/** The best report of a leader so far. */
+interface Report extends LeaderView {
+  /** A node has reported it, and not only a directory. */
+  isConfirmed: boolean;
+  /** The leader failed to act as one. Other nodes are asked before it is tried again. */
+  isSuspect: boolean;
+}
+
+export interface Search {
+  /** By URL, the most recently reported last. */
+  readonly sources: Map<string, Source>;
+  /** The URL of the node in this process, if there is one. */
+  readonly ownNode: string | null;
+  report: Report;
+  /** Directories have reported a wrong leader for this term. Their reports of it, or of newer terms, are ignored. */
+  distrustedTerm: number;
+  /** The leader, if there is a link to it. */
+  connected: LeaderInfo | null;
+  /** The leader that the program was told of, connected or not. */
+  announced: LeaderInfo | null;
+  /** How often all sources were asked since there was a leader. */
+  rounds: number;
+  hadLeader: boolean;
+  /** A call is open for longer than `HANG_MS`. */
+  isHanging: boolean;
+  /** The times of the next round, of the connection of an idle client, and of the next look at open calls. */
+  readonly dueMs: { round: number; connect: number; calls: number };
+}
+
+export type SearchEvent =
+  | { readonly type: "start" }
+  /** The time that `nextTickMs` has returned has come. */
+  | { readonly type: "tick" }
+  /** A call needs the leader now. */
+  | { readonly type: "call" }
+  /** The leader rejected a request because it does not lead, or did not answer. */
+  | { readonly type: "suspect" }
+  | { readonly type: "report"; readonly from: string | null; readonly view: LeaderView }
+  | { readonly type: "members"; readonly members: readonly Member[] }
+  | { readonly type: "link-up"; readonly url: string; readonly name: string }
+  | { readonly type: "link-failed"; readonly url: string; readonly closing: Closing }
+  /** A link that is `closed` was neither wanted nor in use. */
+  | { readonly type: "link-lost" | "link-closed"; readonly url: string };
+
+export type SearchEffect =
+  /** Asks a linked source for the leader and all further changes, and a directory also for the nodes. */
+  | { readonly type: "subscribe"; readonly url: string; readonly isDirectory: boolean }
+  /** Asks the connected leader for the members. */
+  | { readonly type: "fetch-members" }
+  /** A leader is connected: a new one, or the same one in a new term or over a new link. */
+  | { readonly type: "connected"; readonly leader: LeaderInfo }
+  /** The connected leader is gone. It may never answer, although its link can stay open. */
+  | { readonly type: "lost" }
+  | { readonly type: "announce"; readonly leader: LeaderInfo | null }
+  /** Emitted once for each URL and reason, until the URL can be reached again. */
+  | { readonly type: "link-failed"; readonly failure: LinkFailure };
+
+/** The readings of the environment for one step. */
+export interface Readings {
+  readonly nowMs: number;
+  /** From 0 up to 1. */
+  readonly random: number;
+  /** The time at which the oldest open call to the leader has started; infinite if there is none. */
+  readonly openSinceMs: number;
+}
+
+interface Step extends Readings {
+  readonly search: Search;
+  readonly effects: SearchEffect[];
+}
+
+const NEVER = Number.POSITIVE_INFINITY;
+/** Directories have this time to report a leader before the nodes are asked as well. It doubles with every round. */
+const ROUND_MS = 100;
+const ROUND_MS_MAX = 1_000;
+/**
+ * Idle clients connect to a new leader after a random delay between these, to avoid a thundering herd: thousands of new
+ * links at once would keep the leader from its work.
+ */
+const IDLE_CONNECT_MS_MIN = 2_000;
+const IDLE_CONNECT_MS_MAX = 10_000;
+/**
+ * If a call is open for this long, the leader may have been cut off together with those that would report the next one,
+ * so all nodes are asked. Not shorter than `proposalWaitMsMax`, because calls of a busy leader may take that long.
+ */
+const HANG_MS = 2_000;
+/** The most sources that are remembered. */
+const SOURCES_MAX = 128;
+
+export function createSearch(directories: readonly string[], nodes: readonly string[], ownNode: string | null): Search {
+  const sources = new Map<string, Source>();
+  for (const url of [...directories, ...nodes, ...(ownNode === null ? [] : [ownNode])]) {
+    const isDirectory = directories.includes(url);
+    sources.set(url, { ...UNKNOWN_NODE, isDirectory, isSeed: true, isWanted: isDirectory || url === ownNode });
+  }
+  return {
+    sources,
+    ownNode,
+    report: { ...NO_LEADER, isConfirmed: true, isSuspect: false },
+    distrustedTerm: NEVER,
+    connected: null,
+    announced: null,
+    rounds: 0,
+    hadLeader: false,
+    isHanging: false,
+    dueMs: { round: NEVER, connect: NEVER, calls: NEVER },
+  };
+}
+
+const UNKNOWN_NODE = { isDirectory: false, isSeed: false, id: null, isWanted: false, linkedTo: null, failure: null };
+
+export const nextTickMs = ({ dueMs }: Search): number => Math.min(dueMs.round, dueMs.connect, dueMs.calls);
+
+/** Returns false if the event `call` would change nothing. */
+export const needsCallEvent = ({ dueMs }: Search): boolean => dueMs.connect !== NEVER || dueMs.calls === NEVER;
+
+export const nodesOf = ({ sources }: Search): [string, Source][] => [...sources].filter(([, one]) => !one.isDirectory);
+
+const hasDirectories = ({ sources }: Search): boolean => [...sources.values()].some(({ isDirectory }) => isDirectory);
+
+/** Handles an event. Afterwards the driver keeps links to the wanted sources, and then carries out the effects. */
+export function stepSearch(search: Search, event: SearchEvent, readings: Readings): SearchEffect[] {
+  const step: Step = { ...readings, search, effects: [] };
+  handle(step, event);
+  if (search.connected !== null) {
+    const wanted = [search.connected.url, ...observersBeside(search, search.connected.url)];
+    for (const [url, node] of nodesOf(search)) node.isWanted = wanted.includes(url);
+  }
+  return step.effects;
+}
+
+function handle(step: Step, event: SearchEvent): void {
+  const { search, nowMs } = step;
+  const { dueMs, sources } = search;
+  switch (event.type) {
+    case "start":
+      resume(step);
+      return;
+    case "tick":
+      if (dueMs.round <= nowMs) askAll(step);
+      if (dueMs.connect <= nowMs) connect(step);
+      if (dueMs.calls <= nowMs) checkCalls(step);
+      return;
+    case "call":
+      if (dueMs.connect !== NEVER) connect(step);
+      checkCalls(step);
+      return;
+    case "suspect":
+      suspect(step);
+      return;
+    case "report":
+      handleReport(step, event.view, sources.get(event.from ?? "")?.isDirectory === true);
+      return;
+    case "members":
+      for (const { url, id } of event.members) addNode(search, url, id);
+      return;
+    case "link-up": {
+      const source = addNode(search, event.url, event.name);
+      source.linkedTo = event.name;
+      source.failure = null;
+      subscribe(step, event.url, source);
+      return;
+    }
+    case "link-failed": {
+      const { url, closing } = event;
+      const source = sources.get(url);
+      if (source?.isWanted !== true || source.failure?.reason === closing.reason) return;
+      source.failure = closing;
+      step.effects.push({ type: "link-failed", failure: { url, reason: closing.reason } });
+      return;
+    }
+    case "link-lost":
+    case "link-closed":
+      Object.assign(sources.get(event.url) ?? {}, { linkedTo: null, failure: null });
+      if (event.type === "link-lost") handleLinkLost(step, event.url);
+  }
+}
+
+function handleLinkLost(step: Step, url: string): void {
+  if (step.search.connected?.url === url) {
+    disconnect(step);
+    announce(step, null);
+    resume(step);
+  } else if (!hasDirectories(step.search)) step.effects.push({ type: "fetch-members" }); // It may have been replaced.
+}
+
+function handleReport(step: Step, { term, leader }: LeaderView, isFromDirectory: boolean): void {
+  const { search } = step;
+  if (leader === null) {
+    // The election of a new term may fail, and the old leader go on: so it is only suspected.
+    if (search.announced !== null && term > search.announced.term) suspect(step);
+    return;
+  }
+  if (!weighReport(search, term, leader.id, isFromDirectory)) return;
+  search.report = { term, leader, isConfirmed: !isFromDirectory, isSuspect: false };
+  const source = addNode(search, leader.url, leader.id);
+  const isIdle = search.hadLeader && step.openSinceMs === NEVER;
+  if (search.connected !== null && search.connected.url !== leader.url) {
+    disconnect(step);
+    if (!isIdle) resume(step);
+  }
+  announce(step, { term, ...leader });
+  if (!isIdle || source.linkedTo !== null) {
+    connect(step);
+    return;
+  }
+  search.dueMs.round = NEVER;
+  if (search.dueMs.connect !== NEVER) return;
+  search.dueMs.connect = step.nowMs + IDLE_CONNECT_MS_MIN + step.random * (IDLE_CONNECT_MS_MAX - IDLE_CONNECT_MS_MIN);
+}
+
+/**
+ * Returns true if a report replaces the best one so far. Reports of older terms are outdated. The exceptions: a
+ * directory stores whatever it was sent, and the report may have been about another cluster. If the reported leader
+ * could not be connected before the next round, or does not lead, reports of nodes take precedence.
+ */
+function weighReport(search: Search, term: number, leader: string, isFromDirectory: boolean): boolean {
+  const { report } = search;
+  if (term >= search.distrustedTerm) {
+    if (isFromDirectory) return false;
+    search.distrustedTerm = NEVER;
+  }
+  if (term === report.term) report.isConfirmed ||= !isFromDirectory;
+  if (term >= report.term) return term > report.term || leader !== report.leader?.id;
+  const isDoubtful = !report.isConfirmed || report.isSuspect;
+  if (isFromDirectory || !isDoubtful || search.connected !== null || search.rounds === 0) return false;
+  search.distrustedTerm = report.term;
+  return true;
+}
+
+function suspect(step: Step): void {
+  step.search.report.isSuspect = true;
+  disconnect(step);
+  announce(step, null);
+  scheduleRound(step);
+}
+
+/** Remembers a node. If there are too many, forgets the one whose last report is the oldest. */
+function addNode({ sources, report, connected }: Search, url: string, id: string): Source {
+  const source = sources.get(url) ?? { ...UNKNOWN_NODE };
+  if (source.isDirectory) return source;
+  source.id = id;
+  sources.delete(url);
+  if (sources.size >= SOURCES_MAX) {
+    const oldest = [...sources].find(
+      ([old, { isSeed }]) => !isSeed && old !== report.leader?.url && old !== connected?.url,
+    );
+    if (oldest !== undefined) sources.delete(oldest[0]);
+  }
+  sources.set(url, source);
+  return source;
+}
+
+function subscribe(step: Step, url: string, { isDirectory, linkedTo }: Source): void {
+  const { search } = step;
+  const { report } = search;
+  step.effects.push({ type: "subscribe", url, isDirectory });
+  if (isDirectory) return;
+  // This host may not reach the leader's own URL, but another one: for example a port that is forwarded.
+  const { leader, isSuspect } = report;
+  const isLeader = search.connected === null && !isSuspect && leader !== null && leader.id === linkedTo;
+  if (isLeader && !isLinked(search, leader)) search.report = { ...report, leader: { ...leader, url } };
+  connect(step);
+}
+
+const isLinked = ({ sources }: Search, { id, url }: Member): boolean => sources.get(url)?.linkedTo === id;
+
+/** Wants a link to the reported leader. Once the link is up, the leader is connected. */
+function connect(step: Step): void {
+  const { search } = step;
+  const { term, leader, isSuspect } = search.report;
+  search.dueMs.connect = NEVER;
+  if (leader === null || isSuspect) return;
+  Object.assign(search.sources.get(leader.url) ?? {}, { isWanted: true });
+  if (!isLinked(search, leader)) {
+    scheduleRound(step);
+    return;
+  }
+  if (search.connected?.url === leader.url && search.connected.term === term) return;
+  search.connected = { term, ...leader };
+  search.hadLeader = true;
+  search.dueMs.round = NEVER;
+  search.rounds = 0;
+  announce(step, search.connected);
+  step.effects.push({ type: "connected", leader: search.connected });
+  if (!hasDirectories(search)) step.effects.push({ type: "fetch-members" });
+}
+
+function disconnect({ search, effects }: Step): void {
+  if (search.connected !== null) effects.push({ type: "lost" });
+  search.connected = null;
+}
+
+function announce({ search, effects }: Step, leader: LeaderInfo | null): void {
+  if (leader?.term === search.announced?.term && leader?.id === search.announced?.id) return;
+  search.announced = leader;
+  effects.push({ type: "announce", leader });
+}
+
+function resume(step: Step): void {
+  if (hasDirectories(step.search)) scheduleRound(step);
+  else askAll(step);
+}
+
+function scheduleRound({ search, nowMs, random }: Step): void {
+  if (search.dueMs.round !== NEVER || search.connected !== null) return;
+  search.dueMs.round = nowMs + Math.min(ROUND_MS * 2 ** search.rounds, ROUND_MS_MAX) * (0.5 + random);
+}
+
+/** One round: asks every source for the leader. Rounds follow until a leader is connected. */
+function askAll(step: Step): void {
+  const { search } = step;
+  search.dueMs.round = NEVER;
+  if (++search.rounds > 1) search.report.isSuspect = false;
+  for (const [url, source] of search.sources) {
+    source.isWanted = true;
+    if (source.linkedTo !== null) subscribe(step, url, source);
+  }
+  scheduleRound(step);
+}
+
+function checkCalls({ search, nowMs, openSinceMs }: Step): void {
+  search.isHanging = nowMs >= openSinceMs + HANG_MS;
+  search.dueMs.calls = (search.isHanging ? nowMs : openSinceMs) + HANG_MS;
+}
+
+/**
+ * The nodes that report the next leader if this one hangs: the node in this process, or any other node. None if
+ * directories do so. While no other node is linked, or the leader seems to hang, all are tried.
+ */
+function observersBeside(search: Search, leader: string): string[] {
+  const others = nodesOf(search).filter(([url]) => url !== leader);
+  if (!search.isHanging) {
+    if (search.ownNode !== null) return [search.ownNode];
+    if (hasDirectories(search)) return [];
+    const linked = others.find(([, { linkedTo }]) => linkedTo !== null);
+    if (linked !== undefined) return [linked[0]];
+  }
+  return others.map(([url]) => url);
+}

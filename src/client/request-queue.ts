@@ -1,0 +1,401 @@
+/**
+ * The one path of all requests of a client. A queue sends its requests in order, follows the leader or goes from node to
+ * node, backs off, and knows whether a request may have taken effect. Its owner only says how a batch is sent.
+ */
+
+import { ConclaveError, hasCode, retryAfterMs } from "../platform/errors.ts";
+import { CLIENT_BATCH_BYTES_MAX, CLIENT_WINDOW_BYTES_MAX } from "../platform/limits.ts";
+import { Backoff, isNodeFault, isRetryable, mayHaveEffect } from "../platform/retry.ts";
+import { Alarm } from "../platform/runtime/alarm.ts";
+import { runSoon } from "../platform/runtime/clock.ts";
+import { List, type ListNode } from "../platform/runtime/collections.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import type { AskOptions } from "../transport/mailbox/index.ts";
+import { ANSWER_TYPES, type AnswerTo, type NodeRequest } from "../transport/protocol/node.ts";
+import { type CallStart, OpenCall } from "./call.ts";
+import { invalidResponse, timeoutError, toConclaveError, unknownOutcome } from "./errors.ts";
+import type { ConnectedLeader, LeaderTracker, NodeRef } from "./leader-tracker.ts";
+
+/** The node that gets a request. With `any`, one after the other is tried, beginning with the leader. */
+export type Destination = "leader" | "any" | { readonly id: string } | { readonly url: string };
+
+export interface RequestKind {
+  /** It is sent again after an attempt that may have taken effect. */
+  readonly isRepeatable: boolean;
+  /** It changes something: after such an attempt, it can only succeed or end with `UNKNOWN_OUTCOME`. */
+  readonly isWrite: boolean;
+}
+
+/** An attempt without an answer for this time is lost. */
+const ATTEMPT_MS = 60_000;
+/** The time that a node has if another one can be asked instead. */
+const NODE_ATTEMPT_MS = 500;
+
+/** A call that is sent to a node. Its fields belong to its queue. */
+export class Request<T = never> extends OpenCall<T> {
+  readonly kind: RequestKind;
+  readonly byteLength: number;
+  queue: Pick<RequestQueue<Request>, "cancel" | "remove"> | null = null;
+  entry: ListNode<Request> | null = null;
+  /** The attempt that carries it now. */
+  attempt: Attempt | null = null;
+  /** It is a write, and an earlier attempt may have taken effect. */
+  isUncertain = false;
+  /** The failure of a batch that it was in, and half the size of that batch. */
+  split: { readonly error: ConclaveError; readonly batchMax: number } | null = null;
+
+  constructor(start: CallStart<T>, kind: RequestKind, byteLength = 0) {
+    super(start);
+    this.kind = kind;
+    this.byteLength = byteLength;
+  }
+
+  cancel(reason: ConclaveError | "expired"): void {
+    this.queue?.cancel(this, reason);
+  }
+
+  protected onEnd(): void {
+    this.queue?.remove(this);
+  }
+}
+
+/** One message with a batch of requests, to one node. It is aborted as soon as no request waits for its answer. */
+export class Attempt {
+  readonly url: string;
+  /** Null if the node is not the connected leader. */
+  readonly leader: ConnectedLeader | null;
+  /** For its question: the time that the node has, and the means to abort it. */
+  readonly options: AskOptions;
+  readonly batch: readonly Request[];
+  /** The number of requests that wait for its answer. */
+  waiting: number;
+  /** Set to false if the message does not contain the requests, but prepares them. */
+  hasEffect = true;
+  entry: ListNode<Attempt> | null = null;
+  releaseLink: (() => void) | null = null;
+  abort: (() => void) | null = null;
+  readonly #node: NodeRef;
+
+  constructor(tracker: LeaderTracker, url: string, timeoutMs: number, batch: readonly Request[]) {
+    this.url = url;
+    this.leader = tracker.leader?.url === url ? tracker.leader : null;
+    this.#node = tracker.node(url);
+    this.batch = batch;
+    this.waiting = batch.length;
+    const onOpen = (abort: () => void): void => {
+      this.abort = abort;
+    };
+    this.options = { timeoutMs, onOpen };
+  }
+
+  /** @param options without `onOpen`, the answer arrives even after the attempt has ended */
+  async ask<Message extends NodeRequest>(message: Message, options = this.options): Promise<AnswerTo<Message>> {
+    try {
+      const answer = await this.#node.ask(message, options);
+      if (answer.type === ANSWER_TYPES[message.type]) return answer as AnswerTo<Message>;
+      throw invalidResponse();
+    } catch (error) {
+      // The node was closed, not the client, which ends its attempts first.
+      throw hasCode(error, "CLOSED") ? new ConclaveError("UNREACHABLE", error.message) : error;
+    }
+  }
+}
+
+export interface RouteOptions {
+  readonly to: Destination;
+  /** With `any`: the URL of the node that is tried first. */
+  readonly preferred?: string | null;
+  /** A final error that is the fault of a node ends a request only when all nodes have answered with one. */
+  readonly asksAllNodes?: boolean;
+  /** After this many failures, a request ends with the last error. */
+  readonly failuresMax?: number;
+}
+
+export interface QueueOptions<R> extends RouteOptions {
+  /** The most requests in one attempt. Default 1. */
+  readonly batchMax?: number;
+  /** The most unanswered attempts. */
+  readonly windowMax?: number;
+  /** Returns false if a request has to wait, or can't follow `last` in a batch. Otherwise it is sent. */
+  admit?(request: R, last: R | undefined): boolean;
+  /** Sends a batch, and ends its requests with their results. Those that stay open are sent again. */
+  send(attempt: Attempt, batch: readonly R[]): Promise<void>;
+}
+
+/** The parts of a client that all its queues share. */
+export interface QueueContext {
+  readonly environment: ClientEnvironment;
+  readonly leaderTracker: LeaderTracker;
+  /** The queues that have open requests. */
+  readonly active: List<RequestQueue<Request>>;
+}
+
+export class RequestQueue<R extends Request> {
+  readonly #context: QueueContext;
+  readonly #options: QueueOptions<R>;
+  /** All open requests, the oldest first. */
+  readonly #requests = new List<R>();
+  /** All requests before this one are in attempts. */
+  #next: ListNode<R> | null = null;
+  readonly #attempts = new List<Attempt>();
+  #sentBytes = 0;
+  #entry: ListNode<RequestQueue<Request>> | null = null;
+  #isScheduled = false;
+  readonly #alarm: Alarm;
+  #backoff: Backoff;
+  /** The leader during the present back-off. Another one ends it. */
+  #leader: ConnectedLeader | null = null;
+  /** The errors of the nodes that have failed since the last back-off, by URL. */
+  #round = new Map<string, ConclaveError>();
+  #lastErrors: readonly ConclaveError[] = [];
+  #failures = 0;
+
+  constructor(context: QueueContext, options: QueueOptions<R>) {
+    this.#context = context;
+    this.#options = options;
+    this.#alarm = new Alarm(context.environment.clock, () => this.#send());
+    this.#backoff = new Backoff(context.environment);
+  }
+
+  /** The open requests, the oldest first. */
+  get requests(): Pick<List<R>, "first" | typeof Symbol.iterator> {
+    return this.#requests;
+  }
+
+  /** The unanswered attempts, the oldest first. */
+  get attempts(): Iterable<Attempt> {
+    return this.#attempts;
+  }
+
+  /** The errors of the nodes before the last back-off; none once a node has answered. */
+  get lastErrors(): readonly ConclaveError[] {
+    return this.#lastErrors;
+  }
+
+  /** The time at which the oldest request to the leader has started; infinite if there is none. */
+  get openSinceMs(): number {
+    return (this.#options.to === "leader" ? this.#requests.first?.startMs : null) ?? Number.POSITIVE_INFINITY;
+  }
+
+  add(request: R): R {
+    if (this.#entry === null) {
+      this.#entry = this.#context.active.add(this);
+      this.#forgetErrors();
+    }
+    const entry = this.#requests.add(request);
+    request.queue = this;
+    request.entry = entry;
+    this.#next ??= entry;
+    this.#backoff.reset(); // Earlier failures must not use up the time of this request.
+    this.schedule();
+    return request;
+  }
+
+  /** Sends at the end of this turn, so that the requests of one turn share messages. */
+  schedule(): void {
+    if (this.#isScheduled || this.#next === null) return;
+    this.#isScheduled = true;
+    runSoon(() => {
+      this.#isScheduled = false;
+      this.#send();
+    });
+  }
+
+  /** Ends a request without a result. If it may have taken effect, its caller gets `UNKNOWN_OUTCOME`. */
+  cancel(request: Request, reason: ConclaveError | "expired"): void {
+    const error = reason === "expired" ? this.#expiryError(request) : reason;
+    const isUncertain = request.isUncertain || (request.kind.isWrite && request.attempt?.hasEffect === true);
+    request.reject(isUncertain ? unknownOutcome(error.message, error) : error);
+  }
+
+  cancelAll(error: ConclaveError): void {
+    for (const request of [...this.#requests]) this.cancel(request, error);
+  }
+
+  /** Removes a request that has ended, and all that was only there for it. */
+  remove({ entry, attempt }: Request): void {
+    if (entry === this.#next) this.#next = this.#next?.after ?? null;
+    this.#requests.remove(entry as ListNode<R>);
+    if (attempt !== null && --attempt.waiting === 0) this.#close(attempt);
+    this.schedule();
+    if (this.#requests.size > 0 || this.#entry === null) return;
+    this.#context.active.remove(this.#entry);
+    this.#entry = null;
+    this.#alarm.cancel();
+  }
+
+  /** Ends an attempt, so that its requests are sent again. Returns these. */
+  recall(attempt: Attempt, isUncertain: boolean): readonly Request[] {
+    const open = attempt.batch.filter((request) => request.attempt === attempt && !request.hasEnded);
+    for (const request of open) {
+      request.attempt = null;
+      request.isUncertain ||= isUncertain && attempt.hasEffect && request.kind.isWrite;
+    }
+    this.#close(attempt);
+    this.#next = this.#requests.firstNode;
+    this.schedule();
+    return open;
+  }
+
+  /**
+   * The leader is lost, or another one is connected. The old one may never answer, so the next one gets its requests.
+   * Those that can't be repeated wait for their answers, and so do those for a certain node.
+   */
+  handleLeaderChange(leader: ConnectedLeader | null): void {
+    const { to } = this.#options;
+    if (to === "leader" && leader === null) this.#lastErrors = [];
+    for (const attempt of to === "leader" || (to === "any" && leader !== null) ? [...this.#attempts] : []) {
+      const isReplaced = attempt.leader !== null && attempt.url !== leader?.url;
+      if (isReplaced && attempt.batch.every(({ kind }) => kind.isRepeatable)) this.recall(attempt, true);
+    }
+    this.schedule();
+  }
+
+  #send(): void {
+    if (this.#next === null) return;
+    const { leaderTracker, environment } = this.#context;
+    const { to } = this.#options;
+    const leader = to === "leader" ? leaderTracker.connect() : leaderTracker.leader;
+    if (to === "leader" && leader === null) return;
+    if (leader !== null && leader !== this.#leader) {
+      this.#leader = leader;
+      this.#backoff = new Backoff(environment);
+      this.#round.clear();
+    }
+    const { remainingMs } = this.#backoff;
+    if (remainingMs > 0) {
+      this.#alarm.setFor(environment.clock.nowMs() + remainingMs);
+      return;
+    }
+    const [url, other] = this.#findUrls();
+    if (url === undefined) {
+      this.#endRound();
+      return;
+    }
+    const timeoutMs = to === "any" || other !== undefined ? NODE_ATTEMPT_MS : ATTEMPT_MS;
+    for (let batch = this.#nextBatch(); batch.length > 0; batch = this.#nextBatch()) this.#start(url, timeoutMs, batch);
+  }
+
+  /** The URLs that are still to be tried in this round. */
+  #findUrls(): readonly string[] {
+    const { leaderTracker } = this.#context;
+    const { to, preferred } = this.#options;
+    if (to === "leader") return leaderTracker.leader === null ? [] : [leaderTracker.leader.url];
+    const all = to === "any" ? leaderTracker.candidates : "id" in to ? leaderTracker.urlsOf(to.id) : [to.url];
+    const urls = all.filter((url) => !this.#round.has(url));
+    return preferred != null && urls.includes(preferred) ? [preferred] : urls;
+  }
+
+  #nextBatch(): R[] {
+    const { admit, windowMax = Number.POSITIVE_INFINITY } = this.#options;
+    const batch: R[] = [];
+    if (this.#attempts.size >= windowMax || this.#sentBytes >= CLIENT_WINDOW_BYTES_MAX) return batch;
+    let batchMax = this.#options.batchMax ?? 1;
+    let bytes = 0;
+    for (; this.#next !== null; this.#next = this.#next.after) {
+      const request = this.#next.item;
+      if (request.attempt !== null) continue;
+      if (request.split !== null) {
+        batchMax = Math.min(batchMax, request.split.batchMax);
+        // One after the other, so that large answers do not fill the link.
+        if (this.#attempts.size > 0 && hasCode(request.split.error, "ANSWER_TOO_LARGE")) break;
+      }
+      bytes += request.byteLength;
+      if (batch.length >= batchMax || (batch.length > 0 && bytes > CLIENT_BATCH_BYTES_MAX)) break;
+      if (admit?.(request, batch.at(-1)) === false) break;
+      batch.push(request);
+    }
+    return batch;
+  }
+
+  #start(url: string, timeoutMs: number, batch: readonly R[]): void {
+    const { leaderTracker } = this.#context;
+    const isRepeatable = batch.every(({ kind }) => kind.isRepeatable);
+    const attempt = new Attempt(leaderTracker, url, isRepeatable ? timeoutMs : Number.POSITIVE_INFINITY, batch);
+    // The tracker keeps the link to the leader, as long as it leads.
+    if (this.#options.to !== "leader" || !isRepeatable) attempt.releaseLink = leaderTracker.holdLink(url);
+    attempt.entry = this.#attempts.add(attempt);
+    for (const request of batch) {
+      request.attempt = attempt;
+      this.#sentBytes += request.byteLength;
+    }
+    this.#options.send(attempt, batch).then(
+      () => this.#handleAnswer(attempt),
+      (error: unknown) => this.#handleError(attempt, toConclaveError(error)),
+    );
+  }
+
+  #close(attempt: Attempt): void {
+    if (attempt.entry === null || !this.#attempts.remove(attempt.entry)) return;
+    attempt.waiting = 0;
+    for (const { byteLength } of attempt.batch) this.#sentBytes -= byteLength;
+    attempt.abort?.();
+    attempt.releaseLink?.();
+  }
+
+  #handleAnswer(attempt: Attempt): void {
+    this.#backoff.reset();
+    this.#forgetErrors();
+    if (attempt.waiting === 0) return;
+    this.recall(attempt, false);
+    this.#backoff.fail(null);
+  }
+
+  #handleError(attempt: Attempt, error: ConclaveError): void {
+    if (attempt.waiting === 0) return;
+    const { to, asksAllNodes = false, failuresMax = Number.POSITIVE_INFINITY } = this.#options;
+    const open = this.recall(attempt, mayHaveEffect(error));
+    if (!isRetryable(error) && !(asksAllNodes && isNodeFault(error))) {
+      // The batch is halved until the request that fails is alone.
+      const split = attempt.batch.length === 1 ? null : { error, batchMax: Math.ceil(attempt.batch.length / 2) };
+      for (const request of open) {
+        if (split === null) this.cancel(request, error);
+        else request.split = split;
+      }
+      return;
+    }
+    const isLast = ++this.#failures >= failuresMax;
+    for (const request of open)
+      if (isLast || (request.isUncertain && !request.kind.isRepeatable)) this.cancel(request, error);
+    if (to !== "leader") {
+      // An attempt from before the back-off says nothing about the next round.
+      if (this.#backoff.remainingMs === 0) this.#round.set(attempt.url, error);
+    } else if (attempt.leader === this.#leader) {
+      if (attempt.leader !== null && isNodeFault(error)) this.#context.leaderTracker.suspect(attempt.leader);
+      this.#lastErrors = [error];
+      this.#backoff.fail(error);
+    }
+  }
+
+  /** All nodes have failed. They are tried again when the first one is ready. */
+  #endRound(): void {
+    const errors = [...this.#round.values()];
+    const [soonest] = errors.toSorted((a, b) => (retryAfterMs(a) ?? 0) - (retryAfterMs(b) ?? 0));
+    this.#round = new Map();
+    this.#lastErrors = errors;
+    this.#backoff.fail(soonest);
+    this.schedule();
+    if (soonest !== undefined && !errors.some(isRetryable)) this.cancelAll(soonest);
+    // A request without a deadline has no other occasion to report that the key is rejected.
+    if (this.#requests.first?.deadlineMs !== Number.POSITIVE_INFINITY) return;
+    const noLeader = this.#context.leaderTracker.timeoutError(0);
+    if (!isRetryable(noLeader)) this.cancelAll(noLeader);
+  }
+
+  #forgetErrors(): void {
+    if (this.#round.size > 0) this.#round.clear();
+    if (this.#lastErrors.length > 0 && this.#backoff.remainingMs === 0) this.#lastErrors = [];
+  }
+
+  /** The last rejection that means something to callers, or else a timeout. */
+  #expiryError({ timeoutMs }: Request): ConclaveError {
+    const { to } = this.#options;
+    const rejection = [...this.#lastErrors, ...this.#round.values()].findLast(
+      (error) => !isNodeFault(error) || !isRetryable(error) || error.code === "DIVERGED",
+    );
+    if (rejection !== undefined) return rejection;
+    return typeof to === "object" && "url" in to
+      ? timeoutError(timeoutMs)
+      : this.#context.leaderTracker.timeoutError(timeoutMs);
+  }
+}

@@ -1,0 +1,87 @@
+/** Requests of a client to the nodes: single ones, and the queues of those that keep their order or share messages. */
+
+import { List } from "../platform/runtime/collections.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import type { AnswerTo, NodeRequest } from "../transport/protocol/node.ts";
+import { type CallStart, Calls, type CallsOptions } from "./call.ts";
+import type { ConnectedLeader, LeaderTracker } from "./leader-tracker.ts";
+import {
+  type Attempt,
+  type QueueContext,
+  type QueueOptions,
+  Request,
+  RequestQueue,
+  type RouteOptions,
+} from "./request-queue.ts";
+
+export interface RequestOptions extends RouteOptions {
+  /** The request is sent again if its answer is lost. Otherwise it ends with `UNKNOWN_OUTCOME`. */
+  readonly repeatable: boolean;
+  /** True for a repeatable request that changes something: if all its answers are lost, its outcome is unknown. */
+  readonly isWrite?: boolean;
+  /** Default: that of the client. It may be infinite. */
+  readonly timeoutMs?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+export interface RequestsOptions extends CallsOptions {
+  readonly environment: ClientEnvironment;
+  readonly leaderTracker: LeaderTracker;
+}
+
+export class Requests {
+  readonly #context: QueueContext;
+  readonly #calls: Calls;
+
+  constructor(options: RequestsOptions) {
+    this.#context = { ...options, active: new List() };
+    // The limit is for the calls of the program. Watches and renewals must go on when it is reached.
+    this.#calls = new Calls({ ...options, callsMax: Number.POSITIVE_INFINITY });
+  }
+
+  /**
+   * Sends a message until a node has answered it. It never waits behind other requests.
+   *
+   * @throws ConclaveError a final error of the node; `UNKNOWN_OUTCOME`; or if nothing was changed `ABORTED`, `CLOSED`,
+   * and at the deadline `TIMEOUT`, `NO_LEADER` or the last rejection, such as `BUSY`
+   */
+  request<Message extends NodeRequest>(message: Message, options: RequestOptions): Promise<AnswerTo<Message>> {
+    return this.run(options, (attempt) => attempt.ask(message));
+  }
+
+  /** Like `request`, with a function that creates the message of each attempt, and reads its answer. */
+  run<T>(options: RequestOptions, send: (attempt: Attempt) => Promise<T>): Promise<T> {
+    const { repeatable: isRepeatable, isWrite = !isRepeatable } = options;
+    return this.#calls.open(options, (start: CallStart<T>) => {
+      const request = new Request(start, { isRepeatable, isWrite });
+      const queue = this.createQueue<Request<T>>({
+        ...options,
+        send: async (attempt) => {
+          const result = await send(attempt);
+          if (attempt.waiting > 0) request.resolve(result);
+        },
+      });
+      return queue.add(request);
+    });
+  }
+
+  createQueue<R extends Request>(options: QueueOptions<R>): RequestQueue<R> {
+    return new RequestQueue(this.#context, options);
+  }
+
+  /** The time at which the oldest request to the leader has started; infinite if there is none. */
+  get openSinceMs(): number {
+    let sinceMs = Number.POSITIVE_INFINITY;
+    for (const { openSinceMs } of this.#context.active) sinceMs = Math.min(sinceMs, openSinceMs);
+    return sinceMs;
+  }
+
+  /** @param leader null if it is lost */
+  handleLeaderChange(leader: ConnectedLeader | null): void {
+    for (const queue of [...this.#context.active]) queue.handleLeaderChange(leader);
+  }
+
+  close(): void {
+    this.#calls.close();
+  }
+}

@@ -1,0 +1,193 @@
+/** Retries: the table that says for each error code whether to try again, and the back-off that says when. */
+
+import { ConclaveError, type ErrorCode, retryAfterMs } from "./errors.ts";
+import { onAbort } from "./runtime/abort.ts";
+import type { ClientEnvironment } from "./runtime/environment.ts";
+
+/**
+ * The outcome of a request that has failed:
+ *
+ * - `not-done`: it has changed nothing, and may succeed later.
+ * - `unknown`: it may have taken effect. It is sent again only if that is harmless.
+ * - `final`: it would fail again.
+ */
+export type Outcome = "not-done" | "unknown" | "final";
+
+interface Failure {
+  readonly outcome: Outcome;
+  /** The cause is one node or the link to it: another node may not fail. Otherwise it is the request, or the cluster. */
+  readonly isNodeFault: boolean;
+}
+
+const NOT_DONE: Failure = { outcome: "not-done", isNodeFault: false };
+const NOT_DONE_HERE: Failure = { outcome: "not-done", isNodeFault: true };
+const UNKNOWN: Failure = { outcome: "unknown", isNodeFault: true };
+const FINAL: Failure = { outcome: "final", isNodeFault: false };
+/** The node may have failed after the request has taken effect. */
+const FINAL_HERE: Failure = { outcome: "final", isNodeFault: true };
+
+const FAILURES: Readonly<Record<ErrorCode, Failure>> = {
+  BUSY: NOT_DONE,
+  DISK_FULL: NOT_DONE,
+  CHANGE_IN_PROGRESS: NOT_DONE,
+  MACHINE_INACTIVE: NOT_DONE,
+  SESSION_EXPIRED: NOT_DONE,
+
+  TIMEOUT: NOT_DONE_HERE,
+  NO_LEADER: NOT_DONE_HERE,
+  NOT_LEADER: NOT_DONE_HERE,
+  DIVERGED: NOT_DONE_HERE,
+  UNKNOWN_ACTOR: NOT_DONE_HERE, // The process runs, but its node has not started yet.
+
+  UNKNOWN_OUTCOME: UNKNOWN,
+  UNREACHABLE: UNKNOWN,
+  ACTOR_FAILED: UNKNOWN,
+
+  ABORTED: FINAL,
+  TOO_LARGE: FINAL,
+  COMPACTED: FINAL,
+  NOT_EMPTY: FINAL,
+  TRANSFER_FAILED: FINAL,
+  INVALID_ARGUMENT: FINAL,
+  JOB_FAILED: FINAL,
+  NOT_A_NUMBER: FINAL,
+  WRONG_TYPE: FINAL,
+  NOT_SUPPORTED: FINAL,
+  LOST: FINAL,
+  RELEASED: FINAL,
+  CALL_CYCLE: FINAL,
+  FORBIDDEN: FINAL,
+  NAME_TAKEN: FINAL,
+  STALE_CLAIM: FINAL,
+  KEY_REQUIRED: FINAL,
+  WRONG_KEY: FINAL,
+  KEY_EXPIRED: FINAL,
+  KEY_INVALID: FINAL,
+
+  CLOSED: FINAL_HERE,
+  ANSWER_TOO_LARGE: FINAL_HERE,
+  BAD_MESSAGE: FINAL_HERE,
+  MACHINE_FAILED: FINAL_HERE,
+  MACHINE_MISSING: FINAL_HERE,
+  CONFIG_INVALID: FINAL_HERE,
+  ADDRESS_IN_USE: FINAL_HERE,
+  LISTEN_FAILED: FINAL_HERE,
+  DATA_LOCKED: FINAL_HERE,
+  DATA_FOREIGN: FINAL_HERE,
+  WRONG_CLUSTER: FINAL_HERE,
+  DATA_ROLLED_BACK: FINAL_HERE,
+  DATA_COPIED: FINAL_HERE,
+  ENTRIES_LOST: FINAL_HERE,
+  REMOVED: FINAL_HERE,
+  DATA_CORRUPT: FINAL_HERE,
+  DATA_TOO_NEW: FINAL_HERE,
+  DISK_FAILED: FINAL_HERE,
+};
+
+function failureOf(error: unknown): Failure {
+  if (!(error instanceof ConclaveError)) return FINAL;
+  const { isSent, isFinal } = error.details;
+  // A key that is rejected now may be accepted later.
+  if (isFinal === false) return NOT_DONE_HERE;
+  // Without an answer, the outcome depends on whether the message has left this process.
+  if (typeof isSent === "boolean" && error.code !== "ABORTED") return isSent ? UNKNOWN : NOT_DONE_HERE;
+  return FAILURES[error.code];
+}
+
+/** Errors without a code, such as the rejections of a state machine, are final. */
+export const outcomeOf = (error: unknown): Outcome => failureOf(error).outcome;
+
+/** Returns true if a call that is safe to repeat should be repeated after this error. */
+export const isRetryable = (error: unknown): boolean => outcomeOf(error) !== "final";
+
+/** Returns true if another node may not fail with this error. */
+export const isNodeFault = (error: unknown): boolean => failureOf(error).isNodeFault;
+
+/** Returns true if a request may have taken effect, although its node or link has failed it with this error. */
+export const mayHaveEffect = (error: unknown): boolean => isNodeFault(error) && outcomeOf(error) !== "not-done";
+
+/** The delay after the first failure. It doubles with each further one. */
+const DELAY_MS_MIN = 20;
+const DELAY_MS_MAX = 1_000;
+/** The longest delay that a server can ask for. */
+const REQUESTED_MS_MAX = 5_000;
+
+export type RetryEnvironment = Pick<ClientEnvironment, "clock" | "random">;
+
+/** Exponential back-off with jitter, so that clients do not return together. */
+export class Backoff {
+  readonly #environment: RetryEnvironment;
+  #failures = 0;
+  #untilMs = Number.NEGATIVE_INFINITY;
+  /** The end of the delay that a server has asked for. */
+  #requestedUntilMs = Number.NEGATIVE_INFINITY;
+
+  constructor(environment: RetryEnvironment) {
+    this.#environment = environment;
+  }
+
+  /** The time until the next attempt; 0 if it is due. */
+  get remainingMs(): number {
+    return Math.max(0, Math.max(this.#untilMs, this.#requestedUntilMs) - this.#environment.clock.nowMs());
+  }
+
+  /** Delays the next attempt: at least for the `retryAfterMs` of the error. Failures during a delay count as one. */
+  fail(error: unknown): void {
+    const { clock, random } = this.#environment;
+    const nowMs = clock.nowMs();
+    const requestedMs = retryAfterMs(error);
+    if (requestedMs !== null) {
+      const delayMs = Math.min(Math.max(requestedMs, DELAY_MS_MIN), REQUESTED_MS_MAX) * (1 + random.next() / 2);
+      this.#requestedUntilMs = Math.max(this.#requestedUntilMs, nowMs + delayMs);
+    } else if (nowMs >= this.#untilMs) {
+      // An attempt that took long has waited enough by itself.
+      if (nowMs - this.#untilMs > DELAY_MS_MAX) this.#failures = 0;
+      this.#untilMs = nowMs + Math.min(DELAY_MS_MIN * 2 ** this.#failures++, DELAY_MS_MAX) * (0.5 + random.next() / 2);
+    }
+  }
+
+  /** Goes back to the shortest delay. One that a server has asked for still applies. */
+  reset(): void {
+    if (this.#failures === 0) return;
+    if (this.#failures > 1) this.#untilMs = Math.min(this.#untilMs, this.#environment.clock.nowMs() + DELAY_MS_MIN);
+    this.#failures = 0;
+  }
+
+  /** Records a failure, and resolves when the next attempt is due, or as soon as the signal is aborted. */
+  wait(error: unknown, signal?: AbortSignal): Promise<void> {
+    this.fail(error);
+    return new Promise((resolve) => {
+      const done = (): void => {
+        timer.cancel();
+        removeListener?.();
+        resolve();
+      };
+      const timer = this.#environment.clock.setTimer(this.remainingMs, done);
+      const removeListener = signal && onAbort(signal, done);
+      if (signal?.aborted === true) done();
+    });
+  }
+}
+
+/**
+ * Repeats a call until the cluster answers. The call must be safe to repeat.
+ *
+ * @param signal ends the wait between two calls. Pass it to the call as well
+ * @throws final errors of the call; ConclaveError `ABORTED`
+ */
+export async function retryUntilAvailable<T>(
+  environment: RetryEnvironment,
+  call: () => Promise<T>,
+  signal?: AbortSignal,
+): Promise<T> {
+  const backoff = new Backoff(environment);
+  for (;;) {
+    try {
+      return await call();
+    } catch (error) {
+      if (!isRetryable(error)) throw error;
+      await backoff.wait(error, signal);
+    }
+    if (signal?.aborted === true) throw new ConclaveError("ABORTED", "The call was aborted.", { cause: signal.reason });
+  }
+}
