@@ -30,7 +30,7 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "platform/security/": ["valibot", "node:*"],
   "storage/": ["valibot", "node:zlib"],
   "transport/": ["valibot"],
-  "server/ui/": ["node:*"],
+  "server/ui/": ["lit-html", "node:*"],
   "features/schedule/cron.ts": ["croner"],
   "client.ts": ["#environment"],
   "join/": ["node:*"],

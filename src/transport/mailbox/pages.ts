@@ -38,12 +38,16 @@ export const createPages = ({ whyNotReady = () => null, getMetrics = () => "", u
     ...(ui === undefined ? {} : createUiPages(ui)),
   }) satisfies Record<string, Page>;
 
-/** The page loads nothing but the recordings of nodes, and no other page may embed it. */
+/**
+ * The page loads nothing but the recordings of nodes, and no other page may embed it. Only its template library may
+ * turn strings into HTML.
+ */
 export const UI_HEADERS = {
   "content-type": "text/html; charset=utf-8",
   "content-security-policy":
     "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; img-src data:; connect-src *; " +
-    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; " +
+    "require-trusted-types-for 'script'; trusted-types lit-html",
 };
 
 const createUiPages = ({ getPage, getRecording, isMemberOrigin }: UiSources) =>

@@ -3,9 +3,10 @@
 import { gzipSync } from "node:zlib";
 import * as assert from "uvu/assert";
 import { buildPage } from "../../../src/server/ui/build-page.ts";
+import { UI_HEADERS } from "../../../src/transport/mailbox/pages.ts";
 import { NO_BROWSER, withBrowser } from "../../support/browser.ts";
 import { suite } from "../../support/suite.ts";
-import { event, recording, START_MS, state } from "./recordings.ts";
+import { event, membersWith, recording, START_MS, state } from "./recordings.ts";
 
 const test = suite("live page");
 const PAGE_URL = "http://n2/ui";
@@ -30,7 +31,7 @@ inBrowser("the page shows the cluster without the node that is down, and its pas
     const openedMs = Date.now();
     await page.route("**/*", async (route) => {
       const url = new URL(route.request().url());
-      if (url.pathname === "/ui") return route.fulfill({ contentType: "text/html", body: html });
+      if (url.pathname === "/ui") return route.fulfill({ headers: UI_HEADERS, body: html });
       const id = url.pathname === "/ui/recording" ? "n2" : url.hostname;
       if (id === "n1") return route.abort("connectionrefused");
       const term = { term: 2, leader: "n2", lastTerm: 2 };
@@ -55,6 +56,77 @@ inBrowser("the page shows the cluster without the node that is down, and its pas
     await page.getByRole("link", { name: "Members" }).click();
     await page.getByRole("rowheader", { name: "n3" }).waitFor();
     assert.equal(errors, []);
+  }),
+);
+
+/** Ends an attribute, a style, a script and an SVG title, and then adds an element. */
+const MARKUP = `"'; background: url(//evil) --></title></style></script><img id="injected" src="x" onerror="alert(1)">`;
+
+/** Values that a template library could take for its own. */
+const FORGED: readonly unknown[] = [
+  [{ text: MARKUP }],
+  { _$litType$: 1, strings: [MARKUP], values: [] },
+  { _$litType$: { h: [MARKUP], parts: [] }, values: [] },
+];
+
+/** Returns the answers of a server in which every name is markup, and every other text is `value`. */
+function adversarialAnswers(value: unknown): Readonly<Record<string, object>> {
+  const part = (item: object) => ({ items: [item], more: false });
+  const members = membersWith([])
+    .slice(0, 1)
+    .map((member) => ({ ...member, id: MARKUP, url: MARKUP, recordingUrl: "recording" }));
+  const records = [state(0, { role: "leader", leader: MARKUP }), event(1_500, "snapshot-failed", { reason: value })];
+  const busiest = [{ name: MARKUP, running: MARKUP, waiting: 0, calls: 1, lastError: value }];
+  const deadJobs = [{ id: MARKUP, item: MARKUP, attempts: 1 }];
+  return {
+    "/ui/recording": recording(MARKUP, records, { cluster: MARKUP, members, endMs: START_MS + 2_300 }),
+    "/ui/access": { right: "admin", processes: null },
+    "/ui/data": {
+      keys: part({ key: MARKUP, value: MARKUP, revision: 1 }),
+      locks: part({ name: `${MARKUP}:election`, held: 1, holders: [{ token: 1, value: MARKUP }], waiting: 0 }),
+      queues: part({ name: MARKUP, ready: 0, taken: 0, delayed: 0, dead: 1, deadJobs }),
+      leased: part({ key: `key:${MARKUP}`, value: MARKUP, token: 1 }),
+      machines: part({ name: MARKUP, version: 1, queries: [MARKUP] }),
+      actors: part({ id: MARKUP, zone: MARKUP, types: [MARKUP], awake: 1, busiest }),
+    },
+  };
+}
+
+inBrowser("names and values from a cluster or a recording never become elements, styles or requests", () =>
+  withBrowser(async (browser) => {
+    const html = await buildPage();
+    const page = await browser.newPage();
+    const unexpected: string[] = [];
+    let answers = adversarialAnswers(MARKUP);
+    await page.route("**/*", (route) => {
+      const { pathname, href } = new URL(route.request().url());
+      if (pathname === "/ui") return route.fulfill({ headers: UI_HEADERS, body: html });
+      if (!(pathname in answers)) unexpected.push(href);
+      return route.fulfill({ json: answers[pathname] });
+    });
+    const assertOnlyText = async (): Promise<void> => {
+      assert.is(await page.locator('img, #injected, [onerror], [style*="evil"]').count(), 0);
+      assert.equal(unexpected, []);
+    };
+    const seeText = async (...ids: readonly string[]): Promise<void> => {
+      for (const id of ids) await page.locator(`#${id}`, { hasText: MARKUP }).waitFor({ state: "attached" });
+      await assertOnlyText();
+    };
+    await page.goto(`${PAGE_URL}#cluster@${START_MS + 1_550}`);
+    await seeText("cluster-name", "title", "nodes", "log", "events", "labels");
+    await page.locator("#log button").click();
+    await seeText("details");
+    await page.getByRole("link", { name: "Members" }).click();
+    await seeText("member-rows");
+    await page.getByRole("link", { name: "Data" }).click();
+    await seeText("key-rows", "locks", "queues", "leased", "machines", "query", "actors");
+    for (const forged of FORGED) {
+      answers = adversarialAnswers(forged);
+      await page.reload();
+      await seeText("key-rows");
+    }
+    const write = page.evaluate(`document.body.innerHTML = "<b></b>"`);
+    assert.match(await write.then(String, String), "TrustedHTML", "the browser rejects HTML from a string");
   }),
 );
 

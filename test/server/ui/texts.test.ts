@@ -4,10 +4,10 @@ import * as assert from "uvu/assert";
 import { electionAt, findElections } from "../../../src/server/ui/browser/elections.ts";
 import { explain, timeOfStep } from "../../../src/server/ui/browser/explanation.ts";
 import { History } from "../../../src/server/ui/browser/history.ts";
-import { html } from "../../../src/server/ui/browser/markup.ts";
 import { momentAt } from "../../../src/server/ui/browser/moment.ts";
 import { Playback } from "../../../src/server/ui/browser/playback.ts";
 import { describe } from "../../../src/server/ui/browser/sentences.ts";
+import { shellWord } from "../../../src/server/ui/browser/text.ts";
 import { verdictOf } from "../../../src/server/ui/browser/verdict.ts";
 import { suite } from "../../support/suite.ts";
 import {
@@ -216,9 +216,9 @@ test("of an election with many votes, live playback shows only the last 30 secon
   assert.is(election.paces.at(-1)?.toMs, election.slowToMs);
 });
 
-test("text from the cluster is escaped", () => {
-  assert.is(html`<b title="${'"'}">${"<script>"}</b>`.text, '<b title="&quot;">&lt;script&gt;</b>');
-  assert.is(html`${[html`<i>${1.234}</i>`]}${null}${false}`.text, "<i>1.23</i>");
+test("a name in a command that users copy is one word for the shell", () => {
+  assert.equal(["n1", "ws://10.0.0.1:7101"].map(shellWord), ["n1", "ws://10.0.0.1:7101"]);
+  assert.equal(["n1; reboot", "$(id)'"].map(shellWord), ["'n1; reboot'", "'$(id)'\\'''"]);
 });
 
 test.run();

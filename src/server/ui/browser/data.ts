@@ -1,5 +1,6 @@
 /** Draws the data of the cluster: keys, locks, elections, queues, leased keys, machines and virtual actors. */
 
+import { html, nothing, render, type TemplateResult } from "lit-html";
 import type {
   ActorProcessView,
   LeasedView,
@@ -8,9 +9,8 @@ import type {
   Part,
   QueueView,
 } from "../../../transport/protocol/live-data.ts";
-import { element, render } from "./dom.ts";
+import { element, setText } from "./dom.ts";
 import { KeyChanges } from "./key-changes.ts";
-import { html, type Markup } from "./markup.ts";
 import type { Server } from "./server.ts";
 import { clock, verb } from "./text.ts";
 
@@ -31,9 +31,9 @@ export function connectData(server: Server, isActive: () => boolean): void {
       if (request !== requests) return;
       changes.add(data.keys, Date.now());
       drawData(data, changes, after !== "");
-      render(element("data-failure"), html``);
+      setText("data-failure", "");
     } catch {
-      render(element("data-failure"), html`The data can't be read now.`);
+      setText("data-failure", "The data can't be read now.");
     }
   };
   const showPage = (next: string): void => {
@@ -52,7 +52,7 @@ export function connectData(server: Server, isActive: () => boolean): void {
     const result = await server
       .runQuery(machine, query, element<HTMLInputElement>("query-args").value)
       .catch(({ message }: Error) => message);
-    render(element("query-result"), html`${result}`);
+    setText("query-result", result);
   });
   let isBusy = false;
   const poll = async (): Promise<void> => {
@@ -74,44 +74,44 @@ function drawData(data: LiveData, changes: KeyChanges, isLater: boolean): void {
   const rows = (keys.items ?? []).map(({ key, value, revision }) => {
     const changedMs = changes.changedMs(key);
     const isNew = changedMs !== null && nowMs - changedMs < 2 * POLL_MS;
-    return html`<tr class="${isNew ? "new" : ""}"><th scope="row">${key}</th><td>${value}</td><td class="number minor">${String(revision)}</td><td class="number minor">${changedMs === null ? "–" : clock(changedMs)}</td></tr>`;
+    return html`<tr class="${isNew ? "new" : ""}">
+      <th scope="row">${key}</th>
+      <td>${value}</td>
+      <td class="number minor">${revision}</td>
+      <td class="number minor">${changedMs === null ? "–" : clock(changedMs)}</td>
+    </tr>`;
   });
   const empty = html`<tr><td colspan="4" class="minor">${keys.items === null ? keys.reason : "No keys."}</td></tr>`;
-  render(element("key-rows"), rows.length > 0 ? html`${rows}` : empty);
+  render(rows.length > 0 ? rows : empty, element("key-rows"));
   element("first-keys").hidden = !isLater;
   element("next-keys").hidden = keys.more !== true;
   element("next-keys").dataset["after"] = keys.items?.at(-1)?.key ?? "";
-  render(element("locks"), drawPart(locks, "No locks and elections.", drawLock));
-  render(element("queues"), drawPart(queues, "No queues.", drawQueue));
-  render(element("leased"), drawPart(leased, "No leased keys.", drawLeased));
-  render(element("actors"), drawPart(actors, "No process runs actors.", drawActors));
-  render(
-    element("key-changes"),
-    changes.changes.length === 0
-      ? html`<li class="minor">None since this page was opened.</li>`
-      : html`${changes.changes.map(({ atMs, key, value }) => html`<li><b>${key}</b> ${value === null ? "was deleted" : `= ${value}`}<time>${clock(atMs)}</time></li>`)}`,
-  );
+  drawPart("locks", locks, "No locks and elections.", drawLock);
+  drawPart("queues", queues, "No queues.", drawQueue);
+  drawPart("leased", leased, "No leased keys.", drawLeased);
+  drawPart("actors", actors, "No process runs actors.", drawActors);
+  const changed = changes.changes.map(({ atMs, key, value }) => {
+    return html`<li><b>${key}</b> ${value === null ? "was deleted" : `= ${value}`}<time>${clock(atMs)}</time></li>`;
+  });
+  drawPart("key-changes", { items: changed, more: false }, "None since this page was opened.", (item) => item);
   const methods = machines.items?.flatMap(({ name, queries }) => queries.map((query) => `${name}.${query}`)) ?? [];
   element("query-form").hidden = methods.length === 0;
-  render(element("query"), html`${methods.map((method) => html`<option>${method}</option>`)}`);
-  render(
-    element("machines"),
-    drawPart(
-      machines,
-      "This cluster has no state machines of your own.",
-      ({ name, version }) => html`<li><b>${name}</b>, version ${version}</li>`,
-    ),
-  );
+  const options = methods.map((method) => html`<option>${method}</option>`);
+  render(options, element("query"));
+  drawPart("machines", machines, "This cluster has no state machines of your own.", ({ name, version }) => {
+    return html`<li><b>${name}</b>, version ${version}</li>`;
+  });
 }
 
-function drawPart<Item>(part: Part<Item>, empty: string, draw: (item: Item) => Markup): Markup {
-  if (part.items === null) return html`<li class="minor">${part.reason}</li>`;
-  if (part.items.length === 0) return html`<li class="minor">${empty}</li>`;
-  return html`${part.items.map(draw)}${part.more && html`<li class="minor">There are more. A prefix shows fewer.</li>`}`;
+function drawPart<Item>(id: string, part: Part<Item>, empty: string, draw: (item: Item) => TemplateResult): void {
+  const items = part.items?.map(draw) ?? [];
+  const more = part.more === true ? "There are more. A prefix shows fewer." : null;
+  const note = part.items === null ? part.reason : items.length === 0 ? empty : more;
+  render([items, note === null ? nothing : html`<li class="minor">${note}</li>`], element(id));
 }
 
 /** The name ends with the kind: `lock`, `semaphore` or `election`. */
-export function drawLock({ name, permits, held, holders, waiting }: LockView): Markup {
+function drawLock({ name, permits, held, holders, waiting }: LockView): TemplateResult {
   const end = name.lastIndexOf(":");
   const kind = name.slice(end + 1);
   const [first] = holders;
@@ -126,27 +126,42 @@ export function drawLock({ name, permits, held, holders, waiting }: LockView): M
   return html`<li><b>${name.slice(0, end)}</b> <span class="minor">${kind}</span><p>${state} ${queue}</p></li>`;
 }
 
-function drawQueue({ name, ready, taken, delayed, dead, deadJobs }: QueueView): Markup {
-  const items = deadJobs.map(
-    ({ id, item, attempts }) =>
-      html`<p class="minor">Dead letter <code>${id}</code> after ${attempts} ${verb(attempts, "attempt", "attempts")}: ${item}</p>`,
-  );
-  return html`<li><b>${name}</b><p>${ready} ready, ${taken} taken, ${delayed} delayed, <span class="${dead > 0 ? "bad" : ""}">${dead} dead</span></p>${items}</li>`;
+function drawQueue({ name, ready, taken, delayed, dead, deadJobs }: QueueView): TemplateResult {
+  const items = deadJobs.map(({ id, item, attempts }) => {
+    const tries = `${attempts} ${verb(attempts, "attempt", "attempts")}`;
+    return html`<p class="minor">Dead letter <code>${id}</code> after ${tries}: ${item}</p>`;
+  });
+  return html`<li>
+    <b>${name}</b>
+    <p>
+      ${ready} ready, ${taken} taken, ${delayed} delayed, <span class="${dead > 0 ? "bad" : ""}">${dead} dead</span>
+    </p>
+    ${items}
+  </li>`;
 }
 
-function drawActors({ id, zone, types, awake, busiest }: ActorProcessView): Markup {
+function drawActors({ id, zone, types, awake, busiest }: ActorProcessView): TemplateResult {
   const state = awake === null ? html`<span class="bad">does not answer</span>` : html`${awake} in memory`;
   const items = busiest.map(({ name, running, waiting, calls, lastError }) => {
     const work = running === null ? "" : `, runs ${running}`;
     const queue = waiting === 0 ? "" : `, ${waiting} ${verb(waiting, "call waits", "calls wait")}`;
-    const error = lastError === null ? html`` : html` <span class="bad">${lastError}</span>`;
-    return html`<p class="minor"><code>${name}</code> ${calls} ${verb(calls, "call", "calls")}${work}${queue}${error}</p>`;
+    const error = lastError === null ? nothing : html` <span class="bad">${lastError}</span>`;
+    return html`<p class="minor">
+      <code>${name}</code> ${calls} ${verb(calls, "call", "calls")}${work}${queue}${error}
+    </p>`;
   });
-  return html`<li><b>${types.join(", ")}</b> <span class="minor">process ${id.slice(0, 6)}${zone === null ? "" : ` in ${zone}`}</span><p>${state}</p>${items}</li>`;
+  return html`<li>
+    <b>${types.join(", ")}</b> <span class="minor">process ${id.slice(0, 6)}${zone === null ? "" : ` in ${zone}`}</span>
+    <p>${state}</p>
+    ${items}
+  </li>`;
 }
 
 /** The key begins with its kind: `key` or `service`. */
-function drawLeased({ key, value, token }: LeasedView): Markup {
+function drawLeased({ key, value, token }: LeasedView): TemplateResult {
   const end = key.indexOf(":");
-  return html`<li><b>${key.slice(end + 1)}</b> <span class="minor">${key.slice(0, end)} of lease ${token}</span><p>${value}</p></li>`;
+  return html`<li>
+    <b>${key.slice(end + 1)}</b> <span class="minor">${key.slice(0, end)} of lease ${token}</span>
+    <p>${value}</p>
+  </li>`;
 }

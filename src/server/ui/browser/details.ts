@@ -1,10 +1,10 @@
 /** Draws what is below the log: an entry's way to the disks, or the selected node. */
 
-import { colourOfTerm, element, render } from "./dom.ts";
+import { html, nothing, render, svg, type TemplateResult } from "lit-html";
+import { colourOfTerm, element } from "./dom.ts";
 import { entryToShow, progressOf, timesOf } from "./entry.ts";
 import type { History } from "./history.ts";
-import { html, type Markup } from "./markup.ts";
-import { commitsPerSecond, isUp, type Moment, roleOf, slowest, termOfEntry } from "./moment.ts";
+import { commitsPerSecond, isUp, type Moment, type NodeView, roleOf, slowest, termOfEntry } from "./moment.ts";
 import { duration } from "./text.ts";
 
 const ROW = 16;
@@ -16,28 +16,29 @@ const SCALES_MS = [5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000];
 
 export function drawDetails(history: History, moment: Moment, selected: string | null, isMoving: boolean): void {
   const node = moment.nodes.find(({ id }) => id === selected);
-  render(element("details"), node === undefined ? drawEntry(history, moment, isMoving) : drawNode(moment, node.id));
+  render(node === undefined ? drawEntry(history, moment, isMoving) : drawNode(moment, node), element("details"));
 }
 
-function drawNode({ nodes, atMs }: Moment, id: string): Markup {
-  const node = nodes.find((each) => each.id === id);
-  if (node === undefined) return html``;
+function drawNode({ atMs }: Moment, node: NodeView): TemplateResult {
   const since = duration(atMs - node.sinceMs);
   const state = isUp(node) ? `${roleOf(node)} for ${since}` : node.sinceMs > 0 ? `no answer for ${since}` : "no answer";
   const unwritten = (node.state?.lastIndex ?? 0) - (node.state?.durableIndex ?? 0);
-  return html`<p><b>${id}</b>, ${state}. ${unwritten > 0 && `${unwritten} entries are not on its disk yet.`}</p><p>${node.url}</p>
+  const disk = unwritten > 0 ? `${unwritten} entries are not on its disk yet.` : "";
+  return html`<p><b>${node.id}</b>, ${state}. ${disk}</p>
+    <p>${node.url}</p>
     <p><button type="button" data-deselect="true">Show entries again</button></p>`;
 }
 
-function drawEntry(history: History, moment: Moment, isMoving: boolean): Markup {
+function drawEntry(history: History, moment: Moment, isMoving: boolean): TemplateResult {
   const { leader, voters, majority, atMs } = moment;
   if (moment.lastIndex === 0) return html`<p>The log is empty.</p>`;
   const rate = commitsPerSecond(history, atMs, 3_000);
   if (rate > FOLLOWED_RATE_MAX) {
     const slowestMs = slowest(history, "commitMs", atMs);
-    return html`<p><b>${Math.round(rate)}</b> entries per second are too many to follow one on its way to the disks.${
-      slowestMs !== null && ` The slowest write of the last second took ${duration(slowestMs)}.`
-    }</p>`;
+    return html`<p>
+      <b>${Math.round(rate)}</b> entries per second are too many to follow one on its way to the disks.
+      ${slowestMs === null ? "" : `The slowest write of the last second took ${duration(slowestMs)}.`}
+    </p>`;
   }
   const index = entryToShow(history, moment, isMoving);
   const times = timesOf(history, index);
@@ -56,13 +57,17 @@ function drawEntry(history: History, moment: Moment, isMoving: boolean): Markup 
   const rows = moment.nodes.map((node, i) => {
     const y = i * ROW + 8;
     const ms = diskMs.get(node.id);
-    const name = html`<text x="0" y="${y + 4}" class="${ms === undefined ? "" : "strong"}">${node.id.slice(0, 14)}</text>`;
+    const look = ms === undefined ? "" : "strong";
+    const name = svg`<text x="0" y="${y + 4}" class="${look}">${node.id.slice(0, 14)}</text>`;
     if (ms === undefined) {
       const text =
         node.state?.isDiskFull === true ? "disk full" : isUp(node) ? "not on its disk yet" : "does not answer";
-      return html`${name}<text x="${left}" y="${y + 4}">${text}</text>`;
+      return svg`${name}<text x="${left}" y="${y + 4}">${text}</text>`;
     }
-    return html`${name}<path d="M${left} ${y}H${xOf(ms)}" stroke="${colour}" stroke-width="2"/><rect x="${xOf(ms) - 4}" y="${y - 4}" width="8" height="8" rx="2" fill="${colour}"/><text x="${width}" y="${y + 4}" text-anchor="end">${duration(ms)}</text>`;
+    return svg`${name}
+      <path d="M${left} ${y}H${xOf(ms)}" stroke="${colour}" stroke-width="2"/>
+      <rect x="${xOf(ms) - 4}" y="${y - 4}" width="8" height="8" rx="2" fill="${colour}"/>
+      <text x="${width}" y="${y + 4}" text-anchor="end">${duration(ms)}</text>`;
   });
   const height = moment.nodes.length * ROW + 22;
   const [onDisk, all] = [writtenMs.length, voters.length];
@@ -73,12 +78,14 @@ function drawEntry(history: History, moment: Moment, isMoving: boolean): Markup 
     leader === null && onDisk >= majority
       ? `On ${onDisk} of ${all} disks. The next leader commits it.`
       : `Not committed yet: on ${onDisk} of ${all} disks, and ${majority} have to confirm it`;
-  const result =
-    committedMs === null
-      ? pending
-      : `committed after ${duration(committedMs)}${width > 500 && isExact ? `, once ${majority} of ${all} had confirmed it` : ""}`;
+  const confirmed = width > 500 && isExact ? `, once ${majority} of ${all} had confirmed it` : "";
+  const result = committedMs === null ? pending : `committed after ${duration(committedMs)}${confirmed}`;
   const textX = Math.max(0, Math.min(x, width - result.length * CHARACTER_WIDTH));
-  const line = committedMs !== null && html`<path d="M${x} 0V${height - 17}" stroke="var(--ink)" stroke-width="1.5"/>`;
+  const line = svg`<path d="M${x} 0V${height - 17}" stroke="var(--ink)" stroke-width="1.5"/>`;
   return html`<p>Time until each node had entry <b>${index}</b>, term ${term}, on its disk</p>
-    <svg height="${height}" viewBox="0 0 ${width} ${height}" role="img" aria-label="Time until each node had entry ${index} on its disk">${rows}${line}<text class="strong" x="${textX}" y="${height - 4}">${result}</text></svg>`;
+    <svg height="${height}" viewBox="0 0 ${width} ${height}" role="img"
+      aria-label="Time until each node had entry ${index} on its disk">
+      ${rows}${committedMs === null ? nothing : line}
+      <text class="strong" x="${textX}" y="${height - 4}">${result}</text>
+    </svg>`;
 }

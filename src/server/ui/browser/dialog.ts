@@ -2,8 +2,7 @@
 
 import type { PageAction } from "../../../transport/protocol/live-data.ts";
 import { describeConsequence, LABELS } from "./actions.ts";
-import { element, render } from "./dom.ts";
-import { html } from "./markup.ts";
+import { element, setText } from "./dom.ts";
 import type { Moment } from "./moment.ts";
 import type { Server } from "./server.ts";
 
@@ -16,13 +15,10 @@ export function connectDialog(server: Server, present: () => Moment): void {
   const ask = (action: PageAction): void => {
     asked = action;
     const label = LABELS[action.type];
-    render(
-      element("question"),
-      html`${action.type === "transfer" ? `Make ${action.id} the leader` : `${label} ${action.id}`}?`,
-    );
-    render(element("consequence"), html`${describeConsequence(action, present())}`);
-    render(element("failure"), html``);
-    render(confirm, html`${label}`);
+    setText("question", action.type === "transfer" ? `Make ${action.id} the leader?` : `${label} ${action.id}?`);
+    setText("consequence", describeConsequence(action, present()));
+    setText("failure", "");
+    setText("confirm", label);
     confirm.disabled = false;
     dialog.showModal();
   };
@@ -33,7 +29,7 @@ export function connectDialog(server: Server, present: () => Moment): void {
       if (asked === action) dialog.close();
     } catch (error) {
       if (asked !== action) return;
-      render(element("failure"), html`${(error as Error).message}`);
+      setText("failure", (error as Error).message);
       confirm.disabled = false;
     }
   };

@@ -1,17 +1,17 @@
 /** Connects the recordings with the views, and draws them. */
 
+import { html, nothing, render } from "lit-html";
 import { whyReadOnly } from "./actions.ts";
 import { connectControls, parseAddress, VIEWS, type View } from "./controls.ts";
 import { connectData } from "./data.ts";
 import { drawDetails } from "./details.ts";
 import { connectDialog } from "./dialog.ts";
-import { element, render } from "./dom.ts";
+import { element, setText } from "./dom.ts";
 import { electionAt, findElections } from "./elections.ts";
 import { drawEvents } from "./events.ts";
 import { explain, timeOfStep } from "./explanation.ts";
 import { HISTORY_MS } from "./history.ts";
 import { drawLog } from "./log.ts";
-import { html } from "./markup.ts";
 import { drawMembers } from "./members.ts";
 import { type Moment, momentAt } from "./moment.ts";
 import { Playback } from "./playback.ts";
@@ -146,18 +146,18 @@ function drawText(moment: Moment, newestMs: number): void {
     drawMembers(history, moment, { changes, access, isPast: !isAtNewest });
   }
   element("data-now").hidden = isAtNewest;
-  render(element("access"), html`${whyReadOnly(access, false) === null ? "Can change members" : "Read-only"}`);
+  setText("access", whyReadOnly(access, false) === null ? "Can change members" : "Read-only");
 
   document.title = `${history.cluster} – Conclave`;
-  render(element("cluster-name"), html`${history.cluster}`);
-  render(element("clock"), html`${clock(atMs)}<small>.${milliseconds(atMs)}</small>`);
-  render(element("play"), html`${isPlaying ? "Pause" : "Play"}`);
+  setText("cluster-name", history.cluster);
+  render(html`${clock(atMs)}<small>.${milliseconds(atMs)}</small>`, element("clock"));
+  setText("play", isPlaying ? "Pause" : "Play");
   const [here, there] = isReplay() ? ["End", "Go to the end"] : ["Live", "Back to live"];
-  render(element("live"), html`${isAtNewest ? here : there}`);
+  setText("live", isAtNewest ? here : there);
   element("live").classList.toggle("on", isAtNewest);
   const slowness = rate < 0.9 ? "slowed down" : rate > 1 ? "catching up" : "";
   const pace = [isPlaying ? slowness : "", isAtNewest ? "" : `${duration(agoMs)} ago`].filter((text) => text !== "");
-  render(element("pace"), html`${pace.join(", ")}`);
+  setText("pace", pace.join(", "));
   const plot = element("plot");
   plot.setAttribute("aria-valuemin", String(Math.round(history.oldestMs)));
   plot.setAttribute("aria-valuemax", String(Math.round(newestMs)));
@@ -170,10 +170,10 @@ function drawCluster(moment: Moment, isAtNewest: boolean): void {
   const items = steps.map((name, i) => {
     const look = i < step ? "done" : i === step ? "current" : "";
     const button = html`<button type="button" data-step="${i}">${name}</button>`;
-    return html`<li class="${look}"${i === step && html` aria-current="step"`}>${button}</li>`;
+    return html`<li class="${look}" aria-current="${i === step ? "step" : nothing}">${button}</li>`;
   });
-  render(element("steps"), html`${items}`);
-  render(element("explanation"), html`${text}`);
+  render(items, element("steps"));
+  setText("explanation", text);
   element<HTMLButtonElement>("watch-election").disabled = elections.length === 0;
   drawLog(history, moment, selected);
   drawDetails(history, moment, selected, playback.isPlaying && playback.rate >= 1);

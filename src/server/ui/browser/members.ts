@@ -1,13 +1,13 @@
 /** Draws the members, and the buttons that change them. */
 
+import { html, render, type TemplateResult } from "lit-html";
 import type { Access } from "../../../transport/protocol/live-data.ts";
 import { LABELS, processActions, whyReadOnly } from "./actions.ts";
-import { element, render } from "./dom.ts";
+import { element, setText } from "./dom.ts";
 import type { History } from "./history.ts";
-import { html, type Markup } from "./markup.ts";
 import { isUp, type Moment, roleOf } from "./moment.ts";
 import type { Sentence } from "./sentences.ts";
-import { clock, duration, verb } from "./text.ts";
+import { clock, duration, shellWord, verb } from "./text.ts";
 
 const CONTACTS = { up: "", down: "down", silent: "no answer", unknown: "not recorded" } as const;
 
@@ -20,10 +20,11 @@ export interface MembersOptions {
 
 export function drawMembers(history: History, moment: Moment, { changes, access, isPast }: MembersOptions): void {
   const { nodes, voters, majority, commitIndex, atMs, leader } = moment;
-  const count = `${nodes.length} ${verb(nodes.length, "member", "members")}, ${majority} of ${voters.length} ${verb(voters.length, "voter", "voters")} make a majority`;
-  render(element("member-count"), html`${count}`);
+  const members = `${nodes.length} ${verb(nodes.length, "member", "members")}`;
+  const voting = `${voters.length} ${verb(voters.length, "voter", "voters")}`;
+  setText("member-count", `${members}, ${majority} of ${voting} make a majority`);
   const reason = whyReadOnly(access, isPast);
-  render(element("read-only"), html`${reason ?? ""}`);
+  setText("read-only", reason ?? "");
   for (const field of element("add").querySelectorAll<HTMLInputElement>("input, button"))
     field.disabled = reason !== null;
   const rows = nodes.map((node) => {
@@ -38,24 +39,29 @@ export function drawMembers(history: History, moment: Moment, { changes, access,
       drawButton("remove", node.id, reason !== null),
       ...processActions(access, node.id).map((type) => drawButton(type, node.id, isPast)),
     ];
-    return html`<tr><th scope="row">${node.id}</th><td>${node.part}</td><td class="minor">${node.url}</td><td class="${isUp(node) ? "" : "bad"}">${now}</td><td class="number">${behind === 0 ? "–" : behind}</td><td class="number minor">${flushMs === undefined || flushMs === null ? "–" : duration(flushMs)}</td><td class="actions">${buttons}</td></tr>`;
+    return html`<tr>
+      <th scope="row">${node.id}</th>
+      <td>${node.part}</td>
+      <td class="minor">${node.url}</td>
+      <td class="${isUp(node) ? "" : "bad"}">${now}</td>
+      <td class="number">${behind === 0 ? "–" : behind}</td>
+      <td class="number minor">${flushMs === undefined || flushMs === null ? "–" : duration(flushMs)}</td>
+      <td class="actions">${buttons}</td>
+    </tr>`;
   });
-  render(element("member-rows"), html`${rows}`);
+  render(rows, element("member-rows"));
   const address = leader?.url ?? nodes[0]?.url ?? "ws://HOST:PORT";
-  render(
-    element("add-command"),
-    html`npx conclave node --id ${textIn("add-id", "NAME")} --url ${textIn("add-url", "ws://HOST:7101")} --join ${address}`,
-  );
+  const [id, url, join] = [textIn("add-id", "NAME"), textIn("add-url", "ws://HOST:7101"), address].map(shellWord);
+  setText("add-command", `npx conclave node --id ${id} --url ${url} --join ${join}`);
   const items = changes.map(({ atMs: changeMs, text, details }) => {
     return html`<li>${text} <span class="minor">${details}</span><time>${clock(changeMs)}</time></li>`;
   });
-  render(
-    element("member-changes"),
-    items.length === 0 ? html`<li class="minor">None in the last minutes.</li>` : html`${items.reverse()}`,
-  );
+  const none = html`<li class="minor">None in the last minutes.</li>`;
+  render(items.length === 0 ? none : items.reverse(), element("member-changes"));
 }
 
-const drawButton = (type: keyof typeof LABELS, id: string, isDisabled: boolean): Markup =>
-  html`<button type="button" data-action="${type}" data-id="${id}" aria-label="${LABELS[type]}: ${id}"${isDisabled && html` disabled`}>${LABELS[type]}</button> `;
+const drawButton = (type: keyof typeof LABELS, id: string, isDisabled: boolean): TemplateResult =>
+  html`<button type="button" data-action="${type}" data-id="${id}" aria-label="${LABELS[type]}: ${id}"
+    ?disabled="${isDisabled}">${LABELS[type]}</button> `;
 
 const textIn = (input: string, empty: string): string => element<HTMLInputElement>(input).value.trim() || empty;

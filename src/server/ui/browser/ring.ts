@@ -1,8 +1,8 @@
 /** Draws the nodes in a ring, their votes, and the messages between them. */
 
-import { colourOfTerm, element, render } from "./dom.ts";
+import { nothing, render, svg, type TemplateResult } from "lit-html";
+import { colourOfTerm, element, setText } from "./dom.ts";
 import { type History, lastBefore, type MessageAt } from "./history.ts";
-import { html, type Markup } from "./markup.ts";
 import { isUp, type Moment, type NodeView, roleOf, votesFor } from "./moment.ts";
 
 const CENTRE = { x: 210, y: 158 };
@@ -31,29 +31,34 @@ export function drawRing(
   isStill: boolean,
 ): void {
   const places = new Map(moment.nodes.map(({ id }, i) => [id, placeOf(i, moment.nodes.length)]));
-  render(element("links"), drawLinks(moment, places));
-  render(element("nodes"), html`${moment.nodes.map((node) => drawNode(node, moment, places, selected))}`);
-  render(element("hub"), drawHub(history, moment));
-  render(element("messages"), html`${drawMessages(history, moment, places, rate, isStill)}`);
+  const nodes = moment.nodes.map((node) => drawNode(node, moment, places, selected));
+  render(drawLinks(moment, places), element("links"));
+  render(nodes, element("nodes"));
+  render(drawHub(history, moment), element("hub"));
+  render(drawMessages(history, moment, places, rate, isStill), element("messages"));
   const roles = moment.nodes.map((node) => `${node.id}: ${roleOf(node) ?? CONTACTS[node.contact]}`).join(", ");
   const leader = moment.leader === null ? "No leader." : `${moment.leader.id} leads term ${moment.term}.`;
-  element("ring-title").textContent = `${leader} ${roles}.`;
+  setText("ring-title", `${leader} ${roles}.`);
 }
 
-function drawLinks({ nodes, leader }: Moment, places: ReadonlyMap<string, Point>): Markup {
+function drawLinks({ nodes, leader }: Moment, places: ReadonlyMap<string, Point>): TemplateResult[] {
   const running = nodes.filter(isUp);
-  const lines = running.flatMap((from, i) =>
+  return running.flatMap((from, i) =>
     running.slice(i + 1).flatMap((to) => {
       const [a, b] = [places.get(from.id), places.get(to.id)];
       if (a === undefined || b === undefined) return [];
       const isLeader = from === leader || to === leader;
-      return [html`<line x1="${a.x}" y1="${a.y}" x2="${b.x}" y2="${b.y}" class="${isLeader ? "leader" : ""}"/>`];
+      return [svg`<line x1="${a.x}" y1="${a.y}" x2="${b.x}" y2="${b.y}" class="${isLeader ? "leader" : ""}"/>`];
     }),
   );
-  return html`${lines}`;
 }
 
-function drawNode(node: NodeView, moment: Moment, places: ReadonlyMap<string, Point>, selected: string | null): Markup {
+function drawNode(
+  node: NodeView,
+  moment: Moment,
+  places: ReadonlyMap<string, Point>,
+  selected: string | null,
+): TemplateResult {
   const { x, y } = places.get(node.id) ?? CENTRE;
   const { id, state, part } = node;
   const role = roleOf(node);
@@ -61,9 +66,12 @@ function drawNode(node: NodeView, moment: Moment, places: ReadonlyMap<string, Po
   const isAsking = role === "candidate" || role === "pre-candidate";
   const radius = isLeader ? 28 : part === "learner" ? 19 : 24;
   const colour = colourOfTerm(state?.term ?? 1);
+  const slash = radius * 0.7;
   const circle = isUp(node)
-    ? html`<circle cx="${x}" cy="${y}" r="${radius}" fill="${isLeader ? colour : "var(--background)"}" stroke="${colour}" stroke-width="${isAsking ? 3 : 2}"${isAsking && html` stroke-dasharray="7 4"`}/>`
-    : html`<circle cx="${x}" cy="${y}" r="${radius}" class="lost"/><path d="M${x - radius * 0.7} ${y + radius * 0.7}L${x + radius * 0.7} ${y - radius * 0.7}" class="lost"/>`;
+    ? svg`<circle cx="${x}" cy="${y}" r="${radius}" fill="${isLeader ? colour : "var(--background)"}"
+        stroke="${colour}" stroke-width="${isAsking ? 3 : 2}" stroke-dasharray="${isAsking ? "7 4" : nothing}"/>`
+    : svg`<circle cx="${x}" cy="${y}" r="${radius}" class="lost"/>
+        <path d="M${x - slash} ${y + slash}L${x + slash} ${y - slash}" class="lost"/>`;
   const behind = moment.commitIndex - (state?.lastIndex ?? 0);
   const isFull = state?.isDiskFull === true;
   const second = !isUp(node)
@@ -78,21 +86,25 @@ function drawNode(node: NodeView, moment: Moment, places: ReadonlyMap<string, Po
   const anchor = isRight ? "start" : "end";
   const isLong = id.length > 5;
   const label = isLong ? `${id.slice(0, 4)}…` : id;
-  return html`<g data-node="${id}">${circle}${
-    id === selected && html`<circle cx="${x}" cy="${y}" r="${radius + 5}" class="selected"/>`
-  }<text x="${x}" y="${y + 5}" class="name ${isLeader ? "leader" : isUp(node) ? "" : "lost"}">${label}</text>
-  <text x="${textX}" y="${y - 1}" text-anchor="${anchor}" class="${isUp(node) ? "" : "bad"} ${isLeader ? "strong" : ""}">${role ?? CONTACTS[node.contact]}</text>
-  <text x="${textX}" y="${y + 14}" text-anchor="${anchor}" class="${isFull ? "warn" : "minor"}">${second}</text><title>${id}</title></g>`;
+  const look = isLeader ? "strong" : isUp(node) ? "" : "bad";
+  return svg`<g data-node="${id}">
+    ${circle}${id === selected ? svg`<circle cx="${x}" cy="${y}" r="${radius + 5}" class="selected"/>` : nothing}
+    <text x="${x}" y="${y + 5}" class="name ${isLeader ? "leader" : isUp(node) ? "" : "lost"}">${label}</text>
+    <text x="${textX}" y="${y - 1}" text-anchor="${anchor}" class="${look}">${role ?? CONTACTS[node.contact]}</text>
+    <text x="${textX}" y="${y + 14}" text-anchor="${anchor}" class="${isFull ? "warn" : "minor"}">${second}</text>
+    <title>${id}</title>
+  </g>`;
 }
 
-function drawHub(history: History, moment: Moment): Markup {
+function drawHub(history: History, moment: Moment): TemplateResult {
   const { leader, voters, majority, atMs } = moment;
   const candidate = moment.candidates.find((node) => roleOf(node) === "candidate") ?? moment.candidates[0];
   const { x, y } = CENTRE;
   if (leader !== null) {
-    return html`<text x="${x}" y="${y - 8}" class="minor">term</text><text x="${x}" y="${y + 18}" class="term">${leader.state?.term ?? 0}</text>`;
+    return svg`<text x="${x}" y="${y - 8}" class="minor">term</text>
+      <text x="${x}" y="${y + 18}" class="term">${leader.state?.term ?? 0}</text>`;
   }
-  if (candidate === undefined) return html`<text x="${x}" y="${y + 5}" class="minor">no leader</text>`;
+  if (candidate === undefined) return svg`<text x="${x}" y="${y + 5}" class="minor">no leader</text>`;
   const isPreVote = roleOf(candidate) === "pre-candidate";
   const votes = votesFor(history, candidate, atMs).length;
   const colour = colourOfTerm((candidate.state?.term ?? 0) + (isPreVote ? 1 : 0));
@@ -100,9 +112,12 @@ function drawHub(history: History, moment: Moment): Markup {
   const boxes = voters.map((_, i) => {
     const fill = i < votes ? colour : "var(--background)";
     const opacity = isPreVote && i < votes ? 0.45 : 1;
-    return html`<rect x="${x + (i - voters.length / 2) * width + 1}" y="${y - 7}" width="14" height="14" rx="3" fill="${fill}" fill-opacity="${opacity}" stroke="${colour}" stroke-width="1.5"/>`;
+    return svg`<rect x="${x + (i - voters.length / 2) * width + 1}" y="${y - 7}" width="14" height="14" rx="3"
+      fill="${fill}" fill-opacity="${opacity}" stroke="${colour}" stroke-width="1.5"/>`;
   });
-  return html`<text x="${x}" y="${y - 17}" class="minor">${isPreVote ? "pre-votes" : "votes"} for ${candidate.id}</text>${boxes}<text x="${x}" y="${y + 25}" class="minor">${majority} are needed</text>`;
+  return svg`<text x="${x}" y="${y - 17}" class="minor">${isPreVote ? "pre-votes" : "votes"} for ${candidate.id}</text>
+    ${boxes}
+    <text x="${x}" y="${y + 25}" class="minor">${majority} are needed</text>`;
 }
 
 function drawMessages(
@@ -111,9 +126,9 @@ function drawMessages(
   places: ReadonlyMap<string, Point>,
   rate: number,
   isStill: boolean,
-): Markup[] {
+): TemplateResult[] {
   const visibleMs = VISIBLE_MS * Math.min(rate, 1);
-  const drawn: Markup[] = [];
+  const drawn: TemplateResult[] = [];
   for (let i = lastBefore(messages, atMs); i >= 0 && drawn.length < 60; i--) {
     const message = messages[i];
     if (message === undefined || message.atMs < atMs - visibleMs - 1_000) break;
@@ -126,7 +141,7 @@ function drawMessages(
   return drawn;
 }
 
-function drawMessage({ message }: MessageAt, from: Point, to: Point, progress: number): Markup {
+function drawMessage({ message }: MessageAt, from: Point, to: Point, progress: number): TemplateResult {
   const [dx, dy] = [to.x - from.x, to.y - from.y];
   const length = Math.hypot(dx, dy) || 1;
   // Requests and answers pass each other.
@@ -137,15 +152,18 @@ function drawMessage({ message }: MessageAt, from: Point, to: Point, progress: n
   const x = from.x + dx * progress - (dy / length) * side;
   const y = from.y + dy * progress + (dx / length) * side;
   const colour = colourOfTerm(message.term);
-  const place = html`transform="translate(${x} ${y})"`;
-  if (message.type === "heartbeat") return html`<circle ${place} r="3.2" fill="${colour}"/>`;
+  const place = `translate(${x} ${y})`;
+  if (message.type === "heartbeat") return svg`<circle transform="${place}" r="3.2" fill="${colour}"/>`;
   if (message.type === "append-entries") {
-    return html`<rect ${place} x="-5.5" y="-5.5" width="11" height="11" rx="2" fill="${colour}"/>`;
+    return svg`<rect transform="${place}" x="-5.5" y="-5.5" width="11" height="11" rx="2" fill="${colour}"/>`;
   }
   const isRejected = message.type === "request-vote-response" && message.rejection !== null;
   const isGranted = message.type === "request-vote-response" && !isRejected;
   const isFilled = isRejected || (isGranted && !message.isPreVote);
   const sign = isRejected ? "✕" : isGranted ? "✓" : message.type === "timeout-now" ? "→" : "?";
   const stroke = isRejected ? "var(--bad)" : colour;
-  return html`<g ${place} fill="${isFilled ? "var(--on-colour)" : stroke}"><circle r="8.5" fill="${isFilled ? stroke : "var(--background)"}" stroke="${stroke}" stroke-width="1.7"/><text y="4.5" class="sign">${sign}</text></g>`;
+  return svg`<g transform="${place}" fill="${isFilled ? "var(--on-colour)" : stroke}">
+    <circle r="8.5" fill="${isFilled ? stroke : "var(--background)"}" stroke="${stroke}" stroke-width="1.7"/>
+    <text y="4.5" class="sign">${sign}</text>
+  </g>`;
 }

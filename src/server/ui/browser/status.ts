@@ -1,15 +1,18 @@
 /** Draws the sentence at the top, and what is wrong if the page cannot see the cluster. */
 
-import { element, render } from "./dom.ts";
-import { html, type Markup } from "./markup.ts";
+import { html, nothing, render, svg, type TemplateResult } from "lit-html";
+import { element, setText } from "./dom.ts";
 import type { Connection } from "./recordings.ts";
 import { clock, duration } from "./text.ts";
 import type { Verdict } from "./verdict.ts";
 
-const SIGNS: Readonly<Record<Verdict["level"], Markup>> = {
-  ok: html`<g fill="none" stroke="currentColor" stroke-width="2.5"><circle cx="17" cy="17" r="15"/><path d="M10.5 17.5l4.5 4.5 8.5-9.5"/></g>`,
-  warn: html`<g fill="none" stroke="currentColor" stroke-width="2.6"><path d="M17 3.5L32 30H2z" stroke-linejoin="round"/><path d="M17 13v8M17 24v2.6"/></g>`,
-  bad: html`<path d="M11 2h12l9 9v12l-9 9H11l-9-9V11z" fill="currentColor"/><path d="M11.5 11.5l11 11m0-11l-11 11" stroke="var(--background)" stroke-width="3"/>`,
+const SIGNS: Readonly<Record<Verdict["level"], TemplateResult>> = {
+  ok: svg`<g fill="none" stroke="currentColor" stroke-width="2.5">
+    <circle cx="17" cy="17" r="15"/><path d="M10.5 17.5l4.5 4.5 8.5-9.5"/></g>`,
+  warn: svg`<g fill="none" stroke="currentColor" stroke-width="2.6">
+    <path d="M17 3.5L32 30H2z" stroke-linejoin="round"/><path d="M17 13v8M17 24v2.6"/></g>`,
+  bad: svg`<path d="M11 2h12l9 9v12l-9 9H11l-9-9V11z" fill="currentColor"/>
+    <path d="M11.5 11.5l11 11m0-11l-11 11" stroke="var(--background)" stroke-width="3"/>`,
 };
 
 /** The newest state, if the page shows an earlier one. */
@@ -23,15 +26,18 @@ interface Newest {
 export function drawVerdict(verdict: Verdict, newest: Newest | null): void {
   const { level, title, details, advice } = verdict;
   element("verdict").className = `verdict ${level}`;
-  render(element("sign"), SIGNS[level]);
-  render(element("title"), html`${title}`);
-  render(element("summary"), html`${details}`);
-  const newestMarkup =
-    newest !== null &&
-    html`<b class="${newest.verdict.level}">${newest.when}: ${newest.verdict.title}</b><span>On the left is what was ${duration(newest.agoMs)} before.</span>`;
-  const adviceMarkup = newest === null && advice !== null && html`<b>${advice.text}</b><code>${advice.command}</code>`;
-  render(element("advice"), html`${newestMarkup}${adviceMarkup}`);
+  render(SIGNS[level], element("sign"));
+  setText("title", title);
+  setText("summary", details);
+  render(newest === null ? drawAdvice(advice) : drawNewest(newest), element("advice"));
 }
+
+const drawAdvice = (advice: Verdict["advice"]) =>
+  advice === null ? nothing : html`<b>${advice.text}</b><code>${advice.command}</code>`;
+
+const drawNewest = ({ verdict, when, agoMs }: Newest): TemplateResult =>
+  html`<b class="${verdict.level}">${when}: ${verdict.title}</b>
+    <span>On the left is what was ${duration(agoMs)} before.</span>`;
 
 /** Returns the verdict while the page cannot see the cluster, or null if it can. */
 export function connectionVerdict(connection: Connection, answeredMs: number): Verdict | null {

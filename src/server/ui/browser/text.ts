@@ -24,5 +24,9 @@ export function clock(atMs: number): string {
 export const milliseconds = (atMs: number): string =>
   String(Math.floor(((atMs % 1_000) + 1_000) % 1_000)).padStart(3, "0");
 
+/** Quotes a name or an address for a command that users copy into a shell. */
+export const shellWord = (text: string): string =>
+  /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+
 /** Returns `does` or `do`, for example. */
 export const verb = (count: number, one: string, many: string): string => (count === 1 ? one : many);

@@ -1,9 +1,9 @@
 /** Draws the time axis: leaders, terms and outages of all nodes, and below them the rates and durations. */
 
-import { colourOfTerm, element, render } from "./dom.ts";
+import { html, render } from "lit-html";
+import { colourOfTerm, element } from "./dom.ts";
 import type { History, NodeHistory, Outage } from "./history.ts";
 import { type Leadership, leadershipsOf, outagesOf } from "./leaders.ts";
-import { html } from "./markup.ts";
 import { commitsPerSecond, type Moment, removedMs, slowest } from "./moment.ts";
 import { clock, duration } from "./text.ts";
 
@@ -130,13 +130,15 @@ export function drawTimeline(history: History, moment: Moment, range: Range, new
 
   const nodeLabels = ids.map((id, i) => {
     const isLeader = id === moment.leader?.id;
-    return html`<div style="top: ${i * rowHeight + (rowHeight - 16) / 2}px" class="${isLeader ? "leader" : ""}"><span>${id}</span></div>`;
+    const top = i * rowHeight + (rowHeight - 16) / 2;
+    return html`<div style="top: ${top}px" class="${isLeader ? "leader" : ""}"><span>${id}</span></div>`;
   });
   const seriesLabels = series.map(({ name, valueAt, format }, i) => {
     const value = valueAt(moment.atMs);
-    return html`<div style="top: ${seriesTop + i * SERIES_HEIGHT + 8}px"><span>${name}</span><b>${value === null ? "–" : format(value)}</b></div>`;
+    const top = seriesTop + i * SERIES_HEIGHT + 8;
+    return html`<div style="top: ${top}px"><span>${name}</span><b>${value === null ? "–" : format(value)}</b></div>`;
   });
-  render(element("labels"), html`${nodeLabels}${seriesLabels}`);
+  render([nodeLabels, seriesLabels], element("labels"));
 }
 
 function drawNode(

@@ -1,7 +1,7 @@
 /** The sentence at the top: how the cluster is, and what to do. */
 
 import { isLost, isUp, type Moment, type NodeView } from "./moment.ts";
-import { duration, list, verb } from "./text.ts";
+import { duration, list, shellWord, verb } from "./text.ts";
 
 export interface Verdict {
   readonly level: "ok" | "warn" | "bad";
@@ -45,7 +45,7 @@ const isEmpty = ({ commitIndex }: Moment, node: NodeView): boolean =>
   isUp(node) && node.state?.role === "joining" && commitIndex > 0;
 
 /** With another folder, the node would start without its data. The shell rejects the placeholder. */
-const startCommand = ({ id }: NodeView): string => `npx conclave node --id ${id} --data-dir <its folder>`;
+const startCommand = ({ id }: NodeView): string => `npx conclave node --id ${shellWord(id)} --data-dir <its folder>`;
 
 const lasting = (ms: number): string => (ms < 1_000 ? "since a moment ago" : `for ${duration(ms)}`);
 

@@ -10,7 +10,7 @@ import { queues } from "../../../features/queue/machine.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { ConclaveError, messageOf } from "../../../platform/errors.ts";
 import { type Identity, KEY_VALUE_STORE } from "../../../platform/security/rights.ts";
-import type { LiveData, Part, QueueView } from "../../../transport/protocol/live-data.ts";
+import type { ActorProcessView, LiveData, Part, QueueView } from "../../../transport/protocol/live-data.ts";
 import { readablePrefixes } from "./identity.ts";
 
 const KEYS_MAX = 200;
@@ -73,7 +73,10 @@ export async function readData(client: Client, identity: Identity, request: Data
         const processes = await client.actors.status(TIMEOUT);
         const items = processes.map((one) => ({
           ...one,
-          busiest: one.busiest.filter(({ name }) => name.startsWith(prefix)).slice(0, limit),
+          busiest: one.busiest
+            .map(withActorTexts)
+            .filter(({ name }) => name.startsWith(prefix))
+            .slice(0, limit),
         }));
         return { items, more: false };
       },
@@ -102,6 +105,17 @@ async function readPart<Item>(
     return { items: null, reason: reasonOf(error) };
   }
 }
+
+type ActorView = ActorProcessView["busiest"][number];
+
+/** Other processes send these values, so they can have any type and length. */
+const withActorTexts = ({ name, running, waiting, calls, lastError }: ActorView): ActorView => ({
+  name: textOf(name),
+  running: running === null ? null : textOf(running),
+  waiting: Number(textOf(waiting)),
+  calls: Number(textOf(calls)),
+  lastError: lastError === null ? null : textOf(lastError),
+});
 
 async function readDeadJobs(client: Client, queue: string): Promise<QueueView["deadJobs"]> {
   const found: { id: string; item: string; attempts: number }[] = [];
