@@ -112,7 +112,7 @@ if (SKIP_REASON === null) {
     async () => {
       const site = path.join(folder, "docs");
       const pages = path.join(site, "api");
-      await run(process.execPath, [path.join(PROJECT, "scripts", "docs.mts"), site], PROJECT);
+      await run(process.execPath, [path.join(PROJECT, "scripts", "release", "docs.ts"), site], PROJECT);
       assert.match(readFileSync(path.join(site, "src", "features", "index.html"), "utf8"), /<h1[^>]*>Coordination/);
       assert.match(readFileSync(path.join(site, "sections.js"), "utf8"), /"url":"index\.html#/);
       for (const { name } of publicNames.filter((one) => !/[./]/.test(one.name))) {

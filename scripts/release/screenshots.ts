@@ -2,11 +2,11 @@
 
 import * as path from "node:path";
 import { chromium } from "playwright-core";
-import { serveReplay } from "../src/tools/cli/replay-page.ts";
-import { RecordedRun } from "../src/tools/cli/simulate/recorded-run.ts";
-import { simulate } from "../src/tools/simulation/index.ts";
+import { serveReplay } from "../../src/tools/cli/replay-page.ts";
+import { RecordedRun } from "../../src/tools/cli/simulate/recorded-run.ts";
+import { simulate } from "../../src/tools/simulation/index.ts";
 
-const FILE = path.join(import.meta.dirname, "..", "src", "server", "ui", "election.png");
+const FILE = path.join(import.meta.dirname, "..", "..", "src", "server", "ui", "election.png");
 const SIZE = { width: 1280, height: 800 };
 
 const run = new RecordedRun();

@@ -12,9 +12,9 @@ import { spawnSync } from "node:child_process";
 import { copyFileSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { stripTypeScriptTypes } from "node:module";
 import * as path from "node:path";
-import { buildPage } from "../src/server/ui/build-page.ts";
+import { buildPage } from "../../src/server/ui/build-page.ts";
 
-const PROJECT = path.join(import.meta.dirname, "..");
+const PROJECT = path.join(import.meta.dirname, "..", "..");
 const DIST = path.join(PROJECT, "dist");
 const SRC = path.join(PROJECT, "src");
 /** Files that only this repository needs: benchmarks, and the generator of the JSON schema. */
@@ -54,14 +54,17 @@ const withJsImports = (text: string): string =>
 
 rmSync(DIST, { recursive: true, force: true });
 const declarations = ["--declaration", "--emitDeclarationOnly", "--stripInternal", "--outDir", DIST];
-run("tsc", ["--project", path.join(PROJECT, "scripts", "tsconfig.build.json"), ...declarations]);
+run("tsc", ["--project", path.join(PROJECT, "scripts", "release", "tsconfig.build.json"), ...declarations]);
 for (const name of globSync("**/*.ts", { cwd: SRC, exclude: [...UNPUBLISHED, ...PAGE_SOURCES] })) {
   const file = path.join(DIST, name.replace(/ts$/, "js"));
   mkdirSync(path.dirname(file), { recursive: true });
   writeFileSync(file, withJsImports(stripTypeScriptTypes(readFileSync(path.join(SRC, name), "utf8"))));
 }
 const page = JSON.stringify(await buildPage());
-writeFileSync(path.join(DIST, "server", "ui", "page.js"), `const page = ${page};\nexport const getPage = async () => page;\n`);
+writeFileSync(
+  path.join(DIST, "server", "ui", "page.js"),
+  `const page = ${page};\nexport const getPage = async () => page;\n`,
+);
 for (const name of COPIED) {
   mkdirSync(path.dirname(path.join(DIST, name)), { recursive: true });
   copyFileSync(path.join(SRC, name), path.join(DIST, name));

@@ -22,7 +22,7 @@ import * as os from "node:os";
 import * as path from "node:path";
 import { Marked } from "marked";
 
-const PROJECT = path.join(import.meta.dirname, "..");
+const PROJECT = path.join(import.meta.dirname, "..", "..");
 const PACKAGE = "conclave";
 
 const [, , folder] = process.argv;
