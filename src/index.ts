@@ -28,7 +28,6 @@ export {
   type Machine,
   type MachineOptions,
   Machines,
-  type MachineTimer,
   type MachineVersion,
   machine,
   Rejection,
@@ -36,6 +35,7 @@ export {
   type StandardSchema,
   type StateMachine,
   type SupportedMachine,
+  type TimerOptions,
   type Timers,
   type Upgrade,
 } from "./machine/index.ts";

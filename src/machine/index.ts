@@ -8,6 +8,7 @@
  * | machines.ts | combines the key-value store with machines defined by `machine()`, so that they share one log |
  * | replica.ts, session.ts | applies entries to the machine, each command of a client session once |
  * | replica-snapshot.ts, snapshot-iterator.ts | snapshots of the machine and the sessions |
+ * | cluster-time.ts, deadlines.ts | the time by the log, and the timers of all machines |
  * | digest.ts | the hash of a snapshot, by which replicas compare their states |
  * | typed/definition.ts | `machine()`, which defines a machine by plain functions |
  * | typed/typed-machine.ts, typed/command-effects.ts | runs such a machine |
@@ -21,14 +22,14 @@ export { Digest } from "./digest.ts";
 export type {
   ApplyContext,
   ChangeListener,
-  MachineTimer,
   MachineVersion,
   StateMachine,
   SupportedMachine,
+  TimerOptions,
   Timers,
 } from "./machine.ts";
 export { Machines } from "./machines.ts";
-export { Replica, type TimerScheduler } from "./replica.ts";
+export { Replica } from "./replica.ts";
 export { checkProtocolVersion } from "./replica-snapshot.ts";
 export {
   type AnyMachine,

@@ -88,10 +88,8 @@ export interface StateMachine {
    * clients may have seen. Numbers that must stay unique, such as revisions and fencing tokens, have to skip far ahead.
    */
   skipNumbers?(): void;
-  /** Returns all timers that are set. */
-  timers?(): Iterable<MachineTimer>;
-  /** Handles an expired timer, like a command. Must ignore it if the timer was cleared or set again since. */
-  fire?(id: string, generation: number, context: ApplyContext): void;
+  /** Handles a timer that is due, like a command. The timer is removed before, so it fires once even if this throws. */
+  fire?(id: string, data: Uint8Array, context: ApplyContext): void;
   /** @internal Returns metrics of the state. */
   metrics?(): readonly Metric[];
   /** Returns the machines made with `machine()` that this program can run. */
@@ -123,9 +121,8 @@ export interface ApplyContext {
    */
   readonly timeMs: number;
   /**
-   * How long the cluster has run, in milliseconds, by the monotonic clocks of its leaders. It never decreases from one
-   * entry to the next, and does not jump when the leader changes. It stops while no node runs. After a restart of all
-   * nodes, up to 30 seconds without writes may be missing.
+   * The age of the cluster in milliseconds, including downtime. It never decreases, and does not jump when the leader
+   * changes or a clock is set. Only the time across a restart of all nodes is taken from their wall clocks.
    */
   readonly elapsedMs: number;
   /** Sets and clears the timers of the machine. */
@@ -133,21 +130,28 @@ export interface ApplyContext {
 }
 
 /**
- * Schedules timers on the leader. When a timer expires, the leader writes that to the log, and every replica calls
- * `StateMachine.fire`. The machine also has to keep its timers in its own state, for `StateMachine.timers`: after a
- * change of the leader, the new one restarts each timer with its full delay.
+ * The timers of a machine. The cluster stores them beside the machine's state, and calls `StateMachine.fire` on every
+ * replica when one is due.
  */
 export interface Timers {
-  set(timer: MachineTimer): void;
+  /**
+   * Sets a timer, or replaces the one with this id. It fires once `elapsedMs` has grown by more than `delayMs`.
+   *
+   * @throws RangeError if the delay is negative or infinite; TypeError if the id is not a well-formed string
+   */
+  set(id: string, delayMs: number, options?: TimerOptions & { readonly data?: Uint8Array }): void;
+  /** Clears a timer. Does nothing if it is not set. */
   clear(id: string): void;
 }
 
-/** A timer of a state machine. */
-export interface MachineTimer {
-  readonly id: string;
-  /** A different number each time the timer is set, so that an expiry of the previous setting is ignored. */
-  readonly generation: number;
-  readonly delayMs: number;
+/** The options of a timer. */
+export interface TimerOptions {
+  /**
+   * If true, the timer counts only time that monotonic clocks have measured, so no wall clock can make it fire early.
+   * A restart of all nodes then delays it by the time since the last write. For timers that take something from a
+   * client that relies on it until then. Default false.
+   */
+  readonly monotonic?: boolean;
 }
 
 /** Receives the topic of each change of the state, or null if all topics may have changed. */

@@ -15,7 +15,6 @@ import {
   type ApplyContext,
   type ChangeListener,
   callFor,
-  type MachineTimer,
   type MachineVersion,
   type StateMachine,
   type SupportedMachine,
@@ -74,7 +73,7 @@ export class Machines implements StateMachine {
   }
 
   apply(command: Uint8Array, context: ApplyContext): Uint8Array {
-    if (isForRootMachine(command)) return this.#root.apply(callFor(this.#root, command), context);
+    if (isForRootMachine(command)) return this.#root.apply(callFor(this.#root, command), contextFor("", context));
     const { type, machine: name } = targetIn(command);
     const machine = this.#active.get(name);
     return machine?.apply(command, contextFor(name, context)) ?? encodeInactive(type, notActive(name));
@@ -137,19 +136,11 @@ export class Machines implements StateMachine {
     this.#root.skipNumbers?.();
   }
 
-  *timers(): Iterable<MachineTimer> {
-    for (const [name, machine] of this.#active) {
-      for (const timer of machine.timers()) yield { ...timer, id: name + COLON + timer.id };
-    }
-    yield* this.#root.timers?.() ?? [];
-  }
-
-  fire(id: string, generation: number, context: ApplyContext): void {
+  fire(id: string, data: Uint8Array, context: ApplyContext): void {
     const end = id.indexOf(COLON);
-    const name = id.slice(0, Math.max(0, end));
-    const machine = this.#active.get(name);
-    if (machine === undefined) this.#root.fire?.(id, generation, context);
-    else machine.fire(id.slice(end + 1), generation, contextFor(name, context));
+    const name = id.slice(0, end);
+    const machine = name === "" ? this.#root : this.#active.get(name);
+    machine?.fire?.(id.slice(end + 1), data, contextFor(name, context));
   }
 
   supported(): readonly SupportedMachine[] {
@@ -218,12 +209,12 @@ function targetIn(bytes: Uint8Array): Target {
 const notActive = (name: string): CallRejection =>
   inactive(name, `Machine "${name}" is not active yet: each member of the cluster has to run a program that has it.`);
 
-/** Returns the context for a named machine: the ids of its timers start with its name. */
-const contextFor = (name: string, { timers, ...context }: ApplyContext): ApplyContext => ({
+/** Returns the context for a machine: the ids of its timers start with its name, which is empty for the root machine. */
+const contextFor = (name: string, context: ApplyContext): ApplyContext => ({
   ...context,
   timers: {
-    set: (timer) => timers.set({ ...timer, id: name + COLON + timer.id }),
-    clear: (id) => timers.clear(name + COLON + id),
+    set: (id, delayMs, options) => context.timers.set(name + COLON + id, delayMs, options),
+    clear: (id) => context.timers.clear(name + COLON + id),
   },
 });
 

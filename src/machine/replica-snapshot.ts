@@ -4,7 +4,8 @@
  *     protocolVersion   the active protocol version, if it is not the first one
  *     sessions          client sessions, each with its stored outcomes
  *     revokedKeys       the ids of revoked keys, if there are any
- *     sessionsEnd       number of sessions, elapsed time
+ *     deadlines         the time of the cluster, and its deadlines
+ *     sessionsEnd       number of sessions
  *     machine           the pieces of `StateMachine.snapshot`
  *     end               number of these pieces, index
  *
@@ -16,6 +17,7 @@ import { ConclaveError } from "../platform/errors.ts";
 import { emptyTree } from "../platform/runtime/tree.ts";
 import { PROTOCOL_VERSIONS } from "../transport/link/index.ts";
 import { type Outcome, readOutcome, writeOutcome } from "../transport/protocol/entry.ts";
+import { Deadlines } from "./deadlines.ts";
 import { firstStoredNumber, newSession, type Session, type SessionTree, storeOutcome } from "./session.ts";
 
 const Tag = {
@@ -23,6 +25,7 @@ const Tag = {
   sessionsEnd: 2,
   machine: 3,
   end: 4,
+  deadlines: 5,
   revokedKeys: 7,
   protocolVersion: 8,
 } as const;
@@ -37,16 +40,17 @@ const PIECE_BYTES_MAX = 64 * 1024;
 /** The content of a snapshot. It must not change while the pieces are read. */
 export interface ReplicaState {
   readonly protocolVersion: number;
-  /** The elapsed time of the last applied entry. */
-  readonly elapsedMs: number;
+  readonly deadlines: Iterable<Uint8Array>;
   readonly sessions: SessionTree;
   readonly revokedKeys: readonly string[];
   readonly machine: Iterable<Uint8Array>;
 }
 
+export const deadlinePieces = (deadlines: Deadlines): Iterable<Uint8Array> => deadlines.snapshot(Tag.deadlines);
+
 export function* snapshotPieces(
   index: number,
-  { protocolVersion, elapsedMs, sessions, revokedKeys, machine }: ReplicaState,
+  { protocolVersion, deadlines, sessions, revokedKeys, machine }: ReplicaState,
 ): Generator<Uint8Array> {
   if (protocolVersion > FIRST_PROTOCOL_VERSION) {
     yield new ByteWriter(5).u8(Tag.protocolVersion).u32(protocolVersion).finish();
@@ -64,7 +68,8 @@ export function* snapshotPieces(
     for (const id of revokedKeys) writer.text(id);
     yield writer.finish();
   }
-  yield new ByteWriter(17).u8(Tag.sessionsEnd).u53(sessions.size).u53(elapsedMs).finish();
+  yield* deadlines;
+  yield new ByteWriter(9).u8(Tag.sessionsEnd).u53(sessions.size).finish();
   let count = 0;
   for (const bytes of machine) {
     count++;
@@ -91,22 +96,24 @@ function* itemsOf(sessions: SessionTree): Generator<(writer: ByteWriter) => void
 }
 
 /** The parts of a snapshot before the pieces of the machine. */
-type SnapshotHead = Omit<ReplicaState, "machine">;
+type SnapshotHead = Omit<ReplicaState, "deadlines" | "machine"> & { readonly deadlines: Deadlines };
 
 /** @throws RangeError if the pieces are not a snapshot; as `checkProtocolVersion` */
 export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<SnapshotHead> {
   let protocolVersion = FIRST_PROTOCOL_VERSION;
   const sessions = new SessionsReader();
   const revokedKeys: string[] = [];
+  const deadlines = new Deadlines();
   for (;;) {
     const reader = await nextPiece(pieces);
     const tag = reader.u8();
     if (tag === Tag.sessionsEnd) {
       const read = sessions.finish();
       checkCount("sessions", reader.u53(), read.size);
-      return { protocolVersion, elapsedMs: reader.u53(), sessions: read, revokedKeys };
+      return { protocolVersion, deadlines, sessions: read, revokedKeys };
     }
     if (tag === Tag.sessions) sessions.read(reader);
+    else if (tag === Tag.deadlines) deadlines.read(reader);
     else if (tag === Tag.protocolVersion) protocolVersion = checkProtocolVersion(reader.u32());
     else if (tag === Tag.revokedKeys) while (reader.remaining > 0) revokedKeys.push(reader.text());
     else throw new RangeError(`unexpected piece with tag ${tag} among the sessions`);

@@ -15,25 +15,24 @@ import {
   type CommandBatch,
   commandsIn,
   decodePayload,
-  type EntryTimes,
-  type FiredTimer,
   type Outcome,
   type Payload,
   timesOf,
 } from "../transport/protocol/entry.ts";
 import { describeCall } from "../transport/protocol/target.ts";
+import { advanceTime, type ClusterTime } from "./cluster-time.ts";
+import { type Deadline, Deadlines } from "./deadlines.ts";
 import {
   type ApplyContext,
   type ChangeListener,
   callFor,
-  type MachineTimer,
   type MachineVersion,
   type StateMachine,
   type SupportedMachine,
-  type Timers,
 } from "./machine.ts";
 import {
   checkProtocolVersion,
+  deadlinePieces,
   FIRST_PROTOCOL_VERSION,
   readHead,
   readMachine,
@@ -58,14 +57,6 @@ export interface ReplicaSnapshot {
   readonly pieces: IterableIterator<Uint8Array>;
 }
 
-/** Schedules the machine's timers. */
-export interface TimerScheduler extends Timers {
-  /** Drops all timers and schedules those of `Replica.timers`: the state was replaced. */
-  reset(): void;
-}
-
-const NO_TIMERS: TimerScheduler = { set: () => {}, clear: () => {}, reset: () => {} };
-
 /** The traced commands for which a replica publishes `conclave.apply`. */
 export interface ReplicaTracer {
   /** The id of the node. */
@@ -88,11 +79,8 @@ export class Replica {
   /** The number of snapshots taken so far. */
   #snapshotCount = 0;
   #appliedIndex = 0;
-  /** The time of day in the last applied entry. */
-  #timeMs = 0;
-  #elapsedMs = 0;
+  #deadlines = new Deadlines();
   #isRestoring = false;
-  #timerScheduler = NO_TIMERS;
   #onChange: ChangeListener = () => {};
   #tracer: ReplicaTracer | null = null;
 
@@ -105,14 +93,13 @@ export class Replica {
     return this.#appliedIndex;
   }
 
-  /** The elapsed time in the last applied entry. It never decreases. */
-  get elapsedMs(): number {
-    return this.#elapsedMs;
+  /** The time at the last applied entry. */
+  get time(): ClusterTime {
+    return this.#deadlines.time;
   }
 
-  /** Sets the scheduler of the machine's timers. */
-  setTimerScheduler(scheduler: TimerScheduler): void {
-    this.#timerScheduler = scheduler;
+  get deadlines(): Pick<Deadlines, "time" | "size" | "needsUptime" | "firstDueInMs"> {
+    return this.#deadlines;
   }
 
   /** Publishes `conclave.apply` for traced commands. Without this, the replica publishes nothing. */
@@ -124,11 +111,6 @@ export class Replica {
   onChange(listener: ChangeListener): void {
     this.#onChange = listener;
     this.#machine.onChange?.(listener);
-  }
-
-  /** Returns all timers that are set. */
-  timers(): Iterable<MachineTimer> {
-    return this.#machine.timers?.() ?? [];
   }
 
   /** The machines made with `machine()` that this program can run. */
@@ -184,8 +166,9 @@ export class Replica {
    * Applies the entry at `index`, which must be the one after `appliedIndex`.
    *
    * @param payload null for an entry of Raft itself, such as a configuration
+   * @param term the term of the entry
    */
-  apply(index: number, payload: Uint8Array | null): Applied | null {
+  apply(index: number, payload: Uint8Array | null, term = 1): Applied | null {
     this.#checkNotRestoring();
     if (index !== this.#appliedIndex + 1) {
       throw new RangeError(`can't apply entry ${index} after entry ${this.#appliedIndex}`);
@@ -193,8 +176,9 @@ export class Replica {
     this.#appliedIndex = index;
     if (payload === null) return null;
     const decoded = this.#decode(index, payload);
-    if (decoded === null) return null;
-    this.#setTime(timesOf(payload));
+    const times = timesOf(payload);
+    if (decoded === null || times === null) return null;
+    this.#deadlines.time = advanceTime(this.time, term, times, decoded.type === "tick" ? decoded.readings : []);
     switch (decoded.type) {
       case "commands":
         return this.#applyBatch(index, decoded);
@@ -209,9 +193,11 @@ export class Replica {
         }
         return { type: "sessions-expired", count: idle.length };
       }
-      case "fire-timers":
-        for (const [position, timer] of decoded.timers.entries()) this.#fire(this.#contextOf(index, position), timer);
-        return { type: "timers-fired" };
+      case "tick": {
+        let position = 0;
+        for (const deadline of this.#deadlines.takeDue()) this.#fire(deadline, this.#contextOf(index, position++));
+        return { type: "ticked" };
+      }
       case "activate":
         if (decoded.name !== "") this.#machine.activate?.(decoded, this.#contextOf(index, 0));
         else this.#protocolVersion = Math.max(this.#protocolVersion, checkProtocolVersion(decoded.version));
@@ -221,8 +207,6 @@ export class Replica {
         return { type: "key-revoked", id: decoded.id };
       case "compare":
         return { type: "comparing" };
-      case "record-time":
-        return null;
     }
   }
 
@@ -258,6 +242,7 @@ export class Replica {
       throw new RangeError(`${index} is not after the applied index ${this.#appliedIndex}`);
     }
     this.#machine.skipNumbers?.();
+    this.#deadlines.time = { ...this.time, term: 0 }; // The next leader may have the same term, and another clock.
     this.#appliedIndex = index;
   }
 
@@ -272,7 +257,7 @@ export class Replica {
     const machine = takeFirstPiece(this.#machine.snapshot());
     const parts = {
       protocolVersion: this.#protocolVersion,
-      elapsedMs: this.#elapsedMs,
+      deadlines: deadlinePieces(this.#deadlines),
       sessions: this.#sessions.clone(),
       revokedKeys: [...this.#revokedKeys],
       machine,
@@ -298,15 +283,14 @@ export class Replica {
     const iterator = pieces[Symbol.asyncIterator]();
     try {
       const head = await readHead(iterator);
-      const { protocolVersion, elapsedMs, sessions, revokedKeys } = head;
+      const { protocolVersion, deadlines, sessions, revokedKeys } = head;
       await this.#machine.restore(readMachine(iterator, index));
       this.#protocolVersion = protocolVersion;
       this.#sessions = sessions;
       this.#storedBytes = [...sessions.entries()].reduce((sum, [, { outcomeBytes }]) => sum + outcomeBytes, 0);
       this.#revokedKeys = new Set(revokedKeys);
       this.#appliedIndex = index;
-      this.#elapsedMs = elapsedMs;
-      this.#timerScheduler.reset();
+      this.#deadlines = deadlines;
       this.#onChange(null);
     } finally {
       this.#isRestoring = false;
@@ -362,19 +346,14 @@ export class Replica {
     return copy;
   }
 
-  #setTime({ timeMs, elapsedMs }: EntryTimes): void {
-    this.#timeMs = timeMs;
-    // The first entries of a new leader may have an earlier time, if it had not applied the last ones of the old leader.
-    this.#elapsedMs = Math.max(this.#elapsedMs, elapsedMs);
-  }
-
   #contextOf(index: number, position: number): ApplyContext {
-    return { index, position, timeMs: this.#timeMs, elapsedMs: this.#elapsedMs, timers: this.#timerScheduler };
+    const { time, timers } = this.#deadlines;
+    return { index, position, timeMs: time.timeMs, elapsedMs: time.elapsedMs, timers };
   }
 
-  #fire(context: ApplyContext, { id, generation }: FiredTimer): void {
+  #fire({ id, data }: Deadline, context: ApplyContext): void {
     try {
-      this.#machine.fire?.(id, generation, context);
+      this.#machine.fire?.(id, data, context);
     } catch (error) {
       this.#onFailure(context.index, messageOf(error));
     }

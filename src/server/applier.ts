@@ -68,7 +68,7 @@ export class Applier {
       if (entries.length === 0) throw new RangeError(`entry ${this.appliedIndex + 1} is committed and not in the log`);
       for (const entry of entries) {
         const payload = entry.kind === EntryKind.command ? entry.payload : null;
-        yield { entry, applied: replica.apply(entry.index, payload) };
+        yield { entry, applied: replica.apply(entry.index, payload, entry.term) };
         if (clock.nowMs() < endMs) continue;
         if (!this.isCurrent) wake();
         return;

@@ -89,6 +89,7 @@ export class DeliveryHandler {
     this.#updateLinks();
     membership.sendRecognition(peer);
     this.#parts.watermarks.handleLinkUp(peer);
+    this.#parts.leaderClocks.sendTo(peer);
     machineActivation.handleLinkUp(peer);
     stateCheck.sendAll(peer);
     if (admission.isDiskFull()) peers.send(peer, { type: "disk-full", isFull: true });
@@ -122,7 +123,8 @@ export class DeliveryHandler {
 
   /** Handles a message that expects no answer. */
   #handleNotification(message: NodeMessage, peer: Peer): void {
-    const { admission, sessions, polls, snapshots, membership, machineActivation, stateCheck } = this.#parts;
+    const { admission, sessions, polls, snapshots, membership, machineActivation, stateCheck, leaderClocks } =
+      this.#parts;
     const { peers, replica } = this.#context;
     switch (message.type) {
       case "keep-session":
@@ -144,6 +146,9 @@ export class DeliveryHandler {
         return;
       case "watermark":
         this.#parts.watermarks.observe(peer, message.watermark);
+        return;
+      case "clocks":
+        if (peers.isMember(peer) !== false) for (const reading of message.readings) leaderClocks.add(reading);
         return;
       case "recognized":
         membership.handleRecognized(peer);
@@ -174,12 +179,13 @@ export class DeliveryHandler {
   /** @throws RangeError if no node could have sent the message */
   #handleRaft(bytes: Uint8Array, peer: Peer): void {
     const { peers, recorder, submit } = this.#context;
-    const { membership, roundTrips, readiness, watermarks, conflicts } = this.#parts;
+    const { membership, roundTrips, readiness, watermarks, conflicts, leaderClocks } = this.#parts;
     const message = decodeMessage(bytes);
     membership.checkTerm(message.term);
     const isAccepted = isResponse(message) ? peers.isTrusted(peer) : membership.acceptsRequestsOf(peer);
     if (!isAccepted || conflicts.stopIfEntriesLost(peer, message)) return;
     if (message.type === "heartbeat-response") roundTrips.handleResponse(peer.hello.name, message);
+    if (message.type === "request-vote") leaderClocks.sendTo(peer);
     readiness.handleMessage(peer, message);
     watermarks.handleMessage(peer, message);
     recorder.recordReceived(peer.hello.name, message);

@@ -25,6 +25,7 @@ import { getRole } from "./role.ts";
 const ROUTINE_MESSAGES: ReadonlySet<NodeMessage["type"]> = new Set<NodeMessage["type"]>([
   "raft",
   "watermark",
+  "clocks",
   "commands",
   "queries",
   "poll",
@@ -124,11 +125,12 @@ export class Maintenance {
   }
 
   #handleLeadership(isLeader: boolean): void {
-    const { sessions, machineTimers, machineActivation, stateCheck } = this.#parts;
-    machineTimers.setLeader(isLeader);
+    const { sessions, leaderClocks, machineActivation, stateCheck } = this.#parts;
     machineActivation.resetProposals();
     stateCheck.resetProposal();
-    if (isLeader) sessions.restartTimeouts();
+    if (!isLeader) return;
+    sessions.restartTimeouts();
+    for (const peer of this.#context.peers.all) leaderClocks.sendTo(peer);
   }
 
   #handleConfiguration(): void {
@@ -155,11 +157,10 @@ export class Maintenance {
   }
 
   #maintainPeriodically(): void {
-    const { admission, proposals, sessions, snapshots, machineActivation, stateCheck } = this.#parts;
+    const { admission, sessions, snapshots, machineActivation, stateCheck } = this.#parts;
     this.#isPeriodicDue = false;
     const canCommit = this.#canPropose && admission.canCommit;
     sessions.expire(canCommit);
-    if (canCommit) proposals.recordTime();
     if (canCommit && admission.isDiskFull()) this.#transferToFreeDisk();
     machineActivation.resetProposals();
     snapshots.maintain();
@@ -177,9 +178,10 @@ export class Maintenance {
     if (target !== undefined) submit({ type: "transfer", to: target.id });
   }
 
-  /** Proposes the activations and state checks that are due. */
+  /** Proposes the activations and state checks that are due, after the first tick of the term. */
   #propose(): void {
-    const { proposals, machineActivation, stateCheck } = this.#parts;
+    const { proposals, ticker, machineActivation, stateCheck } = this.#parts;
+    ticker.run();
     for (const machine of machineActivation.getDue()) proposals.propose({ type: "activate", ...machine });
     if (stateCheck.isDue()) proposals.propose({ type: "compare" });
   }

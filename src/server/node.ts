@@ -244,6 +244,7 @@ export class NodeActor {
     snapshots.carryOut(effects);
     applier.commit(effects.commitIndex);
     this.#apply(effects.persist !== null);
+    this.#parts.ticker.run();
     this.#answer();
     snapshots.run();
     announcer.run();
@@ -273,9 +274,10 @@ export class NodeActor {
 
   #persist({ seq, reset, hardState, entries }: Persist): void {
     const { clock, wal, recorder, submit } = this.#context;
-    const { admission, outbox } = this.#parts;
+    const { admission, outbox, leaderClocks } = this.#parts;
     const startMs = clock.nowMs();
     admission.addWrite(seq, entries);
+    leaderClocks.handleEntries(entries);
     for (const entry of entries) addRevokedKey(this.#revokedKeys, entry);
     wal.append({ reset, entries, state: hardState }).then(
       () => {
@@ -307,7 +309,6 @@ export class NodeActor {
       return;
     }
     for (const entry of this.#parts.applier.run()) this.#handleApplied(entry);
-    this.#parts.elapsedClock.adjust(this.isLeader);
   }
 
   #handleApplied({ entry, applied }: AppliedEntry): void {

@@ -3,9 +3,8 @@
 import { Announcer } from "./announcer.ts";
 import { Applier } from "./applier.ts";
 import type { NodeContext } from "./context.ts";
-import { ElapsedClock } from "./elapsed-clock.ts";
+import { LeaderClocks } from "./leader-clocks.ts";
 import { MachineActivation } from "./machine-activation.ts";
-import { MachineTimers } from "./machine-timers.ts";
 import { AbsentMembers } from "./membership/absent-members.ts";
 import { Conflicts } from "./membership/conflicts.ts";
 import { Joiner } from "./membership/joiner.ts";
@@ -27,18 +26,18 @@ import { TransferRequests } from "./requests/transfer-requests.ts";
 import { Snapshots } from "./snapshots/snapshots.ts";
 import { StateCheck } from "./snapshots/state-check.ts";
 import { StateRepair } from "./snapshots/state-repair.ts";
+import { Ticker } from "./ticker.ts";
 
 export type NodeParts = ReturnType<typeof createParts>;
 
 export function createParts(context: NodeContext) {
-  const { clock, replica } = context;
+  const { replica } = context;
   const admission = new Admission(context);
   const roundTrips = new RoundTrips(context);
   const outbox = new Outbox(context, roundTrips);
 
   // Requests of clients, until they are answered.
-  const elapsedClock = new ElapsedClock(clock, replica);
-  const proposals = new Proposals(context, admission, elapsedClock);
+  const proposals = new Proposals(context, admission);
   const sessions = new Sessions(context, admission, proposals);
   const reads = new Reads(context, admission);
   const polls = new Polls(context, admission);
@@ -54,7 +53,8 @@ export function createParts(context: NodeContext) {
   });
   const stateRepair = new StateRepair(context, snapshots);
   const stateCheck = new StateCheck(context, stateRepair);
-  const machineTimers = new MachineTimers(context, proposals, admission);
+  const leaderClocks = new LeaderClocks(context);
+  const ticker = new Ticker(context, proposals, leaderClocks);
   const machineActivation = new MachineActivation(context);
 
   // The cluster.
@@ -73,7 +73,6 @@ export function createParts(context: NodeContext) {
     admission,
     roundTrips,
     outbox,
-    elapsedClock,
     proposals,
     sessions,
     reads,
@@ -84,7 +83,8 @@ export function createParts(context: NodeContext) {
     snapshots,
     stateRepair,
     stateCheck,
-    machineTimers,
+    leaderClocks,
+    ticker,
     machineActivation,
     membership,
     watermarks,

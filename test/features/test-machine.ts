@@ -1,7 +1,7 @@
 /** Runs one machine without a cluster, with a clock that the test advances. */
 
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { type ApplyContext, Machines, type MachineTimer } from "../../src/machine/index.ts";
+import { type ApplyContext, Machines, type Timers } from "../../src/machine/index.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import { decodeValue } from "../../src/platform/codec/value-codec.ts";
 import {
@@ -19,7 +19,7 @@ type ResultOf<F> = F extends (...args: never) => infer Result ? Result : never;
 export class TestMachine<C extends Functions, Q extends Functions> {
   readonly #definition: AnyMachine;
   readonly #machines: Machines;
-  readonly #timers = new Map<string, MachineTimer & { readonly atMs: number }>();
+  readonly #timers = new Map<string, { readonly id: string; readonly data: Uint8Array; readonly atMs: number }>();
   #index = 1;
   nowMs = 0;
   /** The leader's wall clock. `advance` does not change it. */
@@ -75,18 +75,14 @@ export class TestMachine<C extends Functions, Q extends Functions> {
       const [next] = [...this.#timers.values()].sort((a, b) => a.atMs - b.atMs);
       if (next === undefined || next.atMs > endMs) break;
       this.nowMs = Math.max(this.nowMs, next.atMs);
-      this.#machines.fire(next.id, next.generation, this.#context());
+      this.#timers.delete(next.id);
+      this.#machines.fire(next.id, next.data, this.#context());
     }
     this.nowMs = endMs;
   }
 
-  /** Restarts every timer with its full delay, like a new leader. */
-  changeLeader(): void {
-    for (const timer of this.#machines.timers()) this.#set(timer);
-  }
-
   get timers(): number {
-    return [...this.#machines.timers()].length;
+    return this.#timers.size;
   }
 
   /** The size of a snapshot, and so of the whole state. */
@@ -94,14 +90,13 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     return [...this.#machines.snapshot()].reduce((sum, piece) => sum + piece.byteLength, 0);
   }
 
-  #set(timer: MachineTimer): void {
-    this.#timers.set(timer.id, { ...timer, atMs: this.nowMs + timer.delayMs });
-  }
-
   #context(): ApplyContext {
-    const timers = {
-      set: (timer: MachineTimer) => this.#set(timer),
-      clear: (id: string) => void this.#timers.delete(id),
+    const timers: Timers = {
+      set: (id, delayMs, { data = new Uint8Array(0) } = {}) => {
+        this.#timers.delete(id);
+        this.#timers.set(id, { id, data, atMs: this.nowMs + Math.ceil(delayMs) });
+      },
+      clear: (id) => void this.#timers.delete(id),
     };
     return { index: ++this.#index, position: 0, timeMs: this.timeMs, elapsedMs: Math.floor(this.nowMs), timers };
   }

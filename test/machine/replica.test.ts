@@ -4,8 +4,8 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { encodeQuery } from "../../src/features/key-value/payloads.ts";
-import { type ApplyContext, Replica, type StateMachine } from "../../src/machine/index.ts";
-import { type Applied, encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
+import { Replica, type StateMachine } from "../../src/machine/index.ts";
+import { type Applied, encodePayload, type Payload } from "../../src/transport/protocol/entry.ts";
 import { encodeBytesCall } from "../../src/transport/protocol/target.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
@@ -292,45 +292,6 @@ test("the machine answers queries", () => {
   const replica = new Replica(new KeyValueMachine(), () => {});
   const query = encodeQuery({ op: "get", key: "none" });
   assert.equal(replica.query(query), new KeyValueMachine().query(query));
-});
-
-test("commands get the time of day of their entry, and an elapsed time that never decreases, even after a restore", async () => {
-  const seen: (readonly number[])[] = [];
-  const newReplica = (): Replica => {
-    const machine = new RecordingMachine();
-    machine.apply = (_command: Uint8Array, context?: ApplyContext) => {
-      seen.push([context?.timeMs ?? 0, context?.elapsedMs ?? 0]);
-      return new Uint8Array(0);
-    };
-    return new Replica(machine, (_index, error) => assert.unreachable(error));
-  };
-  const apply = (replica: Replica, payload: Payload, timeMs: number, elapsedMs: number): Applied | null => {
-    const bytes = encodePayload(payload);
-    stampTimes(bytes, { timeMs, elapsedMs });
-    return replica.apply(replica.appliedIndex + 1, bytes);
-  };
-  const command = (first: number): Payload => ({
-    type: "commands",
-    session: 1,
-    floor: 1,
-    first,
-    commands: [call("a")],
-  });
-  const replica = newReplica();
-  apply(replica, { type: "open-session" }, 90_000, 10);
-  apply(replica, command(1), 90_020, 30);
-  apply(replica, command(2), 30_000, 25);
-  assert.is(apply(replica, { type: "record-time" }, 30_040, 70), null);
-  const { index, pieces } = replica.snapshot();
-  const restored = newReplica();
-  await restored.restore(index, fromDisk(pieces));
-  assert.is(restored.elapsedMs, 70);
-  apply(restored, command(3), 30_050, 60);
-  assert.equal(seen, [
-    [90_020, 30],
-    [30_000, 30],
-    [30_050, 70],
-  ]);
 });
 
 test.run();

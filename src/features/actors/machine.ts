@@ -261,7 +261,7 @@ function checkHost(host: unknown, { types, zone, ttlMs }: Host): void {
 }
 
 const setTimer = (host: string, { ttlMs }: Host, context: CommandContext<SlotChange>): void =>
-  context.setTimer(host, ttlMs, "expire", { host });
+  context.setTimer(host, ttlMs, "expire", { host }, { monotonic: true });
 
 /** Removes a host. Others get its slots at once. False if there was none. */
 function remove(state: State, host: string, context: CommandContext<SlotChange>): boolean {

@@ -140,4 +140,4 @@ function remove(state: State, { name, owner }: Party, context: Context): boolean
 }
 
 const setTimer = (party: Party, ttlMs: number, context: Context): void =>
-  context.setTimer(joinNames(party.name, party.owner), ttlMs, "expire", party);
+  context.setTimer(joinNames(party.name, party.owner), ttlMs, "expire", party, { monotonic: true });

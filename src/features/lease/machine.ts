@@ -235,4 +235,4 @@ function remove(state: State, { owner }: LeaseOwner, type: "deleted" | "expired"
 }
 
 const setTimer = (owner: string, { ttlMs }: LeaseState, context: Context): void =>
-  context.setTimer(owner, ttlMs, "expire", { owner });
+  context.setTimer(owner, ttlMs, "expire", { owner }, { monotonic: true });

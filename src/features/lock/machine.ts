@@ -273,4 +273,4 @@ function remove(state: State, { name, owner }: LockOwner, type: "released" | "ex
 const timerOf = ({ name, owner }: LockOwner): string => `${owner} ${name}`;
 
 const setTimer = (owner: LockOwner, ttlMs: number, context: Context): void =>
-  context.setTimer(timerOf(owner), ttlMs, "expire", owner);
+  context.setTimer(timerOf(owner), ttlMs, "expire", owner, { monotonic: true });

@@ -238,10 +238,10 @@ export const queues = machine({
 
     ...scheduleCommands,
 
-    /** A step of a delay is over. Committed by the timer that `makeReadyAfter` starts. */
-    delayElapsed(state, { queue: name, id, leftMs }: OfJob & { readonly leftMs: number }, context): void {
+    /** The delay of a job is over. Committed by the timer that `makeReadyAfter` starts. */
+    delayElapsed(state, { queue: name, id }: OfJob, context): void {
       const queue = state.queues.get(name);
-      if (queue !== undefined) makeReadyAfter(queue, id, leftMs, context);
+      if (queue !== undefined) makeReady(queue, id, append, context);
     },
 
     /** A job was not acknowledged in time. Committed by the timer that `restartTimer` starts. */

@@ -152,8 +152,6 @@ const RESULTS_BYTES_MAX = 16 * 1024 * 1024;
 
 export type Context = CommandContext<QueueChange>;
 
-/** Long delays consist of steps: a new leader restarts every timer, which prolongs the delay by one step at most. */
-const DELAY_STEP_MS = 30_000;
 export const DONE_MAX = 10_000;
 
 export interface OfTaker {
@@ -289,13 +287,8 @@ function removeFromReady(queue: QueueState, job: JobState): void {
 }
 
 export function makeReadyAfter(queue: QueueState, id: string, delayMs: number, context: Context): void {
-  if (delayMs <= 0) {
-    makeReady(queue, id, append, context);
-    return;
-  }
-  const stepMs = Math.min(delayMs, DELAY_STEP_MS);
-  const args = { queue: queue.name, id, leftMs: delayMs - stepMs };
-  context.setTimer(jobTimer(queue.name, id), stepMs, "delayElapsed", args);
+  if (delayMs <= 0) makeReady(queue, id, append, context);
+  else context.setTimer(jobTimer(queue.name, id), delayMs, "delayElapsed", { queue: queue.name, id });
 }
 
 /** Assigns a job that no taker has to a taker without a job. */
@@ -314,7 +307,7 @@ export function addWaitingTaker(queue: QueueState, taker: string, options: TakeO
 }
 
 const setTakerTimer = ({ name }: QueueState, taker: string, delayMs: number, context: Context): void =>
-  context.setTimer(takerTimer(name, taker), delayMs, "takerExpired", { queue: name, taker });
+  context.setTimer(takerTimer(name, taker), delayMs, "takerExpired", { queue: name, taker }, { monotonic: true });
 
 /** Restarts the timer of a taker: for its job if it has one, otherwise for its position. Returns the job. */
 export function restartTimer(queue: QueueState, taker: string, context: Context): AssignedJob | null {
@@ -329,7 +322,8 @@ export function restartTimer(queue: QueueState, taker: string, context: Context)
   const { job: id, visibleMs } = present;
   const { token } = job.taken;
   context.clearTimer(takerTimer(name, taker));
-  context.setTimer(jobTimer(name, id), visibleMs, "jobExpired", { queue: name, id, taker, token });
+  // The signal of the job has to fire first, whatever the wall clocks show.
+  context.setTimer(jobTimer(name, id), visibleMs, "jobExpired", { queue: name, id, taker, token }, { monotonic: true });
   const schedule = pendingSchedule(queue, id, job, context);
   return { id, item: job.item, attempt: job.attempts, token, ...(schedule === null ? {} : { schedule }) };
 }

@@ -2,12 +2,25 @@
  * The context of a running command. Collects its changes and timers, which take effect only if the command succeeds.
  */
 
-import { encodeValue } from "../../platform/codec/value-codec.ts";
-import type { ApplyContext } from "../machine.ts";
+import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
+import { checkTimer } from "../deadlines.ts";
+import type { ApplyContext, TimerOptions } from "../machine.ts";
 import type { AnyMachine, CommandContext } from "./definition.ts";
 import { plainCopy } from "./draft.ts";
 import { seededRandom } from "./seeded-random.ts";
-import type { CommandTimer } from "./typed-machine-snapshot.ts";
+
+interface CommandTimer extends TimerOptions {
+  readonly delayMs: number;
+  readonly data: Uint8Array;
+}
+
+/** Encodes a call of a command that is applied later. */
+const encodeDeferredCall = (command: string, args: unknown): Uint8Array => encodeValue([command, plainCopy(args)]);
+
+export function decodeDeferredCall(data: Uint8Array): { readonly command: string; readonly args: unknown } {
+  const [command, args] = decodeValue(data) as [string, unknown];
+  return { command, args };
+}
 
 export class CommandEffects implements CommandContext {
   readonly index: number;
@@ -19,7 +32,7 @@ export class CommandEffects implements CommandContext {
   readonly emitted: { readonly key: string; readonly bytes: Uint8Array }[] = [];
   /** The timers that the command has set, by id. Null clears the timer. */
   readonly timers = new Map<string, CommandTimer | null>();
-  /** The last number that was used for an id, token or timer generation. */
+  /** The last number that was used for an id or a token. */
   serial: number;
   readonly #definition: AnyMachine;
   #hasEnded = false;
@@ -50,16 +63,11 @@ export class CommandEffects implements CommandContext {
     this.emitted.push({ key: topic, bytes: encodeValue(plainCopy(change)) });
   }
 
-  setTimer(id: string, delayMs: number, command: string, args?: unknown): void {
+  setTimer(id: string, delayMs: number, command: string, args?: unknown, options?: TimerOptions): void {
+    this.#checkRunning();
     if (!Object.hasOwn(this.#definition.commands, command)) throw new TypeError(`there is no command "${command}"`);
-    if (!(delayMs >= 0 && delayMs <= Number.MAX_SAFE_INTEGER)) throw new RangeError(`invalid delay: ${delayMs} ms`);
-    const timer = {
-      id,
-      generation: this.token(),
-      delayMs: Math.ceil(delayMs),
-      command,
-      args: encodeValue(plainCopy(args)),
-    };
+    checkTimer(id, delayMs);
+    const timer = { delayMs, data: encodeDeferredCall(command, args), monotonic: options?.monotonic === true };
     this.timers.delete(id); // Timers are in the order in which they were set last.
     this.timers.set(id, timer);
   }

@@ -7,6 +7,7 @@ import type { Metric } from "../../platform/codec/prometheus.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { KEY_VALUE_STORE, TOPICS } from "../../platform/security/rights.ts";
+import type { TimerOptions } from "../machine.ts";
 
 /**
  * Defines a replicated state machine.
@@ -164,8 +165,8 @@ export interface CommandContext<Change = unknown> {
    */
   readonly timeMs: number;
   /**
-   * How long the cluster has run, in milliseconds. It never decreases from one command to the next, whichever node
-   * leads and whatever its clock shows. Time in which no node runs does not count.
+   * The age of the cluster in milliseconds, including downtime. It never decreases, and does not jump when the leader
+   * changes or a clock is set. Only the time across a restart of all nodes is taken from their wall clocks.
    */
   readonly elapsedMs: number;
   /** Returns a random number in [0, 1). Its seed is the command's position in the log. */
@@ -181,10 +182,11 @@ export interface CommandContext<Change = unknown> {
   /** Sends a change to the subscribers of this topic, and to those of all topics, if the command succeeds. */
   emit(change: Change, topic?: string): void;
   /**
-   * Applies a command of this machine after `delayMs`, by the leader's clock. Replaces a timer with the same id. After
-   * a change of the leader, every timer starts again with its full delay.
+   * Applies a command of this machine once, when `elapsedMs` has grown by more than `delayMs`. Replaces a timer with the
+   * same id. Changes of the leader, restarts and downtime do not prolong the delay. If the command throws, the timer is
+   * gone all the same.
    */
-  setTimer(id: string, delayMs: number, command: string, args?: unknown): void;
+  setTimer(id: string, delayMs: number, command: string, args?: unknown, options?: TimerOptions): void;
   /** Clears a timer. Does nothing if it is not set. */
   clearTimer(id: string): void;
 }

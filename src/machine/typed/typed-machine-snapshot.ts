@@ -1,23 +1,15 @@
 /**
  * The replicated state of a machine that was defined with `machine()`, and its format in snapshots. Each piece starts
- * with its kind: one `head`, then the changes, the timers and the user's state.
+ * with its kind: one `head`, then the changes and the user's state.
  */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { ChangeFeed, type FeedChange } from "../change-feed.ts";
-import type { MachineTimer } from "../machine.ts";
 import { CustomStateReader, splitSnapshot } from "./custom-snapshot.ts";
 import type { AnyMachine } from "./definition.ts";
 import { PlainStateReader } from "./plain-snapshot.ts";
 import { checkSynchronous, PlainState } from "./plain-state.ts";
-
-/** A timer that applies a command when it expires. */
-export interface CommandTimer extends MachineTimer {
-  readonly command: string;
-  /** The encoded arguments. */
-  readonly args: Uint8Array;
-}
 
 export interface TypedMachineState {
   /** The definition of the active version. */
@@ -25,9 +17,7 @@ export interface TypedMachineState {
   /** The state that commands change. */
   readonly userState: PlainState<unknown>;
   readonly changes: ChangeFeed<Emitted>;
-  /** The timers by id, in the order in which they were set. */
-  readonly timers: Map<string, CommandTimer>;
-  /** The last number used for a token, an id or the generation of a timer. Each number is used only once. */
+  /** The last number used for a token or an id. Each number is used only once. */
   readonly serial: number;
 }
 
@@ -49,7 +39,6 @@ export const initialState = (definition: AnyMachine): TypedMachineState => ({
   definition,
   userState: initialUserState(definition),
   changes: newFeed(definition),
-  timers: new Map(),
   serial: 0,
 });
 
@@ -79,8 +68,8 @@ export function nextVersion(newest: AnyMachine, version: number): AnyMachine {
   return next;
 }
 
-const Piece = { head: 1, timers: 2, changes: 3, state: 4 } as const;
-/** A piece of changes or timers ends when it has reached this size. */
+const Piece = { head: 1, changes: 2, state: 3 } as const;
+/** A piece of changes ends when it has reached this size. */
 const PIECE_BYTES_MAX = 64 * 1024;
 
 /**
@@ -91,10 +80,9 @@ const PIECE_BYTES_MAX = 64 * 1024;
 export function snapshotPieces(state: TypedMachineState): Iterable<Uint8Array> {
   const { definition, changes, serial } = state;
   const changeList = changes.all();
-  const timerList = [...state.timers.values()];
   const writer = new ByteWriter().u8(Piece.head).u32(definition.version).u53(serial).u53(changes.firstRevision);
-  const head = writer.u32(changeList.length).u32(timerList.length).finish();
-  return taggedPieces(head, changeList, timerList, userStatePieces(state));
+  const head = writer.u32(changeList.length).finish();
+  return taggedPieces(head, changeList, userStatePieces(state));
 }
 
 /** Encodes the user's state as plain values, or in the custom format of the machine. */
@@ -113,14 +101,10 @@ const userStateReader = ({ name, snapshot }: AnyMachine): UserStateReader =>
 function* taggedPieces(
   head: Uint8Array,
   changes: readonly Emitted[],
-  timers: readonly CommandTimer[],
   userState: Iterable<Uint8Array>,
 ): Generator<Uint8Array> {
   yield head;
   yield* packed(Piece.changes, changes, (writer, { key, bytes }) => void writer.text(key).bytes(bytes));
-  yield* packed(Piece.timers, timers, (writer, { id, generation, delayMs, command, args }) => {
-    writer.text(id).u53(generation).u53(delayMs).text(command).bytes(args);
-  });
   for (const piece of userState) yield new ByteWriter(1 + piece.byteLength).u8(Piece.state).raw(piece).finish();
 }
 
@@ -143,8 +127,8 @@ function* packed<T>(
 /** Reads a state from its pieces. */
 export class TypedMachineStateReader {
   readonly #newest: AnyMachine;
-  /** The revision of the last change, and the number of timers. */
-  #head: { readonly lastRevision: number; readonly timers: number } | null = null;
+  /** The revision of the last change, as the first piece has it. */
+  #lastRevision = 0;
   #state: (Omit<TypedMachineState, "userState"> & { readonly userState: UserStateReader }) | null = null;
 
   /** @param newest the definition that this program has */
@@ -160,9 +144,8 @@ export class TypedMachineStateReader {
       const definition = definitionOf(this.#newest, reader.u32());
       const serial = reader.u53();
       const changes = newFeed(definition, reader.u53() - 1);
-      this.#state = { definition, userState: userStateReader(definition), changes, timers: new Map(), serial };
-      const lastRevision = changes.lastRevision + reader.u32();
-      this.#head = { lastRevision, timers: reader.u32() };
+      this.#state = { definition, userState: userStateReader(definition), changes, serial };
+      this.#lastRevision = changes.lastRevision + reader.u32();
       reader.end();
       return;
     }
@@ -173,25 +156,14 @@ export class TypedMachineStateReader {
       for (let revision = state.changes.lastRevision + 1; reader.remaining > 0; revision++) {
         state.changes.add({ key: reader.text(), revision, bytes: reader.bytes().slice() });
       }
-    } else if (kind === Piece.timers) while (reader.remaining > 0) readTimer(reader, state.timers);
-    else throw new RangeError(`unknown piece of kind ${kind}`);
+    } else throw new RangeError(`unknown piece of kind ${kind}`);
   }
 
   /** @throws RangeError if pieces are missing */
   finish(): TypedMachineState {
-    if (this.#state === null || this.#head === null) throw new RangeError("the machine's snapshot is missing");
-    const { changes, timers, userState } = this.#state;
-    if (changes.lastRevision !== this.#head.lastRevision || timers.size !== this.#head.timers) {
-      throw new RangeError("changes or timers of the machine are missing");
-    }
+    if (this.#state === null) throw new RangeError("the machine's snapshot is missing");
+    const { changes, userState } = this.#state;
+    if (changes.lastRevision !== this.#lastRevision) throw new RangeError("changes of the machine are missing");
     return { ...this.#state, userState: new PlainState(userState.finish()) };
   }
-}
-
-function readTimer(reader: ByteReader, timers: Map<string, CommandTimer>): void {
-  const id = reader.text();
-  const generation = reader.u53();
-  const delayMs = reader.u53();
-  const command = reader.text();
-  timers.set(id, { id, generation, delayMs, command, args: reader.bytes().slice() });
 }

@@ -1,10 +1,9 @@
 /**
  * Runs a machine that was defined with `machine()`: applies its commands to the state, answers queries, and keeps its
- * timers and changes. `machines.ts` combines all machines of a cluster.
+ * changes. `machines.ts` combines all machines of a cluster.
  */
 
 import type { Metric } from "../../platform/codec/prometheus.ts";
-import { decodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import {
   decodeCall,
@@ -15,14 +14,13 @@ import {
   type MachineInterface,
   type TypedChangesPage,
 } from "../../transport/protocol/machine-calls.ts";
-import type { ApplyContext, ChangeListener, MachineTimer, StateMachine } from "../machine.ts";
-import { CommandEffects } from "./command-effects.ts";
+import type { ApplyContext, ChangeListener, StateMachine } from "../machine.ts";
+import { CommandEffects, decodeDeferredCall } from "./command-effects.ts";
 import { type AnyMachine, Rejection } from "./definition.ts";
 import { runDeterministic } from "./determinism.ts";
 import { plainCopy } from "./draft.ts";
 import { checkRoot, checkSynchronous, PlainState } from "./plain-state.ts";
 import {
-  type CommandTimer,
   definitionOf,
   initialState,
   newFeed,
@@ -126,16 +124,9 @@ export class TypedMachine implements StateMachine {
     return definition.metrics?.(userState.root as never) ?? [];
   }
 
-  timers(): Iterable<MachineTimer> {
-    return this.#state.timers.values();
-  }
-
-  fire(id: string, generation: number, context: ApplyContext): void {
-    const { timers } = this.#state;
-    const timer = timers.get(id);
-    if (timer?.generation !== generation) return;
-    setOrClear(timers, context, id, null);
-    catchRejection(() => this.#run(timer.command, decodeValue(timer.args), context));
+  fire(_id: string, data: Uint8Array, context: ApplyContext): void {
+    const { command, args } = decodeDeferredCall(data);
+    catchRejection(() => this.#run(command, args, context));
   }
 
   /** Converts the state to a newer version. @throws like `checkUpgrade` */
@@ -215,7 +206,7 @@ export class TypedMachine implements StateMachine {
 
   /** Runs a command and returns its encoded result. If it throws, nothing has changed. */
   #run(name: string, args: unknown, context: ApplyContext): Uint8Array {
-    const { definition, userState, changes, timers } = this.#state;
+    const { definition, userState, changes } = this.#state;
     const command = Object.hasOwn(definition.commands, name) ? definition.commands[name] : undefined;
     if (command === undefined) {
       const message = `Version ${definition.version} of "${definition.name}" has no command "${name}".`;
@@ -231,7 +222,10 @@ export class TypedMachine implements StateMachine {
     this.#state = { ...this.#state, serial: effects.serial };
     for (const change of effects.emitted) changes.add({ ...change, revision: changes.lastRevision + 1 });
     this.#reportChanges(effects.emitted);
-    for (const [id, timer] of effects.timers) setOrClear(timers, context, id, timer);
+    for (const [id, timer] of effects.timers) {
+      if (timer === null) context.timers.clear(id);
+      else context.timers.set(id, timer.delayMs, timer);
+    }
     return result;
   }
 
@@ -253,20 +247,6 @@ export class TypedMachine implements StateMachine {
     if (fromRevision === 0) return { type: "changes", changes: [], nextRevision: changes.lastRevision + 1 };
     return changes.read({ key: topic, fromRevision, limit });
   }
-}
-
-/** Sets or clears a timer, both in the state and at the leader. */
-function setOrClear(
-  timers: Map<string, CommandTimer>,
-  context: ApplyContext,
-  id: string,
-  timer: CommandTimer | null,
-): void {
-  const wasSet = timers.delete(id);
-  if (timer !== null) {
-    timers.set(id, timer);
-    context.timers.set(timer);
-  } else if (wasSet) context.timers.clear(id);
 }
 
 /** @throws TypeError if the value is a promise */

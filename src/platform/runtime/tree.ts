@@ -5,5 +5,9 @@ import { EmptyBTree } from "sorted-btree";
 
 export type Tree<Key, Value> = sortedBTree.default<Key, Value>;
 
-/** The default export of the package differs between runtimes. The clone of an empty tree is a new tree on all of them. */
-export const emptyTree = <Key, Value>(): Tree<Key, Value> => EmptyBTree.clone();
+/** The default export of the package differs between runtimes. The class of its empty tree is the same on all of them. */
+const BTree = EmptyBTree.constructor as typeof sortedBTree.default;
+
+/** @param compare needed unless the keys are numbers or strings */
+export const emptyTree = <Key, Value>(compare?: (a: Key, b: Key) => number): Tree<Key, Value> =>
+  new BTree(undefined, compare);

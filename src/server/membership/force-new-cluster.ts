@@ -132,7 +132,9 @@ async function applyAll(replica: Replica, log: Raft["log"], wal: Wal): Promise<v
   while (replica.appliedIndex < log.lastIndex) {
     const entries =
       log.slice(next(), READ_BYTES_MAX) ?? (await wal.read(next(), log.lastIndex, READ_BYTES_MAX, termAt)).map(toEntry);
-    for (const { index, kind, payload } of entries) replica.apply(index, kind === EntryKind.command ? payload : null);
+    for (const { index, term, kind, payload } of entries) {
+      replica.apply(index, kind === EntryKind.command ? payload : null, term);
+    }
   }
 }
 

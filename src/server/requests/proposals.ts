@@ -13,18 +13,15 @@ import {
 } from "../../transport/protocol/entry.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
-import type { ElapsedClock } from "../elapsed-clock.ts";
 import { type Admission, notLeader, sessionExpired } from "./admission.ts";
 import type { BacklogItem } from "./backlog.ts";
 
 /** A transfer succeeds sooner than this, or fails after an election timeout. */
 const TRANSFER_RETRY_MS = 50;
-/** Without other entries the leader records the elapsed time this often. A restart of all nodes loses no more than this. */
-const RECORD_TIME_EVERY_MS = 10_000;
 
 interface Proposal {
   readonly item: BacklogItem;
-  /** Null if the node itself has proposed it. */
+  /** Null if nothing waits for the outcome. */
   readonly answer: Answer<NodeAnswer> | null;
 }
 
@@ -37,7 +34,6 @@ type ProposalsContext = Pick<NodeContext, "clock" | "raft" | "peers" | "url" | "
 export class Proposals {
   readonly #context: ProposalsContext;
   readonly #admission: Pick<Admission, "commands">;
-  readonly #elapsedClock: ElapsedClock;
   /** By ticket, until the core has appended them. */
   readonly #submitted = new ShortLivedMap<number, Proposal>();
   /** By log index. */
@@ -45,10 +41,9 @@ export class Proposals {
   #lastTicket = 0;
   #failedCount = 0;
 
-  constructor(context: ProposalsContext, admission: Pick<Admission, "commands">, elapsedClock: ElapsedClock) {
+  constructor(context: ProposalsContext, admission: Pick<Admission, "commands">) {
     this.#context = context;
     this.#admission = admission;
-    this.#elapsedClock = elapsedClock;
   }
 
   /** How many proposals were rejected or have an unknown outcome. */
@@ -59,17 +54,11 @@ export class Proposals {
   /** Proposes a command for a client, or for the node itself. Check it with `Admission` first. */
   propose(payload: Payload | Uint8Array, answer: Answer<NodeAnswer> | null = null, link: object | null = null): void {
     const { clock, submit } = this.#context;
-    const elapsedClock = this.#elapsedClock;
     const bytes = payload instanceof Uint8Array ? payload : encodePayload(payload);
-    stampTimes(bytes, { timeMs: clock.timeMs(), elapsedMs: elapsedClock.nowMs() });
+    stampTimes(bytes, { timeMs: clock.timeMs(), clockMs: Math.floor(clock.nowMs()) });
     const ticket = ++this.#lastTicket;
     this.#submitted.set(ticket, { item: this.#admission.commands.add(link, bytes.byteLength), answer });
     submit({ type: "propose", ticket, payload: bytes });
-  }
-
-  /** Called periodically on the leader. */
-  recordTime(): void {
-    if (this.#elapsedClock.unrecordedMs >= RECORD_TIME_EVERY_MS) this.propose({ type: "record-time" });
   }
 
   handleOutcomes(outcomes: readonly ProposalOutcome[]): void {
@@ -130,6 +119,7 @@ function answerWith(answer: Answer<NodeAnswer>, index: number, applied: Applied 
     case "session-unknown":
       answer.fail(sessionExpired());
       return;
+    case "ticked":
     case "comparing":
     case "key-revoked":
       answer.ok({ type: "done" });

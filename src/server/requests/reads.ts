@@ -7,7 +7,7 @@
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import { List, type ListNode, ShortLivedMap } from "../../platform/runtime/collections.ts";
-import type { ReadOutcome } from "../../raft/index.ts";
+import { logIndex, type ReadOutcome } from "../../raft/index.ts";
 import type { Answer } from "../../transport/mailbox/index.ts";
 import { decodeList, encodeList } from "../../transport/protocol/entry.ts";
 import { type NodeAnswer, type NodeMessage, QUERIES_MAX } from "../../transport/protocol/node.ts";
@@ -164,8 +164,14 @@ export class Reads {
 
   /** Makes those reads ready whose index is applied. */
   #releaseApplied(): void {
-    const { appliedIndex } = this.#context.replica;
-    const first = this.#pending.findIndex(({ index }) => index > appliedIndex);
+    if (this.#pending.length === 0) return;
+    const { raft, replica } = this.#context;
+    const { appliedIndex, deadlines, time } = replica;
+    // Deadlines may have passed while there was no leader. They fire in the first tick of the new one.
+    const awaitsTick = deadlines.size > 0 && time.term < (raft.log.termAt(logIndex(appliedIndex)) ?? 0);
+    const first = this.#pending.findIndex(
+      ({ index, deadlineMs }) => index > appliedIndex || (awaitsTick && deadlineMs === Number.POSITIVE_INFINITY),
+    );
     for (const { read } of this.#pending.splice(0, first === -1 ? this.#pending.length : first)) {
       const { link, bytes } = read.item.item;
       read.backlog.complete(read.item);

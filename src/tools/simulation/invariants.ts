@@ -94,6 +94,7 @@ export const INVARIANTS = {
     "A call of an actor that succeeds takes effect once, and one that fails never does. Only the owner of an actor saves it.",
   "once-exact": "Only the holder of its lock marks a job of `once` as done, and only that caller gets true.",
   "timer-safety": "A timer does not fire before its delay has passed, nor after it was replaced or cleared.",
+  "timer-on-time": "A timer that is due fires within a few commits, whatever happened to the nodes since it was set.",
   "resources-released":
     "After recovery, everything that disconnected clients held or waited for is released, and every timer has fired.",
 
@@ -116,7 +117,8 @@ export const INVARIANTS = {
   "changes-exact": "A subscriber gets every change that a state machine emits, once and in order.",
   "command-atomic": "A rejected command leaves no trace in the state.",
   "elapsed-time-monotonic": "The elapsed time that commands see never decreases.",
-  "elapsed-time-rate": "The elapsed time that commands see advances like the clock of the leader.",
+  "elapsed-time-rate":
+    "The elapsed time that commands see advances like the clocks of the leaders, also between their terms.",
   "activation-supported": "A leader activates a version of a state machine only if every connected member supports it.",
   "upgrade-without-outage":
     "During a rolling upgrade, calls that all versions support never fail with `MACHINE_INACTIVE`.",

@@ -11,6 +11,7 @@ import { getLeader, type Raft } from "../../raft/index.ts";
 import type { Recorder } from "../../server/monitoring/recorder.ts";
 import { LivenessChecker } from "./checkers/liveness-checker.ts";
 import { RaftChecker } from "./checkers/raft-checker.ts";
+import { Timeline } from "./checkers/timeline.ts";
 import { type ClusterEvent, SimulatedCluster } from "./cluster/cluster.ts";
 import { pickSettings } from "./cluster/settings.ts";
 import { type Coverage, countEvent, NO_COVERAGE } from "./coverage.ts";
@@ -200,11 +201,17 @@ class Simulation {
     const scheduler = new Scheduler((owner, kind) => this.#checkEvent(owner?.name ?? "", kind));
     this.#scheduler = scheduler;
     const network = new SimulatedNetwork(scheduler, prng.fork());
+    const timeline = new Timeline(settings.clockRates, () => scheduler.nowMs, report);
     this.#raftChecker = new RaftChecker({
       report,
       count,
       isRegisteredByAll: (id) => this.#cluster.endState.isRegisteredByAll(id),
-      onEntry: (leader, entry) => this.#cluster.eventChecker.checkActivation(leader, entry),
+      timeline,
+      onEntry: (leader, entry, raft) => {
+        const process = this.#cluster.getProcess(leader);
+        if (process !== null) timeline.entryCreated(raft, process, entry);
+        this.#cluster.eventChecker.checkActivation(leader, entry);
+      },
     });
     // An upgrade restarts the leader, which must not happen in the calm profile.
     const isUpgrade = prng.chance(UPGRADE_CHANCE) && profile !== "calm";
@@ -213,6 +220,7 @@ class Simulation {
       report,
       schedule: (delayMs, act) => void scheduler.schedule(delayMs, "workload", null, act),
       fastestClock,
+      timeline,
       isUpgrade,
       profile,
       features: options.features ?? null,

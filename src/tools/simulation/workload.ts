@@ -4,6 +4,7 @@ import type { CallOptions, Client } from "../../client.ts";
 import type { AnyActor } from "../../features/actors/definition.ts";
 import type { StateMachine } from "../../machine/index.ts";
 import type { AnyMachine } from "../../machine/typed/definition.ts";
+import type { Timeline } from "./checkers/timeline.ts";
 import type { Count } from "./coverage.ts";
 import type { Prng } from "./engine/prng.ts";
 import type { Process } from "./engine/process.ts";
@@ -87,6 +88,8 @@ export interface WorkloadContext {
   readonly count: Count;
   /** The rate of the fastest clock that a node may have; 1 is accurate. */
   readonly fastestClock: number;
+  /** @internal */
+  readonly timeline: Pick<Timeline, "find">;
   /** True if the nodes start with `oldMachine`, if there is one. */
   readonly isUpgrade: boolean;
   readonly profile: Profile;

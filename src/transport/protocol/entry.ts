@@ -24,41 +24,41 @@ export type Payload =
   | { readonly type: "open-session"; readonly secret?: string }
   /** Ends idle sessions. `next` is the number of the session's next command: if it has changed, the session continues. */
   | { readonly type: "expire-sessions"; readonly sessions: readonly { readonly id: number; readonly next: number }[] }
-  /** Runs expired timers. Timers that were replaced or cleared since are ignored. */
-  | { readonly type: "fire-timers"; readonly timers: readonly FiredTimer[] }
+  /** Fires the deadlines that are due at its time. The first tick of a leader has readings of the clocks of earlier ones. */
+  | { readonly type: "tick"; readonly readings: readonly ClockReading[] }
   /** Creates a machine, or upgrades it to this version. Without a name: activates this protocol version. */
   | { readonly type: "activate"; readonly name: string; readonly version: number }
   /** The nodes compare their states after this entry. */
   | { readonly type: "compare" }
   /** From now on no process may connect with the key that has this id. */
-  | { readonly type: "revoke-key"; readonly id: string }
-  /** Records the elapsed time, if there was no other entry for a while. */
-  | { readonly type: "record-time" };
+  | { readonly type: "revoke-key"; readonly id: string };
 
 /** The times of an entry, set by the leader that receives it. Before that, both are 0. */
 export interface EntryTimes {
   /** The leader's wall clock, in milliseconds since 1970. It can go back from one entry to the next. */
   readonly timeMs: number;
-  /** The time that the cluster has run, by the leader's monotonic clock. */
-  readonly elapsedMs: number;
+  /** The leader's monotonic clock. It can be compared only with that in other entries of the same term. */
+  readonly clockMs: number;
 }
 
-/** An expired timer of a machine. */
-export interface FiredTimer {
-  readonly id: string;
-  /** Differs each time that the timer is set. */
-  readonly generation: number;
+/** Says that the monotonic clock of the leader of `term` showed `clockMs` at least `ageMs` ago. */
+export interface ClockReading {
+  readonly term: number;
+  readonly clockMs: number;
+  readonly ageMs: number;
 }
+
+/** The most readings in an entry or a message. */
+export const READINGS_MAX = 8;
 
 /** The first byte of a payload. Messages to a node have other kinds, see `node.ts`. */
 const PayloadKind = {
   commands: 1,
   openSession: 2,
   expireSessions: 3,
-  fireTimers: 5,
+  tick: 5,
   activate: 6,
   compare: 7,
-  recordTime: 8,
   revokeKey: 9,
   /** Like `commands`, with the `traceparent` before each command. */
   tracedCommands: 10,
@@ -100,9 +100,9 @@ export function encodePayload(payload: Payload): Uint8Array {
       for (const { id, next } of payload.sessions) writer.u53(id).u53(next);
       return writer.finish();
     }
-    case "fire-timers": {
-      const writer = startPayload(PayloadKind.fireTimers).u32(payload.timers.length);
-      for (const { id, generation } of payload.timers) writer.text(id).u53(generation);
+    case "tick": {
+      const writer = startPayload(PayloadKind.tick).u32(payload.readings.length);
+      for (const { term, clockMs, ageMs } of payload.readings) writer.u53(term).u53(clockMs).u53(ageMs);
       return writer.finish();
     }
     case "activate":
@@ -111,16 +111,8 @@ export function encodePayload(payload: Payload): Uint8Array {
       return startPayload(PayloadKind.revokeKey).text(payload.id).finish();
     case "compare":
       return startPayload(PayloadKind.compare).finish();
-    case "record-time":
-      return startPayload(PayloadKind.recordTime).finish();
   }
 }
-
-/** The payloads that consist of their kind and their times. */
-const EMPTY_TYPES: ReadonlyMap<number, "compare" | "record-time"> = new Map([
-  [PayloadKind.compare, "compare"],
-  [PayloadKind.recordTime, "record-time"],
-]);
 
 /** Returns the id of the key that a payload revokes; null for all other payloads, which are not decoded. */
 export function revokedKeyOf(bytes: Uint8Array): string | null {
@@ -133,10 +125,9 @@ export function decodePayload(bytes: Uint8Array): Payload {
   const reader = new ByteReader(bytes);
   const kind = reader.u8();
   readTimes(reader);
-  const empty = EMPTY_TYPES.get(kind);
-  if (empty !== undefined) {
+  if (kind === PayloadKind.compare) {
     reader.end();
-    return { type: empty };
+    return { type: "compare" };
   }
   if (kind === PayloadKind.openSession) {
     const secret = reader.shortText();
@@ -148,11 +139,11 @@ export function decodePayload(bytes: Uint8Array): Payload {
     reader.end();
     return { type: "expire-sessions", sessions };
   }
-  if (kind === PayloadKind.fireTimers) {
-    const timers: FiredTimer[] = [];
-    for (let left = countOf(reader, 12); left > 0; left--) timers.push({ id: reader.text(), generation: reader.u53() });
+  if (kind === PayloadKind.tick) {
+    const read = () => ({ term: reader.u53(), clockMs: reader.u53(), ageMs: reader.u53() });
+    const readings = Array.from({ length: countOf(reader, 24) }, read);
     reader.end();
-    return { type: "fire-timers", timers };
+    return { type: "tick", readings };
   }
   if (kind === PayloadKind.activate) {
     const activation = { type: "activate", name: reader.text(), version: reader.u32() } as const;
@@ -200,18 +191,22 @@ export function commandsIn(bytes: Uint8Array): readonly Uint8Array[] {
 }
 
 /** Writes the times into a payload in place, because copying large payloads is slow. */
-export function stampTimes(payload: Uint8Array, { timeMs, elapsedMs }: EntryTimes): void {
-  payload.set(new ByteWriter(TIMES_BYTES).u53(timeMs).u53(elapsedMs).finish(), TIMES_AT);
+export function stampTimes(payload: Uint8Array, { timeMs, clockMs }: EntryTimes): void {
+  payload.set(new ByteWriter(TIMES_BYTES).u53(timeMs).u53(clockMs).finish(), TIMES_AT);
 }
 
-/** @throws RangeError if the payload is too short */
-export function timesOf(payload: Uint8Array): EntryTimes {
+/** Returns null if the payload has no valid times. */
+export function timesOf(payload: Uint8Array): EntryTimes | null {
   const reader = new ByteReader(payload);
-  reader.skip(TIMES_AT);
-  return readTimes(reader);
+  try {
+    reader.skip(TIMES_AT);
+    return readTimes(reader);
+  } catch {
+    return null;
+  }
 }
 
-const readTimes = (reader: ByteReader): EntryTimes => ({ timeMs: reader.u53(), elapsedMs: reader.u53() });
+const readTimes = (reader: ByteReader): EntryTimes => ({ timeMs: reader.u53(), clockMs: reader.u53() });
 
 export const isBatch = ({ 0: kind }: Uint8Array): boolean =>
   kind === PayloadKind.commands || kind === PayloadKind.tracedCommands;
@@ -260,7 +255,7 @@ export type Applied =
   | { readonly type: "session-opened"; readonly session: number }
   | { readonly type: "session-unknown" }
   | { readonly type: "sessions-expired"; readonly count: number }
-  | { readonly type: "timers-fired" }
+  | { readonly type: "ticked" }
   | { readonly type: "activated"; readonly name: string; readonly version: number }
   | { readonly type: "key-revoked"; readonly id: string }
   | { readonly type: "comparing" };

@@ -5,7 +5,7 @@ import { ByteReader, type ByteWriter, withoutRest } from "../../platform/codec/b
 import type { Rights, Scope } from "../../platform/security/rights.ts";
 import { TrafficClass } from "../link/index.ts";
 import { type Protocol, packed } from "../mailbox/index.ts";
-import { commandsIn, decodeList, isBatch } from "./entry.ts";
+import { commandsIn, decodeList, isBatch, READINGS_MAX } from "./entry.ts";
 import { address, leaderViewSchema } from "./leader.ts";
 import { targetOf } from "./target.ts";
 
@@ -205,6 +205,9 @@ const conflictSchema = v.variant("type", [
 /** The reason why a node rejects the link to one of its members. */
 export type Conflict = v.InferOutput<typeof conflictSchema>;
 
+/** 139 years. Sums of such times stay safe integers. */
+const clockMs = v.pipe(count, v.maxValue(2 ** 42));
+
 const controlSchema = v.variant("type", [
   /** Opens a session for commands. */
   v.object({ type: v.literal("open-session"), secret }),
@@ -245,6 +248,11 @@ const controlSchema = v.variant("type", [
   }),
   /** How far the disk of the sender has come. */
   v.object({ type: v.literal("watermark"), watermark }),
+  /** The sender's readings of the clocks of recent leaders. See `server/leader-clocks.ts`. */
+  v.object({
+    type: v.literal("clocks"),
+    readings: v.pipe(v.array(v.object({ term: count, clockMs, ageMs: clockMs })), v.maxLength(READINGS_MAX)),
+  }),
   /** From a node that receives nothing from a leader: asks whether it was removed. */
   v.object({ type: v.literal("am-i-a-member") }),
   /** The receiver was removed by the entry `index`. */
@@ -354,6 +362,7 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   join: "node",
   conflict: "node",
   watermark: "node",
+  clocks: "node",
   "am-i-a-member": "node",
   "not-a-member": "node",
   "disk-full": "node",

@@ -44,8 +44,6 @@ test("clients that leave, or are not renewed in time, no longer count", () => {
   enter("renewed");
   machine.advance(TTL_MS - 1);
   renew("renewed");
-  machine.changeLeader();
-  machine.advance(TTL_MS - 1);
   assert.is(machine.query("inspect", { name: "b" }).waiting, 2);
   renew("renewed");
   machine.advance(1);

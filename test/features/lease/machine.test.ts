@@ -37,14 +37,6 @@ test("a lease expires with its keys if it is not renewed", () => {
   );
 });
 
-test("a new leader restarts the time to live of every lease", () => {
-  const machine = createMachine("a");
-  machine.advance(TTL_MS - 1);
-  machine.changeLeader();
-  machine.advance(TTL_MS - 1);
-  assert.ok(machine.command("renew", { owner: "a" }));
-});
-
 test("a repeated request returns the same lease, and every new lease has a larger token", () => {
   const machine = createMachine();
   const { token } = machine.command("grant", { owner: "a", ttlMs: TTL_MS });

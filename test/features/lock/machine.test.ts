@@ -96,7 +96,6 @@ test("only the holder of a lock can mark its job as done, and the mark lasts for
   assert.equal([finish(present), finish(present), finish(former)], [true, true, false]);
   machine.command("release", { name, owner: "" });
   machine.advance(dayMs / 2);
-  machine.changeLeader();
   machine.advance(dayMs / 2 - 1);
   assert.is(machine.query("isDone", { name }), true);
   machine.advance(1);

@@ -126,9 +126,6 @@ test("a job that is not acknowledged in time can be taken again, and its first t
   assert.equal(machine.renew("1"), { job: first });
   machine.advance(VISIBLE_MS - 1);
   assert.is(machine.take("2", false), null);
-  machine.changeLeader();
-  machine.advance(VISIBLE_MS - 1);
-  assert.is(machine.take("2", false), null);
   machine.advance(1);
   const second = machine.takeReady("2");
   assert.is(second.attempt, 2);
@@ -171,7 +168,7 @@ test("a job is a dead letter after too many attempts, until it is revived or dis
   assert.not(machine.command("discard", { queue: "q", id: "c" }));
 });
 
-test("a delayed job is ready after its delay, and a change of leader prolongs a long delay only a little", () => {
+test("a delayed job is ready after its delay, however long that is", () => {
   const machine = new TestQueues();
   machine.push("soon", 100);
   machine.push("late", 3_600_000);
@@ -185,11 +182,9 @@ test("a delayed job is ready after its delay, and a change of leader prolongs a 
   assert.is(machine.take("1", false), null);
   machine.advance(1);
   assert.is(machine.takeReady("1").attempt, 2);
-  machine.advance(1_800_000);
-  machine.changeLeader();
-  machine.advance(1_800_000 - 200);
+  machine.advance(3_600_000 - 151);
   assert.is(machine.counts().delayed, 1);
-  machine.advance(30_200);
+  machine.advance(1);
   assert.is(machine.counts().delayed, 0);
 });
 
@@ -407,7 +402,7 @@ test.slow("the state keeps only the ids of recently acknowledged jobs", () => {
 });
 
 test("after random commands, each job is in one state, and ends acknowledged once or as a dead letter", () => {
-  const steps = fc.array(fc.record({ step: fc.nat(6), which: fc.nat(3), ms: fc.nat(700) }), { maxLength: 60 });
+  const steps = fc.array(fc.record({ step: fc.nat(5), which: fc.nat(3), ms: fc.nat(700) }), { maxLength: 60 });
   void fc.assert(
     fc.property(steps, (script) => {
       const machine = new TestQueues();
@@ -439,7 +434,6 @@ test("after random commands, each job is in one state, and ends acknowledged onc
         if (step === 3 && job !== undefined) machine.nack(job, ms % 3);
         if (step === 4) machine.command("leave", { queue: "q", taker });
         if (step === 5) machine.advance(ms);
-        if (step === 6) machine.changeLeader();
         const counts = machine.counts();
         assert.is(counts.ready + counts.delayed + counts.taken + counts.dead, pushed.size - acked.size);
       }
@@ -657,7 +651,6 @@ test("whichever clients fail, and whatever their clocks show, a schedule adds on
           ack(which);
         }
         if (step === 5) machine.timeMs += (ms % 10_000) - 5_000;
-        if (step === 5) machine.changeLeader();
         if (step === 6 && which === 0) machine.command("unschedule", { queue: "q", id: "s" });
       }
       schedule(1);

@@ -135,15 +135,4 @@ test("no period has more allowed calls than the bucket permits, and retryAfterMs
   );
 });
 
-test("an unused limit is deleted although the leader changes more often than its period", () => {
-  const dayMs = 86_400_000;
-  const { machine, take } = createMachine(1, dayMs);
-  take();
-  for (let halfDay = 0; halfDay < 3; halfDay++) {
-    machine.advance(dayMs / 2);
-    machine.changeLeader();
-  }
-  assert.equal(machine.query("inspect", undefined), { limiters: 0, buckets: 0 });
-});
-
 test.run();

@@ -75,7 +75,7 @@ test("clients can't call the commands of timers", () => {
     "leases.expire": () => new TestMachine(leases).command("expire", { owner: "b" }),
     "barriers.expire": () => new TestMachine(barriers).command("expire", { name: "a", owner: "b" }),
     "queues.takerExpired": () => new TestMachine(queues).command("takerExpired", { queue: "a", taker: "b" }),
-    "queues.delayElapsed": () => new TestMachine(queues).command("delayElapsed", { queue: "a", id: "b", leftMs: 0 }),
+    "queues.delayElapsed": () => new TestMachine(queues).command("delayElapsed", { queue: "a", id: "b" }),
     "queues.scheduleDue": () => new TestMachine(queues).command("scheduleDue", { queue: "a", id: "b" }),
     "queues.jobExpired": () =>
       new TestMachine(queues).command("jobExpired", { queue: "a", id: "b", taker: "c", token: 1 }),

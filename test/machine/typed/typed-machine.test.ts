@@ -5,7 +5,7 @@
 import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import type { ApplyContext, MachineTimer } from "../../../src/machine/index.ts";
+import type { ApplyContext, Timers } from "../../../src/machine/index.ts";
 import { Machines } from "../../../src/machine/machines.ts";
 import { type AnyMachine, changesOf, machine, Rejection, validateArgs } from "../../../src/machine/typed/definition.ts";
 import { decodeValue } from "../../../src/platform/codec/value-codec.ts";
@@ -64,7 +64,7 @@ const bank = machine({
 
 /** The machines of one replica. Each command and activation is a new entry of the log. */
 class Fixture {
-  readonly set = new Map<string, MachineTimer>();
+  readonly set = new Map<string, { readonly delayMs: number; readonly data: Uint8Array }>();
   index = 0;
   readonly machines: Machines;
 
@@ -78,11 +78,15 @@ class Fixture {
   }
 
   context(position = 0): ApplyContext {
-    const timers = {
-      set: (timer: MachineTimer) => void this.set.set(timer.id, timer),
-      clear: (id: string) => void this.set.delete(id),
+    const timers: Timers = {
+      set: (id, delayMs, { data = new Uint8Array(0) } = {}) => void this.set.set(id, { delayMs, data }),
+      clear: (id) => void this.set.delete(id),
     };
     return { index: ++this.index, position, timeMs: 1_000 * this.index, elapsedMs: this.index, timers };
+  }
+
+  fire(id: string): void {
+    this.machines.fire(id, this.set.get(id)?.data ?? new Uint8Array(0), this.context());
   }
 
   do(machineName: string, name: string, args?: unknown): CallResult {
@@ -127,7 +131,7 @@ test("a command changes the state and returns its result", () => {
 test("a command that throws changes nothing, whether it is a rejection or a bug", () => {
   const fixture = bankWithAnn();
   fixture.do("bank", "transfer", { from: "ann", to: "bob", amount: 5 });
-  const [before, timers] = [piecesOf(fixture.machines), [...fixture.machines.timers()]];
+  const [before, timers] = [piecesOf(fixture.machines), [...fixture.set]];
   const result = fixture.do("bank", "transfer", { from: "ann", to: "bob", amount: 500 });
   assert.is(result.type === "rejected" && result.code, "INSUFFICIENT_FUNDS");
   assert.equal(result.type === "rejected" && result.details, { left: -505, opened: ["ann"] });
@@ -135,7 +139,7 @@ test("a command that throws changes nothing, whether it is a rejection or a bug"
   assert.throws(() => fixture.do("bank", "later"), /synchronous/);
   assert.throws(() => fixture.do("bank", "clock"), /context\.elapsedMs .* context\.timeMs/);
   assert.equal(piecesOf(fixture.machines), before);
-  assert.equal([...fixture.machines.timers()], timers);
+  assert.equal([...fixture.set], timers);
   assert.type(Date.now(), "number");
 });
 
@@ -223,23 +227,13 @@ test("random numbers, ids and tokens depend only on the log", () => {
   for (const value of values.slice(0, 2)) assert.ok(Number(value) >= 0 && Number(value) < 1);
 });
 
-test("an expired timer applies its command once, and a replaced one does not", () => {
+test("a timer applies its command, and its id is separate from those of other machines", () => {
   const fixture = bankWithAnn();
   fixture.do("bank", "transfer", { from: "ann", to: "bob", amount: 1 });
-  const [first] = [...fixture.set.values()];
-  assert.is(first?.id, "bank:audit");
-  assert.is(first?.delayMs, 1_000);
-  fixture.do("bank", "transfer", { from: "ann", to: "bob", amount: 1 });
-  const [second] = [...fixture.set.values()];
-  fixture.machines.fire("bank:audit", first?.generation ?? 0, fixture.context());
-  assert.equal(fixture.ask("bank", "opened"), { type: "done", value: ["ann"] });
-  assert.is(fixture.set.size, 1);
-  const context = fixture.context();
-  fixture.machines.fire("bank:audit", second?.generation ?? 0, context);
-  fixture.machines.fire("bank:audit", second?.generation ?? 0, fixture.context());
-  assert.equal(fixture.ask("bank", "opened"), { type: "done", value: ["ann", `audited at ${context.timeMs}`] });
-  assert.is(fixture.set.size, 0);
-  assert.equal([...fixture.machines.timers()], []);
+  assert.is(fixture.set.get("bank:audit")?.delayMs, 1_000);
+  fixture.fire("bank:audit");
+  const opened = ["ann", `audited at ${1_000 * fixture.index}`];
+  assert.equal(fixture.ask("bank", "opened"), { type: "done", value: opened });
 });
 
 test("a client can't call a command that only timers may call", () => {
@@ -263,7 +257,7 @@ test("a client can't call a command that only timers may call", () => {
   const called = fixture.do("notes", "forget", "a");
   assert.is(called.type === "rejected" && called.code, "BAD_CALL");
   assert.equal(fixture.ask("notes", "count"), { type: "done", value: 1 });
-  fixture.machines.fire("notes:a", fixture.set.get("notes:a")?.generation ?? 0, fixture.context());
+  fixture.fire("notes:a");
   assert.equal(fixture.ask("notes", "count"), { type: "done", value: 0 });
 });
 
@@ -396,7 +390,7 @@ test("a subscriber finds the change of its topic after any number of others", ()
   }
 });
 
-test("a snapshot contains the state, timers, changes and tokens at the time it was taken", async () => {
+test("a snapshot contains the state, changes and tokens at the time it was taken", async () => {
   const fixture = bankWithAnn();
   await fixture.machines.apply(new Uint8Array([1]), fixture.context());
   for (let amount = 1; amount <= 5; amount++) fixture.do("bank", "transfer", { from: "ann", to: "bob", amount });

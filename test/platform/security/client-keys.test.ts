@@ -38,6 +38,7 @@ const MESSAGES_OF_NODES: readonly NodeMessage[] = [
   { type: "am-i-a-member" },
   { type: "not-a-member", index: 1_000 },
   { type: "disk-full", isFull: true },
+  { type: "clocks", readings: [] },
   { type: "machines", machines: [] },
   { type: "state-digest", index: 1, form: "1", digest: "x" },
   { type: "take-repair-snapshot", agreedAt: 0 },

@@ -3,7 +3,6 @@
 import * as assert from "uvu/assert";
 import { type ConclaveError, hasCode, retryAfterMs } from "../../../src/platform/errors.ts";
 import { EntryKind, logIndex, type ProposalOutcome, term } from "../../../src/raft/index.ts";
-import { ElapsedClock } from "../../../src/server/elapsed-clock.ts";
 import { Admission } from "../../../src/server/requests/admission.ts";
 import { Proposals } from "../../../src/server/requests/proposals.ts";
 import type { Answer } from "../../../src/transport/mailbox/index.ts";
@@ -12,7 +11,7 @@ import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
 import { suite } from "../../support/suite.ts";
 import { connect, createContext, follow } from "../context.ts";
 
-const PAYLOAD = encodePayload({ type: "record-time" });
+const PAYLOAD = encodePayload({ type: "compare" });
 
 interface Client extends Answer<NodeAnswer> {
   readonly answers: (NodeAnswer | ConclaveError)[];
@@ -40,7 +39,7 @@ function isBusy(check: () => void): boolean {
 function bench(limits: object = {}) {
   const context = createContext({ limits });
   const { commands } = new Admission(context);
-  const proposals = new Proposals(context, { commands }, new ElapsedClock(context.clock, context.replica));
+  const proposals = new Proposals(context, { commands });
   return {
     context,
     proposals,

@@ -55,12 +55,12 @@ const payload: fc.Arbitrary<Payload> = fc.oneof(
     commands: fc.array(bytes),
   }),
   record({
-    type: fc.constant("fire-timers" as const),
-    timers: fc.array(record({ id: fc.string(), generation: fc.maxSafeNat() }), { maxLength: 40 }),
+    type: fc.constant("tick" as const),
+    readings: fc.array(record({ term: fc.maxSafeNat(), clockMs: fc.maxSafeNat(), ageMs: fc.maxSafeNat() })),
   }),
   record({ type: fc.constant("activate" as const), name: fc.string(), version: fc.nat(2 ** 32 - 1) }),
   record({ type: fc.constant("open-session" as const), secret: fc.string() }),
-  fc.constantFrom({ type: "compare" as const }, { type: "record-time" as const }),
+  fc.constant({ type: "compare" as const }),
   record({
     type: fc.constant("expire-sessions" as const),
     sessions: fc.array(record({ id: fc.maxSafeNat(), next: fc.maxSafeNat() }), { maxLength: 40 }),
@@ -118,11 +118,11 @@ test("a leader, which decodes only the head of a batch, accepts exactly the batc
 
 test("stamping a payload sets its times, and changes nothing else", () =>
   fc.assert(
-    fc.property(payload, fc.maxSafeNat(), fc.maxSafeNat(), (one, timeMs, elapsedMs) => {
+    fc.property(payload, fc.maxSafeNat(), fc.maxSafeNat(), (one, timeMs, clockMs) => {
       const bytes = encodePayload(one);
-      assert.equal(timesOf(bytes), { timeMs: 0, elapsedMs: 0 });
-      stampTimes(bytes, { timeMs, elapsedMs });
-      assert.equal(timesOf(bytes), { timeMs, elapsedMs });
+      assert.equal(timesOf(bytes), { timeMs: 0, clockMs: 0 });
+      stampTimes(bytes, { timeMs, clockMs });
+      assert.equal(timesOf(bytes), { timeMs, clockMs });
       assert.equal(decodePayload(bytes), one);
     }),
   ));

@@ -81,6 +81,10 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   watermark: fc.record({ type: literal("watermark"), watermark: fc.tuple(count, count, count) }),
   "am-i-a-member": fc.record({ type: literal("am-i-a-member") }),
   "not-a-member": fc.record({ type: literal("not-a-member"), index: count }),
+  clocks: fc.record({
+    type: literal("clocks"),
+    readings: fc.array(fc.record({ term: count, clockMs: fc.nat(), ageMs: fc.nat() }), { maxLength: 8 }),
+  }),
   "disk-full": fc.record({ type: literal("disk-full"), isFull: fc.boolean() }),
   machines: fc.record({
     type: literal("machines"),

@@ -62,10 +62,10 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
       observer.applied(context.index, command, result);
       return result;
     },
-    fire: (id, generation, context) => {
+    fire: (id, data, context) => {
       beforeCommand(context.index);
-      machine.fire?.(id, generation, context);
-      observer.applied(context.index, new ByteWriter().text(id).u53(generation).finish(), NO_RESULT);
+      machine.fire?.(id, data, context);
+      observer.applied(context.index, new ByteWriter().text(id).raw(data).finish(), NO_RESULT);
     },
     activate: (version, context) => {
       beforeCommand(context.index);

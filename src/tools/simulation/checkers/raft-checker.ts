@@ -23,6 +23,7 @@ import { MembershipChecker } from "./membership-checker.ts";
 import { isQuorum } from "./quorums.ts";
 import { areBytesEqual, ReplicaChecker } from "./replica-checker.ts";
 import { ServerDisks } from "./server-disks.ts";
+import type { Timeline } from "./timeline.ts";
 
 /** A running server, with its state after the last event. */
 interface Server {
@@ -60,7 +61,8 @@ export interface RaftCheckerOptions {
   /** Returns true if all other founding members have durably registered a node. */
   isRegisteredByAll(id: string): boolean;
   /** Called for each new entry, with the leader that has appended it. */
-  onEntry?(leader: string, entry: Entry): void;
+  onEntry?(leader: string, entry: Entry, raft: Raft): void;
+  readonly timeline?: Pick<Timeline, "nodeStarted" | "entryReceived">;
 }
 
 export class RaftChecker {
@@ -98,6 +100,7 @@ export class RaftChecker {
   serverStarted(id: string, raft: Raft, disk: DurableLog): void {
     const { report } = this.#options;
     const { log, term, votedFor, commitIndex, snapshot } = raft;
+    this.#options.timeline?.nodeStarted(raft);
     this.#checkRecovery(id, raft, disk);
     if (this.disks.isAdmitted(disk) && !raft.isAdmitted) {
       // Before its first vote, it may have left its first start for a bootstrapped cluster.
@@ -260,6 +263,7 @@ export class RaftChecker {
     for (let index = terms.length + 1; index <= log.lastIndex; index++) {
       const term = log.termAt(logIndex(index)) ?? 0;
       terms.push(term);
+      this.#options.timeline?.entryReceived(term);
       this.#checkEntry(id, raft, index);
       const configuration = this.#entries.get(`${index}/${term}`)?.configuration ?? null;
       if (configuration === null) continue;
@@ -269,7 +273,8 @@ export class RaftChecker {
     this.#memberships.checkCurrent(id, raft, server.configurations);
   }
 
-  #checkEntry(id: string, { log }: Raft, index: number): void {
+  #checkEntry(id: string, raft: Raft, index: number): void {
+    const { log } = raft;
     const [entry] = log.slice(logIndex(index), 0, logIndex(index)) ?? [];
     if (entry === undefined) return; // No longer in memory. It was checked when it was appended.
     const previousTerm = log.termAt(logIndex(index - 1)) ?? 0;
@@ -278,7 +283,7 @@ export class RaftChecker {
     if (known === undefined) {
       const configuration = entry.kind === EntryKind.configuration ? decodeConfiguration(entry.payload) : null;
       this.#entries.set(key, { previousTerm, payload: entry.payload, configuration });
-      this.#options.onEntry?.(id, entry);
+      this.#options.onEntry?.(id, entry, raft);
     } else if (known.previousTerm !== previousTerm || !areBytesEqual(known.payload, entry.payload)) {
       const text = `entry ${index} of term ${entry.term}, or the entry before it,`;
       this.#options.report("log-matching", `${text} differs between ${id} and another server`);

@@ -52,6 +52,7 @@ export class Process implements NetworkProcess {
   lastPauseEndMs = Number.NEGATIVE_INFINITY;
   /** The sum of all jumps of the wall clock. */
   #wallClockOffsetMs = 0;
+  readonly #clockStartMs: number;
   readonly #scheduler: Scheduler;
   readonly #prng: Prng;
   readonly #onExit: ((isHostUp: boolean) => void)[] = [];
@@ -63,10 +64,10 @@ export class Process implements NetworkProcess {
     this.#scheduler = scheduler;
     this.#prng = prng;
     memoryDisk.delay = (operation) => this.#delay(operation, getSyncMs);
-    const startMs = prng.below(1e6);
+    this.#clockStartMs = prng.below(1e6);
     this.clockRate = randomClockRate(prng, options.clockRates ?? INACCURATE_CLOCKS);
     this.environment = {
-      clock: this.#clock(startMs),
+      clock: this.#clock(),
       random: { next: () => this.#prng.next(), id: () => this.#id() },
       network: network.of(this),
       disk,
@@ -114,6 +115,11 @@ export class Process implements NetworkProcess {
     this.#wallClockOffsetMs += byMs;
   }
 
+  /** Returns the virtual time at which the monotonic clock shows this value. */
+  virtualTimeOf(clockMs: number): number {
+    return (clockMs - this.#clockStartMs) / this.clockRate;
+  }
+
   #schedule(delayMs: number, kind: EventKind, run: () => void): { cancel(): void } {
     return this.#scheduler.schedule(delayMs, kind, this, run);
   }
@@ -124,9 +130,9 @@ export class Process implements NetworkProcess {
     return id;
   }
 
-  #clock(startMs: number): Clock {
+  #clock(): Clock {
     const rate = this.clockRate;
-    const nowMs = (): number => startMs + Math.max(this.#scheduler.nowMs, this.pausedUntilMs) * rate;
+    const nowMs = (): number => this.#clockStartMs + Math.max(this.#scheduler.nowMs, this.pausedUntilMs) * rate;
     return {
       nowMs,
       timeMs: () => EPOCH_MS + this.#wallClockOffsetMs + Math.floor(nowMs()),

@@ -17,7 +17,7 @@ import {
   runCommand,
   splitLine,
 } from "../../../../src/tools/cli/console/index.ts";
-import { encodePayload, stampTimes } from "../../../../src/transport/protocol/entry.ts";
+import { encodePayload } from "../../../../src/transport/protocol/entry.ts";
 import { suite } from "../../../support/suite.ts";
 
 const LEADER: LeaderInfo = { term: 3, id: "n1", url: "ws://127.0.0.1:7101" };
@@ -548,7 +548,6 @@ for (const [line, message] of [
 
 const FILE = "data/a.backup";
 /** The elapsed time of the cluster in the backup. */
-const ELAPSED_MS = 7_000;
 
 /** A client with a backup, which records the options of its calls. */
 async function clientWithBackup(): Promise<{
@@ -557,8 +556,7 @@ async function clientWithBackup(): Promise<{
   given: unknown[];
 }> {
   const replica = new Replica(new KeyValueMachine(), () => {});
-  const payload = encodePayload({ type: "record-time" });
-  stampTimes(payload, { timeMs: 0, elapsedMs: ELAPSED_MS });
+  const payload = encodePayload({ type: "tick", readings: [] });
   replica.apply(1, payload);
   const { index, pieces } = replica.snapshot();
   const other = new MemoryDisk(["node"]);

@@ -55,16 +55,4 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
-  {
-    name: "elapsed-time-not-restored",
-    rule: "The elapsed time is a part of the replicated state, and is restored with it.",
-    profile: "faulty",
-    rare:
-      "the next entry corrects the time, unless a new leader that is behind has appended it; none of 300 runs detected it. " +
-      "A test of the replica does",
-    caughtBy: ["divergence-detection", "snapshot-exact", "state-machine-safety"],
-    edits: [
-      { file: "machine/replica.ts", find: "      this.#elapsedMs = elapsedMs;\n", replace: "      void elapsedMs;\n" },
-    ],
-  },
 ];

@@ -2,6 +2,7 @@
 
 import { ACTOR_MUTANTS } from "./actor-mutants.ts";
 import { COMPARISON_MUTANTS } from "./comparison-mutants.ts";
+import { DEADLINE_MUTANTS } from "./deadline-mutants.ts";
 import { ELECTION_MUTANTS } from "./election-mutants.ts";
 import { FEATURE_MUTANTS } from "./feature-mutants.ts";
 import { IDENTITY_MUTANTS } from "./identity-mutants.ts";
@@ -31,6 +32,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...NODE_MUTANTS,
   ...IDENTITY_MUTANTS,
   ...RECIPE_MUTANTS,
+  ...DEADLINE_MUTANTS,
   ...FEATURE_MUTANTS,
   ...ACTOR_MUTANTS,
 ];

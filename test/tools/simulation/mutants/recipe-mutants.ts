@@ -91,65 +91,6 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "timers-fire-after-election",
-    rule: "A new leader restarts every timer with its full delay, because it does not know when the timer was set.",
-    profile: "faulty",
-    features: ["locks", "machines"],
-    faultKinds: ["leadership-transfer", "kill", "client-crash"],
-    caughtBy: ["timer-safety"],
-    edits: [
-      {
-        file: "server/machine-timers.ts",
-        find: "if (this.#isLeader) for (const timer of this.#replica.timers()) this.set(timer);",
-        replace:
-          "if (this.#isLeader) for (const { id, generation } of this.#replica.timers()) this.#run(id, generation, 0);",
-      },
-    ],
-  },
-  {
-    name: "timers-lost-after-election",
-    rule: "A new leader takes over the timers that were set before its election.",
-    profile: "faulty",
-    features: ["locks", "machines"],
-    faultKinds: ["leadership-transfer", "kill", "client-crash"],
-    caughtBy: ["resources-released"],
-    edits: [
-      {
-        file: "server/machine-timers.ts",
-        find: "if (this.#isLeader) for (const timer of this.#replica.timers()) this.set(timer);",
-        replace: "",
-      },
-    ],
-  },
-  {
-    name: "replaced-timer-fires",
-    rule: "A timer that was replaced does not fire.",
-    profile: "adversarial",
-    features: ["locks", "machines"],
-    faultKinds: ["slow-disks", "slow-disk", "slow-client"],
-    edits: [
-      {
-        file: "machine/typed/typed-machine.ts",
-        find: "if (timer?.generation !== generation) return;",
-        replace: "if (timer === undefined) return;",
-      },
-    ],
-  },
-  {
-    name: "snapshot-without-timers",
-    rule: "Snapshots contain the timers.",
-    profile: "adversarial",
-    features: ["locks", "machines"],
-    faultKinds: ["kill", "isolation"],
-    edits: [
-      {
-        file: "machine/typed/typed-machine-snapshot.ts",
-        find: "  const timerList = [...state.timers.values()];",
-        replace: "  const timerList = [...state.timers.values()].slice(0, 0);",
-      },
-    ],
-  },
-  {
     name: "snapshot-without-tokens",
     rule: "Snapshots contain the newest fencing token, so that none is used twice.",
     profile: "adversarial",
@@ -232,52 +173,6 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
         find: "  serial: number;\n  readonly #definition",
         replace:
           "  serial: number;\n  addChange = (_: { topic: string; bytes: Uint8Array }): void => {};\n  readonly #definition",
-      },
-    ],
-  },
-  {
-    name: "elapsed-time-goes-back",
-    rule: "The elapsed time does not go back when a new leader has not applied the last entries yet.",
-    profile: "adversarial",
-    features: ["machines"],
-    faultKinds: ["leadership-transfer", "slow-disks", "kill"],
-    caughtBy: ["elapsed-time-monotonic"],
-    edits: [
-      {
-        file: "machine/replica.ts",
-        find: "this.#elapsedMs = Math.max(this.#elapsedMs, elapsedMs);",
-        replace: "this.#elapsedMs = elapsedMs;",
-      },
-    ],
-  },
-  {
-    name: "elapsed-time-by-wall-clock",
-    rule: "The elapsed time follows the monotonic clock of the leader, not the wall clock.",
-    profile: "adversarial",
-    features: ["machines"],
-    faultKinds: ["clock-jump", "leadership-transfer"],
-    caughtBy: ["elapsed-time-rate"],
-    edits: [
-      {
-        file: "server/parts.ts",
-        find: "new ElapsedClock(clock, replica)",
-        replace: "new ElapsedClock({ ...clock, nowMs: clock.timeMs }, replica)",
-      },
-    ],
-  },
-  {
-    name: "elapsed-time-restarts-at-wall-clock",
-    rule: "The elapsed time of a new leader continues that of the log, whatever its wall clock shows.",
-    profile: "faulty",
-    features: ["machines"],
-    faultKinds: ["clock-jump", "leadership-transfer"],
-    caughtBy: ["elapsed-time-rate"],
-    edits: [
-      {
-        file: "server/requests/proposals.ts",
-        find: "elapsedMs: elapsedClock.nowMs()",
-        // As if elapsed time were the time of day since the simulated world began.
-        replace: "elapsedMs: clock.timeMs() - 1_700_000_000_000",
       },
     ],
   },

@@ -4,7 +4,6 @@ import type { Emission } from "../../../../client.ts";
 import { isRetryable } from "../../../../features/shared/retry.ts";
 import { Rejection } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
-import { INACCURATE_CLOCKS } from "../../engine/process.ts";
 import type { Worker } from "../../workload.ts";
 import { ChangeChecker } from "../change-checker.ts";
 import { ACCOUNTS, type BankChange, type Books, bank, INITIAL_BALANCE, oldBank, type Receipt } from "./bank.ts";
@@ -21,8 +20,6 @@ const OLD_CLIENT_SHARE = 0.5;
 /** When a pledge is prolonged shortly before it ends, as a share of its duration. */
 const PROLONG_AT = { min: 0.7, max: 1 };
 /** The time between two commands whose elapsed times are compared. */
-const ELAPSED_INTERVAL_MS = 300;
-const ELAPSED_TOLERANCE_MS = 20;
 
 export const createBankWorkload: CreateFeatureWorkload = (context) => {
   const { report } = context;
@@ -122,25 +119,6 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
     }
   };
 
-  /** Compares the elapsed time between two commands with the virtual time. */
-  const checkElapsedTime = async ({ client, sleep }: Worker): Promise<void> => {
-    const [account = ""] = ACCOUNTS;
-    const measure = async () => {
-      const startMs = context.nowMs();
-      const { elapsedMs } = await client.machine(bank).transfer({ from: account, to: account, amount: 0 });
-      return { startMs, endMs: context.nowMs(), elapsedMs };
-    };
-    const first = await measure();
-    await sleep(ELAPSED_INTERVAL_MS);
-    const second = await measure();
-    const elapsedMs = second.elapsedMs - first.elapsedMs;
-    const minMs = (second.startMs - first.endMs) * INACCURATE_CLOCKS.min - ELAPSED_TOLERANCE_MS;
-    const maxMs = (second.endMs - first.startMs) * context.fastestClock + ELAPSED_TOLERANCE_MS;
-    if (elapsedMs >= minMs && elapsedMs <= maxMs) return;
-    const expected = `${minMs.toFixed(0)} to ${maxMs.toFixed(0)} ms`;
-    report("elapsed-time-rate", `the elapsed time between two commands is ${elapsedMs} ms instead of ${expected}`);
-  };
-
   const checkSubscribers = (): void => {
     if (changes.error !== null) report("changes-exact", changes.error);
   };
@@ -165,8 +143,7 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
       const { pledged } = await client.machine(bank).books();
       return pledged > 0 ? `${pledged} are still pledged` : null;
     },
-    finish: async (worker) => {
-      await checkElapsedTime(worker);
+    finish: async () => {
       await changes.allReceived();
       checkSubscribers();
     },

@@ -5,7 +5,7 @@
 
 import type { Emission } from "../../../../client.ts";
 import { RECIPES } from "../../../../features/machines.ts";
-import type { ApplyContext, MachineTimer, StateMachine } from "../../../../machine/index.ts";
+import type { ApplyContext, StateMachine } from "../../../../machine/index.ts";
 import type { AnyMachine } from "../../../../machine/typed/definition.ts";
 import { decodeValue } from "../../../../platform/codec/value-codec.ts";
 import {
@@ -36,8 +36,6 @@ const findDefinition = (machine: string): Pick<AnyMachine, "name" | "key" | "key
   RECIPES.find(({ name }) => name === machine) ?? { name: machine };
 
 const CHANGES_MAX = 1_000;
-/** A leader that is busy reads the time at which it will be done. */
-const ELAPSED_TOLERANCE_MS = 100;
 const ROUNDING_MS = 1;
 
 export class LogObserver {
@@ -80,19 +78,18 @@ export class LogObserver {
   observe(machines: StateMachine): StateMachine {
     return overrideMachine(machines, {
       apply: (command, context) => {
-        if (!this.#isNew(context) || targetOf(command).machine === "") return machines.apply(command, context);
+        if (!this.#isNew(context)) return machines.apply(command, context);
         const result = machines.apply(command, this.#observeTimers(context));
         this.#reportCommand(machines, command, result);
         return result;
       },
-      fire: (id, generation, context) => {
+      fire: (id, data, context) => {
         if (!this.#isNew(context)) {
-          machines.fire?.(id, generation, context);
+          machines.fire?.(id, data, context);
           return;
         }
-        const isActive = this.timers.fire(id, generation);
-        machines.fire?.(id, generation, this.#observeTimers(context, isActive));
-        if (!isActive) return;
+        this.timers.fire(id);
+        machines.fire?.(id, data, this.#observeTimers(context));
         const end = id.indexOf(":");
         this.#report(machines, id.slice(0, end), { type: "timer", id: id.slice(end + 1) });
       },
@@ -100,43 +97,25 @@ export class LogObserver {
   }
 
   /** Returns true for the first replica that applies an entry. */
-  #isNew({ index, position, elapsedMs, timeMs }: ApplyContext): boolean {
-    const { nowMs, fastestClock, report } = this.#context;
+  #isNew(context: ApplyContext): boolean {
+    const { index, position, elapsedMs, timeMs } = context;
     const last = this.#last;
     if (index < last.index || (index === last.index && position <= last.position)) return false;
-    if (elapsedMs < last.elapsedMs) {
-      const change = `from ${last.elapsedMs} to ${elapsedMs} ms`;
-      report(
-        "elapsed-time-monotonic",
-        `the elapsed time goes back ${change} between entries ${last.index} and ${index}`,
-      );
-    }
-    const elapsedMsMax = nowMs() * fastestClock + ELAPSED_TOLERANCE_MS;
-    if (elapsedMs > elapsedMsMax) {
-      const limit = `more than ${elapsedMsMax.toFixed(0)} ms by the fastest clock`;
-      report("elapsed-time-rate", `the elapsed time of entry ${index} is ${elapsedMs} ms, ${limit}`);
-    }
+    this.timers.advance(context);
     this.#last = { index, position, elapsedMs };
     this.#latestTimeMs = Math.max(this.#latestTimeMs, timeMs);
     return true;
   }
 
-  /** @param isActive false if a timer fires that was replaced or cleared before */
-  #observeTimers(context: ApplyContext, isActive = true): ApplyContext {
-    const check = (id: string): void => {
-      if (!isActive)
-        this.#context.report("timer-safety", `a timer that was replaced or cleared changes the timer ${id}`);
-    };
+  #observeTimers(context: ApplyContext): ApplyContext {
     return {
       ...context,
       timers: {
-        set: (timer: MachineTimer) => {
-          check(timer.id);
-          this.timers.set(timer);
-          context.timers.set(timer);
+        set: (id, delayMs, options) => {
+          this.timers.set(id, delayMs, options?.monotonic === true);
+          context.timers.set(id, delayMs, options);
         },
         clear: (id) => {
-          check(id);
           this.timers.clear(id);
           context.timers.clear(id);
         },

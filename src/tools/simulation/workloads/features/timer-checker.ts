@@ -1,47 +1,107 @@
-/** Checks the timers that state machines set, by the log: none may fire too early, and all have to fire in the end. */
+/**
+ * Checks the time that commands see, and the timers that they set: none fires early, and each fires soon after it is due,
+ * however often the leader has changed or the nodes have restarted since it was set.
+ */
 
-import type { MachineTimer } from "../../../../machine/index.ts";
+import type { ApplyContext } from "../../../../machine/index.ts";
+import type { Moment } from "../../checkers/timeline.ts";
 import type { WorkloadContext } from "../../workload.ts";
 
-/** For the duration of an event, and rounding errors. */
-const TOLERANCE_MS = 1;
 /** Longer timers need not fire before the run ends. */
 const AWAITED_DELAY_MS_MAX = 5_000;
+/** Exceeds the interval between ticks. */
+const ROUND_MS_MIN = 10;
+/** A tick may be on its way when a timer falls due, and the next one may wait for the end of a leadership transfer. */
+const ROUNDS_MAX = 4;
+
+interface Timer {
+  readonly set: Moment;
+  readonly delayMs: number;
+  readonly isMonotonic: boolean;
+  /** The round in which it was first seen to be due. */
+  dueRound?: number;
+}
 
 export class TimerChecker {
   readonly #context: WorkloadContext;
-  /** The active timers by id, with the time at which they were set. */
-  readonly #timers = new Map<string, MachineTimer & { readonly setMs: number }>();
+  /** The active timers by id. */
+  readonly #timers = new Map<string, Timer>();
+  #last: { readonly moment: Moment; readonly elapsedMs: number } | null = null;
+  /**
+   * A round ends with an entry that a leader has created after it had applied the first one of the round. So lateness is
+   * measured in commits of one leader, however slow disks and links are.
+   */
+  #round: { readonly number: number; readonly start: Moment } | null = null;
 
   constructor(context: WorkloadContext) {
     this.#context = context;
   }
 
-  set(timer: MachineTimer): void {
-    this.#timers.set(timer.id, { ...timer, setMs: this.#context.nowMs() });
+  /** Called before each command and timer. */
+  advance(context: ApplyContext): void {
+    const moment = this.#context.timeline.find(context);
+    if (moment === undefined || moment === this.#last?.moment) return;
+    this.#checkElapsed(moment, context.elapsedMs);
+    this.#last = { moment, elapsedMs: context.elapsedMs };
+    this.#checkOverdue(moment);
+  }
+
+  set(id: string, delayMs: number, isMonotonic: boolean): void {
+    if (this.#last !== null) this.#timers.set(id, { set: this.#last.moment, delayMs, isMonotonic });
   }
 
   clear(id: string): void {
     this.#timers.delete(id);
   }
 
-  /** Returns false if the timer was replaced or cleared before it fired, so that it must have no effect. */
-  fire(id: string, generation: number): boolean {
-    const { nowMs, fastestClock, count, report } = this.#context;
-    const timer = this.#timers.get(id);
-    if (timer?.generation !== generation) return false;
-    count("timersFired");
-    const passedMs = nowMs() - timer.setMs;
-    if ((passedMs + TOLERANCE_MS) * fastestClock < timer.delayMs) {
-      report("timer-safety", `the timer ${id} fires after ${passedMs.toFixed(0)} of ${timer.delayMs} ms`);
-    }
+  fire(id: string): void {
+    const { fastestClock, count, report } = this.#context;
+    const [timer, now] = [this.#timers.get(id), this.#last?.moment];
     this.#timers.delete(id);
-    return true;
+    if (timer === undefined || now === undefined) {
+      report("timer-safety", `the timer ${id} fires, although it is not set`);
+      return;
+    }
+    count("timersFired");
+    const { set, delayMs, isMonotonic } = timer;
+    const passedMs = isMonotonic ? (now.atMs - set.atMs) * fastestClock + 1 : now.elapsedMsMax - set.elapsedMsMax;
+    if (passedMs < delayMs)
+      report("timer-safety", `the timer ${id} fires after ${passedMs.toFixed(0)} of ${delayMs} ms`);
   }
 
   /** Returns a description of a timer that has to fire before the run ends, or null. */
   findPending(): string | null {
-    const pending = [...this.#timers.values()].find(({ delayMs }) => delayMs <= AWAITED_DELAY_MS_MAX);
-    return pending === undefined ? null : `the timer ${pending.id}, of ${pending.delayMs} ms, has not fired`;
+    const [id, timer] = [...this.#timers].find(([, { delayMs }]) => delayMs <= AWAITED_DELAY_MS_MAX) ?? [];
+    return timer === undefined ? null : `the timer ${id}, of ${timer.delayMs} ms, has not fired`;
+  }
+
+  #checkElapsed(moment: Moment, elapsedMs: number): void {
+    if (this.#last === null) return;
+    const last = this.#last.moment;
+    const passedMs = elapsedMs - this.#last.elapsedMs;
+    const [minMs, maxMs] = [moment.elapsedMsMin - last.elapsedMsMin, moment.elapsedMsMax - last.elapsedMsMax];
+    if (passedMs >= Math.floor(minMs) && passedMs <= Math.ceil(maxMs)) return;
+    const expected = `${minMs.toFixed(0)} to ${maxMs.toFixed(0)} ms`;
+    const detail = `${passedMs} ms elapse between entries ${last.index} and ${moment.index}, instead of ${expected}`;
+    this.#context.report(passedMs < 0 ? "elapsed-time-monotonic" : "elapsed-time-rate", detail);
+  }
+
+  #checkOverdue(now: Moment): void {
+    const { number: last = 0, start } = this.#round ?? {};
+    const isNewTerm = start?.term !== now.term;
+    if (!isNewTerm && (now.appliedIndex < start.index || now.clockMs < start.clockMs + ROUND_MS_MIN)) return;
+    const number = isNewTerm ? last : last + 1;
+    this.#round = { number, start: now };
+    for (const [id, timer] of this.#timers) {
+      const { set, delayMs, isMonotonic } = timer;
+      const passedMs = isMonotonic ? now.uptimeMsMin - set.uptimeMsMin : now.elapsedMsMin - set.elapsedMsMin;
+      if (passedMs <= delayMs + 1) continue;
+      timer.dueRound ??= number;
+      if (number - timer.dueRound < ROUNDS_MAX) continue;
+      this.#context.report(
+        "timer-on-time",
+        `the timer ${id} has not fired after ${passedMs.toFixed(0)} of ${delayMs} ms`,
+      );
+    }
   }
 }

@@ -1,0 +1,159 @@
+/**
+ * The deadlines of all machines and leases, in the order in which they fall due. They are a part of the replicated state, so a
+ * new leader has nothing to restart: it waits for the first one, and proposes a tick. Applying that fires those that are due.
+ */
+
+import { type ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
+import { emptyTree, type Tree } from "../platform/runtime/tree.ts";
+import { type ClusterTime, NO_TIME } from "./cluster-time.ts";
+import type { Timers } from "./machine.ts";
+
+/**
+ * A `timer` counts the elapsed time. A `lease` and a `monotonic` timer count the uptime. Each kind has its own share of a tick,
+ * so that no number of timers delays the end of a lease.
+ */
+const KINDS = ["lease", "monotonic", "timer"] as const;
+export type DeadlineKind = (typeof KINDS)[number];
+
+export interface Deadline {
+  readonly kind: DeadlineKind;
+  readonly id: string;
+  readonly data: Uint8Array;
+  /** In the time that its kind counts. */
+  readonly dueMs: number;
+  /** Deadlines with the same `dueMs` fire in the order in which they were set. */
+  readonly sequence: number;
+}
+
+type Order = Tree<Deadline, undefined>;
+
+/** Bounds the work of a tick. */
+export const FIRED_PER_KIND_MAX = 500;
+/** A piece of a snapshot ends when it has reached this size. */
+const PIECE_BYTES_MAX = 64 * 1024;
+const NO_DATA = new Uint8Array(0);
+
+const newOrder = (): Order => emptyTree((a, b) => a.dueMs - b.dueMs || a.sequence - b.sequence);
+
+export class Deadlines {
+  /** Delays count from this time. */
+  time: ClusterTime = NO_TIME;
+  /** The interface for the machine. */
+  readonly timers: Timers = {
+    set: (id, delayMs, options) => this.set(options?.monotonic ? "monotonic" : "timer", id, delayMs, options?.data),
+    clear: (id) => this.clear("timer", id),
+  };
+  readonly #orders: Record<DeadlineKind, Order> = { lease: newOrder(), monotonic: newOrder(), timer: newOrder() };
+  /** By id. Timers of both kinds share their ids. */
+  readonly #timers = new Map<string, Deadline>();
+  readonly #leases = new Map<string, Deadline>();
+  #sequence = 0;
+
+  get size(): number {
+    return this.#timers.size + this.#leases.size;
+  }
+
+  /** Whether any deadline counts the uptime. */
+  get needsUptime(): boolean {
+    return this.size > this.#orders.timer.size;
+  }
+
+  /** How long after `time` a tick would fire a deadline; infinite if there is none. */
+  get firstDueInMs(): number {
+    let leftMs = Number.POSITIVE_INFINITY;
+    for (const kind of KINDS) {
+      const first = this.#orders[kind].minKey();
+      if (first !== undefined) leftMs = Math.min(leftMs, first.dueMs + 1 - this.#nowMs(kind));
+    }
+    return leftMs;
+  }
+
+  /** Sets or replaces a deadline. @throws like `checkTimer` */
+  set(kind: DeadlineKind, id: string, delayMs: number, data?: Uint8Array): void {
+    checkTimer(id, delayMs);
+    this.clear(kind, id);
+    this.#add(kind, id, Math.min(this.#nowMs(kind) + Math.ceil(delayMs), Number.MAX_SAFE_INTEGER), data);
+  }
+
+  clear(kind: DeadlineKind, id: string): void {
+    const deadline = this.#byId(kind).get(id);
+    if (deadline !== undefined) this.#remove(deadline);
+  }
+
+  /**
+   * Removes and yields deadlines that are due. The caller may set and clear others in between.
+   *
+   * A deadline is due only after its millisecond has ended. So rounding never shortens a delay, and a deadline never fires in
+   * the entry that has set it.
+   */
+  *takeDue(): Generator<Deadline> {
+    for (const kind of KINDS) {
+      for (let left = FIRED_PER_KIND_MAX; left > 0; left--) {
+        const first = this.#orders[kind].minKey();
+        if (first === undefined || first.dueMs >= this.#nowMs(kind)) break;
+        this.#remove(first);
+        yield first;
+      }
+    }
+  }
+
+  /** Returns the time and the deadlines in pieces that start with `tag`. Later changes do not affect them. */
+  snapshot(tag: number): Iterable<Uint8Array> {
+    const orders = KINDS.map((kind) => this.#orders[kind].clone());
+    return piecesOf(tag, this.time, orders);
+  }
+
+  /** Adds a piece of a snapshot, after its tag. @throws RangeError if it is invalid */
+  read(reader: ByteReader): void {
+    const [term, timeMs, clockMs] = [reader.u53(), reader.u53(), reader.u53()];
+    this.time = { term, timeMs, clockMs, elapsedMs: reader.u53(), uptimeMs: reader.u53() };
+    while (reader.remaining > 0) {
+      const kind = KINDS[reader.u8()];
+      if (kind === undefined) throw new RangeError("unknown kind of deadline");
+      this.#add(kind, reader.text(), reader.u53(), reader.bytes());
+    }
+  }
+
+  /** Copies the data, because a view would keep its whole entry or piece in memory. */
+  #add(kind: DeadlineKind, id: string, dueMs: number, data: Uint8Array = NO_DATA): void {
+    const copy = data.byteLength === 0 ? NO_DATA : new Uint8Array(data);
+    const deadline = { kind, id, data: copy, dueMs, sequence: ++this.#sequence };
+    this.#byId(kind).set(id, deadline);
+    this.#orders[kind].set(deadline, undefined);
+  }
+
+  #remove(deadline: Deadline): void {
+    this.#byId(deadline.kind).delete(deadline.id);
+    this.#orders[deadline.kind].delete(deadline);
+  }
+
+  #byId(kind: DeadlineKind): Map<string, Deadline> {
+    return kind === "lease" ? this.#leases : this.#timers;
+  }
+
+  #nowMs(kind: DeadlineKind): number {
+    return kind === "timer" ? this.time.elapsedMs : this.time.uptimeMs;
+  }
+}
+
+/** @throws TypeError, RangeError if a snapshot could not store the id or the delay */
+export function checkTimer(id: string, delayMs: number): void {
+  if (typeof id !== "string" || !id.isWellFormed()) throw new TypeError("the id of a timer must be a valid string");
+  if (!(delayMs >= 0 && delayMs <= Number.MAX_SAFE_INTEGER)) throw new RangeError(`invalid delay: ${delayMs} ms`);
+}
+
+/** Each piece has the time, and then deadlines. */
+function* piecesOf(tag: number, time: ClusterTime, orders: readonly Order[]): Generator<Uint8Array> {
+  const { term, timeMs, clockMs, elapsedMs, uptimeMs } = time;
+  const start = () => new ByteWriter().u8(tag).u53(term).u53(timeMs).u53(clockMs).u53(elapsedMs).u53(uptimeMs);
+  let piece = start();
+  for (const [kind, order] of orders.entries()) {
+    for (const { id, dueMs, data } of order.keys()) {
+      piece.u8(kind).text(id).u53(dueMs).bytes(data);
+      if (piece.length < PIECE_BYTES_MAX) continue;
+      yield piece.finish();
+      piece = start();
+    }
+  }
+  yield piece.finish();
+}

@@ -1,0 +1,59 @@
+/**
+ * Follows the monotonic clocks of recent leaders, so that the next one can say how much time has passed since the last entry,
+ * whatever the wall clocks show. See `machine/cluster-time.ts`.
+ *
+ * Each entry that arrives from its own leader is a reading of that leader's clock. A node measures the age of the reading with
+ * its own clock, from the arrival. So the age may be too short by a network delay, but is never too long.
+ *
+ * Nodes pass their readings on when a link opens, before they vote, and when they are elected. So readings outlast a rolling
+ * restart of an idle cluster, and a node that is elected right after its start has those of its voters.
+ */
+
+import { type Entry, EntryKind } from "../raft/index.ts";
+import type { Peer } from "../transport/mailbox/index.ts";
+import { type ClockReading, READINGS_MAX, timesOf } from "../transport/protocol/entry.ts";
+import type { NodeContext } from "./context.ts";
+
+type LeaderClocksContext = Pick<NodeContext, "clock" | "raft" | "replica" | "peers">;
+
+export class LeaderClocks {
+  readonly #context: LeaderClocksContext;
+  /** The last reading of each term, and a time of this node's clock by which it had been taken. */
+  readonly #readings = new Map<number, { readonly clockMs: number; readonly takenMs: number }>();
+
+  constructor(context: LeaderClocksContext) {
+    this.#context = context;
+  }
+
+  /** The readings that a leader may still need. */
+  get readings(): ClockReading[] {
+    const { clock, replica } = this.#context;
+    const nowMs = Math.floor(clock.nowMs());
+    return [...this.#readings]
+      .filter(([term]) => term >= replica.time.term)
+      .map(([term, { clockMs, takenMs }]) => ({ term, clockMs, ageMs: Math.max(0, Math.floor(nowMs - takenMs)) }));
+  }
+
+  /** Called with the entries that are appended to the log. */
+  handleEntries(entries: readonly Entry[]): void {
+    const last = entries.findLast(({ kind }) => kind === EntryKind.command);
+    // An entry of an earlier term may have waited on a disk while all nodes were down.
+    if (last?.term !== this.#context.raft.term) return;
+    const times = timesOf(last.payload);
+    if (times !== null) this.add({ term: last.term, clockMs: times.clockMs, ageMs: 0 });
+  }
+
+  /** Keeps the later reading of a term, and of two equal ones that with less delay. */
+  add({ term, clockMs, ageMs }: ClockReading): void {
+    const takenMs = this.#context.clock.nowMs() - ageMs;
+    const known = this.#readings.get(term);
+    if (known !== undefined && (clockMs - known.clockMs || known.takenMs - takenMs) <= 0) return;
+    this.#readings.set(term, { clockMs, takenMs });
+    if (this.#readings.size > READINGS_MAX) this.#readings.delete(Math.min(...this.#readings.keys()));
+  }
+
+  sendTo(peer: Peer): void {
+    const { readings } = this;
+    if (readings.length > 0) this.#context.peers.send(peer, { type: "clocks", readings });
+  }
+}

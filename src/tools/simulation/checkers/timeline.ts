@@ -1,0 +1,100 @@
+/**
+ * Knows the virtual time at which a leader has stamped each entry, and from that, how much time the replicas may count between
+ * two entries. The checkers of timers compare with this, and do not trust the time in the log.
+ */
+
+import { type Entry, EntryKind, logIndex, type Raft } from "../../../raft/index.ts";
+import { timesOf } from "../../../transport/protocol/entry.ts";
+import type { ClockRates, Process } from "../engine/process.ts";
+import type { ReportViolation } from "../invariants.ts";
+
+/** An entry with times. The bounds are sums from the first entry on: subtract those of two entries. */
+export interface Moment {
+  readonly index: number;
+  readonly term: number;
+  /** The virtual time of the stamp, and of the first stamp of its term. */
+  readonly atMs: number;
+  readonly termAtMs: number;
+  readonly timeMs: number;
+  readonly clockMs: number;
+  /** The last entry that the leader had applied. */
+  readonly appliedIndex: number;
+  readonly elapsedMsMin: number;
+  readonly elapsedMsMax: number;
+  readonly uptimeMsMin: number;
+}
+
+/** A reading that another node has passed on has lost the delay of that message. */
+const MESSAGE_DELAY_MS = 500;
+const ROUNDING_MS = 3;
+
+export class Timeline {
+  readonly #rates: ClockRates;
+  readonly #nowMs: () => number;
+  readonly #report: ReportViolation;
+  /** The last moment up to each entry, by index and term. */
+  readonly #byEntry = new Map<string, Moment | undefined>();
+  /** By index and time of day. */
+  readonly #byStamp = new Map<string, Moment>();
+  /** When any log has last received an entry of each term. */
+  readonly #receivedMs = new Map<number, number>();
+  readonly #startMs = new WeakMap<Raft, number>();
+
+  constructor(rates: ClockRates, nowMs: () => number, report: ReportViolation) {
+    this.#rates = rates;
+    this.#nowMs = nowMs;
+    this.#report = report;
+  }
+
+  /** Returns the moment of a command. */
+  find({ index, timeMs }: { readonly index: number; readonly timeMs: number }): Moment | undefined {
+    return this.#byStamp.get(`${index}/${timeMs}`);
+  }
+
+  nodeStarted(raft: Raft): void {
+    this.#startMs.set(raft, this.#nowMs());
+  }
+
+  entryReceived(term: number): void {
+    this.#receivedMs.set(term, this.#nowMs());
+  }
+
+  /** A leader has appended a new entry. */
+  entryCreated(raft: Raft, process: Process, { index, term, kind, payload }: Entry): void {
+    const last = this.#byEntry.get(`${index - 1}/${raft.log.termAt(logIndex(index - 1))}`);
+    const times = kind === EntryKind.command ? timesOf(payload) : null;
+    this.#byEntry.set(`${index}/${term}`, last);
+    if (times === null) return;
+    const atMs = process.virtualTimeOf(times.clockMs);
+    if (atMs > Math.max(this.#nowMs(), process.pausedUntilMs)) {
+      this.#report("elapsed-time-rate", `entry ${index} does not have the monotonic time of ${process.name}`);
+    }
+    const stamp = { ...times, index, term, atMs, termAtMs: last?.term === term ? last.termAtMs : atMs };
+    const [min, max, uptimeMin] = last === undefined ? [0, 0, 0] : this.#boundsBetween(last, stamp, raft);
+    const moment = {
+      ...stamp,
+      appliedIndex: raft.appliedIndex,
+      elapsedMsMin: (last?.elapsedMsMin ?? 0) + min,
+      elapsedMsMax: (last?.elapsedMsMax ?? 0) + max,
+      uptimeMsMin: (last?.uptimeMsMin ?? 0) + uptimeMin,
+    };
+    this.#byEntry.set(`${index}/${term}`, moment);
+    this.#byStamp.set(`${index}/${times.timeMs}`, moment);
+  }
+
+  #boundsBetween(
+    last: Moment,
+    { term, atMs, timeMs, clockMs }: Pick<Moment, "term" | "atMs" | "timeMs" | "clockMs">,
+    leader: Raft,
+  ): readonly [elapsedMin: number, elapsedMax: number, uptimeMin: number] {
+    if (term === last.term) return [clockMs - last.clockMs, clockMs - last.clockMs, clockMs - last.clockMs];
+    const { min: slowest, max: fastest } = this.#rates;
+    const min = Math.max(0, atMs - (this.#receivedMs.get(last.term) ?? atMs) - MESSAGE_DELAY_MS) * slowest;
+    const max = (atMs - last.atMs) * fastest + ROUNDING_MS;
+    if ((this.#startMs.get(leader) ?? 0) < last.atMs) return [min, max, min];
+    // The leader has restarted since the last entry. It may have an older reading, or only its wall clock.
+    const driftMs = (last.atMs - last.termAtMs) * (fastest - slowest);
+    const wallMs = Math.max(0, timeMs - last.timeMs);
+    return [Math.max(0, Math.min(min - driftMs, wallMs)), Math.max(max + driftMs, wallMs), 0];
+  }
+}

@@ -1,0 +1,194 @@
+/** The replica computes the time of the cluster from the log, and fires the deadlines that are due at a tick. */
+
+import * as assert from "uvu/assert";
+import { Deadlines, FIRED_PER_KIND_MAX } from "../../src/machine/deadlines.ts";
+import { type ApplyContext, Replica } from "../../src/machine/index.ts";
+import { type ClockReading, encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
+import { encodeBytesCall } from "../../src/transport/protocol/target.ts";
+import { suite } from "../support/suite.ts";
+
+const test = suite("replica: deadlines");
+
+const HOUR_MS = 3_600_000;
+const EMPTY = new Uint8Array(0);
+
+/** A replica, and the clocks of the leader that writes its log. */
+class Fixture {
+  term = 1;
+  timeMs = 1_700_000_000_000;
+  clockMs = 5_000;
+  onFire: (id: string, context: ApplyContext) => void = () => {};
+  readonly failures: string[] = [];
+  replica = this.#newReplica();
+  #fired: string[] = [];
+  #onCommand: (context: ApplyContext) => void = () => {};
+  #commands = 0;
+
+  constructor() {
+    this.#apply({ type: "open-session" });
+  }
+
+  pass(ms: number): void {
+    this.timeMs += ms;
+    this.clockMs += ms;
+  }
+
+  /** Changes to a leader whose wall clock is that much ahead, and returns a reading of the last one's clock. */
+  elect(skewMs: number): ClockReading {
+    const { clockMs } = this.replica.time;
+    const reading = { term: this.term++, clockMs, ageMs: this.clockMs - clockMs };
+    this.timeMs += skewMs;
+    this.clockMs = 77;
+    return reading;
+  }
+
+  command(run: (context: ApplyContext) => void): void {
+    this.#onCommand = run;
+    const first = ++this.#commands;
+    this.#apply({ type: "commands", session: 1, floor: first, first, commands: [encodeBytesCall(EMPTY)] });
+  }
+
+  /** Sets a timer of each kind, with the name of the kind as its id. */
+  setBoth(delayMs: number): void {
+    this.command(({ timers }) => {
+      timers.set("timer", delayMs);
+      timers.set("monotonic", delayMs, { monotonic: true });
+    });
+  }
+
+  /** Returns the id and the data of each timer that has fired. */
+  tick(...readings: ClockReading[]): string[] {
+    this.#fired = [];
+    this.#apply({ type: "tick", readings });
+    return this.#fired;
+  }
+
+  async restore({ index, pieces } = this.replica.snapshot()): Promise<void> {
+    const read = async function* () {
+      yield* pieces;
+    };
+    this.replica = this.#newReplica();
+    await this.replica.restore(index, read());
+  }
+
+  #newReplica(): Replica {
+    const machine = {
+      apply: (_command: Uint8Array, context: ApplyContext) => {
+        this.#onCommand(context);
+        return EMPTY;
+      },
+      fire: (id: string, data: Uint8Array, context: ApplyContext) => {
+        this.#fired.push(id + data.join(""));
+        this.onFire(id, context);
+      },
+      query: () => EMPTY,
+      snapshot: () => [],
+      restore: async (pieces: AsyncIterable<Uint8Array>) => {
+        for await (const _ of pieces);
+      },
+    };
+    return new Replica(machine, (_index, error) => this.failures.push(error));
+  }
+
+  #apply(payload: Payload): void {
+    const bytes = encodePayload(payload);
+    stampTimes(bytes, this);
+    this.replica.apply(this.replica.appliedIndex + 1, bytes, this.term);
+  }
+}
+
+test("timers fire once after their delay, in order, unless they were replaced or cleared", () => {
+  const fixture = new Fixture();
+  fixture.command(({ timers }) => {
+    for (const id of ["c", "b", "a", "replaced", "cleared"]) timers.set(id, 100);
+    timers.set("first", 99, { data: Uint8Array.of(1, 2) });
+    timers.set("replaced", 200, { monotonic: true });
+    timers.clear("cleared");
+  });
+  fixture.pass(99);
+  assert.equal([fixture.tick(), fixture.replica.deadlines.firstDueInMs], [[], 1]);
+  fixture.pass(2);
+  fixture.onFire = (_id, { timers }) => timers.clear("a");
+  assert.equal([fixture.tick(), fixture.tick()], [["first12", "c", "b"], []]);
+  fixture.pass(100);
+  assert.equal([fixture.tick(), fixture.replica.deadlines.size], [["replaced"], 0]);
+});
+
+test("a timer that sets itself again without a delay fires once in each tick, and one that throws is gone", () => {
+  const fixture = new Fixture();
+  fixture.onFire = (id, { timers }) => timers.set(id, id === "loop" ? 0 : Number.NaN);
+  fixture.command(({ timers }) => {
+    for (const id of ["throws", "loop"]) timers.set(id, 0);
+  });
+  fixture.pass(1);
+  assert.equal(fixture.tick(), ["throws", "loop"]);
+  fixture.pass(1);
+  assert.equal([fixture.tick(), fixture.failures], [["loop"], ["invalid delay: NaN ms"]]);
+});
+
+test("a tick fires a bounded number of timers, and a lease does not wait for them", () => {
+  const deadlines = new Deadlines();
+  for (let i = 0; i < 4 * FIRED_PER_KIND_MAX; i++) deadlines.timers.set(`${i}`, 1, { monotonic: i % 2 === 0 });
+  deadlines.set("lease", "0", 9);
+  deadlines.time = { ...deadlines.time, elapsedMs: 10, uptimeMs: 10 };
+  const [first, ...others] = deadlines.takeDue();
+  assert.equal([first?.kind, others.length, deadlines.size], ["lease", 2 * FIRED_PER_KIND_MAX, 2 * FIRED_PER_KIND_MAX]);
+});
+
+test("with a reading of the last leader's clock, timers are on time whatever the wall clocks show", () => {
+  const fixture = new Fixture();
+  fixture.setBoth(1_000);
+  for (const skewMs of [HOUR_MS, -3 * HOUR_MS, HOUR_MS, HOUR_MS]) {
+    fixture.pass(250);
+    assert.equal(fixture.tick(fixture.elect(skewMs)), []);
+    fixture.timeMs += skewMs;
+  }
+  fixture.pass(1);
+  assert.equal(fixture.tick(), ["monotonic", "timer"]);
+});
+
+test("without a reading, the wall clocks count for a timer but not for a monotonic one, and never backwards", () => {
+  const fixture = new Fixture();
+  fixture.setBoth(HOUR_MS);
+  fixture.elect(-HOUR_MS);
+  assert.equal([fixture.tick(), fixture.replica.time.elapsedMs], [[], 0]);
+  fixture.elect(HOUR_MS + 1);
+  assert.equal(fixture.tick({ term: 1, clockMs: 5_000, ageMs: 1 }), ["timer"]);
+  assert.is(fixture.replica.deadlines.firstDueInMs, HOUR_MS + 1);
+});
+
+test("a reading from before the last entry does not count for a monotonic timer", () => {
+  const fixture = new Fixture();
+  fixture.setBoth(1_000);
+  const { term, clockMs } = fixture.elect(-HOUR_MS);
+  assert.equal(fixture.tick({ term, clockMs: clockMs - 500, ageMs: 1_501 }), ["timer"]);
+  assert.equal([fixture.replica.time.elapsedMs, fixture.replica.time.uptimeMs], [1_001, 0]);
+});
+
+test("a state that continues in a new cluster does not compare the clocks of two leaders with the same term", () => {
+  const fixture = new Fixture();
+  fixture.setBoth(1_000);
+  fixture.replica.skipTo(100);
+  fixture.clockMs += HOUR_MS;
+  assert.equal(fixture.tick(), []);
+});
+
+test("a snapshot has the time and the timers of its moment, in their order", async () => {
+  const fixture = new Fixture();
+  const ids = Array.from({ length: 400 }, (_, i) => `${400 - i} `.padEnd(400, "x"));
+  fixture.pass(30);
+  fixture.command(({ timers }) => {
+    timers.set("monotonic", 100, { monotonic: true, data: Uint8Array.of(7) });
+    for (const id of ids) timers.set(id, 100);
+    timers.set("never", Number.MAX_SAFE_INTEGER);
+  });
+  const { time } = fixture.replica;
+  const [bytes, snapshot] = [[...fixture.replica.snapshot().pieces], fixture.replica.snapshot()];
+  fixture.pass(101);
+  fixture.tick();
+  await fixture.restore(snapshot);
+  assert.equal([fixture.replica.time, [...fixture.replica.snapshot().pieces]], [time, bytes]);
+  assert.equal(fixture.tick(), ["monotonic7", ...ids]);
+});
+
+test.run();
