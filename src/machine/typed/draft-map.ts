@@ -1,6 +1,7 @@
 /** The draft of a Map. It records changes beside the Map of the state, and does not copy that. */
 
 import { enter, isObject, type ValuePosition } from "../../platform/codec/plain-value.ts";
+import { shallowSizeOf, sizeOf, sizeOfKey } from "../size.ts";
 import { checkSize, DRAFT_MARKER, imitateNative, iteratorOf } from "./draft-collection.ts";
 import { type DraftNode, type DraftTransaction, type Finalizer, NODE } from "./draft-node.ts";
 
@@ -31,6 +32,10 @@ export class DraftMap extends Map<unknown, unknown> implements DraftNode {
 
   get transaction(): DraftTransaction {
     return this.#transaction;
+  }
+
+  get base(): Map<unknown, unknown> {
+    return this.#base;
   }
 
   get depth(): number {
@@ -129,6 +134,7 @@ export class DraftMap extends Map<unknown, unknown> implements DraftNode {
       at.key = key;
       if (newValue === DELETED) {
         deleted.push(key);
+        finalizer.grow(-sizeOfKey(key) - sizeOf(base.get(key)));
         continue;
       }
       const old = base.get(key);
@@ -141,6 +147,7 @@ export class DraftMap extends Map<unknown, unknown> implements DraftNode {
     }
     if (!isCleared && deleted.length === 0 && set.length === 0) return base;
     checkSize(this.size, at);
+    if (isCleared) finalizer.grow(shallowSizeOf(base) - sizeOf(base));
     const apply = (): void => {
       if (isCleared) base.clear();
       for (const key of deleted) base.delete(key);

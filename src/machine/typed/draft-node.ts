@@ -10,6 +10,8 @@ export interface DraftNode {
   readonly transaction: DraftTransaction;
   /** The object that user code reads and changes. */
   readonly draft: object;
+  /** The container in the state. */
+  readonly base: Container;
   /** The nesting depth of the container, from 1 for the root. */
   readonly depth: number;
   /** Returns the current content, which may contain drafts. The caller must not change it. */
@@ -21,12 +23,14 @@ export interface DraftNode {
   finalize(finalizer: Finalizer, at: ValuePosition | null): Container;
 }
 
-/** The first phase of a commit: creates and checks the new values, and does not change the state. */
+/** The first phase of a commit: creates, checks and measures the new values, and does not change the state. */
 export interface Finalizer {
   /** Returns the value to store. @param old the value to replace @throws TypeError if it can't be stored */
   value(value: unknown, at: ValuePosition, old?: unknown): unknown;
-  /** Returns the key of a Map or the member of a Set to store. @throws TypeError if it can't be stored */
+  /** Returns a new key of a Map or member of a Set to store. @throws TypeError if it can't be stored */
   key(key: unknown, at: ValuePosition): unknown;
+  /** Counts a change of the size that `value` and `key` do not see: deleted values, and properties. */
+  grow(bytes: number): void;
   /** Registers a change of a Map or Set for the second phase. */
   addChange(change: CollectionChange): void;
 }

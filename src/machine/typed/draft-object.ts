@@ -9,6 +9,7 @@ import {
   setProperty,
   type ValuePosition,
 } from "../../platform/codec/plain-value.ts";
+import { shallowSizeOf, sizeOf } from "../size.ts";
 import { type DraftNode, type DraftTransaction, type Finalizer, NODE } from "./draft-node.ts";
 
 const ATTRIBUTES = ["writable", "enumerable", "configurable"] as const;
@@ -19,6 +20,15 @@ const copyOf = (object: PlainObject): PlainObject =>
   Array.isArray(object) ? (object.slice() as unknown as PlainObject) : { ...object };
 
 const isIndex = (key: string): boolean => Number(key) < ARRAY_LENGTH_MAX && String(Number(key) >>> 0) === key;
+
+/** Returns the change of the size by added and deleted properties, without the values that were added or replaced. */
+function growthOfProperties(before: PlainObject, after: PlainObject): number {
+  let growth = shallowSizeOf(after) - shallowSizeOf(before);
+  if (Array.isArray(before) && Array.isArray(after)) {
+    for (let i = after.length; i < before.length; i++) growth -= sizeOf(before[i]);
+  } else for (const key of Object.keys(before)) if (!Object.hasOwn(after, key)) growth -= sizeOf(before[key]);
+  return growth;
+}
 
 export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
   readonly transaction: DraftTransaction;
@@ -35,6 +45,10 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
     this.depth = depth;
     this.#base = base;
     this.draft = new Proxy(base, this);
+  }
+
+  get base(): PlainObject {
+    return this.#base;
   }
 
   get(_: PlainObject, key: PropertyKey): unknown {
@@ -111,11 +125,12 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
     let finalized = latest;
     for (const [key, value] of this.#changedEntries(at)) {
       at.key = key;
-      const result = finalizer.value(value, at, this.#base[key]);
+      const result = finalizer.value(value, at, Object.hasOwn(this.#base, key) ? this.#base[key] : undefined);
       if (Object.is(result, latest[key])) continue;
       if (finalized === latest) finalized = copyOf(latest);
       setProperty(finalized, key, result);
     }
+    if (this.#copy !== null) finalizer.grow(growthOfProperties(this.#base, finalized));
     return finalized;
   }
 

@@ -1,6 +1,7 @@
 /** The draft of a Set. It records changes beside the Set of the state, and does not copy that. */
 
 import { enter, type ValuePosition } from "../../platform/codec/plain-value.ts";
+import { shallowSizeOf, sizeOf, sizeOfKey } from "../size.ts";
 import { checkSize, DRAFT_MARKER, imitateNative, iteratorOf } from "./draft-collection.ts";
 import { type DraftNode, type DraftTransaction, type Finalizer, NODE } from "./draft-node.ts";
 
@@ -26,6 +27,10 @@ export class DraftSet extends Set<unknown> implements DraftNode {
 
   get transaction(): DraftTransaction {
     return this.#transaction;
+  }
+
+  get base(): Set<unknown> {
+    return this.#base;
   }
 
   get depth(): number {
@@ -154,6 +159,8 @@ export class DraftSet extends Set<unknown> implements DraftNode {
     }
     if (!isCleared && deleted.length === 0 && added.length === 0) return base;
     checkSize(this.size, at);
+    if (isCleared) finalizer.grow(shallowSizeOf(base) - sizeOf(base));
+    else for (const member of deleted) finalizer.grow(-sizeOfKey(member));
     const apply = (): void => {
       if (isCleared) base.clear();
       for (const member of deleted) base.delete(member);

@@ -32,6 +32,7 @@ import {
   setProperty,
   type ValuePosition,
 } from "../../platform/codec/plain-value.ts";
+import { shallowSizeOf, sizeOf, sizeOfKey, updateSize } from "../size.ts";
 import { DraftMap } from "./draft-map.ts";
 import { type CollectionChange, type DraftNode, DraftTransaction, type Finalizer, nodeOf } from "./draft-node.ts";
 import { DraftObject } from "./draft-object.ts";
@@ -43,10 +44,11 @@ export interface Draft<S> {
    * Applies all changes to the state, and closes the draft. If it throws, nothing has changed.
    *
    * @param beforeChange is called for each Map and Set that is about to change in place
+   * @param beforeCommit receives the growth of the state's size, see `size.ts`. It may throw to drop the changes
    * @returns the new root of the state
    * @throws TypeError if the draft contains a value that can't be stored
    */
-  commit(beforeChange?: (collection: Collection) => void): S;
+  commit(beforeChange?: (collection: Collection) => void, beforeCommit?: (growth: number) => void): S;
   /** Closes the draft. From now on, reading and changing it throws. */
   close(): void;
 }
@@ -58,11 +60,12 @@ export function openDraft<S>(root: S, { readonly }: { readonly readonly: boolean
   if (node === null) throw new TypeError("a state is an object, an array, a Map or a Set");
   return {
     root: node.draft as S,
-    commit: (beforeChange) => {
+    commit: (beforeChange, beforeCommit) => {
       transaction.checkWrite();
       const commit = new Commit(transaction);
       const newRoot = commit.finalize(node, null);
       transaction.end();
+      beforeCommit?.(commit.growth);
       commit.applyChanges(beforeChange);
       return newRoot as S;
     },
@@ -147,12 +150,16 @@ function copyOf(value: object, parent: ValuePosition | null, copier: Copier): un
 
 /**
  * Commits a transaction in two phases: first it creates and checks all new values, then it changes Maps and Sets in
- * place.
+ * place. The first phase also measures what is added and removed. Parts that were only moved cancel out.
  */
 class Commit implements Finalizer {
+  /** By how many bytes the state grows. Negative if it shrinks. */
+  growth = 0;
   readonly #transaction: DraftTransaction | null;
   readonly #finalized = new Set<DraftNode>();
   readonly #changes: CollectionChange[] = [];
+  /** The arguments of `updateSize` for each container that changes. */
+  readonly #resized: Parameters<typeof updateSize>[] = [];
 
   /** @param transaction null for a new state */
   constructor(transaction: DraftTransaction | null) {
@@ -161,24 +168,36 @@ class Commit implements Finalizer {
 
   finalize(node: DraftNode, at: ValuePosition | null): Container {
     this.#finalized.add(node);
-    return node.finalize(this, at);
+    const before = this.growth;
+    const container = node.finalize(this, at);
+    const growth = this.growth - before;
+    if (growth !== 0 || container !== node.base) this.#resized.push([node.base, container, growth]);
+    return container;
   }
 
   value(value: unknown, at: ValuePosition | null, old?: unknown): unknown {
     if (!isObject(value)) {
       checkPrimitive(value, at);
-      return value;
+      return this.#replace(old, value);
     }
     const node = nodeOf(value);
-    if (node !== null && this.#canMoveTo(node, at)) return this.finalize(node, at);
+    if (node !== null && this.#canMoveTo(node, at)) {
+      if (node.base !== old) this.growth += sizeOf(node.base) - sizeOf(old);
+      return this.finalize(node, at);
+    }
     if (isObject(old) && isLeaf(value) && isLeaf(old) && isSameLeaf(value, old)) return old;
-    return copyOf(value, at, this);
+    return this.#replace(old, copyOf(value, at, this));
   }
 
   key(key: unknown, at: ValuePosition): unknown {
     if (isObject(key)) throw notStorable(at.parent, "an object as a key or member");
     checkPrimitive(key, at);
+    this.growth += sizeOfKey(key);
     return key;
+  }
+
+  grow(bytes: number): void {
+    this.growth += bytes;
   }
 
   addChange(change: CollectionChange): void {
@@ -188,6 +207,13 @@ class Commit implements Finalizer {
   applyChanges(beforeChange?: (collection: Collection) => void): void {
     for (const { collection } of this.#changes) beforeChange?.(collection);
     for (const change of this.#changes) change.apply();
+    for (const resized of this.#resized) updateSize(...resized);
+  }
+
+  /** Counts a new value. The values in it were counted when they were copied. */
+  #replace(old: unknown, value: unknown): unknown {
+    this.growth += shallowSizeOf(value) - sizeOf(old);
+    return value;
   }
 
   /**

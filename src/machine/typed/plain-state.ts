@@ -4,6 +4,7 @@
  */
 
 import { type Collection, isArray, isMap, isObject, isPlainObject, isSet } from "../../platform/codec/plain-value.ts";
+import { sizeOf } from "../size.ts";
 import { openDraft, plainCopy, stateCopy } from "./draft.ts";
 import {
   type CollectionCopy,
@@ -15,6 +16,7 @@ import {
 
 export class PlainState<S> {
   #root: S;
+  #bytes: number;
   readonly #pieceBytesMax: number;
   /**
    * The snapshots that are being read. The references are weak, so that an abandoned snapshot does not have to be
@@ -29,6 +31,7 @@ export class PlainState<S> {
    */
   constructor(root: S, pieceBytesMax = PIECE_BYTES_MAX) {
     this.#root = copyRoot(root);
+    this.#bytes = sizeOf(this.#root);
     this.#pieceBytesMax = pieceBytesMax;
   }
 
@@ -37,20 +40,32 @@ export class PlainState<S> {
     return this.#root;
   }
 
+  /** The size of the state, see `size.ts`. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
   /**
    * Runs a function that may change the state. All changes take effect when it returns. If it throws, nothing has
    * changed.
    *
+   * @param admit receives the growth of `bytes` before the changes take effect, and may throw to drop them
    * @returns a copy of the function's result
    * @throws TypeError if the function is asynchronous, or returns or stores a value that can't be stored; and any error
    * of the function
    */
-  change<T>(run: (draft: S) => T): T {
+  change<T>(run: (draft: S) => T, admit?: (growth: number) => void): T {
     this.#checkIdle();
     const draft = openDraft(this.#root, { readonly: false });
     try {
       const result = this.#run("change", run, draft.root);
-      this.#root = draft.commit((collection) => this.#copyForSnapshots(collection));
+      this.#root = draft.commit(
+        (collection) => this.#copyForSnapshots(collection),
+        (growth) => {
+          admit?.(growth);
+          this.#bytes += growth;
+        },
+      );
       return result;
     } finally {
       draft.close();

@@ -1,0 +1,91 @@
+/**
+ * Estimates how much memory plain values take, for the quota. An estimate depends on the value alone, not on the
+ * runtime or on how the value came about, so that all replicas decide the same, also after they have read a snapshot.
+ * For the same reason, changing a number here changes the protocol.
+ *
+ * The numbers are those of V8 without pointer compression, rounded up. `test/machine/size.test.ts` compares them with
+ * the heap.
+ */
+
+import { isLeaf, isObject, type PlainObject } from "../platform/codec/plain-value.ts";
+
+/** An object or array without its content. */
+const OBJECT_BYTES = 48;
+/** A property or an element. It includes a number, so that no number is larger than another. */
+const SLOT_BYTES = 16;
+/** A Map or Set with its first hash table. */
+const COLLECTION_BYTES = 192;
+/** An entry of a hash table that is two thirds full. */
+const ENTRY_BYTES = 48;
+/** A typed array and its buffer, without the bytes. */
+export const BINARY_BYTES = 224;
+/** An object with more properties is probably a dictionary, which does not share its keys with other objects. */
+const SHARED_KEYS_MAX = 16;
+/** The size of a container is remembered if measuring it takes this many steps. */
+const STEPS_MAX = 64;
+
+/** Engines store a text in one byte for each character, unless it has one of these. */
+const TWO_BYTE_CHARACTER = /[\u0100-\uffff]/;
+
+/** The sizes of large containers. This only saves time: no size depends on it. */
+const knownSizes = new WeakMap<object, number>();
+/** How many values were measured, apart from those in containers whose size is now known. */
+let steps = 0;
+
+export const sizeOfText = (text: string): number =>
+  16 + 8 * Math.ceil(text.length / (TWO_BYTE_CHARACTER.test(text) ? 4 : 8));
+
+/**
+ * Returns the size of a value with all that it contains. Containers in it must not change afterwards, unless
+ * `updateSize` is called for each of them.
+ */
+export function sizeOf(value: unknown): number {
+  steps++;
+  if (!isObject(value) || isLeaf(value)) return shallowSizeOf(value);
+  const known = knownSizes.get(value);
+  if (known !== undefined) return known;
+  const start = steps;
+  const size = shallowSizeOf(value) + contentSizeOf(value);
+  if (steps - start >= STEPS_MAX) {
+    knownSizes.set(value, size);
+    steps = start;
+  }
+  return size;
+}
+
+/** Returns the size of a key of a Map or a member of a Set, with its entry. */
+export const sizeOfKey = (key: unknown): number => ENTRY_BYTES + shallowSizeOf(key);
+
+/** Returns the size of a value without the values in it, and of a Map or Set without its entries. */
+export function shallowSizeOf(value: unknown): number {
+  if (typeof value === "string") return sizeOfText(value);
+  if (typeof value === "bigint") return sizeOfText(value.toString(32));
+  if (!isObject(value)) return 0;
+  if (Array.isArray(value)) return OBJECT_BYTES + SLOT_BYTES * value.length;
+  if (value instanceof Map || value instanceof Set) return COLLECTION_BYTES;
+  if (isLeaf(value)) return "byteLength" in value ? BINARY_BYTES + value.byteLength : 2 * OBJECT_BYTES;
+  const keys = Object.keys(value);
+  let size = OBJECT_BYTES;
+  for (const key of keys) size += keys.length > SHARED_KEYS_MAX ? sizeOfKey(key) : SLOT_BYTES + key.length;
+  return size;
+}
+
+function contentSizeOf(container: object): number {
+  let size = 0;
+  if (container instanceof Map) for (const [key, value] of container) size += sizeOfKey(key) + sizeOf(value);
+  else if (container instanceof Set) for (const member of container) size += ENTRY_BYTES + sizeOf(member);
+  else for (const value of Object.values(container as PlainObject)) size += sizeOf(value);
+  return size;
+}
+
+/**
+ * Records that a container has changed in place, or was replaced by a changed copy. The containers in it come first.
+ *
+ * @param growth by how much its size has changed
+ */
+export function updateSize(before: object, after: object, growth: number): void {
+  const known = knownSizes.get(before);
+  if (known !== undefined) knownSizes.set(after, known + growth);
+  // While that takes little time: later it may have millions of entries.
+  else if ((after instanceof Map || after instanceof Set) && after.size >= STEPS_MAX) sizeOf(after);
+}
