@@ -30,6 +30,7 @@ export {
   Machines,
   type MachineVersion,
   machine,
+  type Quota,
   Rejection,
   type SnapshotFormat,
   type StandardSchema,

@@ -17,7 +17,7 @@ import {
   type Outcome,
 } from "../transport/protocol/entry.ts";
 import { type CallStart, Calls, type CallsOptions } from "./call.ts";
-import { invalidResponse, toConclaveError, unknownOutcome } from "./errors.ts";
+import { invalidResponse, quotaExceeded, toConclaveError, unknownOutcome } from "./errors.ts";
 import type { LastSeenIndex } from "./last-seen-index.ts";
 import type { ConnectedLeader } from "./leader-tracker.ts";
 import type { CallOptions } from "./options.ts";
@@ -60,6 +60,9 @@ class Command extends Request {
         break;
       case "forgotten":
         this.reject(unknownOutcome("its result is no longer kept"));
+        break;
+      case "over-quota":
+        this.reject(quotaExceeded(outcome));
         break;
       case "failed":
         this.reject(new ConclaveError("MACHINE_FAILED", "The state machine failed on this command."));

@@ -1,6 +1,7 @@
 /** The errors that calls of a client fail with. */
 
-import { ConclaveError, type ErrorCode, messageOf } from "../platform/errors.ts";
+import { ConclaveError, type ErrorCode, messageOf, QUOTA_REMEDY } from "../platform/errors.ts";
+import { describeOwner, type QuotaOwner } from "../transport/protocol/entry.ts";
 
 export const invalidArgument = (message: string, cause?: unknown): ConclaveError =>
   new ConclaveError("INVALID_ARGUMENT", message, { cause });
@@ -51,4 +52,11 @@ export function decodeResponse<T>(code: ErrorCode, decode: () => T): T {
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function checkBytes(name: string, bytes: unknown): void {
   if (!(bytes instanceof Uint8Array)) throw invalidArgument(`The ${name} must be a Uint8Array.`);
+}
+
+/** The error of a command for which the quota has no room. */
+export function quotaExceeded({ machine, name }: QuotaOwner): ConclaveError {
+  const message = `The quota of the cluster has no room for more data of ${describeOwner({ machine, name })}.`;
+  const details = { machine, name };
+  return new ConclaveError("QUOTA_EXCEEDED", `${message} Nothing was changed. ${QUOTA_REMEDY}`, { details });
 }

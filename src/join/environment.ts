@@ -33,8 +33,8 @@ export function environmentOf(options: EnvironmentOptions, config: Config): Envi
   const hasOwnPort = server === undefined || config.directories.some(({ node }) => node === id);
   if (tls?.cert !== undefined && !hasOwnPort) throw new ConclaveError("INVALID_ARGUMENT", UNUSED_CERTIFICATE);
   // Not a copy of all properties: `security` of the real environment reads variables that `keys` replaces.
-  const { clock, random, network, disk } = options.environment ?? realEnvironment;
-  return { clock, random, network, disk, security };
+  const { clock, random, network, disk, memoryBytes } = options.environment ?? realEnvironment;
+  return { clock, random, network, disk, memoryBytes, security };
 }
 
 const EMPTY_KEYS =

@@ -11,7 +11,7 @@ import { RECIPES } from "../features/machines.ts";
 import { type AnyMachine, Machines, type StateMachine } from "../machine/index.ts";
 import { MACHINE_OPTIONS } from "../machine/typed/definition.ts";
 import { type Config, parseConfig, readConfig } from "../platform/config/index.ts";
-import type { ConclaveError } from "../platform/errors.ts";
+import { type ConclaveError, QUOTA_REMEDY } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
@@ -44,6 +44,11 @@ export interface JoinOptions extends SecurityOptions, Pick<ConnectOptions, "acto
    * away. Choose a time longer than any outage, such as a day. Default: members are never removed.
    */
   readonly removeAbsentMs?: number;
+  /**
+   * Together with `peers`: the most memory for the replicated state, in bytes, from 4 MiB on. The lowest value of all
+   * members applies. Default: about a quarter of this process's heap limit, or of its container's memory if that is less.
+   */
+  readonly quotaBytes?: number;
   /** The URL of this node, if it is not the configured one. A node that is not configured needs it at its first start. */
   readonly url?: string;
   /** The host name or IP address on which to listen. Default: the host of the URL. */
@@ -70,7 +75,7 @@ export interface JoinOptions extends SecurityOptions, Pick<ConnectOptions, "acto
    * in cluster mode), but does not notice a server that listens with `reusePort`.
    */
   readonly server?: Server;
-  /** Receives the events of the node, for a log. By default, failures of state machines and of the node become process warnings. */
+  /** Receives the events of the node, for a log. By default, failures and a nearly used quota become process warnings. */
   readonly onEvent?: (event: NodeEvent) => void;
   /** Commands that read the clock or draw random numbers throw. Default: true unless NODE_ENV is "production". */
   readonly checkDeterminism?: boolean | undefined;
@@ -85,6 +90,7 @@ export const JOIN_OPTIONS: OptionTypes<JoinOptions> = {
   peers: "object?",
   cluster: "string?",
   removeAbsentMs: "number?",
+  quotaBytes: "number?",
   url: "string?",
   host: "string?",
   joinUrls: "string[]?",
@@ -279,26 +285,28 @@ export async function configOf({
   peers,
   cluster,
   removeAbsentMs,
-}: Pick<JoinOptions, "config" | "peers" | "cluster" | "removeAbsentMs">): Promise<Config> {
+  quotaBytes,
+}: Pick<JoinOptions, "config" | "peers" | "cluster" | "removeAbsentMs" | "quotaBytes">): Promise<Config> {
   if ((config === undefined) === (peers === undefined)) {
     throw invalidArgument("Pass either `config` or `peers`.");
   }
-  if (config !== undefined && (cluster ?? removeAbsentMs) !== undefined) {
-    const name = cluster === undefined ? "removeAbsentMs" : "cluster";
+  const [name] = Object.entries({ cluster, removeAbsentMs, quotaBytes }).find(([, value]) => value !== undefined) ?? [];
+  if (config !== undefined && name !== undefined) {
     throw invalidArgument(`The option "${name}" has no effect beside "config". Set it in the configuration.`);
   }
   if (typeof config === "string") return readConfig(config);
   if (config !== undefined) return parseConfig(config, "the configuration");
   const nodes = Object.entries(peers ?? {}).map(([id, url]) => ({ id, url }));
-  return parseConfig({ cluster: cluster ?? "conclave", nodes, removeAbsentMs }, "peers");
+  return parseConfig({ cluster: cluster ?? "conclave", nodes, removeAbsentMs, quotaBytes }, "peers");
 }
 
 /**
- * Reports failures of state machines, and a rejected request to join, as process warnings, each text once. Clients do
- * not get the errors of machines, because they may differ between replicas.
+ * Reports failures of state machines, a nearly used quota and a rejected request to join as process warnings, each text
+ * once. Clients do not get the errors of machines, because they may differ between replicas.
  */
 export function warnOfFailures(event: NodeEvent): void {
   if (event.type === "machine-failed") warnOnce(`A state machine has failed: ${event.error}`);
+  else if (event.type === "quota-nearly-used") warnOnce(`The state of the cluster nears its quota. ${QUOTA_REMEDY}`);
   else if (event.type === "activation-failed") {
     warnOnce(`Version ${event.version} of machine ${event.name} can't be activated: ${event.reason}`);
   } else if (event.type === "join-rejected") warnOnce(`${event.by} does not let this node join: ${event.reason}`);

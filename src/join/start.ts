@@ -55,6 +55,7 @@ export async function startConfiguredNode(options: ConfiguredNodeOptions): Promi
       timing: { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs },
       clockDriftMax: config.clockDriftMax,
       removeAbsentMs: config.removeAbsentMs,
+      quotaBytes: config.quotaBytes,
       limits: config.limits,
       onEvent: options.onEvent,
       onFatal: options.onFatal,

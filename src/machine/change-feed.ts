@@ -40,6 +40,8 @@ const PAGE_BYTES_MAX = 256 * 1024;
 const PAGE_SCANNED_MAX = 10_000;
 /** A watch that has no news is told to continue at a later revision after this many changes of other keys. */
 const BEHIND_MAX = 1_000;
+/** The memory of a change beside its bytes and its key. */
+const CHANGE_BYTES = 256;
 
 export class ChangeFeed<Change extends FeedChange> {
   readonly #options: FeedOptions<Change>;
@@ -50,6 +52,10 @@ export class ChangeFeed<Change extends FeedChange> {
   #first = 0;
   /** The bytes of all changes, with those that were dropped. */
   #addedBytes = 0;
+  /** The memory of the changes that are kept, beside their bytes. */
+  #overheadBytes = 0;
+  /** The last argument of `trim`. Only for watches, because snapshots do not have it. */
+  #memoryBytesMax = Number.POSITIVE_INFINITY;
   /** For exact matches: the last revision of each key that still has changes. */
   readonly #lastOfKey: Map<string, number> | null;
   #lastRevision: number;
@@ -82,6 +88,11 @@ export class ChangeFeed<Change extends FeedChange> {
     return this.#bytesFrom(this.firstRevision);
   }
 
+  /** The estimated memory of the changes that are kept. */
+  get memoryBytes(): number {
+    return this.bytes + this.#overheadBytes;
+  }
+
   /** True if the last transaction has all of its changes. */
   get isComplete(): boolean {
     return this.#changes.at(-1)?.more !== true;
@@ -92,13 +103,20 @@ export class ChangeFeed<Change extends FeedChange> {
     if (change.revision !== this.#lastRevision + 1) {
       throw new RangeError(`expected the change with revision ${this.#lastRevision + 1}, not ${change.revision}`);
     }
-    const { countMax, bytesMax, bytesOf } = this.#options;
+    const { bytesOf } = this.#options;
     this.#lastRevision = change.revision;
     this.#changes.push(change);
     this.#offsets.push(this.#addedBytes);
     this.#addedBytes += bytesOf(change);
+    this.#overheadBytes += overheadOf(change);
     this.#lastOfKey?.set(change.key, change.revision);
-    while (this.count > 0 && (this.count > countMax || this.bytes > bytesMax || this.#isCut)) this.#dropOldest();
+    this.#dropBeyond(Number.POSITIVE_INFINITY);
+  }
+
+  /** Drops the oldest changes until the others fit into the memory that the quota leaves for them. */
+  trim(memoryBytesMax: number): void {
+    this.#memoryBytesMax = memoryBytesMax;
+    this.#dropBeyond(memoryBytesMax);
   }
 
   /** Returns a copy of the changes, oldest first. */
@@ -125,7 +143,8 @@ export class ChangeFeed<Change extends FeedChange> {
 
   /** Whether a watch has to continue from a later revision soon, because changes from this one on will be dropped. */
   isOutdated(fromRevision: number): boolean {
-    const { countMax, bytesMax } = this.#options;
+    const countMax = Math.min(this.#options.countMax, this.#memoryBytesMax / (2 * CHANGE_BYTES));
+    const bytesMax = Math.min(this.#options.bytesMax, this.#memoryBytesMax / 2);
     const behind = this.#lastRevision + 1 - fromRevision;
     if (behind <= 0) return false;
     const isHalfFull = this.count * 2 > countMax || this.bytes * 2 > bytesMax;
@@ -158,10 +177,20 @@ export class ChangeFeed<Change extends FeedChange> {
     return { type: "changes", changes, nextRevision: revision };
   }
 
+  #dropBeyond(memoryBytesMax: number): void {
+    const { countMax, bytesMax } = this.#options;
+    while (this.count > 0) {
+      const isTooLarge = this.count > countMax || this.bytes > bytesMax || this.memoryBytes > memoryBytesMax;
+      if (!(isTooLarge || this.#isCut)) return;
+      this.#dropOldest();
+    }
+  }
+
   #dropOldest(): void {
     const oldest = this.#changes[this.#first];
     this.#changes[this.#first++] = undefined;
     this.#isCut = oldest?.more === true;
+    if (oldest !== undefined) this.#overheadBytes -= overheadOf(oldest);
     if (oldest !== undefined && this.#lastOfKey?.get(oldest.key) === oldest.revision)
       this.#lastOfKey.delete(oldest.key);
     // Copies the arrays so rarely that each change is moved only once on average.
@@ -179,6 +208,8 @@ export class ChangeFeed<Change extends FeedChange> {
     return this.#changes.length - 1 - (this.#lastRevision - revision);
   }
 }
+
+const overheadOf = ({ key }: FeedChange): number => CHANGE_BYTES + key.length;
 
 /** Marks the last change of a page as the end of its transaction, whose later changes are of other keys. */
 function endTransaction<Change extends FeedChange>(changes: Change[]): void {

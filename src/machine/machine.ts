@@ -3,6 +3,7 @@
 import type { Metric } from "../platform/codec/prometheus.ts";
 import type { Limits } from "../platform/limits.ts";
 import { decodeBytesCall } from "../transport/protocol/target.ts";
+import type { Quota, Room } from "./quota.ts";
 
 /**
  * A replicated state machine. Every replica applies the same commands in the same order and must reach the same state,
@@ -43,6 +44,15 @@ export interface StateMachine {
    * @internal
    */
   readonly readsTargets?: true;
+  /**
+   * The memory of the state in bytes, for the quota; see also `ApplyContext.quota`. It is read for every command, so keep
+   * it up to date instead of computing it. Equal states must have equal sizes, also after `restore`. Default: 0.
+   */
+  readonly bytes?: number;
+  /** @internal The size of caches, which `bytes` does not include. */
+  readonly cacheBytes?: number;
+  /** @internal Drops old changes, and evicts from caches, until they fit. Called after every entry. */
+  trim?(room: Room, context: ApplyContext): void;
   /** Applies one command and returns its result. Must not throw: return a result that describes the error instead. */
   apply(command: Uint8Array, context: ApplyContext): Uint8Array;
   /**
@@ -125,6 +135,8 @@ export interface ApplyContext {
    * changes or a clock is set. Only the time across a restart of all nodes is taken from their wall clocks.
    */
   readonly elapsedMs: number;
+  /** A machine that reports its `bytes` asks the quota before it grows. */
+  readonly quota: Quota;
   /** Sets and clears the timers of the machine. */
   readonly timers: Timers;
 }

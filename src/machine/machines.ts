@@ -9,6 +9,7 @@ import type { Metric } from "../platform/codec/prometheus.ts";
 import { ConclaveError } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import { checkOptions } from "../platform/options.ts";
+import { KEY_VALUE_STORE } from "../platform/security/rights.ts";
 import { type CallRejection, encodeCallResult, encodeInactive, inactive } from "../transport/protocol/machine-calls.ts";
 import { isForRootMachine, isInterfaceQuery, type Target, targetOf } from "../transport/protocol/target.ts";
 import {
@@ -19,6 +20,7 @@ import {
   type StateMachine,
   type SupportedMachine,
 } from "./machine.ts";
+import type { Room } from "./quota.ts";
 import { closeSourcesAfter, takeFirstPiece } from "./snapshot-iterator.ts";
 import type { AnyMachine } from "./typed/definition.ts";
 import { type SnapshotLoader, TypedMachine, type TypedMachineOptions } from "./typed/typed-machine.ts";
@@ -70,6 +72,17 @@ export class Machines implements StateMachine {
     if (this.#definitions.size < definitions.length) {
       throw new ConclaveError("INVALID_ARGUMENT", "Two machines have the same name.");
     }
+  }
+
+  get bytes(): number {
+    let bytes = this.#root.bytes ?? 0;
+    for (const machine of this.#active.values()) bytes += machine.bytes;
+    return bytes;
+  }
+
+  trim(room: Room, context: ApplyContext): void {
+    this.#root.trim?.(room, context);
+    for (const machine of this.#active.values()) machine.trim(room);
   }
 
   apply(command: Uint8Array, context: ApplyContext): Uint8Array {
@@ -153,9 +166,15 @@ export class Machines implements StateMachine {
 
   /** A machine that is not active yet has the metrics of its initial state. */
   metrics(): readonly Metric[] {
-    return [...this.#definitions].flatMap(
+    const own = [...this.#definitions].flatMap(
       ([name, { state, metrics }]) => this.#active.get(name)?.metrics() ?? metrics?.(state() as never) ?? [],
     );
+    const samples = [[KEY_VALUE_STORE, this.#root] as const, ...this.#active].map(([machine, { bytes = 0 }]) => ({
+      labels: { machine },
+      value: bytes,
+    }));
+    const help = "The estimated memory of the state of each machine.";
+    return [...own, { name: "conclave_machine_bytes", type: "gauge", help, samples }];
   }
 
   activate({ name, version }: MachineVersion): void {

@@ -4,6 +4,7 @@
  *     protocolVersion   the active protocol version, if it is not the first one
  *     sessions          client sessions, each with its stored outcomes
  *     revokedKeys       the ids of revoked keys, if there are any
+ *     quota             the quota, once it is set
  *     deadlines         the time of the cluster, and its deadlines
  *     sessionsEnd       number of sessions
  *     machine           the pieces of `StateMachine.snapshot`
@@ -18,6 +19,7 @@ import { emptyTree } from "../platform/runtime/tree.ts";
 import { PROTOCOL_VERSIONS } from "../transport/link/index.ts";
 import { type Outcome, readOutcome, writeOutcome } from "../transport/protocol/entry.ts";
 import { Deadlines } from "./deadlines.ts";
+import { NO_QUOTA, type QuotaState, readQuota, writeQuota } from "./quota.ts";
 import { firstStoredNumber, newSession, type Session, type SessionTree, storeOutcome } from "./session.ts";
 
 const Tag = {
@@ -28,6 +30,7 @@ const Tag = {
   deadlines: 5,
   revokedKeys: 7,
   protocolVersion: 8,
+  quota: 20,
 } as const;
 const Item = { session: 1, outcome: 2 } as const;
 
@@ -43,6 +46,7 @@ export interface ReplicaState {
   readonly deadlines: Iterable<Uint8Array>;
   readonly sessions: SessionTree;
   readonly revokedKeys: readonly string[];
+  readonly quota: QuotaState;
   readonly machine: Iterable<Uint8Array>;
 }
 
@@ -50,7 +54,7 @@ export const deadlinePieces = (deadlines: Deadlines): Iterable<Uint8Array> => de
 
 export function* snapshotPieces(
   index: number,
-  { protocolVersion, deadlines, sessions, revokedKeys, machine }: ReplicaState,
+  { protocolVersion, deadlines, sessions, revokedKeys, quota, machine }: ReplicaState,
 ): Generator<Uint8Array> {
   if (protocolVersion > FIRST_PROTOCOL_VERSION) {
     yield new ByteWriter(5).u8(Tag.protocolVersion).u32(protocolVersion).finish();
@@ -68,6 +72,7 @@ export function* snapshotPieces(
     for (const id of revokedKeys) writer.text(id);
     yield writer.finish();
   }
+  if (Number.isFinite(quota.bytes)) yield writeQuota(new ByteWriter(64).u8(Tag.quota), quota).finish();
   yield* deadlines;
   yield new ByteWriter(9).u8(Tag.sessionsEnd).u53(sessions.size).finish();
   let count = 0;
@@ -104,17 +109,19 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<Snaps
   const sessions = new SessionsReader();
   const revokedKeys: string[] = [];
   const deadlines = new Deadlines();
+  let quota = NO_QUOTA;
   for (;;) {
     const reader = await nextPiece(pieces);
     const tag = reader.u8();
     if (tag === Tag.sessionsEnd) {
       const read = sessions.finish();
       checkCount("sessions", reader.u53(), read.size);
-      return { protocolVersion, deadlines, sessions: read, revokedKeys };
+      return { protocolVersion, deadlines, sessions: read, revokedKeys, quota };
     }
     if (tag === Tag.sessions) sessions.read(reader);
     else if (tag === Tag.deadlines) deadlines.read(reader);
     else if (tag === Tag.protocolVersion) protocolVersion = checkProtocolVersion(reader.u32());
+    else if (tag === Tag.quota) quota = readQuota(reader);
     else if (tag === Tag.revokedKeys) while (reader.remaining > 0) revokedKeys.push(reader.text());
     else throw new RangeError(`unexpected piece with tag ${tag} among the sessions`);
   }

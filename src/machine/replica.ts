@@ -30,6 +30,7 @@ import {
   type StateMachine,
   type SupportedMachine,
 } from "./machine.ts";
+import { OverQuota, ReplicaQuota } from "./quota.ts";
 import {
   checkProtocolVersion,
   deadlinePieces,
@@ -43,6 +44,7 @@ import {
   dropBefore,
   firstStoredNumber,
   newSession,
+  SESSION_BYTES,
   type Session,
   type SessionTree,
   storedShare,
@@ -76,6 +78,7 @@ export class Replica {
   /** The size of the stored results of all sessions. */
   #storedBytes = 0;
   #revokedKeys: ReadonlySet<string> = new Set();
+  readonly #quota = new ReplicaQuota({ usedBytes: () => this.stateBytes });
   /** The number of snapshots taken so far. */
   #snapshotCount = 0;
   #appliedIndex = 0;
@@ -143,6 +146,16 @@ export class Replica {
     return this.#revokedKeys;
   }
 
+  /** The estimated memory of the state, without caches. */
+  get stateBytes(): number {
+    return (this.#machine.bytes ?? 0) + this.#sessions.size * SESSION_BYTES + this.#storedBytes;
+  }
+
+  /** The limit of `stateBytes`. Infinity until a leader has set it. */
+  get quotaBytes(): number {
+    return this.#quota.bytes;
+  }
+
   get sessionCount(): number {
     return this.#sessions.size;
   }
@@ -179,6 +192,12 @@ export class Replica {
     const times = timesOf(payload);
     if (decoded === null || times === null) return null;
     this.#deadlines.time = advanceTime(this.time, term, times, decoded.type === "tick" ? decoded.readings : []);
+    const applied = this.#applyPayload(index, decoded);
+    this.#machine.trim?.(this.#quota.room, this.#contextOf(index, 0));
+    return applied;
+  }
+
+  #applyPayload(index: number, decoded: Payload): Applied | null {
     switch (decoded.type) {
       case "commands":
         return this.#applyBatch(index, decoded);
@@ -202,6 +221,8 @@ export class Replica {
         if (decoded.name !== "") this.#machine.activate?.(decoded, this.#contextOf(index, 0));
         else this.#protocolVersion = Math.max(this.#protocolVersion, checkProtocolVersion(decoded.version));
         return { type: "activated", name: decoded.name, version: decoded.version };
+      case "set-quota":
+        return { type: "quota-set", hasChanged: this.#quota.set(decoded) };
       case "revoke-key":
         this.#revokedKeys = new Set([...this.#revokedKeys, decoded.id]);
         return { type: "key-revoked", id: decoded.id };
@@ -260,6 +281,7 @@ export class Replica {
       deadlines: deadlinePieces(this.#deadlines),
       sessions: this.#sessions.clone(),
       revokedKeys: [...this.#revokedKeys],
+      quota: this.#quota.state,
       machine,
     };
     return { index, pieces: takeFirstPiece(closeSourcesAfter(snapshotPieces(index, parts), [machine])) };
@@ -283,12 +305,13 @@ export class Replica {
     const iterator = pieces[Symbol.asyncIterator]();
     try {
       const head = await readHead(iterator);
-      const { protocolVersion, deadlines, sessions, revokedKeys } = head;
+      const { protocolVersion, deadlines, sessions, revokedKeys, quota } = head;
       await this.#machine.restore(readMachine(iterator, index));
       this.#protocolVersion = protocolVersion;
       this.#sessions = sessions;
       this.#storedBytes = [...sessions.entries()].reduce((sum, [, { outcomeBytes }]) => sum + outcomeBytes, 0);
       this.#revokedKeys = new Set(revokedKeys);
+      this.#quota.state = quota;
       this.#appliedIndex = index;
       this.#deadlines = deadlines;
       this.#onChange(null);
@@ -318,7 +341,7 @@ export class Replica {
     if (session === undefined) return { type: "session-unknown" };
     this.#storedBytes -= session.outcomeBytes;
     dropBefore(session, batch.floor);
-    const shareBytes = storedShare(this.#storedBytes + session.outcomeBytes);
+    const shareBytes = storedShare(this.#storedBytes + session.outcomeBytes, this.#quota.bytes);
     let resultBytes = session.outcomeBytes;
     let number = batch.first;
     const outcomes: Outcome[] = [];
@@ -348,7 +371,7 @@ export class Replica {
 
   #contextOf(index: number, position: number): ApplyContext {
     const { time, timers } = this.#deadlines;
-    return { index, position, timeMs: time.timeMs, elapsedMs: time.elapsedMs, timers };
+    return { index, position, timeMs: time.timeMs, elapsedMs: time.elapsedMs, timers, quota: this.#quota };
   }
 
   #fire({ id, data }: Deadline, context: ApplyContext): void {
@@ -374,6 +397,7 @@ export class Replica {
       if (!(result instanceof Uint8Array)) throw new TypeError("the machine's result is not a Uint8Array");
       return { type: "applied", result };
     } catch (error) {
+      if (error instanceof OverQuota) return { type: "over-quota", ...error.owner };
       this.#onFailure(context.index, messageOf(error));
       return { type: "failed" };
     }

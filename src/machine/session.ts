@@ -2,6 +2,7 @@
 
 import type { Tree } from "../platform/runtime/tree.ts";
 import type { Outcome } from "../transport/protocol/entry.ts";
+import { BINARY_BYTES, sizeOfText } from "./size.ts";
 
 export interface Session {
   /** Proves that a command comes from the client that opened the session. */
@@ -33,6 +34,14 @@ export const newSession = (snapshotCount: number, secret: string): Session => ({
   snapshotCount,
 });
 
+/** The memory of a session without its outcomes. */
+export const SESSION_BYTES = 256;
+const OUTCOME_BYTES = 64;
+/** The share of the quota for the sessions, and again for their stored results. A full cluster still needs both. */
+const QUOTA_SHARE = 1 / 8;
+
+export const sessionsMaxOf = (quotaBytes: number): number => Math.floor((quotaBytes * QUOTA_SHARE) / SESSION_BYTES);
+
 /** The limit for the stored results of all sessions. When it is reached, each session can still store `SHARE_BYTES_MIN`. */
 const STORED_BYTES_MAX = 64 * 1024 * 1024;
 const SHARE_BYTES_MAX = 4 * 1024 * 1024;
@@ -45,8 +54,10 @@ const SHARE_BYTES_MIN = 32 * 1024;
  *
  * @param storedBytes the size of the stored results of all sessions
  */
-export const storedShare = (storedBytes: number): number =>
-  Math.max(SHARE_BYTES_MIN, Math.min(SHARE_BYTES_MAX, (STORED_BYTES_MAX - storedBytes) / 4));
+export function storedShare(storedBytes: number, quotaBytes: number): number {
+  const freeBytes = Math.min(STORED_BYTES_MAX, quotaBytes * QUOTA_SHARE) - storedBytes;
+  return Math.max(SHARE_BYTES_MIN, Math.min(SHARE_BYTES_MAX, freeBytes / 4));
+}
 
 /** Stores the outcome of the next command, in case the client retries it. */
 export function storeOutcome(session: Session, outcome: Outcome): void {
@@ -67,4 +78,8 @@ export function dropBefore(session: Session, floor: number): void {
   if (floor > session.next) session.next = floor;
 }
 
-export const bytesOf = (outcome: Outcome): number => (outcome.type === "applied" ? outcome.result.byteLength : 0);
+/** Returns the memory of a stored outcome. */
+export function bytesOf(outcome: Outcome): number {
+  if (outcome.type === "applied") return OUTCOME_BYTES + BINARY_BYTES + outcome.result.byteLength;
+  return OUTCOME_BYTES + (outcome.type === "over-quota" ? sizeOfText(outcome.name) : 0);
+}

@@ -18,6 +18,8 @@ export const ERROR_CODES = {
   ABORTED: "The caller's AbortSignal fired before the command was sent. Nothing was changed.",
   BUSY: "A limit was reached. Nothing was changed. Retry later: after `details.retryAfterMs`, if the error has it.",
   TOO_LARGE: "A key, value, command or message exceeds its limit. Nothing was changed.",
+  QUOTA_EXCEEDED:
+    "The cluster has no memory for more data of this name. Nothing was changed. Delete data, or add memory to all nodes.",
   ANSWER_TOO_LARGE: "The answer does not fit into one message. Request less at a time.",
   COMPACTED:
     "The requested changes are no longer kept. `details.firstRevision` is the first one that a watch can read.",
@@ -128,6 +130,9 @@ export class ConclaveError extends Error {
  */
 export const hasCode = (error: unknown, ...codes: readonly ErrorCode[]): error is ConclaveError =>
   error instanceof ConclaveError && codes.includes(error.code);
+
+/** The remedy in every message about the quota. */
+export const QUOTA_REMEDY = "Delete data, give every node more memory, or raise `quotaBytes` if it is set.";
 
 /** Creates a `BUSY` error that asks the client to retry after a delay. */
 export const busy = (message: string, retryMs: number): ConclaveError =>

@@ -53,6 +53,8 @@ export interface NodeResources {
   readonly hasJoinOption: boolean;
   /** See `NodeOptions`. */
   readonly removeAbsentMs: number | null;
+  /** The largest quota that this node can hold; undefined if it has no limit. */
+  readonly quotaBytes?: number | undefined;
   /** The state of the core. Only `step` changes it. */
   readonly raft: Raft;
   readonly replica: Replica;

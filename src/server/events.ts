@@ -74,6 +74,15 @@ export type MachineEvent =
   /** A new version of a machine is not activated, because its initial state or its upgrade throws. */
   | ({ readonly type: "activation-failed"; readonly reason: string } & MachineVersion);
 
+/** See `quota-keeper.ts`. Sizes are in bytes. */
+export type QuotaEvent =
+  | { readonly type: "quota-changed"; readonly quotaBytes: number }
+  /** Writes that make the state grow may be rejected soon. Delete data, or give every node more memory. */
+  | { readonly type: "quota-nearly-used"; readonly stateBytes: number; readonly quotaBytes: number }
+  /** The first command since that warning was rejected. `name` is that of a queue, for example, or "". */
+  | { readonly type: "quota-exceeded"; readonly machine: string; readonly name: string }
+  | { readonly type: "quota-has-room"; readonly stateBytes: number; readonly quotaBytes: number };
+
 export type NodeProcessEvent =
   | {
       readonly type: "recovered";
@@ -121,6 +130,7 @@ export type NodeEvent =
   | SnapshotEvent
   | StateEvent
   | MachineEvent
+  | QuotaEvent
   | NodeProcessEvent
   | NewClusterEvent
   | ActorEvent;

@@ -128,6 +128,7 @@ export class Maintenance {
     const { sessions, leaderClocks, machineActivation, stateCheck } = this.#parts;
     machineActivation.resetProposals();
     stateCheck.resetProposal();
+    this.#parts.quota.resetProposal();
     if (!isLeader) return;
     sessions.restartTimeouts();
     for (const peer of this.#context.peers.all) leaderClocks.sendTo(peer);
@@ -150,6 +151,7 @@ export class Maintenance {
     membershipChanges.recordIncarnations();
     membership.maintain();
     this.#parts.linkVerifier.maintain();
+    this.#parts.quota.maintain();
     absentMembers.maintain();
     announcer.update();
     joiner.run();
@@ -163,6 +165,7 @@ export class Maintenance {
     sessions.expire(canCommit);
     if (canCommit && admission.isDiskFull()) this.#transferToFreeDisk();
     machineActivation.resetProposals();
+    this.#parts.quota.resetProposal();
     snapshots.maintain();
     stateCheck.maintain();
   }
@@ -178,10 +181,12 @@ export class Maintenance {
     if (target !== undefined) submit({ type: "transfer", to: target.id });
   }
 
-  /** Proposes the activations and state checks that are due, after the first tick of the term. */
+  /** Proposes the quota, activations and state checks that are due, after the first tick of the term. */
   #propose(): void {
     const { proposals, ticker, machineActivation, stateCheck } = this.#parts;
     ticker.run();
+    const quota = this.#parts.quota.getDue();
+    if (quota !== null) proposals.propose(quota);
     for (const machine of machineActivation.getDue()) proposals.propose({ type: "activate", ...machine });
     if (stateCheck.isDue()) proposals.propose({ type: "compare" });
   }

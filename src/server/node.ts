@@ -186,6 +186,8 @@ export class NodeActor {
       appliedIndex: applier.appliedIndex,
       snapshotIndex: snapshot.index,
       sessions: replica.sessionCount,
+      stateBytes: replica.stateBytes,
+      quotaBytes: Number.isFinite(replica.quotaBytes) ? replica.quotaBytes : null,
       state: stateCheck.status,
       isDiskFull: admission.isDiskFull(),
       lagMs: Math.round(stallDetector.lagMs),
@@ -314,6 +316,8 @@ export class NodeActor {
   #handleApplied({ entry, applied }: AppliedEntry): void {
     const { proposals, stateCheck, machineActivation } = this.#parts;
     proposals.handleApplied(entry, applied);
+    this.#parts.quota.handleApplied(applied);
+    if (applied?.type === "quota-set") this.#maintenance.request();
     stateCheck.handleApplied(entry, applied?.type === "comparing");
     if (applied?.type === "sessions-expired" && applied.count > 0) {
       this.#context.onEvent({ type: "sessions-expired", count: applied.count });

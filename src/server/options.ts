@@ -71,6 +71,8 @@ export interface NodeOptions {
    * time under the present leader counts. A member is removed only while a majority of the voters is connected.
    */
   readonly removeAbsentMs?: number | null | undefined;
+  /** The largest quota that this node accepts. By default it follows from the memory of the environment. */
+  readonly quotaBytes?: number | null | undefined;
   readonly onEvent: (event: NodeEvent) => void;
   /** @internal Receives the state of the core before the first step, for checkers. They must not change it. */
   readonly onStart?: ((raft: Raft) => void) | undefined;
@@ -98,6 +100,7 @@ const NODE_OPTIONS: OptionTypes<NodeOptions> = {
   limits: "object",
   clockDriftMax: "number or null?",
   removeAbsentMs: "number or null?",
+  quotaBytes: "number or null?",
   onEvent: "function",
   onStart: "function?",
   recorder: "object?",

@@ -17,6 +17,7 @@ import { Captures } from "./monitoring/captures.ts";
 import { RoundTrips } from "./monitoring/round-trips.ts";
 import { StallDetector } from "./monitoring/stall-detector.ts";
 import { Outbox } from "./outbox.ts";
+import { QuotaKeeper } from "./quota-keeper.ts";
 import { Admission } from "./requests/admission.ts";
 import { Polls } from "./requests/polls.ts";
 import { Proposals } from "./requests/proposals.ts";
@@ -56,6 +57,7 @@ export function createParts(context: NodeContext) {
   const leaderClocks = new LeaderClocks(context);
   const ticker = new Ticker(context, proposals, leaderClocks);
   const machineActivation = new MachineActivation(context);
+  const quota = new QuotaKeeper(context);
 
   // The cluster.
   const membership = new Membership(context);
@@ -86,6 +88,7 @@ export function createParts(context: NodeContext) {
     leaderClocks,
     ticker,
     machineActivation,
+    quota,
     membership,
     watermarks,
     conflicts,

@@ -29,6 +29,7 @@ import { getStartWatermark } from "./membership/watermarks.ts";
 import { Recorder } from "./monitoring/recorder.ts";
 import { NodeActor } from "./node.ts";
 import { checkNodeOptions, type NodeOptions } from "./options.ts";
+import { getDefaultQuota } from "./quota-keeper.ts";
 import { getLatestSnapshot, Recovery } from "./recovery.ts";
 import { APPEND_HEADROOM_BYTES } from "./requests/admission.ts";
 import { Topics } from "./requests/topics.ts";
@@ -274,6 +275,7 @@ async function startActor(
     if (error instanceof ConclaveError && error.code !== "DISK_FULL") onFatal(error);
     throw error;
   };
+  const quotaBytes = options.quotaBytes ?? getDefaultQuota(environment.memoryBytes);
   const system = new ActorSystem({
     environment,
     cluster,
@@ -281,6 +283,7 @@ async function startActor(
     incarnation: identity.incarnation,
     clusterId: identity.clusterId,
     watermark: getStartWatermark(raft),
+    quotaBytes,
     url,
     backoff: getBackoff(options.timing),
     linkLimits: { messageBytesMax: limits.messageBytesMax, sendBufferBytesMax: limits.sendBufferBytesMax },
@@ -332,6 +335,7 @@ async function startActor(
     joinUrls: getJoinUrls(options, identity).map(normalUrl),
     hasJoinOption: (options.joinUrls ?? []).length > 0,
     removeAbsentMs: options.removeAbsentMs ?? null,
+    quotaBytes,
     raft,
     replica,
     wal,

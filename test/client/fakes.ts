@@ -293,6 +293,8 @@ const STATUS = {
   sessions: 0,
   state: "sound",
   isDiskFull: false,
+  stateBytes: 0,
+  quotaBytes: null,
   lagMs: 0,
   links: {},
 } as const;

@@ -11,6 +11,7 @@ import {
   encodeCall,
   type MachineCall,
 } from "../../src/transport/protocol/machine-calls.ts";
+import { UNLIMITED } from "../machine/no-quota.ts";
 
 type Functions = Readonly<Record<string, (state: never, args: never, context: never) => unknown>>;
 type ArgsOf<F> = F extends (state: never, args: infer Args, context: never) => unknown ? Args : never;
@@ -98,7 +99,14 @@ export class TestMachine<C extends Functions, Q extends Functions> {
       },
       clear: (id) => void this.#timers.delete(id),
     };
-    return { index: ++this.#index, position: 0, timeMs: this.timeMs, elapsedMs: Math.floor(this.nowMs), timers };
+    return {
+      index: ++this.#index,
+      position: 0,
+      timeMs: this.timeMs,
+      elapsedMs: Math.floor(this.nowMs),
+      timers,
+      quota: UNLIMITED,
+    };
   }
 }
 

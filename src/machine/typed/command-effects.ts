@@ -32,6 +32,7 @@ export class CommandEffects implements CommandContext {
   readonly emitted: { readonly key: string; readonly bytes: Uint8Array }[] = [];
   /** The timers that the command has set, by id. Null clears the timer. */
   readonly timers = new Map<string, CommandTimer | null>();
+  usesReserve = false;
   /** The last number that was used for an id or a token. */
   serial: number;
   readonly #definition: AnyMachine;
@@ -75,6 +76,10 @@ export class CommandEffects implements CommandContext {
   clearTimer(id: string): void {
     this.#checkRunning();
     this.timers.set(id, null);
+  }
+
+  useReserve(): void {
+    this.usesReserve = true;
   }
 
   /** From now on, all methods throw. */

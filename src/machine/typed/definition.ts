@@ -146,6 +146,19 @@ export interface MachineOptions<State, Change, C, Q, A> {
    * @internal
    */
   metrics?(state: NoInfer<State>): readonly Metric[];
+  /**
+   * Returns the name to which the `key` of a command belongs, and its parts of the state, which is not a draft. Each
+   * name then has a share of the quota. By default, the machine has one share.
+   *
+   * @internal
+   */
+  shareOf?(state: NoInfer<State>, key: string): StateShare;
+}
+
+/** @internal See `MachineOptions.shareOf`. */
+export interface StateShare {
+  readonly name: string;
+  readonly parts: readonly unknown[];
 }
 
 /** A command: changes the state, and may return a plain value. */
@@ -189,6 +202,29 @@ export interface CommandContext<Change = unknown> {
   setTimer(id: string, delayMs: number, command: string, args?: unknown, options?: TimerOptions): void;
   /** Clears a timer. Does nothing if it is not set. */
   clearTimer(id: string): void;
+  /**
+   * Lets this command succeed although the quota has no room, if it makes the state grow only a little. Call it in
+   * commands that lead to deletions, such as taking a job. The reserve is a 32nd of the quota for each machine, and what
+   * the machine deletes refills it. Commands of timers always use it.
+   *
+   * @example
+   * ```ts
+   * import { machine } from "conclave";
+   *
+   * const orders = machine({
+   *   name: "orders",
+   *   version: 1,
+   *   state: () => new Map<string, { packer?: string }>(),
+   *   commands: {
+   *     pack(state, { order, packer }: { order: string; packer: string }, context) {
+   *       context.useReserve();
+   *       if (state.has(order)) state.set(order, { packer });
+   *     },
+   *   },
+   * });
+   * ```
+   */
+  useReserve(): void;
 }
 
 /** The third argument of every query. */
@@ -295,7 +331,7 @@ export interface Upgrade<State> {
 export interface SnapshotFormat<State> {
   /** Encodes the state. Equal states must give equal bytes, because replicas compare them. */
   save(state: State): Uint8Array;
-  /** Decodes the state. */
+  /** Decodes the state. It must equal the one that was saved, or replicas disagree about its size. */
   load(bytes: Uint8Array): State;
 }
 
@@ -342,6 +378,8 @@ export interface AnyMachine {
   readonly upgrade?: Upgrade<unknown>;
   /** @internal */
   metrics?(state: never): readonly Metric[];
+  /** @internal */
+  shareOf?(state: never, key: string): StateShare;
 }
 
 export const MACHINE_OPTIONS: OptionTypes<AnyMachine> = {
@@ -358,6 +396,7 @@ export const MACHINE_OPTIONS: OptionTypes<AnyMachine> = {
   snapshot: { save: "function", load: "function" },
   upgrade: { from: "object", state: "function", removed: "string[]?" },
   metrics: "function?",
+  shareOf: "function?",
 };
 
 type CommandFunctions<State, Change> = Readonly<Record<string, CommandFunction<State, Change>>>;

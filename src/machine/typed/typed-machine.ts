@@ -15,6 +15,8 @@ import {
   type TypedChangesPage,
 } from "../../transport/protocol/machine-calls.ts";
 import type { ApplyContext, ChangeListener, StateMachine } from "../machine.ts";
+import type { Room, Share } from "../quota.ts";
+import { sizeOf } from "../size.ts";
 import { CommandEffects, decodeDeferredCall } from "./command-effects.ts";
 import { type AnyMachine, Rejection } from "./definition.ts";
 import { runDeterministic } from "./determinism.ts";
@@ -69,6 +71,14 @@ export class TypedMachine implements StateMachine {
   /** The active version. */
   get version(): number {
     return this.#state.definition.version;
+  }
+
+  get bytes(): number {
+    return this.#state.userState.bytes + this.#state.changes.memoryBytes;
+  }
+
+  trim({ historyBytes }: Room): void {
+    this.#state.changes.trim(historyBytes);
   }
 
   get description(): MachineDescription {
@@ -213,10 +223,17 @@ export class TypedMachine implements StateMachine {
       return rejected("NO_SUCH_COMMAND", message);
     }
     const effects = new CommandEffects(definition, context, this.#state.serial, changes.lastRevision);
-    const result = userState.change((draft) =>
-      encodeRejection(() =>
-        encodeResult(this.#runUserCode(() => command(draft as never, args as never, effects as never))),
-      ),
+    const result = userState.change(
+      (draft) =>
+        encodeRejection(() =>
+          encodeResult(this.#runUserCode(() => command(draft as never, args as never, effects as never))),
+        ),
+      (growth) =>
+        context.quota.admit(growth, userState.bytes, {
+          machine: definition.name,
+          share: () => this.#shareOf(args),
+          usesReserve: effects.usesReserve,
+        }),
     );
     effects.end();
     this.#state = { ...this.#state, serial: effects.serial };
@@ -227,6 +244,14 @@ export class TypedMachine implements StateMachine {
       else context.timers.set(id, timer.delayMs, timer);
     }
     return result;
+  }
+
+  #shareOf(args: unknown): Share | null {
+    const { definition, userState } = this.#state;
+    const key: unknown = definition.key === undefined ? null : Reflect.get(Object(args), definition.key);
+    const share = typeof key === "string" ? definition.shareOf?.(userState.root as never, key) : undefined;
+    if (share === undefined) return null;
+    return { name: share.name, bytes: share.parts.reduce<number>((sum, part) => sum + sizeOf(part), 0) };
   }
 
   #reportChanges(emitted: CommandEffects["emitted"]): void {

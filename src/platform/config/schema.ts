@@ -1,7 +1,7 @@
 /** The schema of `cluster.config.json`, with defaults, and the rules that concern several fields. */
 
 import * as v from "valibot";
-import { DEFAULT_LIMITS, findLowLimit, type Limits } from "../limits.ts";
+import { DEFAULT_LIMITS, findLowLimit, type Limits, QUOTA_BYTES_MIN } from "../limits.ts";
 import { suggestName } from "../options.ts";
 
 /** An object without unknown keys. The message for one suggests the key that was meant. */
@@ -9,6 +9,12 @@ const object = <const Entries extends v.ObjectEntries>(entries: Entries) =>
   v.strictObject(entries, ({ input }) => (typeof input === "string" ? suggestName(input, Object.keys(entries)) : ""));
 
 const positive = v.pipe(v.number(), v.integer("must be a whole number"), v.minValue(1, "must be at least 1"));
+
+const quota = v.pipe(
+  v.number(),
+  v.safeInteger("must be a whole number"),
+  v.minValue(QUOTA_BYTES_MIN, `must be at least ${QUOTA_BYTES_MIN}`),
+);
 
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/;
 
@@ -80,6 +86,12 @@ export const configSchema = object({
       "The leader removes members that it has not reached for this time, in milliseconds: 86400000 for a day. Null disables this.",
     ),
   ),
+  quotaBytes: v.pipe(
+    v.optional(v.nullable(quota), null),
+    v.description(
+      "The most memory for the replicated state, in bytes. Null chooses a quota that fits the member with the least memory.",
+    ),
+  ),
   allowedOrigins: v.pipe(
     v.optional(v.array(v.string()), []),
     v.description("Origins of web pages that may connect, for example https://example.org. None by default."),
@@ -110,6 +122,7 @@ export interface Config {
   readonly electionTimeoutMaxMs: number;
   readonly clockDriftMax: number | null;
   readonly removeAbsentMs: number | null;
+  readonly quotaBytes: number | null;
   readonly allowedOrigins: readonly string[];
   readonly limits: Limits;
 }

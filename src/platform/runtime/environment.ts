@@ -13,12 +13,14 @@ export interface Environment {
   readonly random: Random;
   readonly network: Network;
   readonly disk: Disk;
+  /** The most bytes of objects that the process can hold. The default quota follows from it. Default: no limit. */
+  readonly memoryBytes?: number | undefined;
   /** The keys and certificates of the process. Default: none, so that it only accepts its own host. */
   readonly security?: Security | undefined;
 }
 
 /** The environment of a client, which has no disk: it may run in a browser. */
-export type ClientEnvironment = Omit<Environment, "disk">;
+export type ClientEnvironment = Omit<Environment, "disk" | "memoryBytes">;
 
 export interface Clock {
   /** Milliseconds, with fractions, since an arbitrary start. Never decreases. */

@@ -6,6 +6,7 @@ import type { Security } from "../security/security.ts";
 import { standardClock, standardRandom } from "./clock.ts";
 import { disk } from "./disk.ts";
 import type { Environment } from "./environment.ts";
+import { getMemoryLimit } from "./memory-limit.ts";
 import { network } from "./network.ts";
 
 /**
@@ -24,6 +25,9 @@ export const realEnvironment: Environment = {
   random: standardRandom,
   network,
   disk,
+  get memoryBytes() {
+    return getMemoryLimit();
+  },
   /**
    * The same object as long as the variables do not change: all parts of a process share its certificate, and a key file
    * is read once, so that a later failure to read it has no effect.

@@ -89,6 +89,18 @@ export function getMetrics(context: NodeContext, parts: NodeParts, measured: Mea
       "Messages of topics that were not sent, because a subscriber reads too slowly.",
       topics.counts.dropped,
     ),
+    gauge("state_bytes", "The estimated memory of the replicated state, without caches.", status.stateBytes),
+    {
+      name: "conclave_state_quota_bytes",
+      type: "gauge",
+      help: "The quota of the replicated state.",
+      samples: status.quotaBytes === null ? [] : [{ value: status.quotaBytes }],
+    },
+    counter(
+      "state_quota_rejections_total",
+      "Commands that were rejected for the quota while this node was the leader.",
+      parts.quota.rejectedCount,
+    ),
     gauge("disk_full", "1 if writes wait for disk space, otherwise 0.", status.isDiskFull),
     gauge("disk_wal_bytes", "The size of the log on the disk.", wal.bytes),
     gauge("disk_snapshot_bytes", "The size of the state in the last snapshot.", store.latest?.bytes ?? 0),

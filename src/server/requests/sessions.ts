@@ -3,6 +3,7 @@
  * session ends only if the log says so, and not if it was used after the proposal. A new leader restarts all timeouts.
  */
 
+import { sessionsMaxOf } from "../../machine/index.ts";
 import { busy, type ConclaveError } from "../../platform/errors.ts";
 import type { Answer, Peer } from "../../transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
@@ -46,8 +47,9 @@ export class Sessions {
   open(peer: Peer | null, secret: string, answer: Answer<NodeAnswer>): void {
     const { replica, limits, actor } = this.#context;
     this.#admission.checkCommand(peer);
-    if (replica.sessionCount + this.#opening.size >= limits.sessionsMax) {
-      throw busy(`${replica.sessionCount} sessions are open, of at most ${limits.sessionsMax}.`, RETRY_MS);
+    const sessionsMax = Math.min(limits.sessionsMax, sessionsMaxOf(replica.quotaBytes));
+    if (replica.sessionCount + this.#opening.size >= sessionsMax) {
+      throw busy(`${replica.sessionCount} sessions are open, of at most ${sessionsMax}.`, RETRY_MS);
     }
     if (peer !== null && (this.#opened.get(peer)?.size ?? 0) >= SESSIONS_PER_LINK_MAX) {
       throw busy("Too many sessions of this connection are open.", RETRY_MS);

@@ -42,6 +42,8 @@ export interface Hello {
   readonly clusterId: string | null;
   /** The term and the last entry with which a node has started; null for other processes. */
   readonly watermark: Watermark | null;
+  /** The largest quota that a node can hold, see `server/quota-keeper.ts`. Missing if it has no limit. */
+  readonly quotaBytes?: number;
   /** The address of the process, if it listens. */
   readonly url: string | null;
 }
@@ -56,6 +58,7 @@ const Tag = {
   url: 7,
   features: 8,
   watermark: 10,
+  quotaBytes: 11,
   /** Always the last field. */
   authentication: 9,
 } as const;
@@ -78,6 +81,7 @@ export function encodeHello(hello: Hello): Uint8Array {
     const bytes = new ByteWriter().u53(term).u53(entryTerm).u53(entryIndex).finish();
     writer.u8(Tag.watermark).u16(bytes.byteLength).raw(bytes);
   }
+  if (hello.quotaBytes !== undefined) writer.u8(Tag.quotaBytes).u16(8).u53(hello.quotaBytes);
   return writer.finish();
 }
 
@@ -101,6 +105,7 @@ export function decodeHello(bytes: Uint8Array): Hello | null {
     const fields = fieldsIn(bytes);
     const versions = new ByteReader(fields.get(Tag.versions) ?? new Uint8Array(0));
     const mark = new ByteReader(fields.get(Tag.watermark) ?? new Uint8Array(0));
+    const quota = fields.get(Tag.quotaBytes);
     return {
       versions: { lowest: versions.u16(), highest: versions.u16() },
       features: fields.has(Tag.features) ? textIn(fields, Tag.features).split(" ") : [],
@@ -110,6 +115,7 @@ export function decodeHello(bytes: Uint8Array): Hello | null {
       incarnation: textIn(fields, Tag.incarnation),
       clusterId: fields.has(Tag.clusterId) ? textIn(fields, Tag.clusterId) : null,
       watermark: mark.remaining === 0 ? null : [mark.u53(), mark.u53(), mark.u53()],
+      ...(quota === undefined ? {} : { quotaBytes: new ByteReader(quota).u53() }),
       url: fields.has(Tag.url) ? textIn(fields, Tag.url, 0) : null,
     };
   } catch {

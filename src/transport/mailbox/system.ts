@@ -70,6 +70,7 @@ export interface SystemOptions {
   /** The id of the cluster that the data belongs to. */
   readonly clusterId?: string | null;
   readonly watermark?: Hello["watermark"];
+  readonly quotaBytes?: number | undefined;
   /** The address at which others reach this process, if it listens. */
   readonly url?: string;
   readonly linkLimits?: Partial<LinkLimits>;
@@ -149,6 +150,7 @@ export class ActorSystem {
       incarnation: options.incarnation ?? environment.random.id(),
       clusterId: options.clusterId ?? null,
       watermark: options.watermark ?? null,
+      ...(options.quotaBytes === undefined ? {} : { quotaBytes: options.quotaBytes }),
       url: this.#url,
     };
     if (decodeHello(encodeHello(hello)) === null) {

@@ -28,6 +28,8 @@ export type Payload =
   | { readonly type: "tick"; readonly readings: readonly ClockReading[] }
   /** Creates a machine, or upgrades it to this version. Without a name: activates this protocol version. */
   | { readonly type: "activate"; readonly name: string; readonly version: number }
+  /** Sets the quota of the state. Without `canRaise` it only lowers it: the leader has not heard from all members. */
+  | { readonly type: "set-quota"; readonly bytes: number; readonly canRaise: boolean }
   /** The nodes compare their states after this entry. */
   | { readonly type: "compare" }
   /** From now on no process may connect with the key that has this id. */
@@ -62,6 +64,7 @@ const PayloadKind = {
   revokeKey: 9,
   /** Like `commands`, with the `traceparent` before each command. */
   tracedCommands: 10,
+  setQuota: 20,
 } as const;
 
 /** The times follow the kind in every payload, so that the leader can write them into the bytes that it received. */
@@ -109,6 +112,8 @@ export function encodePayload(payload: Payload): Uint8Array {
       return startPayload(PayloadKind.activate).text(payload.name).u32(payload.version).finish();
     case "revoke-key":
       return startPayload(PayloadKind.revokeKey).text(payload.id).finish();
+    case "set-quota":
+      return startPayload(PayloadKind.setQuota).u53(payload.bytes).u8(Number(payload.canRaise)).finish();
     case "compare":
       return startPayload(PayloadKind.compare).finish();
   }
@@ -149,6 +154,11 @@ export function decodePayload(bytes: Uint8Array): Payload {
     const activation = { type: "activate", name: reader.text(), version: reader.u32() } as const;
     reader.end();
     return activation;
+  }
+  if (kind === PayloadKind.setQuota) {
+    const quota = { type: "set-quota", bytes: reader.u53(), canRaise: reader.u8() === 1 } as const;
+    reader.end();
+    return quota;
   }
   if (kind === PayloadKind.revokeKey) {
     const id = reader.text();
@@ -239,6 +249,20 @@ export function headOf(bytes: Uint8Array): BatchHead | null {
   return { session, secret, floor, first, count };
 }
 
+/** The part of the state that has used up its share of the quota. */
+export interface QuotaOwner {
+  /** "" for the machine without a name. */
+  readonly machine: string;
+  /** A name in the machine, such as that of a queue; "" for the whole machine. */
+  readonly name: string;
+}
+
+/** Returns, for example, `"mail" in machine "queues"`. */
+export function describeOwner({ machine, name }: QuotaOwner): string {
+  const whole = machine === "" ? "the store" : `machine "${machine}"`;
+  return name === "" ? whole : `${JSON.stringify(name)} in ${whole}`;
+}
+
 /** The outcome of one command of a batch. */
 export type Outcome =
   | { readonly type: "applied"; readonly result: Uint8Array }
@@ -246,6 +270,8 @@ export type Outcome =
   | { readonly type: "gap" }
   /** The command was applied before, or skipped by its client, and its result is no longer kept. */
   | { readonly type: "forgotten" }
+  /** The command has changed nothing, because the quota has no room for it. */
+  | ({ readonly type: "over-quota" } & QuotaOwner)
   /** The state machine threw. */
   | { readonly type: "failed" };
 
@@ -257,15 +283,17 @@ export type Applied =
   | { readonly type: "sessions-expired"; readonly count: number }
   | { readonly type: "ticked" }
   | { readonly type: "activated"; readonly name: string; readonly version: number }
+  | { readonly type: "quota-set"; readonly hasChanged: boolean }
   | { readonly type: "key-revoked"; readonly id: string }
   | { readonly type: "comparing" };
 
-const OutcomeKind = { applied: 0, gap: 1, forgotten: 2, failed: 3 } as const;
-const OUTCOME_TYPES = ["applied", "gap", "forgotten", "failed"] as const;
+const OutcomeKind = { applied: 0, gap: 1, forgotten: 2, failed: 3, "over-quota": 4 } as const;
+const OUTCOME_TYPES = ["applied", "gap", "forgotten", "failed", "over-quota"] as const;
 
 export function writeOutcome(writer: ByteWriter, outcome: Outcome): void {
   writer.u8(OutcomeKind[outcome.type]);
   if (outcome.type === "applied") writer.bytes(outcome.result);
+  else if (outcome.type === "over-quota") writer.text(outcome.machine).text(outcome.name);
 }
 
 /** The result is a slice, not a copy. @throws RangeError if the bytes are not a valid outcome */
@@ -273,6 +301,7 @@ export function readOutcome(reader: ByteReader): Outcome {
   const kind = reader.u8();
   const type = OUTCOME_TYPES[kind];
   if (type === undefined) throw new RangeError(`unknown kind of outcome: ${kind}`);
+  if (type === "over-quota") return { type, machine: reader.text(), name: reader.text() };
   return type === "applied" ? { type, result: reader.bytes() } : { type };
 }
 

@@ -78,6 +78,10 @@ export interface NodeStatus {
   readonly commitIndex: number;
   readonly appliedIndex: number;
   readonly sessions: number;
+  /** The estimated memory of the replicated state, in bytes. Caches do not count: they give way to other data. */
+  readonly stateBytes: number;
+  /** The limit of `stateBytes`; null until a leader has set it. */
+  readonly quotaBytes: number | null;
   /** The last entry that its newest snapshot includes. */
   readonly snapshotIndex: number;
   /**
@@ -107,6 +111,8 @@ const statusSchema: v.GenericSchema<unknown, NodeStatus> = v.object({
   commitIndex: count,
   appliedIndex: count,
   sessions: count,
+  stateBytes: count,
+  quotaBytes: v.nullable(count),
   snapshotIndex: count,
   state: v.picklist(["sound", "disputed", "diverged"]),
   isDiskFull: v.boolean(),

@@ -19,6 +19,7 @@ import {
 } from "../../../src/transport/protocol/machine-calls.ts";
 import { suite } from "../../support/suite.ts";
 import { withGenerators } from "../generator-snapshots.ts";
+import { UNLIMITED } from "../no-quota.ts";
 
 const test = suite("typed machine");
 
@@ -82,7 +83,14 @@ class Fixture {
       set: (id, delayMs, { data = new Uint8Array(0) } = {}) => void this.set.set(id, { delayMs, data }),
       clear: (id) => void this.set.delete(id),
     };
-    return { index: ++this.index, position, timeMs: 1_000 * this.index, elapsedMs: this.index, timers };
+    return {
+      index: ++this.index,
+      position,
+      timeMs: 1_000 * this.index,
+      elapsedMs: this.index,
+      timers,
+      quota: UNLIMITED,
+    };
   }
 
   fire(id: string): void {

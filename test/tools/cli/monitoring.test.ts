@@ -13,7 +13,7 @@ import { suite } from "../../support/suite.ts";
 
 const test = suite("cli: monitoring");
 
-const FOLDER = path.join(PROJECT, "src", "cli", "monitoring");
+const FOLDER = path.join(PROJECT, "src", "tools", "cli", "monitoring");
 const ALERTS = path.join(FOLDER, "alerts.yml");
 const alerts = readFileSync(ALERTS, "utf8");
 const dashboard = readFileSync(path.join(FOLDER, "dashboard.json"), "utf8");
@@ -60,6 +60,9 @@ const SERIES = [
   ['conclave_disk_wal_fsync_duration_seconds_bucket{le="0.128"', "0+9x30", "0x30"],
   ['conclave_disk_wal_fsync_duration_seconds_bucket{le="0.256"', "0+9x30", "0+9x30"],
   ['conclave_disk_wal_fsync_duration_seconds_bucket{le="+Inf"', "0+9x30", "0+9x30"],
+  ["conclave_state_bytes{", "60x30", "80x30"],
+  ["conclave_state_quota_bytes{", "100x30", "100x30"],
+  ["conclave_state_quota_rejections_total{", "3x30", "0+1x30"],
   ["conclave_disk_full{", "0x30", "1x30"],
   ["conclave_server_state_diverged{", "0x30", "0x30"],
   ["conclave_server_state_divergences_total{", "0x30", "0 1x29"],

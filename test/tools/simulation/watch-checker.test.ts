@@ -8,6 +8,7 @@ import type { TransactionCommand } from "../../../src/features/key-value/transac
 import type { ApplyContext } from "../../../src/machine/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { WatchChecker } from "../../../src/tools/simulation/workloads/key-value/watch-checker.ts";
+import { UNLIMITED } from "../../machine/no-quota.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("simulation: watch checker");
@@ -45,6 +46,7 @@ const createContext = (index: number): ApplyContext => ({
   position: 0,
   timeMs: 0,
   elapsedMs: 0,
+  quota: UNLIMITED,
   timers: { set: () => {}, clear: () => {} },
 });
 

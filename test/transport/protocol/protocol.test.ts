@@ -151,6 +151,8 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
       sessions: count,
       state: fc.constantFrom("sound", "disputed", "diverged"),
       isDiskFull: fc.boolean(),
+      stateBytes: fc.nat(),
+      quotaBytes: fc.option(fc.nat()),
       lagMs: count,
       links: fc.record({ n1: fc.boolean(), n2: fc.boolean() }),
     }),

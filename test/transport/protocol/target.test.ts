@@ -23,6 +23,7 @@ import {
   targetOf,
   writeTarget,
 } from "../../../src/transport/protocol/target.ts";
+import { UNLIMITED } from "../../machine/no-quota.ts";
 import { runs, suite } from "../../support/suite.ts";
 
 const test = suite("protocol: target");
@@ -202,6 +203,7 @@ const CONTEXT: ApplyContext = {
   position: 0,
   timeMs: 0,
   elapsedMs: 0,
+  quota: UNLIMITED,
   timers: { set: () => {}, clear: () => {} },
 };
 

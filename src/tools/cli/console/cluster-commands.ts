@@ -1,6 +1,8 @@
 /** Commands about the cluster: its leader, its members, and backups. */
 
 import type { MembershipChange, MemberView, NodeReport } from "../../../client.ts";
+import { WARNING_SHARE } from "../../../machine/index.ts";
+import type { NodeStatus } from "../../../transport/protocol/node.ts";
 import {
   type Arguments,
   type ConsoleCommand,
@@ -51,7 +53,18 @@ const status: ConsoleCommand = {
     const rows = reports.map((report) => statusRow(report, isPaused(report.id ?? "")));
     print(
       table([
-        ["node", "version", "role", "term", "last index", "committed", "applied", "loop delay", "connections"],
+        [
+          "node",
+          "version",
+          "role",
+          "term",
+          "last index",
+          "committed",
+          "applied",
+          "quota used",
+          "loop delay",
+          "connections",
+        ],
         ...rows,
       ]),
     );
@@ -64,7 +77,8 @@ const status: ConsoleCommand = {
 function statusRow(report: NodeReport, isPaused: boolean): string[] {
   const name = report.id ?? report.url;
   if ("error" in report) {
-    return [colourOf(name)(name), "", colours.red(isPaused ? "paused" : "unreachable"), "", "", "", "", "", report.url];
+    const role = colours.red(isPaused ? "paused" : "unreachable");
+    return [colourOf(name)(name), "", role, "", "", "", "", "", "", report.url];
   }
   const { version, role, failure, term, lastIndex, commitIndex, appliedIndex, state, isDiskFull, lagMs, links } =
     report;
@@ -79,9 +93,16 @@ function statusRow(report: NodeReport, isPaused: boolean): string[] {
     String(lastIndex),
     String(commitIndex),
     String(appliedIndex),
+    quotaText(report),
     `${lagMs} ms`,
     connections.join(", "),
   ];
+}
+
+function quotaText({ stateBytes, quotaBytes }: NodeStatus): string {
+  if (quotaBytes === null) return "";
+  const text = `${Math.floor((100 * stateBytes) / quotaBytes)} % of ${byteSize(quotaBytes)}`;
+  return stateBytes >= WARNING_SHARE * quotaBytes ? colours.red(text) : text;
 }
 
 const members: ConsoleCommand = {

@@ -1,8 +1,10 @@
 /** The log level and message of every event. `events.md` lists them all; a test keeps it up to date. */
 
+import { QUOTA_REMEDY } from "../../../platform/errors.ts";
 import type { DirectoryEvent } from "../../../server/directory/index.ts";
 import type { NodeEvent } from "../../../server/index.ts";
 import type { ActorEvent } from "../../../transport/mailbox/index.ts";
+import { describeOwner } from "../../../transport/protocol/entry.ts";
 import { byteSize, colourOf, colours, onOneLine } from "./text.ts";
 
 /** Events of a process itself, and of the processes that it starts. */
@@ -247,6 +249,15 @@ function describe(event: ProcessEvent): LogMessage {
       return info(`state repaired at index ${event.index}, serving reads again`);
     case "agrees-again":
       return info(`state agrees with the majority again at index ${event.index}, serving reads again`);
+
+    case "quota-changed":
+      return info(`the quota of the state is ${byteSize(event.quotaBytes)}`);
+    case "quota-nearly-used":
+      return warn(`the state uses ${byteSize(event.stateBytes)} of ${byteSize(event.quotaBytes)}. ${QUOTA_REMEDY}`);
+    case "quota-exceeded":
+      return error(`quota exceeded: rejecting more data of ${describeOwner(event)}. ${QUOTA_REMEDY}`);
+    case "quota-has-room":
+      return info(`the state has room again: it uses ${byteSize(event.stateBytes)} of ${byteSize(event.quotaBytes)}`);
 
     case "disk-full":
       return error("disk full: rejecting writes until there is space");

@@ -49,6 +49,24 @@ groups:
           runbook: >-
             Free or add disk space: the node then continues by itself, and nothing is lost.
 
+      - alert: ConclaveQuotaNearlyUsed
+        expr: conclave_state_bytes / conclave_state_quota_bytes >= 0.7
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The state on {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota"
+          runbook: >-
+            Find what grows in `conclave_machine_bytes` and delete data, or give every node more memory: from 80 % on, the largest
+            queue, machine or store is not allowed to grow.
+
+      - alert: ConclaveQuotaExceeded
+        expr: increase(conclave_state_quota_rejections_total[5m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} rejects writes, because the quota has no room for them"
+          runbook: >-
+            The event `quota-exceeded` in the log names the data: delete some of it, or restart the nodes one by one with more memory.
+
       - alert: ConclaveStateDiverged
         expr: conclave_server_state_diverged == 1 or increase(conclave_server_state_divergences_total[1h]) > 0
         labels: { severity: critical }

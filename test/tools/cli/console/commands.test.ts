@@ -40,6 +40,8 @@ const REPORTS: readonly NodeReport[] = [
     sessions: 1,
     state: "sound",
     isDiskFull: false,
+    stateBytes: 2 ** 28,
+    quotaBytes: 2 ** 30,
     lagMs: 12,
     links: { n2: false, n3: true },
   },
@@ -330,8 +332,11 @@ test("status shows every node, also an unreachable one", async () => {
   const run = start("status", REPORTS);
   assert.equal(await run.result, [REPORTS[0], { id: "n2", url: "ws://127.0.0.1:7102", error: "UNREACHABLE" }]);
   const [head = "", first = "", second = ""] = run.printed[0]?.split("\n") ?? [];
-  assert.match(head, /^node +version +role +term +last index +committed +applied +loop delay +connections$/);
-  assert.match(first, /^n1 +1\.0\.0 +leader +3 +10 +9 +8 +12 ms +n2 down, n3$/);
+  assert.match(
+    head,
+    /^node +version +role +term +last index +committed +applied +quota used +loop delay +connections$/,
+  );
+  assert.match(first, /^n1 +1\.0\.0 +leader +3 +10 +9 +8 +25 % of 1024\.0 MiB +12 ms +n2 down, n3$/);
   assert.match(second, /^n2 +unreachable/);
 });
 

@@ -138,9 +138,9 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/typed/plain-state.ts",
-        find: "      this.#root = draft.commit((collection) => this.#copyForSnapshots(collection));\n      return result;\n    } finally {",
+        find: "      return result;\n    } finally {",
         replace:
-          "      this.#root = draft.commit((collection) => this.#copyForSnapshots(collection));\n      return result;\n" +
+          "      return result;\n" +
           "    } catch (error) {\n      this.#root = draft.commit((collection) => this.#copyForSnapshots(collection));\n      throw error;\n    } finally {",
       },
     ],
@@ -164,9 +164,9 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
       },
       {
         file: "machine/typed/typed-machine.ts",
-        find: "    const result = userState.change((draft) =>",
+        find: "    const result = userState.change(",
         replace:
-          "    effects.addChange = (change) => changes.add({ ...change, revision: changes.lastRevision + 1 });\n    const result = userState.change((draft) =>",
+          "    effects.addChange = (change) => changes.add({ ...change, revision: changes.lastRevision + 1 });\n    const result = userState.change(",
       },
       {
         file: "machine/typed/command-effects.ts",

@@ -1,0 +1,185 @@
+/**
+ * The quota bounds the memory of the replicated state. It is set by an entry of the log, and all sizes are estimates
+ * that depend on the state alone (`size.ts`), so every replica rejects the same commands.
+ *
+ * One rule divides it, the dynamic threshold of shared buffers (Choudhury and Hahne, 1998): a part may grow to a
+ * multiple of the room that is still free. A name that floods, such as one queue, is stopped at four fifths of what the
+ * others leave. The others can still grow, and nothing has to be set aside for names that do not exist yet.
+ */
+
+import type { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
+import type { QuotaOwner } from "../transport/protocol/entry.ts";
+
+/** The memory that all replicas may use for their state. */
+export interface Quota {
+  /** The size of the quota. Infinity until a leader has set it. */
+  readonly bytes: number;
+  /**
+   * Call this before a command changes anything, and do not catch its error: if there is no room, the command ends, and
+   * its caller gets `QUOTA_EXCEEDED`. A command that does not grow always passes.
+   *
+   * @example
+   * ```ts
+   * import type { ApplyContext } from "conclave";
+   *
+   * const notes = { list: [] as Uint8Array[], bytes: 0 };
+   * function apply(note: Uint8Array, context: ApplyContext): void {
+   *   const growth = 200 + note.byteLength;
+   *   context.quota.admit(growth, notes.bytes);
+   *   notes.list.push(note.slice());
+   *   notes.bytes += growth;
+   * }
+   * ```
+   *
+   * @param growth by how many bytes the state of the machine is about to grow
+   * @param machineBytes its size before that
+   */
+  admit(growth: number, machineBytes: number): void;
+  /** @internal */
+  admit(growth: number, machineBytes: number, claim: Claim): void;
+}
+
+/** @internal The owner of the data that is about to grow. */
+export interface Claim {
+  /** "" for the machine without a name. */
+  readonly machine: string;
+  /** Returns the name that grows, such as that of a queue, with its size before. Default: the whole machine. */
+  readonly share?: () => Share | null;
+  /** Lets the command pass without room, within the reserve of the machine. See `CommandContext.useReserve`. */
+  readonly usesReserve?: boolean;
+}
+
+/** One of the names that share a machine. */
+export interface Share {
+  readonly name: string;
+  readonly bytes: number;
+}
+
+/** The room for data that can be dropped. */
+export interface Room {
+  /** The largest size of each history of changes. */
+  readonly historyBytes: number;
+  /** The largest size of all caches together. */
+  readonly cacheBytes: number;
+}
+
+/** Ends a command for which there is no room. */
+export class OverQuota extends Error {
+  readonly owner: QuotaOwner;
+
+  constructor(owner: QuotaOwner) {
+    super("The quota has no room for this command.");
+    this.owner = owner;
+  }
+}
+
+/** How many times the free room one name may take. */
+const NAME_FACTOR = 4;
+/** The same for all names of one machine. It is higher, so that a name that floods does not stop the others. */
+const MACHINE_FACTOR = 16;
+/** The share of the quota that each machine has in reserve, and that each history keeps however little is free. */
+const RESERVE_SHARE = 1 / 32;
+/** The share of the free room that each history may take. */
+const HISTORY_SHARE = 1 / 8;
+/** Nodes warn from this share of the quota on. The rule above rejects nothing up to four fifths. */
+export const WARNING_SHARE = 0.7;
+
+/** How much of its reserve a machine has used. Whatever it deletes afterwards refills the reserve. */
+interface UsedReserve {
+  readonly bytes: number;
+  /** The size of the machine after its last growth. */
+  readonly machineBytes: number;
+}
+
+/** The replicated part of a quota. */
+export interface QuotaState {
+  readonly bytes: number;
+  /** By machine. */
+  readonly usedReserves: ReadonlyMap<string, UsedReserve>;
+}
+
+export const NO_QUOTA: QuotaState = { bytes: Number.POSITIVE_INFINITY, usedReserves: new Map() };
+
+/** The sizes that a quota needs from its replica. */
+export interface Usage {
+  /** Returns the size of the whole state. Caches do not count, because they give way. */
+  usedBytes(): number;
+}
+
+export class ReplicaQuota implements Quota {
+  readonly #usage: Usage;
+  #bytes = NO_QUOTA.bytes;
+  #usedReserves = new Map<string, UsedReserve>();
+
+  constructor(usage: Usage) {
+    this.#usage = usage;
+  }
+
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  /** Returns whether the quota has changed. */
+  set({ bytes, canRaise }: { readonly bytes: number; readonly canRaise: boolean }): boolean {
+    const before = this.#bytes;
+    this.#bytes = canRaise ? bytes : Math.min(bytes, before);
+    return this.#bytes !== before;
+  }
+
+  /** A copy of the state. */
+  get state(): QuotaState {
+    return { bytes: this.#bytes, usedReserves: new Map(this.#usedReserves) };
+  }
+
+  set state({ bytes, usedReserves }: QuotaState) {
+    this.#bytes = bytes;
+    this.#usedReserves = new Map(usedReserves);
+  }
+
+  /** All caches together are treated like one name, which evicts instead of being rejected. */
+  get room(): Room {
+    const freeBytes = Math.max(0, this.#bytes - this.#usage.usedBytes());
+    return {
+      historyBytes: Math.max(this.#bytes * RESERVE_SHARE, freeBytes * HISTORY_SHARE),
+      cacheBytes: (freeBytes * NAME_FACTOR) / (NAME_FACTOR + 1),
+    };
+  }
+
+  /** @throws OverQuota */
+  admit(bytes: number, machineBytes: number, { machine, share, usesReserve }: Claim = { machine: "" }): void {
+    if (bytes <= 0) return;
+    const rejectedName = this.#findNameWithoutRoom(bytes, machineBytes, share);
+    const reserve = this.#usedReserves.get(machine);
+    if (rejectedName === null && reserve === undefined) return;
+    const deletedBytes = Math.max(0, (reserve?.machineBytes ?? 0) - machineBytes);
+    const usedBytes = Math.max(0, (reserve?.bytes ?? 0) - deletedBytes) + (rejectedName === null ? 0 : bytes);
+    if (rejectedName !== null && (usesReserve !== true || usedBytes > this.#bytes * RESERVE_SHARE)) {
+      throw new OverQuota({ machine, name: rejectedName });
+    }
+    if (usedBytes === 0) this.#usedReserves.delete(machine);
+    else this.#usedReserves.set(machine, { bytes: usedBytes, machineBytes: machineBytes + bytes });
+  }
+
+  /** Returns the name that would take more than its share, or "" for the whole machine; null if there is room. */
+  #findNameWithoutRoom(bytes: number, machineBytes: number, share: Claim["share"]): string | null {
+    const freeBytes = this.#bytes - this.#usage.usedBytes() - bytes;
+    if (machineBytes + bytes <= NAME_FACTOR * freeBytes) return null;
+    const { name, bytes: nameBytes } = share?.() ?? { name: "", bytes: machineBytes };
+    if (nameBytes + bytes > NAME_FACTOR * freeBytes) return name;
+    return machineBytes + bytes > MACHINE_FACTOR * freeBytes ? "" : null;
+  }
+}
+
+export function writeQuota(writer: ByteWriter, { bytes, usedReserves }: QuotaState): ByteWriter {
+  writer.u53(bytes);
+  for (const [machine, used] of usedReserves) writer.text(machine).u53(used.bytes).u53(used.machineBytes);
+  return writer;
+}
+
+/** @throws RangeError if the bytes are not those of `writeQuota` */
+export function readQuota(reader: ByteReader): QuotaState {
+  const bytes = reader.u53();
+  const usedReserves = new Map<string, UsedReserve>();
+  while (reader.remaining > 0) usedReserves.set(reader.text(), { bytes: reader.u53(), machineBytes: reader.u53() });
+  return { bytes, usedReserves };
+}

@@ -1,0 +1,41 @@
+/** Finds out how much memory this process can use before its runtime or the operating system ends it. */
+
+import { totalmem } from "node:os";
+import process from "node:process";
+import { getHeapStatistics } from "node:v8";
+import { resourceLimits } from "node:worker_threads";
+
+const MiB = 1024 * 1024;
+/** The memory of a process beside its long-lived objects: the runtime, compiled code, buffers and new objects. */
+const RUNTIME_BYTES = 128 * MiB;
+/** The part of V8's heap limit that holds only new objects. V8 does not report it: it is 48 to 192 MiB. */
+const YOUNG_GENERATION_BYTES = 96 * MiB;
+
+interface DenoGlobal {
+  readonly permissions: { querySync(permission: object): { readonly state: string } };
+}
+
+const { Deno, Bun } = globalThis as { readonly Deno?: DenoGlobal; readonly Bun?: unknown };
+
+/** Returns the most bytes of long-lived objects that fit both into the heap and into the container or host. */
+export const getMemoryLimit = (): number => Math.max(0, Math.min(getHeapLimit(), getHostLimit() - RUNTIME_BYTES));
+
+function getHeapLimit(): number {
+  if (Bun !== undefined) return Number.POSITIVE_INFINITY; // Its heap has no limit.
+  const configuredMb = Deno === undefined ? getOldSpaceMb() : undefined;
+  return configuredMb === undefined ? getHeapStatistics().heap_size_limit - YOUNG_GENERATION_BYTES : configuredMb * MiB;
+}
+
+/** Returns the limit with which Node was started. The last flag counts, and it also applies to worker threads. */
+function getOldSpaceMb(): number | undefined {
+  const flags = [process.env["NODE_OPTIONS"], ...process.execArgv].join(" ");
+  const flagMb = Number([...flags.matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1)?.[1]);
+  return flagMb > 0 ? flagMb : resourceLimits.maxOldGenerationSizeMb;
+}
+
+function getHostLimit(): number {
+  // Without the permission, Deno would ask at the terminal. It has then still derived its heap limit from the host's.
+  const permission = Deno?.permissions.querySync({ name: "sys", kind: "systemMemoryInfo" }).state ?? "granted";
+  if (permission !== "granted") return Number.POSITIVE_INFINITY;
+  return Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY);
+}

@@ -1,0 +1,102 @@
+/**
+ * Keeps the quota of the replicated state (`machine/quota.ts`) at the size that fits the smallest member, and warns
+ * before it is reached. Each node names the largest quota that it can hold in its hello, and the leader proposes the
+ * lowest of these. While it has not heard from a member, it may lower the quota, but does not raise it.
+ */
+
+import { WARNING_SHARE } from "../machine/index.ts";
+import { QUOTA_BYTES_MIN } from "../platform/limits.ts";
+import { getConfiguration } from "../raft/index.ts";
+import type { Applied, Payload } from "../transport/protocol/entry.ts";
+import type { NodeContext } from "./context.ts";
+
+const MiB = 1024 * 1024;
+/** The heap of a node without any state: the code, the log in memory, and requests. */
+const NODE_BYTES = 24 * MiB;
+/**
+ * A node has two states while it installs a snapshot, and up to two while it writes one. The other half of the memory
+ * is for the reserves, the garbage collector and the host program.
+ */
+const MEMORY_PER_QUOTA = 4;
+/** A warning ends below this share of the quota. It is lower than that of the warning, so that they do not alternate. */
+const RELIEF_SHARE = 0.6;
+
+/** Returns the quota that a node can hold; undefined if its memory has no limit. */
+export function getDefaultQuota(memoryBytes = Number.POSITIVE_INFINITY): number | undefined {
+  const quotaMiB = Math.floor((memoryBytes - NODE_BYTES) / MEMORY_PER_QUOTA / MiB);
+  return Number.isFinite(quotaMiB) ? Math.max(QUOTA_BYTES_MIN, quotaMiB * MiB) : undefined;
+}
+
+type KeeperContext = Pick<NodeContext, "raft" | "replica" | "peers" | "quotaBytes" | "onEvent">;
+
+export class QuotaKeeper {
+  /** How many commands were rejected while this node was the leader. */
+  rejectedCount = 0;
+  readonly #context: KeeperContext;
+  /** The quotas that the members have named last. One that is down may come back with the same memory. */
+  #offers = new Map<string, number>();
+  /** The last proposal of this leader, which may not be applied yet. */
+  #proposed: number | null = null;
+  #level: "room" | "warned" | "rejected" = "room";
+
+  constructor(context: KeeperContext) {
+    this.#context = context;
+  }
+
+  /** Records the quotas of the members that are connected. Also on followers, which may lead when one is down. */
+  maintain(): void {
+    const { raft, peers, quotaBytes } = this.#context;
+    const offers = new Map<string, number>();
+    for (const { id } of getConfiguration(raft).members) {
+      const named = peers.isLinked(id) ? (peers.get(id)?.hello.quotaBytes ?? Number.POSITIVE_INFINITY) : undefined;
+      const offer = id === raft.config.id ? (quotaBytes ?? Number.POSITIVE_INFINITY) : (named ?? this.#offers.get(id));
+      if (offer !== undefined) offers.set(id, offer);
+    }
+    this.#offers = offers;
+  }
+
+  /** Forgets a proposal that may be lost. */
+  resetProposal(): void {
+    this.#proposed = null;
+  }
+
+  /** Returns the entry that the leader should propose now, or null. */
+  getDue(): Payload | null {
+    const { raft, replica } = this.#context;
+    const present = this.#proposed ?? replica.quotaBytes;
+    const lowest = Math.min(...this.#offers.values());
+    const canRaise = this.#offers.size === getConfiguration(raft).members.length && Number.isFinite(lowest);
+    if (lowest === present || (lowest > present && !canRaise)) return null;
+    this.#proposed = lowest;
+    return { type: "set-quota", bytes: lowest, canRaise };
+  }
+
+  handleApplied(applied: Applied | null): void {
+    const { raft, replica, onEvent } = this.#context;
+    if (applied?.type === "quota-set") {
+      this.resetProposal();
+      if (applied.hasChanged) onEvent({ type: "quota-changed", quotaBytes: replica.quotaBytes });
+    }
+    this.#checkUsage();
+    if (applied?.type !== "outcomes") return;
+    for (const outcome of applied.outcomes) {
+      if (outcome.type !== "over-quota") continue;
+      if (raft.role.name === "leader") this.rejectedCount++;
+      if (this.#level !== "warned") continue;
+      this.#level = "rejected";
+      onEvent({ type: "quota-exceeded", machine: outcome.machine, name: outcome.name });
+    }
+  }
+
+  #checkUsage(): void {
+    const { replica, onEvent } = this.#context;
+    const { stateBytes, quotaBytes } = replica;
+    if (this.#level === "room" && stateBytes >= WARNING_SHARE * quotaBytes) {
+      this.#level = "warned";
+      onEvent({ type: "quota-nearly-used", stateBytes, quotaBytes });
+    } else if (this.#level !== "room" && stateBytes < RELIEF_SHARE * quotaBytes) {
+      this.#level = "room";
+      onEvent({ type: "quota-has-room", stateBytes, quotaBytes });
+    }
+  }
+}
