@@ -17,7 +17,7 @@ import {
   type Member,
 } from "../../raft/index.ts";
 import { REJOIN_ADVICE } from "../../storage/index.ts";
-import { type Backoff, DEFAULT_BACKOFF } from "../../transport/link/index.ts";
+import { DEFAULT_BACKOFF, type RedialDelays } from "../../transport/link/index.ts";
 import { normalUrl, type Peer } from "../../transport/mailbox/index.ts";
 import { type MemberView, NODE_ACTOR, nodeProtocol } from "../../transport/protocol/node.ts";
 import { canLeaveFirstStart, type NodeContext } from "../context.ts";
@@ -39,7 +39,7 @@ const DISK_FULL_RETRY_MS = 500;
 export const getLoneStartDelayMs = ({ electionTimeoutMinMs }: Timing): number => Math.min(electionTimeoutMinMs, 1_500);
 
 /** Members try to reach each other several times within that delay. */
-export const getBackoff = (timing: Timing): Backoff => ({
+export const getBackoff = (timing: Timing): RedialDelays => ({
   firstMs: DEFAULT_BACKOFF.firstMs,
   longestMs: getLoneStartDelayMs(timing) / 3,
   wrongClusterMs: (2 * getLoneStartDelayMs(timing)) / 3,

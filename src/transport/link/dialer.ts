@@ -4,7 +4,7 @@ import type { Environment, Timer } from "../../platform/runtime/environment.ts";
 import { CloseCode, type Closing, isRejection } from "./close.ts";
 import { Link, type LinkOwner } from "./link.ts";
 
-export interface Backoff {
+export interface RedialDelays {
   /** The longest delay after the first failure. It doubles with each further one, up to `longestMs`. */
   readonly firstMs: number;
   readonly longestMs: number;
@@ -12,7 +12,7 @@ export interface Backoff {
   readonly wrongClusterMs?: number;
 }
 
-export const DEFAULT_BACKOFF: Backoff = { firstMs: 20, longestMs: 1_000 };
+export const DEFAULT_BACKOFF: RedialDelays = { firstMs: 20, longestMs: 1_000 };
 
 /** The delay after a rejection, which lasts until a person has changed something. */
 const REJECTED_MS = 5_000;
@@ -21,7 +21,7 @@ export class Dialer {
   readonly #environment: Pick<Environment, "clock" | "random" | "network">;
   readonly #owner: LinkOwner;
   readonly #url: string;
-  readonly #backoff: Backoff;
+  readonly #backoff: RedialDelays;
   /** Decides after a loss whether to connect again. */
   readonly #isWanted: () => boolean;
   #failures = 0;
@@ -33,7 +33,7 @@ export class Dialer {
     environment: Pick<Environment, "clock" | "random" | "network">,
     owner: LinkOwner,
     url: string,
-    backoff: Backoff,
+    backoff: RedialDelays,
     isWanted: () => boolean,
   ) {
     this.#environment = environment;

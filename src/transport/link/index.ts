@@ -1,7 +1,7 @@
 /** One persistent WebSocket between two processes. */
 
 export { CloseCode, type Closing, isRejection, type LinkRejection } from "./close.ts";
-export { type Backoff, DEFAULT_BACKOFF, Dialer } from "./dialer.ts";
+export { DEFAULT_BACKOFF, Dialer, type RedialDelays } from "./dialer.ts";
 export { beginFrame, endFrame, FIRST_FREE_KIND, type Frame, TrafficClass } from "./frame.ts";
 export { ANY_CLUSTER, decodeHello, encodeHello, type Hello, PROTOCOL_VERSIONS, type Watermark } from "./hello.ts";
 export { DEFAULT_LINK_LIMITS, HANDSHAKE_MESSAGE_BYTES_MAX, Link, type LinkLimits, type LinkOwner } from "./link.ts";

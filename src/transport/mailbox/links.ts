@@ -3,7 +3,6 @@
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import type { AcceptedSocket, ClientEnvironment, Listener } from "../../platform/runtime/environment.ts";
 import {
-  type Backoff,
   CloseCode,
   type Closing,
   type Frame,
@@ -13,6 +12,7 @@ import {
   Link,
   type LinkOwner,
   type LinkRejection,
+  type RedialDelays,
 } from "../link/index.ts";
 import type { Peer } from "./actor.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
@@ -29,7 +29,7 @@ export type LinkEvent =
 
 export interface LinksOptions {
   readonly environment: ClientEnvironment;
-  readonly backoff: Backoff;
+  readonly backoff: RedialDelays;
   readonly link: Pick<LinkOwner, "limits" | "hello">;
   /** Decides whether to talk to a process. `dialedUrl` is null if the process has connected to this one. */
   verify(remote: Hello, dialedUrl: string | null): Promise<LinkRejection | null>;

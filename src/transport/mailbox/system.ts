@@ -5,7 +5,6 @@ import { busy, ConclaveError, messageOf } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { findMissingRight, nameOf } from "../../platform/security/rights.ts";
 import {
-  type Backoff,
   beginFrame,
   CloseCode,
   type Closing,
@@ -21,6 +20,7 @@ import {
   type LinkLimits,
   type LinkRejection,
   PROTOCOL_VERSIONS,
+  type RedialDelays,
   TrafficClass,
 } from "../link/index.ts";
 import type { ActorContext, ActorRef, Answer, Behaviour, Delivery, Peer, Sender } from "./actor.ts";
@@ -74,7 +74,7 @@ export interface SystemOptions {
   /** The address at which others reach this process, if it listens. */
   readonly url?: string;
   readonly linkLimits?: Partial<LinkLimits>;
-  readonly backoff?: Backoff;
+  readonly backoff?: RedialDelays;
   /** The most deliveries that wait in one mailbox. Those of one link may take an eighth of the free places. */
   readonly mailboxMax?: number;
   /** Decides whether to talk to a process. `dialedUrl` is null if the process has connected to this one. */

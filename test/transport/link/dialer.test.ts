@@ -2,7 +2,7 @@ import * as assert from "uvu/assert";
 import { network as browserNetwork } from "../../../src/platform/runtime/browser-network.ts";
 import type { Random } from "../../../src/platform/runtime/environment.ts";
 import { LinkKind } from "../../../src/transport/link/frame.ts";
-import { type Backoff, CloseCode, type Closing, Dialer } from "../../../src/transport/link/index.ts";
+import { CloseCode, type Closing, Dialer, type RedialDelays } from "../../../src/transport/link/index.ts";
 import { ManualClock, ManualNetwork, turns } from "../../support/network.ts";
 import { frame, helloMessage, helloOf, LIMITS } from "../../support/peers.ts";
 import { suite } from "../../support/suite.ts";
@@ -10,7 +10,7 @@ import { suite } from "../../support/suite.ts";
 const test = suite("link: dialer");
 
 const URL = "ws://somewhere:1";
-const BACKOFF: Backoff = { firstMs: 20, longestMs: 1_000 };
+const BACKOFF: RedialDelays = { firstMs: 20, longestMs: 1_000 };
 const REJECTED_MS = 5_000;
 
 interface Setup {
