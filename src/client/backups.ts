@@ -74,7 +74,7 @@ export async function* readBackup(
     }
     const { candidates } = leaderTracker;
     preferred = candidates[candidates.indexOf(url) + 1] ?? null;
-    await backoff.wait(null, signal);
+    await backoff.wait(null, signal, progressMs + stallMs);
     if (leftMs() === 0) throw leaderTracker.timeoutError(stallMs);
   }
 }

@@ -71,6 +71,13 @@ export interface CallsOptions {
 
 type Call = OpenCall<never>;
 
+export interface OpenOptions<C> {
+  readonly timeoutMs?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+  /** Gets the call, which it may cancel later. This is much cheaper than a signal for each call. */
+  readonly onOpen?: (call: C) => void;
+}
+
 /** The open calls of one kind. One timer serves all their deadlines. */
 export class Calls {
   readonly #options: CallsOptions;
@@ -86,10 +93,7 @@ export class Calls {
   }
 
   /** @throws ConclaveError `CLOSED`, `BUSY`, `INVALID_ARGUMENT`, `ABORTED` */
-  open<T>(
-    options: { readonly timeoutMs?: number | undefined; readonly signal?: AbortSignal | undefined },
-    create: (start: CallStart<T>) => Call,
-  ): Promise<T> {
+  open<T, C extends Call>(options: OpenOptions<C>, create: (start: CallStart<T>) => C): Promise<T> {
     const { environment, callsMax } = this.#options;
     const { signal } = options;
     const timeoutMs = options.timeoutMs ?? this.#options.timeoutMs;
@@ -108,6 +112,7 @@ export class Calls {
       call.openEntry = this.#open.add(call);
       if (signal !== undefined) this.#listen(call, signal);
       this.#alarm.setFor(deadlineMs);
+      options.onOpen?.(call);
     });
   }
 

@@ -47,6 +47,8 @@ const SILENCE_MAX_MS = 4_000;
 const MAILBOX_MAX = 1_000_000;
 
 export class ClientActor implements StateMachineClient {
+  /** With the signal `closed`. */
+  readonly environment: ClientEnvironment;
   readonly cluster: ClusterAdmin;
   readonly topics: Topics;
   readonly #system: ActorSystem;
@@ -59,10 +61,12 @@ export class ClientActor implements StateMachineClient {
   readonly #machineOptions: MachineClientOptions;
   readonly #machines = new Map<object, ReturnType<typeof machineClient>>();
   readonly #listeners: Listeners = { leader: new Set(), "link-failed": new Set() };
-  #isClosed = false;
+  readonly #closing = new AbortController();
 
   /** @throws ConclaveError `INVALID_ARGUMENT` */
-  constructor(options: ConnectOptions, environment: ClientEnvironment) {
+  constructor(options: ConnectOptions, given: ClientEnvironment) {
+    const environment = { ...given, closed: this.#closing.signal };
+    this.environment = environment;
     const { directories = [], nodes = [] } = options;
     if (directories.length + nodes.length === 0) {
       throw invalidArgument("Pass the URL of at least one directory or node to connect to.");
@@ -161,12 +165,12 @@ export class ClientActor implements StateMachineClient {
   machine<State, Emitted, C, Q, A>(machine: Machine<State, Emitted, C, Q, A>): MachineClient<C, Q, A, Emitted> {
     const created = this.#machines.get(machine) ?? machineClient(machine as AnyMachine, this.#machineOptions);
     this.#machines.set(machine, created);
-    if (this.#isClosed) created.close();
+    if (this.#closing.signal.aborted) created.close();
     return created.methods as MachineClient<C, Q, A, Emitted>;
   }
 
   async close(): Promise<void> {
-    this.#isClosed = true;
+    this.#closing.abort();
     this.#commands.close();
     this.#queries.close();
     this.topics.close();

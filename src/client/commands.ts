@@ -131,7 +131,7 @@ export class Commands {
     options: CallOptions,
     trace: CommandTrace | null = null,
   ): Promise<T> {
-    return this.#calls.open<T>(options, (start: CallStart<never>) =>
+    return this.#calls.open<T, Command>(options, (start: CallStart<never>) =>
       this.#queue.add(new Command(start, bytes, decode, trace, this.#submitted++)),
     );
   }

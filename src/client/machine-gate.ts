@@ -71,7 +71,7 @@ export class MachineGate {
       return call;
     };
     return this.#calls
-      .open<void>(options, wait)
+      .open(options, wait)
       .then(() => run({ ...options, timeoutMs: Math.max(0, deadlineMs - clock.nowMs()) }));
   }
 

@@ -35,7 +35,7 @@ const NODE_ATTEMPT_MS = 500;
 export class Request<T = never> extends OpenCall<T> {
   readonly kind: RequestKind;
   readonly byteLength: number;
-  queue: Pick<RequestQueue<Request>, "cancel" | "remove"> | null = null;
+  queue: Pick<RequestQueue<Request>, "expiryError" | "remove"> | null = null;
   entry: ListNode<Request> | null = null;
   /** The attempt that carries it now. */
   attempt: Attempt | null = null;
@@ -50,8 +50,16 @@ export class Request<T = never> extends OpenCall<T> {
     this.byteLength = byteLength;
   }
 
+  /** It is a write, and an attempt has been sent that may have taken effect, or may still do so. */
+  get mayHaveEffect(): boolean {
+    return this.isUncertain || (this.kind.isWrite && this.attempt?.hasEffect === true);
+  }
+
+  /** If it may have taken effect, its caller gets `UNKNOWN_OUTCOME`. */
   cancel(reason: ConclaveError | "expired"): void {
-    this.queue?.cancel(this, reason);
+    if (this.hasEnded || this.queue === null) return;
+    const error = reason === "expired" ? this.queue.expiryError(this.timeoutMs) : reason;
+    this.reject(this.mayHaveEffect ? unknownOutcome(error.message, error) : error);
   }
 
   protected onEnd(): void {
@@ -201,15 +209,8 @@ export class RequestQueue<R extends Request> {
     });
   }
 
-  /** Ends a request without a result. If it may have taken effect, its caller gets `UNKNOWN_OUTCOME`. */
-  cancel(request: Request, reason: ConclaveError | "expired"): void {
-    const error = reason === "expired" ? this.#expiryError(request) : reason;
-    const isUncertain = request.isUncertain || (request.kind.isWrite && request.attempt?.hasEffect === true);
-    request.reject(isUncertain ? unknownOutcome(error.message, error) : error);
-  }
-
   cancelAll(error: ConclaveError): void {
-    for (const request of [...this.#requests]) this.cancel(request, error);
+    for (const request of [...this.#requests]) request.cancel(error);
   }
 
   /** Removes a request that has ended, and all that was only there for it. */
@@ -349,14 +350,14 @@ export class RequestQueue<R extends Request> {
       // The batch is halved until the request that fails is alone.
       const split = attempt.batch.length === 1 ? null : { error, batchMax: Math.ceil(attempt.batch.length / 2) };
       for (const request of open) {
-        if (split === null) this.cancel(request, error);
+        if (split === null) request.cancel(error);
         else request.split = split;
       }
       return;
     }
     const isLast = ++this.#failures >= failuresMax;
     for (const request of open)
-      if (isLast || (request.isUncertain && !request.kind.isRepeatable)) this.cancel(request, error);
+      if (isLast || (request.isUncertain && !request.kind.isRepeatable)) request.cancel(error);
     if (to !== "leader") {
       // An attempt from before the back-off says nothing about the next round.
       if (this.#backoff.remainingMs === 0) this.#round.set(attempt.url, error);
@@ -388,7 +389,7 @@ export class RequestQueue<R extends Request> {
   }
 
   /** The last rejection that means something to callers, or else a timeout. */
-  #expiryError({ timeoutMs }: Request): ConclaveError {
+  expiryError(timeoutMs: number): ConclaveError {
     const { to } = this.#options;
     const rejection = [...this.#lastErrors, ...this.#round.values()].findLast(
       (error) => !isNodeFault(error) || !isRetryable(error) || error.code === "DIVERGED",

@@ -6,9 +6,8 @@ import { retryUntilAvailable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { ActorContext, ActorRef } from "../transport/mailbox/index.ts";
 import { NO_VALUE, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../transport/protocol/topics.ts";
-import { type CallStart, Calls, type CallsOptions } from "./call.ts";
+import { type CallStart, Calls, type CallsOptions, type OpenOptions } from "./call.ts";
 import type { LeaderTracker } from "./leader-tracker.ts";
-import type { CallOptions } from "./options.ts";
 import { type Attempt, Request, type RequestKind, type RequestQueue } from "./request-queue.ts";
 import type { Requests } from "./requests.ts";
 
@@ -62,7 +61,7 @@ export class TopicRequests {
   }
 
   /** Returns the answer of the leader, see `topicsProtocol`. */
-  ask(request: RequestFields, options: CallOptions): Promise<number> {
+  ask(request: RequestFields, options: OpenOptions<Request>): Promise<number> {
     const message = { id: "", value: NO_VALUE, ...request };
     return this.#calls.open(options, (start: CallStart<number>) => this.#queue.add(new OpenRequest(start, message)));
   }

@@ -15,10 +15,12 @@ import {
   TOPICS_ACTOR,
   type TopicNotification,
 } from "../transport/protocol/topics.ts";
+import type { OpenOptions } from "./call.ts";
 import { callListener } from "./call-listener.ts";
 import { abortedError, invalidArgument } from "./errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "./options.ts";
 import { MemberLists, type Presence, type PresenceOptions } from "./presence.ts";
+import type { Request } from "./request-queue.ts";
 import { TopicRequests, type TopicRequestsOptions } from "./topic-requests.ts";
 
 /** The options of `subscribe`. */
@@ -77,7 +79,7 @@ export class Topics {
   }
 
   /** See `Client.publish`. */
-  async publish(topic: string, message: unknown, options: CallOptions): Promise<number> {
+  async publish(topic: string, message: unknown, options: OpenOptions<Request>): Promise<number> {
     checkTopic(topic);
     const value = encodeMessage(message, this.#options.valueBytesMax);
     return this.#requests.ask({ type: "publish", topic, value }, options);

@@ -58,8 +58,9 @@ export class Client extends BaseClient {
   #closing: Promise<void> | null = null;
 
   /** @internal Use `connect`. */
-  constructor(options: ConnectOptions, environment: ClientEnvironment) {
-    const actor = new ClientActor(options, environment);
+  constructor(options: ConnectOptions, base: ClientEnvironment) {
+    const actor = new ClientActor(options, base);
+    const { environment } = actor;
     super({
       environment,
       store: new KeyValueClient(actor, options),
@@ -72,7 +73,7 @@ export class Client extends BaseClient {
     this.#actors = new Actors({
       environment,
       messenger: {
-        publish: (topic, message) => actor.topics.publish(topic, message, {}),
+        publish: (topic, message, given = {}) => actor.topics.publish(topic, message, given),
         subscribe: (topic, onMessage, given = {}) => actor.topics.subscribe(topic, onMessage, given),
       },
       definitions: options.actors ?? [],

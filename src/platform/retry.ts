@@ -113,7 +113,7 @@ const DELAY_MS_MAX = 1_000;
 /** The longest delay that a server can ask for. */
 const REQUESTED_MS_MAX = 5_000;
 
-export type RetryEnvironment = Pick<ClientEnvironment, "clock" | "random">;
+export type RetryEnvironment = Pick<ClientEnvironment, "clock" | "random" | "closed">;
 
 /** Exponential back-off with jitter, so that clients do not return together. */
 export class Backoff {
@@ -154,17 +154,21 @@ export class Backoff {
     this.#failures = 0;
   }
 
-  /** Records a failure, and resolves when the next attempt is due, or as soon as the signal is aborted. */
-  wait(error: unknown, signal?: AbortSignal): Promise<void> {
+  /**
+   * Records a failure, and resolves when the next attempt is due. Resolves earlier if the signal is aborted, the
+   * deadline has come, or the client closes.
+   */
+  wait(error: unknown, signal?: AbortSignal, deadlineMs = Number.POSITIVE_INFINITY): Promise<void> {
+    const { clock, closed } = this.#environment;
     this.fail(error);
     return new Promise((resolve) => {
       const done = (): void => {
         timer.cancel();
-        removeListener?.();
+        for (const removeListener of listeners) removeListener?.();
         resolve();
       };
-      const timer = this.#environment.clock.setTimer(this.remainingMs, done);
-      const removeListener = signal && onAbort(signal, done);
+      const timer = clock.setTimer(Math.min(this.remainingMs, Math.max(0, deadlineMs - clock.nowMs())), done);
+      const listeners = [signal, closed].map((one) => one && onAbort(one, done));
       if (signal?.aborted === true) done();
     });
   }

@@ -61,11 +61,12 @@ export class EtcdClient extends BaseClient {
 
   /** @internal Use `connect`. */
   constructor({ nodes, prefix = "", user, tls, ...options }: EtcdOptions) {
-    const environment = { clock: standardClock, random: standardRandom, network };
+    const base = { clock: standardClock, random: standardRandom, network };
     const { timeoutMs = DEFAULT_TIMEOUT_MS, callsMax = DEFAULT_CALLS_MAX } = options;
     const urls = parseUrls(nodes);
     checkSecurity(urls, user, tls);
-    const gateway = new Gateway({ environment, http: new HttpClient(tls), urls, user, timeoutMs, callsMax });
+    const gateway = new Gateway({ environment: base, http: new HttpClient(tls), urls, user, timeoutMs, callsMax });
+    const { environment } = gateway;
     const owned = (kind: string): OwnedRecords =>
       new OwnedRecords(gateway, new Records(gateway, environment, `${prefix}${RECORD_MARK}${kind}/`));
     super({

@@ -4,6 +4,7 @@ import { abortedError, closedError, invalidArgument } from "../../client/errors.
 import type { CallOptions } from "../../client/options.ts";
 import { isAborted } from "../../features/shared/grant.ts";
 import { ConclaveError, type ErrorCode, hasCode, messageOf } from "../../platform/errors.ts";
+import { Backoff } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type HttpClient, HttpFailure, type HttpRequest } from "../../platform/runtime/http.ts";
@@ -67,7 +68,8 @@ const NEEDS_TOKEN = /user name is empty|permission denied/;
 const NO_LEADER = /no leader|proposal dropped|not leader|not capable|not supported for learner/;
 const CERTIFICATE_WITH_NAME =
   "An etcd cluster with users rejects the certificate of this client, because it has a common name. Use one without, and the option `user`.";
-const RETRY_MS = 50;
+/** A request that is not repeatable is not sent again with less time than this. */
+const ATTEMPT_MS_MIN = 50;
 /** A member that does not answer a repeatable request in this time is left for the next one. Doubled with each attempt. */
 const ATTEMPT_TIMEOUT_MS = 1_500;
 
@@ -88,6 +90,8 @@ class AttemptFailure extends Error {
 }
 
 export class Gateway {
+  /** With the signal `closed`. */
+  readonly environment: ClientEnvironment;
   readonly #options: GatewayOptions;
   readonly #closing = new AbortController();
   #current = 0;
@@ -96,6 +100,7 @@ export class Gateway {
 
   constructor(options: GatewayOptions) {
     this.#options = options;
+    this.environment = { ...options.environment, closed: this.#closing.signal };
     this.#current = Math.floor(options.environment.random.next() * options.urls.length);
   }
 
@@ -116,12 +121,13 @@ export class Gateway {
     const body = JSON.stringify(request);
     const deadlineMs = environment.clock.nowMs() + timeoutMs;
     let last = new AttemptFailure("no member has answered", false);
+    const backoff = new Backoff(this.environment);
     this.#openCalls++;
     try {
       for (let attemptMs = ATTEMPT_TIMEOUT_MS; ; attemptMs *= 2) {
         const leftMs = deadlineMs - environment.clock.nowMs();
         // A last attempt without enough time would only make a certain outcome uncertain.
-        const isLast = attemptMs > ATTEMPT_TIMEOUT_MS && !isRepeatable && leftMs < RETRY_MS;
+        const isLast = attemptMs > ATTEMPT_TIMEOUT_MS && !isRepeatable && leftMs < ATTEMPT_MS_MIN;
         if (leftMs <= 0 || isLast) throw lateError(timeoutMs, last);
         try {
           const answerTimeoutMs = isRepeatable ? attemptMs : timeoutMs;
@@ -133,9 +139,9 @@ export class Gateway {
           last = message === "" ? new AttemptFailure(last.message, mayTakeEffect, last.hasNoLeader) : error;
         }
         if (last.mayTakeEffect && !isRepeatable) throw unknownOutcome(last);
+        if (!this.#closing.signal.aborted) await backoff.wait(null, signal, deadlineMs);
         if (this.#closing.signal.aborted) throw closedError();
         if (isAborted(signal)) throw abortedError(signal);
-        await new Promise<void>((resolve) => void environment.clock.setTimer(RETRY_MS, resolve));
       }
     } finally {
       this.#openCalls--;

@@ -1,15 +1,18 @@
 /** Calls of actors. Each is sent to the process that runs the actor, and again to the next one if that has changed. */
 
-import { abortedError, closedError, invalidArgument } from "../../client/errors.ts";
+import { type CallStart, Calls, OpenCall } from "../../client/call.ts";
+import { abortedError, invalidArgument, toConclaveError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
+import type { Request } from "../../client/request-queue.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, hasCode, isErrorCode, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, isErrorCode, messageOf } from "../../platform/errors.ts";
+import { Backoff, isRetryable, outcomeOf, retryUntilAvailable } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
+import { Alarm } from "../../platform/runtime/alarm.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
-import { RETRY_MS, retryUntilAvailable } from "../shared/retry.ts";
 import type { Caller } from "./caller.ts";
 import type { ActorHost } from "./host.ts";
 import { Lanes } from "./lanes.ts";
@@ -44,52 +47,104 @@ interface Method extends Pick<ActorCall, "name" | "version" | "method"> {
   readonly caller: Caller | null;
 }
 
-interface OpenCall extends Omit<ActorCall, "attempt" | "sinceMs" | "token" | "timeoutMs"> {
+/** The fields that all attempts of a call share. */
+type CallFields = Omit<ActorCall, "attempt" | "sinceMs" | "token" | "timeoutMs">;
+
+interface CallOwner {
+  /** The error of a call that has not reached an actor before its deadline. */
+  timeoutError(call: Call): ConclaveError;
+  remove(call: Call): void;
+}
+
+class Call extends OpenCall<unknown> {
   readonly id: string;
+  readonly fields: CallFields;
   /** That of the options, and that of the method that makes the call. */
   readonly signals: readonly AbortSignal[];
-  readonly timeoutMs: number;
-  readonly deadlineMs: number;
+  readonly #owner: CallOwner;
+  readonly #removeListener: (() => void) | undefined;
   attempt: number;
   /** Null until the first attempt. */
   sinceMs: number | null;
   /** The fencing token of the owner that has the last attempt; null without one. */
-  token: number | null;
+  token: number | null = null;
   /** When the call is sent again. */
-  repeatMs: number;
-  /** The delay before that if the owner does not run the actor yet. It doubles each time, until the owner changes. */
-  delayMs: number;
+  repeatMs = Number.POSITIVE_INFINITY;
+  /** Delays the attempts while the owner does not run the actor. Each owner starts with a new one. */
+  backoff: Backoff | null = null;
   /** The number of attempts that may have reached an actor. */
-  sent: number;
-  /** Only the first `resolve` or `reject` has an effect. */
-  resolve(value: unknown): void;
-  reject(error: unknown): void;
+  sent = 0;
+  /** Ends the publication of the last attempt, if that is still open. */
+  withdraw: (() => void) | null = null;
+
+  constructor(
+    start: CallStart<unknown>,
+    owner: CallOwner,
+    fields: CallFields,
+    caller: Caller | null,
+    signal: AbortSignal | undefined,
+  ) {
+    super(start);
+    this.id = idOf(fields);
+    this.fields = fields;
+    this.#owner = owner;
+    // If the calling method runs again, the cluster may know the result.
+    this.attempt = (caller?.attempt ?? 1) - 1;
+    this.sinceMs = caller?.sinceMs ?? null;
+    const ended = caller?.getSignal();
+    this.signals = [signal, ended].filter((one) => one !== undefined);
+    this.#removeListener = ended && onAbort(ended, () => this.cancel(abortedError(ended)));
+  }
+
+  cancel(reason: ConclaveError | "expired"): void {
+    this.withdraw?.();
+    if (this.sent === 0) this.reject(reason === "expired" ? this.#owner.timeoutError(this) : reason);
+    else if (reason === "expired") this.rejectAsUnknown(`there was no answer within ${Math.round(this.timeoutMs)} ms`);
+    else this.rejectAsUnknown(`it has ended without an answer (${reason.code})`, reason);
+  }
+
+  rejectAsUnknown(why: string, cause?: unknown): void {
+    const { name, method } = this.fields;
+    const message = `${name}.${method} was sent, but ${why}. It may take effect or not.`;
+    this.reject(new ConclaveError("UNKNOWN_OUTCOME", message, { cause }));
+  }
+
+  protected onEnd(): void {
+    this.withdraw?.();
+    this.#removeListener?.();
+    this.#owner.remove(this);
+  }
 }
 
 const DEFAULT_TIMEOUT_MS = 30_000;
 /** The cluster has to know the result for as long as the caller may repeat the call. */
 const TIMEOUT_MS_MAX = GENERATION_MS / 2;
-/** The shortest delay if no process has received the call: the owner has probably crashed. Its actors soon get a new one. */
-const UNREACHABLE_MS = 200;
+/** Calls that are due within this time are repeated together. */
 const CHECK_MS = 25;
 const CALLS_MAX = 100_000;
 
-export class ActorCalls {
+const WITHDRAWN = new ConclaveError("ABORTED", "The attempt is no longer needed.");
+
+export class ActorCalls implements CallOwner {
   readonly #options: ActorCallsOptions;
-  readonly #open = new Map<string, OpenCall>();
+  readonly #calls: Calls;
+  readonly #open = new Map<string, Call>();
+  readonly #alarm: Alarm;
   readonly #lanes: Lanes;
   readonly #id: string;
-  /** The subscriptions to the answers of each type of actors. */
-  readonly #subscribed = new Map<string, Promise<unknown>>();
-  #isWatching = false;
-  #isChecking = false;
-  #isReadingGeneration = false;
-  #isClosed = false;
+  /** The types of actors whose answers this client has subscribed to. */
+  readonly #subscribed = new Set<string>();
+  /** The requests that calls wait for, by their purpose. They are aborted when the last call has ended. */
+  readonly #preparations = new Map<string, AbortController>();
 
   constructor(options: ActorCallsOptions) {
+    const { environment, placement, machine } = options;
     this.#options = options;
-    this.#id = options.environment.random.id();
-    this.#lanes = new Lanes(options.environment, options.machine);
+    this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, callsMax: CALLS_MAX });
+    this.#alarm = new Alarm(environment.clock, () => this.#repeatDue());
+    this.#id = environment.random.id();
+    this.#lanes = new Lanes(environment, machine);
+    placement.onChange(() => this.#ownersChanged());
   }
 
   /** Runs a method of an actor, wherever that is. */
@@ -100,175 +155,140 @@ export class ActorCalls {
   }
 
   async #call(
-    { name, version, method, caller, traceparent }: Method & Pick<OpenCall, "traceparent">,
-    args: readonly unknown[],
+    { name, version, method, caller, traceparent }: Method & Pick<ActorCall, "traceparent">,
+    given: readonly unknown[],
     { timeoutMs: requestedMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
   ): Promise<unknown> {
-    const { environment, placement } = this.#options;
-    const nowMs = environment.clock.nowMs();
+    const nowMs = this.#options.environment.clock.nowMs();
     const timeoutMs = Math.min(requestedMs, Math.max(0, (caller?.deadlineMs ?? Number.POSITIVE_INFINITY) - nowMs));
-    if (this.#isClosed) throw closedError();
-    const signals = [signal, caller?.getSignal()].filter((one) => one !== undefined);
-    for (const one of signals) if (one.aborted) throw abortedError(one);
+    if (caller?.getSignal().aborted === true) throw abortedError(caller.getSignal());
     if (!(timeoutMs >= 0 && timeoutMs <= TIMEOUT_MS_MAX)) {
       throw invalidArgument(
         `The timeout of a call to an actor must be from 0 to ${TIMEOUT_MS_MAX} ms, not ${timeoutMs}.`,
       );
     }
-    if (this.#open.size >= CALLS_MAX) throw new ConclaveError("BUSY", `This client has ${CALLS_MAX} open calls.`);
-    const encoded = encodeArgs(`${name}.${method}`, args);
-    if (!this.#isWatching) placement.onChange(() => this.#ownersChanged());
-    this.#isWatching = true;
-    const place = caller?.placeOf(name, method, encoded) ?? this.#lanes.take();
-    const id = idOf(place);
-    const earlier = this.#open.get(id);
-    earlier?.reject(unknownOutcome(earlier, "the method that has made the call runs again"));
-    return new Promise((resolve, reject) => {
-      const call: OpenCall = {
-        id,
-        lane: place.lane,
-        number: place.number,
-        sinceMs: caller?.sinceMs ?? null,
-        timer: caller?.timer ?? null,
-        signals,
-        name,
-        version,
-        method,
-        args: encoded,
-        chain: caller?.chain ?? [],
-        traceparent,
-        timeoutMs,
-        deadlineMs: nowMs + timeoutMs,
-        // If the calling method runs again, the cluster may know the result.
-        attempt: (caller?.attempt ?? 1) - 1,
-        token: null,
-        repeatMs: 0,
-        delayMs: RETRY_MS,
-        sent: 0,
-        resolve: (value) => end() && resolve(value),
-        reject: (error) => end() && reject(error),
-      };
-      const end = (): boolean => {
-        for (const removeListener of removeListeners) removeListener();
-        return this.#open.get(id) === call && this.#open.delete(id);
-      };
+    const args = encodeArgs(`${name}.${method}`, given);
+    const create = (start: CallStart<unknown>): Call => {
+      const { lane, number } = caller?.placeOf(name, method, args) ?? this.#lanes.take();
+      const timer = caller?.timer ?? null;
+      const fields = { lane, number, timer, name, version, method, args, chain: caller?.chain ?? [], traceparent };
+      const call = new Call(start, this, fields, caller, signal);
+      this.#open.get(call.id)?.rejectAsUnknown("the method that has made the call runs again");
       this.#open.set(call.id, call);
-      const removeListeners = signals.map((one) =>
-        onAbort(one, () => call.reject(call.sent > 0 ? unknownOutcome(call, "it was aborted") : abortedError(one))),
-      );
-      this.#send(call);
-      this.#checkLater();
-    });
+      return call;
+    };
+    return this.#calls.open({ timeoutMs, signal, onOpen: (call: Call) => this.#send(call) }, create);
   }
 
   close(): void {
-    this.#isClosed = true;
-    for (const call of this.#open.values()) {
-      call.reject(call.sent > 0 ? unknownOutcome(call, "the client was closed") : closedError());
-    }
+    this.#calls.close();
+    this.#alarm.cancel();
   }
 
-  /** Sends a call to the owner of the actor, if there is one. */
-  #send(call: OpenCall): void {
+  remove(call: Call): void {
+    this.#open.delete(call.id);
+    if (this.#open.size > 0 || this.#preparations.size === 0) return;
+    for (const controller of this.#preparations.values()) controller.abort();
+    this.#preparations.clear();
+  }
+
+  timeoutError({ fields: { name }, timeoutMs }: Call): ConclaveError {
+    const [type] = splitName(name);
+    const { placement } = this.#options;
+    const error = placement.errorOf(type);
+    // A machine that is not active yet only means that no process has run actors so far.
+    if (error instanceof ConclaveError && error.code !== "MACHINE_INACTIVE" && error.code !== "TIMEOUT") return error;
+    let reason = `No process runs actors of the type "${type}": pass it to \`join\` or \`connect\` in \`actors\``;
+    if (placement.find(name)?.owner != null) reason = `"${name}" could not be reached`;
+    else if (error !== undefined) reason = `The cluster has not said which process runs "${name}"`;
+    return new ConclaveError("TIMEOUT", `${reason}, within ${Math.round(timeoutMs)} ms.`);
+  }
+
+  /** Sends a call to the owner of the actor. Without one, the call waits until the placement changes. */
+  #send(call: Call): void {
     const { environment, placement, host } = this.#options;
-    const { owner, token } = placement.find(call.name) ?? { owner: null, token: 0 };
-    const nowMs = environment.clock.nowMs();
-    if (owner === null) {
-      call.token = null;
-      call.repeatMs = Number.POSITIVE_INFINITY; // Until the placement changes.
-      return;
-    }
-    call.sinceMs ??= this.#lanes.sinceMs;
-    if (call.sinceMs === null) {
-      call.repeatMs = nowMs + REPEAT_MS;
-      void this.#readGeneration(call.name);
-      return;
-    }
+    const { id, fields } = call;
+    const [type] = splitName(fields.name);
+    const { owner, token } = placement.find(fields.name) ?? { owner: null, token: 0 };
+    call.withdraw?.();
+    call.token = null;
+    call.repeatMs = Number.POSITIVE_INFINITY;
     // After a pause the event of a signal is late, and another process may have made this call minutes ago.
-    if (call.signals.some(({ aborted }) => aborted)) return;
+    if (owner === null || call.signals.some(({ aborted }) => aborted) || call.hasEnded) return;
+    call.sinceMs ??= this.#lanes.sinceMs;
+    const isLocal = host?.id === owner;
+    if (call.sinceMs === null) {
+      void this.#prepare("generation", call, (signal) => this.#lanes.readGeneration(fields.name, signal));
+      return;
+    }
+    if (!isLocal && !this.#subscribed.has(type)) {
+      void this.#prepare(`answers of ${type}`, call, (signal) => this.#subscribe(type, signal));
+      return;
+    }
+    const nowMs = environment.clock.nowMs();
     const attempt = ++call.attempt;
     call.token = token;
-    call.repeatMs = nowMs + REPEAT_MS * attempt;
-    const { id, lane, number, sinceMs, timer, name, version, method, args, chain, traceparent } = call;
-    const timeoutMs = call.deadlineMs - nowMs;
-    const request = {
-      lane,
-      number,
-      attempt,
-      sinceMs,
-      timer,
-      name,
-      version,
-      method,
-      args,
-      token,
-      timeoutMs,
-      chain,
-      traceparent,
-    };
-    if (host?.id === owner) {
+    this.#repeatAt(call, nowMs + REPEAT_MS * attempt);
+    const request = { ...fields, attempt, sinceMs: call.sinceMs, token, timeoutMs: call.deadlineMs - nowMs };
+    if (isLocal) {
       call.sent++;
       void host.handle(request).then((answer) => this.#receive({ call: id, attempt, answer }));
-    } else void this.#publish(call, owner, { ...request, replyTo: answerTopic(splitName(name)[0], this.#id) });
+    } else void this.#publish(call, callTopic(type, owner), { ...request, replyTo: answerTopic(type, this.#id) });
   }
 
-  /**
-   * Reads the generation, and sends the calls that wait for it. After an error, they ask again when they are repeated.
-   */
-  async #readGeneration(name: string): Promise<void> {
-    if (this.#isReadingGeneration) return;
-    this.#isReadingGeneration = true;
-    try {
-      await this.#lanes.readGeneration(name);
-    } catch {
-      return;
-    } finally {
-      this.#isReadingGeneration = false;
-    }
-    for (const call of [...this.#open.values()]) if (call.sinceMs === null) this.#send(call);
+  /** Runs a request that calls wait for, and then sends them. A final error ends only the call that has started it. */
+  async #prepare(purpose: string, call: Call, request: (signal: AbortSignal) => Promise<void>): Promise<void> {
+    if (this.#preparations.has(purpose)) return;
+    const controller = new AbortController();
+    const { signal } = controller;
+    this.#preparations.set(purpose, controller);
+    const error = await retryUntilAvailable(this.#options.environment, () => request(signal), signal).then(
+      () => null,
+      toConclaveError,
+    );
+    if (signal.aborted) return;
+    this.#preparations.delete(purpose);
+    if (error !== null) call.cancel(error);
+    for (const waiting of [...this.#open.values()]) if (waiting.token === null) this.#send(waiting);
   }
 
-  async #publish(call: OpenCall, owner: string, message: CallMessage): Promise<void> {
-    const { messenger } = this.#options;
-    const [type] = splitName(call.name);
-    let ownSent = 0;
-    try {
-      await this.#subscribe(type, message.replyTo);
-      if (this.#open.get(call.id) !== call) return; // Its caller was notified that it has not been sent.
-      call.sent++;
-      ownSent = 1;
-      const receivers = await messenger.publish(callTopic(type, owner), message);
-      if (receivers > 0) return;
-      call.sent--;
-      call.delayMs = Math.max(call.delayMs, UNREACHABLE_MS);
-      this.#repeatSoon(call, message.attempt);
-    } catch (error) {
-      if (hasCode(error, "TOO_LARGE", "FORBIDDEN", "CLOSED", "NOT_SUPPORTED")) {
-        call.reject(call.sent > ownSent ? unknownOutcome(call, `it could not be repeated (${error.code})`) : error);
-      } else this.#repeatSoon(call, message.attempt);
-    }
-  }
-
-  #repeatSoon(call: OpenCall, attempt: number): void {
-    if (call.attempt !== attempt) return;
-    const { clock, random } = this.#options.environment;
-    call.repeatMs = clock.nowMs() + call.delayMs * (0.5 + random.next());
-    call.delayMs = Math.min(2 * call.delayMs, REPEAT_MS);
-  }
-
-  /** Subscribes to the answers of all actors of a type, once. */
-  #subscribe(type: string, topic: string): Promise<unknown> {
-    const { environment, messenger } = this.#options;
-    const present = this.#subscribed.get(type);
-    if (present !== undefined) return present;
+  /** Subscribes to the answers of all actors of a type. Once that is done, the signal has no effect. */
+  async #subscribe(type: string, signal: AbortSignal): Promise<void> {
     const receive = (message: AnswerMessage): void => this.#receive(message);
     const onGap = (): void => {
       for (const call of [...this.#open.values()]) if (call.token !== null) this.#send(call);
     };
-    const subscribed = retryUntilAvailable(environment, () => messenger.subscribe(topic, receive, { onGap }));
-    this.#subscribed.set(type, subscribed);
-    subscribed.catch(() => this.#subscribed.delete(type));
-    return subscribed;
+    const pending = new AbortController();
+    const removeListener = onAbort(signal, () => pending.abort());
+    const options = { onGap, signal: pending.signal };
+    await this.#options.messenger.subscribe(answerTopic(type, this.#id), receive, options).finally(removeListener);
+    if (!pending.signal.aborted) this.#subscribed.add(type);
+  }
+
+  async #publish(call: Call, topic: string, message: CallMessage): Promise<void> {
+    let isSent = true;
+    call.sent++;
+    const markUnsent = (): void => {
+      if (isSent) call.sent--;
+      isSent = false;
+    };
+    const onOpen = (publication: Request): void => {
+      call.withdraw = () => {
+        if (!publication.mayHaveEffect) markUnsent();
+        publication.cancel(WITHDRAWN);
+      };
+    };
+    try {
+      const options = { timeoutMs: Number.POSITIVE_INFINITY, onOpen };
+      if ((await this.#options.messenger.publish(topic, message, options)) > 0) return;
+      markUnsent(); // The owner has probably crashed. Its actors soon get a new one.
+      this.#repeatSoon(call, message.attempt);
+    } catch (error) {
+      if (outcomeOf(error) !== "unknown") markUnsent();
+      if (error === WITHDRAWN || call.attempt !== message.attempt) return;
+      if (isRetryable(error)) this.#repeatSoon(call, message.attempt);
+      else call.cancel(toConclaveError(error));
+    }
   }
 
   /** @param message can be anything: others can publish to the topic */
@@ -277,74 +297,55 @@ export class ActorCalls {
     const call = this.#open.get(id);
     if (call === undefined || answer === undefined) return;
     // After a later attempt was sent, only a saved result is final: the later attempt gets the same one.
-    const isFinal = answer.type === "done" && answer.isSaved;
-    if (!isFinal && attempt !== call.attempt) return;
+    const isSaved = answer.type === "done" && answer.isSaved;
+    if (!isSaved && attempt !== call.attempt) return;
+    const { name, lane, chain } = call.fields;
     if (answer.type === "moved") {
-      const present = this.#options.placement.find(call.name);
-      if (present !== null && present.token !== call.token) {
-        this.#send(call);
-        return;
-      }
-      this.#repeatSoon(call, call.attempt);
+      const present = this.#options.placement.find(name);
+      if (present !== null && present.token !== call.token) this.#send(call);
+      else this.#repeatSoon(call, call.attempt);
       return;
     }
-    if (call.chain.length === 0) this.#lanes.free(call.lane);
+    if (chain.length === 0) this.#lanes.free(lane);
     try {
       call.resolve(readAnswer(answer));
     } catch (error) {
-      const isSaved = answer.type === "done" && answer.isSaved;
-      call.reject(isSaved ? unknownOutcome(call, `its result can't be read (${messageOf(error)})`) : error);
+      if (isSaved) call.rejectAsUnknown(`its result can't be read (${messageOf(error)})`);
+      else call.reject(error as Error);
     }
   }
 
   /** Sends the calls again whose actors have new owners. */
   #ownersChanged(): void {
     for (const call of [...this.#open.values()]) {
-      const present = this.#options.placement.find(call.name);
+      const present = this.#options.placement.find(call.fields.name);
       if (present === null || present.owner === null || present.token === call.token) continue;
-      call.delayMs = RETRY_MS;
+      call.backoff = null;
       this.#send(call);
     }
   }
 
-  /** Checks deadlines and repetitions at intervals, as long as there are calls. */
-  #checkLater(): void {
-    if (this.#isChecking) return;
-    this.#isChecking = true;
-    const { clock } = this.#options.environment;
-    clock.setTimer(CHECK_MS, () => {
-      this.#isChecking = false;
-      const nowMs = clock.nowMs();
-      for (const call of [...this.#open.values()]) {
-        if (nowMs >= call.deadlineMs) this.#timedOut(call);
-        else if (nowMs >= call.repeatMs) this.#send(call);
-      }
-      if (this.#open.size > 0) this.#checkLater();
-    });
+  #repeatSoon(call: Call, attempt: number): void {
+    if (call.attempt !== attempt || call.hasEnded) return;
+    const { environment } = this.#options;
+    call.backoff ??= new Backoff(environment);
+    call.backoff.fail(null);
+    this.#repeatAt(call, environment.clock.nowMs() + call.backoff.remainingMs);
   }
 
-  #timedOut(call: OpenCall): void {
-    const [type] = splitName(call.name);
-    const { placement } = this.#options;
-    const error = placement.errorOf(type);
-    if (call.sent === 0 && hasCode(error, "NO_LEADER", "FORBIDDEN", "KEY_REQUIRED", "WRONG_KEY", "KEY_EXPIRED")) {
-      call.reject(error);
-      return;
+  #repeatAt(call: Call, atMs: number): void {
+    call.repeatMs = atMs;
+    this.#alarm.setFor(Math.max(atMs, this.#options.environment.clock.nowMs() + CHECK_MS));
+  }
+
+  #repeatDue(): void {
+    const nowMs = this.#options.environment.clock.nowMs();
+    for (const call of [...this.#open.values()]) {
+      if (call.repeatMs > nowMs) this.#repeatAt(call, call.repeatMs);
+      else if (nowMs < call.deadlineMs) this.#send(call);
     }
-    const waited = `within ${Math.round(call.timeoutMs)} ms`;
-    let reason = `No process runs actors of the type "${type}": pass it to \`join\` or \`connect\` in \`actors\``;
-    if (placement.find(call.name)?.owner != null) reason = `"${call.name}" could not be reached`;
-    else if (error !== undefined) reason = `The cluster has not said which process runs "${call.name}"`;
-    call.reject(
-      call.sent > 0
-        ? unknownOutcome(call, `there was no answer ${waited}`)
-        : new ConclaveError("TIMEOUT", `${reason}, ${waited}.`),
-    );
   }
 }
-
-const unknownOutcome = ({ name, method }: OpenCall, why: string): ConclaveError =>
-  new ConclaveError("UNKNOWN_OUTCOME", `${name}.${method} was sent, but ${why}. It may take effect or not.`);
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 function encodeArgs(method: string, args: readonly unknown[]): Uint8Array {

@@ -32,10 +32,10 @@ export class Lanes {
   }
 
   /** @param name an actor that the client has access to */
-  async readGeneration(name: string): Promise<void> {
+  async readGeneration(name: string, signal: AbortSignal): Promise<void> {
     const { clock } = this.#environment;
     const [nowMs, timeMs] = [clock.nowMs(), clock.timeMs()];
-    this.#generation = { sinceMs: await this.#machine().generation({ name }), nowMs, timeMs };
+    this.#generation = { sinceMs: await this.#machine().generation({ name }, { signal }), nowMs, timeMs };
   }
 
   /** Returns the place of a new call. */

@@ -1,5 +1,7 @@
 /** The messages between callers and the processes that run actors. They are published to topics, and may be lost. */
 
+import type { OpenOptions } from "../../client/call.ts";
+import type { Request } from "../../client/request-queue.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
@@ -10,7 +12,7 @@ import { type CallAttempt, isCallAttempt } from "./saved-calls.ts";
 
 /** Publish/subscribe, as clients have it. */
 export interface Messenger {
-  publish(topic: string, message: unknown): Promise<number>;
+  publish(topic: string, message: unknown, options?: OpenOptions<Request>): Promise<number>;
   subscribe<T>(topic: string, onMessage: (message: T) => void, options?: SubscribeOptions): Promise<Subscription>;
 }
 

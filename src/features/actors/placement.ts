@@ -1,14 +1,11 @@
 /** The owners of actors, as this client knows them from the log. */
 
 import type { ClientOf } from "../../client/machine-client.ts";
-import { sleep } from "../../client/sleep.ts";
+import { Backoff } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { watchState } from "../shared/watch-state.ts";
 import type { actors } from "./machine.ts";
 import { decodeSlots, type SlotOwner, slotOf, splitName } from "./state.ts";
-
-/** The delay after an error, for example because the key does not allow to read the placement. */
-const RETRY_MS = 1_000;
 
 export interface PlacementOptions {
   readonly environment: ClientEnvironment;
@@ -62,6 +59,7 @@ export class Placement {
 
   async #watch(type: string, slots: Map<number, SlotOwner>): Promise<void> {
     const { environment, signal } = this.#options;
+    const backoff = new Backoff(environment);
     while (!signal.aborted) {
       try {
         for await (const update of this.#updates(type)) {
@@ -73,7 +71,7 @@ export class Placement {
         }
       } catch (error) {
         this.#errors.set(type, error);
-        await sleep(environment, RETRY_MS, signal).catch(() => {});
+        await backoff.wait(error, signal);
       }
     }
   }

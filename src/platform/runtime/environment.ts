@@ -20,7 +20,10 @@ export interface Environment {
 }
 
 /** The environment of a client, which has no disk: it may run in a browser. */
-export type ClientEnvironment = Omit<Environment, "disk" | "memoryBytes">;
+export interface ClientEnvironment extends Omit<Environment, "disk" | "memoryBytes"> {
+  /** @internal Aborted when the client is closed. This ends the waits between retries. */
+  readonly closed?: AbortSignal;
+}
 
 export interface Clock {
   /** Milliseconds, with fractions, since an arbitrary start. Never decreases. */

@@ -57,10 +57,10 @@ const createCaller = async (client: Client, publish: Messenger["publish"]): Prom
 
 /** Returns a caller whose first message waits, as at a paused leader, until `deliver` is called. */
 async function createDelayedCaller(client: Client) {
-  let delayed: Parameters<Messenger["publish"]> | null = null;
-  const caller = await createCaller(client, async (...request) => {
-    if (delayed !== null) return client.publish(...request);
-    delayed = request;
+  let delayed: [string, unknown] | null = null;
+  const caller = await createCaller(client, async (topic, message) => {
+    if (delayed !== null) return client.publish(topic, message);
+    delayed = [topic, message];
     return 1;
   });
   const deliver = async (): Promise<void> => {
