@@ -1,6 +1,7 @@
 /** Announces the leader and the members to directories and subscribed clients, and registers this node with the directories. */
 
-import { type ConclaveError, hasCode } from "../platform/errors.ts";
+import { ConclaveError } from "../platform/errors.ts";
+import { Backoff, isNodeFault } from "../platform/retry.ts";
 import type { Timer } from "../platform/runtime/environment.ts";
 import { getConfigurationEntry } from "../raft/index.ts";
 import type { ActorRef, Peer } from "../transport/mailbox/index.ts";
@@ -15,8 +16,6 @@ import { Subscribers } from "../transport/protocol/subscribers.ts";
 import { getLeaderView, type NodeContext } from "./context.ts";
 
 const TIMEOUT_MS = 5_000;
-/** A directory that rejects this node may learn from other nodes that it is a member. */
-const RETRY_MS = 500;
 
 /** The connection to a directory. */
 interface DirectoryConnection {
@@ -24,11 +23,12 @@ interface DirectoryConnection {
   /** Why the directory has rejected the last message of each type. */
   readonly rejections: Map<DirectoryMessage["type"], string>;
   retry: Timer | null;
+  readonly backoff: Backoff;
 }
 
 type AnnouncerContext = Pick<
   NodeContext,
-  "clock" | "raft" | "peers" | "url" | "directories" | "actor" | "wake" | "onEvent"
+  "clock" | "random" | "raft" | "peers" | "url" | "directories" | "actor" | "wake" | "onEvent"
 >;
 
 export class Announcer {
@@ -68,7 +68,12 @@ export class Announcer {
   handleLinkUp(url: string): void {
     if (!this.#context.directories.includes(url)) return;
     this.#disconnect(url);
-    this.#connections.set(url, { isRegistered: false, rejections: new Map(), retry: null });
+    this.#connections.set(url, {
+      isRegistered: false,
+      rejections: new Map(),
+      retry: null,
+      backoff: new Backoff(this.#context),
+    });
     this.#sendAll(url);
   }
 
@@ -155,8 +160,7 @@ export class Announcer {
       .then(
         () => this.#handleAccepted(url, message.type),
         (error) => {
-          const isRejection = hasCode(error, "STALE_CLAIM", "FORBIDDEN", "BUSY");
-          if (isRejection) this.#handleRejected(url, message.type, error);
+          if (error instanceof ConclaveError && !isNodeFault(error)) this.#handleRejected(url, message.type, error);
         },
       );
   }
@@ -182,7 +186,9 @@ export class Announcer {
     connection.rejections.set(type, reason);
     if (isNew) this.#context.onEvent({ type: "rejected-by-directory", directory: url, reason });
     if (error.code === "STALE_CLAIM") return;
+    // The directory may learn from other nodes that this one is a member.
+    connection.backoff.fail(error);
     connection.retry?.cancel();
-    connection.retry = this.#context.clock.setTimer(RETRY_MS, () => this.#sendAll(url));
+    connection.retry = this.#context.clock.setTimer(connection.backoff.remainingMs, () => this.#sendAll(url));
   }
 }

@@ -40,7 +40,7 @@ function bench() {
     });
   /** Waits until the node has sent everything again, and the directory has answered. */
   const retry = async (): Promise<void> => {
-    clock.advance(500);
+    clock.advance(1_000);
     await turns(1);
   };
   return { announcer: new Announcer(context), commitMembers, rejections, sent, reported, retry };

@@ -4,6 +4,7 @@
  */
 
 import { hasCode, messageOf } from "../../platform/errors.ts";
+import { isRetryable } from "../../platform/retry.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import { isUrl } from "../../transport/mailbox/index.ts";
 import { NODE_ACTOR, nodeProtocol } from "../../transport/protocol/node.ts";
@@ -65,7 +66,7 @@ export class Joiner {
         if (this.#stopped) return;
         if (hasCode(error, "NOT_LEADER")) this.#redirect = getLeaderUrl(error.details);
         else if (hasCode(error, "DATA_TOO_NEW")) this.#context.fail(error);
-        else if (!hasCode(error, "UNREACHABLE", "TIMEOUT", "BUSY", "CHANGE_IN_PROGRESS", "UNKNOWN_OUTCOME")) {
+        else if (!isRetryable(error) || hasCode(error, "DISK_FULL")) {
           this.#report({ type: "join-rejected", by: url, reason: messageOf(error) });
         }
       })
