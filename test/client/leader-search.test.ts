@@ -1,0 +1,76 @@
+/** The search for the leader as a state machine, without links and timers. */
+
+import * as assert from "uvu/assert";
+import { createSearch, nextTickMs, type SearchEvent, stepSearch } from "../../src/client/leader-search.ts";
+import { suite } from "../support/suite.ts";
+
+const test = suite("client: leader search");
+
+/** The search of a client that knows the directory `d` and the nodes `n1` and `n2`. Names are also URLs. */
+function start() {
+  const search = createSearch(["d"], ["n1", "n2"], null);
+  const readings = { nowMs: 0, random: 0.5, openSinceMs: Number.POSITIVE_INFINITY };
+  const step = (event: SearchEvent): string[] => stepSearch(search, event, readings).map(({ type }) => type);
+  step({ type: "start" });
+  return {
+    search,
+    readings,
+    step,
+    tick: (): string[] => {
+      readings.nowMs = nextTickMs(search);
+      return step({ type: "tick" });
+    },
+    link: (url: string, name = url): string[] => step({ type: "link-up", url, name }),
+    report: (from: string, term: number, id: string, url = id): string[] =>
+      step({ type: "report", from, view: { term, leader: { id, url } } }),
+    wanted: (): string[] => [...search.sources].flatMap(([url, { isWanted }]) => (isWanted ? [url] : [])).sort(),
+  };
+}
+
+test("nodes are asked only if no directory reports a leader in time, and only until one is connected", () => {
+  const { tick, link, report, wanted, search } = start();
+  assert.equal(wanted(), ["d"]);
+  tick();
+  assert.equal(wanted(), ["d", "n1", "n2"]);
+  assert.equal(link("n2"), ["subscribe"]);
+  assert.equal(report("n2", 1, "n1"), ["announce"]);
+  assert.equal(link("n1"), ["subscribe", "connected"]);
+  assert.equal(wanted(), ["d", "n1"]);
+  assert.is(nextTickMs(search), Number.POSITIVE_INFINITY);
+});
+
+test("a URL that leads to one node after the other is used for the leader only while it leads there", () => {
+  const { step, link, report, search } = start();
+  report("d", 1, "n3", "unreachable");
+  const urls = ["n3", "n2", "n3"].map((name) => {
+    link("n1", name);
+    const url = search.connected?.url;
+    step({ type: "link-lost", url: "n1" });
+    return url;
+  });
+  assert.equal(urls, ["n1", undefined, "n1"]);
+});
+
+test("a suspected leader is connected again in the second round, if no other one was reported", () => {
+  const { step, tick, link, report } = start();
+  report("d", 1, "n1");
+  link("n1");
+  assert.equal(step({ type: "suspect" }), ["lost", "announce"]);
+  assert.equal(tick(), ["subscribe"]);
+  assert.equal(tick(), ["subscribe", "announce", "connected"]);
+});
+
+test("all nodes are wanted while a call hangs", () => {
+  const { step, tick, link, report, wanted, readings } = start();
+  report("d", 1, "n1");
+  link("n1");
+  readings.openSinceMs = 0;
+  step({ type: "call" });
+  tick();
+  assert.equal([readings.nowMs, wanted()], [2_000, ["d", "n1", "n2"]]);
+  readings.openSinceMs = Number.POSITIVE_INFINITY;
+  tick();
+  assert.equal(wanted(), ["d", "n1"]);
+});
+
+test.run();
