@@ -21,6 +21,7 @@ export { bootstrap, type ClusterNode, type JoinOptions, join } from "./join/inde
 export {
   type AnyMachine,
   type ApplyContext,
+  type Attachments,
   type ChangeListener,
   type Changes,
   type CommandContext,

@@ -19,8 +19,9 @@ import { invalidArgument } from "./errors.ts";
 import { KnownCluster } from "./known-cluster.ts";
 import { LastSeenIndex } from "./last-seen-index.ts";
 import { type LeaderInfo, LeaderTracker, type LinkFailure } from "./leader-tracker.ts";
+import { clusterLeases, Leases, submitWithLease } from "./leases.ts";
 import { type MachineClient, type MachineClientOptions, machineClient } from "./machine-client.ts";
-import type { CallOptions, ConnectOptions, ReadOptions, WatchOptions } from "./options.ts";
+import type { CommandOptions, ConnectOptions, ReadOptions, WatchOptions } from "./options.ts";
 import { Queries } from "./queries.ts";
 import { Requests } from "./requests.ts";
 import type { StateMachineClient } from "./state-machine-client.ts";
@@ -34,6 +35,7 @@ export interface ClientEvents {
   "link-failed": LinkFailure;
 }
 
+type CommandTrace = TraceContexts["conclave.command"];
 type Listeners = { readonly [Name in keyof ClientEvents]: Set<(value: ClientEvents[Name]) => void> };
 
 const DEFAULT_TIMEOUT_MS = 5_000;
@@ -51,6 +53,7 @@ export class ClientActor implements StateMachineClient {
   readonly environment: ClientEnvironment;
   readonly cluster: ClusterAdmin;
   readonly topics: Topics;
+  readonly leases: Leases;
   readonly #system: ActorSystem;
   readonly #knownCluster: KnownCluster;
   readonly #leaderTracker: LeaderTracker;
@@ -111,6 +114,7 @@ export class ClientActor implements StateMachineClient {
     this.#requests = new Requests(base);
     const shared = { ...base, requests: this.#requests, lastSeen: new LastSeenIndex() };
     this.#commands = new Commands(shared);
+    this.leases = new Leases(environment, clusterLeases(this.#commands, this.#requests));
     this.#queries = new Queries(shared);
     this.#watches = new Watches({ ...shared, queries: this.#queries, commands: this.#commands });
     this.cluster = createClusterAdmin(shared);
@@ -142,10 +146,22 @@ export class ClientActor implements StateMachineClient {
     for (const listener of [...listeners]) callListener(listener, value);
   }
 
-  submit<T>(command: Uint8Array, decode: (result: Uint8Array) => T, options: CallOptions): Promise<T> {
-    if (!tracing.command.hasSubscribers) return this.#commands.submit(command, decode, options);
-    const trace: TraceContexts["conclave.command"] = { ...describeCall(command), attempts: 0 };
-    return tracing.command.trace(trace, () => this.#commands.submit(command, decode, options, trace));
+  submit<T>(command: Uint8Array, decode: (result: Uint8Array) => T, options: CommandOptions): Promise<T> {
+    if (!tracing.command.hasSubscribers) return this.#submit(command, decode, options, null);
+    const trace: CommandTrace = { ...describeCall(command), attempts: 0 };
+    return tracing.command.trace(trace, () => this.#submit(command, decode, options, trace));
+  }
+
+  #submit<T>(
+    command: Uint8Array,
+    decode: (result: Uint8Array) => T,
+    options: CommandOptions,
+    trace: CommandTrace | null,
+  ): Promise<T> {
+    if (options.lease === undefined) return this.#commands.submit(command, decode, options, trace);
+    return submitWithLease(this.leases, options.lease, command, decode, (leased, decodeLeased) =>
+      this.#commands.submit(leased, decodeLeased, options, trace),
+    );
   }
 
   query(query: Uint8Array, options: ReadOptions): Promise<Uint8Array> {

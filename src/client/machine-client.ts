@@ -16,8 +16,8 @@ import {
 import { invalidArgument } from "./errors.ts";
 import { MachineGate } from "./machine-gate.ts";
 import {
-  CALL_OPTIONS,
-  type CallOptions,
+  COMMAND_OPTIONS,
+  type CommandOptions,
   READ_OPTIONS,
   type ReadOptions,
   WATCH_OPTIONS,
@@ -41,7 +41,7 @@ export interface ChangesOptions extends WatchOptions {
 const CHANGES_OPTIONS: OptionTypes<ChangesOptions> = { ...WATCH_OPTIONS, topic: "string?" };
 
 /** The client of a machine, as returned by `client.machine`. */
-export type MachineClient<C, Q, A, Change> = MethodsOf<C, A, CallOptions> &
+export type MachineClient<C, Q, A, Change> = MethodsOf<C, A, CommandOptions> &
   MethodsOf<Q, A, ReadOptions> & {
     /**
      * Watches the changes that the machine emits. Each is delivered once and in order, as by `Client.watch`.
@@ -88,9 +88,9 @@ export function machineClient(
   const methods = new Map<string, unknown>();
   for (const method of Object.keys(machine.commands)) {
     const owner = `${name}.${method}`;
-    methods.set(method, (args: unknown, callOptions: CallOptions = {}) =>
+    methods.set(method, (args: unknown, callOptions: CommandOptions = {}) =>
       rejectIfThrown(() => {
-        checkOptions(owner, callOptions, CALL_OPTIONS);
+        checkOptions(owner, callOptions, COMMAND_OPTIONS);
         const bytes = encode("command", method, args);
         return gate.pass(method, callOptions, (rest) => client.submit(bytes, decodeResult, rest));
       }),

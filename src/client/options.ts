@@ -1,5 +1,7 @@
 /** Options of `connect` and of every call. */
 
+/// <reference lib="esnext.disposable" preserve="true" />
+
 import type { OptionTypes } from "../platform/options.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { TlsFiles } from "../platform/security/encryption.ts";
@@ -50,6 +52,43 @@ export interface CallOptions {
 export const SIGNAL_OPTIONS: OptionTypes<Pick<CallOptions, "signal">> = { signal: "AbortSignal?" };
 
 export const CALL_OPTIONS: OptionTypes<CallOptions> = { timeoutMs: "number?", signal: "AbortSignal?" };
+
+/** Options of `lease`. */
+export interface LeaseOptions {
+  /** The time to live: the lease ends this long after its client has failed. From 10 ms to 24 hours; default 10,000 ms. */
+  readonly ttlMs?: number;
+  /** Cancels the request, with `ABORTED`. */
+  readonly signal?: AbortSignal;
+}
+
+export const LEASE_OPTIONS: OptionTypes<LeaseOptions> = { ttlMs: "number?", signal: "AbortSignal?" };
+
+/** A lease, which is renewed until it is released. Commands that get it as an option can attach things to it. */
+export interface Lease {
+  /** Larger than that of every earlier lease. */
+  readonly token: number;
+  /**
+   * Aborted before the cluster ends the attachments: with `LOST` if the lease could not be renewed in time, and with
+   * `RELEASED`. Reading `signal.aborted` checks the clock, while the `abort` event is late after a pause of the process.
+   */
+  readonly signal: AbortSignal;
+  /** False as soon as the lease may have ended. */
+  readonly isHeld: boolean;
+  /**
+   * Ends the lease and its attachments, also those of calls whose outcome is unknown. Resolves when the cluster has done
+   * so. If that takes longer than `ttlMs` or 5 seconds, it resolves then, and the client keeps trying. Never rejects.
+   */
+  release(): Promise<void>;
+  [Symbol.asyncDispose](): Promise<void>;
+}
+
+/** Options of the commands of a machine. */
+export interface CommandOptions extends CallOptions {
+  /** The lease to which the command attaches things. If it has ended, the call fails with `LOST`, and has no effect. */
+  readonly lease?: Lease;
+}
+
+export const COMMAND_OPTIONS: OptionTypes<CommandOptions> = { ...CALL_OPTIONS, lease: "object?" };
 
 /** Options of every read. */
 export interface ReadOptions extends CallOptions {

@@ -3,6 +3,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { closableIterator } from "../client/closable-iterator.ts";
+import type { Leases } from "../client/leases.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -21,7 +22,7 @@ import type { KeyValueStore } from "./key-value/client.ts";
 import type { Change, Expected, KeyValueEntry, KeyValuePage, KeyValueResults, Value } from "./key-value/payloads.ts";
 import type { Transaction, TransactionOperation, TransactionResult } from "./key-value/transactions.ts";
 import type { LeaseBackend } from "./lease/backend.ts";
-import { LEASE_OPTIONS, type Lease, type LeasedKeys, type LeaseOptions, Leases } from "./lease/client.ts";
+import { Leases as KeyLeases, LEASE_OPTIONS, type Lease, type LeasedKeys, type LeaseOptions } from "./lease/client.ts";
 import type { ElectedLeader, LockBackend } from "./lock/backend.ts";
 import {
   ELECT_OPTIONS,
@@ -52,7 +53,8 @@ export interface Backend {
   readonly environment: ClientEnvironment;
   readonly store: KeyValueStore;
   readonly locks: LockBackend;
-  readonly leases: LeaseBackend;
+  readonly leases: Leases;
+  readonly leasedKeys: LeaseBackend;
 }
 
 export abstract class BaseClient implements KeyValueStore {
@@ -60,19 +62,28 @@ export abstract class BaseClient implements KeyValueStore {
   readonly lockBackend: LockBackend;
   /** @internal */
   protected readonly handles: OpenHandles;
+  /** @internal */
+  readonly leases: Leases;
   readonly #environment: ClientEnvironment;
   readonly #store: KeyValueStore;
   readonly #locks: Locks;
-  readonly #leases: Leases;
+  readonly #leases: KeyLeases;
 
   /** @internal */
-  constructor({ environment, store, locks, leases }: Backend) {
+  constructor({ environment, store, locks, leases, leasedKeys }: Backend) {
+    this.leases = leases;
     this.handles = new OpenHandles(environment.clock);
     this.#environment = environment;
     this.#store = store;
     this.lockBackend = locks;
     this.#locks = new Locks({ environment, handles: this.handles, backend: locks });
-    this.#leases = new Leases({ environment, handles: this.handles, backend: leases });
+    this.#leases = new KeyLeases({ environment, handles: this.handles, backend: leasedKeys });
+  }
+
+  /** @internal Releases everything that the client holds. Returns null if there is nothing to wait for. */
+  protected releaseAll(): Promise<unknown> | null {
+    const releases = [this.handles.releaseAll(), this.leases.close()].filter((release) => release !== null);
+    return releases.length === 0 ? null : Promise.all(releases);
   }
 
   /**

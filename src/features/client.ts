@@ -65,7 +65,8 @@ export class Client extends BaseClient {
       environment,
       store: new KeyValueClient(actor, options),
       locks: machineLocks(() => actor.machine(locks), environment),
-      leases: machineLeases(() => actor.machine(leases)),
+      leases: actor.leases,
+      leasedKeys: machineLeases(() => actor.machine(leases)),
     });
     const { handles } = this;
     this.#actor = actor;
@@ -446,7 +447,7 @@ export class Client extends BaseClient {
   async #close(): Promise<void> {
     const handedOver = this.#actors.close();
     if (handedOver !== null) await handedOver;
-    const released = this.handles.releaseAll();
+    const released = this.releaseAll();
     if (released !== null) await released;
     await this.#actor.close();
   }

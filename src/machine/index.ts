@@ -22,6 +22,7 @@
 export { Digest } from "./digest.ts";
 export type {
   ApplyContext,
+  Attachments,
   ChangeListener,
   MachineVersion,
   StateMachine,

@@ -98,7 +98,10 @@ export interface StateMachine {
    * clients may have seen. Numbers that must stay unique, such as revisions and fencing tokens, have to skip far ahead.
    */
   skipNumbers?(): void;
-  /** Handles a timer that is due, like a command. The timer is removed before, so it fires once even if this throws. */
+  /**
+   * Handles a timer that is due, or an attachment whose lease has ended, like a command. It is removed before, so it
+   * fires once even if this throws.
+   */
   fire?(id: string, data: Uint8Array, context: ApplyContext): void;
   /** @internal Returns metrics of the state. */
   metrics?(): readonly Metric[];
@@ -139,6 +142,25 @@ export interface ApplyContext {
   readonly quota: Quota;
   /** Sets and clears the timers of the machine. */
   readonly timers: Timers;
+  /** Attaches things to the lease of the command. */
+  readonly attachments: Attachments;
+}
+
+/**
+ * The things that a machine has attached to leases. The cluster stores them beside the machine's state, and calls
+ * `StateMachine.fire` for each when its lease is released or expires.
+ */
+export interface Attachments {
+  /** Whether the client has sent the running command with a lease. If that had ended, the command would not run. */
+  hasLease(): boolean;
+  /**
+   * Attaches an id to the lease of the running command, also if it was attached to another one.
+   *
+   * @throws TypeError if the command has no lease, or the id is not a well-formed string
+   */
+  attach(id: string, data?: Uint8Array): void;
+  /** Detaches an id without firing it. Does nothing if it is not attached. */
+  detach(id: string): void;
 }
 
 /**

@@ -228,12 +228,17 @@ function targetIn(bytes: Uint8Array): Target {
 const notActive = (name: string): CallRejection =>
   inactive(name, `Machine "${name}" is not active yet: each member of the cluster has to run a program that has it.`);
 
-/** Returns the context for a machine: the ids of its timers start with its name, which is empty for the root machine. */
+/** Returns the context for a machine: the ids of its timers and attachments start with its name, which may be empty. */
 const contextFor = (name: string, context: ApplyContext): ApplyContext => ({
   ...context,
   timers: {
     set: (id, delayMs, options) => context.timers.set(name + COLON + id, delayMs, options),
     clear: (id) => context.timers.clear(name + COLON + id),
+  },
+  attachments: {
+    hasLease: context.attachments.hasLease,
+    attach: (id, data) => context.attachments.attach(name + COLON + id, data),
+    detach: (id) => context.attachments.detach(name + COLON + id),
   },
 });
 

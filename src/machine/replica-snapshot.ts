@@ -6,6 +6,7 @@
  *     revokedKeys       the ids of revoked keys, if there are any
  *     quota             the quota, once it is set
  *     deadlines         the time of the cluster, and its deadlines
+ *     leases            the leases, and their attachments
  *     sessionsEnd       number of sessions
  *     machine           the pieces of `StateMachine.snapshot`
  *     end               number of these pieces, index
@@ -19,6 +20,7 @@ import { emptyTree } from "../platform/runtime/tree.ts";
 import { PROTOCOL_VERSIONS } from "../transport/link/index.ts";
 import { type Outcome, readOutcome, writeOutcome } from "../transport/protocol/entry.ts";
 import { Deadlines } from "./deadlines.ts";
+import { Leases } from "./leases.ts";
 import { NO_QUOTA, type QuotaState, readQuota, writeQuota } from "./quota.ts";
 import { firstStoredNumber, newSession, type Session, type SessionTree, storeOutcome } from "./session.ts";
 
@@ -28,6 +30,7 @@ const Tag = {
   machine: 3,
   end: 4,
   deadlines: 5,
+  leases: 6,
   revokedKeys: 7,
   protocolVersion: 8,
   quota: 20,
@@ -44,6 +47,7 @@ const PIECE_BYTES_MAX = 64 * 1024;
 export interface ReplicaState {
   readonly protocolVersion: number;
   readonly deadlines: Iterable<Uint8Array>;
+  readonly leases: Iterable<Uint8Array>;
   readonly sessions: SessionTree;
   readonly revokedKeys: readonly string[];
   readonly quota: QuotaState;
@@ -51,10 +55,11 @@ export interface ReplicaState {
 }
 
 export const deadlinePieces = (deadlines: Deadlines): Iterable<Uint8Array> => deadlines.snapshot(Tag.deadlines);
+export const leasePieces = (leases: Leases): Iterable<Uint8Array> => leases.snapshot(Tag.leases);
 
 export function* snapshotPieces(
   index: number,
-  { protocolVersion, deadlines, sessions, revokedKeys, quota, machine }: ReplicaState,
+  { protocolVersion, deadlines, leases, sessions, revokedKeys, quota, machine }: ReplicaState,
 ): Generator<Uint8Array> {
   if (protocolVersion > FIRST_PROTOCOL_VERSION) {
     yield new ByteWriter(5).u8(Tag.protocolVersion).u32(protocolVersion).finish();
@@ -74,6 +79,7 @@ export function* snapshotPieces(
   }
   if (Number.isFinite(quota.bytes)) yield writeQuota(new ByteWriter(64).u8(Tag.quota), quota).finish();
   yield* deadlines;
+  yield* leases;
   yield new ByteWriter(9).u8(Tag.sessionsEnd).u53(sessions.size).finish();
   let count = 0;
   for (const bytes of machine) {
@@ -101,7 +107,10 @@ function* itemsOf(sessions: SessionTree): Generator<(writer: ByteWriter) => void
 }
 
 /** The parts of a snapshot before the pieces of the machine. */
-type SnapshotHead = Omit<ReplicaState, "deadlines" | "machine"> & { readonly deadlines: Deadlines };
+interface SnapshotHead extends Omit<ReplicaState, "deadlines" | "leases" | "machine"> {
+  readonly deadlines: Deadlines;
+  readonly leases: Leases;
+}
 
 /** @throws RangeError if the pieces are not a snapshot; as `checkProtocolVersion` */
 export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<SnapshotHead> {
@@ -110,16 +119,18 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<Snaps
   const revokedKeys: string[] = [];
   const deadlines = new Deadlines();
   let quota = NO_QUOTA;
+  const leases = new Leases(deadlines);
   for (;;) {
     const reader = await nextPiece(pieces);
     const tag = reader.u8();
     if (tag === Tag.sessionsEnd) {
       const read = sessions.finish();
       checkCount("sessions", reader.u53(), read.size);
-      return { protocolVersion, deadlines, sessions: read, revokedKeys, quota };
+      return { protocolVersion, deadlines, leases, sessions: read, revokedKeys, quota };
     }
     if (tag === Tag.sessions) sessions.read(reader);
     else if (tag === Tag.deadlines) deadlines.read(reader);
+    else if (tag === Tag.leases) leases.read(reader);
     else if (tag === Tag.protocolVersion) protocolVersion = checkProtocolVersion(reader.u32());
     else if (tag === Tag.quota) quota = readQuota(reader);
     else if (tag === Tag.revokedKeys) while (reader.remaining > 0) revokedKeys.push(reader.text());

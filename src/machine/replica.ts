@@ -19,9 +19,11 @@ import {
   type Payload,
   timesOf,
 } from "../transport/protocol/entry.ts";
+import { callsAmong, decodeLeaseCommand, isLeaseCommand } from "../transport/protocol/leases.ts";
 import { describeCall } from "../transport/protocol/target.ts";
 import { advanceTime, type ClusterTime } from "./cluster-time.ts";
-import { type Deadline, Deadlines } from "./deadlines.ts";
+import { Deadlines } from "./deadlines.ts";
+import { Leases } from "./leases.ts";
 import {
   type ApplyContext,
   type ChangeListener,
@@ -35,6 +37,7 @@ import {
   checkProtocolVersion,
   deadlinePieces,
   FIRST_PROTOCOL_VERSION,
+  leasePieces,
   readHead,
   readMachine,
   snapshotPieces,
@@ -82,7 +85,10 @@ export class Replica {
   /** The number of snapshots taken so far. */
   #snapshotCount = 0;
   #appliedIndex = 0;
+  /** The number of commands, timers and attachments that the machine has got from the last entry. */
+  #position = 0;
   #deadlines = new Deadlines();
+  #leases = new Leases(this.#deadlines);
   #isRestoring = false;
   #onChange: ChangeListener = () => {};
   #tracer: ReplicaTracer | null = null;
@@ -103,6 +109,10 @@ export class Replica {
 
   get deadlines(): Pick<Deadlines, "time" | "size" | "needsUptime" | "firstDueInMs"> {
     return this.#deadlines;
+  }
+
+  get leases(): Pick<Leases, "size" | "ttlMsOf"> {
+    return this.#leases;
   }
 
   /** Publishes `conclave.apply` for traced commands. Without this, the replica publishes nothing. */
@@ -192,15 +202,17 @@ export class Replica {
     const times = timesOf(payload);
     if (decoded === null || times === null) return null;
     this.#deadlines.time = advanceTime(this.time, term, times, decoded.type === "tick" ? decoded.readings : []);
+    this.#position = 0;
+    this.#leases.beginEntry();
     const applied = this.#applyPayload(index, decoded);
-    this.#machine.trim?.(this.#quota.room, this.#contextOf(index, 0));
+    this.#machine.trim?.(this.#quota.room, this.#nextContext());
     return applied;
   }
 
   #applyPayload(index: number, decoded: Payload): Applied | null {
     switch (decoded.type) {
       case "commands":
-        return this.#applyBatch(index, decoded);
+        return this.#applyBatch(decoded);
       case "open-session":
         this.#sessions.set(index, newSession(this.#snapshotCount, decoded.secret ?? ""));
         return { type: "session-opened", session: index };
@@ -212,13 +224,17 @@ export class Replica {
         }
         return { type: "sessions-expired", count: idle.length };
       }
-      case "tick": {
-        let position = 0;
-        for (const deadline of this.#deadlines.takeDue()) this.#fire(deadline, this.#contextOf(index, position++));
+      case "tick":
+        for (const { kind, id, data } of this.#deadlines.takeDue()) {
+          if (kind === "lease") this.#leases.end(id, this.#fire);
+          else this.#fire(id, data);
+        }
         return { type: "ticked" };
-      }
+      case "renew-leases":
+        for (const id of decoded.ids) this.#leases.renew(id);
+        return { type: "leases-renewed" };
       case "activate":
-        if (decoded.name !== "") this.#machine.activate?.(decoded, this.#contextOf(index, 0));
+        if (decoded.name !== "") this.#machine.activate?.(decoded, this.#nextContext());
         else this.#protocolVersion = Math.max(this.#protocolVersion, checkProtocolVersion(decoded.version));
         return { type: "activated", name: decoded.name, version: decoded.version };
       case "set-quota":
@@ -235,7 +251,7 @@ export class Replica {
   checkCommands(batch: Uint8Array, limits: Limits): void {
     const machine = this.#machine;
     if (machine.checkCommand === undefined) return;
-    for (const command of commandsIn(batch)) machine.checkCommand(callFor(machine, command), limits);
+    for (const command of callsAmong(commandsIn(batch))) machine.checkCommand(callFor(machine, command), limits);
   }
 
   query(query: Uint8Array): Uint8Array {
@@ -263,6 +279,7 @@ export class Replica {
       throw new RangeError(`${index} is not after the applied index ${this.#appliedIndex}`);
     }
     this.#machine.skipNumbers?.();
+    this.#leases.revokeAll(index);
     this.#deadlines.time = { ...this.time, term: 0 }; // The next leader may have the same term, and another clock.
     this.#appliedIndex = index;
   }
@@ -279,6 +296,7 @@ export class Replica {
     const parts = {
       protocolVersion: this.#protocolVersion,
       deadlines: deadlinePieces(this.#deadlines),
+      leases: leasePieces(this.#leases),
       sessions: this.#sessions.clone(),
       revokedKeys: [...this.#revokedKeys],
       quota: this.#quota.state,
@@ -305,7 +323,7 @@ export class Replica {
     const iterator = pieces[Symbol.asyncIterator]();
     try {
       const head = await readHead(iterator);
-      const { protocolVersion, deadlines, sessions, revokedKeys, quota } = head;
+      const { protocolVersion, deadlines, leases, sessions, revokedKeys, quota } = head;
       await this.#machine.restore(readMachine(iterator, index));
       this.#protocolVersion = protocolVersion;
       this.#sessions = sessions;
@@ -314,6 +332,7 @@ export class Replica {
       this.#quota.state = quota;
       this.#appliedIndex = index;
       this.#deadlines = deadlines;
+      this.#leases = leases;
       this.#onChange(null);
     } finally {
       this.#isRestoring = false;
@@ -336,7 +355,7 @@ export class Replica {
     }
   }
 
-  #applyBatch(index: number, batch: CommandBatch): Applied {
+  #applyBatch(batch: CommandBatch): Applied {
     const session = this.canUseSession(batch.session, batch.secret) ? this.#writableSession(batch.session) : undefined;
     if (session === undefined) return { type: "session-unknown" };
     this.#storedBytes -= session.outcomeBytes;
@@ -349,7 +368,7 @@ export class Replica {
       let outcome = outcomeOf(session, number);
       if (number === session.next && resultBytes < shareBytes) {
         session.next++;
-        outcome = this.#trace(this.#contextOf(index, position), command, batch.traceparents?.[position] ?? "");
+        outcome = this.#applyCommand(command, batch.traceparents?.[position] ?? "");
         resultBytes += bytesOf(outcome);
         storeOutcome(session, bytesOf(outcome) > shareBytes ? { type: "forgotten" } : outcome);
       }
@@ -369,38 +388,58 @@ export class Replica {
     return copy;
   }
 
-  #contextOf(index: number, position: number): ApplyContext {
+  #nextContext(): ApplyContext {
     const { time, timers } = this.#deadlines;
-    return { index, position, timeMs: time.timeMs, elapsedMs: time.elapsedMs, timers, quota: this.#quota };
+    const { timeMs, elapsedMs } = time;
+    const { attachments } = this.#leases;
+    return {
+      index: this.#appliedIndex,
+      position: this.#position++,
+      timeMs,
+      elapsedMs,
+      timers,
+      attachments,
+      quota: this.#quota,
+    };
   }
 
-  #fire({ id, data }: Deadline, context: ApplyContext): void {
+  readonly #fire = (id: string, data: Uint8Array): void => {
     try {
-      this.#machine.fire?.(id, data, context);
+      this.#machine.fire?.(id, data, this.#nextContext());
     } catch (error) {
-      this.#onFailure(context.index, messageOf(error));
+      this.#onFailure(this.#appliedIndex, messageOf(error));
     }
-  }
+  };
 
-  #trace(context: ApplyContext, command: Uint8Array, traceparent: string): Outcome {
-    const tracer = this.#tracer;
-    const { index } = context;
-    const isTraced = traceparent !== "" && tracer !== null && index > tracer.afterIndex;
-    if (!isTraced || !tracing.apply.hasSubscribers) return this.#run(context, command);
-    const trace = { ...describeCall(command), node: tracer.node, index, traceparent };
-    return tracing.apply.traceSync(trace, () => this.#run(context, command));
-  }
-
-  #run(context: ApplyContext, command: Uint8Array): Outcome {
+  #applyCommand(command: Uint8Array, traceparent: string): Outcome {
     try {
-      const result = this.#machine.apply(callFor(this.#machine, command), context);
-      if (!(result instanceof Uint8Array)) throw new TypeError("the machine's result is not a Uint8Array");
+      if (!isLeaseCommand(command)) return { type: "applied", result: this.#trace(command, traceparent) };
+      const result = this.#leases.apply(
+        decodeLeaseCommand(command),
+        (call) => this.#trace(call, traceparent),
+        this.#fire,
+      );
       return { type: "applied", result };
     } catch (error) {
       if (error instanceof OverQuota) return { type: "over-quota", ...error.owner };
-      this.#onFailure(context.index, messageOf(error));
+      this.#onFailure(this.#appliedIndex, messageOf(error));
       return { type: "failed" };
     }
+  }
+
+  #trace(command: Uint8Array, traceparent: string): Uint8Array {
+    const tracer = this.#tracer;
+    const index = this.#appliedIndex;
+    const isTraced = traceparent !== "" && tracer !== null && index > tracer.afterIndex;
+    if (!isTraced || !tracing.apply.hasSubscribers) return this.#run(command);
+    const trace = { ...describeCall(command), node: tracer.node, index, traceparent };
+    return tracing.apply.traceSync(trace, () => this.#run(command));
+  }
+
+  #run(command: Uint8Array): Uint8Array {
+    const result = this.#machine.apply(callFor(this.#machine, command), this.#nextContext());
+    if (!(result instanceof Uint8Array)) throw new TypeError("the machine's result is not a Uint8Array");
+    return result;
   }
 }
 

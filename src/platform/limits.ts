@@ -68,6 +68,8 @@ export const CLIENT_BATCH_BYTES_MAX = 512 * KiB;
 export const CLIENT_WINDOW_BYTES_MAX = 4 * MiB;
 /** The most unanswered messages with queries of a client. */
 export const CLIENT_READS_MAX = 256;
+/** The most leases of a cluster. A client has one for each time to live that it uses. */
+export const LEASES_MAX = 100_000;
 /** At least the bytes that a batch adds to a single command in it. */
 const BATCH_OVERHEAD_BYTES = 64;
 /** Returns the largest size of a message of a client with several commands. */

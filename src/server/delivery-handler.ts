@@ -216,6 +216,9 @@ export class DeliveryHandler {
       case "open-session":
         sessions.open(peer, message.secret, answer);
         return;
+      case "renew-lease":
+        this.#parts.renewals.add(message.id, peer, answer);
+        return;
       case "queries":
         reads.add(message, answer, peer);
         return;

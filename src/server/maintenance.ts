@@ -31,6 +31,7 @@ const ROUTINE_MESSAGES: ReadonlySet<NodeMessage["type"]> = new Set<NodeMessage["
   "poll",
   "end-poll",
   "keep-session",
+  "renew-lease",
   "read-capture",
 ]);
 const ROUTINE_INPUTS: ReadonlySet<RaftInput["type"]> = new Set<RaftInput["type"]>([

@@ -22,6 +22,7 @@ import { Admission } from "./requests/admission.ts";
 import { Polls } from "./requests/polls.ts";
 import { Proposals } from "./requests/proposals.ts";
 import { Reads } from "./requests/reads.ts";
+import { Renewals } from "./requests/renewals.ts";
 import { Sessions } from "./requests/sessions.ts";
 import { TransferRequests } from "./requests/transfer-requests.ts";
 import { Snapshots } from "./snapshots/snapshots.ts";
@@ -40,6 +41,7 @@ export function createParts(context: NodeContext) {
   // Requests of clients, until they are answered.
   const proposals = new Proposals(context, admission);
   const sessions = new Sessions(context, admission, proposals);
+  const renewals = new Renewals(context, admission, proposals);
   const reads = new Reads(context, admission);
   const polls = new Polls(context, admission);
   const membershipChanges = new MembershipChanges(context, admission);
@@ -77,6 +79,7 @@ export function createParts(context: NodeContext) {
     outbox,
     proposals,
     sessions,
+    renewals,
     reads,
     polls,
     membershipChanges,

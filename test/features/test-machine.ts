@@ -1,7 +1,7 @@
 /** Runs one machine without a cluster, with a clock that the test advances. */
 
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { type ApplyContext, Machines, type Timers } from "../../src/machine/index.ts";
+import { type ApplyContext, type Attachments, Machines, type Timers } from "../../src/machine/index.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import { decodeValue } from "../../src/platform/codec/value-codec.ts";
 import {
@@ -21,6 +21,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
   readonly #definition: AnyMachine;
   readonly #machines: Machines;
   readonly #timers = new Map<string, { readonly id: string; readonly data: Uint8Array; readonly atMs: number }>();
+  readonly #attached = new Map<string, { readonly lease: string; readonly data: Uint8Array }>();
   #index = 1;
   nowMs = 0;
   /** The leader's wall clock. `advance` does not change it. */
@@ -37,10 +38,10 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     this.#machines.activate({ name: this.#definition.name, version });
   }
 
-  /** Applies a command. @throws Error with the code of the rejection as its message */
-  command<K extends keyof C & string>(name: K, args: ArgsOf<C[K]>): ResultOf<C[K]> {
+  /** Applies a command, with the lease of that name if one is given. @throws Error with the code of the rejection as its message */
+  command<K extends keyof C & string>(name: K, args: ArgsOf<C[K]>, lease: string | null = null): ResultOf<C[K]> {
     const call = encodeCall(this.#definition, { type: "command", name, args });
-    return resultIn(this.#machines.apply(call, this.#context())) as ResultOf<C[K]>;
+    return resultIn(this.#machines.apply(call, this.#context(lease))) as ResultOf<C[K]>;
   }
 
   query<K extends keyof Q & string>(name: K, args: ArgsOf<Q[K]>): ResultOf<Q[K]> {
@@ -82,6 +83,19 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     this.nowMs = endMs;
   }
 
+  /** Fires the attachments of a lease. */
+  endLease(lease: string): void {
+    for (const [id, attachment] of this.#attached) {
+      if (attachment.lease !== lease) continue;
+      this.#attached.delete(id);
+      this.#machines.fire(id, attachment.data, this.#context());
+    }
+  }
+
+  get attachments(): number {
+    return this.#attached.size;
+  }
+
   get timers(): number {
     return this.#timers.size;
   }
@@ -91,7 +105,12 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     return [...this.#machines.snapshot()].reduce((sum, piece) => sum + piece.byteLength, 0);
   }
 
-  #context(): ApplyContext {
+  #context(lease: string | null = null): ApplyContext {
+    const attachments: Attachments = {
+      hasLease: () => lease !== null,
+      attach: (id, data = new Uint8Array(0)) => void this.#attached.set(id, { lease: lease ?? "", data }),
+      detach: (id) => void this.#attached.delete(id),
+    };
     const timers: Timers = {
       set: (id, delayMs, { data = new Uint8Array(0) } = {}) => {
         this.#timers.delete(id);
@@ -106,6 +125,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
       elapsedMs: Math.floor(this.nowMs),
       timers,
       quota: UNLIMITED,
+      attachments,
     };
   }
 }

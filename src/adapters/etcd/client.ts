@@ -3,6 +3,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { invalidArgument } from "../../client/errors.ts";
+import { Leases } from "../../client/leases.ts";
 import type { ConnectOptions } from "../../client/options.ts";
 import { BaseClient } from "../../features/base-client.ts";
 import type { Client } from "../../features/client.ts";
@@ -13,6 +14,7 @@ import { HttpClient } from "../../platform/runtime/http.ts";
 import { network } from "../../platform/runtime/network.ts";
 import { Gateway } from "./gateway.ts";
 import { EtcdKeyValue } from "./key-value.ts";
+import { EtcdLeases } from "./lease-backend.ts";
 import { etcdLeases } from "./leases.ts";
 import { etcdLocks } from "./locks.ts";
 import { OwnedRecords } from "./owned-records.ts";
@@ -69,11 +71,13 @@ export class EtcdClient extends BaseClient {
     const { environment } = gateway;
     const owned = (kind: string): OwnedRecords =>
       new OwnedRecords(gateway, new Records(gateway, environment, `${prefix}${RECORD_MARK}${kind}/`));
+    const leases = new EtcdLeases(gateway, owned("leases"));
     super({
       environment,
       store: new EtcdKeyValue({ ...options, environment, gateway, prefix, timeoutMs }),
       locks: etcdLocks(owned("locks"), environment),
-      leases: etcdLeases(owned("leases"), owned("leased")),
+      leases: new Leases(environment, leases),
+      leasedKeys: etcdLeases(owned("leases"), owned("leased")),
     });
     this.#gateway = gateway;
   }
@@ -110,7 +114,7 @@ export class EtcdClient extends BaseClient {
   }
 
   async #close(): Promise<void> {
-    await this.handles.releaseAll();
+    await this.releaseAll();
     this.#gateway.close();
   }
 }

@@ -42,7 +42,8 @@ interface NewRecord {
   readonly owner: string;
   readonly key: string;
   readonly value: unknown;
-  readonly ttlMs: number;
+  /** Missing if the owner has its lease already. */
+  readonly ttlMs?: number;
 }
 
 export class OwnedRecords {
@@ -74,7 +75,7 @@ export class OwnedRecords {
     };
     for (;;) {
       try {
-        await this.#grant(owner, ttlMs, options);
+        if (ttlMs !== undefined) await this.#grant(owner, ttlMs, options);
         const { responses = [] } = await this.#gateway.call<TransactionResponse>(
           "kv/txn",
           transaction,
@@ -84,7 +85,7 @@ export class OwnedRecords {
           .flatMap(({ response_range }) => response_range?.kvs ?? [])
           .map((raw) => this.records.decode(raw));
       } catch (error) {
-        if (!isLeaseMissing(error)) throw error; // It expired in between.
+        if (ttlMs === undefined || !isLeaseMissing(error)) throw error; // It expired in between.
       }
     }
   }

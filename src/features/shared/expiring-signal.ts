@@ -1,6 +1,6 @@
 /** Abort signals that are aborted at a certain time, and never appear to be valid after it. */
 
-import { linkAbort } from "../../platform/runtime/abort.ts";
+import { checkBeforeRead, linkAbort } from "../../platform/runtime/abort.ts";
 import type { Clock, Timer } from "../../platform/runtime/environment.ts";
 
 /**
@@ -71,19 +71,4 @@ export class ExpiringSignal {
 export function linkExpiringSignal(expiring: AbortSignal, other: AbortSignal | undefined): AbortSignal {
   if (other === undefined) return expiring;
   return checkBeforeRead(linkAbort(new AbortController(), expiring, other), () => void expiring.aborted);
-}
-
-/** Runs `check`, which may abort the signal, before each read of its state. */
-function checkBeforeRead(signal: AbortSignal, check: () => void): AbortSignal {
-  const isAborted = (): boolean => {
-    check();
-    return Reflect.get(AbortSignal.prototype, "aborted", signal) === true;
-  };
-  Object.defineProperty(signal, "aborted", { get: isAborted });
-  Object.defineProperty(signal, "throwIfAborted", {
-    value: () => {
-      if (isAborted()) throw signal.reason;
-    },
-  });
-  return signal;
 }

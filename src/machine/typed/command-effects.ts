@@ -1,11 +1,12 @@
 /**
- * The context of a running command. Collects its changes and timers, which take effect only if the command succeeds.
+ * The context of a running command. Collects its changes, timers and attachments, which take effect only if the command
+ * succeeds.
  */
 
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { checkTimer } from "../deadlines.ts";
 import type { ApplyContext, TimerOptions } from "../machine.ts";
-import type { AnyMachine, CommandContext } from "./definition.ts";
+import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts";
 import { plainCopy } from "./draft.ts";
 import { seededRandom } from "./seeded-random.ts";
 
@@ -13,9 +14,6 @@ interface CommandTimer extends TimerOptions {
   readonly delayMs: number;
   readonly data: Uint8Array;
 }
-
-/** Encodes a call of a command that is applied later. */
-const encodeDeferredCall = (command: string, args: unknown): Uint8Array => encodeValue([command, plainCopy(args)]);
 
 export function decodeDeferredCall(data: Uint8Array): { readonly command: string; readonly args: unknown } {
   const [command, args] = decodeValue(data) as [string, unknown];
@@ -32,14 +30,18 @@ export class CommandEffects implements CommandContext {
   readonly emitted: { readonly key: string; readonly bytes: Uint8Array }[] = [];
   /** The timers that the command has set, by id. Null clears the timer. */
   readonly timers = new Map<string, CommandTimer | null>();
+  /** The calls that the command has attached to its lease, by id. Null detaches the id. */
+  readonly attachments = new Map<string, Uint8Array | null>();
   usesReserve = false;
   /** The last number that was used for an id or a token. */
   serial: number;
   readonly #definition: AnyMachine;
+  readonly #hasLease: boolean;
   #hasEnded = false;
 
   constructor(definition: AnyMachine, context: ApplyContext, serial: number, revision: number) {
     this.#definition = definition;
+    this.#hasLease = context.attachments.hasLease();
     this.index = context.index;
     this.timeMs = context.timeMs;
     this.elapsedMs = context.elapsedMs;
@@ -65,10 +67,8 @@ export class CommandEffects implements CommandContext {
   }
 
   setTimer(id: string, delayMs: number, command: string, args?: unknown, options?: TimerOptions): void {
-    this.#checkRunning();
-    if (!Object.hasOwn(this.#definition.commands, command)) throw new TypeError(`there is no command "${command}"`);
     checkTimer(id, delayMs);
-    const timer = { delayMs, data: encodeDeferredCall(command, args), monotonic: options?.monotonic === true };
+    const timer = { delayMs, data: this.#encodeDeferredCall(command, args), monotonic: options?.monotonic === true };
     this.timers.delete(id); // Timers are in the order in which they were set last.
     this.timers.set(id, timer);
   }
@@ -82,9 +82,30 @@ export class CommandEffects implements CommandContext {
     this.usesReserve = true;
   }
 
+  attach(id: string, command: string, args?: unknown): void {
+    checkTimer(id, 0);
+    const call = this.#encodeDeferredCall(command, args);
+    if (!this.#hasLease) {
+      throw new Rejection("INVALID_ARGUMENT", undefined, "This command needs a lease. Pass one as the option `lease`.");
+    }
+    this.attachments.set(id, call);
+  }
+
+  detach(id: string): void {
+    this.#checkRunning();
+    this.attachments.set(id, null);
+  }
+
   /** From now on, all methods throw. */
   end(): void {
     this.#hasEnded = true;
+  }
+
+  /** Encodes a call of a command that is applied later. */
+  #encodeDeferredCall(command: string, args: unknown): Uint8Array {
+    this.#checkRunning();
+    if (!Object.hasOwn(this.#definition.commands, command)) throw new TypeError(`there is no command "${command}"`);
+    return encodeValue([command, plainCopy(args)]);
   }
 
   #checkRunning(): void {

@@ -112,7 +112,7 @@ export interface MachineOptions<State, Change, C, Q, A> {
   readonly state: () => State;
   readonly commands: C;
   readonly queries?: Q;
-  /** The names of commands that only timers can call, see `CommandContext.setTimer`. Calls of clients are rejected. */
+  /** The names of commands that are only for `CommandContext.setTimer` and `attach`. Calls of clients are rejected. */
   readonly timerCommands?: readonly string[];
   /** The changes that commands emit, see `changesOf`. */
   readonly changes?: Changes<Change>;
@@ -167,7 +167,8 @@ export type CommandFunction<State, Change> = (state: State, args: never, context
 export type QueryFunction<State> = (state: State, args: never, context: QueryContext) => unknown;
 
 /**
- * The third argument of every command: time, random numbers, ids, changes and timers. It is the same on every replica.
+ * The third argument of every command: time, random numbers, ids, changes, timers and leases. It is the same on every
+ * replica.
  */
 export interface CommandContext<Change = unknown> {
   /** The index of the command's log entry. */
@@ -225,6 +226,15 @@ export interface CommandContext<Change = unknown> {
    * ```
    */
   useReserve(): void;
+  /**
+   * Applies a command of this machine once, when the lease of the running command is released or expires. Replaces an
+   * attachment with the same id, also one of another lease.
+   *
+   * @throws Rejection `INVALID_ARGUMENT` if the client has not passed the option `lease`
+   */
+  attach(id: string, command: string, args?: unknown): void;
+  /** Removes an attachment without applying its command. Does nothing if there is none. */
+  detach(id: string): void;
 }
 
 /** The third argument of every query. */

@@ -91,7 +91,7 @@ export class TypedMachine implements StateMachine {
     if (call.type === "invalid") return rejected("BAD_CALL", call.reason);
     if (call.type !== "command") return rejected("BAD_CALL", "This is not a command.");
     if (this.#state.definition.timerCommands?.includes(call.name)) {
-      return rejected("BAD_CALL", `Only timers can call "${call.name}".`);
+      return rejected("BAD_CALL", `Only timers and leases can call "${call.name}".`);
     }
     return catchRejection(() => this.#run(call.name, call.args, context));
   }
@@ -242,6 +242,10 @@ export class TypedMachine implements StateMachine {
     for (const [id, timer] of effects.timers) {
       if (timer === null) context.timers.clear(id);
       else context.timers.set(id, timer.delayMs, timer);
+    }
+    for (const [id, call] of effects.attachments) {
+      if (call === null) context.attachments.detach(id);
+      else context.attachments.attach(id, call);
     }
     return result;
   }

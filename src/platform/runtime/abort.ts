@@ -25,6 +25,8 @@ export function onAbort(signal: AbortSignal, listener: () => void): () => void {
   };
 }
 
+export const isAborted = (signal: AbortSignal | undefined): signal is AbortSignal => signal?.aborted === true;
+
 function register(signal: AbortSignal): SignalListeners {
   const listeners: SignalListeners["listeners"] = new Set();
   const onEvent = (): void => {
@@ -58,4 +60,19 @@ function link(controller: AbortController, signal: AbortSignal): void {
       controller.signal,
       onAbort(signal, () => controller.abort(signal.reason)),
     );
+}
+
+/** Runs `check`, which may abort the signal, before each read of its state. */
+export function checkBeforeRead(signal: AbortSignal, check: () => void): AbortSignal {
+  const read = (): boolean => {
+    check();
+    return Reflect.get(AbortSignal.prototype, "aborted", signal) === true;
+  };
+  Object.defineProperty(signal, "aborted", { get: read });
+  Object.defineProperty(signal, "throwIfAborted", {
+    value: () => {
+      if (read()) throw signal.reason;
+    },
+  });
+  return signal;
 }

@@ -4,7 +4,7 @@
  */
 
 import { busy, ConclaveError } from "../../platform/errors.ts";
-import { clientBatchBytesMax } from "../../platform/limits.ts";
+import { clientBatchBytesMax, LEASES_MAX } from "../../platform/limits.ts";
 import { type Entry, entryBytes, getConfiguration, hasQuorum } from "../../raft/index.ts";
 import { type BatchHead, headOf } from "../../transport/protocol/entry.ts";
 import type { LeaderView } from "../../transport/protocol/leader.ts";
@@ -33,6 +33,8 @@ export class Admission {
   readonly #context: AdmissionContext;
   /** Commands that are not committed and applied yet. */
   readonly commands: Backlog;
+  /** Renewals of leases that are not applied yet. */
+  readonly renewals: Backlog;
   /** Reads that wait for a majority, or for this node to apply an entry. */
   readonly pendingReads: Backlog;
   /** Reads that wait only for processor time. They have a limit of their own, since they wait for something else. */
@@ -61,6 +63,7 @@ export class Admission {
       linkBytesMax: limits.linkProposalBytesMax,
       waitMsMax: limits.proposalWaitMsMax,
     });
+    this.renewals = new Backlog({ clock, name: "renewals", countMax: LEASES_MAX, bytesMax: Number.POSITIVE_INFINITY });
     this.pendingReads = new Backlog({ clock, name: "reads", ...reads });
     this.readyReads = new Backlog({ clock, name: "reads", ...reads });
     this.polls = new Backlog({ clock, name: "watches", countMax: limits.pollsMax, bytesMax });
@@ -73,6 +76,14 @@ export class Admission {
     this.#checkState();
     this.checkDisks();
     this.commands.check(link);
+  }
+
+  /** Like `checkCommand`, but neither waiting commands nor a slow disk count. */
+  checkRenewal(link: object | null): void {
+    this.checkLeadership();
+    this.#checkState();
+    if (!this.canCommit) throw this.diskFullError();
+    this.renewals.check(link);
   }
 
   /**

@@ -122,6 +122,7 @@ function answerWith(answer: Answer<NodeAnswer>, index: number, applied: Applied 
     case "ticked":
     case "comparing":
     case "key-revoked":
+    case "leases-renewed":
       answer.ok({ type: "done" });
       return;
     default:

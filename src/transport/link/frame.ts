@@ -30,8 +30,9 @@ export const FIRST_FREE_KIND = 16;
 
 /**
  * Decides what a frame waits for if the other side reads slowly. Order is kept within a class, not between classes.
- * `raft`: Raft messages and the link's own frames, which never wait. `call`: requests and small answers. `bulk`: snapshots,
- * backups and large answers. `bulkPart`: a part of a bulk frame that continues in the next frame.
+ * `raft`: Raft messages, renewals of leases with their answers, and the link's own frames, which never wait. `call`:
+ * requests and small answers. `bulk`: snapshots, backups and large answers. `bulkPart`: a part of a bulk frame that
+ * continues in the next frame.
  */
 export const TrafficClass = { raft: 0, call: 1, bulk: 2, bulkPart: 3 } as const;
 export type TrafficClass = (typeof TrafficClass)[keyof typeof TrafficClass];

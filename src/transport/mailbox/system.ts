@@ -419,7 +419,7 @@ export class ActorSystem {
       link.close(CloseCode.protocolError, `a message has no valid envelope: ${messageOf(error)}`);
       return false;
     }
-    const reply = frame.kind === Kind.ask ? replyOver(link, frame.correlation) : null;
+    const reply = frame.kind === Kind.ask ? replyOver(link, frame) : null;
     const actor = this.#actors.get(envelope.to);
     if (actor !== undefined) actor.remote(reader.raw(reader.remaining), { name: envelope.from, peer }, reply);
     else reply?.(Kind.error, (writer) => writer.raw(encodeError(unknownActor(envelope.to))));
@@ -456,11 +456,12 @@ export function harmless<Event>(onEvent: (event: Event) => void): (event: Event)
 const unknownActor = (name: string): ConclaveError =>
   new ConclaveError("UNKNOWN_ACTOR", `This process has no actor named "${name}".`);
 
-function replyOver(link: Link, correlation: number): Reply {
+function replyOver(link: Link, { correlation, traffic: asked }: Frame): Reply {
+  const small = asked === TrafficClass.raft ? asked : TrafficClass.call;
   const send = (kind: number, write: (writer: ByteWriter) => void, traffic?: TrafficClass): boolean => {
     const writer = beginFrame(kind, correlation);
     write(writer);
-    const bySize = writer.length > CALL_BYTES_MAX ? TrafficClass.bulk : TrafficClass.call;
+    const bySize = writer.length > CALL_BYTES_MAX ? TrafficClass.bulk : small;
     return link.send(endFrame(writer, traffic ?? bySize));
   };
   return (kind, write, traffic) => {

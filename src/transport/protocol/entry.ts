@@ -26,6 +26,8 @@ export type Payload =
   | { readonly type: "expire-sessions"; readonly sessions: readonly { readonly id: number; readonly next: number }[] }
   /** Fires the deadlines that are due at its time. The first tick of a leader has readings of the clocks of earlier ones. */
   | { readonly type: "tick"; readonly readings: readonly ClockReading[] }
+  /** Restarts the time to live of those of these leases that have not ended. */
+  | { readonly type: "renew-leases"; readonly ids: readonly string[] }
   /** Creates a machine, or upgrades it to this version. Without a name: activates this protocol version. */
   | { readonly type: "activate"; readonly name: string; readonly version: number }
   /** Sets the quota of the state. Without `canRaise` it only lowers it: the leader has not heard from all members. */
@@ -64,6 +66,7 @@ const PayloadKind = {
   revokeKey: 9,
   /** Like `commands`, with the `traceparent` before each command. */
   tracedCommands: 10,
+  renewLeases: 11,
   setQuota: 20,
 } as const;
 
@@ -108,6 +111,11 @@ export function encodePayload(payload: Payload): Uint8Array {
       for (const { term, clockMs, ageMs } of payload.readings) writer.u53(term).u53(clockMs).u53(ageMs);
       return writer.finish();
     }
+    case "renew-leases": {
+      const writer = startPayload(PayloadKind.renewLeases);
+      for (const id of payload.ids) writer.shortText(id);
+      return writer.finish();
+    }
     case "activate":
       return startPayload(PayloadKind.activate).text(payload.name).u32(payload.version).finish();
     case "revoke-key":
@@ -149,6 +157,11 @@ export function decodePayload(bytes: Uint8Array): Payload {
     const readings = Array.from({ length: countOf(reader, 24) }, read);
     reader.end();
     return { type: "tick", readings };
+  }
+  if (kind === PayloadKind.renewLeases) {
+    const ids: string[] = [];
+    while (reader.remaining > 0) ids.push(reader.shortText());
+    return { type: "renew-leases", ids };
   }
   if (kind === PayloadKind.activate) {
     const activation = { type: "activate", name: reader.text(), version: reader.u32() } as const;
@@ -282,6 +295,7 @@ export type Applied =
   | { readonly type: "session-unknown" }
   | { readonly type: "sessions-expired"; readonly count: number }
   | { readonly type: "ticked" }
+  | { readonly type: "leases-renewed" }
   | { readonly type: "activated"; readonly name: string; readonly version: number }
   | { readonly type: "quota-set"; readonly hasChanged: boolean }
   | { readonly type: "key-revoked"; readonly id: string }

@@ -7,6 +7,7 @@ import { TrafficClass } from "../link/index.ts";
 import { type Protocol, packed } from "../mailbox/index.ts";
 import { commandsIn, decodeList, isBatch, READINGS_MAX } from "./entry.ts";
 import { address, leaderViewSchema } from "./leader.ts";
+import { callsAmong, LEASE_ID } from "./leases.ts";
 import { targetOf } from "./target.ts";
 
 export const NODE_ACTOR = "node";
@@ -219,6 +220,8 @@ const controlSchema = v.variant("type", [
   v.object({ type: v.literal("open-session"), secret }),
   /** Keeps a session while the link is open. */
   v.object({ type: v.literal("keep-session"), session: count, secret }),
+  /** Restarts the time to live of a lease, or fails with `LOST`. It does not wait for the client's commands. */
+  v.object({ type: v.literal("renew-lease"), id: v.pipe(v.string(), v.regex(LEASE_ID)) }),
   /** A query that waits until the state machine has an answer, at most `waitMs`. */
   v.object({ type: v.literal("poll"), id: count, waitMs: count, query: bytes }),
   /** Cancels a poll. */
@@ -322,6 +325,7 @@ export type NodeMessage =
 export const ANSWER_TYPES = {
   "open-session": "session",
   commands: "outcomes",
+  "renew-lease": "done",
   queries: "results",
   poll: "polled",
   status: "status",
@@ -352,6 +356,7 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   "end-poll": "read",
   "open-session": "write",
   "keep-session": "write",
+  "renew-lease": "write",
   commands: "write",
   change: "admin",
   transfer: "admin",
@@ -470,7 +475,7 @@ const EVERYTHING: Scope = { machine: null, keys: [""] };
 function scopesOf(message: NodeMessage): readonly Scope[] {
   switch (message.type) {
     case "commands":
-      return commandsIn(message.batch).flatMap(scopeOf);
+      return callsAmong(commandsIn(message.batch)).flatMap(scopeOf);
     case "queries":
       return decodeList(message.queries, QUERIES_MAX).flatMap(scopeOf);
     case "poll":
@@ -494,5 +499,5 @@ export const nodeProtocol: Protocol<NodeMessage, NodeAnswer> = {
   rightOf: ({ type }) => NODE_RIGHTS[type],
   scopesOf,
   answer: { write: writeAnswer, decode: decodeAnswer },
-  trafficOf: ({ type }) => (type === "raft" ? TrafficClass.raft : TrafficClass.call),
+  trafficOf: ({ type }) => (type === "raft" || type === "renew-lease" ? TrafficClass.raft : TrafficClass.call),
 };

@@ -90,6 +90,7 @@ class Fixture {
       elapsedMs: this.index,
       timers,
       quota: UNLIMITED,
+      attachments: { hasLease: () => false, attach: () => {}, detach: () => {} },
     };
   }
 

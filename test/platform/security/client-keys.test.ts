@@ -130,6 +130,7 @@ test("a process with a read key can't change anything with commands that it send
       { type: "commands", batch },
       { type: "open-session", secret: "" },
       { type: "keep-session", session: 1, secret: "" },
+      { type: "renew-lease", id: "a" },
       { type: "compare" },
       { type: "take-snapshot" },
       { type: "read-snapshot", index: 1, offset: 0 },

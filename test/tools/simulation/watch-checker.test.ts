@@ -48,6 +48,7 @@ const createContext = (index: number): ApplyContext => ({
   elapsedMs: 0,
   quota: UNLIMITED,
   timers: { set: () => {}, clear: () => {} },
+  attachments: { hasLease: () => false, attach: () => {}, detach: () => {} },
 });
 
 /** A store with two replicas, and clients whose watches return what the test determines. */

@@ -51,6 +51,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   }),
   "open-session": fc.record({ type: literal("open-session"), secret: name }),
   "keep-session": fc.record({ type: literal("keep-session"), session: count, secret: name }),
+  "renew-lease": fc.record({ type: literal("renew-lease"), id: fc.stringMatching(/^[\w-]{1,64}$/) }),
   poll: fc.record({ type: literal("poll"), id: count, waitMs: count, query: bytes }),
   "end-poll": fc.record({ type: literal("end-poll"), id: count }),
   subscribe: fc.record({ type: literal("subscribe") }),

@@ -205,6 +205,7 @@ const CONTEXT: ApplyContext = {
   elapsedMs: 0,
   quota: UNLIMITED,
   timers: { set: () => {}, clear: () => {} },
+  attachments: { hasLease: () => false, attach: () => {}, detach: () => {} },
 };
 
 function notesIn(machines: Machines): ReadonlyMap<string, string> {

@@ -27,9 +27,9 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["mutual-exclusion"],
     edits: [
       {
-        file: "features/shared/expiring-signal.ts",
-        find: "  const isAborted = (): boolean => {\n    check();",
-        replace: "  const isAborted = (): boolean => {",
+        file: "platform/runtime/abort.ts",
+        find: "  const read = (): boolean => {\n    check();",
+        replace: "  const read = (): boolean => {",
       },
     ],
   },

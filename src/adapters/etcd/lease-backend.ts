@@ -1,0 +1,77 @@
+/** Leases on etcd. It can't end a part of a lease, so each handle has one of its own. */
+
+import type { LeaseBackend } from "../../client/lease.ts";
+import type { CallOptions } from "../../client/options.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { type Gateway, isFailedPrecondition } from "./gateway.ts";
+import { leaseIdOf, type OwnedRecords } from "./owned-records.ts";
+import { isLeaseMissing } from "./records.ts";
+
+/** The shortest time to live that etcd grants with its default settings, and the unit of all. */
+const TTL_MS_MIN = 2_000;
+const TTL_UNIT_MS = 1_000;
+const REPEATABLE = { isRepeatable: true } as const;
+
+export const leaseLost = (): ConclaveError => new ConclaveError("LOST", "The lease has ended.");
+
+export class EtcdLeases implements LeaseBackend {
+  readonly #gateway: Gateway;
+  readonly #tokens: OwnedRecords;
+  readonly #checks = new Map<string, () => Promise<boolean>>();
+
+  /** @param tokens has a record for each lease with a token, which is the revision that has created the record */
+  constructor(gateway: Gateway, tokens: OwnedRecords) {
+    this.#gateway = gateway;
+    this.#tokens = tokens;
+  }
+
+  roundTtlMs(ttlMs: number): number {
+    return Math.max(TTL_MS_MIN, Math.ceil(ttlMs / TTL_UNIT_MS) * TTL_UNIT_MS);
+  }
+
+  async open(id: string, ttlMs: number): Promise<void> {
+    try {
+      await this.#gateway.call("lease/grant", { ID: leaseIdOf(id), TTL: `${ttlMs / TTL_UNIT_MS}` }, REPEATABLE);
+    } catch (error) {
+      if (!isFailedPrecondition(error)) throw error;
+      // The lease exists, because the answer to an earlier request was lost.
+      if ((await this.keepAlive(id, {})) === 0) throw leaseLost();
+    }
+  }
+
+  async renew(id: string, timeoutMs: number): Promise<void> {
+    const [grantedMs, isValid] = await Promise.all([this.keepAlive(id, { timeoutMs }), this.#checks.get(id)?.()]);
+    if (grantedMs === 0 || isValid === false) throw leaseLost();
+  }
+
+  async token(id: string, signal: AbortSignal): Promise<number> {
+    const [record] = await this.#tokens.create({ owner: id, key: id, value: null }, { signal });
+    if (record === undefined) throw leaseLost();
+    return record.created;
+  }
+
+  async end(id: string): Promise<true> {
+    try {
+      await this.#gateway.call("lease/revoke", { ID: leaseIdOf(id) }, REPEATABLE);
+    } catch (error) {
+      if (!isLeaseMissing(error)) throw error;
+    }
+    return true;
+  }
+
+  /** Restarts the time to live, and returns it; 0 if the lease has ended. */
+  async keepAlive(id: string, options: CallOptions): Promise<number> {
+    const { TTL = "0" } = await this.#gateway.call<{ readonly TTL?: string }>(
+      "lease/keepalive",
+      { ID: leaseIdOf(id) },
+      { ...options, ...REPEATABLE },
+    );
+    return Math.max(0, Number(TTL) * TTL_UNIT_MS);
+  }
+
+  /** The lease is lost if the check returns false at a renewal. Returns a function that removes the check. */
+  checkAtRenewals(id: string, check: () => Promise<boolean>): () => void {
+    this.#checks.set(id, check);
+    return () => this.#checks.delete(id);
+  }
+}

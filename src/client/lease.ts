@@ -1,0 +1,299 @@
+/**
+ * A lease of this client in the cluster, and the handles that share it.
+ *
+ * The client counts the time to live from before it sent the last renewal, and the cluster from when the leader received
+ * it. So the signals of the handles are aborted before the cluster ends the lease, unless the client's clock is slower
+ * than `CLOCK_DRIFT_MAX` allows.
+ */
+
+/// <reference lib="esnext.disposable" preserve="true" />
+
+import { ConclaveError, hasCode } from "../platform/errors.ts";
+import { checkBeforeRead } from "../platform/runtime/abort.ts";
+import type { ClientEnvironment, Timer } from "../platform/runtime/environment.ts";
+import type { Lease } from "./options.ts";
+
+/** The share by which the client's clock may run slower than the leader's. */
+const CLOCK_DRIFT_MAX = 0.01;
+/** The number of renewals within a time to live. */
+const RENEWALS_PER_TTL = 3;
+
+/** The part of a time to live that the client can rely on. */
+export const safeTtlMs = (ttlMs: number): number => ttlMs * (1 - CLOCK_DRIFT_MAX);
+
+/** The leases of a cluster, or of another backend such as etcd. The client chooses their ids. */
+export interface LeaseBackend {
+  /** Returns the time to live that the backend grants for a requested one. */
+  roundTtlMs(ttlMs: number): number;
+  /** @throws ConclaveError `BUSY` if there are too many leases */
+  open(id: string, ttlMs: number): Promise<void>;
+  /** Restarts the time to live. @throws ConclaveError `LOST` */
+  renew(id: string, timeoutMs: number): Promise<unknown>;
+  /** Returns a number that is larger than all earlier ones. @throws ConclaveError `LOST` */
+  token(id: string, signal: AbortSignal): Promise<number>;
+  /** Ends the lease. Returns false if it has to be called again, because attachments are left. */
+  end(id: string): Promise<boolean>;
+  /**
+   * Ends the attachments of one handle, and returns like `end`. A backend with this method applies the client's calls in
+   * their order. Without it, each handle has a lease of its own, and its calls wait until that is open.
+   */
+  release?(id: string, handle: number): Promise<boolean>;
+}
+
+/** The parts that all leases of a client share. */
+export interface LeaseContext {
+  readonly environment: ClientEnvironment;
+  readonly backend: LeaseBackend;
+  /** Repeats a call until it returns true, also after errors that may pass. @throws the other errors */
+  repeat(call: () => Promise<boolean>): Promise<void>;
+  /** The lease takes no more handles. The promise resolves when the cluster has confirmed its end. */
+  onEnd(lease: SharedLease, confirmed: Promise<void>): void;
+}
+
+/** Creates the reason of a handle's signal. @param what the beginning of a sentence, such as "The lease" */
+type Reason = (what: string) => unknown;
+
+const expired: Reason = (what) => new ConclaveError("LOST", `${what} has expired.`);
+export const released: Reason = (what) => new ConclaveError("RELEASED", `${what} was released.`);
+
+export class SharedLease {
+  readonly id: string;
+  readonly ttlMs: number;
+  readonly handles = new Set<LeaseHandle>();
+  readonly context: LeaseContext;
+  #lastHandle = 0;
+  #opened: Promise<void> | null = null;
+  /** Infinite until the cluster has confirmed the lease. */
+  #expiresAtMs = Number.POSITIVE_INFINITY;
+  /** For the next renewal; during a renewal, for the expiry. */
+  #timer: Timer | null = null;
+  #endReason: Reason | null = null;
+  #ended = Promise.resolve();
+
+  constructor(context: LeaseContext, ttlMs: number) {
+    this.context = context;
+    this.id = context.environment.random.id();
+    this.ttlMs = ttlMs;
+  }
+
+  /** Null while the lease lives. Reads the clock, because timers are late after a pause of the process. */
+  get endReason(): Reason | null {
+    if (this.context.environment.clock.nowMs() >= this.#expiresAtMs) void this.end(expired);
+    return this.#endReason;
+  }
+
+  createHandle(what: string): LeaseHandle {
+    const handle = new LeaseHandle(this, ++this.#lastHandle, what);
+    this.handles.add(handle);
+    return handle;
+  }
+
+  /** Opens the lease, unless that has begun. Resolves when it is open, or has ended. */
+  open(): Promise<void> {
+    this.#opened ??= this.#open();
+    return this.#opened;
+  }
+
+  /** Resolves when the cluster has ended the attachments of the handle. */
+  async remove(handle: LeaseHandle, hasAttachments: boolean): Promise<void> {
+    const { backend, repeat } = this.context;
+    if (this.endReason !== null) return;
+    this.handles.delete(handle);
+    const isLast = this.handles.size === 0;
+    // Without attachments there is no hurry: the next handle may use the lease, and otherwise `#renew` ends it.
+    if (backend.release === undefined || (isLast && (hasAttachments || this.#opened === null)))
+      return this.end(released);
+    if (!hasAttachments) return;
+    try {
+      await repeat(async () => this.#endReason !== null || (await backend.release?.(this.id, handle.number)) === true);
+    } catch {
+      void this.end(expired); // The attachments must not live on with the other handles.
+    }
+    return this.#ended;
+  }
+
+  /**
+   * Stops the renewals, aborts the signals of all handles, and ends the lease in the cluster, so that nothing waits for
+   * its expiry. Resolves when the cluster has confirmed that, or can't.
+   */
+  end(reason: Reason): Promise<void> {
+    if (this.#endReason !== null) return this.#ended;
+    const { backend, repeat, onEnd } = this.context;
+    this.#endReason = reason;
+    this.#timer?.cancel();
+    // Ordered calls are sent right behind the opening, the others only after its confirmation.
+    const isUsed = backend.release === undefined ? Number.isFinite(this.#expiresAtMs) : this.#opened !== null;
+    if (isUsed) this.#ended = repeat(() => backend.end(this.id)).catch(() => {});
+    onEnd(this, this.#ended);
+    for (const handle of this.handles) handle.abort(reason);
+    this.handles.clear();
+    return this.#ended;
+  }
+
+  async #open(): Promise<void> {
+    const { environment, backend } = this.context;
+    const sentMs = environment.clock.nowMs();
+    try {
+      await backend.open(this.id, this.ttlMs);
+    } catch (error) {
+      void this.end(() => error);
+    }
+    if (this.#endReason !== null) return;
+    // After a late answer, the holder would have too little of the time to live.
+    if (environment.clock.nowMs() - sentMs < this.ttlMs / 2) this.#extend(sentMs);
+    else await this.#renew(safeTtlMs(this.ttlMs));
+  }
+
+  /** The cluster has confirmed a request that was sent at this time. */
+  #extend(sentMs: number): void {
+    const { clock } = this.context.environment;
+    this.#expiresAtMs = sentMs + safeTtlMs(this.ttlMs);
+    this.#setTimer(sentMs + this.ttlMs / RENEWALS_PER_TTL - clock.nowMs(), () => {
+      void this.#renew(this.#expiresAtMs - clock.nowMs());
+    });
+  }
+
+  /** Renews the lease within the time, or ends it. */
+  async #renew(timeoutMs: number): Promise<void> {
+    const { environment, backend, repeat } = this.context;
+    if (this.handles.size === 0) void this.end(released);
+    if (this.endReason !== null) return;
+    this.#setTimer(timeoutMs, () => void this.end(expired));
+    const attempt = async (): Promise<boolean> => {
+      if (this.endReason !== null) return true;
+      const sentMs = environment.clock.nowMs();
+      await backend.renew(this.id, timeoutMs);
+      if (this.endReason === null) this.#extend(sentMs);
+      return true;
+    };
+    await repeat(attempt).catch(() => void this.end(expired));
+  }
+
+  #setTimer(delayMs: number, fire: () => void): void {
+    this.#timer?.cancel();
+    this.#timer = this.context.environment.clock.setTimer(Math.max(0, delayMs), fire);
+  }
+}
+
+/** A process that stops with the rest of its cluster does not wait longer for a release. */
+const RELEASE_MS_MAX = 5_000;
+
+export class LeaseHandle implements Lease {
+  /** Set by `Leases.grant`. */
+  token = 0;
+  readonly number: number;
+  readonly signal: AbortSignal;
+  readonly #lease: SharedLease;
+  readonly #what: string;
+  readonly #controller = new AbortController();
+  #isAborted = false;
+  /** The calls that may have attached something. */
+  #attachingCalls = 0;
+  #isForgotten = false;
+  #work: Promise<unknown> | null = null;
+  #released: Promise<void> | null = null;
+
+  constructor(lease: SharedLease, number: number, what: string) {
+    this.#lease = lease;
+    this.number = number;
+    this.#what = what;
+    this.signal = checkBeforeRead(this.#controller.signal, () => void this.isHeld);
+  }
+
+  get isHeld(): boolean {
+    const reason = this.#isAborted ? null : this.#lease.endReason;
+    if (reason !== null) this.abort(reason);
+    return !this.#isAborted;
+  }
+
+  get isForgotten(): boolean {
+    return this.#isForgotten;
+  }
+
+  get isWorking(): boolean {
+    return this.#work !== null;
+  }
+
+  belongsTo(context: LeaseContext): boolean {
+    return this.#lease.context === context;
+  }
+
+  /**
+   * Makes a call that may attach something to this handle.
+   *
+   * @param send calls `isEmpty` if the answer says that nothing is attached
+   * @throws ConclaveError `LOST` if the handle has ended; the error with which the lease could not be opened
+   */
+  async use<T>(send: (id: string, isEmpty: () => void) => Promise<T>): Promise<T> {
+    const lease = this.#lease;
+    const opened = this.isHeld ? lease.open() : null;
+    if (lease.context.backend.release === undefined) await opened;
+    if (!this.isHeld) throw this.#endError();
+    this.#attachingCalls++;
+    let isEmpty = false;
+    try {
+      const result = await send(lease.id, () => (isEmpty = true));
+      await opened;
+      return result;
+    } catch (error) {
+      isEmpty ||= !hasCode(error, "UNKNOWN_OUTCOME", "MACHINE_FAILED");
+      if (!hasCode(error, "LOST")) throw error;
+      await opened;
+      void lease.end(expired);
+      throw this.#endError();
+    } finally {
+      if (isEmpty) this.#attachingCalls--;
+    }
+  }
+
+  /** Runs a function. A release aborts the signal at once, but keeps the attachments until the function has ended. */
+  run<T>(work: () => Promise<T> | T): Promise<T> {
+    const running = (async () => work())();
+    this.#work = running.catch(() => {}).then(() => (this.#work = null));
+    return running;
+  }
+
+  readonly release = (): Promise<void> => {
+    this.#released ??= this.#release();
+    return this.#released;
+  };
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.release();
+  }
+
+  /** Releases the handle without a command. Only for a caller that knows that its machine has detached everything. */
+  forget(): void {
+    this.#isForgotten = true;
+    void this.release();
+  }
+
+  abort(reason: Reason): void {
+    if (this.#isAborted) return;
+    this.#isAborted = true; // First, because some runtimes read `signal.aborted` while they abort it.
+    this.#controller.abort(reason(this.#what));
+  }
+
+  async #release(): Promise<void> {
+    const lease = this.#lease;
+    if (this.isHeld) this.abort(released);
+    if (this.#work !== null) await this.#work;
+    const removed = lease.remove(this, this.#attachingCalls > 0 && !this.#isForgotten);
+    await waitAtMost(lease.context.environment, Math.min(lease.ttlMs, RELEASE_MS_MAX), removed);
+  }
+
+  #endError(): unknown {
+    const { reason } = this.signal;
+    return hasCode(reason, "RELEASED") ? new ConclaveError("LOST", reason.message) : reason;
+  }
+}
+
+/** Resolves with the promise, which must not reject, or after the time. */
+export const waitAtMost = ({ clock }: ClientEnvironment, delayMs: number, promise: Promise<unknown>): Promise<void> =>
+  new Promise((resolve) => {
+    const timer = clock.setTimer(delayMs, resolve);
+    void promise.then(() => {
+      timer.cancel();
+      resolve();
+    });
+  });

@@ -1,0 +1,221 @@
+/** The leases of a client: one for each time to live that it uses, however much it holds. */
+
+import { ByteReader } from "../platform/codec/bytes.ts";
+import { busy, ConclaveError, hasCode } from "../platform/errors.ts";
+import { Backoff, isRetryable } from "../platform/retry.ts";
+import { isAborted, linkAbort } from "../platform/runtime/abort.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import {
+  decodeLeaseResult,
+  encodeLeaseCommand,
+  type LeaseCommand,
+  type LeaseResult,
+  TTL_MS_MAX,
+  TTL_MS_MIN,
+} from "../transport/protocol/leases.ts";
+import type { Commands } from "./commands.ts";
+import { abortedError, closedError, invalidArgument } from "./errors.ts";
+import { type LeaseBackend, type LeaseContext, LeaseHandle, released, SharedLease, waitAtMost } from "./lease.ts";
+import type { CallOptions, Lease, LeaseOptions } from "./options.ts";
+import type { Requests } from "./requests.ts";
+
+const DEFAULT_TTL_MS = 10_000;
+/** Closing a client waits at most this time for the end of its leases. Otherwise they expire later. */
+const CLOSE_MS_MAX = 500;
+const FULL_RETRY_MS = 1_000;
+
+export interface AcquireOptions {
+  readonly ttlMs?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+  /** If true, the attempt is repeated until the cluster answers. */
+  readonly wait: boolean;
+  /** Begins the messages of the lease's signal. Default: "The lease". */
+  readonly what?: string;
+}
+
+export class Leases {
+  readonly #context: LeaseContext;
+  readonly #open = new Set<SharedLease>();
+  /** The leases that take more handles, by time to live. */
+  readonly #shared = new Map<number, SharedLease>();
+  /** The lease of the last handle. */
+  #latest: SharedLease | null = null;
+  /** The ends that the cluster has not confirmed yet. */
+  readonly #ending = new Set<Promise<void>>();
+  #isClosing = false;
+  readonly #closed = new AbortController();
+
+  constructor(environment: ClientEnvironment, backend: LeaseBackend) {
+    this.#context = {
+      environment,
+      backend,
+      repeat: (call) => this.#repeat(call),
+      onEnd: (lease, confirmed) => {
+        this.#open.delete(lease);
+        this.#shared.delete(lease.ttlMs);
+        this.#ending.add(confirmed);
+        void confirmed.then(() => this.#ending.delete(confirmed));
+      },
+    };
+  }
+
+  get isClosing(): boolean {
+    return this.#isClosing;
+  }
+
+  /** Returns a handle without asking the cluster. @throws ConclaveError `CLOSED`, `INVALID_ARGUMENT` */
+  create(requestedTtlMs = DEFAULT_TTL_MS, what = "The lease"): LeaseHandle {
+    const { backend } = this.#context;
+    if (this.#isClosing) throw closedError();
+    if (!(requestedTtlMs >= TTL_MS_MIN && requestedTtlMs <= TTL_MS_MAX)) {
+      throw invalidArgument(`ttlMs must be a number from ${TTL_MS_MIN} to ${TTL_MS_MAX}, not ${requestedTtlMs}.`);
+    }
+    const ttlMs = backend.roundTtlMs(requestedTtlMs);
+    const shared = this.#shared.get(ttlMs);
+    const lease = shared?.endReason === null ? shared : new SharedLease(this.#context, ttlMs);
+    this.#open.add(lease);
+    if (backend.release !== undefined) this.#shared.set(ttlMs, lease);
+    // A program that computes its times to live would otherwise collect empty leases.
+    if (lease !== shared && this.#latest?.handles.size === 0) void this.#latest.end(released);
+    this.#latest = lease;
+    return lease.createHandle(what);
+  }
+
+  /** Returns a handle that the cluster has confirmed, with its token. See `BaseClient.lease`. */
+  async grant(options: LeaseOptions): Promise<LeaseHandle> {
+    const { backend } = this.#context;
+    const { lease, result } = await this.acquire({ ...options, wait: false }, (handle, signal) =>
+      handle.use((id, isEmpty) => {
+        isEmpty();
+        return backend.token(id, signal);
+      }),
+    );
+    lease.token = result;
+    return lease;
+  }
+
+  /**
+   * Runs an attempt to acquire something with a new handle, and returns both while the handle is held. If the attempt
+   * fails, the handle is released, which also undoes calls whose outcome is unknown. If the lease is lost before the
+   * attempt has ended, it is repeated with a new one.
+   *
+   * @param attempt its signal is aborted with that of the caller, and with that of the handle. If it calls `forget`, its
+   * result counts whether the lease lives or not
+   * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT`; errors of the attempt, except those that `wait` retries
+   */
+  async acquire<T>(
+    { ttlMs, signal, wait, what }: AcquireOptions,
+    attempt: (lease: LeaseHandle, signal: AbortSignal) => Promise<T>,
+  ): Promise<{ readonly lease: LeaseHandle; readonly result: T }> {
+    let backoff: Backoff | null = null;
+    for (let count = 1; ; count++) {
+      if (isAborted(signal)) throw abortedError(signal);
+      const lease = this.create(ttlMs, what);
+      const ended = signal === undefined ? null : new AbortController();
+      try {
+        const result = await attempt(lease, ended === null ? lease.signal : linkAbort(ended, signal, lease.signal));
+        if (!lease.isForgotten) lease.signal.throwIfAborted();
+        return { lease, result };
+      } catch (thrown) {
+        const hasEnded = !lease.isHeld && !hasCode(lease.signal.reason, "RELEASED");
+        const error = hasEnded ? lease.signal.reason : thrown;
+        void lease.release();
+        if (isAborted(signal)) throw abortedError(signal);
+        if (this.#isClosing) throw closedError();
+        // A shared lease may have been about to end, so even a caller that does not wait gets a second one.
+        if (hasEnded && hasCode(error, "LOST") && (wait || count === 1)) continue;
+        if (!wait || !isRetryable(error)) throw error;
+        backoff ??= new Backoff(this.#context.environment);
+        const waited = new AbortController();
+        await backoff.wait(error, linkAbort(waited, signal, this.#closed.signal));
+        waited.abort();
+      } finally {
+        ended?.abort();
+      }
+    }
+  }
+
+  /** Returns the handle that a caller has passed. @throws ConclaveError `INVALID_ARGUMENT` */
+  handleOf(lease: Lease): LeaseHandle {
+    if (lease instanceof LeaseHandle && lease.belongsTo(this.#context)) return lease;
+    throw invalidArgument("The option `lease` must be a result of `lease()` of the same client.");
+  }
+
+  /** Ends all leases, each with one command. Returns null if there is nothing to wait for. */
+  close(): Promise<void> | null {
+    this.#isClosing = true;
+    const releases: Promise<void>[] = [];
+    for (const lease of this.#open) {
+      const handles = [...lease.handles];
+      if (!handles.some(({ isWorking }) => isWorking)) void lease.end(released);
+      else for (const handle of handles) releases.push(handle.release());
+    }
+    const stop = (): void => {
+      this.#closed.abort(closedError());
+      for (const lease of this.#open) void lease.end(released);
+    };
+    if (releases.length + this.#ending.size > 0) {
+      const confirmed = Promise.all(releases).then(() => Promise.all(this.#ending));
+      return waitAtMost(this.#context.environment, CLOSE_MS_MAX, confirmed).then(stop);
+    }
+    stop();
+    return null;
+  }
+
+  async #repeat(call: () => Promise<boolean>): Promise<void> {
+    const { signal } = this.#closed;
+    for (let backoff: Backoff | null = null; !signal.aborted; ) {
+      try {
+        if (await call()) return;
+      } catch (error) {
+        if (!isRetryable(error)) throw error;
+        backoff ??= new Backoff(this.#context.environment);
+        await backoff.wait(error, signal);
+      }
+    }
+  }
+}
+
+/** @throws ConclaveError `LOST`, `BUSY` */
+function decodeResult(bytes: Uint8Array): LeaseResult {
+  const result = decodeLeaseResult(bytes);
+  if (result.status === "ended") throw new ConclaveError("LOST", "The lease has ended.");
+  if (result.status === "full") throw busy("The cluster has no room for more leases.", FULL_RETRY_MS);
+  return result;
+}
+
+/** Commands without a deadline keep their position in the queue, however long the cluster is away. */
+const NO_DEADLINE: CallOptions = { timeoutMs: Number.POSITIVE_INFINITY };
+
+/** The leases of a Conclave cluster. Renewals do not pass through the queue of commands. */
+export function clusterLeases(commands: Pick<Commands, "submit">, requests: Pick<Requests, "request">): LeaseBackend {
+  const submit = (command: LeaseCommand, options = NO_DEADLINE): Promise<LeaseResult> =>
+    commands.submit(encodeLeaseCommand(command), decodeResult, options);
+  return {
+    roundTtlMs: Math.ceil,
+    open: async (id, ttlMs) => void (await submit({ type: "open", id, ttlMs })),
+    renew: (id, timeoutMs) =>
+      requests.request({ type: "renew-lease", id }, { to: "leader", repeatable: true, timeoutMs }),
+    token: async (id, signal) => new ByteReader((await submit({ type: "token", id }, { signal })).result).u53(),
+    end: async (id) => (await submit({ type: "end", id })).status === "empty",
+    release: async (id, handle) => (await submit({ type: "release", id, handle })).status === "empty",
+  };
+}
+
+/** Submits a command of a machine with a lease. */
+export async function submitWithLease<T>(
+  leases: Leases,
+  lease: Lease,
+  call: Uint8Array,
+  decode: (result: Uint8Array) => T,
+  submit: (command: Uint8Array, decode: (result: Uint8Array) => T) => Promise<T>,
+): Promise<T> {
+  const handle = leases.handleOf(lease);
+  return handle.use((id, isEmpty) =>
+    submit(encodeLeaseCommand({ type: "call", id, handle: handle.number, call }), (bytes) => {
+      const { status, result } = decodeResult(bytes);
+      if (status === "empty") isEmpty();
+      return decode(result);
+    }),
+  );
+}

@@ -1,0 +1,209 @@
+/**
+ * The leases of all clients, and what machines have attached to them. They are a part of the replicated state. A lease
+ * ends by its client's command, or by its deadline, which each renewal postpones. Then its attachments fire like timers.
+ *
+ * A client has one lease for each time to live. Its users share that through handles: an attachment belongs to one
+ * handle, which can be released alone.
+ */
+
+import { type ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
+import { LEASES_MAX } from "../platform/limits.ts";
+import { emptyTree, type Tree } from "../platform/runtime/tree.ts";
+import { encodeLeaseResult, type LeaseCommand } from "../transport/protocol/leases.ts";
+import { checkTimer, type Deadlines } from "./deadlines.ts";
+import type { Attachments } from "./machine.ts";
+
+/** Bounds the work of an entry. Beyond this number, each command or deadline fires only one attachment. */
+export const FIRED_PER_ENTRY_MAX = 500;
+/** A piece of a snapshot ends when it has reached this size. */
+const PIECE_BYTES_MAX = 64 * 1024;
+const Item = { lease: 0, attachment: 1 } as const;
+/** The time to live of a lease that has ended, and exists only until its attachments have fired. */
+const ENDED = 0;
+const NO_DATA = new Uint8Array(0);
+
+interface Attachment {
+  readonly id: string;
+  readonly data: Uint8Array;
+}
+
+type Apply = (call: Uint8Array) => Uint8Array;
+type Fire = (id: string, data: Uint8Array) => void;
+
+export class Leases {
+  /** The interface for the machine. */
+  readonly attachments: Attachments = {
+    hasLease: () => this.#handle !== null,
+    attach: (id, data) => {
+      if (this.#handle === null) throw new TypeError("only a command that was sent with a lease can attach something");
+      checkTimer(id, 0);
+      this.#remove(id);
+      this.#add(this.#handle, id, data);
+    },
+    detach: (id) => this.#remove(id),
+  };
+  readonly #deadlines: Pick<Deadlines, "set" | "clear">;
+  /** The time to live by the id of the lease. */
+  readonly #leases: Tree<string, number> = emptyTree();
+  /** By a key of the lease, the handle and the id, so that those of a lease or handle are adjacent. */
+  readonly #attached: Tree<string, Attachment> = emptyTree();
+  /** The keys in `#attached` by id. */
+  readonly #keys = new Map<string, string>();
+  /** The start of the keys of the handle with which the running command was sent. */
+  #handle: string | null = null;
+  #lastToken = 0;
+  #firedInEntry = 0;
+
+  constructor(deadlines: Pick<Deadlines, "set" | "clear">) {
+    this.#deadlines = deadlines;
+  }
+
+  get size(): number {
+    return this.#leases.size;
+  }
+
+  /** Returns null if the lease has ended. */
+  ttlMsOf(id: string): number | null {
+    const ttlMs = this.#leases.get(id) ?? ENDED;
+    return ttlMs === ENDED ? null : ttlMs;
+  }
+
+  beginEntry(): void {
+    this.#firedInEntry = 0;
+  }
+
+  /** Returns the result of a command. @throws any error of `apply` */
+  apply(command: LeaseCommand, apply: Apply, fire: Fire): Uint8Array {
+    const { id } = command;
+    switch (command.type) {
+      case "open":
+        if (this.#leases.has(id)) return encodeLeaseResult("ended");
+        if (this.#leases.size >= LEASES_MAX) return encodeLeaseResult("full");
+        this.#leases.set(id, command.ttlMs);
+        this.renew(id);
+        return encodeLeaseResult("empty");
+      case "call":
+        if (this.ttlMsOf(id) === null) return encodeLeaseResult("ended");
+        return this.#call(`${id} ${command.handle} `, command.call, apply);
+      case "release":
+        return encodeLeaseResult(this.#fire(`${id} ${command.handle} `, fire) ? "empty" : "attached");
+      case "end":
+        return encodeLeaseResult(this.end(id, fire) ? "empty" : "attached");
+      case "token":
+        if (this.ttlMsOf(id) === null) return encodeLeaseResult("ended");
+        return encodeLeaseResult("empty", new ByteWriter(8).u53(++this.#lastToken).finish());
+    }
+  }
+
+  /** Restarts the time to live, unless the lease has ended. */
+  renew(id: string): void {
+    const ttlMs = this.ttlMsOf(id);
+    if (ttlMs !== null) this.#deadlines.set("lease", id, ttlMs);
+  }
+
+  /** Ends a lease. Returns false if attachments are left: they fire in the next entries. */
+  end(id: string, fire: Fire): boolean {
+    if (this.#fire(`${id} `, fire)) {
+      this.#leases.delete(id);
+      this.#deadlines.clear("lease", id);
+      return true;
+    }
+    this.#leases.set(id, ENDED);
+    this.#deadlines.set("lease", id, 0);
+    return false;
+  }
+
+  /**
+   * Later entries are lost, so clients may hold things that this state does not show. No lease can be renewed any more,
+   * which tells them. But a lost entry may have renewed it, so its attachments stay for one more time to live.
+   */
+  revokeAll(firstToken: number): void {
+    for (const id of this.#leases.keysArray()) {
+      this.renew(id);
+      this.#leases.set(id, ENDED);
+    }
+    this.#lastToken = Math.max(this.#lastToken, firstToken);
+  }
+
+  /** Returns the leases in pieces that start with `tag`. Later changes do not affect them. */
+  snapshot(tag: number): Iterable<Uint8Array> {
+    return piecesOf(tag, this.#lastToken, this.#leases.clone(), this.#attached.clone());
+  }
+
+  /** Adds a piece of a snapshot, after its tag. @throws RangeError if it is invalid */
+  read(reader: ByteReader): void {
+    this.#lastToken = reader.u53();
+    while (reader.remaining > 0) {
+      const item = reader.u8();
+      if (item === Item.lease) this.#leases.set(reader.shortText(), reader.u32());
+      else if (item === Item.attachment) this.#add(reader.shortText(), reader.text(), reader.bytes());
+      else throw new RangeError(`unknown item ${item} among the leases`);
+    }
+  }
+
+  #call(handle: string, call: Uint8Array, apply: Apply): Uint8Array {
+    this.#handle = handle;
+    try {
+      const result = apply(call);
+      return encodeLeaseResult(this.#first(handle) === null ? "empty" : "attached", result);
+    } finally {
+      this.#handle = null;
+    }
+  }
+
+  /** Fires the attachments whose keys have the prefix, as far as this entry allows. Returns false if some are left. */
+  #fire(prefix: string, fire: Fire): boolean {
+    for (let count = 0, next = this.#first(prefix); next !== null; count++, next = this.#first(prefix)) {
+      if (count > 0 && this.#firedInEntry >= FIRED_PER_ENTRY_MAX) return false;
+      this.#firedInEntry++;
+      this.#remove(next.id);
+      fire(next.id, next.data);
+    }
+    return true;
+  }
+
+  #first(prefix: string): Attachment | null {
+    const pair = this.#attached.getPairOrNextHigher(prefix);
+    return pair?.[0].startsWith(prefix) === true ? pair[1] : null;
+  }
+
+  /** Copies the data, because a view would keep its whole entry or piece in memory. */
+  #add(handle: string, id: string, data: Uint8Array = NO_DATA): void {
+    const key = handle + id;
+    this.#keys.set(id, key);
+    this.#attached.set(key, { id, data: data.byteLength === 0 ? NO_DATA : new Uint8Array(data) });
+  }
+
+  #remove(id: string): void {
+    const key = this.#keys.size === 0 ? undefined : this.#keys.get(id);
+    if (key === undefined) return;
+    this.#keys.delete(id);
+    this.#attached.delete(key);
+  }
+}
+
+/** Each piece has the last token, and then leases or attachments. */
+function* piecesOf(
+  tag: number,
+  lastToken: number,
+  leases: Tree<string, number>,
+  attached: Tree<string, Attachment>,
+): Generator<Uint8Array> {
+  const start = (): ByteWriter => new ByteWriter().u8(tag).u53(lastToken);
+  let piece = start();
+  function* flushIfFull(): Generator<Uint8Array> {
+    if (piece.length < PIECE_BYTES_MAX) return;
+    yield piece.finish();
+    piece = start();
+  }
+  for (const [id, ttlMs] of leases.entries()) {
+    piece.u8(Item.lease).shortText(id).u32(ttlMs);
+    yield* flushIfFull();
+  }
+  for (const [key, { id, data }] of attached.entries()) {
+    const handle = key.slice(0, key.length - id.length);
+    piece.u8(Item.attachment).shortText(handle).text(id).bytes(data);
+    yield* flushIfFull();
+  }
+  yield piece.finish();
+}

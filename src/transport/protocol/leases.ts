@@ -1,0 +1,93 @@
+/**
+ * The commands with which a client uses its leases, and their results. They share the session of its other commands, so
+ * they take effect once and in order. Renewals are not commands, see `node.ts`.
+ *
+ *     u8         kind: different from the first byte of a call, see `target.ts`
+ *     short text the id of the lease
+ *     u53        the time to live in milliseconds, or the number of a handle, if the command has one
+ *
+ * The rest of the bytes is the call, if the command has one.
+ */
+
+import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+
+/** The range of a time to live. */
+export const TTL_MS_MIN = 10;
+export const TTL_MS_MAX = 24 * 60 * 60 * 1_000;
+
+/** The client chooses the id at random, and keeps it secret: the replicas accept it as the proof of ownership. */
+export const LEASE_ID = /^[\w-]{1,64}$/;
+
+export type LeaseCommand = { readonly id: string } & (
+  | { readonly type: "open"; readonly ttlMs: number }
+  /** Applies a command of a machine, which may attach something to the handle. */
+  | { readonly type: "call"; readonly handle: number; readonly call: Uint8Array }
+  /** Ends the attachments of one handle. */
+  | { readonly type: "release"; readonly handle: number }
+  /** Ends the lease with all its attachments. */
+  | { readonly type: "end" }
+  /** Returns a number that is larger than all earlier ones. */
+  | { readonly type: "token" }
+);
+
+const TYPES = ["open", "call", "release", "end", "token"] as const;
+const FIRST_KIND = 16;
+
+export const isLeaseCommand = ({ 0: kind = 0 }: Uint8Array): boolean => TYPES[kind - FIRST_KIND] !== undefined;
+
+export function encodeLeaseCommand(command: LeaseCommand): Uint8Array {
+  const writer = new ByteWriter(80 + (command.type === "call" ? command.call.byteLength : 0));
+  writer.u8(FIRST_KIND + TYPES.indexOf(command.type)).shortText(command.id);
+  if (command.type === "open") writer.u53(command.ttlMs);
+  if (command.type === "call" || command.type === "release") writer.u53(command.handle);
+  if (command.type === "call") writer.raw(command.call);
+  return writer.finish();
+}
+
+/** @throws RangeError, TypeError if the bytes are not a valid command */
+export function decodeLeaseCommand(bytes: Uint8Array): LeaseCommand {
+  const reader = new ByteReader(bytes);
+  const type = TYPES[reader.u8() - FIRST_KIND];
+  const id = reader.shortText();
+  if (type === undefined || !LEASE_ID.test(id)) throw new RangeError("the command of a lease is invalid");
+  if (type === "end" || type === "token") return { type, id };
+  const number = reader.u53();
+  if (type === "release") return { type, id, handle: number };
+  if (type === "call") return { type, id, handle: number, call: reader.raw(reader.remaining) };
+  if (number < TTL_MS_MIN || number > TTL_MS_MAX) throw new RangeError(`a lease can't live for ${number} ms`);
+  return { type, id, ttlMs: number };
+}
+
+/** Returns the calls of machines among commands, with or without a lease. @throws like `decodeLeaseCommand` */
+export function callsAmong(commands: readonly Uint8Array[]): readonly Uint8Array[] {
+  if (!commands.some(isLeaseCommand)) return commands;
+  return commands.flatMap((bytes) => {
+    if (!isLeaseCommand(bytes)) return [bytes];
+    const command = decodeLeaseCommand(bytes);
+    return command.type === "call" ? [command.call] : [];
+  });
+}
+
+/**
+ * `empty`, `attached`: whether the handle has attachments after the command; after `end`, whether the lease has.
+ * `ended`, `full`: nothing was done, because the lease has ended, or there are too many leases.
+ */
+const STATUSES = ["empty", "attached", "ended", "full"] as const;
+
+export interface LeaseResult {
+  readonly status: (typeof STATUSES)[number];
+  /** The result of the call, or the token. */
+  readonly result: Uint8Array;
+}
+
+const NO_BYTES = new Uint8Array();
+
+export const encodeLeaseResult = (status: LeaseResult["status"], result: Uint8Array = NO_BYTES): Uint8Array =>
+  new ByteWriter(1 + result.byteLength).u8(STATUSES.indexOf(status)).raw(result).finish();
+
+/** @throws RangeError if the bytes are not a valid result */
+export function decodeLeaseResult(bytes: Uint8Array): LeaseResult {
+  const status = STATUSES[bytes[0] ?? -1];
+  if (status === undefined) throw new RangeError("the result of a lease's command is invalid");
+  return { status, result: bytes.subarray(1) };
+}

@@ -1,0 +1,152 @@
+/** The leases of a client, with a machine of the program's own. */
+
+import * as assert from "uvu/assert";
+import { type Client, machine, Rejection } from "../../src/index.ts";
+import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
+import { whenAborted } from "../features/clients.ts";
+import { codeOf, eventually } from "../support/network.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
+
+const test = virtualSuite("client: leases");
+
+const club = machine({
+  name: "club",
+  version: 1,
+  state: () => ({ members: new Set<string>() }),
+  timerCommands: ["leave"],
+  commands: {
+    join(state, name: string, context) {
+      state.members.add(name);
+      context.attach(name, "leave", name);
+      if (name === "") throw new Rejection("NO_NAME");
+    },
+    leave: (state, name: string) => void state.members.delete(name),
+  },
+  queries: { members: (state) => [...state.members] },
+});
+
+const createCluster = (): Promise<TestCluster> => testCluster({ machines: [club] });
+const membersOf = (client: Client): Promise<string[]> => client.machine(club).members();
+const lastIndexOf = async (cluster: TestCluster): Promise<number> => (await cluster.leader()).status().lastIndex;
+
+/** Joins with a new handle, as the features do. */
+async function join(client: Client, name: string, ttlMs: number, signal?: AbortSignal) {
+  const { lease } = await client.leases.acquire({ ttlMs, signal, wait: true }, (lease, signal) =>
+    client.machine(club).join(name, { lease, signal }),
+  );
+  return lease;
+}
+
+/** Returns the number of entries that the function causes. */
+async function countEntries(cluster: TestCluster, run: () => Promise<unknown>): Promise<number> {
+  const before = await lastIndexOf(cluster);
+  await run();
+  return (await lastIndexOf(cluster)) - before;
+}
+
+test("a release ends exactly the attachments of its lease, which then rejects commands", async () => {
+  await using cluster = await createCluster();
+  const { client } = cluster;
+  const [first, second] = await Promise.all([client.leases.grant({}), client.leases.grant({})]);
+  assert.ok(second.token > first.token);
+  await client.machine(club).join("ann", { lease: first });
+  await client.machine(club).join("bob", { lease: second });
+  await first.release();
+  assert.equal(await membersOf(client), ["bob"]);
+  assert.equal([first.signal.reason.code, first.isHeld, second.isHeld], ["RELEASED", false, true]);
+  assert.is(await codeOf(client.machine(club).join("ann", { lease: first })), "LOST");
+});
+
+test("a command that attaches is rejected without a lease, and with that of another client", async () => {
+  await using cluster = await createCluster();
+  const { join: call } = cluster.client.machine(club);
+  const lease = await (await cluster.connect()).leases.grant({});
+  assert.is(await call("ann").catch(({ code }) => code), "INVALID_ARGUMENT");
+  assert.is(await codeOf(call("ann", { lease })), "INVALID_ARGUMENT");
+  assert.equal(await membersOf(cluster.client), []);
+});
+
+test("acquiring and releasing cost one entry each, and a client that holds nothing writes nothing", async () => {
+  await using cluster = await createCluster();
+  const { client } = cluster;
+  await client.put("session", "open");
+  for (let i = 0; i < 3; i++) {
+    assert.is(await countEntries(cluster, async () => (await join(client, "ann", 300)).release()), 2);
+  }
+  assert.is(await join(client, "", 300).catch(({ code }) => code), "NO_NAME");
+  await sleep(300);
+  assert.is(await countEntries(cluster, () => sleep(3_000)), 0);
+});
+
+test("a thousand handles cost as many entries as one, and many clients share entries", async () => {
+  await using cluster = await createCluster();
+  const { client } = cluster;
+  await join(client, "ann", 3_000);
+  const one = await countEntries(cluster, () => sleep(3_000));
+  await Promise.all(Array.from({ length: 1_000 }, (_, i) => join(client, `${i}`, 3_000)));
+  assert.equal(
+    [one, await countEntries(cluster, () => sleep(3_000))].map((count) => count <= 4),
+    [true, true],
+  );
+  assert.ok((await countEntries(cluster, () => client.close())) <= 4, "each entry ends 500 attachments");
+  const others = await Promise.all(Array.from({ length: 20 }, () => cluster.connect()));
+  await Promise.all(others.map((other, i) => join(other, `${i}`, 3_000)));
+  assert.ok((await countEntries(cluster, () => sleep(3_000))) <= 8);
+  assert.is((await membersOf(cluster.node("n1").client)).length, 20);
+});
+
+test("the lease of a disconnected client ends in time, however often the leader changes, and after its signal", async () => {
+  await using cluster = await createCluster();
+  const observer = cluster.node("n1").client;
+  const lease = await join(cluster.client, "ann", 2_000);
+  cluster.partition(["client"], cluster.ids);
+  for (let i = 0; i < 5; i++) {
+    if (lease.isHeld) assert.equal(await membersOf(observer), ["ann"]);
+    await observer.cluster.transferLeadership();
+    await sleep(450);
+  }
+  assert.equal([await membersOf(observer), lease.signal.reason.code], [[], "LOST"]);
+});
+
+test("a call that was aborted after it was sent leaves nothing attached to the lease, which lives on", async () => {
+  await using cluster = await createCluster();
+  const { client } = cluster;
+  const other = await join(client, "ann", 60_000);
+  for (let turns = 0; turns < 4; turns++) {
+    const controller = new AbortController();
+    const joined = join(client, "bob", 60_000, controller.signal);
+    for (let turn = 0; turn < turns; turn++) await sleep(0);
+    controller.abort();
+    await joined.then((lease) => lease.release()).catch(() => {});
+    await client.put("after", "the release");
+    assert.equal(await membersOf(client), ["ann"]);
+  }
+  assert.ok(other.isHeld);
+});
+
+test("a release is repeated until the cluster is back, although its promise has resolved before", async () => {
+  await using cluster = await createCluster();
+  const { client } = cluster;
+  const [kept, released] = [await join(client, "ann", 120_000), await join(client, "bob", 120_000)];
+  cluster.partition(["client"], cluster.ids);
+  await released.release();
+  await sleep(20_000);
+  cluster.heal();
+  await eventually("the release", async () => (await membersOf(client).catch(() => [])).length === 1);
+  assert.ok(kept.isHeld);
+});
+
+test("a client that has lost its lease gets a new one, and ends the old one without waiting for its expiry", async () => {
+  await using cluster = await createCluster();
+  const { client } = cluster;
+  const lost = await join(client, "ann", 30_000);
+  for (const id of cluster.ids) cluster.kill(id); // Downtime does not count for the lease in the cluster.
+  await whenAborted(lost.signal);
+  const joined = join(client, "bob", 30_000);
+  await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
+  assert.ok((await joined).isHeld);
+  assert.equal(await membersOf(client), ["bob"]);
+});
+
+test.run();

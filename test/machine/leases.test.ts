@@ -1,0 +1,147 @@
+/** The leases of the replica, and their attachments. */
+
+import * as assert from "uvu/assert";
+import { type ApplyContext, Replica, type StateMachine } from "../../src/machine/index.ts";
+import { FIRED_PER_ENTRY_MAX } from "../../src/machine/leases.ts";
+import { LEASES_MAX } from "../../src/platform/limits.ts";
+import { type Applied, encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
+import { decodeLeaseResult, encodeLeaseCommand, type LeaseCommand } from "../../src/transport/protocol/leases.ts";
+import { encodeBytesCall } from "../../src/transport/protocol/target.ts";
+import { fromDisk } from "../support/pieces.ts";
+import { suite } from "../support/suite.ts";
+
+const test = suite("replica: leases");
+
+const TTL_MS = 1_000;
+
+/** A replica whose machine attaches the ids in a command, and detaches those that start with a minus. */
+class Fixture implements StateMachine {
+  readonly fired: string[] = [];
+  readonly replica = new Replica(this, () => {});
+  clockMs = 1;
+  #next = 1;
+
+  constructor() {
+    this.entry({ type: "open-session" });
+  }
+
+  apply(command: Uint8Array, { attachments }: ApplyContext): Uint8Array {
+    for (const id of new TextDecoder().decode(command).split(" ")) {
+      if (id.startsWith("-")) attachments.detach(id.slice(1));
+      else attachments.attach(id, new TextEncoder().encode(id));
+    }
+    return command;
+  }
+  fire = (_id: string, data: Uint8Array): void => void this.fired.push(new TextDecoder().decode(data));
+  query = (): Uint8Array => new Uint8Array();
+  snapshot = (): Uint8Array[] => [];
+  restore = async (): Promise<void> => {};
+
+  entry(payload: Payload): Applied | null {
+    const bytes = encodePayload(payload);
+    stampTimes(bytes, { timeMs: 1, clockMs: this.clockMs });
+    return this.replica.apply(this.replica.appliedIndex + 1, bytes);
+  }
+
+  /** Applies the commands in one entry, and returns the status of each. */
+  send(...commands: readonly (LeaseCommand | Uint8Array)[]): string[] {
+    const encoded = commands.map((command) => (command instanceof Uint8Array ? command : encodeLeaseCommand(command)));
+    const applied = this.entry({
+      type: "commands",
+      session: 1,
+      floor: this.#next,
+      first: this.#next,
+      commands: encoded,
+    });
+    this.#next += commands.length;
+    const outcomes = applied?.type === "outcomes" ? applied.outcomes : [];
+    return outcomes.map((outcome) => ("result" in outcome ? decodeLeaseResult(outcome.result).status : outcome.type));
+  }
+
+  /** Advances the time, applies a tick, and returns what has fired since the last one. */
+  tick(ms: number): string[] {
+    this.clockMs += ms;
+    this.entry({ type: "tick", readings: [] });
+    return this.fired.splice(0);
+  }
+}
+
+const open = (id: string): LeaseCommand => ({ type: "open", id, ttlMs: TTL_MS });
+const call = (id: string, handle: number, text: string): LeaseCommand => {
+  return { type: "call", id, handle, call: encodeBytesCall(new TextEncoder().encode(text)) };
+};
+
+test("a lease ends one time to live after its last renewal, and then accepts neither commands nor renewals", () => {
+  const fixture = new Fixture();
+  assert.equal(fixture.send(open("a"), call("a", 1, "x"), call("a", 2, "y")), ["empty", "attached", "attached"]);
+  assert.equal(fixture.tick(TTL_MS), []);
+  fixture.entry({ type: "renew-leases", ids: ["unknown", "a"] });
+  assert.equal(fixture.tick(TTL_MS), []);
+  assert.equal(fixture.tick(1), ["x", "y"]);
+  fixture.entry({ type: "renew-leases", ids: ["a"] });
+  assert.equal(fixture.send(call("a", 1, "z"), { type: "token", id: "a" }), ["ended", "ended"]);
+  assert.equal([fixture.replica.leases.size, fixture.replica.deadlines.size], [0, 0]);
+});
+
+test("a release fires the attachments of its handle, except those that were detached or have moved", () => {
+  const fixture = new Fixture();
+  fixture.send(open("a"), open("a1"), call("a", 1, "own detached moved"), call("a", 11, "sibling -detached"));
+  fixture.send(call("a1", 1, "moved"));
+  assert.equal(fixture.send({ type: "release", id: "a", handle: 1 }, call("a", 1, "-own")), ["empty", "empty"]);
+  assert.equal(fixture.tick(0), ["own"]);
+  assert.equal(fixture.send({ type: "end", id: "a" }, { type: "end", id: "a" }), ["empty", "empty"]);
+  assert.equal(fixture.tick(0), ["sibling"]);
+});
+
+test("an entry fires a bounded number of attachments, and a lease that has begun to end can't be renewed", () => {
+  const fixture = new Fixture();
+  const many = (prefix: string): string =>
+    Array.from({ length: FIRED_PER_ENTRY_MAX * 2 }, (_, i) => prefix + i).join(" ");
+  fixture.send(open("a"), call("a", 1, many("x")), call("a", 2, many("y")));
+  const release = { type: "release", id: "a", handle: 1 } as const;
+  assert.equal(fixture.send(release, release), ["attached", "attached"]);
+  assert.is(fixture.tick(0).length, FIRED_PER_ENTRY_MAX + 1);
+  assert.is(fixture.tick(TTL_MS + 1).length, FIRED_PER_ENTRY_MAX);
+  fixture.entry({ type: "renew-leases", ids: ["a"] });
+  const counts = [1, 1, 1].map((ms) => fixture.tick(ms).length);
+  assert.equal(counts, [FIRED_PER_ENTRY_MAX, FIRED_PER_ENTRY_MAX - 1, 0]);
+  assert.is(fixture.replica.leases.size, 0);
+});
+
+test("a snapshot has the leases, and fires their attachments in the same order", async () => {
+  const [original, copy] = [new Fixture(), new Fixture()];
+  original.send(open("a"), call("a", 2, "z b"), call("a", 1, "y a"));
+  const { index, pieces } = original.replica.snapshot();
+  const expected = original.tick(TTL_MS + 1);
+  await copy.replica.restore(index, fromDisk(pieces));
+  assert.equal([copy.tick(TTL_MS), copy.tick(1)], [[], expected]);
+  assert.is(expected.length, 4);
+});
+
+test("after entries were lost, a lease can't be renewed, and its attachments stay for one more time to live", () => {
+  const fixture = new Fixture();
+  fixture.send(open("a"), call("a", 1, "x"));
+  fixture.tick(TTL_MS - 1);
+  fixture.replica.skipTo(1_000);
+  assert.is(fixture.replica.leases.ttlMsOf("a"), null);
+  assert.equal([fixture.tick(0), fixture.tick(TTL_MS)], [[], []]);
+  fixture.entry({ type: "renew-leases", ids: ["a"] });
+  assert.equal(fixture.tick(1), ["x"]);
+});
+
+test("invalid commands of leases fail, and so does attaching without a lease", () => {
+  const fixture = new Fixture();
+  const invalid = [open("a 1"), open(""), { ...open("a"), ttlMs: 0 }, encodeLeaseCommand(open("a")).subarray(0, 5)];
+  const withoutLease = encodeBytesCall(Uint8Array.of(120));
+  assert.equal(new Set(fixture.send(...invalid, withoutLease)), new Set(["failed"]));
+  assert.is(fixture.replica.leases.size, 0);
+});
+
+test.slow("the number of leases is bounded", () => {
+  const fixture = new Fixture();
+  for (let i = 0; i < LEASES_MAX; i += 1_000)
+    fixture.send(...Array.from({ length: 1_000 }, (_, j) => open(`${i + j}`)));
+  assert.equal(fixture.send(open("a"), { type: "end", id: "0" }, open("a")), ["full", "empty", "empty"]);
+});
+
+test.run();
