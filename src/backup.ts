@@ -2,9 +2,8 @@
 
 import { BACKUP_OPTIONS } from "./client/options.ts";
 import type { BackupOptions, BackupPart, ClusterAdmin } from "./client.ts";
-import { KeyValueMachine } from "./features/key-value/machine.ts";
-import { RECIPES } from "./features/machines.ts";
-import { Machines, Replica } from "./machine/index.ts";
+import { machineOf } from "./features/machines.ts";
+import { Replica } from "./machine/index.ts";
 import { ConclaveError, hasCode, messageOf } from "./platform/errors.ts";
 import { checkOptions } from "./platform/options.ts";
 import type { Disk, DiskFile } from "./platform/runtime/environment.ts";
@@ -24,7 +23,8 @@ interface DiskOption {
 }
 
 /**
- * Writes a backup of the cluster to a file. An existing file is replaced once the new one is complete, durable and verified.
+ * Writes a backup of the cluster to a file. An existing file is replaced once the new one is complete, durable and
+ * verified. To restore it, pass the file to `join` or `testCluster` in the option `restore`.
  *
  * @example
  * ```ts
@@ -67,7 +67,7 @@ export async function saveBackup(
  */
 export async function testRestore(path: string, index: number): Promise<boolean> {
   const { disk } = realEnvironment;
-  const machine = new Machines(new KeyValueMachine(), RECIPES, { checkDeterminism: false });
+  const machine = machineOf({ checkDeterminism: false });
   try {
     await new Replica(machine, () => {}).restore(index, readBackup(disk, path));
     return true;

@@ -1,7 +1,7 @@
 /**
  * Keeps a client with one cluster: that of its own node, or else of its first leader. Another cluster at the same
- * addresses knows nothing of its sessions and locks. The client only follows a cluster that was forced from the data of
- * its own, in which they either continue or end with an error.
+ * addresses knows nothing of its sessions and locks. The client only follows a later generation of its own, forced
+ * or restored, in which they end with an error.
  */
 
 import { CloseCode, type Hello, type LinkRejection } from "../transport/link/index.ts";

@@ -1,14 +1,17 @@
 /** Bootstraps a cluster whose nodes run within programs. */
 
 import * as path from "node:path";
+import { machineOf } from "../features/machines.ts";
 import { ConclaveError } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
 import { bootstrapNode } from "../server/index.ts";
 import { configOf, JOIN_OPTIONS, type JoinOptions } from "./join.ts";
+import { resolveBackup } from "./start.ts";
 
 /**
- * Lets a new cluster start as soon as a majority of its nodes runs. Otherwise the first start needs all of them.
+ * Lets a new cluster start as soon as a majority of its nodes runs. Otherwise the first start needs all of them. With
+ * `restore`, the new cluster has the state of that backup.
  *
  * Call it once in the life of a cluster, for one node that is not running, and not at every start of your program: repeated after
  * a disk was lost, it could start a second cluster.
@@ -22,7 +25,7 @@ import { configOf, JOIN_OPTIONS, type JoinOptions } from "./join.ts";
  *
  * @param options those with which the node calls `join` afterwards
  * @throws ConclaveError `INVALID_ARGUMENT` if the node has data already, `CONFIG_INVALID`, `DATA_LOCKED`, `DATA_FOREIGN`,
- * `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`
+ * `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`, `MACHINE_MISSING` if the backup has a machine that is not in `machines`
  */
 export async function bootstrap(options: Omit<JoinOptions, "joinUrls" | "forceNewCluster">): Promise<void> {
   checkOptions<JoinOptions>("bootstrap", options, JOIN_OPTIONS);
@@ -31,9 +34,18 @@ export async function bootstrap(options: Omit<JoinOptions, "joinUrls" | "forceNe
     throw new ConclaveError("INVALID_ARGUMENT", message);
   }
   if ("forceNewCluster" in options && options.forceNewCluster !== undefined) {
-    throw new ConclaveError("INVALID_ARGUMENT", 'bootstrap starts an empty cluster. Pass "forceNewCluster" to join.');
+    throw new ConclaveError("INVALID_ARGUMENT", 'bootstrap needs a node without data. Pass "forceNewCluster" to join.');
   }
   const { id, environment = realEnvironment } = options;
   const { cluster, nodes } = await configOf(options);
-  await bootstrapNode({ environment, cluster, id, members: nodes, dataDir: path.resolve(options.dataDir, id) });
+  await bootstrapNode({
+    environment,
+    cluster,
+    id,
+    members: nodes,
+    dataDir: path.resolve(options.dataDir, id),
+    machine: machineOf(options),
+    restore: resolveBackup(options.restore),
+    clockOffsetMs: options.clockOffsetMs,
+  });
 }

@@ -6,9 +6,8 @@ import type { Server } from "node:http";
 import { invalidArgument } from "../client/errors.ts";
 import { type Client, type ConnectOptions, connect, type NodeStatus } from "../client.ts";
 import { ACTOR_OPTIONS } from "../features/actors/definition.ts";
-import { KeyValueMachine } from "../features/key-value/machine.ts";
-import { RECIPES } from "../features/machines.ts";
-import { type AnyMachine, Machines, type StateMachine } from "../machine/index.ts";
+import { machineOf } from "../features/machines.ts";
+import type { AnyMachine, StateMachine } from "../machine/index.ts";
 import { MACHINE_OPTIONS } from "../machine/typed/definition.ts";
 import { type Config, parseConfig, readConfig } from "../platform/config/index.ts";
 import { type ConclaveError, QUOTA_REMEDY } from "../platform/errors.ts";
@@ -17,7 +16,6 @@ import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
 import { Loopback } from "../platform/runtime/loopback.ts";
 import { networkOn } from "../platform/runtime/network.ts";
-import { isProduction } from "../platform/runtime/real-environment.ts";
 import { warnOnce } from "../platform/runtime/warning.ts";
 import type { SecurityOptions } from "../platform/security/create-security.ts";
 import { TLS_OPTIONS } from "../platform/security/encryption.ts";
@@ -60,6 +58,17 @@ export interface JoinOptions extends SecurityOptions, Pick<ConnectOptions, "acto
    * does. Writes that this node did not have are lost. The value is the id of the node. Remove the option afterwards.
    */
   readonly forceNewCluster?: string | undefined;
+  /**
+   * The path of a backup. If none of the configured nodes has data, the cluster starts with the state of this backup,
+   * as soon as all of them run. Otherwise nothing is restored, and the node warns. If several nodes have this option,
+   * only the first of them by id reads its file.
+   */
+  readonly restore?: string | undefined;
+  /**
+   * `restore` and `forceNewCluster` take their revisions and fencing tokens from the clock. If the clocks of the old
+   * cluster were ahead of this one, pass by how many milliseconds. Default 0.
+   */
+  readonly clockOffsetMs?: number | undefined;
   /** The data directory. Each node keeps its data in a folder of its own in it, named after its id. */
   readonly dataDir: string;
   /** The state machines that the cluster replicates in addition to the key-value store. */
@@ -95,6 +104,8 @@ export const JOIN_OPTIONS: OptionTypes<JoinOptions> = {
   host: "string?",
   joinUrls: "string[]?",
   forceNewCluster: "string?",
+  restore: "string?",
+  clockOffsetMs: "number?",
   machines: { "[]": MACHINE_OPTIONS },
   machine: "object?",
   actors: { "[]": ACTOR_OPTIONS },
@@ -179,11 +190,7 @@ export async function joinWithHooks(options: JoinOptions, hooks: JoinHooks): Pro
   const environment = environmentOf(options, config);
   let onServerClose = async (): Promise<void> => {};
   const loopback = new Loopback(environment.clock);
-  const machine =
-    hooks.machine ??
-    new Machines(options.machine ?? new KeyValueMachine(), [...RECIPES, ...(options.machines ?? [])], {
-      checkDeterminism: options.checkDeterminism ?? !isProduction(),
-    });
+  const machine = hooks.machine ?? machineOf(options);
   let isStopped = false;
   let stop: (reason: ConclaveError | null) => void = () => {};
   const stopped = new Promise<ConclaveError | null>((resolve) => {
@@ -200,6 +207,8 @@ export async function joinWithHooks(options: JoinOptions, hooks: JoinHooks): Pro
     host: options.host,
     joinUrls: options.joinUrls,
     forceNewCluster: options.forceNewCluster,
+    restore: options.restore,
+    clockOffsetMs: options.clockOffsetMs,
     dataDir: options.dataDir,
     environment,
     createNetwork: (url) =>
@@ -301,7 +310,7 @@ export async function configOf({
 }
 
 /**
- * Reports failures of state machines, a nearly used quota and a rejected request to join as process warnings, each text
+ * Reports failures of state machines, a nearly used quota, a rejected join and a skipped restore as warnings, each text
  * once. Clients do not get the errors of machines, because they may differ between replicas.
  */
 export function warnOfFailures(event: NodeEvent): void {
@@ -310,4 +319,5 @@ export function warnOfFailures(event: NodeEvent): void {
   else if (event.type === "activation-failed") {
     warnOnce(`Version ${event.version} of machine ${event.name} can't be activated: ${event.reason}`);
   } else if (event.type === "join-rejected") warnOnce(`${event.by} does not let this node join: ${event.reason}`);
+  else if (event.type === "restore-skipped") warnOnce(`${event.file} is not restored: ${event.reason}`);
 }

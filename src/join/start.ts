@@ -10,7 +10,7 @@ import { closeAll, startDirectories } from "./directories.ts";
 type PassedOptions = "id" | "environment" | "machine" | "onEvent" | "onFatal" | "onStart" | "recorder";
 
 export interface ConfiguredNodeOptions
-  extends Pick<NodeOptions, PassedOptions | "url" | "joinUrls" | "forceNewCluster"> {
+  extends Pick<NodeOptions, PassedOptions | "url" | "joinUrls" | "forceNewCluster" | "restore" | "clockOffsetMs"> {
   readonly config: Config;
   /** The node keeps its data in the folder of this one that is named after its id. */
   readonly dataDir: string;
@@ -26,6 +26,10 @@ export interface ConfiguredNodeOptions
 export interface ConfiguredNode extends RunningNode {
   readonly url: string;
 }
+
+/** Returns the absolute path of a backup. An empty one, as from a variable without a value, counts as none. */
+export const resolveBackup = (file: string | undefined): string | undefined =>
+  file === undefined || file === "" ? undefined : path.resolve(file);
 
 /** @throws ConclaveError as `startNode` and `startDirectory` */
 export async function startConfiguredNode(options: ConfiguredNodeOptions): Promise<ConfiguredNode> {
@@ -46,6 +50,8 @@ export async function startConfiguredNode(options: ConfiguredNodeOptions): Promi
       url,
       joinUrls: forceNewCluster === undefined ? joinUrls : [],
       forceNewCluster,
+      restore: resolveBackup(options.restore),
+      clockOffsetMs: options.clockOffsetMs,
       directories: config.directories.map((directory) => directory.url),
       host: hostOf({ url, host: options.host ?? configuredHost }),
       port: portOf(url),

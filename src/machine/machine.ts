@@ -94,10 +94,11 @@ export interface StateMachine {
    */
   restore(pieces: AsyncIterable<Uint8Array>): Promise<void>;
   /**
-   * Called when the cluster is forced to continue from this state, although later entries are lost whose results
-   * clients may have seen. Numbers that must stay unique, such as revisions and fencing tokens, have to skip far ahead.
+   * Called when a backup is restored or a new cluster is forced: later entries are lost, whose results clients may have
+   * seen. Numbers that must stay unique, such as revisions and fencing tokens, have to continue after `lastUsed`. That
+   * holds as long as they grow by less than a million per second.
    */
-  skipNumbers?(): void;
+  skipNumbers?(lastUsed: number): void;
   /**
    * Handles a timer that is due, or an attachment whose lease has ended, like a command. It is removed before, so it
    * fires once even if this throws.

@@ -58,6 +58,8 @@ export class Machines implements StateMachine {
   readonly #options: TypedMachineOptions;
   /** The active machines by name, in alphabetical order. */
   #active: ReadonlyMap<string, TypedMachine> = new Map();
+  /** See `skipNumbers`. A machine that is activated later may have been active in the entries that were lost. */
+  #lastUsed = 0;
   #listener: ChangeListener = () => {};
 
   /**
@@ -130,7 +132,7 @@ export class Machines implements StateMachine {
   snapshot(): Iterable<Uint8Array> {
     const machines = [...this.#active].map(([name, machine]) => ({ name, version: machine.version, machine }));
     const pieces = machines.map(({ machine }) => machine.snapshot());
-    return piecesOf(namesPiece(machines), pieces, this.#root.snapshot());
+    return piecesOf(namesPiece(machines, this.#lastUsed), pieces, this.#root.snapshot());
   }
 
   get snapshotFormat(): number {
@@ -142,11 +144,13 @@ export class Machines implements StateMachine {
     // The other machines are replaced only after the root machine was restored. If anything fails, nothing has changed.
     await this.#root.restore(rootPieces(pieces, reader));
     this.#active = reader.finish();
+    this.#lastUsed = reader.lastUsed;
   }
 
-  skipNumbers(): void {
-    for (const machine of this.#active.values()) machine.skipNumbers();
-    this.#root.skipNumbers?.();
+  skipNumbers(lastUsed: number): void {
+    this.#lastUsed = lastUsed;
+    for (const machine of this.#active.values()) machine.skipNumbers(lastUsed);
+    this.#root.skipNumbers?.(lastUsed);
   }
 
   fire(id: string, data: Uint8Array, context: ApplyContext): void {
@@ -180,7 +184,9 @@ export class Machines implements StateMachine {
   activate({ name, version }: MachineVersion): void {
     const present = this.#active.get(name);
     if (present === undefined) {
-      const entries = [...this.#active, [name, this.#create(name, version)] as const];
+      const machine = this.#create(name, version);
+      machine.skipNumbers(this.#lastUsed);
+      const entries = [...this.#active, [name, machine] as const];
       this.#active = new Map(entries.sort(([a], [b]) => (a < b ? -1 : 1)));
     } else if (present.version < version) present.upgradeTo(version);
   }
@@ -243,15 +249,14 @@ const contextFor = (name: string, context: ApplyContext): ApplyContext => ({
 });
 
 /** The first piece of a snapshot: the names and versions of the named machines. */
-function namesPiece(machines: readonly MachineVersion[]): Uint8Array {
-  const writer = new ByteWriter().u8(Piece.names).u32(machines.length);
+function namesPiece(machines: readonly MachineVersion[], lastUsed: number): Uint8Array {
+  const writer = new ByteWriter().u8(Piece.names).u53(lastUsed).u32(machines.length);
   for (const { name, version } of machines) writer.text(name).u32(version);
   return writer.finish();
 }
 
 /** @throws RangeError, TypeError if the piece is invalid */
-function readNames(piece: Uint8Array): readonly MachineVersion[] {
-  const reader = new ByteReader(piece.subarray(1));
+function readNames(reader: ByteReader): readonly MachineVersion[] {
   const machines: MachineVersion[] = [];
   for (let left = reader.u32(); left > 0; left--) machines.push({ name: reader.text(), version: reader.u32() });
   reader.end();
@@ -294,6 +299,7 @@ async function* rootPieces(pieces: AsyncIterable<Uint8Array>, reader: NamedMachi
 
 /** Creates the named machines from the pieces of a snapshot. */
 class NamedMachinesReader {
+  lastUsed = 0;
   readonly #create: (machine: MachineVersion) => TypedMachine;
   readonly #machines = new Map<string, TypedMachine>();
   /** The loaders of the machines in the order of the first piece; null before that. */
@@ -309,7 +315,8 @@ class NamedMachinesReader {
     const reader = new ByteReader(piece);
     const kind = reader.u8();
     if (kind === Piece.names && this.#loaders === null) {
-      for (const named of readNames(piece)) this.#machines.set(named.name, this.#create(named));
+      this.lastUsed = reader.u53();
+      for (const named of readNames(reader)) this.#machines.set(named.name, this.#create(named));
       this.#loaders = [...this.#machines.values()].map((machine) => machine.loadSnapshot());
       return;
     }

@@ -270,17 +270,18 @@ export class Replica {
   }
 
   /**
-   * Continues from this state as that of a later `index`, because the entries after it are lost. An index is also the
-   * id of a session, so none may be used again that a client may still have.
+   * Continues from this state in a new generation of the cluster, because the entries after it are lost. All numbers
+   * continue after `index`. The sessions end: whether their last commands have taken effect is not known.
    */
   skipTo(index: number): void {
     this.#checkNotRestoring();
     if (index <= this.#appliedIndex) {
       throw new RangeError(`${index} is not after the applied index ${this.#appliedIndex}`);
     }
-    this.#machine.skipNumbers?.();
+    this.#machine.skipNumbers?.(index);
     this.#leases.revokeAll(index);
-    this.#deadlines.time = { ...this.time, term: 0 }; // The next leader may have the same term, and another clock.
+    this.#sessions = emptyTree();
+    this.#storedBytes = 0;
     this.#appliedIndex = index;
   }
 

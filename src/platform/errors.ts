@@ -23,7 +23,7 @@ export const ERROR_CODES = {
   ANSWER_TOO_LARGE: "The answer does not fit into one message. Request less at a time.",
   COMPACTED:
     "The requested changes are no longer kept. `details.firstRevision` is the first one that a watch can read.",
-  NOT_EMPTY: "The target has data, which a copy or a backup would replace. Nothing was changed.",
+  NOT_EMPTY: "The target has data, which a copy would replace. Nothing was changed.",
   CHANGE_IN_PROGRESS: "Another membership change is in progress. Retry when it is complete.",
   TRANSFER_FAILED: "The leader has not changed: the transfer target can't be reached, or did not take over in time.",
   INVALID_ARGUMENT: "An argument has the wrong type, or is out of range. Nothing was changed.",

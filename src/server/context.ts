@@ -76,6 +76,8 @@ export interface NodeSystem {
   adoptClusterId(clusterId: string): Promise<void>;
   /** Restarts this node, so that it leaves its first start and joins this cluster. */
   joinExisting(clusterId: string): void;
+  /** Restarts this node as the first one of a new cluster, with the state of its backup. Null if it has none. */
+  readonly restore: (() => void) | null;
   /** Sends a request to a node with which this one has no link, unless another one is on its way there. */
   tellOnce(url: string, message: NodeMessage): void;
   /** Stops the node, and every later start with its data. */
@@ -110,7 +112,7 @@ export interface StateHealth {
 /** Whether snapshots of the state may be written. */
 export const isStateRight = ({ divergedAt, isReplaced }: StateHealth): boolean => divergedAt === null || isReplaced;
 
-/** Whether this node is one of the initial members of a cluster that was neither bootstrapped nor forced. */
+/** Whether this node is one of the initial members of a cluster that was not bootstrapped, forced or restored. */
 export const isFounder = ({
   clusterId,
   initialMembers,

@@ -13,6 +13,8 @@ export type MembershipEvent =
   | { readonly type: "admitted" }
   /** The members know other data under this node's name. It has lost its data, and joins again as a new node. */
   | { readonly type: "unrecognized"; readonly by: string }
+  /** The option `restore` has no effect, because the node belongs to a cluster, or joins one that exists. */
+  | { readonly type: "restore-skipped"; readonly file: string; readonly reason: string }
   | { readonly type: "joining"; readonly through: string }
   | { readonly type: "join-rejected"; readonly by: string; readonly reason: string }
   /** No leader is known, and these members do not answer at the URLs in the log, nor at those in the configuration. */
@@ -121,6 +123,20 @@ export interface NewClusterEvent {
   readonly index: number;
 }
 
+/** This node has started a new cluster from a backup. */
+export interface RestoredEvent {
+  readonly type: "backup-restored";
+  readonly file: string;
+  /** When the backup was saved, in the format of ISO 8601. */
+  readonly savedAt: string;
+  /** The last log entry that the backup includes. */
+  readonly lastIndex: number;
+  /** The id of the new cluster, and the start of its log. */
+  readonly clusterId: string;
+  readonly term: number;
+  readonly index: number;
+}
+
 /** An event of a node, for logs and monitoring. */
 export type NodeEvent =
   | RaftEvent
@@ -133,4 +149,5 @@ export type NodeEvent =
   | QuotaEvent
   | NodeProcessEvent
   | NewClusterEvent
+  | RestoredEvent
   | ActorEvent;

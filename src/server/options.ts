@@ -7,6 +7,8 @@ import { LIMIT_OPTIONS, type Limits } from "../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
 import type { Raft } from "../raft/index.ts";
+import type { InitialMember } from "../storage/index.ts";
+import { normalUrl } from "../transport/mailbox/index.ts";
 import type { Member } from "../transport/protocol/node.ts";
 import type { NodeEvent } from "./events.ts";
 import type { Recorder } from "./monitoring/recorder.ts";
@@ -50,6 +52,10 @@ export interface NodeOptions {
    * a second one is rejected.
    */
   readonly forceNewCluster?: string | undefined;
+  /** A backup from which the cluster starts if none of the `members` has data, see `membership/restore.ts`. */
+  readonly restore?: string | undefined;
+  /** Added to the clock when a forced or restored cluster gets its numbers, see `membership/generation.ts`. */
+  readonly clockOffsetMs?: number | undefined;
   /** The URLs of the directories. */
   readonly directories: readonly string[];
   readonly host: string;
@@ -90,6 +96,8 @@ const NODE_OPTIONS: OptionTypes<NodeOptions> = {
   url: "string?",
   joinUrls: "string[]?",
   forceNewCluster: "string?",
+  restore: "string?",
+  clockOffsetMs: "number?",
   directories: "string[]",
   host: "string",
   port: "number",
@@ -121,3 +129,10 @@ export function checkMembers(owner: string, members: Config["nodes"]): void {
     checkOptions(`a member of ${owner}`, member, { id: "string", url: "string", host: "string?", priority: "number?" });
   }
 }
+
+/** A node that joins an existing cluster learns the members from the log. */
+export const getInitialMembers = ({
+  members,
+  joinUrls = [],
+}: Pick<NodeOptions, "members" | "joinUrls">): InitialMember[] =>
+  joinUrls.length > 0 ? [] : members.map(({ id, url, priority = 0 }) => ({ id, url: normalUrl(url), priority }));

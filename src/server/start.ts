@@ -6,7 +6,6 @@ import type { Clock, Disk, FolderLock, Timer } from "../platform/runtime/environ
 import { createRaft, type RaftConfig } from "../raft/index.ts";
 import {
   IdentityFile,
-  type InitialMember,
   installNewClusterSnapshot,
   RESERVE_BYTES,
   SnapshotStore,
@@ -24,11 +23,12 @@ import { isFounder, type NodeSystem } from "./context.ts";
 import type { NodeEvent } from "./events.ts";
 import { checkForceNewCluster, forceNewCluster } from "./membership/force-new-cluster.ts";
 import { getBackoff, getLoneStartDelayMs, removedError } from "./membership/membership.ts";
+import { HAS_BACKUP, prepareRestore, reportIfNotRestored, restoreBackup } from "./membership/restore.ts";
 import { SingleRequests } from "./membership/single-requests.ts";
 import { getStartWatermark } from "./membership/watermarks.ts";
 import { Recorder } from "./monitoring/recorder.ts";
 import { NodeActor } from "./node.ts";
-import { checkNodeOptions, type NodeOptions } from "./options.ts";
+import { checkNodeOptions, getInitialMembers, type NodeOptions } from "./options.ts";
 import { getDefaultQuota } from "./quota-keeper.ts";
 import { getLatestSnapshot, Recovery } from "./recovery.ts";
 import { APPEND_HEADROOM_BYTES } from "./requests/admission.ts";
@@ -43,6 +43,14 @@ export interface RunningNode {
   /** Transfers leadership if this node has it, closes all connections, and closes the log. */
   close(): Promise<void>;
 }
+
+/** One run of a node's actor. A node restarts it when it leaves its first start. */
+interface NodeRun extends RunningNode {
+  /** Stops the actor. The node still answers health checks. */
+  stop(): void;
+}
+
+type Restarts = Pick<NodeSystem, "joinExisting"> & { restore(file: string): void };
 
 /** After a lost link or a split vote, an election starts within this time. A longer one separates rival candidates better. */
 const EARLY_ELECTION_DELAY_MAX_MS = 30;
@@ -77,7 +85,7 @@ const STARTING = { code: CloseCode.goingAway, reason: "the node is starting" };
  *
  * @throws ConclaveError `DATA_LOCKED`, `DATA_FOREIGN`, `DATA_CORRUPT`, `DATA_TOO_NEW`, `DISK_FAILED`, `DISK_FULL`,
  * `ADDRESS_IN_USE`, `LISTEN_FAILED`, `REMOVED`, `WRONG_CLUSTER`, `DATA_ROLLED_BACK`, `DATA_COPIED`, `ENTRIES_LOST`,
- * `CONFIG_INVALID`, `INVALID_ARGUMENT` if a new cluster cannot be forced
+ * `CONFIG_INVALID`, `INVALID_ARGUMENT` if a new cluster cannot be forced, and as `restoreBackup`
  */
 export async function startNode(given: NodeOptions): Promise<RunningNode> {
   checkNodeOptions(given);
@@ -88,7 +96,7 @@ export async function startNode(given: NodeOptions): Promise<RunningNode> {
     canWait: () => isRunning,
     onWaiting: (isWaiting) => onEvent({ type: isWaiting ? "too-many-open-files" : "can-open-files" }),
   });
-  const options = { ...given, environment: { ...given.environment, disk }, onEvent };
+  let options: NodeOptions = { ...given, environment: { ...given.environment, disk }, onEvent };
   const { environment, dataDir: folder, cluster, id, forceNewCluster: confirmation } = options;
   const { random } = environment;
   const lock = await lockFolder(disk, folder);
@@ -105,29 +113,48 @@ export async function startNode(given: NodeOptions): Promise<RunningNode> {
     if (identity.isRemoved) throw removedError(id);
     if (confirmation !== undefined) options.onEvent(await forceNewCluster(options, identity, urlOf(options)));
     if (identity.failure !== null) throw identity.failure;
-    const { clusterId, initialMembers, clusterSalt: salt } = identity;
-    if (clusterId !== null) await installNewClusterSnapshot({ disk, folder, salt }, clusterId);
-    else if (initialMembers.length === 1) {
-      await identity.adoptClusterId(createClusterId(random, initialMembers)).catch(undoFirstStart(identity));
+    options = await prepareRestore(options, identity);
+    const restore = async (file: string): Promise<void> => {
+      const priority = options.members.find((member) => member.id === id)?.priority ?? 0;
+      onEvent(await restoreBackup(options, identity, { id, url: normalUrl(urlOf(options)), priority }, file));
+    };
+    const { clusterId, initialMembers } = identity;
+    if (clusterId === null && initialMembers.length === 1) {
+      const { restore: file } = options;
+      const started =
+        file === undefined ? identity.adoptClusterId(createClusterId(random, initialMembers)) : restore(file);
+      await started.catch(undoFirstStart(identity));
     }
     let isClosed = false;
     let restart: Promise<void> | null = null;
-    const joinExisting = (newId: string): void => {
+    const restartAfter = (change: () => Promise<void>): void => {
       if (isClosed) return;
-      restart ??= restartIn(newId)
+      restart ??= change()
+        .then(async () => {
+          running = await openLog(options, identity, restarts);
+        })
         .catch(options.onFatal)
         .finally(() => {
           restart = null;
         });
     };
-    const restartIn = async (newId: string): Promise<void> => {
-      await running.close();
-      const { term, lastIndex } = running.status();
-      // Until it was closed, it could still vote in its first start.
-      if (term === 0 && lastIndex === 0) await identity.joinExisting(newId);
-      running = await openLog(options, identity, joinExisting);
+    const restarts: Restarts = {
+      joinExisting: (newId) =>
+        restartAfter(async () => {
+          await running.close();
+          const { term, lastIndex } = running.status();
+          // Until it was closed, it could still vote in its first start.
+          if (term === 0 && lastIndex === 0) await identity.joinExisting(newId);
+          reportIfNotRestored(options, newId);
+        }),
+      restore: (file) =>
+        restartAfter(async () => {
+          running.stop();
+          await restore(file);
+          await running.close();
+        }),
     };
-    let running = await openLog(options, identity, joinExisting);
+    let running = await openLog(options, identity, restarts);
     isRunning = true;
     return {
       status: () => running.status(),
@@ -166,13 +193,6 @@ export async function lockFolder(disk: Disk, folder: string): Promise<FolderLock
   }
 }
 
-/** A node that joins an existing cluster learns the members from the log. */
-export const getInitialMembers = ({
-  members,
-  joinUrls = [],
-}: Pick<NodeOptions, "members" | "joinUrls">): InitialMember[] =>
-  joinUrls.length > 0 ? [] : members.map(({ id, url, priority = 0 }) => ({ id, url: normalUrl(url), priority }));
-
 /** A node that has left its first start for an existing cluster finds it through the configured nodes. */
 const getJoinUrls = (
   { id, members, joinUrls = [] }: NodeOptions,
@@ -188,16 +208,14 @@ interface ActorHolder {
   topics: Topics | null;
 }
 
-async function openLog(
-  options: NodeOptions,
-  identity: IdentityFile,
-  joinExisting: NodeSystem["joinExisting"],
-): Promise<RunningNode> {
+async function openLog(options: NodeOptions, identity: IdentityFile, restarts: Restarts): Promise<NodeRun> {
   const { environment, dataDir, limits, onEvent } = options;
   const { disk, clock } = environment;
   const holder: ActorHolder = { node: null, topics: null };
   const chunkBytesMax = Math.floor(limits.messageBytesMax / 2);
-  const store = await SnapshotStore.open(disk, dataDir, { salt: identity.clusterSalt, chunkBytesMax });
+  const { clusterId, clusterSalt: salt } = identity;
+  if (clusterId !== null) await installNewClusterSnapshot({ disk, folder: dataDir, salt }, clusterId);
+  const store = await SnapshotStore.open(disk, dataDir, { salt, chunkBytesMax });
   const recovery = new Recovery(getLatestSnapshot(store, identity), limits.logCacheBytesMax);
   const walOptions = {
     salt: identity.salt,
@@ -212,7 +230,7 @@ async function openLog(
   const wal = await Wal.open(disk, dataDir, walOptions, recovery).catch(undoFirstStart(identity));
   try {
     await identity.markLogCreated();
-    return await startActor({ ...options, joinExisting }, identity, store, wal, recovery, holder);
+    return await startActor({ ...options, restarts }, identity, store, wal, recovery, holder);
   } catch (error) {
     await wal.close();
     throw error;
@@ -220,14 +238,14 @@ async function openLog(
 }
 
 async function startActor(
-  options: NodeOptions & Pick<NodeSystem, "joinExisting">,
+  options: NodeOptions & { readonly restarts: Restarts },
   identity: IdentityFile,
   store: SnapshotStore,
   wal: Wal,
   recovery: Recovery,
   holder: ActorHolder,
-): Promise<RunningNode> {
-  const { environment, limits, cluster, id, host, port, allowedOrigins } = options;
+): Promise<NodeRun> {
+  const { environment, limits, cluster, id, host, port, allowedOrigins, restore: backup, restarts } = options;
   const { clock, random } = environment;
   const { recorder = new Recorder(clock) } = options;
   const onEvent = (event: NodeEvent): void => {
@@ -284,6 +302,7 @@ async function startActor(
     clusterId: identity.clusterId,
     watermark: getStartWatermark(raft),
     quotaBytes,
+    features: backup === undefined ? [] : [HAS_BACKUP],
     url,
     backoff: getBackoff(options.timing),
     linkLimits: { messageBytesMax: limits.messageBytesMax, sendBufferBytesMax: limits.sendBufferBytesMax },
@@ -298,8 +317,10 @@ async function startActor(
     adoptClusterId: async (clusterId) => {
       await identity.adoptClusterId(clusterId).catch(checkDisk);
       if (identity.clusterId === clusterId) system.setClusterId(clusterId);
+      reportIfNotRestored(options, clusterId);
     },
-    joinExisting: options.joinExisting,
+    joinExisting: restarts.joinExisting,
+    restore: backup === undefined ? null : () => restarts.restore(backup),
     tellOnce: (to, message) => singleRequests.send(to, message),
     stopForGood: (failure) => {
       onFatal(new ConclaveError(failure.code, failure.message), identity.markFailed(failure));
@@ -361,14 +382,18 @@ async function startActor(
   const getFiles = (): string[] => [identity, wal, store].flatMap(({ files }) => files);
   fileWatch = watchForMissingFiles(environment, options.dataDir, getFiles, onFatal);
   const leave = (): Promise<void> => transferLeadership(node, clock, options.timing.electionTimeoutMaxMs);
+  const stop = (): void => {
+    node.stop();
+    holder.topics?.stop();
+  };
   return {
     status: () => node.status(),
     transferLeadership: leave,
+    stop,
     close: async () => {
       fileWatch?.cancel();
       await leave();
-      node.stop();
-      holder.topics?.stop();
+      stop();
       await Promise.all([system.close(), singleRequests.close()]);
       await identity.flush();
       await wal.close();

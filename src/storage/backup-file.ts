@@ -1,9 +1,9 @@
 /**
- * The format of a backup: a header chunk with the name of the cluster, followed by the bytes of a snapshot file. The name is
- * needed to verify the snapshot, whose checksums depend on it.
+ * The format of a backup: a header chunk that says where it comes from, followed by the bytes of a snapshot file.
  *
  *     header  a chunk (see `snapshot-format.ts`) with number 0, kind 5 and salt 0. Its content:
- *             8 bytes "CONCBACK", u32 format version, u32 length, name of the cluster
+ *             8 bytes "CONCBACK", u32 format version, u32 length, name of the cluster, u32 length, id of the
+ *             cluster, u53 time
  */
 
 import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
@@ -18,17 +18,23 @@ const MAGIC = new TextEncoder().encode("CONCBACK");
 /** The header can be read before the cluster is known. */
 const NO_SALT = 0;
 
-/** A complete, intact backup. */
-export interface VerifiedBackup extends VerifiedSnapshot {
-  /** The name of the cluster. */
+/** Where and when a backup was saved. */
+export interface BackupOrigin {
+  /** The name of the cluster. The checksums of the snapshot depend on it. */
   readonly cluster: string;
+  readonly clusterId: string;
+  /** The time of day at the node that has sent it, in milliseconds since 1970. */
+  readonly timeMs: number;
 }
 
+/** A complete, intact backup. */
+export interface VerifiedBackup extends VerifiedSnapshot, BackupOrigin {}
+
 /** Returns the bytes before the snapshot in a backup. */
-export function encodeBackupHeader(cluster: string): Uint8Array {
-  const writer = new ByteWriter(64);
-  const content = new ByteWriter(64).raw(MAGIC).u32(FORMAT_VERSION).text(cluster).finish();
-  writeChunk(writer, NO_SALT, { number: 0, kind: ChunkKind.backup, content });
+export function encodeBackupHeader({ cluster, clusterId, timeMs }: BackupOrigin): Uint8Array {
+  const writer = new ByteWriter(128);
+  const content = new ByteWriter(128).raw(MAGIC).u32(FORMAT_VERSION).text(cluster).text(clusterId).u53(timeMs);
+  writeChunk(writer, NO_SALT, { number: 0, kind: ChunkKind.backup, content: content.finish() });
   return writer.finish();
 }
 
@@ -38,9 +44,9 @@ export function encodeBackupHeader(cluster: string): Uint8Array {
  * @throws ConclaveError `DATA_CORRUPT` with the offset of the first damaged chunk, `DATA_TOO_NEW`, `DISK_FAILED`
  */
 export async function verifyBackup(disk: Disk, path: string): Promise<VerifiedBackup> {
-  const { cluster, end } = await readBackupHeader(disk, path);
-  const verified = await verifySnapshot(disk, path, clusterSaltOf({ cluster }), end);
-  return { ...verified, cluster };
+  const { origin, end } = await readBackupHeader(disk, path);
+  const verified = await verifySnapshot(disk, path, clusterSaltOf(origin), end);
+  return { ...verified, ...origin };
 }
 
 /**
@@ -49,12 +55,12 @@ export async function verifyBackup(disk: Disk, path: string): Promise<VerifiedBa
  * @throws ConclaveError `DATA_CORRUPT`, `DATA_TOO_NEW`, `DISK_FAILED`
  */
 export async function* readBackup(disk: Disk, path: string): AsyncGenerator<Uint8Array> {
-  const { cluster, end } = await readBackupHeader(disk, path);
-  yield* readSnapshot(disk, path, clusterSaltOf({ cluster }), end);
+  const { origin, end } = await readBackupHeader(disk, path);
+  yield* readSnapshot(disk, path, clusterSaltOf(origin), end);
 }
 
 interface BackupHeader {
-  readonly cluster: string;
+  readonly origin: BackupOrigin;
   /** The offset of the snapshot. */
   readonly end: number;
 }
@@ -67,7 +73,7 @@ async function readBackupHeader(disk: Disk, path: string): Promise<BackupHeader>
     if (result.type !== "chunk" || result.chunk.kind !== ChunkKind.backup) {
       throw dataError(path, 0, "this is not the header of a backup");
     }
-    return { cluster: decodeCluster(path, result.chunk.content), end: result.end };
+    return { origin: decodeOrigin(path, result.chunk.content), end: result.end };
   } catch (error) {
     throw toDiskError(error, `${path} can't be read`);
   } finally {
@@ -75,15 +81,15 @@ async function readBackupHeader(disk: Disk, path: string): Promise<BackupHeader>
   }
 }
 
-function decodeCluster(path: string, content: Uint8Array): string {
+function decodeOrigin(path: string, content: Uint8Array): BackupOrigin {
   try {
     const reader = new ByteReader(content);
     const magic = reader.raw(MAGIC.length);
     if (MAGIC.some((byte, i) => magic[i] !== byte)) throw new RangeError("this is not a backup");
     checkVersion(reader.u32(), FORMAT_VERSION);
-    const cluster = reader.text();
+    const origin = { cluster: reader.text(), clusterId: reader.text(), timeMs: reader.u53() };
     reader.end();
-    return cluster;
+    return origin;
   } catch (error) {
     throw dataError(path, 0, error);
   }

@@ -69,11 +69,13 @@ export interface InitialMember {
   readonly priority: number;
 }
 
-/** A new cluster that is forced from the data of one node, its only member. */
+/** A new cluster that starts from the data of one node, or from a backup. That node is its only member. */
 export interface NewCluster {
   readonly clusterId: string;
   readonly incarnation: string;
   readonly member: InitialMember;
+  /** Whether the node may lead at once. */
+  readonly admitted: boolean;
 }
 
 /**
@@ -285,6 +287,11 @@ export class IdentityFile {
     await this.#change((stored) => (stored.clusterId === null ? { clusterId } : null));
   }
 
+  /** Replaces the initial members of a node that has no cluster yet, and so has promised nothing. */
+  async repeatFirstStart(members: readonly InitialMember[]): Promise<void> {
+    await this.#change({ initialMembers: members.map(({ id, url, priority }) => [id, url, priority]) });
+  }
+
   /** Makes this node the first member of a new cluster. It must not have voted yet, nor have log entries. */
   async bootstrap(clusterId: string): Promise<void> {
     const { node, initialMembers } = this.#stored;
@@ -298,14 +305,14 @@ export class IdentityFile {
   }
 
   /** Makes this node the only member of a new cluster, with a new incarnation. */
-  async forceNewCluster({ clusterId, incarnation, member }: NewCluster): Promise<void> {
+  async forceNewCluster({ clusterId, incarnation, member, admitted }: NewCluster): Promise<void> {
     const { id, url, priority } = member;
     const initialMembers: Stored["initialMembers"] = [[id, url, priority]];
     await this.#change({
       clusterId,
       incarnation,
       initialMembers,
-      admitted: true,
+      admitted,
       hasLog: false,
       members: [],
       failure: null,

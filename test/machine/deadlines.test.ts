@@ -165,14 +165,6 @@ test("a reading from before the last entry does not count for a monotonic timer"
   assert.equal([fixture.replica.time.elapsedMs, fixture.replica.time.uptimeMs], [1_001, 0]);
 });
 
-test("a state that continues in a new cluster does not compare the clocks of two leaders with the same term", () => {
-  const fixture = new Fixture();
-  fixture.setBoth(1_000);
-  fixture.replica.skipTo(100);
-  fixture.clockMs += HOUR_MS;
-  assert.equal(fixture.tick(), []);
-});
-
 test("a snapshot has the time and the timers of its moment, in their order", async () => {
   const fixture = new Fixture();
   const ids = Array.from({ length: 400 }, (_, i) => `${400 - i} `.padEnd(400, "x"));

@@ -59,6 +59,7 @@ if (SKIP_REASON !== null) {
       "dist/tools/cli/init/conclave-backup.timer",
       "dist/tools/cli/init/conclave@.service",
       "dist/tools/cli/init/kubernetes-backup.yaml",
+      "dist/tools/cli/init/kubernetes-restore.yaml",
       "dist/tools/cli/init/kubernetes.yaml",
       "dist/tools/cli/monitoring/alerts.yml",
       "dist/tools/cli/monitoring/dashboard.json",

@@ -63,13 +63,19 @@ test("inspect prints the content of a backup, or the offset of its damage", asyn
   const store = await SnapshotStore.open(realEnvironment.disk, folder, { salt: clusterSaltOf({ cluster: "demo" }) });
   await store.write({ index: 7, term: 2, configuration: new Uint8Array(0) }, [new Uint8Array(100), new Uint8Array(5)]);
   const snapshot = readFileSync(path.join(folder, "snapshot-0000000000000007.snap"));
-  writeFileSync(file, Buffer.concat([encodeBackupHeader("demo"), snapshot]));
+  writeFileSync(file, Buffer.concat([encodeBackupHeader({ cluster: "demo", clusterId: "c1", timeMs: 0 }), snapshot]));
   const { code, output, errors } = run(file);
   assert.is(code, 0, errors);
-  assert.match(output, /^Backup of cluster "demo" up to index 7 of term 2, .*\n\nNo damage found\.$/m);
+  assert.match(
+    output,
+    /^Backup of cluster "demo" up to index 7 of term 2, .*\nSaved at 1970-.*\n\nNo damage found\.$/m,
+  );
   assert.is(JSON.parse(run("--json", file).output).cluster, "demo");
 
-  writeFileSync(file, Buffer.concat([encodeBackupHeader("demo"), snapshot.subarray(0, -1)]));
+  writeFileSync(
+    file,
+    Buffer.concat([encodeBackupHeader({ cluster: "demo", clusterId: "c1", timeMs: 0 }), snapshot.subarray(0, -1)]),
+  );
   const damaged = run(file);
   assert.is(damaged.code, 1);
   assert.match(damaged.errors, /^DATA_CORRUPT .*a\.backup is damaged at offset \d+/);

@@ -101,6 +101,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
       processId: "n1",
       adoptClusterId: () => Promise.resolve(),
       joinExisting: () => {},
+      restore: null,
       tellOnce: () => {},
       stopForGood: (failure) => void context.failures.push(failure),
     },

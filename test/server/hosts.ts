@@ -111,6 +111,10 @@ export class Hosts {
     for (const host of hosts) this.#running.delete(host);
   }
 
+  stopAll(): Promise<void> {
+    return this.stop(...this.#running.keys());
+  }
+
   /** Stops a node, and starts it with another disk. */
   async replaceDisk(host: string, disk = new MemoryDisk(), options?: Partial<JoinOptions>): Promise<ClusterNode> {
     if (this.#running.has(host)) await this.stop(host);
@@ -132,7 +136,7 @@ export class Hosts {
   async close(): Promise<void> {
     this.network.heal();
     await Promise.all(this.#clients.map((client) => client.close()));
-    await this.stop(...this.#running.keys());
+    await this.stopAll();
   }
 }
 

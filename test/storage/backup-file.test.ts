@@ -14,21 +14,24 @@ import { collect, damageOf, headerOf, piecesOf, snapshotPath } from "./plain-sna
 const test = suite("storage: backup file");
 const PATH = `${FOLDER}/a.backup`;
 
+const headerFor = (cluster: string): Uint8Array => encodeBackupHeader({ cluster, clusterId: "c1", timeMs: 5 });
+
 /** Writes the snapshot of a cluster, with a backup header before it. */
 async function backupOn(disk: MemoryDisk, cluster: string, origin = cluster): Promise<Uint8Array> {
   const store = await SnapshotStore.open(disk, FOLDER, { salt: clusterSaltOf({ cluster }) });
   await store.write(headerOf(7), piecesOf(7, 5));
-  const bytes = new Uint8Array(Buffer.concat([encodeBackupHeader(origin), disk.bytesOf(snapshotPath(7))]));
+  const bytes = new Uint8Array(Buffer.concat([headerFor(origin), disk.bytesOf(snapshotPath(7))]));
   disk.putFile(PATH, bytes.slice());
   return bytes;
 }
 
-test("a backup returns the name of its cluster and all pieces, for any name", async () => {
+test("a backup returns its origin and all pieces, for any name", async () => {
   for (const cluster of ["demo", "", "ein Haufen Ärger", "x".repeat(255)]) {
     const disk = new MemoryDisk([FOLDER]);
     const { byteLength } = await backupOn(disk, cluster);
     const verified = await verifyBackup(disk, PATH);
     assert.equal([verified.cluster, verified.index, verified.pieces, verified.bytes], [cluster, 7, 5, byteLength]);
+    assert.equal([verified.clusterId, verified.timeMs], ["c1", 5]);
     assert.equal(await collect(readBackup(disk, PATH)), piecesOf(7, 5));
   }
 });
@@ -58,15 +61,15 @@ test("a flipped bit, missing bytes and extra bytes are reported with their offse
 test("a snapshot without a header, with the name of another cluster, or with two headers is rejected", async () => {
   const disk = new MemoryDisk([FOLDER]);
   await backupOn(disk, "demo", "other");
-  assert.is((await damageOf(verifyBackup(disk, PATH))).offset, encodeBackupHeader("other").byteLength);
+  assert.is((await damageOf(verifyBackup(disk, PATH))).offset, headerFor("other").byteLength);
   assert.is((await damageOf(verifyBackup(disk, snapshotPath(7)))).offset, 0);
-  disk.putFile(PATH, encodeBackupHeader("demo"));
-  assert.is((await damageOf(verifyBackup(disk, PATH))).offset, encodeBackupHeader("demo").byteLength);
+  disk.putFile(PATH, headerFor("demo"));
+  assert.is((await damageOf(verifyBackup(disk, PATH))).offset, headerFor("demo").byteLength);
   for (const cluster of ["demo", ""]) {
     const other = new MemoryDisk([FOLDER]);
-    const twice = Buffer.concat([encodeBackupHeader(cluster), await backupOn(other, cluster)]);
+    const twice = Buffer.concat([headerFor(cluster), await backupOn(other, cluster)]);
     other.putFile(PATH, twice);
-    assert.is((await damageOf(verifyBackup(other, PATH))).offset, encodeBackupHeader(cluster).byteLength);
+    assert.is((await damageOf(verifyBackup(other, PATH))).offset, headerFor(cluster).byteLength);
   }
   assert.is(await codeOf(verifyBackup(disk, `${FOLDER}/none`)), "DISK_FAILED");
 });

@@ -55,7 +55,11 @@ test("of a file that a crash has cut off, or that is damaged, all pieces before 
 });
 
 test("an empty file, and a file of another kind, are rejected", async () => {
-  for (const content of [new Uint8Array(0), new Uint8Array(100), encodeBackupHeader("demo")]) {
+  for (const content of [
+    new Uint8Array(0),
+    new Uint8Array(100),
+    encodeBackupHeader({ cluster: "demo", clusterId: "c1", timeMs: 0 }),
+  ]) {
     const disk = new MemoryDisk([FOLDER]);
     disk.putFile(PATH, content);
     const { lengths, error } = await read(disk);

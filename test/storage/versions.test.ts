@@ -94,7 +94,10 @@ test("a partially received snapshot of a newer version is requested again from t
 
 test("a backup of a newer version is rejected", async () => {
   const disk = new MemoryDisk([FOLDER]);
-  disk.putFile(`${FOLDER}/a.backup`, asNewerChunk(encodeBackupHeader("demo"), 0));
+  disk.putFile(
+    `${FOLDER}/a.backup`,
+    asNewerChunk(encodeBackupHeader({ cluster: "demo", clusterId: "c1", timeMs: 0 }), 0),
+  );
   await assertTooNew(verifyBackup(disk, `${FOLDER}/a.backup`), `${FOLDER}/a.backup`);
 });
 

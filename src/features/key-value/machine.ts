@@ -42,8 +42,6 @@ import {
 const FOUND_KEY_BYTES = 128;
 /** A page ends when it has this size, even if its limit allows more keys. */
 const PAGE_BYTES_MAX = 2 * 1024 * 1024;
-/** Exceeds the number of changes that can be lost when a new cluster is forced. */
-const SKIPPED_REVISIONS = 1_000_000;
 /** How many changes the store keeps for watches. */
 export const FEED_BOUNDS: FeedBounds = { countMax: 65_536, bytesMax: 8 * 1024 * 1024 };
 
@@ -139,8 +137,8 @@ export class KeyValueMachine implements StateMachine {
   }
 
   /** Skips revisions, so that the revision of a lost change is not used again. Watches fail with `COMPACTED`. */
-  skipNumbers(): void {
-    const changes = newFeed(this.#feedBounds, this.#revision + SKIPPED_REVISIONS);
+  skipNumbers(lastUsed: number): void {
+    const changes = newFeed(this.#feedBounds, Math.max(this.#revision, lastUsed));
     this.#state = { entries: this.#entries, changes };
   }
 

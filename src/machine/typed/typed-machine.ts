@@ -32,9 +32,6 @@ import {
   TypedMachineStateReader,
 } from "./typed-machine-snapshot.ts";
 
-/** Added to revisions and tokens after entries were lost. More than those entries can have used. */
-const SKIPPED_NUMBERS = 1_000_000;
-
 export interface TypedMachineOptions {
   /** If true, clocks, random numbers and I/O throw while a command runs. For development. */
   readonly checkDeterminism: boolean;
@@ -195,10 +192,10 @@ export class TypedMachine implements StateMachine {
     };
   }
 
-  skipNumbers(): void {
+  skipNumbers(lastUsed: number): void {
     const { definition, changes, serial } = this.#state;
-    const skipped = newFeed(definition, changes.lastRevision + SKIPPED_NUMBERS);
-    this.#state = { ...this.#state, changes: skipped, serial: serial + SKIPPED_NUMBERS };
+    const skipped = newFeed(definition, Math.max(changes.lastRevision, lastUsed));
+    this.#state = { ...this.#state, changes: skipped, serial: Math.max(serial, lastUsed) };
   }
 
   #decode(bytes: Uint8Array): MachineCall | { readonly type: "invalid"; readonly reason: string } {

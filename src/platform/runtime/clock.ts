@@ -41,3 +41,6 @@ export const standardRandom: Random = {
 
 /** Creates a date for packages that expect one. @param time milliseconds since 1970, or a text in ISO 8601 */
 export const toDate = (time: number | string): Date => new Date(time);
+
+/** Formats a time of day, in milliseconds since 1970, as in ISO 8601. */
+export const formatTime = (timeMs: number): string => new Date(timeMs).toISOString();

@@ -6,7 +6,7 @@
  * - `none`: for any process that can connect, for example to find the leader
  * - `read`: queries of the state
  * - `write`: commands
- * - `admin`: membership changes, backups and restores
+ * - `admin`: membership changes and backups
  * - `node`: messages between the nodes of a cluster
  */
 export const RIGHTS = ["none", "read", "write", "admin", "node"] as const;

@@ -71,7 +71,7 @@ export function directoryActor(
 
   /**
    * A directory serves one cluster at a time. It forgets that cluster for another one if none of its nodes is
-   * connected, or if the other was forced from its data.
+   * connected, or if the other is a later generation of it.
    */
   const checkCluster = (peer: Peer | null): void => {
     const id = peer?.hello.clusterId ?? null;

@@ -11,22 +11,25 @@ import { ConclaveError } from "../../platform/errors.ts";
 import { IdentityFile, inspect } from "../../storage/index.ts";
 import { createClusterId } from "../../transport/protocol/cluster-id.ts";
 import { isFounder } from "../context.ts";
-import type { NodeOptions } from "../options.ts";
-import { getInitialMembers, lockFolder } from "../start.ts";
+import { getInitialMembers, type NodeOptions } from "../options.ts";
+import { lockFolder } from "../start.ts";
+import type { GenerationOptions } from "./generation.ts";
+import { restoreBackup } from "./restore.ts";
 
-export type BootstrapNodeOptions = Pick<NodeOptions, "environment" | "cluster" | "id" | "members" | "dataDir">;
+export type BootstrapNodeOptions = GenerationOptions & Pick<NodeOptions, "cluster" | "id" | "machine" | "restore">;
 
 /**
  * Prepares the data directory of a node that is not running, and has never been a member. Its next start then leads a new cluster
- * as soon as a majority of the configured nodes has started.
+ * as soon as a majority of the configured nodes has started. With `restore`, that cluster has the state of a backup.
  *
  * @throws ConclaveError `INVALID_ARGUMENT` if there is data already, `CONFIG_INVALID`, `DATA_LOCKED`, `DATA_FOREIGN`,
- * `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`
+ * `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`; and as `restoreBackup`
  */
 export async function bootstrapNode(options: BootstrapNodeOptions): Promise<void> {
-  const { environment, cluster, id, members, dataDir: folder } = options;
+  const { environment, cluster, id, members, restore, dataDir: folder } = options;
   const { disk, random } = environment;
-  if (!members.some((member) => member.id === id)) {
+  const own = getInitialMembers({ members }).find((member) => member.id === id);
+  if (own === undefined) {
     const known = members.map((member) => member.id).join(", ");
     throw new ConclaveError("CONFIG_INVALID", `No node "${id}" is configured, only ${known}. Bootstrap one of these.`);
   }
@@ -41,7 +44,8 @@ export async function bootstrapNode(options: BootstrapNodeOptions): Promise<void
         `${folder} has data of a cluster already. Start ${id} with it, and do not bootstrap again.`,
       );
     }
-    await identity.bootstrap(createClusterId(random, []));
+    if (restore === undefined) await identity.bootstrap(createClusterId(random, []));
+    else await restoreBackup(options, identity, own, restore);
   } finally {
     await lock.release();
   }

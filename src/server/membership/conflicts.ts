@@ -16,12 +16,12 @@ import {
 import { REJOIN_ADVICE } from "../../storage/index.ts";
 import type { Hello } from "../../transport/link/index.ts";
 import { normalUrl, type Peer } from "../../transport/mailbox/index.ts";
-import { isSuccessor } from "../../transport/protocol/cluster-id.ts";
+import { isForced, isRestored, isSuccessor } from "../../transport/protocol/cluster-id.ts";
 import { type Conflict, NODE_ACTOR, type NodeMessage, nodeProtocol } from "../../transport/protocol/node.ts";
 import { canLeaveFirstStart, type NodeContext } from "../context.ts";
 import type { Watermarks } from "./watermarks.ts";
 
-type ConflictsContext = Pick<NodeContext, "raft" | "identity" | "peers" | "url" | "actor" | "system">;
+type ConflictsContext = Pick<NodeContext, "raft" | "identity" | "peers" | "url" | "configured" | "actor" | "system">;
 type OtherCluster = Extract<Conflict, { type: "other-cluster" }>;
 
 /** A node that has not answered for this long at its old URL has moved. */
@@ -32,6 +32,8 @@ export class Conflicts {
   readonly #watermarks: Pick<Watermarks, "findForgotten">;
   /** The URL that the log had for this node at its start, if it has another one now. */
   readonly #oldUrl: string | null;
+  /** The members in whose place a node of a later generation has answered. */
+  readonly #replaced = new Set<string>();
 
   constructor(context: ConflictsContext, watermarks: Pick<Watermarks, "findForgotten">) {
     this.#context = context;
@@ -53,8 +55,12 @@ export class Conflicts {
     // Members without an incarnation have never been reached: any name and URL can be added.
     const members = getConfigurationAt(raft, raft.commitIndex).members.filter((one) => one.incarnation !== null);
     const isMember = members.some((member) => member.id === hello.name && normalUrl(member.url) === url);
+    const other = hello.clusterId ?? "";
     if (clusterId === null || !isMember || peers.isLinked(hello.name)) return;
-    if (isSuccessor(hello.clusterId ?? "", clusterId)) this.#stopAsSuperseded(hello.name, url);
+    const isLater = isSuccessor(other, clusterId);
+    if (isLater) this.#replaced.add(hello.name);
+    // A restored minority may only have lost its disks, with the option left in place.
+    if (isLater && (isForced(other) || this.#replaced.size * 2 > members.length)) this.#stopAsSuperseded(hello.name, url);
     else {
       const hasLeader = getLeader(raft) !== null;
       this.#report(hello, url, { type: "other-cluster", clusterId, memberCount: members.length, hasLeader });
@@ -64,9 +70,9 @@ export class Conflicts {
   #stopAsSuperseded(name: string, url: string): void {
     const { raft, system } = this.#context;
     const message =
-      `${name} at ${url} belongs to a new cluster that was forced from the data of this one, so ${raft.config.id} must ` +
-      `not continue. To add it to the new cluster, ${REJOIN_ADVICE} If that was forced by mistake, stop its nodes, and ` +
-      "use --force-new-cluster on the node with the newest data.";
+      `${name} at ${url} belongs to a new cluster that was forced or restored from the data of this one, so ` +
+      `${raft.config.id} must not continue. To add it to the new cluster, ${REJOIN_ADVICE} If that was a mistake, ` +
+      "stop its nodes, and use --force-new-cluster on the node with the newest data.";
     system.stopForGood({ code: "WRONG_CLUSTER", message });
   }
 
@@ -178,13 +184,14 @@ export class Conflicts {
   /**
    * Whether the other cluster, which has this node as a member, is the right one. Nodes of a wrong cluster report
    * conflicts too, so it must not be the smaller one. It also needs a leader, except against a node that is alone or
-   * has no data yet.
+   * has no data yet. A later generation is the right one, except for a restored node that no other has joined yet.
    */
   #yieldsTo({ clusterId, memberCount, hasLeader }: OtherCluster): boolean {
-    const { raft, identity } = this.#context;
+    const { raft, identity, configured } = this.#context;
     const own = identity.clusterId;
     const ownCount = getConfiguration(raft).members.length;
-    if (own === null || own === clusterId || ownCount === 0 || isSuccessor(own, clusterId)) return false;
+    if (own === null || own === clusterId || ownCount === 0) return false;
+    if (isSuccessor(own, clusterId)) return isRestored(own) && ownCount === 1 && (hasLeader || configured.length === 1);
     if (canLeaveFirstStart(this.#context) || isSuccessor(clusterId, own)) return true;
     return memberCount >= ownCount && (hasLeader || ownCount === 1);
   }

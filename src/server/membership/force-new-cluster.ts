@@ -6,35 +6,14 @@
 import { Replica } from "../../machine/index.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import type { Disk } from "../../platform/runtime/environment.ts";
-import {
-  type Configuration,
-  createConfiguration,
-  EntryKind,
-  encodeConfiguration,
-  findMember,
-  type LogIndex,
-  logIndex,
-  type Raft,
-} from "../../raft/index.ts";
-import {
-  type IdentityFile,
-  type NewCluster,
-  readIdentity,
-  SnapshotStore,
-  Wal,
-  writeNewClusterSnapshot,
-} from "../../storage/index.ts";
+import { EntryKind, findMember, type LogIndex, logIndex, type Raft } from "../../raft/index.ts";
+import { type IdentityFile, readIdentity, SnapshotStore, Wal } from "../../storage/index.ts";
 import { normalUrl } from "../../transport/mailbox/index.ts";
-import { createSuccessorId, isForced } from "../../transport/protocol/cluster-id.ts";
+import { isForced } from "../../transport/protocol/cluster-id.ts";
 import type { NewClusterEvent } from "../events.ts";
 import type { NodeOptions } from "../options.ts";
 import { getLatestSnapshot, Recovery, toEntry } from "../recovery.ts";
-
-/**
- * The new cluster starts this many terms and indexes after the end of this node's log, so that the lost nodes cannot have used
- * them: the index of an entry is also the id of a client session, and clients trust the leader with the highest term.
- */
-const LEAP = 1_000_000;
+import { startGeneration } from "./generation.ts";
 
 const READ_BYTES_MAX = 1024 * 1024;
 
@@ -70,7 +49,7 @@ export async function checkForceNewCluster(
  * Writes a snapshot of the whole log of this node, including entries that were never committed, with this node as the only
  * member, and assigns the data directory to the new cluster.
  *
- * @throws ConclaveError `INVALID_ARGUMENT` if the log is empty, `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`
+ * @throws ConclaveError `INVALID_ARGUMENT` if the log is empty, and as `startGeneration`
  */
 export async function forceNewCluster(
   options: NodeOptions,
@@ -78,7 +57,7 @@ export async function forceNewCluster(
   url: string,
 ): Promise<NewClusterEvent> {
   const { environment, dataDir: folder, id, limits, onEvent } = options;
-  const { disk, clock, random } = environment;
+  const { disk, clock } = environment;
   const store = await SnapshotStore.open(disk, folder, { salt: identity.clusterSalt });
   const snapshot = getLatestSnapshot(store, identity);
   const recovery = new Recovery(snapshot, limits.logCacheBytesMax);
@@ -90,40 +69,26 @@ export async function forceNewCluster(
     if (snapshot.index > 0) await replica.restore(snapshot.index, store.read(snapshot.index));
     await applyAll(replica, log, wal);
     const { lastIndex, lastTerm } = log;
-    if (lastIndex === 0 || identity.clusterId === null)
+    const { clusterId } = identity;
+    if (lastIndex === 0 || clusterId === null) {
       throw invalid(`${folder} contains no log entries, so no new cluster can be created from it.`);
+    }
     const { configuration } = configurations.at(-1) ?? snapshot;
-    const newCluster = {
-      clusterId: createSuccessorId(random, identity.clusterId),
-      incarnation: random.id(),
-      member: { id, url: normalUrl(url), priority: findMember(configuration, id)?.priority ?? 0 },
-    };
-    const index = lastIndex + LEAP;
-    const term = Math.max(hardState.term, lastTerm) + LEAP;
-    replica.skipTo(index);
-    const header = { index, term, configuration: encodeConfiguration(getNewConfiguration(newCluster)) };
-    const data = { disk, folder, salt: identity.clusterSalt };
-    await writeNewClusterSnapshot(data, newCluster.clusterId, header, replica.snapshot().pieces);
-    await identity.forceNewCluster(newCluster);
+    const member = { id, url: normalUrl(url), priority: findMember(configuration, id)?.priority ?? 0 };
+    const generation = await startGeneration(options, identity, member, { replica, clusterId, backupTimeMs: null });
     return {
       type: "new-cluster-forced",
-      clusterId: newCluster.clusterId,
-      others: configuration.members.flatMap((member) => (member.id === id ? [] : [member.id])),
+      others: configuration.members.flatMap((one) => (one.id === id ? [] : [one.id])),
       lastTerm,
       lastIndex,
       commitIndex: Math.max(hardState.commitIndex, snapshot.index),
       divergedAt: store.suspectSince,
-      term,
-      index,
+      ...generation,
     };
   } finally {
     await wal.close();
   }
 }
-
-const getNewConfiguration = ({ member, incarnation }: NewCluster): Configuration => ({
-  members: createConfiguration([member]).members.map((one) => ({ ...one, incarnation })),
-});
 
 /** Applies the whole log: without the lost nodes it is not known which entries were committed. */
 async function applyAll(replica: Replica, log: Raft["log"], wal: Wal): Promise<void> {

@@ -23,12 +23,10 @@ import { type MemberView, NODE_ACTOR, nodeProtocol } from "../../transport/proto
 import { canLeaveFirstStart, type NodeContext } from "../context.ts";
 import type { UnreachableMember } from "../events.ts";
 import type { Timing } from "../options.ts";
+import { getFirstTerm } from "./generation.ts";
 import type { JoinRequest } from "./membership-changes.ts";
 
-/**
- * The most by which the term of a message may be ahead of this node's: a single message must not use up all safe integers. It
- * leaves room for a node at term 0 that joins a cluster after many `--force-new-cluster`, each of which adds a million terms.
- */
+/** The most by which the term of a message may be ahead: a single message must not use up all safe integers. */
 const TERM_LEAP_MAX = 100_000_000;
 const DISK_FULL_RETRY_MS = 500;
 
@@ -167,7 +165,8 @@ export class Membership {
 
   /** @throws RangeError if the term is too far ahead to be the result of elections */
   checkTerm(term: number): void {
-    const { term: own } = this.#context.raft;
+    const { raft, identity } = this.#context;
+    const own = Math.max(raft.term, getFirstTerm(identity.clusterId ?? ""));
     if (term > own + TERM_LEAP_MAX) throw new RangeError(`term ${term} is too far ahead of term ${own}`);
   }
 

@@ -3,7 +3,7 @@
  *
  * A node has a link only to nodes with the same cluster id, so clusters never merge. A node without an id has neither
  * a term nor a log. It adopts the id of the first node that has one. If none of the initial members has one, and all
- * are connected, the first of them by name draws it.
+ * are connected, the first of them by name draws it. If some of them have a backup, the first of these restores it.
  */
 
 import { findMember, getConfiguration } from "../../raft/index.ts";
@@ -12,6 +12,7 @@ import { normalUrl } from "../../transport/mailbox/index.ts";
 import { createClusterId, isBootstrapped, isFoundedBy } from "../../transport/protocol/cluster-id.ts";
 import { canLeaveFirstStart, type NodeContext } from "../context.ts";
 import type { Conflicts } from "./conflicts.ts";
+import { HAS_BACKUP } from "./restore.ts";
 
 type VerifierContext = Pick<
   NodeContext,
@@ -28,14 +29,21 @@ export class LinkVerifier {
     this.#conflicts = conflicts;
   }
 
-  /** Draws the id of a new cluster if that is due. Called at every maintenance. */
+  /** Starts a new cluster if that is due. Called at every maintenance. */
   maintain(): void {
     const { raft, identity, peers, random, system } = this.#context;
     if (identity.clusterId !== null || this.#isFounding) return;
     const founders = identity.initialMembers;
-    const [first, ...others] = founders.map(({ id }) => id).sort();
-    if (first !== raft.config.id || !others.every((id) => peers.isLinked(id))) return;
+    const { id: own } = raft.config;
+    const ids = founders.map(({ id }) => id).sort();
+    const hasBackup = (id: string): boolean =>
+      id === own ? system.restore !== null : peers.get(id)?.hello.features.includes(HAS_BACKUP) === true;
+    if ((ids.find(hasBackup) ?? ids[0]) !== own || !ids.every((id) => id === own || peers.isLinked(id))) return;
     this.#isFounding = true;
+    if (system.restore !== null) {
+      system.restore();
+      return;
+    }
     // With a full disk, the next maintenance tries again.
     system.adoptClusterId(createClusterId(random, founders)).catch(() => {
       this.#isFounding = false;

@@ -30,6 +30,7 @@ interface ServedSnapshot {
 }
 
 type ServedSnapshotsContext = Pick<NodeContext, "clock" | "cluster"> & {
+  readonly identity: Pick<NodeContext["identity"], "clusterId">;
   readonly actor: Pick<NodeContext["actor"], "watch">;
   readonly replica: Pick<NodeContext["replica"], "appliedIndex">;
   readonly store: Pick<SnapshotStore, "latest">;
@@ -59,7 +60,7 @@ export class ServedSnapshots {
 
   /** Answers with a snapshot of this moment or later, and keeps it for the process. */
   begin(peer: Peer | null, answer: Answer<NodeAnswer>): void {
-    const { store, replica, cluster, actor } = this.#context;
+    const { store, replica, cluster, identity, clock, actor } = this.#context;
     const process = processOf(peer);
     // The process has lost its connection, and starts again instead of continuing.
     for (const backup of this.#backups) {
@@ -87,7 +88,8 @@ export class ServedSnapshots {
       ({ index, bytes }) => {
         backup.index = index;
         backup.expiresMs = this.#after(SILENT_MS_MAX);
-        answer.ok({ type: "snapshot", index, total: bytes, origin: encodeBackupHeader(cluster) });
+        const origin = encodeBackupHeader({ cluster, clusterId: identity.clusterId ?? "", timeMs: clock.timeMs() });
+        answer.ok({ type: "snapshot", index, total: bytes, origin });
       },
       (error: unknown) => {
         this.#backups.delete(backup);

@@ -20,7 +20,7 @@ export const define = (command: Command) =>
   command
     .description(
       "Saves all data of the cluster in a file, and loads the file into memory to test a restore. To restore a " +
-        'backup, use "client restore FILE".',
+        'backup, use "node --restore FILE".',
     )
     .option(
       "--to <dir>",

@@ -1,11 +1,9 @@
 /** `conclave bootstrap`: prepares the data directory of one node, so that a new cluster starts without all of its nodes. */
 
-import * as path from "node:path";
 import type { Command } from "commander";
-import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { bootstrapNode } from "../../server/index.ts";
+import { bootstrap } from "../../join/index.ts";
 import { invalidArgument } from "./console/index.ts";
-import { CONFIG_OPTION, configOf, DATA_DIR_OPTION } from "./processes/cluster.ts";
+import { CLOCK_OFFSET_OPTION, CONFIG_OPTION, configOf, DATA_DIR_OPTION, RESTORE_OPTION } from "./processes/cluster.ts";
 
 export const define = (command: Command) =>
   command
@@ -17,15 +15,18 @@ export const define = (command: Command) =>
     )
     .option("--id <id>", "the node's id in the configuration")
     .addOption(CONFIG_OPTION)
-    .addOption(DATA_DIR_OPTION);
+    .addOption(DATA_DIR_OPTION)
+    .addOption(RESTORE_OPTION)
+    .addOption(CLOCK_OFFSET_OPTION);
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();
-  const { id } = values;
-  const { cluster, nodes } = await configOf(values.config);
-  if (id === undefined)
-    throw invalidArgument(`Missing --id. Choose one of ${nodes.map((node) => node.id).join(", ")}.`);
-  const dataDir = path.join(values.dataDir, id);
-  await bootstrapNode({ environment: realEnvironment, cluster, id, members: nodes, dataDir });
-  console.log(`${id} is the first node of a new cluster "${cluster}". Start all nodes now.`);
+  const { id, dataDir, restore, clockOffsetMs } = values;
+  const config = await configOf(values.config);
+  if (id === undefined) {
+    throw invalidArgument(`Missing --id. Choose one of ${config.nodes.map((node) => node.id).join(", ")}.`);
+  }
+  await bootstrap({ id, config, dataDir, restore, clockOffsetMs, checkDeterminism: false });
+  const content = restore ? `, with the data of ${restore}` : "";
+  console.log(`${id} is the first node of a new cluster "${config.cluster}"${content}. Start all nodes now.`);
 }

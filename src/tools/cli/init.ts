@@ -39,8 +39,8 @@ const TARGETS: Readonly<Record<string, Target>> = {
     ],
   },
   kubernetes: {
-    files: ["kubernetes.yaml", "kubernetes-backup.yaml"],
-    first: `${TYPED_COMMAND} init docker --name shop && docker build --tag shop .  # Push the image, and write its name into both files.`,
+    files: ["kubernetes.yaml", "kubernetes-backup.yaml", "kubernetes-restore.yaml"],
+    first: `${TYPED_COMMAND} init docker --name shop && docker build --tag shop .  # Push the image, and write its name into all files.`,
     next: [
       // Not as an option: other users of the host could read it.
       `${TYPED_COMMAND} key | kubectl create secret generic shop --from-file=key=/dev/stdin`,

@@ -39,11 +39,13 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
 
 /** @throws ConclaveError `DATA_CORRUPT` */
 async function showBackup(file: string, isJson = false): Promise<true> {
-  const { cluster, index, term, bytes, pieces } = await verifyBackup(disk, file);
-  if (isJson) console.log(JSON.stringify({ file, cluster, index, term, bytes, pieces }));
+  const { cluster, timeMs, index, term, bytes, pieces } = await verifyBackup(disk, file);
+  const savedAt = new Date(timeMs).toISOString();
+  if (isJson) console.log(JSON.stringify({ file, cluster, savedAt, index, term, bytes, pieces }));
   else
     console.log(
-      `Backup of cluster "${cluster}" up to index ${index} of term ${term}, ${byteSize(bytes)}\n\n${NO_DAMAGE}`,
+      `Backup of cluster "${cluster}" up to index ${index} of term ${term}, ${byteSize(bytes)}\n` +
+        `Saved at ${savedAt}\n\n${NO_DAMAGE}`,
     );
   return true;
 }

@@ -20,7 +20,7 @@ export const define = (command: Command) =>
     )
     .addOption(new Option("--client", "may read and write").conflicts(["read", "admin"]))
     .addOption(new Option("--read", "may only read").conflicts("admin"))
-    .option("--admin", "may also change the members, and save and restore backups")
+    .option("--admin", "may also change the members, and save backups")
     .option("--subject <name>", "the user of the key, for logs")
     .option(
       "--allow <machine:prefix>",

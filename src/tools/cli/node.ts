@@ -1,17 +1,23 @@
 /** `conclave node`: starts one node of a cluster, and the directories that the configuration assigns to it. */
 
 import { type Command, Option } from "commander";
-import { KeyValueMachine } from "../../features/key-value/machine.ts";
-import { RECIPES } from "../../features/machines.ts";
+import { machineOf } from "../../features/machines.ts";
 import { startConfiguredNode } from "../../join/start.ts";
-import { Machines } from "../../machine/index.ts";
 import { configOfInvitation } from "../../platform/config/index.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { isUrl } from "../../transport/mailbox/index.ts";
 import { invalidArgument } from "./console/index.ts";
 import { withPartition } from "./partition.ts";
 import { SUPERVISED } from "./processes/child.ts";
-import { CONFIG_FILE, CONFIG_OPTION, configOf, DATA_DIR_OPTION, directoryName } from "./processes/cluster.ts";
+import {
+  CLOCK_OFFSET_OPTION,
+  CONFIG_FILE,
+  CONFIG_OPTION,
+  configOf,
+  DATA_DIR_OPTION,
+  directoryName,
+  RESTORE_OPTION,
+} from "./processes/cluster.ts";
 import { fail, repeated } from "./processes/command.ts";
 import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger, logOptions, serve } from "./processes/server.ts";
 
@@ -42,6 +48,8 @@ export const define = (command: Command) =>
           "lost. Delete the data of all other nodes, and start them with --join",
       ).conflicts("join"),
     )
+    .addOption(RESTORE_OPTION)
+    .addOption(CLOCK_OFFSET_OPTION)
     .addOption(LOG_FORMAT_OPTION)
     .addOption(LOG_LEVEL_OPTION);
 
@@ -68,11 +76,13 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
       host: values.host,
       joinUrls: join,
       forceNewCluster,
+      restore: values.restore,
+      clockOffsetMs: values.clockOffsetMs,
       dataDir: values.dataDir,
       environment: realEnvironment,
       createNetwork: () =>
         process.env[SUPERVISED] === undefined ? network : withPartition(network, config.nodes, process.stdin),
-      machine: new Machines(new KeyValueMachine(), RECIPES, { checkDeterminism: false }),
+      machine: machineOf({ checkDeterminism: false }),
       onEvent,
       getDirectoryListener: (url) => logger(directoryName(config, url), log),
       onFatal: (error) => {

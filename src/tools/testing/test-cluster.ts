@@ -11,10 +11,12 @@ import { ConclaveError } from "../../platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
+import { disk } from "../../platform/runtime/disk.ts";
 import { MemoryDisk } from "../../platform/runtime/memory-disk.ts";
 import { MemoryNetwork } from "../../platform/runtime/memory-network.ts";
 import { startDirectory } from "../../server/directory/index.ts";
 import type { NodeEvent } from "../../server/index.ts";
+import { readFile, toDiskError } from "../../storage/index.ts";
 
 /** The options of `testCluster`. */
 export interface TestClusterOptions extends Pick<JoinOptions, "machines" | "actors" | "checkDeterminism"> {
@@ -22,6 +24,8 @@ export interface TestClusterOptions extends Pick<JoinOptions, "machines" | "acto
   readonly nodes?: number;
   /** Creates a state machine of bytes in place of the key-value store. Called at each start of each node. */
   readonly machine?: () => NonNullable<JoinOptions["machine"]>;
+  /** The path of a backup, with whose state the cluster starts. */
+  readonly restore?: string;
   /** Fields of the configuration file, such as `electionTimeoutMinMs`. */
   readonly config?: Readonly<Record<string, unknown>>;
   /** Called with each event of a node. By default, errors of state machines are printed as warnings. */
@@ -34,13 +38,14 @@ const TEST_CLUSTER_OPTIONS: OptionTypes<TestClusterOptions> = {
   nodes: "number?",
   ...PROGRAM_OPTIONS,
   machine: "function?",
+  restore: "string?",
   config: "object?",
   checkDeterminism: "boolean?",
   onEvent: "function?",
 };
 
 /**
- * A cluster in the memory of this process. It uses neither the network nor the disk.
+ * A cluster in the memory of this process. It does not use the network, and writes no files.
  *
  * Methods throw a `ConclaveError` with the code `CLOSED` after `close`, and with `INVALID_ARGUMENT` for unknown names.
  */
@@ -74,6 +79,8 @@ export interface TestCluster {
 const CLUSTER = "test";
 const CLIENT = "client";
 const DIRECTORY = "directory";
+/** The copy of a backup on the disk of the first node. */
+const BACKUP = "/restore.backup";
 const PORT = 7_000;
 /** The maximum for a configuration. */
 const NODES_MAX = 31;
@@ -109,6 +116,13 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
       { disk: new MemoryDisk(), program: { machines, actors: options.actors }, node: null, kills: 0, restarting: null },
     ]),
   );
+  const { restore } = options;
+  if (restore !== undefined) {
+    const bytes = await readFile(disk, restore).catch((error) =>
+      Promise.reject(toDiskError(error, `${restore} can't be read`)),
+    );
+    hosts.get("n1")?.disk.putFile(BACKUP, bytes);
+  }
   const members = ids.map((id) => ({ id, url: getUrl(id) }));
   const config = parseConfig(
     { cluster: CLUSTER, nodes: members, directories: [{ url: getUrl(DIRECTORY) }], ...options.config },
@@ -128,7 +142,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
   };
   const getRunning = (): ClusterNode[] => [...hosts.values()].flatMap(({ node }) => node ?? []);
 
-  /** Calls of `leader` that wait. Resumed when a node starts, is elected or is admitted. */
+  /** Calls of `leader` that wait. Resumed when a node starts, is elected or admitted, or the members change. */
   const waiting: (() => void)[] = [];
   const resume = (): void => {
     for (const next of waiting.splice(0)) next();
@@ -155,9 +169,10 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
       machine: machine?.(),
       checkDeterminism: options.checkDeterminism,
       dataDir: "/data",
+      restore: restore !== undefined && id === "n1" && host.kills === 0 ? BACKUP : undefined,
       keys: ["none"], // Otherwise CONCLAVE_KEY would apply to the nodes, but not to the clients.
       onEvent: (event) => {
-        if (event.type === "leader-elected" || event.type === "admitted") resume();
+        if (["leader-elected", "admitted", "configuration-changed"].includes(event.type)) resume();
         onEvent(id, event);
       },
       environment: { clock: standardClock, random: standardRandom, network: network.at(address), disk: host.disk },
@@ -220,9 +235,16 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     limits: DEFAULT_LIMITS,
     onEvent: () => {},
   });
-  await Promise.all(ids.map((id) => startNode(id)));
-  // Until all nodes are admitted, the cluster needs every one of them.
-  await findLeader(() => getRunning().every((node) => node.status().role !== "joining"));
+  try {
+    const nodes = await Promise.all(ids.map((id) => startNode(id)));
+    // Until all nodes are admitted, the cluster needs every one of them.
+    const isReady = (): boolean => nodes.every((node) => ["leader", "follower"].includes(node.status().role));
+    const failures = nodes.map(async ({ stopped }) => Promise.reject(await stopped));
+    await Promise.race([findLeader(isReady), ...failures]);
+  } catch (error) {
+    await close();
+    throw error;
+  }
 
   return {
     ids,

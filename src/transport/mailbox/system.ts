@@ -71,6 +71,7 @@ export interface SystemOptions {
   readonly clusterId?: string | null;
   readonly watermark?: Hello["watermark"];
   readonly quotaBytes?: number | undefined;
+  readonly features?: Hello["features"];
   /** The address at which others reach this process, if it listens. */
   readonly url?: string;
   readonly linkLimits?: Partial<LinkLimits>;
@@ -143,7 +144,7 @@ export class ActorSystem {
     this.#linkLimits = { ...DEFAULT_LINK_LIMITS, ...options.linkLimits };
     const hello: Hello = {
       versions: PROTOCOL_VERSIONS,
-      features: [],
+      features: options.features ?? [],
       cluster,
       process: environment.random.id(),
       name,

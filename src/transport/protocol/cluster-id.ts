@@ -3,41 +3,44 @@
  * cluster began:
  *
  * - `FOUNDERS-RANDOM`: `FOUNDERS` is a hash of the names of the nodes that have started it together.
- * - `ORIGIN.GENERATION.RANDOM`: it was forced from the data of another cluster. `ORIGIN` is the id of the first one.
+ * - `ORIGIN.GENERATION.RANDOM`: it was forced from the data of another cluster. `ORIGIN` is the id of the first one,
+ *   and later generations have higher numbers, see `server/membership/generation.ts`.
+ * - `ORIGIN.GENERATION.RANDOM.restored`: the same, from a backup.
  */
 
 import type { Random } from "../../platform/runtime/environment.ts";
+
+const RESTORED = ".restored";
 
 type Founders = readonly { readonly id: string }[];
 
 /** @param founders none for a cluster that is bootstrapped */
 export const createClusterId = (random: Random, founders: Founders): string => `${hashOf(founders)}-${random.id()}`;
 
-/** Returns the id of a cluster that is forced from the data of this one. */
-export function createSuccessorId(random: Random, clusterId: string): string {
-  const { origin, generation } = parse(clusterId);
-  return `${origin}.${generation + 1}.${random.id()}`;
-}
+/** Returns the id of a cluster that continues with the data of this one. */
+export const createSuccessorId = (random: Random, ofId: string, generation: number, isFromBackup: boolean): string =>
+  `${originOf(ofId)}.${generation}.${random.id()}${isFromBackup ? RESTORED : ""}`;
+
+/** 0 for a cluster that has started empty. */
+export const generationOf = (clusterId: string): number => Number(clusterId.split(".")[1]) || 0;
+
+const originOf = (clusterId: string): string => clusterId.split(".")[0] ?? "";
 
 /** Whether these nodes are the members with which the log of the cluster starts. */
 export const isFoundedBy = (clusterId: string, founders: Founders): boolean =>
-  founders.length > 0 && !isForced(clusterId) && clusterId.startsWith(`${hashOf(founders)}-`);
+  founders.length > 0 && generationOf(clusterId) === 0 && clusterId.startsWith(`${hashOf(founders)}-`);
 
+export const isRestored = (clusterId: string): boolean => clusterId.endsWith(RESTORED);
+
+/** Whether the first node of the cluster leads only after a majority of the configured nodes has joined it. */
 export const isBootstrapped = (clusterId: string): boolean =>
-  !isForced(clusterId) && clusterId.startsWith(`${hashOf([])}-`);
+  isRestored(clusterId) || (generationOf(clusterId) === 0 && clusterId.startsWith(`${hashOf([])}-`));
 
-export const isForced = (clusterId: string): boolean => parse(clusterId).generation > 0;
+export const isForced = (clusterId: string): boolean => generationOf(clusterId) > 0 && !isRestored(clusterId);
 
-/** Whether the first cluster was forced from the data of the second one, directly or not. */
-export function isSuccessor(clusterId: string, ofId: string): boolean {
-  const [one, other] = [parse(clusterId), parse(ofId)];
-  return one.origin === other.origin && one.generation > other.generation;
-}
-
-function parse(clusterId: string): { readonly origin: string; readonly generation: number } {
-  const [origin = "", generation = "0"] = clusterId.split(".");
-  return { origin, generation: Number(generation) };
-}
+/** Whether the first cluster is a later generation of the second one. */
+export const isSuccessor = (clusterId: string, ofId: string): boolean =>
+  originOf(clusterId) === originOf(ofId) && generationOf(clusterId) > generationOf(ofId);
 
 /** FNV-1a of the sorted names. */
 function hashOf(founders: Founders): string {

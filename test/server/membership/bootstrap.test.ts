@@ -2,6 +2,7 @@
 
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { hasCode, realEnvironment } from "../../../src/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { bootstrapNode } from "../../../src/server/membership/bootstrap.ts";
@@ -26,6 +27,7 @@ const folderOf = (cluster: InProcessCluster, id: string): string => path.join(cl
 const bootstrap = (cluster: InProcessCluster, id: string): Promise<void> =>
   bootstrapNode({
     environment: realEnvironment,
+    machine: new KeyValueMachine(),
     cluster: CLUSTER,
     id,
     members: cluster.members,

@@ -158,8 +158,8 @@ for (const hasSnapshot of [false, true]) {
     assert.equal([after.clusterId, after.voters, after.keys], [event.clusterId, ["n2"], KEYS]);
     assert.is.not(after.incarnation, before.incarnation);
     assert.is(after.lastIndex, event.index);
-    assert.ok(after.lastIndex > 1_000_000 && after.term > 1_000_000);
-    assert.equal(after.sessions, [1], "clients can still learn the results of their commands");
+    assert.equal([after.lastIndex, after.term], [Date.now() * 1_000, Date.now()]);
+    assert.equal(after.sessions, [], "the last commands of a session may be lost");
     assert.not(
       disk.paths().some((file) => file.includes("wal-")),
       "the old log is deleted",
@@ -236,6 +236,7 @@ test("forceNewCluster is rejected unless it names the node, and for another new 
   const again = await forceOn(disk).catch((thrown: unknown) => thrown);
   assert.ok(hasCode(again, "INVALID_ARGUMENT") && again.message.startsWith("A new cluster was already forced"));
   assert.is((await recoverFrom(disk)).clusterId, clusterId, "the data is unchanged");
+  await sleep(1);
   assert.is.not((await forceOn(disk, `n2:${clusterId}`)).clusterId, clusterId);
 });
 

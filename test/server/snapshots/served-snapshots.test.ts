@@ -46,7 +46,7 @@ function bench() {
   };
   const actor = { watch: (peer: Peer) => void state.watched.push(peer) };
   const served = new ServedSnapshots(
-    { clock, cluster: "test", replica, store, actor },
+    { clock, cluster: "test", identity: { clusterId: "c1" }, replica, store, actor },
     {
       write: () => {
         const writing = Promise.withResolvers<SnapshotInfo>();

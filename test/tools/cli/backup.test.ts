@@ -72,6 +72,9 @@ test("a backup can be restored, and only the newest ones of the cluster are kept
     assert.is(backups.length, 2);
     assert.not(backups.includes(first), "the oldest one was removed");
     assert.is(readdirSync(to).length, others.length + 2, "other files remain");
+    await using cluster = await testCluster({ restore: path.join(to, backups.at(-1) ?? "") });
+    cluster.kill("n1");
+    assert.is((await cluster.client.get("greeting"))?.value, "hello");
   }));
 
 test("a new backup is kept although an older one has a later time in its name, because the clock was wrong", () =>

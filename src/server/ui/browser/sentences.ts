@@ -102,6 +102,8 @@ function describeEvent({ atMs, node, event }: EventAt): Sentence[] {
       return [sentence(atMs, "warn", `${node} could not join.`, text("reason"))];
     case "new-cluster-forced":
       return [sentence(atMs, "warn", `A new cluster was forced from the data of ${node}.`)];
+    case "backup-restored":
+      return [sentence(atMs, "warn", `${node} started a new cluster from a backup.`)];
     default:
       return [];
   }

@@ -9,6 +9,10 @@ import { colours, errorColours, onOneLine } from "./text.ts";
 
 export const CLIENT_COMMANDS: readonly ConsoleCommand[] = [...KEY_VALUE_COMMANDS, ...CLUSTER_COMMANDS];
 
+const HOW_TO_RESTORE =
+  "A backup is not restored into a running cluster. Stop all nodes, move their data directories aside, and start them " +
+  'with "conclave node --restore FILE", or with the option "restore" of join.';
+
 /** Runs the command that the words name. @returns its result for `--json` @throws ConclaveError */
 export async function runCommand(
   commands: readonly ConsoleCommand[],
@@ -22,6 +26,7 @@ export async function runCommand(
   }
   const command = commands.find((known) => known.name === name || known.aliases?.includes(name));
   if (command !== undefined) return command.run(parseArguments(command, args), context);
+  if (name === "restore") throw invalidArgument(HOW_TO_RESTORE);
   const nearest = nearestName(
     name,
     commands.map((known) => known.name),

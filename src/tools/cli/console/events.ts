@@ -103,6 +103,13 @@ function describe(event: ProcessEvent): LogMessage {
       return event.lastIndex === 0 ? debug("starting with an empty log") : info(recoveredText(event));
     case "new-cluster-forced":
       return warn(newClusterText(event));
+    case "backup-restored":
+      return warn(
+        `RESTORED ${event.file}, which was saved at ${event.savedAt}. Later writes are lost. Revisions and fencing ` +
+          `tokens continue from ${event.index}.`,
+      );
+    case "restore-skipped":
+      return warn(`${event.file} is not restored: ${event.reason}`);
 
     case "link-up":
       return debug(`connected to ${node(event.peer)}`);

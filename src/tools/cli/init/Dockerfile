@@ -4,6 +4,6 @@ FROM node:24.21.0-slim
 ENV NODE_ENV=production
 WORKDIR /app
 COPY package.json package-lock.json ./
-RUN npm ci --omit=dev && npm cache clean --force && install --directory --owner=node /data
+RUN npm ci --omit=dev && npm cache clean --force && install --directory --owner=node /data /backups
 USER node
 ENTRYPOINT ["node_modules/.bin/conclave"]

@@ -1,5 +1,10 @@
 # A cluster of three nodes on one host, and backups. It needs Docker Compose 2.23 or later.
 # CONCLAVE_KEY in the file .env is the key of the cluster. Keep that file out of version control.
+#
+# To restore a backup, which replaces all data of the cluster:
+#   docker compose run --rm --entrypoint ls n1 -l /backups
+#   docker compose down && docker volume rm --force shop-n1 shop-n2 shop-n3
+#   CONCLAVE_RESTORE=/backups/FILE docker compose up --detach
 name: shop
 
 configs:
@@ -18,6 +23,7 @@ x-conclave: &conclave
   build: .
   environment:
     CONCLAVE_KEY: ${CONCLAVE_KEY:?Create a key with "npx conclave key"}
+    CONCLAVE_RESTORE: ${CONCLAVE_RESTORE:-}
   configs: [{ source: cluster, target: /app/cluster.config.json }]
   restart: unless-stopped
   cap_drop: [ALL]
@@ -41,22 +47,22 @@ services:
   n1:
     <<: *node
     command: [node, --id, n1, --data-dir, /data]
-    volumes: ["n1:/data"]
+    volumes: ["n1:/data", "backups:/backups:ro"]
   n2:
     <<: *node
     command: [node, --id, n2, --data-dir, /data]
-    volumes: ["n2:/data"]
+    volumes: ["n2:/data", "backups:/backups:ro"]
   n3:
     <<: *node
     command: [node, --id, n3, --data-dir, /data]
-    volumes: ["n3:/data"]
+    volumes: ["n3:/data", "backups:/backups:ro"]
   backup:
     <<: *conclave
-    command: [backup, --every, 6h, --to, /data, --keep, "28"]
-    volumes: ["backups:/data"]
+    command: [backup, --every, 6h, --to, /backups, --keep, "28"]
+    volumes: ["backups:/backups"]
 
 volumes:
-  n1:
-  n2:
-  n3:
+  n1: { name: shop-n1 }
+  n2: { name: shop-n2 }
+  n3: { name: shop-n3 }
   backups:

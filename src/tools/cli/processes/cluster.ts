@@ -5,7 +5,7 @@ import { Option } from "commander";
 import { type Client, type ConnectOptions, connect } from "../../../client.ts";
 import { type Config, configOfInvitation, readConfig } from "../../../platform/config/index.ts";
 import { invalidArgument } from "../console/index.ts";
-import { repeated } from "./command.ts";
+import { integer, repeated } from "./command.ts";
 
 /** Where commands look for the configuration and the data unless options say otherwise. */
 export const CONFIG_FILE = "cluster.config.json";
@@ -14,6 +14,16 @@ const DATA_DIR = ".conclave";
 /** It has no default value, because an invitation replaces only the default file. */
 export const CONFIG_OPTION = new Option("--config <file>", `the cluster's configuration (default: "${CONFIG_FILE}")`);
 export const DATA_DIR_OPTION = new Option("--data-dir <dir>", "a node stores its data in DIR/ID").default(DATA_DIR);
+export const RESTORE_OPTION = new Option(
+  "--restore <file>",
+  "a backup with which the cluster starts if none of its nodes has data. If several nodes have this option, only the " +
+    "first of them by id reads its file",
+).env("CONCLAVE_RESTORE");
+export const CLOCK_OFFSET_OPTION = new Option(
+  "--clock-offset-ms <ms>",
+  "a restored or forced cluster takes its revisions and fencing tokens from the clock. If the clocks of the old " +
+    "cluster were ahead of this one, say by how much",
+).argParser(integer(0, Number.MAX_SAFE_INTEGER));
 
 /**
  * Reads the configuration of the cluster: from the given file, from the default one if it exists, or from the invitation in

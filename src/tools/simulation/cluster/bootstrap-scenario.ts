@@ -3,6 +3,7 @@
  * crash, and is then repeated. By mistake, a second node may be bootstrapped, or later a member that has lost its disk.
  */
 
+import { KeyValueMachine } from "../../../features/key-value/machine.ts";
 import { hasCode } from "../../../platform/errors.ts";
 import type { CrashOptions } from "../../../platform/runtime/memory-disk.ts";
 import { bootstrapNode } from "../../../server/index.ts";
@@ -163,6 +164,7 @@ export class BootstrapScenario {
     const retry = (): void => this.#schedule(RETRY_MS_MAX, () => this.#bootstrap(id));
     bootstrapNode({
       environment: process.environment,
+      machine: new KeyValueMachine(),
       cluster: CLUSTER,
       id,
       members: members.map((member) => ({ id: member.id, url: getUrl(member.id) })),

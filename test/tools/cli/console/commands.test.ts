@@ -17,7 +17,6 @@ import {
   runCommand,
   splitLine,
 } from "../../../../src/tools/cli/console/index.ts";
-import { encodePayload } from "../../../../src/transport/protocol/entry.ts";
 import { suite } from "../../../support/suite.ts";
 
 const LEADER: LeaderInfo = { term: 3, id: "n1", url: "ws://127.0.0.1:7101" };
@@ -552,7 +551,6 @@ for (const [line, message] of [
 }
 
 const FILE = "data/a.backup";
-/** The elapsed time of the cluster in the backup. */
 
 /** A client with a backup, which records the options of its calls. */
 async function clientWithBackup(): Promise<{
@@ -561,14 +559,15 @@ async function clientWithBackup(): Promise<{
   given: unknown[];
 }> {
   const replica = new Replica(new KeyValueMachine(), () => {});
-  const payload = encodePayload({ type: "tick", readings: [] });
-  replica.apply(1, payload);
+  replica.apply(1, null);
   const { index, pieces } = replica.snapshot();
   const other = new MemoryDisk(["node"]);
   const store = await SnapshotStore.open(other, "node", { salt: clusterSaltOf({ cluster: "demo" }) });
-  const { bytes } = await store.write({ index, term: 1, configuration: new Uint8Array(0) }, pieces);
-  const file = Buffer.concat([encodeBackupHeader("demo"), other.bytesOf("node/snapshot-0000000000000001.snap")]);
-  assert.is(file.byteLength, encodeBackupHeader("demo").byteLength + bytes);
+  await store.write({ index, term: 1, configuration: new Uint8Array(0) }, pieces);
+  const file = Buffer.concat([
+    encodeBackupHeader({ cluster: "demo", clusterId: "c1", timeMs: 0 }),
+    other.bytesOf("node/snapshot-0000000000000001.snap"),
+  ]);
   const given: unknown[] = [];
   const cluster = {
     members: async () => [{ id: "n1" }],
@@ -600,6 +599,7 @@ test("backup writes a file", async () => {
   await run("backup data/a.backup --node n2");
   assert.equal(given, [{}, { node: "n2" }]);
   assert.is(printed[0], `saved ${(bytes / 1024).toFixed(1)} KiB of cluster "demo", up to index 1`);
+  assert.match(String(await run("restore a").catch(String)), "conclave node --restore FILE");
   for (const wrong of ["backup", "backup a b", "backup a --node n9"]) {
     const error = await run(wrong).catch((thrown: unknown) => thrown);
     assert.ok(error instanceof ConclaveError && error.code === "INVALID_ARGUMENT", wrong);

@@ -1,0 +1,98 @@
+/**
+ * Starts a new generation of a cluster from an earlier state: that of a backup, or of the last node. What happened
+ * after that state is lost, but clients and other systems may remember its numbers: fencing tokens, revisions, terms,
+ * and log indexes, which are also the ids of sessions and leases. None of them may be used again.
+ *
+ * With all disks lost, only the clock knows that time has passed. So a generation is numbered with the microsecond in
+ * which it starts, and all of its numbers start from there. They exceed all earlier ones if
+ *
+ * - no number has grown by more than a million per second, on average since its generation started, and
+ * - the clock is later than the one that numbered the previous generation. If it is earlier than the state itself, no
+ *   generation starts.
+ */
+
+import type { Replica } from "../../machine/index.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { formatTime } from "../../platform/runtime/clock.ts";
+import { createConfiguration, encodeConfiguration } from "../../raft/index.ts";
+import { type IdentityFile, type InitialMember, writeNewClusterSnapshot } from "../../storage/index.ts";
+import { createSuccessorId, generationOf } from "../../transport/protocol/cluster-id.ts";
+import type { NodeOptions } from "../options.ts";
+
+const NUMBERS_PER_MS = 1_000;
+/** A clock before 2020 or after 2200 is wrong. Numbers that start by then stay safe integers for 50 years. */
+const TIME_MS_MIN = 1.6e12;
+const TIME_MS_MAX = 7.3e12;
+/** The most by which the clock of a backup's node may have been ahead of this one. */
+const CLOCK_SKEW_MS_MAX = 60_000;
+
+export type GenerationOptions = Pick<NodeOptions, "environment" | "dataDir" | "members" | "clockOffsetMs">;
+
+/** Where the state of a new generation comes from. */
+export interface GenerationSource {
+  readonly replica: Replica;
+  /** The cluster that had this state. */
+  readonly clusterId: string;
+  /** When the backup was saved; null for the node's own data. */
+  readonly backupTimeMs: number | null;
+}
+
+/** The id of a new generation, and the start of its log. */
+export interface Generation {
+  readonly clusterId: string;
+  readonly term: number;
+  readonly index: number;
+}
+
+/** The term before the first election of a cluster. Clients follow the leader with the highest term. */
+export const getFirstTerm = (clusterId: string): number => Math.floor(generationOf(clusterId) / NUMBERS_PER_MS);
+
+/**
+ * Writes the first snapshot of a new generation, with one member, and assigns the data directory to it. A crash leaves
+ * either the old data or the new one.
+ *
+ * @throws ConclaveError `CONFIG_INVALID` if the clock is wrong, `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`
+ */
+export async function startGeneration(
+  options: GenerationOptions,
+  identity: IdentityFile,
+  member: InitialMember,
+  source: GenerationSource,
+): Promise<Generation> {
+  const { disk, random } = options.environment;
+  const { replica } = source;
+  const isRestored = source.backupTimeMs !== null;
+  const index = readClock(options, source) * NUMBERS_PER_MS;
+  const clusterId = createSuccessorId(random, source.clusterId, index, isRestored);
+  const term = getFirstTerm(clusterId);
+  const incarnation = random.id();
+  // Like a bootstrapped node, a restored one waits for a majority: another node may have restored a backup, too.
+  const admitted = !isRestored || options.members.length === 1;
+  const members = createConfiguration([member]).members.map((one) => (admitted ? { ...one, incarnation } : one));
+  replica.skipTo(index);
+  const header = { index, term, configuration: encodeConfiguration({ members }) };
+  const data = { disk, folder: options.dataDir, salt: identity.clusterSalt };
+  await writeNewClusterSnapshot(data, clusterId, header, replica.snapshot().pieces);
+  await identity.forceNewCluster({ clusterId, incarnation, member, admitted });
+  return { clusterId, term, index };
+}
+
+/** Returns the time from which the numbers of the new generation start. @throws ConclaveError `CONFIG_INVALID` */
+function readClock({ environment, clockOffsetMs = 0 }: GenerationOptions, source: GenerationSource): number {
+  const clockMs = environment.clock.timeMs();
+  const timeMs = Math.floor(clockMs + clockOffsetMs);
+  const shows = `No new cluster is started, because the clock of this host shows ${formatTime(clockMs)}`;
+  if (!(timeMs >= TIME_MS_MIN && timeMs <= TIME_MS_MAX)) {
+    const offset = clockOffsetMs === 0 ? "" : ", or correct its offset";
+    throw new ConclaveError("CONFIG_INVALID", `${shows}. Set it${offset}, and start the node again.`);
+  }
+  const usedMs = Math.floor(source.replica.appliedIndex / NUMBERS_PER_MS);
+  const backupMs = source.backupTimeMs ?? 0;
+  if (timeMs > usedMs && timeMs > backupMs - CLOCK_SKEW_MS_MAX) return timeMs;
+  throw new ConclaveError(
+    "CONFIG_INVALID",
+    `${shows}, which is earlier than the data: fencing tokens and revisions could be used again. Set the clock, and ` +
+      "start the node again. If it is right, and those of the old cluster were ahead, pass by how much in " +
+      `--clock-offset-ms or clockOffsetMs, now and at later recoveries: more than ${Math.max(usedMs, backupMs) - clockMs}.`,
+  );
+}

@@ -1,0 +1,76 @@
+/**
+ * Restores a backup, as the first start of a cluster. That waits until all configured nodes are connected and have no
+ * data, so a restore replaces nothing, and a node that has lost its disk joins its cluster as usual. Then one node
+ * starts a new generation from its backup, instead of an empty cluster, and the others join it as they join a
+ * bootstrapped one.
+ */
+
+import { Replica } from "../../machine/index.ts";
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { formatTime } from "../../platform/runtime/clock.ts";
+import { type IdentityFile, type InitialMember, readBackup, verifyBackup } from "../../storage/index.ts";
+import { normalUrl } from "../../transport/mailbox/index.ts";
+import { isRestored } from "../../transport/protocol/cluster-id.ts";
+import type { NodeEvent, RestoredEvent } from "../events.ts";
+import { getInitialMembers, type NodeOptions } from "../options.ts";
+import { type GenerationOptions, startGeneration } from "./generation.ts";
+
+/** The feature in the hello of a node that has a backup to restore. */
+export const HAS_BACKUP = "has-backup";
+
+const skipped = (file: string): NodeEvent => ({
+  type: "restore-skipped",
+  file,
+  reason:
+    "the cluster has data. Remove the option. To replace that data, stop all nodes, move their data directories " +
+    "aside, and start them with the option.",
+});
+
+/** Returns the options with which a node starts: without `restore` if that can have no effect. */
+export async function prepareRestore(options: NodeOptions, identity: IdentityFile): Promise<NodeOptions> {
+  const { restore: file, id, members, joinUrls = [] } = options;
+  if (file === undefined) return options;
+  const configured = getInitialMembers({ members });
+  // Configured nodes that only name each other, as pods do, would wait forever after all have lost their disks.
+  const staysAmongThem = joinUrls.every((url) => configured.some((member) => member.url === normalUrl(url)));
+  if (identity.clusterId === null && configured.some((member) => member.id === id) && staysAmongThem) {
+    await identity.repeatFirstStart(configured);
+    return { ...options, joinUrls: [] };
+  }
+  options.onEvent(skipped(file));
+  return { ...options, restore: undefined };
+}
+
+/** A node without data joins this cluster. Reports it if that is not what the option `restore` has asked for. */
+export function reportIfNotRestored({ restore: file, onEvent }: NodeOptions, clusterId: string): void {
+  if (file !== undefined && !isRestored(clusterId)) onEvent(skipped(file));
+}
+
+/**
+ * Starts a new generation from a backup, in the data directory of a node that is in its first start.
+ *
+ * @throws ConclaveError `DATA_CORRUPT`, `DATA_TOO_NEW`, `MACHINE_MISSING`, `DISK_FULL`, `DISK_FAILED`, and
+ * `CONFIG_INVALID` if the clock is wrong
+ */
+export async function restoreBackup(
+  options: GenerationOptions & Pick<NodeOptions, "machine">,
+  identity: IdentityFile,
+  member: InitialMember,
+  file: string,
+): Promise<RestoredEvent> {
+  const { disk } = options.environment;
+  const replica = new Replica(options.machine, () => {});
+  try {
+    const { clusterId, timeMs, index: lastIndex } = await verifyBackup(disk, file);
+    await replica.restore(lastIndex, readBackup(disk, file));
+    const generation = await startGeneration(options, identity, member, { replica, clusterId, backupTimeMs: timeMs });
+    return { type: "backup-restored", file, savedAt: formatTime(timeMs), lastIndex, ...generation };
+  } catch (cause) {
+    const failed = `${member.id} can't restore ${file}`;
+    if (cause instanceof ConclaveError) {
+      throw new ConclaveError(cause.code, `${failed}: ${cause.message}`, { cause, details: cause.details });
+    }
+    const reason = `it was saved with other state machines, or by a later version: ${messageOf(cause)}`;
+    throw new ConclaveError("DATA_CORRUPT", `${failed}: ${reason}`, { cause });
+  }
+}

@@ -1,0 +1,277 @@
+/** A cluster starts from a backup if none of its nodes has data, and uses no number of an earlier generation again. */
+
+import * as assert from "uvu/assert";
+import { bootstrap, type Client, type JoinOptions, machine, type NodeEvent, saveBackup } from "../../../src/index.ts";
+import { standardClock } from "../../../src/platform/runtime/clock.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { codeOf, eventually } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { type Hosts, peersOf, urlOf, withHosts } from "../hosts.ts";
+
+const test = virtualSuite("node: restore");
+
+const ALL = ["a", "b", "c"];
+const FILE = "/backups/shop.backup";
+const DAY_MS = 86_400_000;
+
+const tickets = machine({
+  name: "tickets",
+  version: 1,
+  state: () => ({}),
+  commands: { next: (_state, _args: undefined, context) => context.token() },
+});
+
+async function backUp(client: Client): Promise<Uint8Array> {
+  const disk = new MemoryDisk(["/backups"]);
+  await saveBackup(client, FILE, { disk });
+  return disk.bytesOf(FILE);
+}
+
+function diskWith(backup: Uint8Array): MemoryDisk {
+  const disk = new MemoryDisk(["/backups"]);
+  disk.putFile(FILE, backup);
+  return disk;
+}
+
+/** Starts a cluster, and returns a client of it, and a backup in which the key "k" has the value "saved". */
+async function prepare(hosts: Hosts, ids = ALL): Promise<{ client: Client; backup: Uint8Array }> {
+  await hosts.found(ids);
+  const client = await hosts.client(...ids);
+  await client.put("k", "saved");
+  const backup = await backUp(client);
+  await client.put("k", "lost");
+  return { client, backup };
+}
+
+/** Replaces the disks of all nodes, and starts each with the backup. */
+async function restore(hosts: Hosts, backup: Uint8Array, ids = ALL, options: Partial<JoinOptions> = {}): Promise<void> {
+  await hosts.stopAll();
+  for (const id of ids) hosts.disks.set(id, diskWith(backup));
+  await hosts.found(ids, { peers: peersOf(...ids), restore: FILE, ...options });
+}
+
+const valueAt = async (client: Client): Promise<unknown> => (await client.get("k"))?.value;
+
+function recordEvents(): { readonly types: string[]; readonly onEvent: (event: NodeEvent) => void } {
+  const types: string[] = [];
+  return { types, onEvent: ({ type }) => void (/^(backup-restored|restore-skipped)$/.test(type) && types.push(type)) };
+}
+
+/** Moves the time of day of all hosts, until the end of the test. */
+function moveClock(byMs: number): void {
+  const { timeMs } = standardClock;
+  standardClock.timeMs = () => timeMs() + byMs;
+}
+
+test(
+  "no token, revision or term is used again, whichever backups are restored in whichever order",
+  withHosts(async (hosts) => {
+    const { client, backup: first } = await prepare(hosts);
+    // This machine is not in the first backup.
+    const options = { peers: peersOf(...ALL), machines: [tickets] };
+    await hosts.stopAll();
+    await hosts.found(ALL, options);
+    let last = [0, 0, 0, 0];
+    const useNumbers = async (): Promise<void> => {
+      const ticket = await client.machine(tickets).next();
+      await using lock = await client.lock("invoice");
+      const numbers = [ticket, lock.token, (await client.put("n", "1")).revision, client.leader?.term ?? 0];
+      assert.ok(
+        numbers.every((number, i) => Number.isSafeInteger(number) && number > (last[i] ?? 0)),
+        `${numbers} after ${last}`,
+      );
+      last = numbers;
+    };
+    await useNumbers();
+    const second = await backUp(client);
+    await restore(hosts, second, ALL, options);
+    await useNumbers();
+    const third = await backUp(client);
+    for (const backup of [second, third, first, third]) {
+      await restore(hosts, backup, ALL, options);
+      await useNumbers();
+    }
+  }),
+);
+
+test(
+  "a running client continues, and what it remembers of the old generation fails",
+  withHosts(async (hosts) => {
+    const { client, backup } = await prepare(hosts);
+    const { revision } = await client.put("k", "lost");
+    const watched = codeOf(client.watch("", { fromRevision: revision + 1 }).next());
+    const settings = client.settings("").watch();
+    assert.equal((await settings.next()).value, { type: "current", values: { k: "lost" } });
+    hosts.cut("a", "b", "c");
+    hosts.cut("b", "c");
+    const inFlight = codeOf(client.increment("n", 1, { timeoutMs: 60_000 }));
+    await sleep(10);
+    await hosts.stopAll();
+    hosts.network.heal();
+    await restore(hosts, backup);
+    assert.is(await inFlight, "UNKNOWN_OUTCOME");
+    assert.is(await watched, "COMPACTED");
+    assert.equal((await settings.next()).value, { type: "current", values: { k: "saved" } });
+    assert.is((await client.get("k", { consistency: "stale" }))?.value, "saved");
+    await client.put("k", "new");
+    assert.not((await client.cas("k", { revision }, "based on the lost value")).swapped);
+  }),
+);
+
+for (const withOption of [["a"], ["c"], ["b", "c"]]) {
+  test(
+    `the backup is restored once if only ${withOption.join(" and ")} of three nodes can restore it`,
+    withHosts(async (hosts) => {
+      const { client, backup } = await prepare(hosts);
+      await hosts.stopAll();
+      const { types, onEvent } = recordEvents();
+      for (const id of ALL) {
+        const options = { peers: peersOf(...ALL), onEvent, restore: withOption.includes(id) ? FILE : "" };
+        await hosts.replaceDisk(id, id === withOption[0] ? diskWith(backup) : new MemoryDisk(), options);
+      }
+      for (const id of ALL) await hosts.untilVoter(id);
+      assert.equal([await valueAt(client), types], ["saved", ["backup-restored"]]);
+    }),
+  );
+}
+
+test(
+  "with the option left in place, a restart or the loss of one disk restores nothing",
+  withHosts(async (hosts) => {
+    const { client, backup } = await prepare(hosts);
+    const { types, onEvent } = recordEvents();
+    await restore(hosts, backup, ALL, { onEvent });
+    await client.put("k", "new");
+    await hosts.stopAll();
+    // The node that has restored the backup is the first to return, without its disk.
+    await hosts.replaceDisk("a", diskWith(backup));
+    await sleep(5_000);
+    await Promise.all([hosts.start("b"), hosts.start("c")]);
+    await hosts.untilVoter("a");
+    assert.equal([await valueAt(client), types], ["new", ["backup-restored", "restore-skipped", "restore-skipped"]]);
+  }),
+);
+
+test(
+  "a node without data reports that it restores nothing if another one has data",
+  withHosts(async (hosts) => {
+    const { client, backup } = await prepare(hosts);
+    const { types, onEvent } = recordEvents();
+    await hosts.replaceDisk("a", diskWith(backup), { peers: peersOf(...ALL), restore: FILE, onEvent });
+    await hosts.untilVoter("a");
+    assert.equal([await valueAt(client), [...new Set(types)]], ["lost", ["restore-skipped"]]);
+  }),
+);
+
+test(
+  "a node that is configured alone, and restores after the loss of its disk, does not stop the cluster that has grown",
+  withHosts(async (hosts) => {
+    const { client, backup } = await prepare(hosts, ["a"]);
+    for (const id of ["b", "c"]) await hosts.add(id, "a");
+    await client.cluster.members();
+    await hosts.replaceDisk("a", diskWith(backup), { peers: peersOf("a"), restore: FILE });
+    await eventually("the stop of a", () => hosts.failureOf("a") === "WRONG_CLUSTER");
+    assert.equal([await valueAt(client), hosts.failureOf("b"), hosts.failureOf("c")], ["lost", null, null]);
+  }),
+);
+
+test(
+  "nodes that only join each other, and have waited without data, restore a backup",
+  withHosts(async (hosts) => {
+    const { client, backup } = await prepare(hosts);
+    await hosts.stopAll();
+    const options = { peers: peersOf(...ALL), joinUrls: [urlOf("a"), urlOf("b")] };
+    for (const id of ALL) await hosts.replaceDisk(id, diskWith(backup), options);
+    await sleep(2_000);
+    await hosts.stopAll();
+    await hosts.found(ALL, { ...options, restore: FILE });
+    assert.is(await valueAt(client), "saved");
+  }),
+);
+
+test(
+  "bootstrap restores a backup without all nodes, and one that returns with its old data stops",
+  withHosts(async (hosts) => {
+    const { client, backup } = await prepare(hosts);
+    await hosts.stopAll();
+    const [disk, peers] = [diskWith(backup), peersOf(...ALL)];
+    const options = { id: "b", peers, dataDir: "/data", restore: FILE, environment: { ...realEnvironment, disk } };
+    await bootstrap(options);
+    assert.is(await codeOf(bootstrap(options)), "INVALID_ARGUMENT");
+    await hosts.replaceDisk("b", disk);
+    await sleep(2_000);
+    assert.not(hosts.node("b").isLeader);
+    await hosts.replaceDisk("c");
+    await hosts.untilVoter("c");
+    await hosts.start("a");
+    await eventually("the stop of a", () => hosts.failureOf("a") === "WRONG_CLUSTER");
+    assert.is(await valueAt(client), "saved");
+  }),
+);
+
+test(
+  "a restore can be repeated after a crash at any disk operation",
+  withHosts(async (hosts) => {
+    const { backup } = await prepare(hosts, ["a"]);
+    const disk = diskWith(backup);
+    const crashed: MemoryDisk[] = [];
+    disk.onOperation = (operation) => {
+      if (/sync/.test(operation)) crashed.push(disk.crash(), disk.crash({ namesKept: disk.unsyncedNames }));
+    };
+    await hosts.replaceDisk("a", disk, { peers: peersOf("a"), restore: FILE });
+    disk.onOperation = () => {};
+    assert.ok(crashed.length > 10);
+    for (const one of crashed) assert.is(await valueAt((await hosts.replaceDisk("a", one)).client), "saved");
+  }),
+);
+
+test(
+  "a node stops without data if the backup is missing or damaged, or has a machine that the program lacks",
+  withHosts(async (hosts) => {
+    const peers = peersOf("a", "b");
+    await hosts.found(["a", "b"], { peers, machines: [tickets] });
+    const { client } = hosts.node("a");
+    await client.machine(tickets).next();
+    const backup = await backUp(client);
+    await hosts.stop("a");
+    await hosts.replaceDisk("b");
+    const disk = new MemoryDisk(["/backups"]);
+    for (const [content, code] of [
+      [null, "DISK_FAILED"],
+      [backup.slice(0, -1), "DATA_CORRUPT"],
+      [backup, "MACHINE_MISSING"],
+    ] as const) {
+      if (content !== null) disk.putFile(FILE, content);
+      const error = await (await hosts.replaceDisk("a", disk, { peers, restore: FILE })).stopped;
+      assert.equal([error?.code, error?.message.startsWith(`a can't restore ${FILE}: `)], [code, true]);
+    }
+    const node = await hosts.replaceDisk("a", disk, { peers, restore: FILE, machines: [tickets] });
+    assert.ok((await node.client.machine(tickets).next()) > 1);
+  }),
+);
+
+test(
+  "nothing is restored while the clock is earlier than the backup or its numbers, unless the difference is passed",
+  withHosts(async (hosts) => {
+    const { backup: first } = await prepare(hosts, ["a"]);
+    const options = { peers: peersOf("a"), restore: FILE };
+    await hosts.stop("a");
+    for (const byMs of [-DAY_MS, -Date.now(), 100_000 * DAY_MS]) {
+      moveClock(byMs);
+      assert.is(await codeOf(hosts.replaceDisk("a", diskWith(first), options)), "CONFIG_INVALID");
+      moveClock(-byMs);
+    }
+    moveClock(DAY_MS);
+    const { client } = await hosts.replaceDisk("a", diskWith(first), options);
+    moveClock(-DAY_MS);
+    const second = await backUp(client);
+    const { revision } = await client.put("k", "lost");
+    assert.is(await codeOf(hosts.replaceDisk("a", diskWith(second), options)), "CONFIG_INVALID");
+    const node = await hosts.replaceDisk("a", diskWith(second), { ...options, clockOffsetMs: DAY_MS });
+    assert.ok((await node.client.put("k", "new")).revision > revision);
+  }),
+);
+
+test.run();
