@@ -19,7 +19,7 @@ import { Caller } from "./caller.ts";
 import type { Actor, ActorClient, AnyActor } from "./definition.ts";
 import type { actors } from "./machine.ts";
 import { type ActorAnswer, type ActorCall, type AwakeActorStatus, attemptOf, failed, idOf, MOVED } from "./messages.ts";
-import type { ActorTimer } from "./state.ts";
+import type { ActorTimer, DueCall } from "./state.ts";
 
 export interface AwakeActorOptions {
   readonly environment: ClientEnvironment;
@@ -40,12 +40,9 @@ export interface AwakeActorOptions {
   onStopped(): void;
 }
 
-interface QueuedCall {
-  /** Null for a timer. */
-  readonly call: ActorCall | null;
-  readonly deadlineMs: number;
+type QueuedCall = ({ readonly call: ActorCall; readonly deadlineMs: number } | { readonly due: DueCall }) & {
   readonly resolve: (answer: ActorAnswer) => void;
-}
+};
 
 /** A call that has ended, and waits until everything before it is saved. */
 interface PendingAnswer {
@@ -65,13 +62,8 @@ const UNSAVED_BYTES_MAX = 256 * 1024;
 const WAITING_MAX = 10_000;
 const IDLE_AFTER_MS = 60_000;
 const IDLE_CHECK_MS_MIN = 10;
-/** An actor with a timer within this time stays awake. Hosts look for sleeping actors with timers more often. */
-export const TIMER_AHEAD_MS = 60_000;
-/** The longest delay of a timer of the runtime. */
-const DELAY_MS_MAX = 2 ** 31 - 1;
-/** A timer whose method fails is repeated after this delay, which doubles each time up to the longest. */
-const RETRY_MS = 1_000;
-const RETRY_MS_MAX = 3_600_000;
+/** A scheduled call that fails is repeated after 1 s. The delay doubles each time, up to an hour. */
+export const repeatDelayMs = (failures: number): number => Math.min(1_000 * 2 ** failures, 3_600_000);
 
 export class AwakeActor {
   readonly #options: AwakeActorOptions;
@@ -98,9 +90,6 @@ export class AwakeActor {
   #hasLoaded = false;
   /** 1 while it loads, and 1 for each call that interleaves. */
   #busy = 1;
-  #isDraining = false;
-  #wakeTimer: Timer | null = null;
-  #isTimerWaiting = false;
   #idleTimer: Timer | null = null;
   #usedMs: number;
   #calls = 0;
@@ -149,6 +138,16 @@ export class AwakeActor {
     });
   }
 
+  /** Runs a scheduled call. Resolves with false if the actor has stopped, and its outcome may not be saved. */
+  async handleDue(due: DueCall): Promise<boolean> {
+    this.#usedMs = this.#options.environment.clock.nowMs();
+    await new Promise((resolve) => {
+      this.#waiting.push({ due, resolve });
+      this.#work();
+    });
+    return !this.#isLost;
+  }
+
   /** Whether the method that runs waits for a call with this chain. */
   isAwaiting(chain: readonly string[]): boolean {
     return this.#running !== null && chain.includes(idOf(this.#running));
@@ -156,7 +155,6 @@ export class AwakeActor {
 
   /** Ends the present call, and no others, and saves its changes. Afterwards another process can run the actor. */
   async drain(): Promise<void> {
-    this.#isDraining = true;
     this.#rejectWaiting();
     while (this.#working !== null || this.#saving !== null) await (this.#working ?? this.#saving);
     this.stop();
@@ -167,7 +165,6 @@ export class AwakeActor {
     if (this.#hasStopped) return;
     this.#hasStopped = true;
     this.#controller?.abort(this.#lostError());
-    this.#wakeTimer?.cancel();
     this.#idleTimer?.cancel();
     this.#rejectWaiting();
     for (const { resolve } of this.#pendingAnswers.splice(0)) resolve(MOVED);
@@ -207,7 +204,6 @@ export class AwakeActor {
     this.#savedBytes = this.#bytes;
     this.#timers = actor?.timers ?? [];
     this.#hasLoaded = true;
-    this.#setWakeTimer();
   }
 
   /** Handles the waiting calls, unless that is in progress. */
@@ -231,11 +227,9 @@ export class AwakeActor {
       return;
     }
     for (let next = this.#waiting.shift(); next !== undefined; next = this.#waiting.shift()) {
-      const { call, deadlineMs, resolve } = next;
-      if (call === null) {
-        this.#isTimerWaiting = false;
-        await this.#runTimer();
-      } else if (clock.nowMs() < deadlineMs) await this.#run(call, deadlineMs, null, resolve);
+      const { resolve } = next;
+      if ("due" in next) await this.#runDue(next.due, resolve);
+      else if (clock.nowMs() < next.deadlineMs) await this.#run(next.call, next.deadlineMs, null, resolve);
       else resolve(MOVED); // The caller no longer waits.
       if (this.#unsavedBytes > UNSAVED_BYTES_MAX) await this.#saving;
     }
@@ -376,7 +370,6 @@ export class AwakeActor {
         if (isFinal) for (const message of broadcasts) this.#options.broadcast(message);
         resolve(isFinal ? answer : MOVED);
       }
-      this.#setWakeTimer();
     }
   }
 
@@ -388,7 +381,15 @@ export class AwakeActor {
     );
     const actor = this.#isDestroyed ? null : { version: definition.version ?? 1, state, timers: this.#timers };
     const saveId = Math.floor(environment.random.next() * 2 ** 48);
-    const request = { name, token, revision: this.#revision, saveId, actor, results };
+    const request = {
+      name,
+      token,
+      revision: this.#revision,
+      saveId,
+      actor,
+      results,
+      timeMs: environment.clock.timeMs(),
+    };
     for (let unknown: unknown = null; ; ) {
       try {
         this.#revision = await machine().save(request);
@@ -408,42 +409,27 @@ export class AwakeActor {
     return encode(`state of "${this.#options.name}"`, state, STATE_BYTES_MAX);
   }
 
-  /** Runs the method of the first timer whose time has come. */
-  async #runTimer(): Promise<void> {
-    const { clock } = this.#options.environment;
-    // The cluster keeps the calls that the method makes with its timer, so the timer has to be saved.
-    while (this.#saving !== null) await this.#saving;
-    if (this.#isLost) return;
-    const timer = firstOf(this.#timers);
-    if (timer === null || timer.atMs > clock.timeMs()) return this.#setWakeTimer();
+  /** Runs a scheduled call, unless it was cancelled, or has run since it was reported. */
+  async #runDue(due: DueCall, resolve: (answer: ActorAnswer) => void): Promise<void> {
+    const find = () => this.#timers.find(({ id, failures }) => id === due.id && failures === due.failures);
+    // If the save of its cancellation fails, the call is still due.
+    while (find() === undefined && this.#saving !== null) await this.#saving;
+    const timer = find();
+    if (timer === undefined || this.#isLost) return resolve(MOVED);
     const { id, method, args, failures } = timer;
     const { name, token, definition } = this.#options;
     // It may have run before, in a process that has crashed.
     const attempt = { lane: id, number: 0, attempt: 2, sinceMs: 0, timer: { name, id, failures } };
     const call = { ...attempt, method, args, timeoutMs: 0, chain: [], traceparent: null };
     const deadlineMs = Number.POSITIVE_INFINITY;
-    await this.#run({ ...call, name, version: definition.version ?? 1, token }, deadlineMs, timer, () => {});
+    await this.#run({ ...call, name, version: definition.version ?? 1, token }, deadlineMs, timer, resolve);
   }
 
   #repeatLater(timer: ActorTimer): void {
-    const delayMs = Math.min(RETRY_MS * 2 ** timer.failures, RETRY_MS_MAX);
-    const later = { ...timer, atMs: this.#options.environment.clock.timeMs() + delayMs, failures: timer.failures + 1 };
+    const atMs = this.#options.environment.clock.timeMs() + repeatDelayMs(timer.failures);
+    const later = { ...timer, atMs, failures: timer.failures + 1 };
     this.#timers = this.#timers.map((other) => (other === timer ? later : other));
     this.#hasChanged = true;
-  }
-
-  #setWakeTimer(): void {
-    this.#wakeTimer?.cancel();
-    const first = firstOf(this.#timers);
-    if (first === null || this.#hasStopped) return;
-    const { clock } = this.#options.environment;
-    const delayMs = Math.min(Math.max(0, first.atMs - clock.timeMs()), DELAY_MS_MAX);
-    this.#wakeTimer = clock.setTimer(delayMs, () => {
-      if (this.#isDraining || this.#isLost || this.#isTimerWaiting) return;
-      this.#isTimerWaiting = true;
-      this.#waiting.push({ call: null, deadlineMs: 0, resolve: () => {} });
-      this.#work();
-    });
   }
 
   /** Stops the actor if it had no calls for some time. */
@@ -452,18 +438,14 @@ export class AwakeActor {
     const { idleAfterMs = IDLE_AFTER_MS } = this.#options.definition;
     const leftMs = this.#usedMs + idleAfterMs - clock.nowMs();
     const isBusy = this.#busy > 0 || this.#working !== null || this.#saving !== null;
-    const wakeMs = firstOf(this.#timers)?.atMs ?? Number.POSITIVE_INFINITY;
-    if (leftMs <= 0 && !isBusy && wakeMs - clock.timeMs() > TIMER_AHEAD_MS) {
+    if (leftMs <= 0 && !isBusy) {
       this.stop();
       return;
     }
-    const delayMs = Math.min(Math.max(leftMs > 0 ? leftMs : idleAfterMs, IDLE_CHECK_MS_MIN), DELAY_MS_MAX);
+    const delayMs = Math.max(leftMs > 0 ? leftMs : idleAfterMs, IDLE_CHECK_MS_MIN);
     this.#idleTimer = clock.setTimer(delayMs, () => this.#checkIdle());
   }
 }
-
-const firstOf = (timers: readonly ActorTimer[]): ActorTimer | null =>
-  timers.reduce<ActorTimer | null>((first, timer) => (first === null || timer.atMs < first.atMs ? timer : first), null);
 
 function isSame(one: Uint8Array, other: Uint8Array): boolean {
   if (one.byteLength !== other.byteLength) return false;

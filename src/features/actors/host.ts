@@ -4,14 +4,15 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import { sleep } from "../../client/sleep.ts";
 import type { Subscription } from "../../client/topics.ts";
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
-import type { ClientEnvironment, Timer } from "../../platform/runtime/environment.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import { KeepAlive } from "../shared/keep-alive.ts";
 import { isRetryable, RETRY_MS, retryUntilAvailable, translateRejections } from "../shared/retry.ts";
 import { Attempts } from "./attempts.ts";
-import { AwakeActor, type AwakeActorOptions, TIMER_AHEAD_MS } from "./awake-actor.ts";
+import { AwakeActor, type AwakeActorOptions } from "./awake-actor.ts";
 import type { AnyActor } from "./definition.ts";
-import { type actors, TIMERS_PAGE_MAX } from "./machine.ts";
+import { DueCalls } from "./due-calls.ts";
+import type { actors } from "./machine.ts";
 import {
   type ActorAnswer,
   type ActorCall,
@@ -62,8 +63,6 @@ const STABLE_MS = 60_000;
 const REJECTED_MS = 1_000;
 /** An actor that moves has this time to end its present call. Then its signal is aborted, and the call runs again elsewhere. */
 const DRAIN_MS = 10_000;
-/** The interval at which the host looks for sleeping actors with timers. */
-const TIMER_SCAN_MS = TIMER_AHEAD_MS / 2;
 /** The most actors in a status. */
 const STATUS_MAX = 100;
 
@@ -133,12 +132,12 @@ class Membership {
   readonly #definitions: ReadonlyMap<string, AnyActor>;
   readonly #slots = new Map<string, RunningSlot>();
   readonly #attempts: Attempts;
+  readonly #dueCalls: DueCalls;
   /** The topics whose subscribers will soon get `GAP`. */
   readonly #gaps = new Set<string>();
   readonly #subscriptions: Subscription[] = [];
   #lease: KeepAlive | null = null;
   #removeListener: () => void = () => {};
-  #timerScan: Timer | null = null;
   #isLeaving = false;
 
   constructor(options: ActorHostOptions, ttlMs: number) {
@@ -147,6 +146,11 @@ class Membership {
     this.id = options.environment.random.id();
     const { environment, machine } = options;
     this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call) });
+    const wake = (name: string): AwakeActor | null => {
+      const slot = this.#findSlot(name);
+      return slot && this.#wake(name, slot);
+    };
+    this.#dueCalls = new DueCalls({ environment, host: this.id, machine, wake });
     this.#definitions = new Map(options.definitions.map((definition) => [definition.name, definition]));
   }
 
@@ -223,7 +227,7 @@ class Membership {
   async stop(): Promise<void> {
     this.#removeListener();
     this.#attempts.stop();
-    this.#timerScan?.cancel();
+    this.#dueCalls.stop();
     for (const { actors } of this.#slots.values()) for (const actor of [...actors.values()]) actor.stop();
     await Promise.allSettled(this.#subscriptions.map((subscription) => subscription.close()));
   }
@@ -355,7 +359,7 @@ class Membership {
       if (token === slot.token && (isMoving || this.#isLeaving)) moving.push(slot);
     }
     void this.#release(moving);
-    if (hasNew) this.#scanTimersSoon(0);
+    if (hasNew) this.#dueCalls.watch();
   }
 
   /** Gives slots to other processes: at once, or after the present calls of their actors. */
@@ -400,32 +404,5 @@ class Membership {
       if ((await Promise.race([calls, timeout])) === "timeout") return;
     }
     ended.abort();
-  }
-
-  #scanTimersSoon(delayMs: number): void {
-    this.#timerScan?.cancel();
-    this.#timerScan = this.#options.environment.clock.setTimer(delayMs, () => void this.#scanTimers());
-  }
-
-  /** Wakes the actors whose timers will fire soon. */
-  async #scanTimers(): Promise<void> {
-    const { environment, machine } = this.#options;
-    const untilMs = environment.clock.timeMs() + TIMER_AHEAD_MS;
-    let skip = 0;
-    for (let more = true; more; ) {
-      const page = await machine()
-        .timers({ host: this.id, untilMs, skip })
-        .catch(() => null);
-      if (this.#lease?.isHeld !== true || this.#isLeaving) return;
-      for (const name of page?.names ?? []) {
-        const slot = this.#findSlot(name);
-        if (slot !== null) this.#wake(name, slot);
-      }
-      if (page === null) return this.#scanTimersSoon(TTL_MS);
-      skip += page.names.length;
-      more = page.more;
-    }
-    // While the pages were read, others may have moved up.
-    this.#scanTimersSoon(skip > TIMERS_PAGE_MAX ? TTL_MS : TIMER_SCAN_MS);
   }
 }

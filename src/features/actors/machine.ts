@@ -15,12 +15,13 @@ import {
   forgetOldCalls,
   isCallAttempt,
   newGeneration,
-  releaseTimerCalls,
   saveCall,
   statusOf,
 } from "./saved-calls.ts";
+import { addDueCall, dueCallsOf, updateTimers } from "./scheduled-calls.ts";
 import { placeSlots, releaseSlot } from "./slots.ts";
 import {
+  type DueCall,
   encodeSlots,
   findActor,
   type Host,
@@ -49,6 +50,8 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   readonly revision: number;
   /** Null deletes the actor. */
   readonly actor: Pick<SavedActor, "version" | "state" | "timers"> | null;
+  /** The time of day at the host, from which the times of new timers are measured. */
+  readonly timeMs: number;
   /** The calls that have made the changes, with their encoded results. */
   readonly results: readonly (readonly [call: CallAttempt, result: Uint8Array])[];
 }
@@ -57,8 +60,6 @@ interface CallRequest extends Pick<SaveRequest, "name"> {
   readonly call: CallAttempt;
 }
 
-/** The most actors with timers in one answer. */
-export const TIMERS_PAGE_MAX = 1_000;
 const HOSTS_MAX = 1_000;
 const TYPES_MAX = 100;
 const PAGE_MAX = 1_000;
@@ -75,10 +76,11 @@ export const actors = machine({
     old: newGeneration(0),
     timerCalls: new Map(),
     timerCallBytes: 0,
+    dueCalls: new Map(),
   }),
   key: "name",
-  timerCommands: ["expire"],
-  changes: changesOf<SlotChange>({ countMax: 65_536 }),
+  timerCommands: ["callDue", "expire"],
+  changes: changesOf<SlotChange | DueCall>({ countMax: 65_536 }),
   commands: {
     /** Adds a host, which gets its share of the slots, or restarts its time to live. */
     join(state, { host, ...request }: HostRequest, context): void {
@@ -124,7 +126,7 @@ export const actors = machine({
      * Saves an actor, and returns its new revision. Rejected with `LOST` if the slot has another owner, and with `REPEATED` if one
      * of the calls is not new.
      */
-    save(state, request: SaveRequest, { elapsedMs }): number {
+    save(state, request: SaveRequest, context): number {
       const { name, token, revision, saveId, actor, results } = request;
       const [type, id] = splitName(name);
       const number = slotOf(id);
@@ -133,7 +135,7 @@ export const actors = machine({
       if (slot === undefined || owners?.get(number) === null || tokens?.get(number) !== token) {
         throw new Rejection("LOST", undefined, `Another process runs "${name}".`);
       }
-      forgetOldCalls(state, elapsedMs);
+      forgetOldCalls(state, context.elapsedMs);
       const before = slot.actors.get(id);
       // Without a last save any revision fits: a destroyed actor can stay awake until its deletion is forgotten.
       const last = before ?? findDeleted(state, name);
@@ -147,19 +149,17 @@ export const actors = machine({
         if (status !== "new") throw new Rejection("REPEATED", undefined, `A call of "${name}" is ${status}.`);
         saveCall(state, name, call, result);
       }
-      for (const timer of state.timerCalls.size === 0 ? [] : (before?.timers ?? [])) {
-        if (actor?.timers.some((kept) => kept.id === timer.id) !== true) releaseTimerCalls(state, timer.id);
-      }
+      updateTimers(state, request, before?.timers ?? [], actor?.timers ?? [], context);
       const save = { revision: revision + 1, saveId };
       if (actor === null) {
         slot.actors.delete(id);
         state.young.deleted.set(name, save);
       } else slot.actors.set(id, { ...actor, ...save });
-      const wakeMs = Math.min(...(actor?.timers ?? []).map(({ atMs }) => atMs));
-      if (wakeMs === Number.POSITIVE_INFINITY) slot.wakeTimes.delete(id);
-      else slot.wakeTimes.set(id, wakeMs);
       return save.revision;
     },
+
+    /** The time of a scheduled call has come. */
+    callDue: (state, call: Omit<DueCall, "key">, context) => addDueCall(state, call, context),
 
     /**
      * Returns the status of a call that has changed nothing. If it is new, this attempt and earlier ones can no longer
@@ -192,25 +192,11 @@ export const actors = machine({
     /** Returns whether an attempt of a call may run. */
     status: (state, { name, call }: CallRequest): CallStatus => statusOf(state, name, call),
 
-    /** Returns the actors in the slots of a host that have a timer before `untilMs`, after the first `skip`. */
-    timers(
-      state,
-      { host, untilMs, skip }: Pick<HostRequest, "host"> & { readonly untilMs: number; readonly skip: number },
-    ): { readonly names: readonly string[]; readonly more: boolean } {
-      const names: string[] = [];
-      let before = 0;
-      for (const [type, { slots, owners }] of state.types) {
-        for (const [slot, { wakeTimes }] of slots) {
-          if (owners.get(slot) !== host) continue;
-          for (const [id, atMs] of wakeTimes) {
-            if (atMs > untilMs || before++ < skip) continue;
-            if (names.length === TIMERS_PAGE_MAX) return { names, more: true };
-            names.push(`${type}/${id}`);
-          }
-        }
-      }
-      return { names, more: false };
-    },
+    /** Returns the due calls of a host, after a key. Further ones follow after `revision`, on its `dueTopic`. */
+    dueCalls: (state, { host, after }: Pick<HostRequest, "host"> & { readonly after: string }, { revision }) => ({
+      ...dueCallsOf(state, host, after),
+      revision,
+    }),
 
     /** Returns the saved actors of a type, named `room/`, slot by slot: those in `slot`, after the first `skip`. */
     list(

@@ -92,7 +92,7 @@ export class Placement {
       },
       changes: async function* (fromRevision) {
         for await (const { revision, change } of machine().changes({ topic: name, fromRevision, signal })) {
-          yield { revision, change: { key: name, ...change } };
+          if ("slots" in change) yield { revision, change: { key: name, ...change } };
         }
       },
     });

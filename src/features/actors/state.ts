@@ -19,13 +19,21 @@ export interface Host {
 /** A method that an actor has scheduled. */
 export interface ActorTimer {
   readonly id: string;
-  /** The time of day, in milliseconds since 1970. */
+  /** The time of day at the host that has scheduled it, in milliseconds since 1970. */
   readonly atMs: number;
   readonly method: string;
   /** The encoded arguments. */
   readonly args: Uint8Array;
   /** How many times the method has failed. */
   readonly failures: number;
+}
+
+/** A scheduled call whose time has come. */
+export interface DueCall extends Pick<ActorTimer, "id" | "failures"> {
+  /** The type and the id of the actor. */
+  readonly name: string;
+  /** Sorts after that of every call that fell due before. */
+  readonly key: string;
 }
 
 /** The last save of an actor. */
@@ -47,8 +55,6 @@ export interface SavedActor extends LastSave {
 export interface Slot {
   /** The saved actors, by id. */
   readonly actors: Map<string, SavedActor>;
-  /** The time of the next timer of each actor that has one. */
-  readonly wakeTimes: Map<string, number>;
 }
 
 /** The slots of a type of actors, by number. The owners are apart from the actors, because reading many small objects is slow. */
@@ -93,6 +99,8 @@ export interface State {
   /** The calls of scheduled methods that may run again, by the id of the timer, and then by type and lane. */
   readonly timerCalls: Map<string, Map<string, SavedCall>>;
   timerCallBytes: number;
+  /** By the id of the timer that has fired, in the order of their keys. */
+  readonly dueCalls: Map<string, DueCall>;
 }
 
 export interface SlotOwner {
@@ -122,7 +130,7 @@ export const SLOTS = 256;
 export const newType = (): TypeState => {
   const numbers = Array.from({ length: SLOTS }, (_, i) => i);
   return {
-    slots: new Map(numbers.map((slot) => [slot, { actors: new Map(), wakeTimes: new Map() }])),
+    slots: new Map(numbers.map((slot) => [slot, { actors: new Map() }])),
     owners: new Map(numbers.map((slot) => [slot, null])),
     tokens: new Map(numbers.map((slot) => [slot, 0])),
     moving: new Set(),

@@ -190,6 +190,35 @@ test("a scheduled call that fails is repeated until it succeeds", async () => {
   });
 });
 
+test("a scheduled call wakes its actor on time, and tries again if the actor can't load", async () => {
+  const ringsMs: number[] = [];
+  const alarm = actor({
+    name: "alarm",
+    idleAfterMs: 10,
+    version: 2,
+    state: () => ({}),
+    methods: {
+      set: ({ schedule }, atMs: number) => void schedule(atMs, "ring"),
+      ring: () => void ringsMs.push(Date.now()),
+    },
+  });
+  await withNode({ actors: [alarm] }, async (client) => {
+    const atMs = Date.now() + 2_000;
+    await client.actor(alarm, "a").set(atMs);
+    await client.actor(alarm, "a").set(atMs + 1_000);
+    await sleep(2_500);
+    // A process with an older version can't load the state.
+    Object.assign(alarm, { version: 1 });
+    await sleep(1_000);
+    Object.assign(alarm, { version: 2 });
+    await sleep(1_000);
+    assert.equal(
+      ringsMs.map((ms) => Math.floor((ms - atMs) / 100)),
+      [0, 20],
+    );
+  });
+});
+
 test("a method that interleaves answers while another one runs, from the saved state", async () => {
   let finish = (): void => {};
   const job = actor({

@@ -1,8 +1,9 @@
 /** The state machine that places and stores virtual actors. */
 
 import * as assert from "uvu/assert";
-import { actors, type SaveRequest, TIMERS_PAGE_MAX } from "../../../src/features/actors/machine.ts";
+import { actors, type SaveRequest } from "../../../src/features/actors/machine.ts";
 import { type CallAttempt, GENERATION_MS, saveCall } from "../../../src/features/actors/saved-calls.ts";
+import { DUE_PAGE_MAX, dueTopic } from "../../../src/features/actors/scheduled-calls.ts";
 import { decodeSlots, newType, SLOTS, type SlotOwner, slotOf } from "../../../src/features/actors/state.ts";
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
@@ -45,6 +46,7 @@ const saveRequest = (machine: Machine, given: Partial<SaveRequest> = {}): SaveRe
   saveId: 1,
   actor: { version: 1, state: Uint8Array.of(1), timers: [] },
   results: [],
+  timeMs: 0,
   ...given,
 });
 const callOf = (given: Partial<CallAttempt> = {}): CallAttempt => ({
@@ -189,32 +191,44 @@ test("the calls of a scheduled method are kept until two generations after its t
   assert.is(statusOf(machine, call), "forgotten");
 });
 
-test("a host learns which of its actors have timers", () => {
+const timerAt = (atMs: number, failures = 0) => ({
+  id: `${atMs}`,
+  atMs,
+  method: "ring",
+  args: Uint8Array.of(),
+  failures,
+});
+const withTimers = (...timers: ReturnType<typeof timerAt>[]) => ({ version: 1, state: Uint8Array.of(1), timers });
+
+test("a scheduled call is due after its delay by the clock of its host, until the actor saves its outcome", () => {
   const machine = newMachine();
   join(machine, "a");
-  const timers = [2_000, 1_000].map((atMs) => ({
-    id: `${atMs}`,
-    atMs,
-    method: "ring",
-    args: new Uint8Array(),
-    failures: 0,
-  }));
-  machine.command("save", saveRequest(machine, { actor: { version: 1, state: Uint8Array.of(1), timers } }));
-  const timersOf = (host: string, untilMs = 1_000, skip = 0) => machine.query("timers", { host, untilMs, skip });
-  assert.equal(timersOf("a", 999).names, []);
-  assert.equal(timersOf("a"), { names: ["room/lobby"], more: false });
-  assert.equal(timersOf("b").names, []);
-  const count = TIMERS_PAGE_MAX + 5;
-  for (let i = 1; i < count; i++) {
-    const { token } = ownerOf(machine, `${i}`);
-    const actor = { version: 1, state: Uint8Array.of(1), timers };
-    machine.command("save", saveRequest(machine, { name: `room/${i}`, token, actor }));
+  const due = (host = "a") => machine.query("dueCalls", { host, after: "" }).entries.map(({ id }) => id);
+  save(machine, [], { actor: withTimers(timerAt(1_100), timerAt(1_050), timerAt(7), timerAt(5)), timeMs: 1_000 });
+  machine.advance(49);
+  assert.equal([due(), due("b")], [["5", "7"], []]);
+  save(machine, [], { actor: withTimers(timerAt(1_100), timerAt(7), { ...timerAt(5, 1), atMs: 60 }), timeMs: 0 });
+  machine.advance(50);
+  assert.equal(due(), ["7"]);
+  machine.advance(10);
+  assert.equal([due(), machine.changes(dueTopic("a")).length], [["7", "1100", "5"], 4]);
+  save(machine, [], { actor: null });
+  assert.equal([due(), machine.timers], [[], 1]);
+});
+
+test("a host that gets a slot reads the calls that fell due without a host, page by page", () => {
+  const machine = newMachine();
+  join(machine, "a");
+  for (let i = 0; i <= DUE_PAGE_MAX / 100; i++) {
+    const actor = withTimers(...Array.from({ length: 100 }, (_, atMs) => timerAt(atMs)));
+    machine.command("save", saveRequest(machine, { name: `room/${i}`, token: ownerOf(machine, `${i}`).token, actor }));
   }
-  const [first, second] = [timersOf("a"), timersOf("a", 1_000, TIMERS_PAGE_MAX)];
-  assert.equal([first.more, second.more, second.names.length], [true, false, 5]);
-  assert.is(new Set([...first.names, ...second.names]).size, count);
-  machine.command("save", saveRequest(machine, { revision: 1 }));
-  assert.not(timersOf("a").names.includes("room/lobby"));
+  machine.command("leave", { host: "a" });
+  machine.advance(100);
+  join(machine, "b");
+  const first = machine.query("dueCalls", { host: "b", after: "" });
+  const second = machine.query("dueCalls", { host: "b", after: first.entries.at(-1)?.key ?? "" });
+  assert.equal([first.more, second.more, second.entries.length], [true, false, 100]);
 });
 
 test("only hosts with the newest version of a type get its slots", () => {
