@@ -175,8 +175,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/awake-actor.ts",
-        find: "else if (clock.nowMs() < deadlineMs) await this.#run(call, deadlineMs, null, resolve);",
-        replace: "else if (clock.nowMs() < deadlineMs) void this.#run(call, deadlineMs, null, resolve);",
+        find: "else if (clock.nowMs() < next.deadlineMs) await this.#run(next.call, next.deadlineMs, null, resolve);",
+        replace: "else if (clock.nowMs() < next.deadlineMs) void this.#run(next.call, next.deadlineMs, null, resolve);",
       },
     ],
   },
@@ -237,6 +237,14 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
         replace: "this.#lanes.take()",
       },
     ],
+  },
+  {
+    name: "due-calls-not-read-by-next-owner",
+    rule: "A host that gets a slot runs the calls that fell due before.",
+    profile: "faulty",
+    features: ["actors"],
+    faultKinds: ["client-crash", "client-pause", "kill"],
+    edits: [{ file: "features/actors/due-calls.ts", find: "? update.entries :", replace: "? [] :" }],
   },
   {
     name: "scheduled-calls-lost-in-move",
