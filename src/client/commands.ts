@@ -153,8 +153,9 @@ export class Commands {
 
   /** Numbers a command when it is first sent. A batch has consecutive numbers. */
   #admit(command: Command, last: Command | undefined): boolean {
-    // The oldest command opens the session for all.
-    if (this.#session === null) return command === this.#queue.requests.first;
+    // The oldest command opens the session for all. The others wait until it is back in the queue.
+    const { first } = this.#queue.requests;
+    if (this.#session === null || first?.attempt?.hasEffect === false) return command === first;
     if (last !== undefined && last.number + 1 !== (command.number || this.#nextNumber)) return false;
     if (command.number !== 0) return true;
     for (const { from } of this.#holds) if (command.position >= from) return false;

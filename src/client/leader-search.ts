@@ -208,10 +208,17 @@ function handle(step: Step, event: SearchEvent): void {
       return;
     }
     case "link-lost":
+      updateSource(search, event.url, { linkedTo: null });
+      handleLinkLost(step, event.url);
+      return;
     case "link-closed":
-      Object.assign(sources.get(event.url) ?? {}, { linkedTo: null, failure: null });
-      if (event.type === "link-lost") handleLinkLost(step, event.url);
+      updateSource(search, event.url, { linkedTo: null, failure: null });
   }
+}
+
+function updateSource({ sources }: Search, url: string, fields: Partial<Source>): void {
+  const source = sources.get(url);
+  if (source !== undefined) Object.assign(source, fields);
 }
 
 function handleLinkLost(step: Step, url: string): void {
@@ -309,7 +316,7 @@ function connect(step: Step): void {
   const { term, leader, isSuspect } = search.report;
   search.dueMs.connect = NEVER;
   if (leader === null || isSuspect) return;
-  Object.assign(search.sources.get(leader.url) ?? {}, { isWanted: true });
+  updateSource(search, leader.url, { isWanted: true });
   if (!isLinked(search, leader)) {
     scheduleRound(step);
     return;

@@ -46,4 +46,4 @@ export function noLeaderError(timeoutMs: number, sources: ReadonlyMap<string, So
 const findRejection = (all: readonly Source[]): RejectionCode | undefined =>
   Object.keys(REJECTION_CODES)
     .filter(isRejectionCode)
-    .find((code) => all.every(({ failure }) => failure?.code === REJECTION_CODES[code]));
+    .find((code) => all.every(({ linkedTo, failure }) => linkedTo === null && failure?.code === REJECTION_CODES[code]));

@@ -213,6 +213,21 @@ test("a session that expires while the client is idle causes no errors", () =>
     );
   }));
 
+test("commands keep their order if others are submitted in the turn in which the session opens", () =>
+  withFakes(async ({ client, n1 }) => {
+    const writer = await client();
+    await writer.get("log");
+    const read = writer.get("log"); // It is answered in one message with the request for the session.
+    const appends = [writer.append("log", "a")];
+    await read;
+    for (const letter of "bcdefgh") {
+      appends.push(writer.append("log", letter));
+      await null;
+    }
+    await Promise.all(appends);
+    assert.equal([(await writer.get("log"))?.value, n1.opened.all.length], ["abcdefgh", 1]);
+  }));
+
 test("if a leader does not answer the request for a session, the next leader opens one", () =>
   withFakes(async (fakes) => {
     const client = await fakes.client();

@@ -60,6 +60,15 @@ test("a suspected leader is connected again in the second round, if no other one
   assert.equal(tick(), ["subscribe", "announce", "connected"]);
 });
 
+test("the reason for which a link was closed is kept, and reported once", () => {
+  const { step, link } = start();
+  const closing = { code: 4000, reason: "the key was revoked", byUs: false };
+  link("d");
+  assert.equal(step({ type: "link-failed", url: "d", closing }), ["link-failed"]);
+  step({ type: "link-lost", url: "d" });
+  assert.equal(step({ type: "link-failed", url: "d", closing }), []);
+});
+
 test("all nodes are wanted while a call hangs", () => {
   const { step, tick, link, report, wanted, readings } = start();
   report("d", 1, "n1");
