@@ -6,6 +6,7 @@
 import { type ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import { emptyTree, type Tree } from "../platform/runtime/tree.ts";
 import { type ClusterTime, NO_TIME } from "./cluster-time.ts";
+import { DeferredSizes, sizeOfDeferred } from "./deferred-sizes.ts";
 import type { Timers } from "./machine.ts";
 
 /**
@@ -43,6 +44,8 @@ export class Deadlines {
     set: (id, delayMs, options) => this.set(options?.monotonic ? "monotonic" : "timer", id, delayMs, options?.data),
     clear: (id) => this.clear("timer", id),
   };
+  /** The memory of the timers. */
+  readonly sizes = new DeferredSizes((id) => this.#timers.get(id)?.data);
   readonly #orders: Record<DeadlineKind, Order> = { lease: newOrder(), monotonic: newOrder(), timer: newOrder() };
   /** By id. Timers of both kinds share their ids. */
   readonly #timers = new Map<string, Deadline>();
@@ -120,11 +123,14 @@ export class Deadlines {
     const deadline = { kind, id, data: copy, dueMs, sequence: ++this.#sequence };
     this.#byId(kind).set(id, deadline);
     this.#orders[kind].set(deadline, undefined);
+    if (kind !== "lease") this.sizes.add(id, sizeOfDeferred(id, data));
   }
 
   #remove(deadline: Deadline): void {
-    this.#byId(deadline.kind).delete(deadline.id);
-    this.#orders[deadline.kind].delete(deadline);
+    const { kind, id, data } = deadline;
+    this.#byId(kind).delete(id);
+    this.#orders[kind].delete(deadline);
+    if (kind !== "lease") this.sizes.add(id, -sizeOfDeferred(id, data));
   }
 
   #byId(kind: DeadlineKind): Map<string, Deadline> {

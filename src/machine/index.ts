@@ -9,7 +9,7 @@
  * | replica.ts, session.ts | applies entries to the machine, each command of a client session once |
  * | replica-snapshot.ts, snapshot-iterator.ts | snapshots of the machine and the sessions |
  * | cluster-time.ts, deadlines.ts | the time by the log, and the timers of all machines |
- * | quota.ts, size.ts | the bound on the memory of the state, and the estimate of that memory |
+ * | quota.ts, size.ts, deferred-sizes.ts | the bound on the memory of the state, and the estimate of that memory |
  * | digest.ts | the hash of a snapshot, by which replicas compare their states |
  * | typed/definition.ts | `machine()`, which defines a machine by plain functions |
  * | typed/typed-machine.ts, typed/command-effects.ts | runs such a machine |

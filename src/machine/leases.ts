@@ -11,7 +11,9 @@ import { LEASES_MAX } from "../platform/limits.ts";
 import { emptyTree, type Tree } from "../platform/runtime/tree.ts";
 import { encodeLeaseResult, type LeaseCommand } from "../transport/protocol/leases.ts";
 import { checkTimer, type Deadlines } from "./deadlines.ts";
+import { DeferredSizes, sizeOfDeferred } from "./deferred-sizes.ts";
 import type { Attachments } from "./machine.ts";
+import { countMaxOf } from "./quota.ts";
 
 /** Bounds the work of an entry. Beyond this number, each command or deadline fires only one attachment. */
 export const FIRED_PER_ENTRY_MAX = 500;
@@ -20,6 +22,8 @@ const PIECE_BYTES_MAX = 64 * 1024;
 const Item = { lease: 0, attachment: 1 } as const;
 /** The time to live of a lease that has ended, and exists only until its attachments have fired. */
 const ENDED = 0;
+/** The memory of a lease with its deadline. */
+const LEASE_BYTES = 384;
 const NO_DATA = new Uint8Array(0);
 
 interface Attachment {
@@ -42,6 +46,8 @@ export class Leases {
     },
     detach: (id) => this.#remove(id),
   };
+  /** The memory of the attachments. */
+  readonly sizes = new DeferredSizes((id) => this.#attached.get(this.#keys.get(id) ?? "")?.data);
   readonly #deadlines: Pick<Deadlines, "set" | "clear">;
   /** The time to live by the id of the lease. */
   readonly #leases: Tree<string, number> = emptyTree();
@@ -53,6 +59,7 @@ export class Leases {
   #handle: string | null = null;
   #lastToken = 0;
   #firedInEntry = 0;
+  #leasesMax = LEASES_MAX;
 
   constructor(deadlines: Pick<Deadlines, "set" | "clear">) {
     this.#deadlines = deadlines;
@@ -62,13 +69,19 @@ export class Leases {
     return this.#leases.size;
   }
 
+  /** The memory of the leases and their attachments. */
+  get bytes(): number {
+    return this.#leases.size * LEASE_BYTES + this.sizes.bytes;
+  }
+
   /** Returns null if the lease has ended. */
   ttlMsOf(id: string): number | null {
     const ttlMs = this.#leases.get(id) ?? ENDED;
     return ttlMs === ENDED ? null : ttlMs;
   }
 
-  beginEntry(): void {
+  beginEntry(quotaBytes: number): void {
+    this.#leasesMax = Math.min(LEASES_MAX, countMaxOf(quotaBytes, LEASE_BYTES));
     this.#firedInEntry = 0;
   }
 
@@ -78,7 +91,7 @@ export class Leases {
     switch (command.type) {
       case "open":
         if (this.#leases.has(id)) return encodeLeaseResult("ended");
-        if (this.#leases.size >= LEASES_MAX) return encodeLeaseResult("full");
+        if (this.#leases.size >= this.#leasesMax) return encodeLeaseResult("full");
         this.#leases.set(id, command.ttlMs);
         this.renew(id);
         return encodeLeaseResult("empty");
@@ -171,6 +184,7 @@ export class Leases {
   #add(handle: string, id: string, data: Uint8Array = NO_DATA): void {
     const key = handle + id;
     this.#keys.set(id, key);
+    this.sizes.add(id, sizeOfDeferred(id, data));
     this.#attached.set(key, { id, data: data.byteLength === 0 ? NO_DATA : new Uint8Array(data) });
   }
 
@@ -178,6 +192,7 @@ export class Leases {
     const key = this.#keys.size === 0 ? undefined : this.#keys.get(id);
     if (key === undefined) return;
     this.#keys.delete(id);
+    this.sizes.add(id, -sizeOfDeferred(id, this.#attached.get(key)?.data));
     this.#attached.delete(key);
   }
 }

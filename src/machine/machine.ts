@@ -49,7 +49,7 @@ export interface StateMachine {
    * it up to date instead of computing it. Equal states must have equal sizes, also after `restore`. Default: 0.
    */
   readonly bytes?: number;
-  /** @internal The size of caches, which `bytes` does not include. */
+  /** @internal The memory that evicting all caches would free, with that of their timers. */
   readonly cacheBytes?: number;
   /** @internal Drops old changes, and evicts from caches, until they fit. Called after every entry. */
   trim?(room: Room, context: ApplyContext): void;

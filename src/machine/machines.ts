@@ -12,6 +12,7 @@ import { checkOptions } from "../platform/options.ts";
 import { KEY_VALUE_STORE } from "../platform/security/rights.ts";
 import { type CallRejection, encodeCallResult, encodeInactive, inactive } from "../transport/protocol/machine-calls.ts";
 import { isForRootMachine, isInterfaceQuery, type Target, targetOf } from "../transport/protocol/target.ts";
+import { COLON } from "./deferred-sizes.ts";
 import {
   type ApplyContext,
   type ChangeListener,
@@ -25,8 +26,6 @@ import { closeSourcesAfter, takeFirstPiece } from "./snapshot-iterator.ts";
 import type { AnyMachine } from "./typed/definition.ts";
 import { type SnapshotLoader, TypedMachine, type TypedMachineOptions } from "./typed/typed-machine.ts";
 
-/** Separates the name of a machine from the id of its timer or the topic of its change. Names do not contain it. */
-const COLON = ":";
 /**
  * The first byte of a snapshot piece: the list of named machines, a piece of one of them, or a piece of the root
  * machine.

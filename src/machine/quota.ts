@@ -9,6 +9,7 @@
 
 import type { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import type { QuotaOwner } from "../transport/protocol/entry.ts";
+import type { DeferredChanges, DeferredSizes } from "./deferred-sizes.ts";
 
 /** The memory that all replicas may use for their state. */
 export interface Quota {
@@ -32,11 +33,11 @@ export interface Quota {
    * ```
    *
    * @param growth by how many bytes the state of the machine is about to grow
-   * @param machineBytes its size before that
+   * @param ownBytes its size before that
    */
-  admit(growth: number, machineBytes: number): void;
+  admit(growth: number, ownBytes: number): void;
   /** @internal */
-  admit(growth: number, machineBytes: number, claim: Claim): void;
+  admit(growth: number, ownBytes: number, claim: Claim): void;
 }
 
 /** @internal The owner of the data that is about to grow. */
@@ -47,6 +48,9 @@ export interface Claim {
   readonly share?: () => Share | null;
   /** Lets the command pass without room, within the reserve of the machine. See `CommandContext.useReserve`. */
   readonly usesReserve?: boolean;
+  /** The timers and attachments that the command changes, if its growth does not include them. */
+  readonly timers?: DeferredChanges;
+  readonly attachments?: DeferredChanges;
 }
 
 /** One of the names that share a machine. */
@@ -81,8 +85,17 @@ const MACHINE_FACTOR = 16;
 const RESERVE_SHARE = 1 / 32;
 /** The share of the free room that each history may take. */
 const HISTORY_SHARE = 1 / 8;
+/** The share for sessions, and again for their results, and for leases. Clients need them also if nothing is free. */
+export const CLIENTS_SHARE = 1 / 8;
 /** Nodes warn from this share of the quota on. The rule above rejects nothing up to four fifths. */
 export const WARNING_SHARE = 0.7;
+
+/** Returns how many sessions or leases of a size there may be. */
+export const countMaxOf = (quotaBytes: number, bytes: number): number =>
+  Math.floor((quotaBytes * CLIENTS_SHARE) / bytes);
+
+/** For commands that must not fail. */
+export const UNLIMITED: Quota = { bytes: Number.POSITIVE_INFINITY, admit: () => {} };
 
 /** How much of its reserve a machine has used. Whatever it deletes afterwards refills the reserve. */
 interface UsedReserve {
@@ -98,12 +111,16 @@ export interface QuotaState {
   readonly usedReserves: ReadonlyMap<string, UsedReserve>;
 }
 
+const ROOT: Claim = { machine: "" };
+
 export const NO_QUOTA: QuotaState = { bytes: Number.POSITIVE_INFINITY, usedReserves: new Map() };
 
 /** The sizes that a quota needs from its replica. */
 export interface Usage {
   /** Returns the size of the whole state. Caches do not count, because they give way. */
   usedBytes(): number;
+  timers(): DeferredSizes;
+  attachments(): DeferredSizes;
 }
 
 export class ReplicaQuota implements Quota {
@@ -136,6 +153,15 @@ export class ReplicaQuota implements Quota {
     this.#usedReserves = new Map(usedReserves);
   }
 
+  /** The same quota for the commands of timers, which all use the reserve. */
+  get withReserve(): Quota {
+    return {
+      bytes: this.#bytes,
+      admit: (growth: number, ownBytes: number, claim: Claim = ROOT) =>
+        this.admit(growth, ownBytes, { ...claim, usesReserve: true }),
+    };
+  }
+
   /** All caches together are treated like one name, which evicts instead of being rejected. */
   get room(): Room {
     const freeBytes = Math.max(0, this.#bytes - this.#usage.usedBytes());
@@ -146,8 +172,12 @@ export class ReplicaQuota implements Quota {
   }
 
   /** @throws OverQuota */
-  admit(bytes: number, machineBytes: number, { machine, share, usesReserve }: Claim = { machine: "" }): void {
+  admit(growth: number, ownBytes: number, claim: Claim = ROOT): void {
+    const { machine, share, usesReserve } = claim;
+    const [timers, attachments] = [this.#usage.timers(), this.#usage.attachments()];
+    const bytes = growth + timers.growthOf(machine, claim.timers) + attachments.growthOf(machine, claim.attachments);
     if (bytes <= 0) return;
+    const machineBytes = ownBytes + timers.bytesOf(machine) + attachments.bytesOf(machine);
     const rejectedName = this.#findNameWithoutRoom(bytes, machineBytes, share);
     const reserve = this.#usedReserves.get(machine);
     if (rejectedName === null && reserve === undefined) return;

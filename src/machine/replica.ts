@@ -22,7 +22,7 @@ import {
 import { callsAmong, decodeLeaseCommand, isLeaseCommand } from "../transport/protocol/leases.ts";
 import { describeCall } from "../transport/protocol/target.ts";
 import { advanceTime, type ClusterTime } from "./cluster-time.ts";
-import { Deadlines } from "./deadlines.ts";
+import { type Deadline, Deadlines } from "./deadlines.ts";
 import { Leases } from "./leases.ts";
 import {
   type ApplyContext,
@@ -32,7 +32,7 @@ import {
   type StateMachine,
   type SupportedMachine,
 } from "./machine.ts";
-import { OverQuota, ReplicaQuota } from "./quota.ts";
+import { OverQuota, type Quota, ReplicaQuota, UNLIMITED } from "./quota.ts";
 import {
   checkProtocolVersion,
   deadlinePieces,
@@ -73,6 +73,9 @@ export interface ReplicaTracer {
 /** Called when the machine throws an error while it applies an entry. */
 type OnMachineFailure = (index: number, error: string) => void;
 
+/** A timer whose command finds no room in the quota fires again after this time. */
+const POSTPONED_MS = 5_000;
+
 export class Replica {
   readonly #machine: StateMachine;
   readonly #onFailure: OnMachineFailure;
@@ -81,7 +84,11 @@ export class Replica {
   /** The size of the stored results of all sessions. */
   #storedBytes = 0;
   #revokedKeys: ReadonlySet<string> = new Set();
-  readonly #quota = new ReplicaQuota({ usedBytes: () => this.stateBytes });
+  readonly #quota = new ReplicaQuota({
+    usedBytes: () => this.stateBytes,
+    timers: () => this.#deadlines.sizes,
+    attachments: () => this.#leases.sizes,
+  });
   /** The number of snapshots taken so far. */
   #snapshotCount = 0;
   #appliedIndex = 0;
@@ -158,7 +165,9 @@ export class Replica {
 
   /** The estimated memory of the state, without caches. */
   get stateBytes(): number {
-    return (this.#machine.bytes ?? 0) + this.#sessions.size * SESSION_BYTES + this.#storedBytes;
+    const { bytes = 0, cacheBytes = 0 } = this.#machine;
+    const sessionBytes = this.#sessions.size * SESSION_BYTES + this.#storedBytes;
+    return bytes - cacheBytes + sessionBytes + this.#deadlines.sizes.bytes + this.#leases.bytes;
   }
 
   /** The limit of `stateBytes`. Infinity until a leader has set it. */
@@ -203,7 +212,7 @@ export class Replica {
     if (decoded === null || times === null) return null;
     this.#deadlines.time = advanceTime(this.time, term, times, decoded.type === "tick" ? decoded.readings : []);
     this.#position = 0;
-    this.#leases.beginEntry();
+    this.#leases.beginEntry(this.#quota.bytes);
     const applied = this.#applyPayload(index, decoded);
     this.#machine.trim?.(this.#quota.room, this.#nextContext());
     return applied;
@@ -225,9 +234,9 @@ export class Replica {
         return { type: "sessions-expired", count: idle.length };
       }
       case "tick":
-        for (const { kind, id, data } of this.#deadlines.takeDue()) {
-          if (kind === "lease") this.#leases.end(id, this.#fire);
-          else this.#fire(id, data);
+        for (const deadline of this.#deadlines.takeDue()) {
+          if (deadline.kind === "lease") this.#leases.end(deadline.id, this.#fire);
+          else this.#fireTimer(deadline);
         }
         return { type: "ticked" };
       case "renew-leases":
@@ -389,27 +398,27 @@ export class Replica {
     return copy;
   }
 
-  #nextContext(): ApplyContext {
+  #nextContext(quota: Quota = this.#quota): ApplyContext {
     const { time, timers } = this.#deadlines;
     const { timeMs, elapsedMs } = time;
     const { attachments } = this.#leases;
-    return {
-      index: this.#appliedIndex,
-      position: this.#position++,
-      timeMs,
-      elapsedMs,
-      timers,
-      attachments,
-      quota: this.#quota,
-    };
+    return { index: this.#appliedIndex, position: this.#position++, timeMs, elapsedMs, timers, attachments, quota };
   }
 
-  readonly #fire = (id: string, data: Uint8Array): void => {
+  /** Unlike an attachment, a timer can set itself again, and so grow without end. */
+  #fireTimer({ kind, id, data }: Deadline): void {
+    if (!this.#fire(id, data, this.#quota.withReserve)) this.#deadlines.set(kind, id, POSTPONED_MS, data);
+  }
+
+  /** Returns false if the quota has no room. */
+  readonly #fire = (id: string, data: Uint8Array, quota = UNLIMITED): boolean => {
     try {
-      this.#machine.fire?.(id, data, this.#nextContext());
+      this.#machine.fire?.(id, data, this.#nextContext(quota));
     } catch (error) {
+      if (error instanceof OverQuota) return false;
       this.#onFailure(this.#appliedIndex, messageOf(error));
     }
+    return true;
   };
 
   #applyCommand(command: Uint8Array, traceparent: string): Outcome {

@@ -2,6 +2,7 @@
 
 import type { Tree } from "../platform/runtime/tree.ts";
 import type { Outcome } from "../transport/protocol/entry.ts";
+import { CLIENTS_SHARE, countMaxOf } from "./quota.ts";
 import { BINARY_BYTES, sizeOfText } from "./size.ts";
 
 export interface Session {
@@ -37,10 +38,8 @@ export const newSession = (snapshotCount: number, secret: string): Session => ({
 /** The memory of a session without its outcomes. */
 export const SESSION_BYTES = 256;
 const OUTCOME_BYTES = 64;
-/** The share of the quota for the sessions, and again for their stored results. A full cluster still needs both. */
-const QUOTA_SHARE = 1 / 8;
 
-export const sessionsMaxOf = (quotaBytes: number): number => Math.floor((quotaBytes * QUOTA_SHARE) / SESSION_BYTES);
+export const sessionsMaxOf = (quotaBytes: number): number => countMaxOf(quotaBytes, SESSION_BYTES);
 
 /** The limit for the stored results of all sessions. When it is reached, each session can still store `SHARE_BYTES_MIN`. */
 const STORED_BYTES_MAX = 64 * 1024 * 1024;
@@ -55,7 +54,7 @@ const SHARE_BYTES_MIN = 32 * 1024;
  * @param storedBytes the size of the stored results of all sessions
  */
 export function storedShare(storedBytes: number, quotaBytes: number): number {
-  const freeBytes = Math.min(STORED_BYTES_MAX, quotaBytes * QUOTA_SHARE) - storedBytes;
+  const freeBytes = Math.min(STORED_BYTES_MAX, quotaBytes * CLIENTS_SHARE) - storedBytes;
   return Math.max(SHARE_BYTES_MIN, Math.min(SHARE_BYTES_MAX, freeBytes / 4));
 }
 

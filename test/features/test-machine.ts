@@ -2,6 +2,7 @@
 
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { type ApplyContext, type Attachments, Machines, type Timers } from "../../src/machine/index.ts";
+import { UNLIMITED } from "../../src/machine/quota.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import { decodeValue } from "../../src/platform/codec/value-codec.ts";
 import {
@@ -11,7 +12,6 @@ import {
   encodeCall,
   type MachineCall,
 } from "../../src/transport/protocol/machine-calls.ts";
-import { UNLIMITED } from "../machine/no-quota.ts";
 
 type Functions = Readonly<Record<string, (state: never, args: never, context: never) => unknown>>;
 type ArgsOf<F> = F extends (state: never, args: infer Args, context: never) => unknown ? Args : never;

@@ -230,6 +230,8 @@ export class TypedMachine implements StateMachine {
           machine: definition.name,
           share: () => this.#shareOf(args),
           usesReserve: effects.usesReserve,
+          timers: Array.from(effects.timers, ([id, timer]) => [id, timer?.data ?? null]),
+          attachments: effects.attachments,
         }),
     );
     effects.end();

@@ -7,6 +7,7 @@ import * as v from "valibot";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import type { ApplyContext, Timers } from "../../../src/machine/index.ts";
 import { Machines } from "../../../src/machine/machines.ts";
+import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { type AnyMachine, changesOf, machine, Rejection, validateArgs } from "../../../src/machine/typed/definition.ts";
 import { decodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
@@ -19,7 +20,6 @@ import {
 } from "../../../src/transport/protocol/machine-calls.ts";
 import { suite } from "../../support/suite.ts";
 import { withGenerators } from "../generator-snapshots.ts";
-import { UNLIMITED } from "../no-quota.ts";
 
 const test = suite("typed machine");
 

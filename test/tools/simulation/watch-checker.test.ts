@@ -6,9 +6,9 @@ import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { encodeCommand, type KeyValueCommand } from "../../../src/features/key-value/payloads.ts";
 import type { TransactionCommand } from "../../../src/features/key-value/transaction-payloads.ts";
 import type { ApplyContext } from "../../../src/machine/index.ts";
+import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { WatchChecker } from "../../../src/tools/simulation/workloads/key-value/watch-checker.ts";
-import { UNLIMITED } from "../../machine/no-quota.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("simulation: watch checker");

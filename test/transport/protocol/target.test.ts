@@ -13,6 +13,7 @@ import {
 } from "../../../src/features/key-value/payloads.ts";
 import type { Operation, TransactionCommand } from "../../../src/features/key-value/transaction-payloads.ts";
 import { type ApplyContext, Machines, machine } from "../../../src/machine/index.ts";
+import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { ByteReader, ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { decodeCallResult, encodeCall, type MachineCall } from "../../../src/transport/protocol/machine-calls.ts";
 import {
@@ -23,7 +24,6 @@ import {
   targetOf,
   writeTarget,
 } from "../../../src/transport/protocol/target.ts";
-import { UNLIMITED } from "../../machine/no-quota.ts";
 import { runs, suite } from "../../support/suite.ts";
 
 const test = suite("protocol: target");

@@ -1,0 +1,56 @@
+/** The memory of timers and of attachments to leases. The replica keeps them, but they count for their machines. */
+
+import { BINARY_BYTES, sizeOfText } from "./size.ts";
+
+/** Separates the name of a machine from the id of its timer or the topic of its change. Names do not contain it. */
+export const COLON = ":";
+
+/** An item with its places in the indexes. */
+const ITEM_BYTES = 192;
+
+/** Returns the size of a timer or an attachment. */
+export const sizeOfDeferred = (id: string, data?: Uint8Array): number =>
+  ITEM_BYTES + sizeOfText(id) + (data === undefined || data.byteLength === 0 ? 0 : BINARY_BYTES + data.byteLength);
+
+/** The timers or attachments that a command is about to set, with the ids within its machine. Null clears one. */
+export type DeferredChanges = Iterable<readonly [id: string, data: Uint8Array | null]>;
+
+export class DeferredSizes {
+  readonly #dataOf: (id: string) => Uint8Array | undefined;
+  #bytes = 0;
+  readonly #byMachine = new Map<string, number>();
+
+  /** @param dataOf returns the data of an item, if it exists */
+  constructor(dataOf: (id: string) => Uint8Array | undefined) {
+    this.#dataOf = dataOf;
+  }
+
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  bytesOf(machine: string): number {
+    return this.#byMachine.get(machine) ?? 0;
+  }
+
+  /** Returns by how much the changes would increase `bytes`. */
+  growthOf(machine: string, changes: DeferredChanges = []): number {
+    let growth = 0;
+    for (const [ownId, data] of changes) {
+      const id = machine + COLON + ownId;
+      const present = this.#dataOf(id);
+      growth +=
+        (data === null ? 0 : sizeOfDeferred(id, data)) - (present === undefined ? 0 : sizeOfDeferred(id, present));
+    }
+    return growth;
+  }
+
+  /** @param bytes negative for an item that is removed */
+  add(id: string, bytes: number): void {
+    const machine = id.slice(0, Math.max(0, id.indexOf(COLON)));
+    const sum = this.bytesOf(machine) + bytes;
+    this.#bytes += bytes;
+    if (sum === 0) this.#byMachine.delete(machine);
+    else this.#byMachine.set(machine, sum);
+  }
+}
