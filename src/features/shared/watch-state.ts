@@ -1,5 +1,6 @@
 /** Watches with an initial state: first everything that exists, then each change, in order and without a gap. */
 
+import type { ChangesOptions, Emission } from "../../client/machine-client.ts";
 import { hasCode } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { retryUntilAvailable } from "./retry.ts";
@@ -75,4 +76,24 @@ export async function* watchState<Entry extends WithKey, Change extends WithKey>
       if (!hasCode(error, "COMPACTED")) throw error;
     }
   }
+}
+
+/**
+ * Waits for the first change of a machine's topic after a revision. Returns null if the cluster no longer keeps the
+ * changes since then: the caller has to ask for the state again.
+ *
+ * @throws ConclaveError `ABORTED`, `CLOSED`
+ */
+export async function nextChange<Change>(
+  machine: { changes(options: ChangesOptions): AsyncIterable<Emission<Change>> },
+  topic: string,
+  revision: number,
+  signal: AbortSignal,
+): Promise<Change | null> {
+  try {
+    for await (const { change } of machine.changes({ topic, fromRevision: revision + 1, signal })) return change;
+  } catch (error) {
+    if (!hasCode(error, "COMPACTED")) throw error;
+  }
+  return null;
 }
