@@ -46,6 +46,8 @@ export class LogObserver {
   /** The newest command or timer that any replica has applied. */
   #last = { index: 0, position: 0, elapsedMs: 0 };
   #latestTimeMs = 0;
+  /** The ids that are attached to leases. They fire like timers. */
+  readonly #attached = new Set<string>();
 
   constructor(context: WorkloadContext) {
     this.#context = context;
@@ -88,7 +90,7 @@ export class LogObserver {
           machines.fire?.(id, data, context);
           return;
         }
-        this.timers.fire(id);
+        if (!this.#attached.delete(id)) this.timers.fire(id);
         machines.fire?.(id, data, this.#observeTimers(context));
         const end = id.indexOf(":");
         this.#report(machines, id.slice(0, end), { type: "timer", id: id.slice(end + 1) });
@@ -118,6 +120,17 @@ export class LogObserver {
         clear: (id) => {
           this.timers.clear(id);
           context.timers.clear(id);
+        },
+      },
+      attachments: {
+        ...context.attachments,
+        attach: (id, data) => {
+          context.attachments.attach(id, data);
+          this.#attached.add(id);
+        },
+        detach: (id) => {
+          this.#attached.delete(id);
+          context.attachments.detach(id);
         },
       },
     };
