@@ -5,11 +5,11 @@
  * further faults wait. A correct cluster catches up soon and the faults continue; a stuck one exceeds the time limit.
  */
 
-import { isRetryable } from "../../../features/shared/retry.ts";
 import type { SimulatedCluster } from "../cluster/cluster.ts";
 import type { SimulatedClient } from "../cluster/external-clients.ts";
 import type { ClusterContext } from "../cluster/settings.ts";
 import type { Count } from "../coverage.ts";
+import { isUnavailable } from "../expected-errors.ts";
 import type { IdlePeriods } from "../faults/idle-periods.ts";
 import type { Workload } from "../workload.ts";
 
@@ -141,7 +141,7 @@ export class LivenessChecker {
         () => this.#calls.delete(client),
         (error: unknown) => {
           wait.error = error;
-          if (isRetryable(error)) context.scheduler.schedule(this.#timeoutMs, "workload", client.process, call);
+          if (isUnavailable(error)) context.scheduler.schedule(this.#timeoutMs, "workload", client.process, call);
           else if (this.#options.cluster.allClients.includes(client)) context.report("workload", String(error));
         },
       );

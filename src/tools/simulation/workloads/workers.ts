@@ -1,6 +1,5 @@
 /** Runs the workload: starts the clients and their workers, and replaces clients that were killed. */
 
-import { isRetryable } from "../../../features/shared/retry.ts";
 import { ConclaveError, hasCode } from "../../../platform/errors.ts";
 import type { SimulatedCluster } from "../cluster/cluster.ts";
 import type { SimulatedClient } from "../cluster/external-clients.ts";
@@ -10,6 +9,7 @@ import type { Undo } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";
 import { type ClockRates, INACCURATE_CLOCKS } from "../engine/process.ts";
 import type { Scheduler } from "../engine/scheduler.ts";
+import { isUnavailable } from "../expected-errors.ts";
 import type { IdlePeriods } from "../faults/idle-periods.ts";
 import type { ReportViolation } from "../invariants.ts";
 import type { Worker, WorkerGroup, Workload } from "../workload.ts";
@@ -215,7 +215,7 @@ export class Workers {
       };
       group.work(worker).then(done, (error) => {
         const isClosed = !this.#pending.has(worker.name) && hasCode(error, "CLOSED");
-        if (isRetryable(error) || isClosed) done();
+        if (isUnavailable(error) || isClosed) done();
         else report("workload", String(error));
       });
     };

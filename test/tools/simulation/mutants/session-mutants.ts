@@ -72,6 +72,26 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "internal-code-reaches-caller",
+    rule: "A client follows the leader, and does not pass `NOT_LEADER` on to its caller.",
+    profile: "faulty",
+    edits: [{ file: "platform/retry.ts", find: "NOT_LEADER: NOT_DONE_HERE,", replace: "NOT_LEADER: FINAL," }],
+  },
+  {
+    name: "ended-request-still-sent",
+    rule: "A request is not sent after its call has ended.",
+    profile: "faulty",
+    features: ["key-value"],
+    edits: [
+      {
+        file: "client/request-queue.ts",
+        find: "    this.queue?.remove(this);",
+        replace: "    if (this.attempt !== null) this.queue?.remove(this);",
+      },
+      { file: "client/request-queue.ts", find: " && !request.hasEnded);", replace: ");" },
+    ],
+  },
+  {
     name: "one-deadline-for-all",
     rule: "A call ends at its own deadline, even if others have a later one.",
     profile: "adversarial",

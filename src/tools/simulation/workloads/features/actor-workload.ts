@@ -4,9 +4,9 @@ import { Actors } from "../../../../features/actors/client.ts";
 import type { ActorClient } from "../../../../features/actors/definition.ts";
 import { actors } from "../../../../features/actors/machine.ts";
 import { GAP, type Messenger } from "../../../../features/actors/messages.ts";
-import { isRetryable } from "../../../../features/shared/retry.ts";
 import { Rejection } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
+import { isUnavailable } from "../../expected-errors.ts";
 import type { Worker } from "../../workload.ts";
 import {
   createJournal,
@@ -214,7 +214,7 @@ class ActorWorkload implements FeatureWorkload {
       const earlierRuns = (this.#runs.get(`forward ${call}`) ?? 0) - (hasCode(error, "MACHINE_MISSING") ? 0 : 1);
       if (!hasCode(error, "UNKNOWN_OUTCOME") && earlierRuns <= 0) this.#failed.add(call);
       if (error instanceof Rejection && error.code === "REFUSED") return true;
-      if (isRetryable(error) || hasCode(error, "CLOSED")) return false;
+      if (isUnavailable(error) || hasCode(error, "CLOSED")) return false;
       // All hosts of the new version have left.
       if (this.#hasVersions && hasCode(error, "MACHINE_MISSING")) return false;
       throw error;
@@ -296,7 +296,7 @@ class ActorWorkload implements FeatureWorkload {
           follower.length = Math.max(follower.length, dropped + calls.length);
           return;
         } catch (error) {
-          if (!isRetryable(error) && !hasCode(error, "MACHINE_MISSING")) throw error;
+          if (!isUnavailable(error) && !hasCode(error, "MACHINE_MISSING")) throw error;
           await worker.sleep(DURATION_MS_MAX);
         }
       }

@@ -1,9 +1,9 @@
 /** Clients of a user's state machine: checks its results, its changes, its timers and its upgrade. */
 
 import type { Emission } from "../../../../client.ts";
-import { isRetryable } from "../../../../features/shared/retry.ts";
 import { Rejection } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
+import { isUnavailable } from "../../expected-errors.ts";
 import type { Worker } from "../../workload.ts";
 import { ChangeChecker } from "../change-checker.ts";
 import { ACCOUNTS, type BankChange, type Books, bank, INITIAL_BALANCE, oldBank, type Receipt } from "./bank.ts";
@@ -134,7 +134,7 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
         if (isNewClient && prng.chance(SUBSCRIBER_SHARE)) await subscribe(worker, timeoutMs);
         else await work(worker, timeoutMs);
       } catch (error) {
-        if (!isRetryable(error) && !(error instanceof Rejection)) throw error;
+        if (!isUnavailable(error) && !(error instanceof Rejection)) throw error;
         if (wasActive && hasCode(error, "MACHINE_INACTIVE")) report("upgrade-without-outage", error.message);
       }
       checkSubscribers();

@@ -1,9 +1,9 @@
 /** The interface between the workload of one feature, such as locks, and the workload that combines them. */
 
 import { CLOCK_DRIFT_MAX } from "../../../../features/shared/keep-alive.ts";
-import { isRetryable } from "../../../../features/shared/retry.ts";
 import type { AnyMachine } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
+import { isUnavailable } from "../../expected-errors.ts";
 import type { Worker, WorkloadContext } from "../../workload.ts";
 import type { LogObserver } from "./log-observer.ts";
 
@@ -37,7 +37,7 @@ const ROUNDING = 1e-9;
 
 /** Returns true for the errors with which a call may end while faults occur, or if its signal is aborted. */
 export const isExpected = (error: unknown): boolean =>
-  isRetryable(error) || hasCode(error, "ABORTED", "CLOSED", "LOST");
+  isUnavailable(error) || hasCode(error, "ABORTED", "CLOSED", "LOST");
 
 /** Continues a call without waiting for it. Any error but that of a closed client is a violation. */
 export function runInBackground({ report }: WorkloadContext, { name }: Worker, call: Promise<unknown>): void {

@@ -2,7 +2,7 @@
 
 import type { CallOptions, ReadOptions } from "../../../../client.ts";
 import { KeyValueMachine } from "../../../../features/key-value/machine.ts";
-import { ConclaveError, type ErrorCode, hasCode } from "../../../../platform/errors.ts";
+import { ConclaveError, hasCode } from "../../../../platform/errors.ts";
 import { type Call, History, type Moment } from "../../../testing/history.ts";
 import {
   getObservedRevisions,
@@ -15,6 +15,7 @@ import { checkLinearizability } from "../../../testing/linearizability.ts";
 import { checkClientOrder, checkRealTimeOrder, type RevisionSpan, type WrongOrder } from "../../../testing/order.ts";
 import { RecordedClient } from "../../../testing/recorded-client.ts";
 import { INACCURATE_CLOCKS } from "../../engine/process.ts";
+import { isUnavailable } from "../../expected-errors.ts";
 import type { Worker, Workload, WorkloadContext } from "../../workload.ts";
 import { createTransaction, TRANSACTION_KEYS } from "./random-transaction.ts";
 import { ReadProbes } from "./read-probes.ts";
@@ -47,17 +48,6 @@ const STALE_READ_TIMEOUT_MS_MAX = 600;
 const TIMEOUT_TOLERANCE_MS = 1;
 /** Enough for histories with many unknown outcomes. */
 const CHECK_STEPS_MAX = 100_000_000;
-
-/** The errors that calls may end with while faults occur, or if their timeout is short. */
-const EXPECTED_ERRORS: readonly ErrorCode[] = [
-  "TIMEOUT",
-  "UNKNOWN_OUTCOME",
-  "CLOSED",
-  "NO_LEADER",
-  "BUSY",
-  "DISK_FULL",
-  "DIVERGED",
-];
 
 interface StaleRead {
   readonly key: string;
@@ -179,7 +169,7 @@ export function keyValueWorkload({
         else await run(() => recorded.delete(key, options));
       } catch (error) {
         if (!(error instanceof ConclaveError)) throw error;
-        if (!EXPECTED_ERRORS.includes(error.code)) report("workload", String(error));
+        if (!isUnavailable(error) && error.code !== "CLOSED") report("workload", String(error));
       }
     },
     probe: (client, options) => (isReadOnly() ? client.get("liveness", options) : client.put("liveness", "", options)),
