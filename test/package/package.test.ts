@@ -53,17 +53,17 @@ if (SKIP_REASON !== null) {
     assert.equal(outsideOfDist, ["LICENSE", "README.md", "package.json"]);
     const notCode = files.filter((file) => file.startsWith("dist/") && !/\.(js|d\.ts)$/.test(file));
     assert.equal(notCode, [
-      "dist/tools/cli/init/Dockerfile",
-      "dist/tools/cli/init/compose.yaml",
-      "dist/tools/cli/init/conclave-backup.service",
-      "dist/tools/cli/init/conclave-backup.timer",
-      "dist/tools/cli/init/conclave@.service",
-      "dist/tools/cli/init/kubernetes-backup.yaml",
-      "dist/tools/cli/init/kubernetes-restore.yaml",
-      "dist/tools/cli/init/kubernetes.yaml",
-      "dist/tools/cli/monitoring/alerts.yml",
-      "dist/tools/cli/monitoring/dashboard.json",
-      "dist/platform/config/cluster.config.schema.json",
+      "dist/cli/init/Dockerfile",
+      "dist/cli/init/compose.yaml",
+      "dist/cli/init/conclave-backup.service",
+      "dist/cli/init/conclave-backup.timer",
+      "dist/cli/init/conclave@.service",
+      "dist/cli/init/kubernetes-backup.yaml",
+      "dist/cli/init/kubernetes-restore.yaml",
+      "dist/cli/init/kubernetes.yaml",
+      "dist/cli/monitoring/alerts.yml",
+      "dist/cli/monitoring/dashboard.json",
+      "dist/config/cluster.config.schema.json",
       "dist/require/package.json",
     ]);
     const unwanted = files.filter((file) => /\.bench\.|json-schema/.test(file));
@@ -145,16 +145,28 @@ if (SKIP_REASON !== null) {
     });
   });
 
-  slow("client.min.js is one small module without imports, with the same exports as conclave/client", async () => {
-    const { package: folder } = await installed;
-    const text = readFileSync(path.join(folder, "dist", "client.min.js"), "utf8");
-    const bytes = gzipSync(text, { level: 9 }).byteLength;
-    assert.ok(bytes < PAGE_BYTES_MAX, `${bytes} bytes`);
-    assert.not.match(text, /\bimport\b|\brequire\b|\beval\b|\bFunction\(/);
-    const page = await import(path.join(folder, "dist", "client.min.js"));
-    const other = await import(path.join(folder, "dist", "client.js"));
-    assert.equal(Object.keys(page), Object.keys(other));
-    assert.equal(Object.keys(page.ERROR_CODES), Object.keys(other.ERROR_CODES));
+  slow(
+    "client.min.js is one small module with the exports of conclave/client, and loads croner on demand",
+    async () => {
+      const { package: folder } = await installed;
+      const text = readFileSync(path.join(folder, "dist", "client.min.js"), "utf8");
+      const bytes = gzipSync(text, { level: 9 }).byteLength;
+      assert.ok(bytes < PAGE_BYTES_MAX, `${bytes} bytes`);
+      assert.equal(text.match(/\bimport\b[^)]*|\brequire\b(?!-)|\beval\b|\bFunction\(/g), ["import(`./croner.min.js`"]);
+      assert.type((await import(path.join(folder, "dist", "croner.min.js"))).Cron, "function");
+      const page = await import(path.join(folder, "dist", "client.min.js"));
+      const other = await import(path.join(folder, "dist", "client.js"));
+      assert.equal(Object.keys(page), Object.keys(other));
+      assert.equal(Object.keys(page.ERROR_CODES), Object.keys(other.ERROR_CODES));
+    },
+  );
+
+  slow("a stack trace of the package names its functions, and leads to readable code", async () => {
+    const { machine } = await import(path.join((await installed).package, "dist", "index.js"));
+    const stack = await Promise.try(() => machine({ nmae: "counter" })).catch((error) => error.stack);
+    const [, file = "", line] = /at machine \((\S+):(\d+):\d+\)/.exec(stack) ?? [];
+    assert.ok(file, stack);
+    assert.match(readFileSync(new URL(file), "utf8").split("\n")[Number(line) - 1] ?? "", /^\s+\w.{0,120}$/);
   });
 
   /** The results of the simulated run on each runtime. */
@@ -185,7 +197,7 @@ if (SKIP_REASON !== null) {
     const { project } = await installed;
     const node = path.join(await runtimes, "node_modules", `node-${NODES[0]}`, "bin", "node");
     const program = writeProgram(project, "program.cjs", COMMON_JS);
-    assert.equal(JSON.parse(await run(node, [program], project)), ["hello", false, true]);
+    assert.equal(JSON.parse(await run(node, [program], project)), ["hello", false, true, "INVALID_ARGUMENT"]);
   });
 
   slow("the package runs on Deno", () => runServer(bin("deno"), ["run", "--allow-all"]));

@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import type { Command } from "commander";
 import { invalidArgument } from "./console/index.ts";
-import { TYPED_COMMAND } from "./processes/child.ts";
+import { TEMPLATES, TYPED_COMMAND } from "./processes/child.ts";
 
 export const define = (command: Command) =>
   command
@@ -80,7 +80,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   const dockerfile = path.join(path.relative(".", out), "Dockerfile").replaceAll(path.sep, "/");
   const build = isProject ? "." : `{ context: "${project}", dockerfile: "${dockerfile}" }`;
   for (const file of target.files) {
-    const template = readFileSync(path.join(import.meta.dirname, "init", file), "utf8");
+    const template = readFileSync(path.join(TEMPLATES, file), "utf8");
     const text = template.replaceAll(TEMPLATE_NAME, name).replace("build: .", () => `build: ${build}`);
     writeFileSync(path.join(out, file), text, { flag: "wx" });
   }

@@ -7,8 +7,11 @@ import { fileURLToPath } from "node:url";
 const isBuilt = import.meta.url.endsWith(".js");
 const fileOf = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url));
 
+/** The folder with the templates of `conclave init`. In the package, this module is in dist/cli or dist/chunks. */
+export const TEMPLATES = fileOf(isBuilt ? "../cli/init" : "../init");
+
 /** The program that runs every command. */
-export const COMMAND_LINE = fileOf(isBuilt ? "../main.js" : "../../../../scripts/conclave.ts");
+export const COMMAND_LINE = fileOf(isBuilt ? "../cli/main.js" : "../../../../scripts/conclave.ts");
 
 /** The text that users type before the name of a command. */
 export const TYPED_COMMAND = isBuilt ? "npx conclave" : "node scripts/conclave.ts";
