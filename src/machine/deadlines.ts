@@ -71,6 +71,12 @@ export class Deadlines {
     return leftMs;
   }
 
+  /** Returns how long after `time` a tick would not fire a deadline yet; 0 if it is not set. */
+  dueInMs(kind: DeadlineKind, id: string): number {
+    const deadline = this.#byId(kind).get(id);
+    return deadline === undefined ? 0 : deadline.dueMs - this.#nowMs(deadline.kind);
+  }
+
   /** Sets or replaces a deadline. @throws like `checkTimer` */
   set(kind: DeadlineKind, id: string, delayMs: number, data?: Uint8Array): void {
     checkTimer(id, delayMs);

@@ -114,7 +114,7 @@ export class Replica {
     return this.#deadlines.time;
   }
 
-  get deadlines(): Pick<Deadlines, "time" | "size" | "needsUptime" | "firstDueInMs"> {
+  get deadlines(): Pick<Deadlines, "time" | "size" | "needsUptime" | "firstDueInMs" | "dueInMs"> {
     return this.#deadlines;
   }
 

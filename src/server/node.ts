@@ -244,6 +244,7 @@ export class NodeActor {
       void this.#readLog(from, through, bytesMax).then((entries) => submit({ type: "log-read", to, entries }));
     }
     snapshots.carryOut(effects);
+    proposals.handleCommitted(effects.commitIndex);
     applier.commit(effects.commitIndex);
     this.#apply(effects.persist !== null);
     this.#parts.ticker.run();

@@ -6,7 +6,7 @@ import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts"
 import { whenAborted } from "../features/clients.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
-import { sleep } from "../support/virtual-time.ts";
+import { sleep, virtualHost } from "../support/virtual-time.ts";
 
 const test = virtualSuite("client: leases");
 
@@ -21,6 +21,7 @@ const club = machine({
       context.attach(name, "leave", name);
       if (name === "") throw new Rejection("NO_NAME");
     },
+    work: (_state, { ms }: { ms: number; padding: Uint8Array }) => virtualHost?.block(ms),
     leave: (state, name: string) => void state.members.delete(name),
   },
   queries: { members: (state) => [...state.members] },
@@ -94,6 +95,17 @@ test("a thousand handles cost as many entries as one, and many clients share ent
   await Promise.all(others.map((other, i) => join(other, `${i}`, 3_000)));
   assert.ok((await countEntries(cluster, () => sleep(3_000))) <= 8);
   assert.is((await membersOf(cluster.node("n1").client)).length, 20);
+});
+
+test("a lease is kept while its client's commands wait for longer than its time to live, also on the leader", async () => {
+  await using cluster = await testCluster({ nodes: 1, machines: [club] });
+  const { client } = cluster;
+  const lease = await join(client, "ann", 600);
+  // Each command has an entry of its own, and a full window takes 700 ms.
+  const args = { ms: 50, padding: new Uint8Array(300_000) };
+  await Promise.all(Array.from({ length: 60 }, () => client.machine(club).work(args, { timeoutMs: 60_000 })));
+  assert.ok(lease.isHeld);
+  assert.equal(await membersOf(client), ["ann"]);
 });
 
 test("the lease of a disconnected client ends in time, however often the leader changes, and after its signal", async () => {

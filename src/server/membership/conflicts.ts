@@ -60,7 +60,8 @@ export class Conflicts {
     const isLater = isSuccessor(other, clusterId);
     if (isLater) this.#replaced.add(hello.name);
     // A restored minority may only have lost its disks, with the option left in place.
-    if (isLater && (isForced(other) || this.#replaced.size * 2 > members.length)) this.#stopAsSuperseded(hello.name, url);
+    if (isLater && (isForced(other) || this.#replaced.size * 2 > members.length))
+      this.#stopAsSuperseded(hello.name, url);
     else {
       const hasLeader = getLeader(raft) !== null;
       this.#report(hello, url, { type: "other-cluster", clusterId, memberCount: members.length, hasLeader });

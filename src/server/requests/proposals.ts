@@ -23,6 +23,7 @@ interface Proposal {
   readonly item: BacklogItem;
   /** Null if nothing waits for the outcome. */
   readonly answer: Answer<NodeAnswer> | null;
+  readonly onCommit: (() => void) | undefined;
 }
 
 interface AppendedProposal extends Proposal {
@@ -38,6 +39,8 @@ export class Proposals {
   readonly #submitted = new ShortLivedMap<number, Proposal>();
   /** By log index. */
   readonly #appended = new ShortLivedMap<number, AppendedProposal>();
+  /** The appended proposals with `onCommit`, in the order of the log, until they are committed. */
+  #uncommitted: { readonly index: number; readonly onCommit: () => void }[] = [];
   #lastTicket = 0;
   #failedCount = 0;
 
@@ -51,13 +54,22 @@ export class Proposals {
     return this.#failedCount;
   }
 
-  /** Proposes a command for a client, or for the node itself. Check it with `Admission` first. */
-  propose(payload: Payload | Uint8Array, answer: Answer<NodeAnswer> | null = null, link: object | null = null): void {
+  /**
+   * Proposes a command for a client, or for the node itself. Check it with `Admission` first.
+   *
+   * @param onCommit called when the entry is committed, before it is applied
+   */
+  propose(
+    payload: Payload | Uint8Array,
+    answer: Answer<NodeAnswer> | null = null,
+    link: object | null = null,
+    onCommit?: () => void,
+  ): void {
     const { clock, submit } = this.#context;
     const bytes = payload instanceof Uint8Array ? payload : encodePayload(payload);
     stampTimes(bytes, { timeMs: clock.timeMs(), clockMs: Math.floor(clock.nowMs()) });
     const ticket = ++this.#lastTicket;
-    this.#submitted.set(ticket, { item: this.#admission.commands.add(link, bytes.byteLength), answer });
+    this.#submitted.set(ticket, { item: this.#admission.commands.add(link, bytes.byteLength), answer, onCommit });
     submit({ type: "propose", ticket, payload: bytes });
   }
 
@@ -68,6 +80,8 @@ export class Proposals {
       this.#submitted.delete(outcome.ticket);
       if ("index" in outcome) {
         this.#appended.set(outcome.index, { ...proposal, term: outcome.term });
+        const { onCommit } = proposal;
+        if (onCommit !== undefined) this.#uncommitted.push({ index: outcome.index, onCommit });
         continue;
       }
       this.#failedCount++;
@@ -78,6 +92,12 @@ export class Proposals {
           : busy("Leadership is being transferred.", TRANSFER_RETRY_MS),
       );
     }
+  }
+
+  /** Called every turn, after `abandon` if this node no longer leads. */
+  handleCommitted(commitIndex: number): void {
+    while ((this.#uncommitted[0]?.index ?? Number.POSITIVE_INFINITY) <= commitIndex)
+      this.#uncommitted.shift()?.onCommit();
   }
 
   /** Answers the proposal at the index of the entry. If the entry has another term, it replaced the proposed one. */
@@ -105,6 +125,7 @@ export class Proposals {
       answer?.fail(reason);
     }
     this.#appended.clear();
+    this.#uncommitted = [];
   }
 }
 

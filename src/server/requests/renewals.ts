@@ -1,6 +1,7 @@
 /**
- * The renewals of leases, on the leader. They have a limit of their own, so that no backlog of commands rejects them,
- * and those of many clients share an entry.
+ * The renewals of leases, on the leader. They wait for other commands as little as possible: they have a limit of their
+ * own, and are answered when their entry is committed, even if many entries before it still have to be applied. Those of
+ * many clients share an entry.
  */
 
 import { ConclaveError } from "../../platform/errors.ts";
@@ -23,16 +24,20 @@ interface Renewal {
   readonly item: BacklogItem;
 }
 
+type RenewalsContext = Pick<NodeContext, "clock" | "raft" | "replica">;
+
 export class Renewals {
-  readonly #context: Pick<NodeContext, "clock" | "replica">;
+  readonly #context: RenewalsContext;
   readonly #admission: Pick<Admission, "checkRenewal" | "renewals">;
   readonly #proposals: Pick<Proposals, "propose">;
   readonly #alarm: Alarm;
   #waiting: Renewal[] = [];
   #proposedMs = Number.NEGATIVE_INFINITY;
+  /** The leases whose last renewal is answered and not applied yet, with its time by this node's clock. */
+  readonly #renewedMs = new Map<string, number>();
 
   constructor(
-    context: Pick<NodeContext, "clock" | "replica">,
+    context: RenewalsContext,
     admission: Pick<Admission, "checkRenewal" | "renewals">,
     proposals: Pick<Proposals, "propose">,
   ) {
@@ -42,7 +47,7 @@ export class Renewals {
     this.#alarm = new Alarm(context.clock, () => this.#propose());
   }
 
-  /** Answers when the renewal is applied, with `LOST` if the lease has ended. @throws as `Admission.checkRenewal` */
+  /** The answer fails with `LOST` if the lease has ended. @throws as `Admission.checkRenewal` */
   add(id: string, link: object | null, answer: Answer<NodeAnswer>): void {
     const { clock, replica } = this.#context;
     this.#admission.checkRenewal(link);
@@ -61,16 +66,37 @@ export class Renewals {
     const { clock, replica } = this.#context;
     const renewals = this.#waiting;
     this.#waiting = [];
-    this.#proposedMs = clock.nowMs();
     this.#alarm.cancel();
-    const answerAll = (error: ConclaveError | null): void => {
+    const beforeMs = Math.floor(clock.nowMs());
+    const answerEarly = (): void => {
+      for (const { id, answer } of renewals) {
+        if (afterMs > this.#aliveUntilMs(id)) continue;
+        this.#renewedMs.set(id, beforeMs);
+        answer.ok({ type: "done" });
+      }
+    };
+    // Only the first answer to a request has an effect.
+    const answerRest = (error: ConclaveError | null): void => {
       for (const { id, answer, item } of renewals) {
         this.#admission.renewals.complete(item);
+        if (this.#renewedMs.get(id) === beforeMs) this.#renewedMs.delete(id);
         if (error === null && replica.leases.ttlMsOf(id) !== null) answer.ok({ type: "done" });
         else answer.fail(error ?? new ConclaveError("LOST", "The lease has ended."));
       }
     };
-    const ids = renewals.map(({ id }) => id);
-    this.#proposals.propose({ type: "renew-leases", ids }, { ok: () => answerAll(null), fail: answerAll });
+    const payload = { type: "renew-leases", ids: renewals.map(({ id }) => id) } as const;
+    this.#proposals.propose(payload, { ok: () => answerRest(null), fail: answerRest }, null, answerEarly);
+    // The time of the entry is between the two readings.
+    const afterMs = clock.nowMs();
+    this.#proposedMs = afterMs;
+  }
+
+  /** Returns a time of this node's clock up to which no entry can end the lease, except a command of its client. */
+  #aliveUntilMs(id: string): number {
+    const { raft, replica } = this.#context;
+    const ttlMs = replica.leases.ttlMsOf(id);
+    if (ttlMs === null || replica.time.term !== raft.term) return Number.NEGATIVE_INFINITY;
+    const appliedMs = replica.time.clockMs + replica.deadlines.dueInMs("lease", id);
+    return Math.max(appliedMs, (this.#renewedMs.get(id) ?? Number.NEGATIVE_INFINITY) + ttlMs);
   }
 }
