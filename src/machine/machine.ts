@@ -62,7 +62,7 @@ export interface StateMachine {
    */
   checkCommand?(command: Uint8Array, limits: Limits): void;
   /** Answers a query without changing the state. */
-  query(query: Uint8Array): Uint8Array;
+  query(query: Uint8Array, time?: QueryTime): Uint8Array;
   /**
    * Answers a query that may have to wait for a change, such as that of a watch. Returns null to wait: the query is
    * then repeated after further entries were applied. Without this method, such queries fail with `BAD_MESSAGE`.
@@ -121,6 +121,14 @@ export interface StateMachine {
    * @throws the same errors as `activate`
    */
   checkActivation?(machine: MachineVersion): void;
+}
+
+/** Passed to `query`, for a state with things that expire. */
+export interface QueryTime {
+  /** `ApplyContext.elapsedMs` of the last applied entry. Timers that were due before it may not have fired yet. */
+  readonly elapsedMs: number;
+  /** The present time on the same scale, by the clock of this node. Only for information: nodes differ. */
+  readonly nowMs: number;
 }
 
 /** Passed to `apply` with each command. It is the same on every replica. */

@@ -263,8 +263,10 @@ export class Replica {
     for (const command of callsAmong(commandsIn(batch))) machine.checkCommand(callFor(machine, command), limits);
   }
 
-  query(query: Uint8Array): Uint8Array {
-    return this.#machine.query(callFor(this.#machine, query));
+  /** @param ageMs the time since the last applied entry */
+  query(query: Uint8Array, ageMs = 0): Uint8Array {
+    const { elapsedMs } = this.time;
+    return this.#machine.query(callFor(this.#machine, query), { elapsedMs, nowMs: elapsedMs + ageMs });
   }
 
   /** Returns null if the query has to wait. @throws ConclaveError `BAD_MESSAGE` if the machine has no method `poll` */

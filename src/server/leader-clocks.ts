@@ -34,6 +34,14 @@ export class LeaderClocks {
       .map(([term, { clockMs, takenMs }]) => ({ term, clockMs, ageMs: Math.max(0, Math.floor(nowMs - takenMs)) }));
   }
 
+  /** The time since the last applied entry was proposed; 0 if this node can't know it. */
+  get appliedAgeMs(): number {
+    const { clock, replica } = this.#context;
+    const reading = this.#readings.get(replica.time.term);
+    if (reading === undefined) return 0;
+    return Math.max(0, reading.clockMs + clock.nowMs() - reading.takenMs - replica.time.clockMs);
+  }
+
   /** Called with the entries that are appended to the log. */
   handleEntries(entries: readonly Entry[]): void {
     const last = entries.findLast(({ kind }) => kind === EntryKind.command);

@@ -42,7 +42,8 @@ export function createParts(context: NodeContext) {
   const proposals = new Proposals(context, admission);
   const sessions = new Sessions(context, admission, proposals);
   const renewals = new Renewals(context, admission, proposals);
-  const reads = new Reads(context, admission);
+  const leaderClocks = new LeaderClocks(context);
+  const reads = new Reads(context, admission, leaderClocks);
   const polls = new Polls(context, admission);
   const membershipChanges = new MembershipChanges(context, admission);
   const transfers = new TransferRequests(context, admission);
@@ -56,7 +57,6 @@ export function createParts(context: NodeContext) {
   });
   const stateRepair = new StateRepair(context, snapshots);
   const stateCheck = new StateCheck(context, stateRepair);
-  const leaderClocks = new LeaderClocks(context);
   const ticker = new Ticker(context, proposals, leaderClocks);
   const machineActivation = new MachineActivation(context);
   const quota = new QuotaKeeper(context);

@@ -13,6 +13,7 @@ import { decodeList, encodeList } from "../../transport/protocol/entry.ts";
 import { type NodeAnswer, type NodeMessage, QUERIES_MAX } from "../../transport/protocol/node.ts";
 import { TURN_MS_MAX } from "../applier.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
+import type { LeaderClocks } from "../leader-clocks.ts";
 import { type Admission, ANSWER_HEADROOM_BYTES, notLeader } from "./admission.ts";
 import type { Backlog, BacklogItem } from "./backlog.ts";
 
@@ -26,6 +27,8 @@ export const BEHIND_MS_MAX = 250;
 const EXPIRY_INTERVAL_MS = 50;
 /** Another node may be able to answer at once. */
 const BEHIND_RETRY_MS = 20;
+/** A read on the leader waits for the tick of a deadline that is overdue by more than this. */
+const OVERDUE_MS_MAX = 20;
 
 interface Read {
   readonly queries: readonly Uint8Array[];
@@ -44,6 +47,8 @@ interface PendingRead {
   readonly read: Read;
   /** Infinity for an index that is committed, and so will be applied. */
   readonly deadlineMs: number;
+  /** When the core has confirmed a linearizable read; null for a stale one. */
+  readonly confirmedMs: number | null;
 }
 
 type ReadsContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "peers" | "url" | "submit" | "wake">;
@@ -51,7 +56,8 @@ export type ReadRequest = Omit<Extract<NodeMessage, { type: "queries" }>, "type"
 
 export class Reads {
   readonly #context: ReadsContext;
-  readonly #admission: Pick<Admission, "checkRead" | "checkLeadership" | "pendingReads" | "readyReads">;
+  readonly #admission: Pick<Admission, "checkRead" | "checkLeadership" | "pendingReads" | "readyReads" | "canCommit">;
+  readonly #leaderClocks: Pick<LeaderClocks, "appliedAgeMs">;
   /** Reads that wait for the core, by ticket. */
   readonly #submitted = new ShortLivedMap<number, Read>();
   /** In the order of their indexes, then of their arrival. */
@@ -63,8 +69,10 @@ export class Reads {
 
   constructor(
     context: ReadsContext,
-    admission: Pick<Admission, "checkRead" | "checkLeadership" | "pendingReads" | "readyReads">,
+    admission: Pick<Admission, "checkRead" | "checkLeadership" | "pendingReads" | "readyReads" | "canCommit">,
+    leaderClocks: Pick<LeaderClocks, "appliedAgeMs">,
   ) {
+    this.#leaderClocks = leaderClocks;
     this.#context = context;
     this.#admission = admission;
     this.#alarm = new Alarm(context.clock, () => this.#expire());
@@ -95,11 +103,14 @@ export class Reads {
   }
 
   handleOutcomes(outcomes: readonly ReadOutcome[]): void {
+    if (outcomes.length === 0) return;
+    const confirmedMs = this.#context.clock.nowMs();
     for (const outcome of outcomes) {
       const read = this.#submitted.get(outcome.ticket);
       if (read === undefined) continue;
       this.#submitted.delete(outcome.ticket);
-      if ("index" in outcome) this.#wait({ index: outcome.index, read, deadlineMs: Number.POSITIVE_INFINITY });
+      if ("index" in outcome)
+        this.#wait({ index: outcome.index, read, deadlineMs: Number.POSITIVE_INFINITY, confirmedMs });
       else this.#fail(read, notLeader(getLeaderView(this.#context)));
     }
   }
@@ -147,7 +158,12 @@ export class Reads {
     }
     readyReads.check(link); // The read moves there later.
     const deadlineMs = clock.nowMs() + BEHIND_MS_MAX;
-    this.#wait({ index: minIndex, read: createRead(pendingReads, queries, answer, link), deadlineMs });
+    this.#wait({
+      index: minIndex,
+      read: createRead(pendingReads, queries, answer, link),
+      deadlineMs,
+      confirmedMs: null,
+    });
     this.#setAlarm(deadlineMs);
   }
 
@@ -165,12 +181,10 @@ export class Reads {
   /** Makes those reads ready whose index is applied. */
   #releaseApplied(): void {
     if (this.#pending.length === 0) return;
-    const { raft, replica } = this.#context;
-    const { appliedIndex, deadlines, time } = replica;
-    // Deadlines may have passed while there was no leader. They fire in the first tick of the new one.
-    const awaitsTick = deadlines.size > 0 && time.term < (raft.log.termAt(logIndex(appliedIndex)) ?? 0);
+    const { appliedIndex } = this.#context.replica;
+    const currentUntilMs = this.#getCurrentUntilMs();
     const first = this.#pending.findIndex(
-      ({ index, deadlineMs }) => index > appliedIndex || (awaitsTick && deadlineMs === Number.POSITIVE_INFINITY),
+      ({ index, confirmedMs }) => index > appliedIndex || (confirmedMs !== null && confirmedMs > currentUntilMs),
     );
     for (const { read } of this.#pending.splice(0, first === -1 ? this.#pending.length : first)) {
       const { link, bytes } = read.item.item;
@@ -179,6 +193,18 @@ export class Reads {
       read.item = read.backlog.add(link, bytes);
       this.#makeReady(read);
     }
+  }
+
+  /** Returns the time of this node's clock after which reads have to wait for a tick, or they could see expired keys. */
+  #getCurrentUntilMs(): number {
+    const { raft, replica } = this.#context;
+    const { appliedIndex, deadlines, time } = replica;
+    if (deadlines.size === 0) return Number.POSITIVE_INFINITY;
+    // Deadlines may have passed while there was no leader. They fire in the first tick of the new one.
+    if (time.term < (raft.log.termAt(logIndex(appliedIndex)) ?? 0)) return Number.NEGATIVE_INFINITY;
+    const canTick = raft.role.name === "leader" && time.term === raft.term && this.#admission.canCommit;
+    // They also pass while the leader's event loop is blocked.
+    return canTick ? time.clockMs + Math.max(0, deadlines.firstDueInMs) + OVERDUE_MS_MAX : Number.POSITIVE_INFINITY;
   }
 
   #makeReady(read: Read): void {
@@ -213,7 +239,7 @@ export class Reads {
       return false;
     }
     try {
-      const result = replica.query(query);
+      const result = replica.query(query, this.#leaderClocks.appliedAgeMs);
       read.resultBytes += result.byteLength + LENGTH_BYTES;
       read.results.push(result);
     } catch (error) {

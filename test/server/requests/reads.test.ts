@@ -29,7 +29,7 @@ function bench(limits: object = {}) {
     },
   };
   const context = createContext({ clock, limits, machine });
-  const reads = new Reads(context, new Admission(context));
+  const reads = new Reads(context, new Admission(context), { appliedAgeMs: 0 });
   const { replica } = context;
   return Object.assign(state, {
     context,
