@@ -43,7 +43,8 @@ export type { DeadJob, Queue, QueueStatus, Schedule } from "./features/queue/cli
 export type { AckOptions, Job, NackOptions, QueueEvent } from "./features/queue/job.ts";
 export type { PushOptions, QueueOptions, ScheduleOptions } from "./features/queue/options.ts";
 export type { QueueWorker, WorkOptions } from "./features/queue/worker.ts";
-export type { RateLimit, RateLimiter, RateLimitResult } from "./features/rate-limit/client.ts";
+export type { RateLimiter } from "./features/rate-limit/client.ts";
+export type { RateLimit, RateLimitResult } from "./features/rate-limit/machine.ts";
 export type { TraceContexts } from "./platform/runtime/tracing.ts";
 export type { Grant } from "./platform/security/rights.ts";
 export type { MembershipChange, MemberView, NodeStatus } from "./transport/protocol/node.ts";

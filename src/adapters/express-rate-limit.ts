@@ -11,7 +11,8 @@
  */
 
 import type { Client } from "../client.ts";
-import { rateWindows, type Window } from "../features/rate-limit/windows.ts";
+import { RATE_LIMITS } from "../features/key-value/spaces.ts";
+import { type Window, Windows } from "../features/rate-limit/windows.ts";
 import { checkOptions } from "../platform/options.ts";
 import { standardClock } from "../platform/runtime/clock.ts";
 
@@ -37,14 +38,14 @@ export class RateLimitStore {
   /** All processes share the counters. */
   readonly localKeys = false;
   readonly prefix: string;
-  readonly #client: Client;
+  readonly #windows: Windows;
   #windowMs = 60_000;
 
   /** @param options.prefix stores with the same prefix share their counters. Default "express-rate-limit" */
   constructor(client: Client, options: { readonly prefix?: string } = {}) {
     checkOptions("RateLimitStore", options, { prefix: "string?" });
     const { prefix = "express-rate-limit" } = options;
-    this.#client = client;
+    this.#windows = new Windows(client.space(RATE_LIMITS), prefix);
     this.prefix = prefix;
   }
 
@@ -54,33 +55,29 @@ export class RateLimitStore {
   }
 
   async get(key: string): Promise<ClientRateLimitInfo | undefined> {
-    const window = await this.#windows.get({ name: this.prefix, key });
+    const window = await this.#windows.get(key);
     return window === null ? undefined : infoOf(window);
   }
 
   async increment(key: string): Promise<ClientRateLimitInfo> {
-    return infoOf(await this.#windows.add({ name: this.prefix, key, by: 1, windowMs: this.#windowMs }));
+    return infoOf(await this.#windows.add(key, 1, this.#windowMs));
   }
 
   async decrement(key: string): Promise<void> {
-    await this.#windows.takeBack({ name: this.prefix, key });
+    await this.#windows.takeBack(key);
   }
 
   async resetKey(key: string): Promise<void> {
-    await this.#windows.delete({ name: this.prefix, key });
+    await this.#windows.delete(key);
   }
 
   /** Deletes the counters of all keys. */
   async resetAll(): Promise<void> {
-    await this.#windows.clear({ name: this.prefix });
+    await this.#windows.clear();
   }
 
   /** Does nothing: the client may have other uses. */
   shutdown(): void {}
-
-  get #windows() {
-    return this.#client.machine(rateWindows);
-  }
 }
 
 const infoOf = ({ count, leftMs }: Window): ClientRateLimitInfo => ({

@@ -14,7 +14,8 @@
  */
 
 import type { Client } from "../client.ts";
-import { rateWindows, type Window } from "../features/rate-limit/windows.ts";
+import { RATE_LIMITS } from "../features/key-value/spaces.ts";
+import { type Window, Windows } from "../features/rate-limit/windows.ts";
 import { checkOptions } from "../platform/options.ts";
 
 type Callback = (error: Error | null, result?: { readonly current: number; readonly ttl: number }) => void;
@@ -57,6 +58,7 @@ interface Store {
  */
 export function rateLimitStore(client: Client, name = "fastify-rate-limit"): new (options: StoreOptions) => Store {
   checkOptions("rateLimitStore", { name }, { name: "string" });
+  const windows = new Windows(client.space(RATE_LIMITS), name);
   return class ClusterStore implements Store {
     readonly #options: StoreOptions;
 
@@ -65,29 +67,34 @@ export function rateLimitStore(client: Client, name = "fastify-rate-limit"): new
     }
 
     incr(key: string, callback: Callback, timeWindow: number, max: number): void {
-      const { continueExceeding = false, exponentialBackoff = false } = this.#options;
-      const request = { ...this.#locate(key), by: 1, windowMs: timeWindow };
-      const restart = { max, doubles: !continueExceeding };
-      const doesRestart = continueExceeding || exponentialBackoff;
-      answer(callback, client.machine(rateWindows).add(doesRestart ? { ...request, restart } : request));
+      answer(callback, this.#add(this.#locate(key), timeWindow, max));
     }
 
     read(key: string, callback: Callback): void {
-      answer(callback, client.machine(rateWindows).get(this.#locate(key)));
+      answer(callback, windows.get(this.#locate(key)));
     }
 
     decr(key: string, callback: Callback): void {
-      answer(callback, client.machine(rateWindows).takeBack(this.#locate(key)));
+      answer(callback, windows.takeBack(this.#locate(key)));
     }
 
     child(options: object): Store {
       return new ClusterStore(options);
     }
 
+    async #add(key: string, windowMs: number, max: number): Promise<Window> {
+      const { continueExceeding = false, exponentialBackoff = false } = this.#options;
+      const window = await windows.add(key, 1, windowMs);
+      const { count } = window;
+      if (count <= max || !(continueExceeding || exponentialBackoff)) return window;
+      const factor = continueExceeding ? 1 : 2 ** (count - max - 1);
+      return { count, leftMs: await windows.prolong(key, windowMs * factor) };
+    }
+
     /** Routes with limits of their own have counters of their own. */
-    #locate(key: string): { readonly name: string; readonly key: string } {
+    #locate(key: string): string {
       const { method = "", url = "" } = this.#options.routeInfo ?? {};
-      return { name, key: `${method}${url} ${key}` };
+      return `${method}${url} ${key}`;
     }
   };
 }

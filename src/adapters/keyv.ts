@@ -11,8 +11,10 @@
  */
 
 import type { Client } from "../client.ts";
-import { caches } from "../features/cache/machine.ts";
-import { ConclaveError, hasCode } from "../platform/errors.ts";
+import type { KeyValueClient } from "../features/key-value/client.ts";
+import { LIST_LIMIT_MAX } from "../features/key-value/payloads.ts";
+import { CACHES, prefixOf } from "../features/key-value/spaces.ts";
+import { ConclaveError } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 
 /** The options of `keyvStore`. */
@@ -20,6 +22,9 @@ export interface KeyvStoreOptions {
   /** Stores with the same space share their keys. Default "keyv". */
   readonly space?: string;
 }
+
+/** The most calls that a method has open at a time. The client sends them together. */
+const CALLS_MAX = 1_000;
 
 type ErrorListener = (error: ConclaveError) => void;
 
@@ -38,8 +43,9 @@ type ErrorListener = (error: ConclaveError) => void;
  */
 export class KeyvStore {
   readonly opts: Readonly<Record<string, unknown>>;
-  readonly #client: Client;
-  readonly #space: string;
+  readonly #store: KeyValueClient;
+  /** The start of all keys of this store among those of all caches. */
+  readonly #prefix: string;
   #namespace: string | undefined;
   /** The number of Keyv instances that use this store: each of them adds a listener. */
   #instanceCount = 0;
@@ -48,8 +54,8 @@ export class KeyvStore {
   constructor(client: Client, options: KeyvStoreOptions = {}) {
     checkOptions("keyvStore", options, { space: "string?" });
     const { space = "keyv" } = options;
-    this.#client = client;
-    this.#space = space;
+    this.#store = client.space(CACHES);
+    this.#prefix = prefixOf(space);
     // Keyv has an `iterator` only for stores whose URL contains the name of one that it knows, such as etcd.
     this.opts = { dialect: "conclave", url: "conclave:etcd", space };
   }
@@ -64,26 +70,12 @@ export class KeyvStore {
     this.#namespace = namespace;
   }
 
-  get #caches() {
-    return this.#client.machine(caches);
-  }
-
   async get<Value>(key: string): Promise<Value | undefined> {
-    const [value] = await this.getMany<Value>([key]);
-    return value;
+    return (await this.#store.get(this.#prefix + key))?.value as Value | undefined;
   }
 
-  /** Reads all values in one step. If they are too large for one message, it reads them in several. */
-  async getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]> {
-    try {
-      const values = await this.#caches.get({ space: this.#space, keys });
-      return values.map((value) => (value ?? undefined) as Value | undefined);
-    } catch (error) {
-      if (keys.length < 2 || !hasCode(error, "ANSWER_TOO_LARGE", "TOO_LARGE")) throw error;
-      const half = Math.ceil(keys.length / 2);
-      const first = await this.getMany<Value>(keys.slice(0, half));
-      return [...first, ...(await this.getMany<Value>(keys.slice(half)))];
-    }
+  getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]> {
+    return mapInGroups(keys, (key) => this.get<Value>(key));
   }
 
   async has(key: string): Promise<boolean> {
@@ -94,22 +86,23 @@ export class KeyvStore {
     return (await this.getMany(keys)).map((value) => value !== undefined);
   }
 
+  /** @param ttl in milliseconds; Keyv uses 0 for values that do not expire */
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    await this.setMany([ttl === undefined ? { key, value } : { key, value, ttl }]);
+    await this.#store.put(this.#prefix + key, String(value), { ttlMs: ttl === 0 ? undefined : (ttl ?? undefined) });
     return true;
   }
 
+  /** Sets the values one by one: if it fails, some of them may be set. */
   async setMany(entries: readonly { key: string; value: unknown; ttl?: number | undefined }[]): Promise<void> {
-    const given = entries.map(({ key, value, ttl }) => ({ key, value: String(value), ttlMs: ttlMsOf(ttl) }));
-    await this.#caches.set({ space: this.#space, entries: given });
+    await mapInGroups(entries, ({ key, value, ttl }) => this.set(key, value, ttl));
   }
 
   async delete(key: string): Promise<boolean> {
-    return (await this.#caches.delete({ space: this.#space, keys: [key] })) > 0;
+    return (await this.#store.delete(this.#prefix + key)).existed;
   }
 
   async deleteMany(keys: readonly string[]): Promise<boolean> {
-    return (await this.#caches.delete({ space: this.#space, keys })) > 0;
+    return (await mapInGroups(keys, (key) => this.delete(key))).includes(true);
   }
 
   /**
@@ -124,17 +117,17 @@ export class KeyvStore {
         "Can't clear a store that several namespaces share. Create one with keyvStore for each namespace.";
       throw new ConclaveError("INVALID_ARGUMENT", message);
     }
-    await this.#caches.clear({ space: this.#space, prefix: this.#prefixOf(this.namespace) });
+    await this.#store.clear(this.#prefixOf(this.namespace));
   }
 
   /** Yields all keys of a namespace with their values. */
   async *iterator<Value>(namespace?: string): AsyncGenerator<[string, Value], void, undefined> {
     const prefix = this.#prefixOf(namespace);
     for (let after = ""; ; ) {
-      const page = await this.#caches.list({ space: this.#space, prefix, after });
-      for (const { key, value } of page) yield [key, value as Value];
-      const last = page.at(-1);
-      if (last === undefined) return;
+      const { entries, more } = await this.#store.list(prefix, { after, limit: LIST_LIMIT_MAX });
+      for (const { key, value } of entries) yield [key.slice(this.#prefix.length), value as Value];
+      const last = entries.at(-1);
+      if (last === undefined || !more) return;
       after = last.key;
     }
   }
@@ -146,15 +139,19 @@ export class KeyvStore {
   }
 
   #prefixOf(namespace: string | undefined): string {
-    return namespace === undefined || namespace === "" ? "" : `${namespace}:`;
+    return namespace === undefined || namespace === "" ? this.#prefix : `${this.#prefix}${namespace}:`;
   }
 }
 
-/** Returns null for values that do not expire; Keyv also uses 0 for them. @throws ConclaveError `INVALID_ARGUMENT` */
-function ttlMsOf(ttl: number | undefined): number | null {
-  const ttlMs = ttl ?? 0;
-  if (typeof ttlMs === "number" && ttlMs >= 0 && ttlMs <= Number.MAX_SAFE_INTEGER) return ttlMs === 0 ? null : ttlMs;
-  throw new ConclaveError("INVALID_ARGUMENT", `A time to live must be a number of milliseconds, not ${ttl}.`);
+async function mapInGroups<Item, Result>(
+  items: readonly Item[],
+  call: (item: Item) => Promise<Result>,
+): Promise<Result[]> {
+  const results: Result[] = [];
+  for (let i = 0; i < items.length; i += CALLS_MAX) {
+    results.push(...(await Promise.all(items.slice(i, i + CALLS_MAX).map(call))));
+  }
+  return results;
 }
 
 /**

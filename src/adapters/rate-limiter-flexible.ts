@@ -13,7 +13,8 @@
  */
 
 import type { Client } from "../client.ts";
-import { rateWindows, type Window } from "../features/rate-limit/windows.ts";
+import { RATE_LIMITS } from "../features/key-value/spaces.ts";
+import { type Window, Windows } from "../features/rate-limit/windows.ts";
 import { checkOptions } from "../platform/options.ts";
 
 /** The results of a Redis transaction, each with an error: a count, and its time to live in milliseconds. */
@@ -41,7 +42,7 @@ interface StoreClient {
 
 /**
  * Returns a client for the option `storeClient` of `RateLimiterRedis`, and of the classes that build on it. Each call is one
- * command of the cluster.
+ * request to the cluster.
  *
  * @param name processes with the same name share their counters
  *
@@ -57,12 +58,12 @@ interface StoreClient {
  */
 export function rateLimitClient(client: Client, name = "rate-limiter-flexible"): StoreClient {
   checkOptions("rateLimitClient", { name }, { name: "string" });
-  const windows = () => client.machine(rateWindows);
+  const windows = new Windows(client.space(RATE_LIMITS), name);
   return {
     status: "ready",
     defineCommand: () => {},
     rlflxIncr: async ([key = "", by, seconds]) => {
-      const { count, leftMs } = await windows().add({ name, key, by: Number(by), windowMs: Number(seconds) * 1_000 });
+      const { count, leftMs } = await windows.add(key, Number(by), Number(seconds) * 1_000);
       return [count, leftMs ?? -1];
     },
     multi: () => {
@@ -73,9 +74,9 @@ export function rateLimitClient(client: Client, name = "rate-limiter-flexible"):
       };
       const transaction: Transaction = {
         set: (key, count, _unit, seconds) =>
-          use(() => windows().set({ name, key, count, windowMs: seconds === undefined ? null : seconds * 1_000 })),
-        incrby: (key, by) => use(() => windows().add({ name, key, by, windowMs: null })),
-        get: (key) => use(() => windows().get({ name, key })),
+          use(() => windows.set(key, count, seconds === undefined ? null : seconds * 1_000)),
+        incrby: (key, by) => use(() => windows.add(key, by, null)),
+        get: (key) => use(() => windows.get(key)),
         pttl: () => transaction,
         exec: async () => {
           const window = await run();
@@ -87,6 +88,6 @@ export function rateLimitClient(client: Client, name = "rate-limiter-flexible"):
       };
       return transaction;
     },
-    del: async (key) => Number(await windows().delete({ name, key })),
+    del: async (key) => Number(await windows.delete(key)),
   };
 }

@@ -85,7 +85,7 @@ export interface Lease {
 /** Options of the commands of a machine. */
 export interface CommandOptions extends CallOptions {
   /** The lease to which the command attaches things. If it has ended, the call fails with `LOST`, and has no effect. */
-  readonly lease?: Lease;
+  readonly lease?: Lease | undefined;
 }
 
 export const COMMAND_OPTIONS: OptionTypes<CommandOptions> = { ...CALL_OPTIONS, lease: "object?" };

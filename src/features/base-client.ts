@@ -7,6 +7,9 @@ import type { Leases } from "../client/leases.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
+  LEASE_OPTIONS,
+  type Lease,
+  type LeaseOptions,
   LIST_OPTIONS,
   type ListOptions,
   READ_OPTIONS,
@@ -18,11 +21,11 @@ import {
 import { checkNoOptions, checkOptions, rejectInvalid } from "../platform/options.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import { type Counter, counter } from "./counter/client.ts";
-import type { KeyValueStore } from "./key-value/client.ts";
-import type { Change, Expected, KeyValueEntry, KeyValuePage, KeyValueResults, Value } from "./key-value/payloads.ts";
+import type { Change, KeyValueEntry, KeyValuePage, KeyValueResults } from "./key-value/answers.ts";
+import { type KeyValueStore, PUT_OPTIONS, type PutOptions } from "./key-value/client.ts";
+import type { Expected, Value } from "./key-value/payloads.ts";
+import type { SpaceClientOptions } from "./key-value/spaces.ts";
 import type { Transaction, TransactionOperation, TransactionResult } from "./key-value/transactions.ts";
-import type { LeaseBackend } from "./lease/backend.ts";
-import { Leases as KeyLeases, LEASE_OPTIONS, type Lease, type LeasedKeys, type LeaseOptions } from "./lease/client.ts";
 import type { ElectedLeader, LockBackend } from "./lock/backend.ts";
 import {
   ELECT_OPTIONS,
@@ -54,7 +57,8 @@ export interface Backend {
   readonly store: KeyValueStore;
   readonly locks: LockBackend;
   readonly leases: Leases;
-  readonly leasedKeys: LeaseBackend;
+  /** The key space of the registry. */
+  readonly services: KeyValueStore;
 }
 
 export abstract class BaseClient implements KeyValueStore {
@@ -67,17 +71,17 @@ export abstract class BaseClient implements KeyValueStore {
   readonly #environment: ClientEnvironment;
   readonly #store: KeyValueStore;
   readonly #locks: Locks;
-  readonly #leases: KeyLeases;
+  readonly #registry: SpaceClientOptions;
 
   /** @internal */
-  constructor({ environment, store, locks, leases, leasedKeys }: Backend) {
+  constructor({ environment, store, locks, leases, services }: Backend) {
     this.leases = leases;
     this.handles = new OpenHandles(environment.clock);
     this.#environment = environment;
     this.#store = store;
     this.lockBackend = locks;
     this.#locks = new Locks({ environment, handles: this.handles, backend: locks });
-    this.#leases = new KeyLeases({ environment, handles: this.handles, backend: leasedKeys });
+    this.#registry = { environment, leases, store: services };
   }
 
   /** @internal Releases everything that the client holds. Returns null if there is nothing to wait for. */
@@ -114,18 +118,19 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Sets a key.
+   * Sets a key. With `ttlMs` or `lease` it expires. Without them it stays, also if it had an expiry before.
    *
    * @example
    * ```ts
    * await client.put("greeting", "hello");
    * await client.put("photo", Uint8Array.of(0xff, 0xd8));
+   * await client.put("sessions/7", "ann", { ttlMs: 60_000 });
    * ```
    *
-   * @throws ConclaveError see `ERROR_CODES`
+   * @throws ConclaveError `LOST` if the lease has ended; see also `ERROR_CODES`
    */
-  put(key: string, value: Value, options?: CallOptions): Promise<KeyValueResults["put"]> {
-    return rejectInvalid("put", options, CALL_OPTIONS) ?? this.#store.put(key, value, options);
+  put(key: string, value: Value, options?: PutOptions): Promise<KeyValueResults["put"]> {
+    return rejectInvalid("put", options, PUT_OPTIONS) ?? this.#store.put(key, value, options);
   }
 
   /**
@@ -160,7 +165,8 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Compare-and-swap: sets a key only if it has the expected value or revision. A key that does not exist has revision 0.
+   * Compare-and-swap: sets a key like `put`, but only if it has the expected value or revision. A key that does not
+   * exist has revision 0.
    *
    * @example
    * ```ts
@@ -169,12 +175,13 @@ export abstract class BaseClient implements KeyValueStore {
    * if (!swapped) console.log("another client has changed the key");
    * ```
    */
-  cas(key: string, expected: Expected, value: Value, options?: CallOptions): Promise<KeyValueResults["cas"]> {
-    return rejectInvalid("cas", options, CALL_OPTIONS) ?? this.#store.cas(key, expected, value, options);
+  cas(key: string, expected: Expected, value: Value, options?: PutOptions): Promise<KeyValueResults["cas"]> {
+    return rejectInvalid("cas", options, PUT_OPTIONS) ?? this.#store.cas(key, expected, value, options);
   }
 
   /**
-   * Adds to an integer, and returns the sum. A key that does not exist counts as 0.
+   * Adds to an integer, and returns the sum. A key that does not exist counts as 0. The key keeps its expiry: `ttlMs`
+   * and `lease` apply only if it has none, so the first call starts a window in which calls are counted.
    *
    * @example
    * ```ts
@@ -184,12 +191,12 @@ export abstract class BaseClient implements KeyValueStore {
    *
    * @throws ConclaveError `NOT_A_NUMBER`
    */
-  increment(key: string, by = 1, options?: CallOptions): Promise<KeyValueResults["increment"]> {
-    return rejectInvalid("increment", options, CALL_OPTIONS) ?? this.#store.increment(key, by, options);
+  increment(key: string, by = 1, options?: PutOptions): Promise<KeyValueResults["increment"]> {
+    return rejectInvalid("increment", options, PUT_OPTIONS) ?? this.#store.increment(key, by, options);
   }
 
   /**
-   * Appends text to a text, or bytes to bytes. Returns the new size in bytes.
+   * Appends text to a text, or bytes to bytes. Returns the new size in bytes. The key keeps its expiry.
    *
    * @example
    * ```ts
@@ -392,33 +399,19 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Creates a lease, and renews it until it is released. Keys that are attached to it are deleted with it, also if this process
-   * fails. `leased` reads and watches the keys of all leases.
+   * Creates a lease, and renews it until it is released. Keys that are put with it are deleted with it, also if this
+   * process fails.
    *
    * @example
    * ```ts
    * await using lease = await client.lease({ ttlMs: 5_000 });
-   * await lease.put("workers/w1", { since: Date.now() });
+   * await client.put("workers/w1", "idle", { lease });
    * ```
    *
    * @throws ConclaveError `BUSY` if there are too many leases, `INVALID_ARGUMENT` if an argument is out of range
    */
   lease(options: LeaseOptions = {}): Promise<Lease> {
-    return rejectInvalid("lease", options, LEASE_OPTIONS) ?? this.#leases.lease(options);
-  }
-
-  /**
-   * The keys that are attached to leases, of any client.
-   *
-   * @example
-   * ```ts
-   * await using lease = await client.lease();
-   * await lease.put("rooms/blue", "taken");
-   * for (const { key, value } of await client.leased.list("rooms/")) console.log(key, value); // rooms/blue taken
-   * ```
-   */
-  get leased(): LeasedKeys {
-    return this.#leases.keys;
+    return rejectInvalid("lease", options, LEASE_OPTIONS) ?? this.leases.grant(options);
   }
 
   /**
@@ -432,7 +425,7 @@ export abstract class BaseClient implements KeyValueStore {
    * @throws ConclaveError `INVALID_ARGUMENT`, `BUSY`, `ABORTED`
    */
   register(service: string, options: RegisterOptions): Promise<Registration> {
-    return register({ environment: this.#environment, leases: this.#leases }, service, options);
+    return register(this.#registry, service, options);
   }
 
   /**
@@ -446,7 +439,7 @@ export abstract class BaseClient implements KeyValueStore {
    * ```
    */
   instances(service: string, options: ReadOptions = {}): Promise<readonly Instance[]> {
-    return rejectInvalid("instances", options, READ_OPTIONS) ?? instances(this.#leases, service, options);
+    return rejectInvalid("instances", options, READ_OPTIONS) ?? instances(this.#registry, service, options);
   }
 
   /**
@@ -466,6 +459,6 @@ export abstract class BaseClient implements KeyValueStore {
     options: { readonly signal?: AbortSignal } = {},
   ): AsyncIterableIterator<readonly Instance[]> {
     checkOptions("watchInstances", options, SIGNAL_OPTIONS);
-    return watchInstances(this.#leases, service, options.signal);
+    return watchInstances(this.#registry, service, options.signal);
   }
 }

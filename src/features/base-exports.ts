@@ -1,18 +1,22 @@
 /** The errors and types of the methods that clients of all backends have. */
 
-export type { CallOptions, CommandOptions, ListOptions, ReadOptions, WatchOptions } from "../client/options.ts";
+export type {
+  CallOptions,
+  CommandOptions,
+  Lease,
+  LeaseOptions,
+  ListOptions,
+  ReadOptions,
+  WatchOptions,
+} from "../client/options.ts";
 export { Rejection } from "../machine/typed/definition.ts";
 export { ConclaveError, ERROR_CODES, type ErrorCode, hasCode } from "../platform/errors.ts";
 export type { Consistency } from "../transport/protocol/node.ts";
 export type { Counter } from "./counter/client.ts";
-export type {
-  Change,
-  Expected,
-  KeyValueEntry,
-  KeyValuePage,
-  KeyValueResults,
-  Value,
-} from "./key-value/payloads.ts";
+export type { Change, KeyValueEntry, KeyValuePage, KeyValueResults } from "./key-value/answers.ts";
+export type { ExpiryOptions } from "./key-value/checks.ts";
+export type { PutOptions } from "./key-value/client.ts";
+export type { Expected, Value } from "./key-value/payloads.ts";
 export type {
   Comparison,
   OperationResult,
@@ -22,8 +26,6 @@ export type {
   TransactionOperation,
   TransactionResult,
 } from "./key-value/transactions.ts";
-export type { Lease, LeasedChange, LeasedKeys, LeaseOptions } from "./lease/client.ts";
-export type { LeasedEntry } from "./lease/machine.ts";
 export type { ElectedLeader } from "./lock/backend.ts";
 export type {
   ElectOptions,

@@ -24,8 +24,7 @@ import { type BarrierClientOptions, type BarrierOptions, barrier } from "./barri
 import { barriers } from "./barrier/machine.ts";
 import { BaseClient } from "./base-client.ts";
 import { KeyValueClient } from "./key-value/client.ts";
-import { machineLeases } from "./lease/backend.ts";
-import { leases } from "./lease/machine.ts";
+import { ONCE, RATE_LIMITS, SERVICES } from "./key-value/spaces.ts";
 import { machineLocks } from "./lock/backend.ts";
 import type { LeaderContext } from "./lock/client.ts";
 import { locks } from "./lock/machine.ts";
@@ -35,8 +34,8 @@ import { type Queue, WorkQueue } from "./queue/client.ts";
 import type { QueueClientOptions } from "./queue/job.ts";
 import { queues } from "./queue/machine.ts";
 import type { QueueOptions } from "./queue/options.ts";
-import { RATE_LIMIT_OPTIONS, type RateLimit, type RateLimiter, rateLimiter } from "./rate-limit/client.ts";
-import { rateLimits } from "./rate-limit/machine.ts";
+import { RATE_LIMIT_OPTIONS, type RateLimiter, rateLimiter } from "./rate-limit/client.ts";
+import type { RateLimit } from "./rate-limit/machine.ts";
 
 /**
  * A connection to a cluster, as returned by `connect`.
@@ -55,6 +54,7 @@ export class Client extends BaseClient {
   readonly #barriers: BarrierClientOptions;
   readonly #queues: QueueClientOptions;
   readonly #environment: ClientEnvironment;
+  readonly #options: ConnectOptions;
   #closing: Promise<void> | null = null;
 
   /** @internal Use `connect`. */
@@ -66,10 +66,11 @@ export class Client extends BaseClient {
       store: new KeyValueClient(actor, options),
       locks: machineLocks(() => actor.machine(locks), environment),
       leases: actor.leases,
-      leasedKeys: machineLeases(() => actor.machine(leases)),
+      services: new KeyValueClient(actor, options, SERVICES),
     });
     const { handles } = this;
     this.#actor = actor;
+    this.#options = options;
     this.#environment = environment;
     this.#actors = new Actors({
       environment,
@@ -236,6 +237,11 @@ export class Client extends BaseClient {
     return queryMachine(this.#actor, machine, { name, args }, options);
   }
 
+  /** @internal Returns the key space of a feature, see `key-value/spaces.ts`. */
+  space(name: string): KeyValueClient {
+    return new KeyValueClient(this.#actor, this.#options, name);
+  }
+
   /**
    * Runs a job once for each name, in one of all the processes that call this. The others wait until it is done.
    * Returns true in the one call whose run the cluster has recorded, and false in all others, until `rememberMs` has
@@ -256,11 +262,8 @@ export class Client extends BaseClient {
    * @throws any error of the job; ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT`
    */
   once(name: string, run: (context: LeaderContext) => unknown, options: OnceOptions = {}): Promise<boolean> {
-    const lock = this.lock.bind(this);
-    return (
-      rejectInvalid("once", options, ONCE_OPTIONS) ??
-      once({ environment: this.#environment, lock, machine: () => this.machine(locks) }, name, run, options)
-    );
+    const client = { environment: this.#environment, leases: this.leases, store: this.space(ONCE) };
+    return rejectInvalid("once", options, ONCE_OPTIONS) ?? once(client, name, run, options);
   }
 
   /**
@@ -348,7 +351,7 @@ export class Client extends BaseClient {
    */
   rateLimiter(name: string, limit: RateLimit): RateLimiter {
     checkOptions("rateLimiter", limit, RATE_LIMIT_OPTIONS);
-    return rateLimiter(() => this.#actor.machine(rateLimits), name, limit);
+    return rateLimiter(this.space(RATE_LIMITS), name, limit);
   }
 
   /**

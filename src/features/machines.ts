@@ -1,28 +1,37 @@
 /** The state machines of the recipes. Every cluster has them. */
 
+import type { FeedBounds } from "../machine/change-feed.ts";
 import { type AnyMachine, Machines, type StateMachine } from "../machine/index.ts";
+import type { BuiltInMachine } from "../machine/machines.ts";
 import { isProduction } from "../platform/runtime/real-environment.ts";
 import { actors } from "./actors/machine.ts";
 import { barriers } from "./barrier/machine.ts";
-import { caches } from "./cache/machine.ts";
-import { KeyValueMachine } from "./key-value/machine.ts";
-import { leases } from "./lease/machine.ts";
+import { KeyValueMachine, type Space } from "./key-value/machine.ts";
+import { CACHES, ONCE, RATE_LIMITS, SERVICES } from "./key-value/spaces.ts";
 import { locks } from "./lock/machine.ts";
 import { queues } from "./queue/machine.ts";
-import { rateLimits } from "./rate-limit/machine.ts";
-import { rateWindows } from "./rate-limit/windows.ts";
+import { updateRateLimit } from "./rate-limit/machine.ts";
 import { schedules } from "./schedule/machine.ts";
 
-export const RECIPES: readonly AnyMachine[] = [
+/** The changes that a key space keeps. Clients that miss some read the keys again. */
+const WATCHED: FeedBounds = { countMax: 4_096, bytesMax: 1024 * 1024 };
+const NOT_WATCHED: FeedBounds = { countMax: 0, bytesMax: 0 };
+
+const keySpace = (bounds: FeedBounds, space: Space): BuiltInMachine => ({
+  name: space.name,
+  create: () => new KeyValueMachine(bounds, space),
+});
+
+export const RECIPES: readonly (AnyMachine | BuiltInMachine)[] = [
   actors,
   barriers,
-  caches,
-  leases,
   locks,
   queues,
-  rateLimits,
-  rateWindows,
   schedules,
+  keySpace(NOT_WATCHED, { name: CACHES }),
+  keySpace(WATCHED, { name: ONCE }),
+  keySpace(NOT_WATCHED, { name: RATE_LIMITS, update: updateRateLimit }),
+  keySpace(WATCHED, { name: SERVICES }),
 ];
 
 interface ProgramOptions {

@@ -1,7 +1,7 @@
 /**
  * Combines several state machines into one, so that they share a log. The root machine, usually the key-value store,
  * has no name and always exists. Machines made with `machine()` have a name, and exist from the entry in which a leader
- * activates them.
+ * activates them. The key spaces of features have a name, too, and always exist.
  */
 
 import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
@@ -11,13 +11,20 @@ import type { Limits } from "../platform/limits.ts";
 import { checkOptions } from "../platform/options.ts";
 import { KEY_VALUE_STORE } from "../platform/security/rights.ts";
 import { type CallRejection, encodeCallResult, encodeInactive, inactive } from "../transport/protocol/machine-calls.ts";
-import { isForRootMachine, isInterfaceQuery, type Target, targetOf } from "../transport/protocol/target.ts";
+import {
+  isForRootMachine,
+  isInterfaceQuery,
+  machineNameOf,
+  type Target,
+  targetOf,
+} from "../transport/protocol/target.ts";
 import { COLON } from "./deferred-sizes.ts";
 import {
   type ApplyContext,
   type ChangeListener,
   callFor,
   type MachineVersion,
+  type QueryTime,
   type StateMachine,
   type SupportedMachine,
 } from "./machine.ts";
@@ -31,6 +38,22 @@ import { type SnapshotLoader, TypedMachine, type TypedMachineOptions } from "./t
  * machine.
  */
 const Piece = { names: 1, named: 2, root: 3 } as const;
+
+/** The parts of a machine with a name that `Machines` needs. */
+export interface NamedMachine extends StateMachine {
+  readonly version: number;
+  readonly bytes: number;
+  poll(query: Uint8Array): Uint8Array | null;
+  topicOf(query: Uint8Array): string | null;
+  skipNumbers(lastUsed: number): void;
+  loadSnapshot(): SnapshotLoader;
+}
+
+/** A machine with a name that every replica has from the start, so that it needs no activation. */
+export interface BuiltInMachine {
+  readonly name: string;
+  create(): NamedMachine;
+}
 
 /**
  * Combines a state machine without a name and several machines made with `machine()`, so that they share one log.
@@ -54,9 +77,10 @@ export class Machines implements StateMachine {
   readonly readsTargets = true;
   readonly #root: StateMachine;
   readonly #definitions: ReadonlyMap<string, AnyMachine>;
+  readonly #builtIn: ReadonlyMap<string, BuiltInMachine>;
   readonly #options: TypedMachineOptions;
   /** The active machines by name, in alphabetical order. */
-  #active: ReadonlyMap<string, TypedMachine> = new Map();
+  #active: ReadonlyMap<string, NamedMachine> = new Map();
   /** See `skipNumbers`. A machine that is activated later may have been active in the entries that were lost. */
   #lastUsed = 0;
   #listener: ChangeListener = () => {};
@@ -65,14 +89,16 @@ export class Machines implements StateMachine {
    * @param root the machine without a name
    * @throws ConclaveError `INVALID_ARGUMENT` if two definitions have the same name
    */
-  constructor(root: StateMachine, definitions: readonly AnyMachine[], options: TypedMachineOptions) {
+  constructor(root: StateMachine, machines: readonly (AnyMachine | BuiltInMachine)[], options: TypedMachineOptions) {
     checkOptions("Machines", options, { checkDeterminism: "boolean" });
     this.#root = root;
-    this.#definitions = new Map(definitions.map((definition) => [definition.name, definition]));
+    this.#definitions = new Map(machines.flatMap((one) => ("create" in one ? [] : [[one.name, one]])));
+    this.#builtIn = new Map(machines.flatMap((one) => ("create" in one ? [[one.name, one]] : [])));
     this.#options = options;
-    if (this.#definitions.size < definitions.length) {
-      throw new ConclaveError("INVALID_ARGUMENT", "Two machines have the same name.");
-    }
+    const twice = machines.find(({ name }, i) => machines.findIndex((other) => other.name === name) < i);
+    if (twice !== undefined)
+      throw new ConclaveError("INVALID_ARGUMENT", `Two machines have the same name, "${twice.name}".`);
+    for (const name of this.#builtIn.keys()) this.activate({ name, version: 1 });
   }
 
   get bytes(): number {
@@ -83,7 +109,7 @@ export class Machines implements StateMachine {
 
   trim(room: Room, context: ApplyContext): void {
     this.#root.trim?.(room, context);
-    for (const machine of this.#active.values()) machine.trim(room);
+    for (const machine of this.#active.values()) machine.trim?.(room, context);
   }
 
   apply(command: Uint8Array, context: ApplyContext): Uint8Array {
@@ -95,14 +121,15 @@ export class Machines implements StateMachine {
 
   checkCommand(command: Uint8Array, limits: Limits): void {
     if (isForRootMachine(command)) this.#root.checkCommand?.(callFor(this.#root, command), limits);
+    else this.#active.get(machineNameOf(command))?.checkCommand?.(command, limits);
   }
 
-  query(query: Uint8Array): Uint8Array {
+  query(query: Uint8Array, time?: QueryTime): Uint8Array {
     if (isForRootMachine(query)) {
-      return isInterfaceQuery(query) ? this.#describeAll() : this.#root.query(callFor(this.#root, query));
+      return isInterfaceQuery(query) ? this.#describeAll() : this.#root.query(callFor(this.#root, query), time);
     }
     const { type, machine: name } = targetIn(query);
-    return this.#active.get(name)?.query(query) ?? encodeInactive(type, notActive(name));
+    return this.#active.get(name)?.query(query, time) ?? encodeInactive(type, notActive(name));
   }
 
   /** @throws ConclaveError `BAD_MESSAGE` if the query is for the root machine, and that has no method `poll` */
@@ -170,7 +197,7 @@ export class Machines implements StateMachine {
   /** A machine that is not active yet has the metrics of its initial state. */
   metrics(): readonly Metric[] {
     const own = [...this.#definitions].flatMap(
-      ([name, { state, metrics }]) => this.#active.get(name)?.metrics() ?? metrics?.(state() as never) ?? [],
+      ([name, { state, metrics }]) => this.#active.get(name)?.metrics?.() ?? metrics?.(state() as never) ?? [],
     );
     const samples = [[KEY_VALUE_STORE, this.#root] as const, ...this.#active].map(([machine, { bytes = 0 }]) => ({
       labels: { machine },
@@ -187,27 +214,28 @@ export class Machines implements StateMachine {
       machine.skipNumbers(this.#lastUsed);
       const entries = [...this.#active, [name, machine] as const];
       this.#active = new Map(entries.sort(([a], [b]) => (a < b ? -1 : 1)));
-    } else if (present.version < version) present.upgradeTo(version);
+    } else if (present instanceof TypedMachine && present.version < version) present.upgradeTo(version);
   }
 
   checkActivation({ name, version }: MachineVersion): void {
     const present = this.#active.get(name);
     if (present === undefined) this.#create(name, version);
-    else present.checkUpgrade(version);
+    else if (present instanceof TypedMachine) present.checkUpgrade(version);
   }
 
   #describeAll(): Uint8Array {
-    const value = [...this.#active.values()].map(({ description }) => description);
+    const value = [...this.#active.values()].flatMap((one) => (one instanceof TypedMachine ? one.description : []));
     return encodeCallResult({ type: "done", value });
   }
 
   /** @throws ConclaveError `MACHINE_MISSING`, `MACHINE_FAILED` */
-  #create(name: string, version: number): TypedMachine {
+  #create(name: string, version: number): NamedMachine {
+    const onChange: ChangeListener = (topic) => this.#listener(topic === null ? null : name + COLON + topic);
     const definition = this.#definitions.get(name);
-    if (definition !== undefined) {
-      const onChange: ChangeListener = (topic) => this.#listener(topic === null ? null : name + COLON + topic);
-      return new TypedMachine(definition, version, this.#options, onChange);
-    }
+    if (definition !== undefined) return new TypedMachine(definition, version, this.#options, onChange);
+    const builtIn = this.#builtIn.get(name)?.create();
+    builtIn?.onChange?.(onChange);
+    if (builtIn?.version === version) return builtIn;
     const message = `The cluster uses version ${version} of machine "${name}", which this program does not have. Start a program with it.`;
     throw new ConclaveError("MACHINE_MISSING", message);
   }
@@ -299,13 +327,13 @@ async function* rootPieces(pieces: AsyncIterable<Uint8Array>, reader: NamedMachi
 /** Creates the named machines from the pieces of a snapshot. */
 class NamedMachinesReader {
   lastUsed = 0;
-  readonly #create: (machine: MachineVersion) => TypedMachine;
-  readonly #machines = new Map<string, TypedMachine>();
+  readonly #create: (machine: MachineVersion) => NamedMachine;
+  readonly #machines = new Map<string, NamedMachine>();
   /** The loaders of the machines in the order of the first piece; null before that. */
   #loaders: readonly SnapshotLoader[] | null = null;
   #isFinished = false;
 
-  constructor(create: (machine: MachineVersion) => TypedMachine) {
+  constructor(create: (machine: MachineVersion) => NamedMachine) {
     this.#create = create;
   }
 
@@ -325,7 +353,7 @@ class NamedMachinesReader {
   }
 
   /** Returns the machines by name. @throws if a piece is missing */
-  finish(): ReadonlyMap<string, TypedMachine> {
+  finish(): ReadonlyMap<string, NamedMachine> {
     if (this.#loaders === null) throw new RangeError("the names of the machines are missing");
     if (!this.#isFinished) for (const loader of this.#loaders) loader.finish();
     this.#isFinished = true;

@@ -105,6 +105,21 @@ test("Keyv reads values that are too large for one answer in several parts", asy
   assert.ok((await store.hasMany(missing)).every((exists) => !exists));
 });
 
+test("Keyv lists and clears more values than one command of the store can delete", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const [store, other] = [keyvStore(cluster.client), keyvStore(cluster.client, { space: "keyv2" })];
+  await store.setMany(Array.from({ length: 10_001 }, (_, i) => ({ key: `${i}`, value: "" })));
+  await other.set("key", "kept");
+  const count = async (): Promise<number> => {
+    let entries = 0;
+    for await (const _ of store.iterator()) entries++;
+    return entries;
+  };
+  assert.is(await count(), 10_001);
+  await store.clear();
+  assert.equal([await count(), await other.get("key")], [0, "kept"]);
+});
+
 test("Keyv's time to live must be a number of milliseconds, and values with 0 do not expire", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const store = keyvStore(cluster.client);

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { ConclaveError } from "../../src/client.ts";
-import { encodePage } from "../../src/features/key-value/payloads.ts";
+import { encodePage } from "../../src/features/key-value/answers.ts";
 import { realEnvironment } from "../../src/index.ts";
 import { busy, retryAfterMs } from "../../src/platform/errors.ts";
 import { CLIENT_READS_MAX, CLIENT_WINDOW_BYTES_MAX } from "../../src/platform/limits.ts";

@@ -226,7 +226,7 @@ export class FakeNode {
     const operations = payload.commands.map((command) => {
       const decoded = decodeCommand(command);
       if (decoded.op === "transaction") return decoded.op;
-      return `${decoded.op} ${decoded.op === "deletePrefix" ? decoded.prefix : decoded.key}`;
+      return `${decoded.op} ${"prefix" in decoded ? decoded.prefix : decoded.key}`;
     });
     const batch = { ...payload, operations };
     if (!runScripts(this.commandScript, batch, answer)) this.apply(batch, answer);

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { LastSeenIndex } from "../../src/client/last-seen-index.ts";
 import { ConclaveError } from "../../src/client.ts";
-import { encodePage } from "../../src/features/key-value/payloads.ts";
+import { encodePage } from "../../src/features/key-value/answers.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import type { NodeAnswer } from "../../src/transport/protocol/node.ts";
 import { codeOf } from "../support/network.ts";

@@ -2,7 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { type Change, type Client, ConclaveError } from "../../src/client.ts";
-import { encodeChanges, type KeyValueQuery } from "../../src/features/key-value/payloads.ts";
+import { encodeChanges } from "../../src/features/key-value/answers.ts";
+import type { KeyValueQuery } from "../../src/features/key-value/payloads.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type FakeNode, failing, once, type Poll, scriptedError, silent, times, withFakes } from "./fakes.ts";

@@ -283,40 +283,67 @@ export function addSharedTests(test: Suite | Suite["slow"], withClients: WithCli
       await others.return?.();
     }));
 
-  test("all clients can read and watch the keys of a lease, until it is released", () =>
+  test("a key is deleted after its time to live, unless a put replaces that, and watches see it", () =>
+    withClients(async ([a, b]) => {
+      const changes = b.watch("", { fromRevision: (await a.list("")).revision + 1 });
+      const ttlMs = 3_000;
+      await a.put("kept", "1", { ttlMs });
+      await a.put("kept", "2");
+      await a.put("longer", "1", { ttlMs });
+      await a.cas("longer", { value: "1" }, "2", { ttlMs: 60_000 });
+      await a.put("put", "1", { ttlMs });
+      await a.append("put", "2");
+      await a.cas("cas", { revision: 0 }, "1", { ttlMs });
+      await a.transaction({ then: [{ put: "transaction", value: "1", ttlMs }] });
+      await a.increment("counter", 1, { ttlMs });
+      const second = await b.increment("counter", 1, { ttlMs: 60_000 });
+      assert.ok(second.value === 2 && Number(second.ttlMs) <= ttlMs, "the first increment has started the time");
+      const expired: string[] = [];
+      for await (const { type, key } of changes) if (type === "delete" && expired.push(key) === 4) break;
+      assert.equal(expired.toSorted(), ["cas", "counter", "put", "transaction"]);
+      const [kept, longer, other] = (await b.list("")).entries;
+      assert.equal([kept?.key, kept?.ttlMs, longer?.key, other], ["kept", undefined, "longer", undefined]);
+      assert.ok(Number(longer?.ttlMs) > ttlMs && Number(longer?.ttlMs) <= 60_000 - ttlMs / 2);
+      for (const wrong of [0, -1, Number.NaN, Number.POSITIVE_INFINITY]) {
+        assert.is(await codeOf(a.put("k", "", { ttlMs: wrong })), "INVALID_ARGUMENT");
+        assert.is(await codeOf(a.transaction({ then: [{ increment: "k", ttlMs: wrong }] })), "INVALID_ARGUMENT");
+      }
+      await a.put("k", "", { ttlMs: Number.MAX_SAFE_INTEGER });
+    }));
+
+  test("the end of a lease deletes the keys that were last put with it", () =>
     withClients(async ([a, b], killLeader) => {
-      const lease = await a.lease({ ttlMs: 20_000 });
-      await lease.put("workers/1", { at: "a" });
-      const { token } = lease;
-      assert.equal(await b.leased.get("workers/1"), { key: "workers/1", value: { at: "a" }, token });
-      assert.is(await b.leased.get("workers/2"), null);
-      const allWorkers = b.leased.watch("workers/");
-      const current = { type: "current", entries: [{ key: "workers/1", value: { at: "a" }, token }] };
-      assert.equal(await nextOf(allWorkers), current);
+      const [lease, other] = [await a.lease({ ttlMs: 20_000 }), await a.lease({ ttlMs: 20_000 })];
+      for (const key of ["put", "kept", "moved"]) await a.put(key, "1", { lease });
+      await a.cas("cas", { revision: 0 }, "1", { lease });
+      await a.transaction({
+        then: [
+          { put: "transaction", value: "1", lease },
+          { increment: "counter", lease },
+        ],
+      });
+      await b.increment("counter");
+      await a.increment("put", 1, { lease: other });
+      await b.put("kept", "2");
+      const { revision } = await a.put("moved", "2", { lease: other });
+      assert.equal(await b.get("moved"), { key: "moved", value: "2", revision, isLeased: true });
+      assert.is(await codeOf(a.put("k", "", { lease, ttlMs: 1_000 })), "INVALID_ARGUMENT");
+      assert.is(await codeOf(b.put("k", "", { lease })), "INVALID_ARGUMENT", "the lease of another client");
+      const both = [
+        { increment: "k", lease },
+        { increment: "l", lease: other },
+      ];
+      assert.is(await codeOf(a.transaction({ then: both })), "INVALID_ARGUMENT");
       await killLeader();
-      await lease.put("other/1", 1);
-      const oneWorker = b.leased.watch("workers/2");
-      assert.equal(await nextOf(oneWorker), { type: "current", entries: [] });
-      await lease.put("workers/1", "changed");
-      await lease.put("workers/2", 2);
-      assert.equal(await nextOf(allWorkers), { type: "put", key: "workers/1", value: "changed", token });
-      assert.equal(await nextOf(allWorkers), { type: "put", key: "workers/2", value: 2, token });
-      assert.equal(await nextOf(oneWorker), { type: "put", key: "workers/2", value: 2, token });
-      assert.ok(await lease.delete("workers/2"));
-      assert.not(await lease.delete("workers/2"));
-      assert.equal(await nextOf(allWorkers), { type: "deleted", key: "workers/2", token });
-      assert.equal(
-        (await b.leased.list("")).map(({ key }) => key),
-        ["other/1", "workers/1"],
-      );
+      const changes = b.watch("put", { fromRevision: revision + 1 });
       await lease.release();
-      assert.equal(await nextOf(allWorkers), { type: "deleted", key: "workers/1", token });
-      assert.not(lease.isHeld);
-      assert.is(await codeOf(lease.put("workers/1", 1)), "LOST");
-      assert.is(await codeOf(a.lease({ ttlMs: 1 })), "INVALID_ARGUMENT");
-      const waiting = allWorkers.next();
-      await allWorkers.return?.();
-      assert.is((await waiting).done, true);
+      assert.is((await nextOf(changes)).type, "delete");
+      await changes.return?.();
+      assert.is(await codeOf(a.put("late", "", { lease })), "LOST");
+      const keys = async (): Promise<string[]> => (await b.list("")).entries.map(({ key }) => key);
+      assert.equal(await keys(), ["kept", "moved"]);
+      await a.close();
+      assert.equal(await keys(), ["kept"]);
     }));
 
   test("a watch of a service yields all instances after each change", () =>
@@ -333,6 +360,7 @@ export function addSharedTests(test: Suite | Suite["slow"], withClients: WithCli
       assert.equal((await nextOf(updates)).length, 2);
       assert.equal(new Set(await c.instances("search")), new Set([one, two]));
       assert.equal(await c.instances("search/1"), []);
+      assert.equal((await c.list("")).entries, [], "the store does not include instances");
       await first.update({ zone: "y" });
       assert.equal(
         (await nextOf(updates)).find(({ id }) => id === "1"),

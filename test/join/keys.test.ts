@@ -1,6 +1,8 @@
 /** Clusters with keys: who may connect, and what each key allows. Real sockets and TLS. */
 
 import * as assert from "uvu/assert";
+import { RateLimitStore } from "../../src/adapters/express-rate-limit.ts";
+import { keyvStore } from "../../src/adapters/keyv.ts";
 import { locks } from "../../src/features/lock/machine.ts";
 import { ScheduledJob } from "../../src/features/schedule/client.ts";
 import { type Client, createKey, type NodeEvent } from "../../src/index.ts";
@@ -68,7 +70,8 @@ const ALLOWED_RECIPES = {
   "rate-limits": ["a/"],
   barriers: ["a/"],
   schedules: ["a/"],
-  leases: ["key:a/", "service:a/"],
+  once: ["a/"],
+  services: ["a/"],
 };
 
 /** Calls each recipe with a name. */
@@ -98,16 +101,14 @@ const recipesWith = (client: Client, name: string): Readonly<Record<string, () =
     new ScheduledJob({ client, name, next: () => null, run: () => {}, repeat: true }).runDue(1_000),
   lease: async () => {
     await using lease = await client.lease();
-    await lease.put(name, 1);
-    assert.is((await client.leased.get(name))?.value, 1);
-    assert.is((await client.leased.list(name)).length, 1);
-    await client.leased.watch(name).next();
+    await client.put(name, "1", { lease });
   },
   registry: async () => {
-    const service = name.slice(0, 1);
-    await using _registration = await client.register(service, { address: "ws://here" });
-    assert.is((await client.instances(service)).length, 1);
+    await using _registration = await client.register(name, { address: "ws://here" });
+    assert.is((await client.instances(name)).length, 1);
   },
+  keyv: () => keyvStore(client, { space: name }).set("key", "value"),
+  "rate window": () => new RateLimitStore(client, { prefix: name }).increment("key"),
   counter: () => client.counter(name).add(),
   settings: () => client.settings<{ theme: string }>(name).set("theme", "dark"),
   "changes of locks": () =>
@@ -130,8 +131,25 @@ test("a key that is limited to a prefix can use the recipes only with names belo
     }
     const changes = limited.machine(locks).changes({ fromRevision: 1 });
     assert.is(await codeOf(changes.next()), "FORBIDDEN", "changes of all locks");
-    const other = await connect({ key: keyFor({ right: "write", allow: { keys: ["a/"] } }) });
-    assert.is(await codeOf(other.lease()), "FORBIDDEN", "a lease without access to any leased key");
+  }));
+
+test("a key that may use all of one key space can use nothing of the others", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    await start("n1");
+    const features = {
+      keys: ["lease", "counter"],
+      caches: ["keyv"],
+      once: ["once"],
+      "rate-limits": ["rate limiter", "rate window"],
+      services: ["registry"],
+    };
+    for (const [space, allowed] of Object.entries(features)) {
+      const uses = recipesWith(await connect({ key: keyFor({ right: "write", allow: { [space]: [""] } }) }), space);
+      for (const feature of Object.values(features).flat()) {
+        const code = await uses[feature]?.().then(() => "done", codeOfError);
+        assert.is(code, allowed.includes(feature) ? "done" : "FORBIDDEN", `${feature} with ${space}`);
+      }
+    }
   }));
 
 test("of several commands that are sent together, only those fail that the key does not allow", () =>

@@ -7,6 +7,7 @@ import { Leases } from "../../client/leases.ts";
 import type { ConnectOptions } from "../../client/options.ts";
 import { BaseClient } from "../../features/base-client.ts";
 import type { Client } from "../../features/client.ts";
+import { SERVICES } from "../../features/key-value/spaces.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
@@ -15,7 +16,6 @@ import { network } from "../../platform/runtime/network.ts";
 import { Gateway } from "./gateway.ts";
 import { EtcdKeyValue } from "./key-value.ts";
 import { EtcdLeases } from "./lease-backend.ts";
-import { etcdLeases } from "./leases.ts";
 import { etcdLocks } from "./locks.ts";
 import { OwnedRecords } from "./owned-records.ts";
 import { RECORD_MARK, Records } from "./records.ts";
@@ -71,13 +71,14 @@ export class EtcdClient extends BaseClient {
     const { environment } = gateway;
     const owned = (kind: string): OwnedRecords =>
       new OwnedRecords(gateway, new Records(gateway, environment, `${prefix}${RECORD_MARK}${kind}/`));
-    const leases = new EtcdLeases(gateway, owned("leases"));
+    const leases = new Leases(environment, new EtcdLeases(gateway, owned("leases")));
+    const store = { ...options, environment, gateway, prefix, timeoutMs, leases };
     super({
       environment,
-      store: new EtcdKeyValue({ ...options, environment, gateway, prefix, timeoutMs }),
+      store: new EtcdKeyValue(store),
       locks: etcdLocks(owned("locks"), environment),
-      leases: new Leases(environment, leases),
-      leasedKeys: etcdLeases(owned("leases"), owned("leased")),
+      leases,
+      services: new EtcdKeyValue({ ...store, space: SERVICES }),
     });
     this.#gateway = gateway;
   }
@@ -126,6 +127,7 @@ const UNSUPPORTED: { readonly [_ in Exclude<keyof Client, keyof EtcdClient>]: st
   query: "replicated state machines",
   machines: "replicated state machines",
   queryMachine: "replicated state machines",
+  space: "key spaces for caches and rate limits",
   once: "jobs that run once for each name",
   queue: "work queues",
   rateLimiter: "rate limiters",

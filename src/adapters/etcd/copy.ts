@@ -1,11 +1,13 @@
 /**
  * Copies the key-value store of one backend to another while programs use it. First all keys are compared, and the different ones
- * written; then each change follows. At the end, all keys are compared again.
+ * written; then each change follows. At the end, all keys are compared again. Changes do not say when a key expires,
+ * so that comparison also sets the times to live, and deletes keys with leases: their owners put them again.
  */
 
 import type { BaseClient } from "../../features/base-client.ts";
-import { LIST_LIMIT_MAX, type Value } from "../../features/key-value/payloads.ts";
-import { areEqual } from "../../features/key-value/value-operations.ts";
+import type { KeyValueEntry } from "../../features/key-value/answers.ts";
+import { LIST_LIMIT_MAX } from "../../features/key-value/payloads.ts";
+import { areEqual } from "../../features/key-value/plan.ts";
 import { retryUntilAvailable } from "../../features/shared/retry.ts";
 import { type EntryPage, readPages } from "../../features/shared/watch-state.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
@@ -33,13 +35,17 @@ const PAGE_TIMEOUT_MS = 60_000;
 /** At the end, keys that are different are written and compared again at most so often. */
 const PASSES_MAX = 5;
 
+type Content = Pick<KeyValueEntry, "value" | "ttlMs">;
+
+const isLasting = ({ ttlMs, isLeased }: KeyValueEntry): boolean => ttlMs === undefined && isLeased !== true;
+
 /** Writes to the target: many keys at once, and of each key only the newest value. */
 class Writer {
   readonly #options: CopyOptions;
   /** The keys that are being written. */
   readonly #open = new Map<string, Promise<unknown>>();
   /** The values that are not being written yet; null for a deletion. */
-  readonly #next = new Map<string, Value | null>();
+  readonly #next = new Map<string, Content | null>();
   #error: unknown = null;
 
   constructor(options: CopyOptions) {
@@ -47,7 +53,7 @@ class Writer {
   }
 
   /** Resolves as soon as there is room for the next write. @throws the error of an earlier one */
-  async write(key: string, value: Value | null): Promise<void> {
+  async write(key: string, value: Content | null): Promise<void> {
     while (this.#open.size >= WRITES_MAX && !this.#open.has(key)) await Promise.race(this.#open.values());
     if (this.#error !== null) throw this.#error;
     this.#next.set(key, value);
@@ -66,7 +72,7 @@ class Writer {
         this.#next.delete(key);
         // Repeating a write is safe: a late effect of the first one would be found at the end.
         await retryUntilAvailable(environment, async () =>
-          newest === null ? target.delete(key) : target.put(key, newest),
+          newest === null ? target.delete(key) : target.put(key, newest.value, { ttlMs: newest.ttlMs }),
         );
       }
     } finally {
@@ -90,7 +96,7 @@ export async function copyStore(options: CopyOptions): Promise<number> {
   const writer = new Writer(options);
   const readAll = (store: Store) => {
     let limit = PAGE_MIN;
-    return readPages(async (after): Promise<EntryPage<{ readonly key: string; readonly value: Value }>> => {
+    return readPages(async (after): Promise<EntryPage<KeyValueEntry>> => {
       const options = { after, limit, timeoutMs: PAGE_TIMEOUT_MS };
       const page = await retryUntilAvailable(environment, () => store.list("", options));
       const bytes = page.entries.reduce((sum, { key, value }) => sum + key.length + value.length, 1);
@@ -102,19 +108,22 @@ export async function copyStore(options: CopyOptions): Promise<number> {
 
   /** Writes the keys that are different in the target. */
   const writeDifferences = async () => {
-    const present = new Map((await readAll(target)).entries.map(({ key, value }) => [key, value]));
-    const { entries, revision } = await readAll(source);
+    const present = new Map((await readAll(target)).entries.map((entry) => [entry.key, entry]));
+    const { entries: all, revision } = await readAll(source);
+    const entries = all.filter(({ isLeased }) => isLeased !== true);
+    // Keys with a time to live are always written, and do not count: they expire while the stores are compared.
     let different = 0;
-    for (const { key, value } of entries) {
-      const copied = present.get(key);
-      present.delete(key);
-      if (copied !== undefined && areEqual(copied, value)) continue;
-      different++;
-      await writer.write(key, value);
+    for (const entry of entries) {
+      const copied = present.get(entry.key);
+      present.delete(entry.key);
+      if (isLasting(entry) && copied !== undefined && isLasting(copied) && areEqual(copied.value, entry.value))
+        continue;
+      if (isLasting(entry)) different++;
+      await writer.write(entry.key, entry);
     }
-    for (const key of present.keys()) {
-      different++;
-      await writer.write(key, null);
+    for (const entry of present.values()) {
+      if (isLasting(entry)) different++;
+      await writer.write(entry.key, null);
     }
     await writer.finish();
     return { different, keys: entries.length, revision };
@@ -128,7 +137,7 @@ export async function copyStore(options: CopyOptions): Promise<number> {
     options.onFollowing(keys);
     try {
       for await (const change of source.watch("", { fromRevision: revision + 1, signal })) {
-        await writer.write(change.key, change.type === "put" ? change.value : null);
+        await writer.write(change.key, change.type === "put" ? change : null);
       }
     } catch (error) {
       // After changes were missed, all keys are compared again.

@@ -2,38 +2,43 @@
 
 import { closableIterator } from "../../client/closable-iterator.ts";
 import { abortedError, invalidArgument, timeoutError } from "../../client/errors.ts";
-import type { CallOptions, ConnectOptions, ListOptions, ReadOptions, WatchOptions } from "../../client/options.ts";
-import { Checks } from "../../features/key-value/checks.ts";
-import type { KeyValueStore } from "../../features/key-value/client.ts";
+import type { Leases } from "../../client/leases.ts";
+import type {
+  CallOptions,
+  ConnectOptions,
+  Lease,
+  ListOptions,
+  ReadOptions,
+  WatchOptions,
+} from "../../client/options.ts";
 import type {
   Change,
-  Expected,
   KeyValueEntry,
   KeyValuePage,
   KeyValueResults,
-  Value,
-} from "../../features/key-value/payloads.ts";
+  TransactionOutcome,
+} from "../../features/key-value/answers.ts";
+import { Checks, expiryOf } from "../../features/key-value/checks.ts";
+import type { KeyValueStore, PutOptions } from "../../features/key-value/client.ts";
+import { type Expected, keysOf, type TransactionCommand, type Value } from "../../features/key-value/payloads.ts";
+import { type StoredEntry, TransactionPlan, toEntry, Work, type Write } from "../../features/key-value/plan.ts";
 import {
-  keysOf,
-  type TransactionCommand,
-  type TransactionOutcome,
-} from "../../features/key-value/transaction-payloads.ts";
-import { TransactionPlan } from "../../features/key-value/transaction-plan.ts";
-import {
+  leaseOf,
   type Transaction,
   type TransactionOperation,
   type TransactionResult,
   toTransactionCommand,
 } from "../../features/key-value/transactions.ts";
-import { Work } from "../../features/key-value/value-operations.ts";
 import { retryUntilAvailable } from "../../features/shared/retry.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { dueOf, ExpiryLeases } from "./expiry.ts";
 import type { Gateway } from "./gateway.ts";
 import {
   encodeStored,
   KEY_START,
+  RECORD_MARK,
   type Record,
   Records,
   type ResponseHeader,
@@ -46,6 +51,9 @@ export interface EtcdKeyValueOptions extends Pick<ConnectOptions, "keyBytesMax" 
   /** The first characters of all keys in etcd. */
   readonly prefix: string;
   readonly timeoutMs: number;
+  readonly leases: Leases;
+  /** The name of a feature's key space. Default: the users' store. */
+  readonly space?: string;
 }
 
 interface WriteResponse extends TransactionResponse {
@@ -67,10 +75,13 @@ export class EtcdKeyValue implements KeyValueStore {
   #lastRevision = 0;
 
   constructor(options: EtcdKeyValueOptions) {
-    const { gateway, environment, prefix } = options;
+    const { gateway, environment, prefix, space = "" } = options;
     this.#options = options;
-    this.#records = new Records(gateway, environment, prefix, KEY_START);
-    this.#checks = new Checks(options);
+    this.#records =
+      space === ""
+        ? new Records(gateway, environment, prefix, KEY_START)
+        : new Records(gateway, environment, `${prefix}${RECORD_MARK}${space}/`);
+    this.#checks = new Checks(options, space);
   }
 
   async get(key: string, options: ReadOptions = {}): Promise<KeyValueEntry | null> {
@@ -96,10 +107,10 @@ export class EtcdKeyValue implements KeyValueStore {
     });
   }
 
-  async put(key: string, value: Value, options: CallOptions = {}): Promise<KeyValueResults["put"]> {
+  async put(key: string, value: Value, options: PutOptions = {}): Promise<KeyValueResults["put"]> {
     this.#checkKeys(key);
     this.#checks.value(value);
-    const { revision } = await this.#write("kv/put", this.#toPut(key, value), options);
+    const { revision } = await this.#writeIf([], [{ key, value, expiry: expiryOf(options) }], options);
     return { revision };
   }
 
@@ -115,7 +126,7 @@ export class EtcdKeyValue implements KeyValueStore {
     return { deleted: Number(deleted ?? 0), revision };
   }
 
-  async cas(key: string, expected: Expected, value: Value, options: CallOptions = {}): Promise<KeyValueResults["cas"]> {
+  async cas(key: string, expected: Expected, value: Value, options: PutOptions = {}): Promise<KeyValueResults["cas"]> {
     this.#checkKeys(key);
     this.#checks.command({ op: "cas", key, expected, value });
     const target =
@@ -123,13 +134,17 @@ export class EtcdKeyValue implements KeyValueStore {
         ? { target: "VALUE", value: encodeStored(expected.value) }
         : { target: "MOD", mod_revision: `${expected.revision}` };
     const compare = [{ key: this.#records.encodeKey(key), ...target }];
-    const success = [{ request_put: this.#toPut(key, value) }];
-    const { succeeded = false, revision } = await this.#write("kv/txn", { compare, success }, options);
+    const writes = [{ key, value, expiry: expiryOf(options) }];
+    const { succeeded = false, revision } = await this.#writeIf(compare, writes, options);
     return { swapped: succeeded, revision };
   }
 
-  async increment(key: string, by = 1, options: CallOptions = {}): Promise<KeyValueResults["increment"]> {
-    const { results } = await this.transaction({ then: [{ increment: key, by }] }, options);
+  async increment(
+    key: string,
+    by = 1,
+    { ttlMs, lease, ...options }: PutOptions = {},
+  ): Promise<KeyValueResults["increment"]> {
+    const { results } = await this.transaction({ then: [{ increment: key, by, ttlMs, lease }] }, options);
     return results[0] as KeyValueResults["increment"];
   }
 
@@ -144,7 +159,8 @@ export class EtcdKeyValue implements KeyValueStore {
   >(transaction: Transaction<Then, Else>, options: CallOptions = {}): Promise<TransactionResult<Then, Else>> {
     const command = toTransactionCommand(transaction, this.#checks);
     this.#checkKeys(...keysOf(command));
-    const outcome = this.#inTurn(keysOf(command)[0] ?? "", options, (rest) => this.#transact(command, rest));
+    const lease = leaseOf(transaction);
+    const outcome = this.#inTurn(keysOf(command)[0] ?? "", options, (rest) => this.#transact(command, lease, rest));
     // The results have the types of the operations: one for each that was planned.
     return (await outcome) as TransactionResult<Then, Else>;
   }
@@ -153,7 +169,11 @@ export class EtcdKeyValue implements KeyValueStore {
    * Reads the keys, computes the changes, and writes them if no other client has changed one of the keys since. etcd itself can neither
    * add to a value nor compare like this store.
    */
-  async #transact(command: TransactionCommand, options: CallOptions): Promise<TransactionOutcome> {
+  async #transact(
+    command: TransactionCommand,
+    lease: Lease | undefined,
+    options: CallOptions,
+  ): Promise<TransactionOutcome> {
     const { environment, timeoutMs } = this.#options;
     const { clock, random } = environment;
     const deadlineMs = clock.nowMs() + (options.timeoutMs ?? timeoutMs);
@@ -161,21 +181,16 @@ export class EtcdKeyValue implements KeyValueStore {
     for (let delayMs = 1; ; delayMs = Math.min(2 * delayMs, CONFLICT_DELAY_MS_MAX)) {
       const rest = (): CallOptions => ({ ...options, timeoutMs: Math.max(0, deadlineMs - clock.nowMs()) });
       const before = await this.#readAll(keys, rest());
-      const plan = new TransactionPlan(command, before.entries, before.revision, new Work(0));
+      const plan = new TransactionPlan(command, { ...before, nowMs: clock.timeMs(), work: new Work(0) });
       const outcome = plan.run();
       if ("code" in outcome) throw new ConclaveError(outcome.code, outcome.message);
-      if (plan.changes.length === 0) return outcome;
+      if (plan.writes.length === 0) return outcome;
       const compare = keys.map((key) => ({
         key: this.#records.encodeKey(key),
         target: "MOD",
         mod_revision: `${before.entries.get(key)?.revision ?? 0}`,
       }));
-      const success = plan.changes.map(({ key, value }) =>
-        value === null
-          ? { request_delete_range: { key: this.#records.encodeKey(key) } }
-          : { request_put: this.#toPut(key, value) },
-      );
-      const { succeeded, revision } = await this.#write("kv/txn", { compare, success }, rest());
+      const { succeeded, revision } = await this.#writeIf(compare, plan.writes, { ...rest(), lease });
       if (succeeded === true) return withRevision(outcome, before.revision, revision);
       await new Promise<void>((resolve) => void clock.setTimer(delayMs * random.next(), resolve));
     }
@@ -185,11 +200,11 @@ export class EtcdKeyValue implements KeyValueStore {
   async #readAll(
     keys: readonly string[],
     options: CallOptions,
-  ): Promise<{ readonly entries: Map<string, KeyValueEntry>; readonly revision: number }> {
+  ): Promise<{ readonly entries: Map<string, StoredEntry>; readonly revision: number }> {
     const requests = keys.map((key) => ({ key: this.#records.encodeKey(key) }));
     const { entries, revision } = await this.#records.readTogether(requests, options);
     this.#seen({ revision: `${revision}` });
-    return { entries: new Map(entries.map((record) => [record.key, toEntry(record)])), revision };
+    return { entries: new Map(entries.map((record) => [record.key, toStored(record)])), revision };
   }
 
   async #read(request: object, options: ReadOptions): Promise<KeyValuePage> {
@@ -200,7 +215,35 @@ export class EtcdKeyValue implements KeyValueStore {
     const revision = this.#seen(header);
     // A stale read may be older than the cluster, but not older than what this client has seen.
     if (serializable && revision < seenBefore) return this.#read(request, { ...options, consistency: "linearizable" });
-    return { entries: kvs.map((raw) => toEntry(this.#records.decode(raw))), more, revision };
+    const nowMs = this.#options.environment.clock.timeMs();
+    return { entries: kvs.map((raw) => toEntry(toStored(this.#records.decode(raw)), nowMs)), more, revision };
+  }
+
+  /** Makes changes in one step, if the comparisons hold. */
+  #writeIf(
+    compare: readonly object[],
+    writes: readonly Write[],
+    { lease, ttlMs: _, ...options }: PutOptions,
+  ): Promise<WriteResponse & { readonly revision: number }> {
+    const { gateway, environment, leases, timeoutMs } = this.#options;
+    const deadlineMs = environment.clock.nowMs() + (options.timeoutMs ?? timeoutMs);
+    const rest = (): CallOptions => ({ ...options, timeoutMs: Math.max(0, deadlineMs - environment.clock.nowMs()) });
+    const send = async (owner: string): Promise<WriteResponse & { readonly revision: number }> => {
+      const expiries = new ExpiryLeases(gateway, environment, owner);
+      const success: object[] = [];
+      for (const { key, value, expiry } of writes) {
+        const target = { key: this.#records.encodeKey(key) };
+        if (value === null) success.push({ request_delete_range: target });
+        else
+          success.push({
+            request_put: { ...target, value: encodeStored(value), ...(await expiries.of(expiry, rest())) },
+          });
+      }
+      const response = await expiries.use(this.#write("kv/txn", { compare, success }, rest()));
+      if (response.succeeded !== true) expiries.revoke();
+      return response;
+    };
+    return lease === undefined ? send("") : leases.handleOf(lease).use(send);
   }
 
   async #write(
@@ -280,20 +323,21 @@ export class EtcdKeyValue implements KeyValueStore {
     return Number(revision);
   }
 
-  #toPut(key: string, value: Value): { readonly key: string; readonly value: string } {
-    return { key: this.#records.encodeKey(key), value: encodeStored(value) };
-  }
-
   #checkKeys(...keys: readonly string[]): void {
     for (const key of keys) {
       this.#checks.key(key);
-      if (key < KEY_START)
+      if (key < KEY_START && this.#options.space === undefined)
         throw invalidArgument("In etcd, a key must not be empty, nor begin with the characters 0 or 1.");
     }
   }
 }
 
-const toEntry = ({ key, value, revision }: Record): KeyValueEntry => ({ key, value, revision });
+const toStored = ({ key, value, revision, lease }: Record): StoredEntry => ({
+  key,
+  value,
+  revision,
+  due: dueOf(lease),
+});
 
 /** All changes of a transaction have the same revision in etcd. */
 function withRevision(outcome: TransactionOutcome, before: number, revision: number): TransactionOutcome {

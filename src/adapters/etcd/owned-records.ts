@@ -3,7 +3,7 @@
 import { invalidArgument } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
 import type { Value } from "../../features/key-value/payloads.ts";
-import { areEqual } from "../../features/key-value/value-operations.ts";
+import { areEqual } from "../../features/key-value/plan.ts";
 import { checkTtl } from "../../features/shared/checks.ts";
 import { translateRejection } from "../../features/shared/retry.ts";
 import { encodeText } from "../../platform/codec/bytes.ts";
@@ -27,13 +27,13 @@ export function roundTtlMs(ttlMs: number): number {
 }
 
 /**
- * Returns the id of an owner's lease, from 1 to 2^63 - 1. It is computed (by the hash FNV-1a), so that a request that is sent again
+ * Returns the id of an owner's lease, from 2^62 to 2^63 - 1. It is computed (by the hash FNV-1a), so that a request that is sent again
  * concerns the same lease.
  */
 export function leaseIdOf(owner: string): string {
   let hash = 0xcbf29ce484222325n;
   for (const byte of encodeText(owner)) hash = BigInt.asUintN(64, (hash ^ BigInt(byte)) * 0x100000001b3n);
-  return String(BigInt.asUintN(63, hash) || 1n);
+  return String(BigInt.asUintN(62, hash) + 2n ** 62n);
 }
 
 const repeatable = (options: CallOptions) => ({ ...options, isRepeatable: true }) as const;
@@ -126,17 +126,6 @@ export class OwnedRecords {
     } catch (error) {
       if (!isLeaseMissing(error)) throw error;
     }
-  }
-
-  /** Returns the number of keys that belong to the owner's lease. */
-  async countKeys(owner: string, options: CallOptions): Promise<number> {
-    const request = { ID: leaseIdOf(owner), keys: true };
-    const { keys = [] } = await this.#gateway.call<{ readonly keys?: readonly string[] }>(
-      "lease/timetolive",
-      request,
-      repeatable(options),
-    );
-    return keys.length;
   }
 
   /**

@@ -7,7 +7,7 @@ import { compactedError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { sleep } from "../../client/sleep.ts";
 import type { Value } from "../../features/key-value/payloads.ts";
-import { compareValues } from "../../features/key-value/value-operations.ts";
+import { compareValues } from "../../features/key-value/plan.ts";
 import { isRetryable } from "../../features/shared/retry.ts";
 import type { EntryPage } from "../../features/shared/watch-state.ts";
 import { decodeText, encodeText } from "../../platform/codec/bytes.ts";

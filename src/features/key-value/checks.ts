@@ -1,14 +1,39 @@
-/** Checks of the arguments of a client, before it sends a command. */
+/** Checks of commands: of the arguments in a client, and of the sizes on the leader. */
 
 import { invalidArgument } from "../../client/errors.ts";
-import type { ConnectOptions, ListOptions, WatchOptions } from "../../client/options.ts";
-import { commandBytesMax, DEFAULT_LIMITS } from "../../platform/limits.ts";
+import type { ConnectOptions, Lease, ListOptions, WatchOptions } from "../../client/options.ts";
+import { ByteReader } from "../../platform/codec/bytes.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { commandBytesMax, DEFAULT_LIMITS, type Limits } from "../../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
-import { type Expected, type KeyValueCommand, LIST_LIMIT_MAX, type Value, valueBytes } from "./payloads.ts";
-import { checkSize } from "./size-checks.ts";
-import { TRANSACTION_BYTES_MAX } from "./transaction-payloads.ts";
+import {
+  type Command,
+  type Expected,
+  type Expiry,
+  KEY_TTL_MS_MAX,
+  type KeyValueCommand,
+  LIST_LIMIT_MAX,
+  readCommand,
+  TRANSACTION_BYTES_MAX,
+  type Value,
+  valueBytes,
+} from "./payloads.ts";
 
 const DEFAULT_LIST_LIMIT = 100;
+
+type SizeLimits = Pick<Limits, "keyBytesMax" | "valueBytesMax">;
+
+const KEY_BYTES_MIN = 8 * 1024;
+const VALUE_BYTES_MIN = 64 * 1024;
+
+/** Returns the limits of a space. Features add to the keys that they get, and have to work with low settings, too. */
+const limitsOf = (space: string, limits: SizeLimits): SizeLimits =>
+  space === ""
+    ? limits
+    : {
+        keyBytesMax: Math.max(limits.keyBytesMax, KEY_BYTES_MIN),
+        valueBytesMax: Math.max(limits.valueBytesMax, VALUE_BYTES_MIN),
+      };
 
 type ExpectedFields = { readonly value?: Value; readonly revision?: number };
 const EXPECTED_FIELDS: OptionTypes<ExpectedFields> = { value: "string or object?", revision: "number?" };
@@ -19,17 +44,16 @@ export class Checks {
   readonly valueBytesMax: number;
   readonly transactionBytesMax: number;
 
-  constructor({
-    keyBytesMax = DEFAULT_LIMITS.keyBytesMax,
-    valueBytesMax = DEFAULT_LIMITS.valueBytesMax,
-  }: Pick<ConnectOptions, "keyBytesMax" | "valueBytesMax">) {
-    this.keyBytesMax = keyBytesMax;
-    this.valueBytesMax = valueBytesMax;
-    this.transactionBytesMax = Math.min(commandBytesMax({ keyBytesMax, valueBytesMax }), TRANSACTION_BYTES_MAX);
+  constructor(options: Pick<ConnectOptions, "keyBytesMax" | "valueBytesMax">, space = "") {
+    const { keyBytesMax = DEFAULT_LIMITS.keyBytesMax, valueBytesMax = DEFAULT_LIMITS.valueBytesMax } = options;
+    const limits = limitsOf(space, { keyBytesMax, valueBytesMax });
+    this.keyBytesMax = limits.keyBytesMax;
+    this.valueBytesMax = limits.valueBytesMax;
+    this.transactionBytesMax = Math.min(commandBytesMax(limits), TRANSACTION_BYTES_MAX);
   }
 
   command(command: KeyValueCommand): void {
-    this.key(command.op === "deletePrefix" ? command.prefix : command.key);
+    this.key("prefix" in command ? command.prefix : command.key);
     if ("value" in command) this.value(command.value);
     if (command.op === "cas") this.#expected(command.expected);
     if (command.op === "increment") this.increment(command.by);
@@ -89,4 +113,81 @@ export class Checks {
     if ("value" in expected) this.value(expected.value);
     else this.revision(expected.revision);
   }
+}
+
+/** Lets a key expire. At most one of the two can be set. */
+export interface ExpiryOptions {
+  /** The time to live: the key is deleted after this many milliseconds. Longer times than 100 years count as that. */
+  readonly ttlMs?: number | undefined;
+  /** A lease of this client: the key is deleted when that is released or expires. */
+  readonly lease?: Lease | undefined;
+}
+
+/** Returns the expiry for the options of a write. @throws ConclaveError `INVALID_ARGUMENT` */
+export function expiryOf({ ttlMs, lease }: ExpiryOptions): Expiry | undefined {
+  if (ttlMs === undefined) return lease === undefined ? undefined : "lease";
+  if (lease !== undefined) throw invalidArgument("A key expires either after ttlMs or with a lease. Pass only one.");
+  if (typeof ttlMs === "number" && ttlMs > 0 && ttlMs <= Number.MAX_SAFE_INTEGER) {
+    return Math.min(Math.ceil(ttlMs), KEY_TTL_MS_MAX);
+  }
+  throw invalidArgument(`ttlMs must be a positive number of milliseconds, not ${String(ttlMs)}.`);
+}
+
+/** Skips keys and values, and checks only their sizes. */
+class SizeReader extends ByteReader {
+  readonly #limits: SizeLimits;
+
+  constructor(bytes: Uint8Array, limits: SizeLimits) {
+    super(bytes);
+    this.#limits = limits;
+  }
+
+  override shortText(): string {
+    return this.#skip("key", this.count(), this.#limits.keyBytesMax);
+  }
+
+  override text(): string {
+    return this.#skip("value", this.u32(), this.#limits.valueBytesMax);
+  }
+
+  override bytes(): Uint8Array {
+    this.text();
+    return NO_BYTES;
+  }
+
+  #skip(what: string, bytes: number, bytesMax: number): string {
+    checkSize(what, bytes, bytesMax);
+    this.skip(bytes);
+    return "";
+  }
+}
+
+const NO_BYTES = new Uint8Array(0);
+/** The length of the names "put" and "cas" in the target of a command. */
+const SHORT_NAME = 3;
+
+/** Checks the keys and values of a command without decoding them. @throws ConclaveError `TOO_LARGE` */
+export function checkSizes(command: Uint8Array, settings: SizeLimits, space = ""): void {
+  const limits = limitsOf(space, settings);
+  // Almost all commands are short, and have no limit of their own for later appends.
+  if (command.byteLength <= Math.min(limits.keyBytesMax, limits.valueBytesMax) && command[2] === SHORT_NAME) return;
+  let decoded: Command;
+  try {
+    decoded = readCommand(new SizeReader(command, limits), space);
+  } catch (error) {
+    if (error instanceof ConclaveError) throw error;
+    return; // The state machine rejects invalid commands.
+  }
+  if ("valueBytesMax" in decoded && canAppend(decoded)) {
+    checkSize("value after an append", decoded.valueBytesMax, limits.valueBytesMax);
+  }
+}
+
+const canAppend = (command: Command): boolean =>
+  command.op !== "transaction" || [...command.success, ...command.failure].some(({ op }) => op === "append");
+
+/** @throws ConclaveError `TOO_LARGE` */
+function checkSize(what: string, bytes: number, bytesMax: number): void {
+  if (bytes <= bytesMax) return;
+  throw new ConclaveError("TOO_LARGE", `The ${what} has ${bytes} bytes. The limit is ${bytesMax}.`);
 }

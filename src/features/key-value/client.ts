@@ -1,44 +1,65 @@
-/** The client of the key-value store: checks arguments, encodes commands and queries, and decodes the answers. */
+/** The client of a key space: checks arguments, encodes commands and queries, and decodes the answers. */
 
 import { decodeResponse } from "../../client/errors.ts";
-import type { CallOptions, ConnectOptions, ListOptions, ReadOptions, WatchOptions } from "../../client/options.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  type ConnectOptions,
+  type ListOptions,
+  type ReadOptions,
+  type WatchOptions,
+} from "../../client/options.ts";
 import type { StateMachineClient } from "../../client/state-machine-client.ts";
 import type { WatchSource } from "../../client/watches.ts";
+import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, isErrorCode } from "../../platform/errors.ts";
-import { Checks } from "./checks.ts";
+import type { OptionTypes } from "../../platform/options.ts";
 import {
   type Change,
   decodeChanges,
   decodePage,
   decodeResult,
+  decodeTransactionOutcome,
+  decodeUpdateResult,
+  type KeyValueEntry,
+  type KeyValueOp,
+  type KeyValuePage,
+  type KeyValueResults,
+  type Rejected,
+} from "./answers.ts";
+import { Checks, type ExpiryOptions, expiryOf } from "./checks.ts";
+import {
+  DELETED_KEYS_MAX,
   type Expected,
   encodeCommand,
   encodeQuery,
   type KeyValueCommand,
-  type KeyValueEntry,
-  type KeyValuePage,
   type KeyValueQuery,
-  type KeyValueResults,
   type Value,
 } from "./payloads.ts";
-import { decodeTransactionOutcome, type TransactionCommand, type TransactionOutcome } from "./transaction-payloads.ts";
 import {
+  leaseOf,
   type Transaction,
   type TransactionOperation,
   type TransactionResult,
   toTransactionCommand,
 } from "./transactions.ts";
 
+/** Options of `put`, `cas` and `increment`. */
+export interface PutOptions extends CallOptions, ExpiryOptions {}
+
+export const PUT_OPTIONS: OptionTypes<PutOptions> = { ...CALL_OPTIONS, ttlMs: "number?", lease: "object?" };
+
 /** A key-value store. `BaseClient` documents the methods. Another backend, such as etcd, can implement them. */
 export interface KeyValueStore {
   get(key: string, options?: ReadOptions): Promise<KeyValueEntry | null>;
   list(prefix: string, options?: ListOptions): Promise<KeyValuePage>;
   watch(prefix: string, options?: WatchOptions): AsyncIterableIterator<Change>;
-  put(key: string, value: Value, options?: CallOptions): Promise<KeyValueResults["put"]>;
+  put(key: string, value: Value, options?: PutOptions): Promise<KeyValueResults["put"]>;
   delete(key: string, options?: CallOptions): Promise<KeyValueResults["delete"]>;
   deletePrefix(prefix: string, options?: CallOptions): Promise<KeyValueResults["deletePrefix"]>;
-  cas(key: string, expected: Expected, value: Value, options?: CallOptions): Promise<KeyValueResults["cas"]>;
-  increment(key: string, by?: number, options?: CallOptions): Promise<KeyValueResults["increment"]>;
+  cas(key: string, expected: Expected, value: Value, options?: PutOptions): Promise<KeyValueResults["cas"]>;
+  increment(key: string, by?: number, options?: PutOptions): Promise<KeyValueResults["increment"]>;
   append(key: string, value: Value, options?: CallOptions): Promise<KeyValueResults["append"]>;
   transaction<
     const Then extends readonly TransactionOperation[] = readonly [],
@@ -49,10 +70,13 @@ export interface KeyValueStore {
 export class KeyValueClient implements KeyValueStore {
   readonly #client: StateMachineClient;
   readonly #checks: Checks;
+  readonly #space: string;
 
-  constructor(client: StateMachineClient, limits: Pick<ConnectOptions, "keyBytesMax" | "valueBytesMax">) {
+  /** @param space see `spaces.ts` */
+  constructor(client: StateMachineClient, limits: Pick<ConnectOptions, "keyBytesMax" | "valueBytesMax">, space = "") {
     this.#client = client;
-    this.#checks = new Checks(limits);
+    this.#checks = new Checks(limits, space);
+    this.#space = space;
   }
 
   async get(key: string, options: ReadOptions = {}): Promise<KeyValueEntry | null> {
@@ -69,95 +93,102 @@ export class KeyValueClient implements KeyValueStore {
     this.#checks.watch(prefix, options);
     const source: WatchSource<Change> = {
       // The answer contains the revision of the store, and the key of the client may only allow the prefix.
-      newestQuery: encodeQuery({ op: "get", key: prefix }),
+      newestQuery: encodeQuery({ op: "get", key: prefix }, this.#space),
       newest: (answer) => decodePage(answer).revision,
-      query: (from, limit) => encodeQuery({ op: "changes", prefix, fromRevision: from, limit }),
+      query: (from, limit) => encodeQuery({ op: "changes", prefix, fromRevision: from, limit }, this.#space),
       read: decodeChanges,
     };
     return this.#client.watch(source, options);
   }
 
-  put(key: string, value: Value, options: CallOptions = {}): Promise<KeyValueResults["put"]> {
-    return this.#submit({ op: "put", key, value }, options);
+  put(key: string, value: Value, options: PutOptions = {}): Promise<KeyValueResults["put"]> {
+    return this.#submit({ op: "put", key, value }, DECODERS.put, options);
   }
 
   delete(key: string, options: CallOptions = {}): Promise<KeyValueResults["delete"]> {
-    return this.#submit({ op: "delete", key }, options);
+    return this.#submit({ op: "delete", key }, DECODERS.delete, options);
   }
 
   deletePrefix(prefix: string, options: CallOptions = {}): Promise<KeyValueResults["deletePrefix"]> {
-    return this.#submit({ op: "deletePrefix", prefix }, options);
+    return this.#submit({ op: "deletePrefix", prefix }, DECODERS.deletePrefix, options);
   }
 
-  cas(key: string, expected: Expected, value: Value, options: CallOptions = {}): Promise<KeyValueResults["cas"]> {
-    return this.#submit({ op: "cas", key, expected, value }, options);
+  cas(key: string, expected: Expected, value: Value, options: PutOptions = {}): Promise<KeyValueResults["cas"]> {
+    return this.#submit({ op: "cas", key, expected, value }, DECODERS.cas, options);
   }
 
-  increment(key: string, by = 1, options: CallOptions = {}): Promise<KeyValueResults["increment"]> {
-    return this.#submit({ op: "increment", key, by }, options);
+  increment(key: string, by = 1, options: PutOptions = {}): Promise<KeyValueResults["increment"]> {
+    return this.#submit({ op: "increment", key, by }, DECODERS.increment, options);
   }
 
   append(key: string, value: Value, options: CallOptions = {}): Promise<KeyValueResults["append"]> {
-    return this.#submit({ op: "append", key, value, valueBytesMax: this.#checks.valueBytesMax }, options);
+    const { valueBytesMax } = this.#checks;
+    return this.#submit({ op: "append", key, value, valueBytesMax }, DECODERS.append, options);
   }
 
-  transaction<
+  async transaction<
     const Then extends readonly TransactionOperation[] = readonly [],
     const Else extends readonly TransactionOperation[] = readonly [],
   >(transaction: Transaction<Then, Else>, options: CallOptions = {}): Promise<TransactionResult<Then, Else>> {
-    let command: TransactionCommand;
-    let bytes: Uint8Array;
-    try {
-      command = toTransactionCommand(transaction, this.#checks);
-      bytes = encodeCommand(command);
-      this.#checks.transaction(bytes);
-    } catch (error) {
-      return Promise.reject(error);
-    }
-    const decode = (answer: Uint8Array): TransactionOutcome =>
-      checkResult(decodeResponse("UNKNOWN_OUTCOME", () => decodeTransactionOutcome(command, answer)));
+    const command = toTransactionCommand(transaction, this.#checks);
+    const bytes = encodeCommand(command, this.#space);
+    this.#checks.transaction(bytes);
+    const decode = decoder((answer) => decodeTransactionOutcome(command, answer));
+    const outcome = await this.#client.submit(bytes, decode, { ...options, lease: leaseOf(transaction) });
     // The results have the types of the operations: one for each that was encoded.
-    return this.#client.submit(bytes, decode as (answer: Uint8Array) => TransactionResult<Then, Else>, options);
+    return outcome as TransactionResult<Then, Else>;
   }
 
-  #submit<C extends KeyValueCommand>(command: C, options: CallOptions): Promise<KeyValueResults[C["op"]]> {
+  /** Deletes all keys with a prefix, in several steps if there are many. */
+  async clear(prefix: string): Promise<void> {
+    for (let deleted = DELETED_KEYS_MAX; deleted === DELETED_KEYS_MAX; ) {
+      ({ deleted } = await this.#submit({ op: "deleteFirst", prefix }, DECODERS.deletePrefix, {}));
+    }
+  }
+
+  /** Runs the function `update` of the space on a key, and returns its result. */
+  async update(key: string, args: unknown, options: CallOptions = {}): Promise<unknown> {
+    this.#checks.key(key);
+    const command = encodeCommand({ op: "update", key, args: encodeValue(args) }, this.#space);
+    return decodeValue(await this.#client.submit(command, decoder(decodeUpdateResult), options));
+  }
+
+  #submit<T>(command: KeyValueCommand, decode: (answer: Uint8Array) => T, options: PutOptions): Promise<T> {
     let bytes: Uint8Array;
     try {
       this.#checks.command(command);
-      bytes = encodeCommand(command);
+      const expiry = expiryOf(options);
+      bytes = encodeCommand(expiry === undefined ? command : Object.assign(command, { expiry }), this.#space);
     } catch (error) {
       return Promise.reject(error);
     }
-    return this.#client.submit(bytes, RESULT_DECODERS[command.op] as ResultDecoder<C["op"]>, options);
+    return this.#client.submit(bytes, decode, options);
   }
 
   async #query(query: KeyValueQuery, options: ReadOptions): Promise<KeyValuePage> {
-    const bytes = await this.#client.query(encodeQuery(query), options);
+    const bytes = await this.#client.query(encodeQuery(query, this.#space), options);
     return decodeResponse("BAD_MESSAGE", () => decodePage(bytes));
   }
 }
 
-type ResultDecoder<Op extends keyof KeyValueResults> = (bytes: Uint8Array) => KeyValueResults[Op];
+/** Returns a function that decodes the answer to a command, and throws a ConclaveError if the machine has rejected it. */
+const decoder =
+  <Result extends object>(decode: (answer: Uint8Array) => Result | Rejected<string>) =>
+  (answer: Uint8Array): Result => {
+    const result = decodeResponse("UNKNOWN_OUTCOME", () => decode(answer));
+    if (!("code" in result)) return result;
+    throw new ConclaveError(isErrorCode(result.code) ? result.code : "MACHINE_FAILED", result.message);
+  };
 
-const resultDecoder =
-  <Op extends keyof KeyValueResults>(op: Op): ResultDecoder<Op> =>
-  (bytes) =>
-    checkResult(decodeResponse("UNKNOWN_OUTCOME", () => decodeResult<Op>(op, bytes)));
-
-/** @throws ConclaveError if the state machine has rejected the command */
-function checkResult<Result extends object>(
-  result: Result | { readonly code: string; readonly message: string },
-): Result {
-  if (!("code" in result)) return result;
-  throw new ConclaveError(isErrorCode(result.code) ? result.code : "MACHINE_FAILED", result.message);
-}
+const resultDecoder = <Op extends KeyValueOp>(op: Op) =>
+  decoder<KeyValueResults[Op]>((answer) => decodeResult(op, answer));
 
 /** Shared by all calls, so that calls need no closures of their own. */
-const RESULT_DECODERS: { readonly [Op in keyof KeyValueResults]: ResultDecoder<Op> } = {
+const DECODERS = {
   put: resultDecoder("put"),
   delete: resultDecoder("delete"),
   deletePrefix: resultDecoder("deletePrefix"),
   cas: resultDecoder("cas"),
   increment: resultDecoder("increment"),
   append: resultDecoder("append"),
-};
+} as const;

@@ -1,259 +1,376 @@
-/** The key-value store as a replicated state machine. */
+/** The key-value store as a replicated state machine. Each key space is one instance of it, see `spaces.ts`. */
 
-import type { ChangeFeed, FeedBounds, FeedQuery } from "../../machine/change-feed.ts";
-import type { ApplyContext, StateMachine } from "../../machine/machine.ts";
-import { messageOf } from "../../platform/errors.ts";
+import type { FeedBounds, FeedQuery } from "../../machine/change-feed.ts";
+import type { ApplyContext, ChangeListener, QueryTime } from "../../machine/machine.ts";
+import type { NamedMachine } from "../../machine/machines.ts";
+import type { SnapshotLoader } from "../../machine/typed/typed-machine.ts";
+import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
-import { checkOptions } from "../../platform/options.ts";
-import { emptyTree } from "../../platform/runtime/tree.ts";
 import {
   type Change,
-  DELETED_KEYS_MAX,
-  decodeCommand,
-  decodeQuery,
-  type Expected,
   encodeChanges,
   encodePage,
   encodeRejected,
   encodeResult,
-  type KeyValueCommand,
+  encodeTransactionOutcome,
+  encodeUpdateResult,
   type KeyValueEntry,
   type KeyValuePage,
+  type KeyValueResults,
+} from "./answers.ts";
+import { checkSizes } from "./checks.ts";
+import {
+  type Command,
+  DELETED_KEYS_MAX,
+  decodeCommand,
+  decodeQuery,
   type KeyValueQuery,
+  keysOf,
   LIST_LIMIT_MAX,
+  type TransactionCommand,
+  type UpdateCommand,
   type Value,
 } from "./payloads.ts";
-import { checkSizes } from "./size-checks.ts";
-import { copyValue, type KeyValueState, newFeed, readSnapshot, writeSnapshot } from "./snapshot.ts";
-import { encodeTransactionOutcome, type TransactionCommand } from "./transaction-payloads.ts";
-import { TransactionPlan } from "./transaction-plan.ts";
 import {
-  addToValue,
-  appendToValue,
-  areEqual,
+  dueAfter,
   entryValueBytes,
+  holds,
+  planWrite,
   quoteKey,
   rememberValueBytes,
+  type StoredEntry,
   TOO_MUCH_WORK,
+  TransactionPlan,
+  toEntry,
   Work,
-} from "./value-operations.ts";
+  type Write,
+} from "./plan.ts";
+import { SEPARATOR } from "./spaces.ts";
+import { copyValue, emptyState, entryBytes, type KeyValueState, newFeed, StateReader, writeSnapshot } from "./state.ts";
 
 /** Finding and deleting a key takes as long as copying this many bytes. */
 const FOUND_KEY_BYTES = 128;
 /** A page ends when it has this size, even if its limit allows more keys. */
 const PAGE_BYTES_MAX = 2 * 1024 * 1024;
-/** How many changes the store keeps for watches. */
+/** How many changes the users' store keeps for watches. */
 export const FEED_BOUNDS: FeedBounds = { countMax: 65_536, bytesMax: 8 * 1024 * 1024 };
 
 /**
- * The state machine of the key-value store.
+ * Reads and replaces one key in a single command, like a script in Redis. It must be deterministic.
  *
- * @example
- * ```ts
- * import { KeyValueMachine } from "conclave";
- *
- * const machine = new KeyValueMachine(); // The default `machine` of `startNode`.
- * console.log([...machine.snapshot()].length); // 2
- * ```
+ * @param args come from a client, and have to be checked
+ * @param nowMs the elapsed time of the cluster
+ * @returns the result for the client, and the new value with its time to live, unless the key stays as it is
+ * @throws to reject the command with `INVALID_ARGUMENT`
  */
-export class KeyValueMachine implements StateMachine {
+export type Update = (
+  present: StoredEntry | undefined,
+  args: unknown,
+  nowMs: number,
+) => { readonly result: unknown; readonly next?: { readonly value: Value; readonly ttlMs: number } };
+
+/** The space of a feature. */
+export interface Space {
+  readonly name: string;
+  readonly update?: Update;
+}
+
+export class KeyValueMachine implements NamedMachine {
   readonly readsTargets = true;
+  readonly version = 1;
   readonly #feedBounds: FeedBounds;
+  readonly #space: Space;
   #state: KeyValueState;
   #work = new Work(0);
+  /** Null if watches do not wait for topics. */
+  #onChange: ChangeListener | null = null;
 
-  /** @param feedBounds for tests. They must be the same on all nodes. */
-  constructor(feedBounds: FeedBounds = FEED_BOUNDS) {
-    checkOptions("KeyValueMachine", feedBounds, { countMax: "number", bytesMax: "number" });
+  /** @param feedBounds must be the same on all nodes */
+  constructor(feedBounds: FeedBounds = FEED_BOUNDS, space: Space = { name: "" }) {
     this.#feedBounds = feedBounds;
-    this.#state = { entries: emptyTree(), changes: newFeed(feedBounds) };
+    this.#space = space;
+    this.#state = emptyState(feedBounds);
   }
 
-  apply(bytes: Uint8Array, { index }: Pick<ApplyContext, "index"> = { index: 0 }): Uint8Array {
-    if (index !== this.#work.index) this.#work = new Work(index);
-    let command: KeyValueCommand | TransactionCommand;
+  /** The estimated size of all keys and values. It is the same on all replicas. */
+  get bytes(): number {
+    return this.#state.bytes;
+  }
+
+  apply(bytes: Uint8Array, context: ApplyContext): Uint8Array {
+    if (context.index !== this.#work.index) this.#work = new Work(context.index);
+    let command: Command;
     try {
-      command = decodeCommand(bytes);
+      command = decodeCommand(bytes, this.#space.name);
     } catch (error) {
       return encodeRejected({ code: "INVALID_ARGUMENT", message: messageOf(error) });
     }
+    if (usesLease(command) && !context.attachments.hasLease()) {
+      return encodeRejected({ code: "INVALID_ARGUMENT", message: "The command was sent without its lease." });
+    }
     switch (command.op) {
       case "put":
-        return encodeResult("put", { revision: this.#set(command.key, command.value) });
+        return encodeResult("put", { revision: this.#set(command, this.#find(command.key, context), context) });
       case "delete": {
-        const existed = this.#delete(command.key);
-        return encodeResult("delete", { existed, revision: this.#revision });
+        const present = this.#find(command.key, context);
+        if (present !== undefined) this.#delete(present, context);
+        return encodeResult("delete", { existed: present !== undefined, revision: this.#revision });
       }
-      case "deletePrefix":
-        return this.#deletePrefix(command.prefix);
       case "cas": {
-        const swapped = matches(this.#entries.get(command.key), command.expected);
-        const revision = swapped ? this.#set(command.key, command.value) : this.#revision;
-        return encodeResult("cas", { swapped, revision });
+        const { key, expected } = command;
+        const present = this.#find(key, context);
+        const swapped = holds({ key, relation: "equal", ...expected }, present);
+        if (swapped) this.#set(command, present, context);
+        return encodeResult("cas", { swapped, revision: this.#revision });
       }
       case "increment":
-        return this.#increment(command.key, command.by);
-      case "append":
-        return this.#append(command.key, command.value, command.valueBytesMax);
+      case "append": {
+        const present = this.#find(command.key, context);
+        const valueBytesMax = command.op === "append" ? command.valueBytesMax : 0;
+        const write = planWrite(command, present, valueBytesMax, { nowMs: context.elapsedMs, work: this.#work });
+        if ("code" in write) return encodeRejected(write);
+        this.#write(write, present, context);
+        // The plan has the other fields of the result.
+        return encodeResult(command.op, { ...write.result, revision: this.#revision } as KeyValueResults["append"]);
+      }
+      case "deletePrefix":
+      case "deleteFirst":
+        return this.#deletePrefix(command.prefix, command.op === "deleteFirst", context);
       case "transaction":
-        return this.#applyTransaction(command);
+        return this.#transact(command, context);
+      case "update":
+        return this.#update(command, context);
     }
   }
 
-  checkCommand(command: Uint8Array, limits: Limits): void {
-    checkSizes(command, limits);
+  /** Deletes a key whose time to live or lease has ended. */
+  fire(key: string, _data: unknown, context: ApplyContext): void {
+    const entry = this.#entries.get(key);
+    if (entry !== undefined) this.#delete(entry, context);
   }
 
-  query(bytes: Uint8Array): Uint8Array {
-    const query = tryDecodeQuery(bytes);
+  checkCommand(command: Uint8Array, limits: Limits): void {
+    checkSizes(command, limits, this.#space.name);
+  }
+
+  query(bytes: Uint8Array, time: QueryTime = { elapsedMs: 0, nowMs: 0 }): Uint8Array {
+    const query = this.#tryDecodeQuery(bytes);
     switch (query?.op) {
       case "get": {
         const entry = this.#entries.get(query.key);
-        return encodePage(this.#page(entry === undefined ? [] : [entry], false));
+        const isFound = entry !== undefined && !isExpired(entry, time);
+        return encodePage(this.#page(isFound ? [toEntry(entry, time.nowMs)] : [], false));
       }
       case "list":
-        return encodePage(this.#list(query.prefix, query.after, query.limit));
+        return encodePage(this.#list(query, time));
       case "changes":
-        return encodeChanges(this.#changes.read(feedQueryOf(query)));
+        return encodeChanges(this.#state.changes.read(feedQueryOf(query)));
       case undefined:
         return encodePage(this.#page([], false));
     }
   }
 
-  /** Returns null if there are no changes yet. Answers other queries at once. */
+  /** Returns null if there are no changes yet. @throws ConclaveError `BAD_MESSAGE` for other queries */
   poll(bytes: Uint8Array): Uint8Array | null {
-    const query = tryDecodeQuery(bytes);
-    if (query?.op !== "changes") return this.query(bytes);
-    const page = this.#changes.poll(feedQueryOf(query));
+    const query = this.#tryDecodeQuery(bytes);
+    if (query?.op !== "changes") throw new ConclaveError("BAD_MESSAGE", "Only a query for changes can wait.");
+    const page = this.#state.changes.poll(feedQueryOf(query));
     return page === null ? null : encodeChanges(page);
+  }
+
+  topicOf(bytes: Uint8Array): string | null {
+    const query = this.#onChange === null ? null : this.#tryDecodeQuery(bytes);
+    return query?.op === "changes" && query.prefix.endsWith(SEPARATOR) ? query.prefix : null;
+  }
+
+  /** The users' store has no topics: its keys have no structure. */
+  onChange(listener: ChangeListener): void {
+    if (this.#space.name !== "" && this.#feedBounds.countMax > 0) this.#onChange = listener;
   }
 
   snapshot(): Iterable<Uint8Array> {
     return writeSnapshot(this.#state);
   }
 
+  loadSnapshot(): SnapshotLoader {
+    const reader = new StateReader(this.#feedBounds);
+    return {
+      add: (piece) => reader.add(piece),
+      finish: () => {
+        this.#state = reader.finish();
+      },
+    };
+  }
+
   async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
-    this.#state = await readSnapshot(pieces, this.#feedBounds);
+    const loader = this.loadSnapshot();
+    for await (const piece of pieces) loader.add(piece);
+    loader.finish();
   }
 
   /** Skips revisions, so that the revision of a lost change is not used again. Watches fail with `COMPACTED`. */
   skipNumbers(lastUsed: number): void {
-    const changes = newFeed(this.#feedBounds, Math.max(this.#revision, lastUsed));
-    this.#state = { entries: this.#entries, changes };
+    this.#state = { ...this.#state, changes: newFeed(this.#feedBounds, Math.max(this.#revision, lastUsed)) };
   }
 
   get #entries(): KeyValueState["entries"] {
     return this.#state.entries;
   }
 
-  get #changes(): ChangeFeed<Change> {
-    return this.#state.changes;
-  }
-
   /** The revision of the last change of any key. */
   get #revision(): number {
-    return this.#changes.lastRevision;
+    return this.#state.changes.lastRevision;
   }
 
-  /**
-   * @param more true if the next change is part of the same transaction
-   * @param bytes the size of the value, if it is known
-   */
-  #set(key: string, value: Value, more = false, bytes: number | null = null): number {
-    const put = { type: "put", key, value: copyValue(value), revision: this.#revision + 1 } as const;
-    const change = more ? { ...put, more } : put;
-    this.#changes.add(change);
-    if (bytes !== null) rememberValueBytes(change, bytes);
+  /** Returns the entry of a key. Deletes it if it has expired, and its timer has not fired yet. */
+  #find(key: string, context: ApplyContext): StoredEntry | undefined {
+    const entry = this.#entries.get(key);
+    if (entry === undefined || !isExpired(entry, context)) return entry;
+    this.#delete(entry, context);
+    return undefined;
+  }
+
+  /** @param more true if the next change is part of the same transaction */
+  #write(write: Write, present: StoredEntry | undefined, context: ApplyContext, more = false): void {
+    const { value } = write;
+    if (value !== null) this.#set({ ...write, value }, present, context, more);
+    else if (present !== undefined) this.#delete(present, context, more);
+  }
+
+  /** @returns the revision */
+  #set(
+    { key, value, expiry, bytes }: Write & { readonly value: Value },
+    present: StoredEntry | undefined,
+    context: ApplyContext,
+    more = false,
+  ): number {
+    const revision = this.#revision + 1;
+    const change = { type: "put", key, value: copyValue(value), revision } as const;
+    const due = dueAfter(expiry, present, context.elapsedMs);
+    if (present !== undefined && present.due !== due) cancelExpiry(present, context);
+    if (expiry === "lease") context.attachments.attach(key);
+    else if (typeof expiry === "number" && present?.due !== due) context.timers.set(key, expiry);
     // The change is stored as the entry, too, to save memory.
-    this.#entries.set(key, change);
-    return change.revision;
+    const entry = due === undefined ? change : { key, value: change.value, revision, due };
+    if (bytes !== undefined) rememberValueBytes(entry, bytes);
+    this.#entries.set(key, entry);
+    this.#state.bytes += entryBytes(entry) - (present === undefined ? 0 : entryBytes(present));
+    this.#record(change, more);
+    return revision;
   }
 
-  /** @returns whether the key existed */
-  #delete(key: string, more = false): boolean {
-    if (!this.#entries.delete(key)) return false;
-    const change = { type: "delete", key, revision: this.#revision + 1 } as const;
-    this.#changes.add(more ? { ...change, more } : change);
-    return true;
+  #delete(entry: StoredEntry, context: ApplyContext, more = false): void {
+    const { key } = entry;
+    cancelExpiry(entry, context);
+    this.#entries.delete(key);
+    this.#state.bytes -= entryBytes(entry);
+    this.#record({ type: "delete", key, revision: this.#revision + 1 }, more);
+  }
+
+  #record(change: Change, more: boolean): void {
+    this.#state.changes.add(more ? { ...change, more } : change);
+    if (this.#onChange === null) return;
+    const { key } = change;
+    for (let at = key.indexOf(SEPARATOR); at >= 0; at = key.indexOf(SEPARATOR, at + 1)) {
+      this.#onChange(key.slice(0, at + 1));
+    }
+  }
+
+  /** @param isPartial deletes the first keys if there are too many */
+  #deletePrefix(prefix: string, isPartial: boolean, context: ApplyContext): Uint8Array {
+    const found: StoredEntry[] = [];
+    for (const [key, entry] of this.#entries.entries(prefix)) {
+      if (!key.startsWith(prefix)) break;
+      if (!this.#work.add(FOUND_KEY_BYTES)) return encodeRejected(TOO_MUCH_WORK);
+      if (isExpired(entry, context)) continue;
+      if (found.length === DELETED_KEYS_MAX) {
+        if (isPartial) break;
+        const message = `More than ${DELETED_KEYS_MAX} keys start with ${quoteKey(prefix)}.`;
+        return encodeRejected({ code: "TOO_LARGE", message: `${message} Delete them in parts, with longer prefixes.` });
+      }
+      found.push(entry);
+    }
+    for (const entry of found) this.#delete(entry, context);
+    return encodeResult("deletePrefix", { deleted: found.length, revision: this.#revision });
+  }
+
+  #transact(command: TransactionCommand, context: ApplyContext): Uint8Array {
+    const entries = new Map(keysOf(command).map((key) => [key, this.#find(key, context)]));
+    const before = { entries, revision: this.#revision, nowMs: context.elapsedMs, work: this.#work };
+    const plan = new TransactionPlan(command, before);
+    const outcome = plan.run();
+    if ("code" in outcome) return encodeRejected(outcome);
+    const { writes } = plan;
+    for (const [i, write] of writes.entries())
+      this.#write(write, entries.get(write.key), context, i + 1 < writes.length);
+    return encodeTransactionOutcome(outcome);
+  }
+
+  #update({ key, args }: UpdateCommand, context: ApplyContext): Uint8Array {
+    const { update } = this.#space;
+    if (update === undefined) return encodeRejected({ code: "INVALID_ARGUMENT", message: 'unknown command "update"' });
+    const present = this.#find(key, context);
+    let outcome: ReturnType<Update>;
+    try {
+      outcome = update(present, decodeUntrusted(args), context.elapsedMs);
+    } catch (error) {
+      return encodeRejected({ code: "INVALID_ARGUMENT", message: messageOf(error) });
+    }
+    const { result, next } = outcome;
+    if (next !== undefined) this.#set({ key, value: next.value, expiry: next.ttlMs }, present, context);
+    return encodeUpdateResult(encodeValue(result));
+  }
+
+  #list({ prefix, after, limit }: KeyValueQuery & { readonly op: "list" }, time: QueryTime): KeyValuePage {
+    const entries: KeyValueEntry[] = [];
+    let bytes = 0;
+    for (const [key, entry] of this.#entries.entries(after > prefix ? after : prefix)) {
+      if (!key.startsWith(prefix)) break;
+      if ((key === after && after !== "") || isExpired(entry, time)) continue;
+      const isFull = entries.length >= Math.min(limit, LIST_LIMIT_MAX) || bytes >= PAGE_BYTES_MAX;
+      if (isFull) return this.#page(entries, true);
+      entries.push(toEntry(entry, time.nowMs));
+      bytes += key.length + entryValueBytes(entry);
+    }
+    return this.#page(entries, false);
   }
 
   #page(entries: readonly KeyValueEntry[], more: boolean): KeyValuePage {
     return { entries, more, revision: this.#revision };
   }
 
-  #deletePrefix(prefix: string): Uint8Array {
-    const keys: string[] = [];
-    for (const [key] of this.#entries.entries(prefix)) {
-      if (!key.startsWith(prefix)) break;
-      if (!this.#work.add(FOUND_KEY_BYTES)) return encodeRejected(TOO_MUCH_WORK);
-      if (keys.length === DELETED_KEYS_MAX) {
-        const message = `More than ${DELETED_KEYS_MAX} keys start with ${quoteKey(prefix)}. Delete them in parts, with longer prefixes.`;
-        return encodeRejected({ code: "TOO_LARGE", message });
-      }
-      keys.push(key);
+  /** Returns null if the bytes are not a valid query. */
+  #tryDecodeQuery(bytes: Uint8Array): KeyValueQuery | null {
+    try {
+      return decodeQuery(bytes, this.#space.name);
+    } catch {
+      return null;
     }
-    for (const key of keys) this.#delete(key);
-    return encodeResult("deletePrefix", { deleted: keys.length, revision: this.#revision });
-  }
-
-  #increment(key: string, by: number): Uint8Array {
-    const sum = addToValue(key, this.#entries.get(key)?.value, by);
-    if (typeof sum !== "number") return encodeRejected(sum);
-    return encodeResult("increment", { value: sum, revision: this.#set(key, String(sum)) });
-  }
-
-  #append(key: string, value: Value, valueBytesMax: number): Uint8Array {
-    const appended = appendToValue(key, this.#entries.get(key), value, valueBytesMax, this.#work);
-    if ("code" in appended) return encodeRejected(appended);
-    const { bytes } = appended;
-    return encodeResult("append", { bytes, revision: this.#set(key, appended.value, false, bytes) });
-  }
-
-  #applyTransaction(command: TransactionCommand): Uint8Array {
-    const plan = new TransactionPlan(command, this.#entries, this.#revision, this.#work);
-    const outcome = plan.run();
-    if ("code" in outcome) return encodeRejected(outcome);
-    const answer = encodeTransactionOutcome(command, outcome);
-    for (const [i, { key, value, bytes }] of plan.changes.entries()) {
-      const more = i + 1 < plan.changes.length;
-      if (value !== null) this.#set(key, value, more, bytes);
-      else this.#delete(key, more);
-    }
-    return answer;
-  }
-
-  #list(prefix: string, after: string, limit: number): KeyValuePage {
-    const entries: KeyValueEntry[] = [];
-    let bytes = 0;
-    const start = after > prefix ? after : prefix;
-    for (const [key, entry] of this.#entries.entries(start)) {
-      if (!key.startsWith(prefix)) break;
-      if (key === after && after !== "") continue;
-      if (entries.length >= Math.min(limit, LIST_LIMIT_MAX) || bytes >= PAGE_BYTES_MAX)
-        return this.#page(entries, true);
-      entries.push(entry);
-      bytes += key.length + entryValueBytes(entry);
-    }
-    return this.#page(entries, false);
   }
 }
+
+/**
+ * Only a bounded number of timers fire in each entry, so a key can outlast its time. Commands and queries ignore it
+ * from then on. They use the time in the log, and no clock, so that all replicas agree and reads stay linearizable.
+ */
+const isExpired = ({ due }: StoredEntry, { elapsedMs }: Pick<ApplyContext, "elapsedMs">): boolean =>
+  typeof due === "number" && due < elapsedMs;
+
+function cancelExpiry({ key, due }: StoredEntry, context: ApplyContext): void {
+  if (due === "lease") context.attachments.detach(key);
+  else if (due !== undefined) context.timers.clear(key);
+}
+
+const usesLease = (command: Command): boolean =>
+  command.op === "transaction"
+    ? [...command.success, ...command.failure].some(
+        (operation) => "expiry" in operation && operation.expiry === "lease",
+      )
+    : "expiry" in command && command.expiry === "lease";
 
 const feedQueryOf = ({ prefix, fromRevision, limit }: KeyValueQuery & { readonly op: "changes" }): FeedQuery => ({
   key: prefix,
   fromRevision,
   limit: Math.min(limit, LIST_LIMIT_MAX),
 });
-
-/** Returns null if the bytes are not a valid query. */
-function tryDecodeQuery(bytes: Uint8Array): KeyValueQuery | null {
-  try {
-    return decodeQuery(bytes);
-  } catch {
-    return null;
-  }
-}
-
-function matches(entry: KeyValueEntry | undefined, expected: Expected): boolean {
-  if ("revision" in expected) return (entry?.revision ?? 0) === expected.revision;
-  return entry !== undefined && areEqual(entry.value, expected.value);
-}

@@ -1,162 +1,200 @@
-/** The encoding of the commands, queries and answers of the key-value machine. */
+/** The commands and queries of the key-value machine, and their encoding. `answers.ts` has their results. */
 
-import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
-import { type ChangesPage, decodeChangesPage, encodeChangesPage } from "../../transport/protocol/changes-page.ts";
-import { readRootTarget, writeTarget } from "../../transport/protocol/target.ts";
-import {
-  type KeyValueEntry,
-  type KeyValueOp,
-  type KeyValueResults,
-  RESULT_BYTES,
-  readEntry,
-  readInteger,
-  readRejected,
-  readResult,
-  readValue,
-  Status,
-  Tag,
-  type Value,
-  writeEntry,
-  writeInteger,
-  writeResult,
-  writeValue,
-} from "./payload-parts.ts";
-import { keysOf, readTransaction, type TransactionCommand, writeTransaction } from "./transaction-payloads.ts";
+import { ByteReader, ByteWriter, textBytes } from "../../platform/codec/bytes.ts";
+import { readTarget, type Target, writeTarget } from "../../transport/protocol/target.ts";
 
-export {
-  encodeRejected,
-  type KeyValueEntry,
-  type KeyValueResults,
-  type Rejected,
-  readEntry,
-  type Value,
-  valueBytes,
-  writeEntry,
-} from "./payload-parts.ts";
+/** The value of a key: text or bytes. */
+export type Value = string | Uint8Array;
 
 /**
- * The condition of a compare-and-swap: the current value of the key, or its revision. A key that does not exist has revision 0.
+ * The condition of a compare-and-swap: the current value of the key, or its revision. A key that does not exist has
+ * revision 0.
  */
 export type Expected = { readonly value: Value } | { readonly revision: number };
 
-/** A command that changes one key, or all keys with a prefix. */
-export type KeyValueCommand =
-  | { readonly op: "put"; readonly key: string; readonly value: Value }
+/** When a key is deleted: after this many milliseconds, or at the end of the lease with which the command is sent. */
+export type Expiry = number | "lease";
+
+export type Operation =
+  | { readonly op: "get"; readonly key: string }
+  | { readonly op: "put"; readonly key: string; readonly value: Value; readonly expiry?: Expiry | undefined }
   | { readonly op: "delete"; readonly key: string }
-  | { readonly op: "deletePrefix"; readonly prefix: string }
-  | { readonly op: "cas"; readonly key: string; readonly expected: Expected; readonly value: Value }
-  | { readonly op: "increment"; readonly key: string; readonly by: number }
+  /** The expiry applies only if the key has none. */
+  | { readonly op: "increment"; readonly key: string; readonly by: number; readonly expiry?: Expiry | undefined }
+  | { readonly op: "append"; readonly key: string; readonly value: Value };
+
+type OperationOf<Op> = Extract<Operation, { readonly op: Op }>;
+
+/** A command that changes one key, or the keys with a prefix. */
+export type KeyValueCommand =
+  | OperationOf<"put" | "delete" | "increment">
   /** The limit is part of the command, so that nodes with different settings get the same result. */
-  | { readonly op: "append"; readonly key: string; readonly value: Value; readonly valueBytesMax: number };
+  | (OperationOf<"append"> & { readonly valueBytesMax: number })
+  | (Omit<OperationOf<"put">, "op"> & { readonly op: "cas"; readonly expected: Expected })
+  /** If there are more than `DELETED_KEYS_MAX` keys, `deletePrefix` is rejected, and `deleteFirst` deletes that many. */
+  | { readonly op: "deletePrefix" | "deleteFirst"; readonly prefix: string };
+
+/** Runs the function `update` of a space. */
+export interface UpdateCommand {
+  readonly op: "update";
+  readonly key: string;
+  /** An encoded plain value. */
+  readonly args: Uint8Array;
+}
+
+const RELATIONS = ["equal", "not", "less", "greater"] as const;
+type Relation = (typeof RELATIONS)[number];
+
+/** Compares the value or the revision of a key, as the left side, with the given one. */
+export type Condition = { readonly key: string; readonly relation: Relation } & Expected;
+
+/**
+ * The fields have the names of etcd. The limits are part of the command, so that nodes with different settings get the
+ * same result.
+ */
+export interface TransactionCommand {
+  readonly op: "transaction";
+  readonly compare: readonly Condition[];
+  readonly success: readonly Operation[];
+  readonly failure: readonly Operation[];
+  /** The limit for values that an operation appends to. */
+  readonly valueBytesMax: number;
+  /** The limit for all keys and values that are written, and for all that are read. */
+  readonly bytesMax: number;
+}
+
+export type Command = KeyValueCommand | TransactionCommand | UpdateCommand;
 
 export type KeyValueQuery =
   | { readonly op: "get"; readonly key: string }
-  | {
-      readonly op: "list";
-      readonly prefix: string;
-      /** The list starts after this key; "" for the first key. */
-      readonly after: string;
-      readonly limit: number;
-    }
-  | {
-      readonly op: "changes";
-      readonly prefix: string;
-      readonly fromRevision: number;
-      readonly limit: number;
-    };
+  /** The list starts after the key `after`; "" for the first key. */
+  | { readonly op: "list"; readonly prefix: string; readonly after: string; readonly limit: number }
+  | { readonly op: "changes"; readonly prefix: string; readonly fromRevision: number; readonly limit: number };
 
-/** A page of a list: entries in the order of their keys. */
-export interface KeyValuePage {
-  readonly entries: readonly KeyValueEntry[];
-  /** True if there are more keys with the prefix, after the last one of this page. */
-  readonly more: boolean;
-  /** The revision of the whole store. A watch that starts with the next revision gets all later changes. */
-  readonly revision: number;
+/** The most keys that one command can delete. */
+export const DELETED_KEYS_MAX = 10_000;
+/** The most entries or changes of a page. */
+export const LIST_LIMIT_MAX = 10_000;
+/** The limits for the conditions, for the operations if they hold, and for the operations if not. As in etcd. */
+export const TRANSACTION_LENGTH_MAX = 128;
+/** The upper bound of `bytesMax`. */
+export const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
+/** The longest time to live of a key: 100 years. */
+export const KEY_TTL_MS_MAX = 36_525 * 24 * 60 * 60 * 1_000;
+
+/** The first byte of a value, of what replaces it, or of an expiry before it. */
+export const Tag = { text: 0, bytes: 1, revision: 2, nothing: 3, ttl: 4, lease: 5 } as const;
+
+/** Returns the size of a value, for text in UTF-8. */
+export const valueBytes = (value: Value): number => (typeof value === "string" ? textBytes(value) : value.byteLength);
+
+export function writeValue(writer: ByteWriter, value: Value): void {
+  if (typeof value === "string") writer.u8(Tag.text).text(value);
+  else writer.u8(Tag.bytes).bytes(value);
 }
 
-/** A change of a key. Each change of the store has the next revision. */
-export type Change = (
-  | { readonly type: "put"; readonly key: string; readonly value: Value; readonly revision: number }
-  | { readonly type: "delete"; readonly key: string; readonly revision: number }
-) & {
-  /** Set if the next change is part of the same transaction. */
-  readonly more?: true;
-};
+export function readValue(reader: ByteReader, tag: number = reader.u8()): Value {
+  if (tag === Tag.text) return reader.text();
+  if (tag === Tag.bytes) return reader.bytes();
+  throw new RangeError(`unknown kind of value: ${tag}`);
+}
+
+/** Writes a safe integer, which may be negative. */
+export function writeInteger(writer: ByteWriter, value: number): void {
+  writer.u8(value < 0 ? 1 : 0).u53(Math.abs(value));
+}
+
+export function readInteger(reader: ByteReader, sign: number = reader.u8()): number {
+  const size = reader.u53();
+  return sign === 1 && size !== 0 ? -size : size;
+}
 
 /** The size of a target with a short name and a short key, without these two. */
 const TARGET_BYTES = 5;
 
-/** Returns the exact size of most commands, which saves a copy. For the others, the writer grows. */
-const commandBytes = (command: KeyValueCommand, key: string): number =>
-  TARGET_BYTES + command.op.length + key.length + ("value" in command ? 5 + command.value.length : 9);
+/** Returns the keys that a command reads or changes, in order, or its prefix. They are encoded in the target. */
+export function keysOf(command: Command): string[] {
+  if (command.op !== "transaction") return ["prefix" in command ? command.prefix : command.key];
+  return [...command.compare, ...command.success, ...command.failure].map(({ key }) => key);
+}
 
-const startCommand = (name: string, keys: readonly string[], bytes: number): ByteWriter =>
-  writeTarget(new ByteWriter(bytes), { type: "command", machine: "", name, keys });
-
-/** @throws RangeError if a transaction is too long */
-export function encodeCommand(command: KeyValueCommand | TransactionCommand): Uint8Array {
-  if (command.op === "transaction") {
-    const writer = startCommand(command.op, keysOf(command), 256);
-    writeTransaction(writer, command);
-    return writer.finish();
-  }
-  const key = command.op === "deletePrefix" ? command.prefix : command.key;
-  const writer = startCommand(command.op, [key], commandBytes(command, key));
+/**
+ * @param space see `spaces.ts`
+ * @throws RangeError if a transaction is too long
+ */
+export function encodeCommand(command: Command, space = ""): Uint8Array {
+  const keys = keysOf(command);
+  // The exact size of a plain put, which saves a copy. For longer commands, the writer grows.
+  const rest = command.op === "transaction" ? 256 : "value" in command ? 5 + command.value.length : 9;
+  const writer = new ByteWriter(TARGET_BYTES + space.length + command.op.length + (keys[0]?.length ?? 0) + rest);
+  writeTarget(writer, { type: "command", machine: space, name: command.op, keys });
   switch (command.op) {
     case "put":
-      writeValue(writer, command.value);
-      break;
     case "delete":
-    case "deletePrefix":
-      break;
-    case "cas":
-      if ("value" in command.expected) writeValue(writer, command.expected.value);
-      else writer.u8(Tag.revision).u53(command.expected.revision);
-      writeValue(writer, command.value);
-      break;
     case "increment":
-      writeInteger(writer, command.by);
+      writeArguments(writer, command);
       break;
     case "append":
-      writer.u53(command.valueBytesMax);
-      writeValue(writer, command.value);
+      writeArguments(writer.u53(command.valueBytesMax), command);
+      break;
+    case "cas":
+      writeExpected(writer, command.expected);
+      writeArguments(writer, { ...command, op: "put" });
+      break;
+    case "deletePrefix":
+    case "deleteFirst":
+      break;
+    case "update":
+      writer.bytes(command.args);
+      break;
+    case "transaction":
+      writer.u53(command.valueBytesMax).u53(command.bytesMax);
+      writeEach(writer, command.compare, writeCondition);
+      writeEach(writer, command.success, writeOperation);
+      writeEach(writer, command.failure, writeOperation);
       break;
   }
   return writer.finish();
 }
 
-/** @throws RangeError, TypeError if the bytes are not a valid command */
-export function decodeCommand(bytes: Uint8Array): KeyValueCommand | TransactionCommand {
+/** @throws RangeError, TypeError if the bytes are not a valid command for this space */
+export function decodeCommand(bytes: Uint8Array, space = ""): Command {
   const reader = new ByteReader(bytes);
-  const command = readCommand(reader);
+  const command = readCommand(reader, space);
   reader.end();
   return command;
 }
 
-export function readCommand(reader: ByteReader): KeyValueCommand | TransactionCommand {
-  const { type, name, keys } = readRootTarget(reader);
-  if (type !== "command") throw new RangeError(`a ${type} is not a command`);
+export function readCommand(reader: ByteReader, space: string): Command {
+  const { name, keys } = readTargetOf(reader, "command", space);
   if (name === "transaction") return readTransaction(reader, keys);
   const key = onlyKey(keys);
   switch (name) {
     case "put":
-      return { op: "put", key, value: readValue(reader) };
+      return readPut(reader, key);
     case "delete":
       return { op: "delete", key };
-    case "deletePrefix":
-      return { op: "deletePrefix", prefix: key };
-    case "cas": {
-      const tag = reader.u8();
-      const expected = tag === Tag.revision ? { revision: reader.u53() } : { value: readValue(reader, tag) };
-      return { op: "cas", key, expected, value: readValue(reader) };
-    }
     case "increment":
-      return { op: "increment", key, by: readInteger(reader) };
+      return readIncrement(reader, key);
     case "append":
       return { op: "append", key, valueBytesMax: reader.u53(), value: readValue(reader) };
+    case "cas":
+      return { expected: readExpected(reader), ...readPut(reader, key), op: "cas" };
+    case "deletePrefix":
+    case "deleteFirst":
+      return { op: name, prefix: key };
+    case "update":
+      return { op: "update", key, args: reader.bytes() };
     default:
       throw new RangeError(`unknown command "${name}"`);
   }
+}
+
+function readTargetOf(reader: ByteReader, type: Target["type"], space: string): Target {
+  const target = readTarget(reader);
+  if (target.machine !== space) throw new RangeError(`there is no machine "${target.machine}"`);
+  if (target.type !== type) throw new RangeError(`a ${target.type} is not a ${type}`);
+  return target;
 }
 
 function onlyKey(keys: readonly string[]): string {
@@ -165,33 +203,145 @@ function onlyKey(keys: readonly string[]): string {
   return key;
 }
 
-export function encodeQuery(query: KeyValueQuery): Uint8Array {
+/** Writes the fields of an operation after its key. Without an expiry, no byte is spent on it. */
+function writeArguments(writer: ByteWriter, operation: Operation): void {
+  if (operation.op === "get" || operation.op === "delete") return;
+  const expiry = operation.op === "append" ? undefined : operation.expiry;
+  if (expiry === "lease") writer.u8(Tag.lease);
+  else if (expiry !== undefined) writer.u8(Tag.ttl).count(expiry);
+  if (operation.op === "increment") writeInteger(writer, operation.by);
+  else writeValue(writer, operation.value);
+}
+
+function readPut(reader: ByteReader, key: string): OperationOf<"put"> {
+  const tag = reader.u8();
+  if (tag < Tag.ttl) return { op: "put", key, value: readValue(reader, tag) };
+  return { op: "put", key, expiry: readExpiry(reader, tag), value: readValue(reader) };
+}
+
+function readIncrement(reader: ByteReader, key: string): OperationOf<"increment"> {
+  const tag = reader.u8();
+  if (tag < Tag.ttl) return { op: "increment", key, by: readInteger(reader, tag) };
+  return { op: "increment", key, expiry: readExpiry(reader, tag), by: readInteger(reader) };
+}
+
+function readExpiry(reader: ByteReader, tag: number): Expiry {
+  if (tag === Tag.lease) return "lease";
+  if (tag !== Tag.ttl) throw new RangeError(`unknown kind of expiry: ${tag}`);
+  const ttlMs = reader.count();
+  if (ttlMs < 1 || ttlMs > KEY_TTL_MS_MAX) throw new RangeError(`a time to live can't be ${ttlMs} ms`);
+  return ttlMs;
+}
+
+function writeExpected(writer: ByteWriter, expected: Expected): void {
+  if ("value" in expected) writeValue(writer, expected.value);
+  else writer.u8(Tag.revision).u53(expected.revision);
+}
+
+function readExpected(reader: ByteReader): Expected {
+  const tag = reader.u8();
+  return tag === Tag.revision ? { revision: reader.u53() } : { value: readValue(reader, tag) };
+}
+
+/** @param keys the keys in the target */
+function readTransaction(reader: ByteReader, keys: readonly string[]): TransactionCommand {
+  const valueBytesMax = reader.u53();
+  const bytesMax = reader.u53();
+  const remainingKeys = keys.values();
+  const compare = readEach(reader, remainingKeys, readCondition);
+  const success = readEach(reader, remainingKeys, readOperation);
+  const failure = readEach(reader, remainingKeys, readOperation);
+  if (remainingKeys.next().done !== true) throw new RangeError("the transaction has too many keys");
+  return { op: "transaction", compare, success, failure, valueBytesMax, bytesMax };
+}
+
+function writeCondition(writer: ByteWriter, condition: Condition): void {
+  writeExpected(writer.u8(RELATIONS.indexOf(condition.relation)), condition);
+}
+
+function readCondition(reader: ByteReader, key: string): Condition {
+  const kind = reader.u8();
+  const relation = RELATIONS[kind];
+  if (relation === undefined) throw new RangeError(`unknown relation: ${kind}`);
+  return { key, relation, ...readExpected(reader) };
+}
+
+/** An operation begins with its index in this list. */
+const OPERATIONS = ["get", "put", "delete", "increment", "append"] as const satisfies readonly Operation["op"][];
+
+function writeOperation(writer: ByteWriter, operation: Operation): void {
+  writeArguments(writer.u8(OPERATIONS.indexOf(operation.op)), operation);
+}
+
+function readOperation(reader: ByteReader, key: string): Operation {
+  const kind = reader.u8();
+  const op = OPERATIONS[kind];
+  switch (op) {
+    case "get":
+    case "delete":
+      return { op, key };
+    case "put":
+      return readPut(reader, key);
+    case "increment":
+      return readIncrement(reader, key);
+    case "append":
+      return { op, key, value: readValue(reader) };
+    default:
+      throw new RangeError(`unknown operation: ${kind}`);
+  }
+}
+
+/** Writes the number of items as one byte, and then the items. */
+function writeEach<Item>(
+  writer: ByteWriter,
+  items: readonly Item[],
+  write: (writer: ByteWriter, item: Item) => void,
+): void {
+  if (items.length > TRANSACTION_LENGTH_MAX) throw tooLong(items.length);
+  writer.u8(items.length);
+  for (const item of items) write(writer, item);
+}
+
+/** @param keys supplies the key of each item */
+function readEach<Item>(
+  reader: ByteReader,
+  keys: Iterator<string, undefined>,
+  read: (reader: ByteReader, key: string) => Item,
+): Item[] {
+  const items: Item[] = [];
+  const count = reader.u8();
+  if (count > TRANSACTION_LENGTH_MAX) throw tooLong(count);
+  for (let left = count; left > 0; left--) {
+    const key = keys.next().value;
+    if (key === undefined) throw new RangeError("the transaction has too few keys");
+    items.push(read(reader, key));
+  }
+  return items;
+}
+
+const tooLong = (count: number): RangeError =>
+  new RangeError(`a list in a transaction can have ${TRANSACTION_LENGTH_MAX} items, not ${count}`);
+
+export function encodeQuery(query: KeyValueQuery, space = ""): Uint8Array {
   const key = query.op === "get" ? query.key : query.prefix;
   const rest = query.op === "list" ? 8 + query.after.length : query.op === "changes" ? 12 : 0;
-  const bytes = TARGET_BYTES + query.op.length + key.length + rest;
-  const writer = writeTarget(new ByteWriter(bytes), { type: "query", machine: "", name: query.op, keys: [key] });
+  const writer = new ByteWriter(TARGET_BYTES + space.length + query.op.length + key.length + rest);
+  writeTarget(writer, { type: "query", machine: space, name: query.op, keys: [key] });
   if (query.op === "list") writer.text(query.after).u32(query.limit);
   else if (query.op === "changes") writer.u53(query.fromRevision).u32(query.limit);
   return writer.finish();
 }
 
-/** The most keys that one command can delete. */
-export const DELETED_KEYS_MAX = 10_000;
-
-/** The most entries or changes of a page. */
-export const LIST_LIMIT_MAX = 10_000;
-
-/** @throws RangeError, TypeError if the bytes are not a valid query */
-export function decodeQuery(bytes: Uint8Array): KeyValueQuery {
+/** @throws RangeError, TypeError if the bytes are not a valid query for this space */
+export function decodeQuery(bytes: Uint8Array, space = ""): KeyValueQuery {
   const reader = new ByteReader(bytes);
-  const query = readQuery(reader);
+  const query = readQuery(reader, space);
   reader.end();
   return query;
 }
 
-function readQuery(reader: ByteReader): KeyValueQuery {
-  const { type, name, keys } = readRootTarget(reader);
-  if (type !== "query") throw new RangeError(`a ${type} is not a query`);
+function readQuery(reader: ByteReader, space: string): KeyValueQuery {
+  const { name, keys } = readTargetOf(reader, "query", space);
   const key = onlyKey(keys);
   switch (name) {
     case "get":
@@ -204,73 +354,3 @@ function readQuery(reader: ByteReader): KeyValueQuery {
       throw new RangeError(`unknown query "${name}"`);
   }
 }
-
-/** Allocates exactly the needed bytes, because sessions keep the results until their clients have received them. */
-export function encodeResult<Op extends KeyValueOp>(op: Op, result: KeyValueResults[Op]): Uint8Array {
-  const writer = new ByteWriter(1 + RESULT_BYTES[op]).u8(Status.done);
-  writeResult(writer, op, result);
-  return writer.finish();
-}
-
-/**
- * @returns the result, or why the command was rejected
- * @throws RangeError, TypeError if the bytes are not a valid result
- */
-export function decodeResult<Op extends KeyValueOp>(
-  op: Op,
-  bytes: Uint8Array,
-): KeyValueResults[Op] | { readonly code: string; readonly message: string } {
-  const reader = new ByteReader(bytes);
-  const result = readRejected(reader) ?? readResult(reader, op);
-  reader.end();
-  return result;
-}
-
-export function encodePage({ entries, more, revision }: KeyValuePage): Uint8Array {
-  const writer = new ByteWriter(256)
-    .u8(more ? 1 : 0)
-    .u53(revision)
-    .u32(entries.length);
-  for (const entry of entries) writeEntry(writer, entry);
-  return writer.finish();
-}
-
-/** @throws RangeError, TypeError if the bytes are not a valid page */
-export function decodePage(bytes: Uint8Array): KeyValuePage {
-  const reader = new ByteReader(bytes);
-  const more = reader.u8() === 1;
-  const revision = reader.u53();
-  const count = reader.u32();
-  const entries: KeyValueEntry[] = [];
-  for (let i = 0; i < count; i++) entries.push(readEntry(reader));
-  reader.end();
-  return { entries, more, revision };
-}
-
-/** The flag for `more`, in the byte with the kind of value. */
-const MORE = 0x80;
-
-export function writeChange(writer: ByteWriter, change: Change): void {
-  writer.text(change.key).u53(change.revision);
-  const more = change.more === true ? MORE : 0;
-  if (change.type === "delete") writer.u8(Tag.nothing | more);
-  else if (typeof change.value === "string") writer.u8(Tag.text | more).text(change.value);
-  else writer.u8(Tag.bytes | more).bytes(change.value);
-}
-
-export function readChange(reader: ByteReader): Change {
-  const key = reader.text();
-  const revision = reader.u53();
-  const kind = reader.u8();
-  const tag = kind & ~MORE;
-  const change: Change =
-    tag === Tag.nothing
-      ? { type: "delete", key, revision }
-      : { type: "put", key, value: readValue(reader, tag), revision };
-  return kind === tag ? change : { ...change, more: true };
-}
-
-export const encodeChanges = (page: ChangesPage<Change>): Uint8Array => encodeChangesPage(page, writeChange);
-
-/** @throws RangeError, TypeError if the bytes are not a valid page of changes */
-export const decodeChanges = (bytes: Uint8Array): ChangesPage<Change> => decodeChangesPage(bytes, readChange);

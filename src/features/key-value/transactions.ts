@@ -1,15 +1,17 @@
 /** Transactions as a program writes them. The types of the results follow from the operations. */
 
 import { invalidArgument } from "../../client/errors.ts";
+import type { Lease } from "../../client/options.ts";
 import { nearestName } from "../../platform/options.ts";
-import type { Checks } from "./checks.ts";
-import type { KeyValueEntry, KeyValueResults, Value } from "./payload-parts.ts";
+import type { KeyValueEntry, KeyValueResults } from "./answers.ts";
+import { type Checks, type ExpiryOptions, expiryOf } from "./checks.ts";
 import {
   type Condition,
   type Operation,
   TRANSACTION_LENGTH_MAX,
   type TransactionCommand,
-} from "./transaction-payloads.ts";
+  type Value,
+} from "./payloads.ts";
 
 /** Relations between the value or revision of a key, and the given ones. All of them must hold. */
 export interface Relations<T> {
@@ -40,10 +42,10 @@ type KeyUnder<Name extends OperationName, Arguments = unknown> = { readonly [_ i
 /** An operation of a transaction, which reads or changes a key. */
 export type TransactionOperation =
   | KeyUnder<"get">
-  | KeyUnder<"put", { readonly value: Value }>
+  | KeyUnder<"put", { readonly value: Value } & ExpiryOptions>
   | KeyUnder<"delete">
   /** The default of `by` is 1. */
-  | KeyUnder<"increment", { readonly by?: number }>
+  | KeyUnder<"increment", { readonly by?: number } & ExpiryOptions>
   | KeyUnder<"append", { readonly value: Value }>;
 
 /** A transaction. All fields are optional: without comparisons, it succeeds. */
@@ -96,6 +98,14 @@ export function toTransactionCommand(transaction: Transaction, checks: Checks): 
   return { op: "transaction", compare, success, failure, valueBytesMax, bytesMax };
 }
 
+/** Returns the lease of the operations of a valid transaction. @throws ConclaveError `INVALID_ARGUMENT` */
+export function leaseOf(transaction: Transaction): Lease | undefined {
+  const operations = [...getList(transaction, "then"), ...getList(transaction, "else")];
+  const [lease, other] = new Set(operations.flatMap((one) => ("lease" in one ? (one.lease ?? []) : [])));
+  if (other !== undefined) throw invalidArgument("All operations of a transaction must use the same lease.");
+  return lease;
+}
+
 const RELATIONS = { not: "not", lessThan: "less", greaterThan: "greater" } as const;
 type RelationName = keyof typeof RELATIONS;
 
@@ -144,9 +154,9 @@ function toRelations<T>(
 /** The arguments of each operation, besides the key. */
 const ARGUMENTS: { readonly [Name in OperationName]: readonly string[] } = {
   get: [],
-  put: ["value"],
+  put: ["value", "ttlMs", "lease"],
   delete: [],
-  increment: ["by"],
+  increment: ["by", "ttlMs", "lease"],
   append: ["value"],
 };
 const OPERATION_NAMES = Object.keys(ARGUMENTS) as OperationName[];
@@ -175,22 +185,25 @@ function toOperation(given: TransactionOperation, checks: Checks): Operation {
     [op]: key,
     value,
     by = 1,
+    ...options
   } = given as unknown as Readonly<Record<OperationName, string>> & {
     readonly value: Value;
     readonly by?: number;
-  };
+  } & ExpiryOptions;
   checks.key(key);
   switch (op) {
     case "get":
     case "delete":
       return { op, key };
     case "put":
+      checks.value(value);
+      return { op, key, value, expiry: expiryOf(options) };
     case "append":
       checks.value(value);
       return { op, key, value };
     case "increment":
       checks.increment(by);
-      return { op, key, by };
+      return { op, key, by, expiry: expiryOf(options) };
   }
 }
 

@@ -1,15 +1,15 @@
-/** Jobs that run once for each name, in one of all the processes that call them. */
+/**
+ * Jobs that run once for each name, in one of all the processes that call them. Each name is a key: while the job runs,
+ * a claim that is attached to the lease of its caller, and afterwards a mark with a time to live.
+ */
 
 import { abortedError, invalidArgument } from "../../client/errors.ts";
-import type { ClientOf } from "../../client/machine-client.ts";
 import type { OptionTypes } from "../../platform/options.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { type LeaderContext, type Lock, type LockOptions, lockKey } from "../lock/client.ts";
-import type { locks } from "../lock/machine.ts";
-import { checkNames } from "../shared/checks.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
+import { prefixOf, type SpaceClientOptions } from "../key-value/spaces.ts";
+import type { LeaderContext } from "../lock/client.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
-import { isAborted } from "../shared/grant.ts";
-import { retryUntilAvailable, translateRejection } from "../shared/retry.ts";
+import { watchPrefix } from "../shared/watch-state.ts";
 
 /** Options of `once`. */
 export interface OnceOptions {
@@ -30,47 +30,67 @@ export const ONCE_OPTIONS: OptionTypes<OnceOptions> = {
 /** Longer than a day: a process whose clock is late may still call a daily job by the name of the day before. */
 const REMEMBER_MS = 48 * 60 * 60 * 1_000;
 
-export interface OnceClientOptions {
-  readonly environment: ClientEnvironment;
-  lock(name: string, options: LockOptions): Promise<Lock>;
-  machine(): ClientOf<typeof locks>;
-}
+/** The start of the values of a key, before the id of the run. A mark is shorter, so it fits into a full cluster. */
+export const CLAIM = "running ";
+export const MARK = "done ";
 
 export async function once(
-  { environment, lock, machine }: OnceClientOptions,
+  client: SpaceClientOptions,
   name: string,
   run: (context: LeaderContext) => unknown,
-  { rememberMs = REMEMBER_MS, ...options }: OnceOptions,
+  { rememberMs = REMEMBER_MS, ttlMs, signal: callerSignal }: OnceOptions,
 ): Promise<boolean> {
-  try {
-    checkNames(name);
-  } catch (error) {
-    throw translateRejection(error);
-  }
-  // Checked before the job runs, because the job would run again if the cluster rejected the record of it.
+  const { environment, leases, store } = client;
+  const key = prefixOf(name);
+  // Checked before the job runs, because the job would run again if the cluster rejected its mark.
   if (!(rememberMs > 0 && rememberMs <= Number.MAX_SAFE_INTEGER)) {
     throw invalidArgument(`rememberMs must be a positive number of milliseconds, not ${rememberMs}.`);
   }
-  const callerSignal = options.signal;
-  const lockName = `${name}:once`;
-  const key = lockKey(lockName);
   for (;;) {
-    const held = await lock(lockName, options);
-    const signal = linkExpiringSignal(held.signal, callerSignal);
+    const id = environment.random.id();
+    const { lease, result } = await leases.acquire({ ttlMs, signal: callerSignal, wait: true }, (lease, signal) =>
+      store.cas(key, { revision: 0 }, CLAIM + id, { lease, signal }),
+    );
+    if (!result.swapped) {
+      lease.forget();
+      if (await isDone(client, key, callerSignal)) return false;
+      continue;
+    }
+    const signal = linkExpiringSignal(lease.signal, callerSignal);
+    const token = result.revision;
     try {
-      if (await retryUntilAvailable(environment, () => machine().isDone({ name: key }, { signal }))) return false;
       signal.throwIfAborted();
-      const { token } = held;
       await run({ signal, token });
       signal.throwIfAborted();
-      // The cluster accepts the mark only from the holder of the lock. Otherwise this run does not count.
-      if (await retryUntilAvailable(environment, () => machine().finish({ name: key, token, rememberMs }))) return true;
+      // The run counts only if its claim is still there. A repeated transaction finds its own mark.
+      const finish = {
+        if: [{ key, revision: token }],
+        then: [{ put: key, value: MARK + id, ttlMs: rememberMs }],
+        else: [{ get: key }],
+      } as const;
+      const { succeeded, results } = await retryUntilAvailable(environment, () => store.transaction(finish));
+      lease.forget();
+      if (succeeded || results[0]?.value === MARK + id) return true;
     } catch (error) {
-      if (isAborted(callerSignal)) throw abortedError(callerSignal);
-      if (held.isHeld) throw error;
+      if (callerSignal?.aborted === true) throw abortedError(callerSignal);
+      if (lease.isHeld) throw error;
       // Another process may run the job now: waits for it.
     } finally {
-      await held.release();
+      await lease.release();
     }
   }
+}
+
+/** Waits while another caller runs the job. Returns false if that has ended without a mark. */
+async function isDone(
+  { environment, store }: SpaceClientOptions,
+  key: string,
+  signal: AbortSignal | undefined,
+): Promise<boolean> {
+  for await (const update of watchPrefix(environment, store, key, signal)) {
+    const entry = update.type === "current" ? update.entries[0] : update.change;
+    if (entry === undefined || !("value" in entry)) break;
+    if (String(entry.value).startsWith(MARK)) return true;
+  }
+  return false;
 }

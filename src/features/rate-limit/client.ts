@@ -1,31 +1,14 @@
 /** Rate limits that all clients of a cluster share. */
 
-import type { ClientOf } from "../../client/machine-client.ts";
+import { invalidArgument } from "../../client/errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
-import { type OptionTypes, rejectInvalid } from "../../platform/options.ts";
-import { translateRejections } from "../shared/retry.ts";
-import type { rateLimits } from "./machine.ts";
-
-/**
- * A rate limit: up to `limit` calls at once, and on average `limit` calls in `perMs` milliseconds. Both are integers.
- */
-export interface RateLimit {
-  /** Up to 1,000,000,000. */
-  readonly limit: number;
-  /** Up to 366 days. */
-  readonly perMs: number;
-}
+import { checkOptions, type OptionTypes } from "../../platform/options.ts";
+import type { KeyValueClient } from "../key-value/client.ts";
+import { prefixOf } from "../key-value/spaces.ts";
+import { NAME_LENGTH_MAX } from "../shared/checks.ts";
+import type { RateLimit, RateLimitRequest, RateLimitResult } from "./machine.ts";
 
 export const RATE_LIMIT_OPTIONS: OptionTypes<RateLimit> = { limit: "number", perMs: "number" };
-
-/** The answer of a rate limiter. */
-export interface RateLimitResult {
-  readonly allowed: boolean;
-  /** The total cost of calls that would be allowed now. */
-  readonly remaining: number;
-  /** The time until a call of the same cost is allowed; 0 if this one was. Time during which the cluster is down does not count. */
-  readonly retryAfterMs: number;
-}
 
 /** A rate limiter, as returned by `client.rateLimiter`. */
 export interface RateLimiter {
@@ -34,17 +17,20 @@ export interface RateLimiter {
    *
    * @param key has a limit of its own, for example the name of a user
    * @param cost an integer up to `limit`; with 0 the call is only checked. Default 1
-   * @throws ConclaveError `INVALID_ARGUMENT` if an argument is out of range, `BUSY` if there are too many rate limits
+   * @throws ConclaveError `INVALID_ARGUMENT` if an argument is out of range
    */
   take(key?: string, cost?: number, options?: CallOptions): Promise<RateLimitResult>;
 }
 
-export const rateLimiter = (
-  machine: () => ClientOf<typeof rateLimits>,
-  name: string,
-  { limit, perMs }: RateLimit,
-): RateLimiter => ({
-  take: (key = "", cost = 1, options = {}) =>
-    rejectInvalid("rateLimiter.take", options, CALL_OPTIONS) ??
-    translateRejections(machine().take({ name, limit, perMs, key, cost }, options)),
+export const rateLimiter = (store: KeyValueClient, name: string, { limit, perMs }: RateLimit): RateLimiter => ({
+  take: async (key = "", cost = 1, options = {}) => {
+    checkOptions("rateLimiter.take", options, CALL_OPTIONS);
+    if (typeof key !== "string" || key.length > NAME_LENGTH_MAX) {
+      throw invalidArgument(`key must be a string with at most ${NAME_LENGTH_MAX} characters.`);
+    }
+    // The same name with other numbers is another rate limit.
+    const bucket = `${prefixOf(name)}${limit}/${perMs} ${key.toWellFormed()}`;
+    const request: RateLimitRequest = { type: "take", limit, perMs, cost };
+    return (await store.update(bucket, request, options)) as RateLimitResult;
+  },
 });

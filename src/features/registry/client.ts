@@ -1,18 +1,17 @@
-/** The service registry. Each instance of a service is a key of a lease, and disappears when its process fails. */
+/** The service registry. Each instance of a service is a key with a lease, and disappears when its process fails. */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { closableIterator } from "../../client/closable-iterator.ts";
 import { invalidArgument } from "../../client/errors.ts";
-import { CALL_OPTIONS, type CallOptions, type ReadOptions } from "../../client/options.ts";
-import { sleep } from "../../client/sleep.ts";
-import { Rejection } from "../../machine/typed/definition.ts";
-import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { CALL_OPTIONS, type CallOptions, type Lease, type ReadOptions } from "../../client/options.ts";
+import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
+import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import type { Leases, RawLease } from "../lease/client.ts";
-import type { LeasedEntry } from "../lease/machine.ts";
-import { isRetryable, RENEWALS_PER_TTL, RETRY_MS } from "../shared/retry.ts";
+import { Backoff, isRetryable } from "../../platform/retry.ts";
+import type { KeyValueEntry } from "../key-value/answers.ts";
+import { prefixOf, SEPARATOR, type SpaceClientOptions } from "../key-value/spaces.ts";
+import { readPrefix, watchPrefix } from "../shared/watch-state.ts";
 
 /** Options of `register`. */
 export interface RegisterOptions {
@@ -67,57 +66,62 @@ export interface Registration {
 
 const DEFAULT_TTL_MS = 5_000;
 
-/** The prefix of the keys of a service. */
-function prefixOf(service: string): string {
-  if (typeof service === "string" && service.isWellFormed()) return `service:${encodeURIComponent(service)}/`;
-  throw invalidArgument("The name of a service must be a string without lone surrogates.");
+/** The value of the key of an instance. */
+interface Listing extends Pick<Instance, "address" | "meta"> {
+  /** Identifies the registration, also when it has a new lease and token. */
+  readonly author: string;
+  /** The revision that has listed the instance; null if it is that of the key. */
+  readonly token: number | null;
 }
 
-type InstanceOptions = Pick<Instance, "id" | "address" | "meta"> & { readonly ttlMs: number };
+type ListedInstance = Instance & Pick<Listing, "author">;
 
-/** A registration that is renewed, and made again after it was lost. */
+/** A registration that watches its key, and puts it again when it is gone. */
 class ActiveRegistration implements Registration {
   readonly service: string;
   readonly id: string;
   readonly address: string;
-  readonly #environment: ClientEnvironment;
-  readonly #leases: Leases;
+  readonly #client: SpaceClientOptions;
+  readonly #key: string;
   readonly #ttlMs: number;
-  /** Identifies this process in all of its leases. */
   readonly #author: string;
   readonly #controller = new AbortController();
   #meta: unknown;
-  #lease: RawLease | null = null;
-  /** The lease with which the instance was put. The answer to a put may arrive after its lease was replaced. */
-  #putWith: RawLease | null = null;
+  /** The lease with which the instance was last put. */
+  #lease: Lease | null = null;
+  #token = 0;
 
-  constructor(
-    { environment, leases }: RegistryOptions,
-    service: string,
-    { id, address, meta, ttlMs }: InstanceOptions,
-  ) {
+  constructor(client: SpaceClientOptions, service: string, options: RegisterOptions) {
+    const { random } = client.environment;
+    const { id = random.id(), address, meta = null, ttlMs = DEFAULT_TTL_MS } = options;
     this.service = service;
     this.id = id;
     this.address = address;
-    this.#environment = environment;
-    this.#leases = leases;
+    this.#client = client;
+    this.#key = prefixOf(service) + prefixOf(id);
     this.#meta = meta;
     this.#ttlMs = ttlMs;
-    this.#author = environment.random.id();
+    this.#author = random.id();
   }
 
-  async start(options: CallOptions): Promise<void> {
-    await this.#acquireLease(options);
-    await this.#put(false, options);
-    void this.#registerAgainWhenLost();
+  /** Replaces an instance with the same id. */
+  async start(signal: AbortSignal | undefined): Promise<void> {
+    const { leases, store } = this.#client;
+    const value = this.#encode(this.#meta, null);
+    const { lease, result } = await leases.acquire({ ttlMs: this.#ttlMs, signal, wait: false }, (lease, signal) =>
+      store.put(this.#key, value, { lease, signal }),
+    );
+    this.#lease = lease;
+    this.#token = result.revision;
+    void this.#keepListed();
   }
 
   get token(): number {
-    return this.#lease?.token ?? 0;
+    return this.#token;
   }
 
   get isListed(): boolean {
-    return this.#lease?.isHeld === true && this.#putWith === this.#lease;
+    return this.#lease?.isHeld === true;
   }
 
   get signal(): AbortSignal {
@@ -127,139 +131,150 @@ class ActiveRegistration implements Registration {
   async update(meta: unknown, options: CallOptions = {}): Promise<void> {
     checkOptions("registration.update", options, CALL_OPTIONS);
     if (this.signal.aborted) throw new ConclaveError("LOST", `"${this.id}" is no longer registered.`);
+    this.#encode(meta, null);
     const before = this.#meta;
     this.#meta = meta;
     try {
-      await this.#put(true, options);
+      // Without a lease, the next registration includes the new value.
+      if (this.#lease?.isHeld === true) await this.#write(this.#lease, options);
     } catch (error) {
-      if (hasCode(error, "LOST") && !this.signal.aborted) return; // The next registration includes the new value.
+      if (hasCode(error, "LOST") && !this.signal.aborted) return;
       if (!isRetryable(error)) this.#meta = before;
-      throw isTaken(error) ? this.#replaced() : error;
+      throw error;
     }
   }
 
-  async unregister(): Promise<void> {
-    this.#controller.abort(new ConclaveError("RELEASED", `"${this.id}" was unregistered.`));
-    await this.#lease?.release();
+  unregister(): Promise<void> {
+    return this.#end(new ConclaveError("RELEASED", `"${this.id}" was unregistered.`));
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.unregister();
   }
 
-  async #acquireLease({ signal = this.signal }: CallOptions): Promise<void> {
-    this.#lease = await this.#leases.rawLease({ ttlMs: this.#ttlMs, signal }, (keys) => {
-      // The key is gone: another process may have registered the id. Putting it again finds out.
-      if (this.isListed && keys === 0) this.update(this.#meta).catch(() => {});
-    });
+  async #end(reason: unknown): Promise<void> {
+    this.#controller.abort(reason);
+    await this.#lease?.release();
   }
 
-  /** @param ifUnclaimed fails if another process has registered the id: this one may have been paused while that took over */
-  async #put(ifUnclaimed: boolean, options: CallOptions): Promise<void> {
-    const value = { address: this.address, meta: this.#meta };
-    const key = prefixOf(this.service) + this.id;
-    const lease = this.#lease;
-    await lease?.put(key, value, options, { author: this.#author, ifUnclaimed });
-    if (lease === this.#lease) this.#putWith = lease;
-  }
-
-  async #registerAgainWhenLost(): Promise<void> {
-    while (this.#lease !== null && !this.signal.aborted) {
-      const { signal } = this.#lease;
-      await aborted(signal);
-      // Released, as when the client is closed.
-      if (!hasCode(signal.reason, "LOST")) this.#controller.abort(signal.reason);
-      else await this.#registerAgain();
-    }
-  }
-
-  async #registerAgain(): Promise<void> {
+  async #keepListed(): Promise<void> {
+    const { environment, leases } = this.#client;
+    const backoff = new Backoff(environment);
     while (!this.signal.aborted) {
       try {
-        await this.#acquireLease({});
-        if (this.signal.aborted) await this.#lease?.release();
-        else await this.#put(true, {});
-        return;
+        if (this.#lease?.isHeld === true) await this.#waitForRemoval(this.#lease);
+        const options = { ttlMs: this.#ttlMs, signal: this.signal, wait: true };
+        await leases.acquire(options, (lease, signal) => this.#write(lease, { signal }));
       } catch (error) {
-        await this.#lease?.release();
-        if (isTaken(error)) this.#replaced();
-        else if (hasCode(error, "CLOSED")) this.#controller.abort(error);
-        else await this.#sleep(hasCode(error, "BUSY") ? this.#ttlMs / RENEWALS_PER_TTL : RETRY_MS);
+        if (hasCode(error, "CLOSED")) await this.#end(error);
+        else await backoff.wait(error, this.signal); // A full cluster, for example, may have room later.
       }
+    }
+    await this.#lease?.release(); // The last one may have been acquired after the end.
+  }
+
+  /** Resolves when the lease has ended. Releases it if the key is gone, or belongs to another registration. */
+  async #waitForRemoval(lease: Lease): Promise<void> {
+    try {
+      for await (const [instance] of watchListed(this.#client, this.#key, lease.signal)) {
+        this.#checkNotReplaced(instance);
+        if (instance?.author !== this.#author) return void lease.release();
+      }
+    } catch (error) {
+      if (lease.isHeld) throw error;
     }
   }
 
-  /** Resolves early when the registration ends. */
-  async #sleep(ms: number): Promise<void> {
-    await sleep(this.#environment, ms, this.signal).catch(() => {});
+  /** Puts the instance with its newest `meta`, unless another process has registered the id since. */
+  async #write(lease: Lease, options: CallOptions): Promise<void> {
+    const { store } = this.#client;
+    for (;;) {
+      const entry = await store.get(this.#key, options);
+      const present = entry === null ? undefined : decodeInstance(entry);
+      this.#checkNotReplaced(present);
+      const token = lease === this.#lease && present?.author === this.#author ? present.token : null;
+      const meta = this.#meta;
+      const expected = { revision: entry?.revision ?? 0 };
+      const result = await store.cas(this.#key, expected, this.#encode(meta, token), { ...options, lease });
+      // The answer may arrive after the lease was replaced.
+      if (result.swapped && lease.isHeld) [this.#lease, this.#token] = [lease, token ?? result.revision];
+      if (result.swapped && Object.is(meta, this.#meta)) return;
+    }
   }
 
-  #replaced(): ConclaveError {
+  /** Ends this registration if the instance is from a later one. @throws ConclaveError `LOST` */
+  #checkNotReplaced(instance: ListedInstance | undefined): void {
+    if (instance === undefined || instance.author === this.#author || instance.token < this.#token) return;
     const error = new ConclaveError("LOST", `Another process has registered "${this.id}".`);
-    this.#controller.abort(error);
-    void this.#lease?.release();
-    return error;
+    void this.#end(error);
+    throw error;
   }
-}
 
-export interface RegistryOptions {
-  readonly environment: ClientEnvironment;
-  readonly leases: Leases;
+  /** @throws ConclaveError `INVALID_ARGUMENT` */
+  #encode(meta: unknown, token: number | null): Uint8Array {
+    try {
+      return encodeValue({ address: this.address, meta, author: this.#author, token } satisfies Listing);
+    } catch (cause) {
+      throw invalidArgument(messageOf(cause), cause);
+    }
+  }
 }
 
 export async function register(
-  registry: RegistryOptions,
+  client: SpaceClientOptions,
   service: string,
   options: RegisterOptions,
 ): Promise<Registration> {
   checkOptions("register", options, REGISTER_OPTIONS);
-  const { id = registry.environment.random.id(), address, meta = null, ttlMs = DEFAULT_TTL_MS, signal } = options;
-  prefixOf(service);
-  if (id === "") throw invalidArgument("The id of an instance must not be empty.");
-  const registration = new ActiveRegistration(registry, service, { id, address, meta, ttlMs });
-  try {
-    await registration.start(signal === undefined ? {} : { signal });
-    return registration;
-  } catch (error) {
-    await registration.unregister();
-    throw error;
-  }
+  const registration = new ActiveRegistration(client, service, options);
+  await registration.start(options.signal);
+  return registration;
 }
 
-export async function instances(leases: Leases, service: string, options: ReadOptions): Promise<readonly Instance[]> {
-  const prefix = prefixOf(service);
-  const entries = await leases.listRaw(prefix, options);
-  return entries.map((entry) => instanceOf(entry, prefix));
+export async function instances(
+  { store }: SpaceClientOptions,
+  service: string,
+  options: ReadOptions,
+): Promise<readonly Instance[]> {
+  const entries = await readPrefix(store, prefixOf(service), options);
+  return entries.flatMap((entry) => decodeInstance(entry) ?? []).map(withoutAuthor);
 }
 
 export function watchInstances(
-  leases: Leases,
+  client: SpaceClientOptions,
   service: string,
   signal: AbortSignal | undefined,
 ): AsyncIterableIterator<readonly Instance[]> {
   const prefix = prefixOf(service);
   return closableIterator(signal, async function* (ended) {
-    let byKey = new Map<string, Instance>();
-    for await (const update of leases.watchRaw(prefix, ended)) {
-      if (update.type === "current")
-        byKey = new Map(update.entries.map((entry) => [entry.key, instanceOf(entry, prefix)]));
-      else if (update.change.type === "put") byKey.set(update.change.key, instanceOf(update.change, prefix));
-      else byKey.delete(update.change.key);
-      yield [...byKey.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
-    }
+    for await (const listed of watchListed(client, prefix, ended)) yield listed.map(withoutAuthor);
   });
 }
 
-const isTaken = (error: unknown): error is Rejection => error instanceof Rejection && error.code === "TAKEN";
-
-function instanceOf({ key, value, token }: LeasedEntry, prefix: string): Instance {
-  const { address, meta } = value as Pick<Instance, "address" | "meta">;
-  return { id: key.slice(prefix.length), address, meta, token };
+/** Yields the instances whose keys have a prefix, in order: first as they are, and then after every change. */
+async function* watchListed(
+  { environment, store }: SpaceClientOptions,
+  prefix: string,
+  signal: AbortSignal,
+): AsyncGenerator<readonly ListedInstance[], void, undefined> {
+  let byKey = new Map<string, ListedInstance | undefined>();
+  for await (const update of watchPrefix(environment, store, prefix, signal)) {
+    if (update.type === "current") byKey = new Map(update.entries.map((entry) => [entry.key, decodeInstance(entry)]));
+    else if (update.change.type === "put") byKey.set(update.change.key, decodeInstance(update.change));
+    else byKey.delete(update.change.key);
+    yield [...byKey.values()].filter((one) => one !== undefined).sort((a, b) => (a.id < b.id ? -1 : 1));
+  }
 }
 
-/** Resolves when the signal is aborted. */
-const aborted = (signal: AbortSignal): Promise<void> =>
-  new Promise((resolve) => {
-    if (signal.aborted) resolve();
-    else signal.addEventListener("abort", () => resolve(), { once: true });
-  });
+const withoutAuthor = ({ author: _, ...instance }: ListedInstance): Instance => instance;
+
+/** Returns undefined for a value that `register` has not written: it must not break the readers of the service. */
+export function decodeInstance({ key, value, revision }: KeyValueEntry): ListedInstance | undefined {
+  try {
+    const { address, meta, author, token } = decodeUntrusted(value as Uint8Array) as Listing;
+    if (typeof address !== "string" || !(token === null || token < revision)) return undefined;
+    return { id: key.split(SEPARATOR)[1] ?? "", address, meta, token: Number(token ?? revision), author };
+  } catch {
+    return undefined;
+  }
+}

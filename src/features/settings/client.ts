@@ -13,8 +13,8 @@ import { messageOf } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { KeyValueStore } from "../key-value/client.ts";
-import { LIST_LIMIT_MAX, type Value } from "../key-value/payloads.ts";
-import { readPages, watchState } from "../shared/watch-state.ts";
+import type { Value } from "../key-value/payloads.ts";
+import { readPrefix, watchPrefix } from "../shared/watch-state.ts";
 
 /** An update of a watch of settings. */
 export type SettingsChange<T> =
@@ -40,8 +40,6 @@ export interface Settings<T> {
 }
 
 export function settings<T>(store: KeyValueStore, environment: ClientEnvironment, prefix: string): Settings<T> {
-  const page = (after: string, options: ReadOptions) =>
-    store.list(prefix, { ...options, after, limit: LIST_LIMIT_MAX });
   const nameOf = (key: string): string => key.slice(prefix.length);
   const toValues = (entries: readonly { readonly key: string; readonly value: Value }[]): Partial<T> =>
     Object.fromEntries(entries.map(({ key, value }) => [nameOf(key), parse(value)])) as Partial<T>;
@@ -61,7 +59,7 @@ export function settings<T>(store: KeyValueStore, environment: ClientEnvironment
     },
     all: async (options = {}) => {
       checkOptions("settings.all", options, READ_OPTIONS);
-      return toValues((await readPages((after) => page(after, options))).entries);
+      return toValues(await readPrefix(store, prefix, options));
     },
     watch: (options = {}) => {
       checkOptions("settings.watch", options, SIGNAL_OPTIONS);
@@ -70,13 +68,7 @@ export function settings<T>(store: KeyValueStore, environment: ClientEnvironment
         void,
         undefined
       > {
-        const changes = async function* (fromRevision: number) {
-          for await (const change of store.watch(prefix, { fromRevision, signal: ended })) {
-            yield { revision: change.revision, change };
-          }
-        };
-        const updates = watchState({ environment, page: (after) => page(after, { signal: ended }), changes });
-        for await (const update of updates) {
+        for await (const update of watchPrefix(environment, store, prefix, ended)) {
           if (update.type === "current") yield { type: "current", values: toValues(update.entries) };
           else {
             const { change } = update;

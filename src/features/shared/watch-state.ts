@@ -1,8 +1,12 @@
 /** Watches with an initial state: first everything that exists, then each change, in order and without a gap. */
 
 import type { ChangesOptions, Emission } from "../../client/machine-client.ts";
+import type { ReadOptions } from "../../client/options.ts";
 import { hasCode } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import type { Change as KeyChange, KeyValueEntry } from "../key-value/answers.ts";
+import type { KeyValueStore } from "../key-value/client.ts";
+import { LIST_LIMIT_MAX } from "../key-value/payloads.ts";
 import { retryUntilAvailable } from "./retry.ts";
 
 /** Some entries, in the order of their keys. */
@@ -97,3 +101,30 @@ export async function nextChange<Change>(
   }
   return null;
 }
+
+/** Watches the keys of a store with a prefix, see `watchState`. */
+export function watchPrefix(
+  environment: ClientEnvironment,
+  store: Pick<KeyValueStore, "list" | "watch">,
+  prefix: string,
+  signal: AbortSignal | undefined,
+): AsyncGenerator<StateUpdate<KeyValueEntry, KeyChange>, void, undefined> {
+  const options = signal === undefined ? {} : { signal };
+  return watchState({
+    environment,
+    page: (after) => store.list(prefix, { ...options, after, limit: LIST_LIMIT_MAX }),
+    changes: async function* (fromRevision) {
+      for await (const change of store.watch(prefix, { ...options, fromRevision })) {
+        yield { revision: change.revision, change };
+      }
+    },
+  });
+}
+
+/** Reads all keys of a store with a prefix. */
+export const readPrefix = async (
+  store: Pick<KeyValueStore, "list">,
+  prefix: string,
+  options: ReadOptions,
+): Promise<readonly KeyValueEntry[]> =>
+  (await readPages((after) => store.list(prefix, { ...options, after, limit: LIST_LIMIT_MAX }))).entries;

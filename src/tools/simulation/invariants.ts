@@ -92,7 +92,7 @@ export const INVARIANTS = {
   "queue-exact": "A job stays in its queue until it is acknowledged, once, or discarded.",
   "actors-exact":
     "A call of an actor that succeeds takes effect once, and one that fails never does. Only the owner of an actor saves it.",
-  "once-exact": "Only the holder of its lock marks a job of `once` as done, and only that caller gets true.",
+  "once-exact": "Only the caller that has claimed it marks a job of `once` as done, and only that caller gets true.",
   "timer-safety": "A timer does not fire before its delay has passed, nor after it was replaced or cleared.",
   "timer-on-time": "A timer that is due fires within a few commits, whatever happened to the nodes since it was set.",
   "resources-released":

@@ -8,7 +8,8 @@ import type {
   TransactionOperation,
   TransactionResult,
 } from "../../client.ts";
-import type { Expected, KeyValueResults, Value } from "../../features/key-value/payloads.ts";
+import type { KeyValueResults } from "../../features/key-value/answers.ts";
+import type { Expected, Value } from "../../features/key-value/payloads.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import type { History } from "./history.ts";
 import type { KeyValueOperation, KeyValueResult } from "./key-value-model.ts";

@@ -28,7 +28,7 @@ export interface LiveData {
   readonly keys: Part<KeyView>;
   readonly locks: Part<LockView>;
   readonly queues: Part<QueueView>;
-  readonly leased: Part<LeasedView>;
+  readonly instances: Part<InstanceView>;
   readonly machines: Part<MachineDescription>;
   readonly actors: Part<ActorProcessView>;
 }
@@ -37,6 +37,8 @@ export interface KeyView {
   readonly key: string;
   readonly value: string;
   readonly revision: number;
+  readonly ttlMs?: number;
+  readonly isLeased?: true;
 }
 
 export interface LockView {
@@ -59,11 +61,11 @@ export interface QueueView {
   readonly deadJobs: readonly { readonly id: string; readonly item: string; readonly attempts: number }[];
 }
 
-export interface LeasedView {
-  readonly key: string;
-  readonly value: string;
-  /** The token of the lease. */
-  readonly token: number;
+export interface InstanceView {
+  readonly service: string;
+  readonly id: string;
+  readonly address: string;
+  readonly meta: string | null;
 }
 
 /** A process that runs virtual actors. */

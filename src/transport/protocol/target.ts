@@ -67,6 +67,13 @@ export function readRootTarget(reader: ByteReader): Target {
 /** Returns the target of a command or query without decoding the rest. @throws RangeError, TypeError if it is not valid */
 export const targetOf = (call: Uint8Array): Target => readTarget(new ByteReader(call));
 
+/** Returns the name of the machine that a call is for. Faster than `targetOf`. @throws like `targetOf` */
+export function machineNameOf(call: Uint8Array): string {
+  const reader = new ByteReader(call);
+  reader.skip(1);
+  return reader.knownText();
+}
+
 /** Describes a command or query for tracing. Returns empty fields if its target is not valid. */
 export function describeCall(call: Uint8Array): Pick<Target, "machine" | "name" | "keys"> {
   try {

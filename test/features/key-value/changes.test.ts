@@ -2,18 +2,19 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { type Change, decodeChanges } from "../../../src/features/key-value/answers.ts";
 import { FEED_BOUNDS, KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import {
-  type Change,
-  decodeChanges,
   encodeCommand,
   encodeQuery,
   type KeyValueCommand,
+  type Operation,
+  type TransactionCommand,
   type Value,
 } from "../../../src/features/key-value/payloads.ts";
-import type { Operation, TransactionCommand } from "../../../src/features/key-value/transaction-payloads.ts";
 import type { FeedBounds } from "../../../src/machine/change-feed.ts";
 import type { ChangesPage } from "../../../src/transport/protocol/changes-page.ts";
+import { CONTEXT } from "../../machine/apply-context.ts";
 import { fromDisk } from "../../support/pieces.ts";
 import { runs, suite } from "../../support/suite.ts";
 
@@ -27,7 +28,7 @@ class Store {
     this.machine = new KeyValueMachine(limits);
   }
   do(command: KeyValueCommand | TransactionCommand): void {
-    this.machine.apply(encodeCommand(command));
+    this.machine.apply(encodeCommand(command), CONTEXT);
   }
   put(key: string, value: Value = ""): void {
     this.do({ op: "put", key, value });
@@ -37,7 +38,7 @@ class Store {
   }
   transaction(...success: readonly Operation[]): void {
     const limits = { valueBytesMax: 1_000_000, bytesMax: 10_000_000 };
-    this.machine.apply(encodeCommand({ op: "transaction", compare: [], success, failure: [], ...limits }));
+    this.machine.apply(encodeCommand({ op: "transaction", compare: [], success, failure: [], ...limits }), CONTEXT);
   }
   putAll(...keys: readonly string[]): void {
     this.transaction(...keys.map((key) => ({ op: "put" as const, key, value: "" })));
@@ -137,10 +138,10 @@ test("a watch that has missed nothing continues after large changes of other key
   assert.ok(next > 5_030);
 });
 
-test("a poll for anything but changes is answered at once", () => {
+test("a poll for anything but changes is rejected", () => {
   const { machine } = new Store();
   for (const query of [encodeQuery({ op: "get", key: "k" }), Uint8Array.of(99)]) {
-    assert.equal(machine.poll(query), machine.query(query));
+    assert.throws(() => machine.poll(query), /Only a query for changes/);
   }
 });
 

@@ -2,23 +2,24 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import {
   type Change,
   decodeChanges,
   decodePage,
-  encodeCommand,
-  encodeQuery,
+  decodeTransactionOutcome,
   type KeyValueEntry,
-  type Value,
-} from "../../../src/features/key-value/payloads.ts";
+} from "../../../src/features/key-value/answers.ts";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import {
   type Condition,
-  decodeTransactionOutcome,
+  encodeCommand,
+  encodeQuery,
   type Operation,
   TRANSACTION_BYTES_MAX,
   type TransactionCommand,
-} from "../../../src/features/key-value/transaction-payloads.ts";
+  type Value,
+} from "../../../src/features/key-value/payloads.ts";
+import { CONTEXT } from "../../machine/apply-context.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { TransactionModel } from "./transaction-model.ts";
 
@@ -43,7 +44,7 @@ class Store {
 
   do(parts: Parts): unknown {
     const command = transaction(parts);
-    const outcome = decodeTransactionOutcome(command, this.machine.apply(encodeCommand(command)));
+    const outcome = decodeTransactionOutcome(command, this.machine.apply(encodeCommand(command), CONTEXT));
     return "code" in outcome ? outcome.code : outcome;
   }
   /** Runs operations, and returns their results. */
@@ -57,7 +58,7 @@ class Store {
     return typeof outcome === "object" && outcome !== null && "succeeded" in outcome && outcome.succeeded === true;
   }
   put(key: string, value: Value): void {
-    this.machine.apply(encodeCommand({ op: "put", key, value }));
+    this.machine.apply(encodeCommand({ op: "put", key, value }), CONTEXT);
   }
   entries(): readonly KeyValueEntry[] {
     return decodePage(this.machine.query(encodeQuery({ op: "list", prefix: "", after: "", limit: 1_000 }))).entries;
@@ -245,7 +246,7 @@ test("the bytes that a transaction writes and reads have limits, even if the com
 test("bytes that a transaction stores do not share memory with the command", () => {
   const store = new Store();
   const message = encodeCommand(transaction({ success: [put("k", bytes(1, 2, 3))] }));
-  store.machine.apply(message);
+  store.machine.apply(message, CONTEXT);
   message.fill(0);
   assert.equal(store.entries(), [{ key: "k", value: bytes(1, 2, 3), revision: 1 }]);
 });

@@ -2,21 +2,24 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import {
+  decodePage,
+  decodeResult,
+  type KeyValueEntry,
+  type KeyValuePage,
+} from "../../../src/features/key-value/answers.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import {
   DELETED_KEYS_MAX,
-  decodePage,
-  decodeResult,
   type Expected,
   encodeCommand,
   encodeQuery,
   type KeyValueCommand,
-  type KeyValueEntry,
-  type KeyValuePage,
   type KeyValueQuery,
   LIST_LIMIT_MAX,
   type Value,
 } from "../../../src/features/key-value/payloads.ts";
+import { CONTEXT } from "../../machine/apply-context.ts";
 import { cpuMs } from "../../support/cpu-time.ts";
 import { fromDisk } from "../../support/pieces.ts";
 import { runs, suite } from "../../support/suite.ts";
@@ -29,7 +32,10 @@ class Store {
   readonly machine = new KeyValueMachine();
 
   do(command: KeyValueCommand): unknown {
-    const result = decodeResult(command.op, this.machine.apply(encodeCommand(command)));
+    const result = decodeResult(
+      command.op === "deleteFirst" ? "deletePrefix" : command.op,
+      this.machine.apply(encodeCommand(command), CONTEXT),
+    );
     return "code" in result ? result.code : result;
   }
   put(key: string, value: Value): unknown {
@@ -79,7 +85,7 @@ test("stored bytes do not share memory with commands and answers", () => {
   for (const convert of [(bytes: Uint8Array) => bytes, (bytes: Uint8Array) => Buffer.from(bytes)]) {
     const store = new Store();
     const message = convert(encodeCommand({ op: "put", key: "k", value: bytes(1, 2, 3) }));
-    store.machine.apply(message);
+    store.machine.apply(message, CONTEXT);
     message.fill(0);
     const answer = store.machine.query(encodeQuery({ op: "get", key: "k" }));
     answer.fill(0);
@@ -221,7 +227,7 @@ test("thousands of appends to large values in one log entry do not block a node 
   assert.is(results.at(-1), "BUSY");
   assert.ok(cpuMs() - startMs < 1_000);
   const append = encodeCommand({ op: "append", key: "bytes", value: bytes(1), valueBytesMax: 2 * length });
-  assert.not("code" in decodeResult("append", store.machine.apply(append, { index: 1 })), "the next entry");
+  assert.not("code" in decodeResult("append", store.machine.apply(append, { ...CONTEXT, index: 1 })), "the next entry");
 });
 
 test("list returns the keys with a prefix in order, and continues after a key", () => {
@@ -258,7 +264,10 @@ test("error messages truncate long keys", () => {
   const store = new Store();
   const key = "k".repeat(1_000_000);
   store.put(key, "no number");
-  const result = decodeResult("increment", store.machine.apply(encodeCommand({ op: "increment", key, by: 1 })));
+  const result = decodeResult(
+    "increment",
+    store.machine.apply(encodeCommand({ op: "increment", key, by: 1 }), CONTEXT),
+  );
   assert.ok("code" in result && result.message.length < 200);
 });
 
@@ -298,7 +307,7 @@ test("an invalid command is rejected, and changes nothing", () => {
     valid.subarray(0, -1),
     Buffer.concat([valid, bytes(0)]),
   ]) {
-    const result = decodeResult("put", store.machine.apply(command));
+    const result = decodeResult("put", store.machine.apply(command, CONTEXT));
     assert.is("code" in result && result.code, "INVALID_ARGUMENT");
   }
   assert.equal(store.get("k"), { key: "k", value: "v", revision: 1 });

@@ -5,32 +5,32 @@ import * as assert from "uvu/assert";
 import {
   type Change,
   decodeChanges,
-  decodeCommand,
   decodePage,
-  decodeQuery,
   decodeResult,
+  decodeTransactionOutcome,
   encodeChanges,
-  encodeCommand,
   encodePage,
-  encodeQuery,
   encodeRejected,
   encodeResult,
-  type KeyValueCommand,
+  encodeTransactionOutcome,
   type KeyValuePage,
+  type OperationOutcome,
+  type TransactionOutcome,
+} from "../../../src/features/key-value/answers.ts";
+import {
+  type Condition,
+  decodeCommand,
+  decodeQuery,
+  encodeCommand,
+  encodeQuery,
+  type KeyValueCommand,
   type KeyValueQuery,
+  type Operation,
+  TRANSACTION_LENGTH_MAX,
+  type TransactionCommand,
   type Value,
   valueBytes,
 } from "../../../src/features/key-value/payloads.ts";
-import {
-  type Condition,
-  decodeTransactionOutcome,
-  encodeTransactionOutcome,
-  type Operation,
-  type OperationOutcome,
-  TRANSACTION_LENGTH_MAX,
-  type TransactionCommand,
-  type TransactionOutcome,
-} from "../../../src/features/key-value/transaction-payloads.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import type { ChangesPage } from "../../../src/transport/protocol/changes-page.ts";
 import {
@@ -160,7 +160,7 @@ test("decoded results equal the encoded ones", () =>
 test("decoded outcomes of transactions equal the encoded ones, and truncated ones are rejected", () =>
   fc.assert(
     fc.property(transactionWithOutcome, ({ command, outcome }) => {
-      const bytes = encodeTransactionOutcome(command, outcome);
+      const bytes = encodeTransactionOutcome(outcome);
       assert.equal(decodeTransactionOutcome(command, bytes), outcome);
       assertTruncationsInvalid((cut) => decodeTransactionOutcome(command, cut), bytes);
     }),

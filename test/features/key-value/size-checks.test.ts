@@ -1,9 +1,12 @@
 /** The limits of keys and values on the leader, for clients that do not check them. */
 
 import * as assert from "uvu/assert";
-import { encodeCommand, type KeyValueCommand } from "../../../src/features/key-value/payloads.ts";
-import { checkSizes } from "../../../src/features/key-value/size-checks.ts";
-import type { TransactionCommand } from "../../../src/features/key-value/transaction-payloads.ts";
+import { checkSizes } from "../../../src/features/key-value/checks.ts";
+import {
+  encodeCommand,
+  type KeyValueCommand,
+  type TransactionCommand,
+} from "../../../src/features/key-value/payloads.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { KEY, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { codeOf } from "../../support/network.ts";

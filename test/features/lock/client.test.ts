@@ -45,12 +45,12 @@ test("a lock has one holder at a time, and each holder has a larger token", () =
 test("a lock that is released just before its client is closed is free at once, and a lease ends", () =>
   withClients(async ([a, b]) => {
     const [lock, lease] = [await a.lock("door"), await a.lease()];
-    await lease.put("here", "yes");
+    await a.put("here", "yes", { lease });
     void lock.release();
     void lease.release();
     await a.close();
     assert.ok(await b.tryLock("door"));
-    assert.is(await b.leased.get("here"), null);
+    assert.is(await b.get("here"), null);
   }));
 
 test("the signal of a disconnected holder is aborted before another client gets the lock", () =>

@@ -1,18 +1,31 @@
-/** The state machine of rate limits. */
+/** The leaky bucket of rate limits. */
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { rateLimits } from "../../../src/features/rate-limit/machine.ts";
+import type { StoredEntry } from "../../../src/features/key-value/plan.ts";
+import { type RateLimitResult, updateRateLimit } from "../../../src/features/rate-limit/machine.ts";
 import { runs, suite } from "../../support/suite.ts";
-import { TestMachine } from "../test-machine.ts";
 
 const test = suite("rate limiter: machine");
 
-const createMachine = (limit: number, perMs: number) => {
-  const machine = new TestMachine(rateLimits);
-  const take = (key = "", cost = 1, name = "api") => machine.command("take", { name, limit, perMs, key, cost });
+/** Keeps the buckets as the store does. */
+function createMachine(limit: number, perMs: number) {
+  const buckets = new Map<string, StoredEntry>();
+  const machine = {
+    nowMs: 0,
+    buckets,
+    advance: (ms: number): void => {
+      machine.nowMs += ms;
+      for (const { key, due } of buckets.values()) if (Number(due) < machine.nowMs) buckets.delete(key);
+    },
+  };
+  const take = (key = "", cost = 1): RateLimitResult => {
+    const { result, next } = updateRateLimit(buckets.get(key), { type: "take", limit, perMs, cost }, machine.nowMs);
+    if (next !== undefined) buckets.set(key, { key, value: next.value, revision: 1, due: machine.nowMs + next.ttlMs });
+    return result as RateLimitResult;
+  };
   return { machine, take };
-};
+}
 
 test("calls up to the limit are allowed at once, and further ones as the bucket drains", () => {
   const { machine, take } = createMachine(3, 1_000);
@@ -28,74 +41,31 @@ test("calls up to the limit are allowed at once, and further ones as the bucket 
   assert.equal(take("", 3), { allowed: true, remaining: 0, retryAfterMs: 0 });
 });
 
-test("each key, name, limit and period has its own bucket", () => {
-  const { machine, take } = createMachine(1, 1_000);
-  assert.ok(take("a").allowed);
+test("a bucket is kept only after an allowed call with a cost, and until soon after it has drained", () => {
+  const { machine, take } = createMachine(1, 15_000);
+  take("checked", 0);
+  take("a");
+  machine.advance(14_999);
   assert.not(take("a").allowed);
-  assert.ok(take("b").allowed);
-  assert.ok(take("a", 1, "other").allowed);
-  assert.ok(machine.command("take", { name: "api", limit: 2, perMs: 1_000, key: "a", cost: 2 }).allowed);
+  assert.equal([...machine.buckets.keys()], ["a"]);
+  machine.advance(5_002);
+  assert.is(machine.buckets.size, 0);
 });
 
-test("jumps of the wall clock have no effect", () => {
-  const { machine, take } = createMachine(1, 1_000);
-  assert.ok(take().allowed);
-  for (const jumpMs of [60_000, -120_000]) {
-    machine.timeMs += jumpMs;
-    assert.equal(take(), { allowed: false, remaining: 0, retryAfterMs: 1_000 });
-    machine.advance(1_000);
-    assert.ok(take().allowed);
+test("a value that is not a bucket counts as an empty one", () => {
+  const { machine, take } = createMachine(2, 1_000);
+  for (const value of ["", "NaN at 0", "-5 at 0", Uint8Array.of(1)]) {
+    machine.buckets.set("", { key: "", value, revision: 1 });
+    assert.equal(take(), { allowed: true, remaining: 1, retryAfterMs: 0 });
   }
-});
-
-test("empty buckets are deleted, with and without further calls", () => {
-  const { machine, take } = createMachine(10, 1_000);
-  const countBuckets = (): number => machine.query("inspect", undefined).buckets;
-  for (let i = 0; i < 5_000; i++) {
-    take(`user ${i}`);
-    take(`often ${i % 20}`);
-    machine.advance(1);
-    // A bucket is added each millisecond, and is empty after 1,000 ms. Two generations of them are kept.
-    assert.ok(countBuckets() <= 2 * 1_000 + 20, `${countBuckets()} buckets`);
-  }
-  machine.advance(20_000);
-  assert.equal(machine.query("inspect", undefined), { limiters: 0, buckets: 0 });
-  assert.is(machine.timers, 0);
-});
-
-test("calls with cost 0 and rejected calls create no buckets", () => {
-  const { machine, take } = createMachine(10, 1_000);
-  take("a", 0);
-  assert.equal(machine.query("inspect", undefined), { limiters: 0, buckets: 0 });
-  take("a", 10);
-  for (let i = 0; i < 10; i++) take("a", 1);
-  assert.equal(machine.query("inspect", undefined), { limiters: 1, buckets: 1 });
-});
-
-test.slow("the number of buckets is limited, and one rate limit can't use all of them", () => {
-  const { take } = createMachine(1, 366 * 24 * 60 * 60 * 1_000);
-  let count = 0;
-  while (take(`${count}`).allowed) count++;
-  assert.is(count, 100_000);
-  assert.equal(take("another"), { allowed: false, remaining: 0, retryAfterMs: 1_000 });
-  assert.ok(take("another", 1, "other").allowed);
-  assert.not(take("0").allowed);
-  const { machine } = createMachine(1, 1);
-  const takeNamed = (i: number) => machine.command("take", { name: `${i}`, limit: 1, perMs: 1_000, key: "", cost: 1 });
-  for (let i = 0; i < 1_000; i++) takeNamed(i);
-  assert.throws(() => takeNamed(1_000), /BUSY/);
 });
 
 test("invalid arguments are rejected", () => {
-  const machine = new TestMachine(rateLimits);
-  const take = (more: object) => () =>
-    machine.command("take", { name: "api", limit: 1, perMs: 1_000, key: "", cost: 1, ...more });
-  assert.throws(take({ name: "" }), /INVALID_ARGUMENT/);
-  assert.throws(take({ key: "x".repeat(513) }), /INVALID_ARGUMENT/);
-  for (const more of [{ limit: 0 }, { limit: 1.5 }, { perMs: 0 }, { limit: 1e9, perMs: 1e9 }]) {
-    assert.throws(take(more), /INVALID_ARGUMENT/);
+  const wrong = [{ limit: 0 }, { limit: 1.5 }, { perMs: 0 }, { limit: 1e9, perMs: 1e9 }, { type: "prolong" }];
+  for (const more of [...wrong, ...[-1, 0.5, 2, Number.NaN].map((cost) => ({ cost }))]) {
+    const request = { type: "take", limit: 1, perMs: 1_000, cost: 1, ...more };
+    assert.throws(() => updateRateLimit(undefined, request, 0), /must be/);
   }
-  for (const cost of [-1, 0.5, 2, Number.NaN]) assert.throws(take({ cost }), /INVALID_ARGUMENT/);
 });
 
 test("no period has more allowed calls than the bucket permits, and retryAfterMs is exact", () => {

@@ -1,41 +1,53 @@
-/** A registration whose answers arrive after it has lost its lease. */
+/** Registrations that lose their keys. The tests of all backends have the other cases. */
 
 import * as assert from "uvu/assert";
-import type { Leases, RawLease } from "../../../src/features/lease/client.ts";
-import { register } from "../../../src/features/registry/client.ts";
-import { ConclaveError, realEnvironment } from "../../../src/index.ts";
+import { prefixOf, SERVICES } from "../../../src/features/key-value/spaces.ts";
 import { virtualSuite } from "../../support/suite.ts";
-import { sleep } from "../../support/virtual-time.ts";
+import { isolate, nextOf, whenAborted, withClients } from "../clients.ts";
 
 const test = virtualSuite("registry: client");
 
-const ANSWER_MS = 100;
+test("an instance that was cut off is registered again, with a new token and its newest meta", () =>
+  withClients(async ([a], cluster) => {
+    const registration = await cluster.node("n1").client.register("api", { address: "x", ttlMs: 500 });
+    const { token } = registration;
+    const updates = a.watchInstances("api");
+    assert.is((await nextOf(updates)).length, 1);
+    isolate(cluster, "n1");
+    assert.equal(await nextOf(updates), []);
+    assert.not(registration.isListed);
+    await registration.update("new");
+    cluster.heal();
+    const [instance] = await nextOf(updates);
+    assert.ok(instance?.meta === "new" && instance.token > token);
+    await updates.return?.();
+  }));
 
-test("an instance is not listed before it is put with its new lease, although a put with the old one succeeds", async () => {
-  const controllers: AbortController[] = [];
-  const rawLease = async (): Promise<RawLease> => {
-    await sleep(ANSWER_MS);
-    const controller = new AbortController();
-    return {
-      token: controllers.push(controller),
-      signal: controller.signal,
-      get isHeld() {
-        return !controller.signal.aborted;
-      },
-      put: () => sleep(ANSWER_MS),
-      delete: async () => true,
-      release: async () => controller.abort(),
-    };
-  };
-  const leases = { rawLease } as unknown as Leases;
-  await using registration = await register({ environment: realEnvironment, leases }, "api", { address: "a" });
-  const updated = registration.update("new");
-  controllers[0]?.abort(new ConclaveError("LOST", "The lease has expired."));
-  await updated;
-  await sleep(ANSWER_MS / 2);
-  assert.equal([registration.token, registration.isListed], [2, false]);
-  await sleep(ANSWER_MS);
-  assert.ok(registration.isListed);
-});
+test("an instance that was replaced while it was cut off does not return", () =>
+  withClients(async ([a], cluster) => {
+    const old = await cluster.node("n1").client.register("api", { id: "1", address: "old", ttlMs: 500 });
+    const updates = a.watchInstances("api");
+    await nextOf(updates);
+    isolate(cluster, "n1");
+    assert.equal(await nextOf(updates), []);
+    await updates.return?.();
+    await a.register("api", { id: "1", address: "new" });
+    cluster.heal();
+    assert.match(String(await whenAborted(old.signal)), "Another process");
+    assert.is((await a.instances("api"))[0]?.address, "new");
+  }));
+
+test("a value that is no instance is ignored, and the instance that it has replaced is registered again", () =>
+  withClients(async ([a, b]) => {
+    await a.register("api", { id: "1", address: "x" });
+    const updates = b.watchInstances("api");
+    await nextOf(updates);
+    await b.space(SERVICES).put(prefixOf("api") + prefixOf("1"), "no instance");
+    let instances = await nextOf(updates);
+    assert.equal(instances, []);
+    while (instances.length === 0) instances = await nextOf(updates);
+    assert.is(instances[0]?.address, "x");
+    await updates.return?.();
+  }));
 
 test.run();

@@ -2,11 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { barriers } from "../../../src/features/barrier/machine.ts";
-import { caches } from "../../../src/features/cache/machine.ts";
-import { leases } from "../../../src/features/lease/machine.ts";
 import { locks } from "../../../src/features/lock/machine.ts";
 import { queues } from "../../../src/features/queue/machine.ts";
-import { rateLimits } from "../../../src/features/rate-limit/machine.ts";
 import type { MachineCall } from "../../../src/transport/protocol/machine-calls.ts";
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
@@ -37,17 +34,6 @@ test("queries and changes of locks do not reveal the ids of holders and waiting 
   checkAnswers(machine);
 });
 
-test("queries and changes of leases do not reveal the ids of their owners", () => {
-  const machine = new TestMachine(leases);
-  for (const owner of OWNERS) {
-    machine.command("grant", { owner, ttlMs: TTL_MS });
-    machine.command("put", { owner, key: `w/${owner.length}`, value: 1 });
-  }
-  checkAnswers(machine, query("list", { key: "", after: "" }), query("get", { key: "w/8" }));
-  machine.advance(TTL_MS);
-  checkAnswers(machine);
-});
-
 test("queries and changes of barriers do not reveal the ids of the clients", () => {
   const machine = new TestMachine(barriers);
   for (const owner of OWNERS) machine.command("enter", { name: "b", owner, parties: 2, ttlMs: TTL_MS });
@@ -72,7 +58,6 @@ test("queries and changes of queues do not reveal the ids of takers, and only th
 test("clients can't call the commands of timers", () => {
   const commands = {
     "locks.expire": () => new TestMachine(locks).command("expire", { name: "a", owner: "b" }),
-    "leases.expire": () => new TestMachine(leases).command("expire", { owner: "b" }),
     "barriers.expire": () => new TestMachine(barriers).command("expire", { name: "a", owner: "b" }),
     "queues.takerExpired": () => new TestMachine(queues).command("takerExpired", { queue: "a", taker: "b" }),
     "queues.delayElapsed": () => new TestMachine(queues).command("delayElapsed", { queue: "a", id: "b" }),
@@ -80,8 +65,6 @@ test("clients can't call the commands of timers", () => {
     "queues.jobExpired": () =>
       new TestMachine(queues).command("jobExpired", { queue: "a", id: "b", taker: "c", token: 1 }),
     "locks.forget": () => new TestMachine(locks).command("forget", { name: "a", endMs: 0 }),
-    "caches.expire": () => new TestMachine(caches).command("expire", { space: "a", key: "b" }),
-    "rateLimits.cleanUp": () => new TestMachine(rateLimits).command("cleanUp", "a"),
   };
   for (const [name, call] of Object.entries(commands)) assert.throws(call, /BAD_CALL/, name);
 });

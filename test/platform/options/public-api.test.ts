@@ -40,7 +40,6 @@ const relay: conclave.Actor<object, { pass: (context: conclave.ActorContext<obje
 async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: Calls; throwing: Calls }> {
   const { client } = cluster;
   const [counter, settings, queue] = [client.counter("a"), client.settings("s/"), client.queue("a")];
-  const lease = await client.lease();
   const registration = await client.register("a", { address: "a" });
   await queue.push(1);
   const job = await queue.take();
@@ -105,10 +104,6 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Settings.set(options)": (o) => settings.set("a", 1, o),
     "Settings.delete(options)": (o) => settings.delete("a", o),
     "Settings.all(options)": (o) => settings.all(o),
-    "Lease.put(options)": (o) => lease.put("a", 1, o),
-    "Lease.delete(options)": (o) => lease.delete("a", o),
-    "LeasedKeys.get(options)": (o) => client.leased.get("a", o),
-    "LeasedKeys.list(options)": (o) => client.leased.list("a", o),
     "Registration.update(options)": (o) => registration.update(1, o),
     "RateLimiter.take(options)": (o) => client.rateLimiter("a", { limit: 1, perMs: 1_000 }).take("a", 1, o),
     "Queue.push(options)": (o) => queue.push(1, o),
@@ -159,7 +154,6 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "ClusterAdmin.backup(options)": (o) => client.cluster.backup(o),
     "MachineClient.changes(options)": (o) => client.machine(tally).changes(o),
     "Settings.watch(options)": (o) => settings.watch(o),
-    "LeasedKeys.watch(options)": (o) => client.leased.watch("a", o),
     "Queue.jobs(options)": (o) => queue.jobs(o),
     "Queue.work(options)": (o) => queue.work(run, o),
     "runInOneProcess(options)": (o) => runInOneProcess(client, UNUSED, run, o),

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { encodeCommand } from "../../../src/features/key-value/payloads.ts";
-import { DEFAULT_LIMITS, KeyValueMachine, machine, realEnvironment, type StateMachine } from "../../../src/index.ts";
+import { changesOf, DEFAULT_LIMITS, KeyValueMachine, machine, realEnvironment, type StateMachine } from "../../../src/index.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import type { Grant } from "../../../src/platform/security/rights.ts";
@@ -18,6 +18,7 @@ import { encodeBatch, encodeList } from "../../../src/transport/protocol/entry.t
 import type { NodeAnswer, NodeMessage } from "../../../src/transport/protocol/node.ts";
 import { encodeMessage } from "../../../src/transport/protocol/raft-codec.ts";
 import { type Target, writeTarget } from "../../../src/transport/protocol/target.ts";
+import { CONTEXT } from "../../machine/apply-context.ts";
 import { KEY, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
@@ -180,24 +181,30 @@ test("a key that is limited to a prefix can't use a state machine of bytes, what
 test("the key-value store rejects a command whose rights were checked for another machine", () => {
   const store = new KeyValueMachine();
   const empty = [...store.snapshot()];
-  store.apply(Buffer.concat([target({ machine: "locks" }), PUT.subarray(target({}).byteLength)]));
+  store.apply(Buffer.concat([target({ machine: "locks" }), PUT.subarray(target({}).byteLength)]), CONTEXT);
   assert.equal([...store.snapshot()], empty);
-  store.apply(PUT);
+  store.apply(PUT, CONTEXT);
   assert.not.equal([...store.snapshot()], empty);
 });
 
 test("a limited key can't request the changes of everything with the name of a command that needs no key", () =>
   withKeyedCluster(1, async (cluster) => {
-    const { client } = await cluster.start("n1");
-    const lease = await client.lease({ ttlMs: 10_000 });
-    await lease.put("b/secret", "hidden");
-    const node = cluster.ref(cluster.system(limited({ leases: ["a/"] })), "n1");
-    const changes = writeTarget(new ByteWriter(), { type: "changes", machine: "leases", name: "grant", keys: [] });
+    const notes = machine({
+      name: "notes",
+      version: 1,
+      state: () => ({}),
+      keyless: ["emit"],
+      changes: changesOf<string>(),
+      commands: { emit: (_state, text: string, context) => context.emit(text, "b/secret") },
+    });
+    const { client } = await cluster.start("n1", { machines: [notes] });
+    await client.machine(notes).emit("hidden");
+    const node = cluster.ref(cluster.system(limited({ notes: ["a/"] })), "n1");
+    const changes = writeTarget(new ByteWriter(), { type: "changes", machine: "notes", name: "emit", keys: [] });
     const query = changes.u8(0).u53(1).u32(100).finish();
     const answer = await node.ask({ type: "poll", id: 1, waitMs: 100, query }, ASK).catch(() => null);
     const result = answer?.type === "polled" ? answer.result : null;
     assert.not(Buffer.from(result ?? []).includes("hidden"));
-    await lease.release();
   }));
 
 test("an admin key that is limited to the key-value store can't read all machines by a backup", () =>

@@ -5,8 +5,9 @@
 
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { decodePage } from "../../../src/features/key-value/answers.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { decodePage, encodeCommand, encodeQuery } from "../../../src/features/key-value/payloads.ts";
+import { encodeCommand, encodeQuery } from "../../../src/features/key-value/payloads.ts";
 import { hasCode, realEnvironment } from "../../../src/index.ts";
 import { Replica } from "../../../src/machine/index.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";

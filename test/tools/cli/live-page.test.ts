@@ -42,7 +42,7 @@ const readData = async (url: string, query = ""): Promise<LiveData> =>
   (await (await fetch(`${url}/data?${query}`)).json()) as LiveData;
 
 withPage(
-  "the data has keys, locks, elections, queues with dead letters, leases and machines",
+  "the data has keys, locks, elections, queues with dead letters, services and machines",
   async (url, { client }) => {
     await client.put("a/text", "hello");
     await client.put("a/bytes", Uint8Array.of(1, 255));
@@ -52,12 +52,16 @@ withPage(
     await mails.push({ to: "ann" });
     await (await mails.take()).nack();
     const lease = await client.lease();
-    await lease.put("workers/1", "idle");
+    await client.put("workers/1", "idle", { lease });
+    await client.put("workers/2", "gone", { ttlMs: 60_000 });
+    await client.register("search", { id: "1", address: "ws://one", meta: { zone: "a" } });
 
-    const { keys, locks, queues, leased, machines } = await readData(url);
+    const { keys, locks, queues, instances, machines } = await readData(url);
     assert.equal(
-      keys.items?.map(({ key, value }) => `${key} ${value}`),
-      ["a/bytes 0x01ff", "a/text hello"],
+      keys.items?.map(
+        ({ key, value, ttlMs, isLeased }) => `${key} ${value}${ttlMs ? " ttl" : isLeased ? " lease" : ""}`,
+      ),
+      ["a/bytes 0x01ff", "a/text hello", "workers/1 idle lease", "workers/2 gone ttl"],
     );
     assert.equal(
       locks.items?.map(({ name, holders }) => [name, holders]),
@@ -68,10 +72,7 @@ withPage(
     );
     const [queue] = queues.items ?? [];
     assert.equal([queue?.name, queue?.dead, queue?.deadJobs[0]?.item], ["mails", 1, "{ to: 'ann' }"]);
-    assert.equal(
-      leased.items?.map(({ key, value }) => [key, value]),
-      [["key:workers/1", "idle"]],
-    );
+    assert.equal(instances.items, [{ service: "search", id: "1", address: "ws://one", meta: "{ zone: 'a' }" }]);
     assert.equal(machines.items, [{ name: "tally", version: 2, queries: ["count", "all"], key: "name" }]);
 
     const filtered = await readData(url, "prefix=in");

@@ -1,8 +1,9 @@
 import { KeyValueMachine } from "../../../src/index.ts";
+import type { ApplyContext } from "../../../src/machine/index.ts";
 
 /** A key-value store that returns a different result on each replica. */
 export class DivergingMachine extends KeyValueMachine {
-  override apply(command: Uint8Array): Uint8Array {
-    return Uint8Array.from([...super.apply(command), Math.floor(Math.random() * 256)]);
+  override apply(command: Uint8Array, context: ApplyContext): Uint8Array {
+    return Uint8Array.from([...super.apply(command, context), Math.floor(Math.random() * 256)]);
   }
 }

@@ -1,16 +1,10 @@
 /** Short histories of the key-value store, and the results that the real store returns. */
 
 import * as assert from "uvu/assert";
+import { decodePage, decodeResult, decodeTransactionOutcome } from "../../../src/features/key-value/answers.ts";
 import { Checks } from "../../../src/features/key-value/checks.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import {
-  decodePage,
-  decodeResult,
-  encodeCommand,
-  encodeQuery,
-  type KeyValueCommand,
-} from "../../../src/features/key-value/payloads.ts";
-import { decodeTransactionOutcome } from "../../../src/features/key-value/transaction-payloads.ts";
+import { encodeCommand, encodeQuery, type KeyValueCommand } from "../../../src/features/key-value/payloads.ts";
 import { toTransactionCommand } from "../../../src/features/key-value/transactions.ts";
 import { type Call, History } from "../../../src/tools/testing/history.ts";
 import {
@@ -19,6 +13,7 @@ import {
   keyValueModel,
 } from "../../../src/tools/testing/key-value-model.ts";
 import { checkLinearizability } from "../../../src/tools/testing/linearizability.ts";
+import { CONTEXT } from "../../machine/apply-context.ts";
 
 export type Step = readonly [operation: KeyValueOperation, result: KeyValueResult | "unknown"];
 
@@ -55,11 +50,11 @@ export class Store {
     if (operation.op === "transaction") {
       const { op: _, ...transaction } = operation;
       const command = toTransactionCommand(transaction, new Checks({}));
-      const outcome = decodeTransactionOutcome(command, this.#machine.apply(encodeCommand(command)));
+      const outcome = decodeTransactionOutcome(command, this.#machine.apply(encodeCommand(command), CONTEXT));
       return "code" in outcome ? null : { result: outcome };
     }
     const command: KeyValueCommand = operation.op === "append" ? { ...operation, valueBytesMax: 1_000 } : operation;
-    const result = decodeResult(command.op, this.#machine.apply(encodeCommand(command)));
+    const result = decodeResult(command.op, this.#machine.apply(encodeCommand(command), CONTEXT));
     return "code" in result ? null : { result };
   }
 }

@@ -2,18 +2,18 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { decodePage } from "../../../src/features/key-value/answers.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import {
   decodeCommand,
-  decodePage,
   encodeCommand,
   encodeQuery,
   type KeyValueCommand,
   type KeyValueQuery,
+  type Operation,
+  type TransactionCommand,
 } from "../../../src/features/key-value/payloads.ts";
-import type { Operation, TransactionCommand } from "../../../src/features/key-value/transaction-payloads.ts";
-import { type ApplyContext, Machines, machine } from "../../../src/machine/index.ts";
-import { UNLIMITED } from "../../../src/machine/quota.ts";
+import { Machines, machine } from "../../../src/machine/index.ts";
 import { ByteReader, ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { decodeCallResult, encodeCall, type MachineCall } from "../../../src/transport/protocol/machine-calls.ts";
 import {
@@ -24,6 +24,7 @@ import {
   targetOf,
   writeTarget,
 } from "../../../src/transport/protocol/target.ts";
+import { CONTEXT } from "../../machine/apply-context.ts";
 import { runs, suite } from "../../support/suite.ts";
 
 const test = suite("protocol: target");
@@ -120,7 +121,7 @@ const command: fc.Arbitrary<KeyValueCommand | TransactionCommand> = fc.oneof(
 /** Returns a key-value store that has all `KEYS`. */
 function filledStore(): KeyValueMachine {
   const store = new KeyValueMachine();
-  for (const key of KEYS) store.apply(encodeCommand({ op: "put", key, value: "1" }));
+  for (const key of KEYS) store.apply(encodeCommand({ op: "put", key, value: "1" }), CONTEXT);
   return store;
 }
 
@@ -132,7 +133,7 @@ test("a manipulated command changes only keys of its target in the key-value sto
     fc.property(forged(command.map(encodeCommand)), (call) => {
       const store = filledStore();
       const before = new Map(entriesOf(store).map(({ key, revision }) => [key, revision]));
-      store.apply(call);
+      store.apply(call, CONTEXT);
       const after = new Map(entriesOf(store).map(({ key, revision }) => [key, revision]));
       const changed = [...new Set([...before.keys(), ...after.keys()])].filter(
         (key) => before.get(key) !== after.get(key),
@@ -197,16 +198,6 @@ function filledRooms(): Machines {
   }
   return machines;
 }
-
-const CONTEXT: ApplyContext = {
-  index: 1,
-  position: 0,
-  timeMs: 0,
-  elapsedMs: 0,
-  quota: UNLIMITED,
-  timers: { set: () => {}, clear: () => {} },
-  attachments: { hasLease: () => false, attach: () => {}, detach: () => {} },
-};
 
 function notesIn(machines: Machines): ReadonlyMap<string, string> {
   const result = decodeCallResult(machines.query(encodeCall(rooms, { type: "query", name: "all", args: undefined })));

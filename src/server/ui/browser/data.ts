@@ -1,9 +1,9 @@
-/** Draws the data of the cluster: keys, locks, elections, queues, leased keys, machines and virtual actors. */
+/** Draws the data of the cluster: keys, locks, elections, queues, services, machines and virtual actors. */
 
 import { html, nothing, render, type TemplateResult } from "lit-html";
 import type {
   ActorProcessView,
-  LeasedView,
+  InstanceView,
   LiveData,
   LockView,
   Part,
@@ -12,7 +12,7 @@ import type {
 import { element, setText } from "./dom.ts";
 import { KeyChanges } from "./key-changes.ts";
 import type { Server } from "./server.ts";
-import { clock, verb } from "./text.ts";
+import { clock, duration, verb } from "./text.ts";
 
 const POLL_MS = 1_000;
 
@@ -69,26 +69,28 @@ export function connectData(server: Server, isActive: () => boolean): void {
 }
 
 function drawData(data: LiveData, changes: KeyChanges, isLater: boolean): void {
-  const { keys, locks, queues, leased, machines, actors } = data;
+  const { keys, locks, queues, instances, machines, actors } = data;
   const nowMs = Date.now();
-  const rows = (keys.items ?? []).map(({ key, value, revision }) => {
+  const rows = (keys.items ?? []).map(({ key, value, revision, ttlMs, isLeased }) => {
     const changedMs = changes.changedMs(key);
     const isNew = changedMs !== null && nowMs - changedMs < 2 * POLL_MS;
+    const expiry = ttlMs === undefined ? (isLeased ? "with a lease" : "–") : `in ${duration(ttlMs)}`;
     return html`<tr class="${isNew ? "new" : ""}">
       <th scope="row">${key}</th>
       <td>${value}</td>
       <td class="number minor">${revision}</td>
+      <td class="number minor">${expiry}</td>
       <td class="number minor">${changedMs === null ? "–" : clock(changedMs)}</td>
     </tr>`;
   });
-  const empty = html`<tr><td colspan="4" class="minor">${keys.items === null ? keys.reason : "No keys."}</td></tr>`;
+  const empty = html`<tr><td colspan="5" class="minor">${keys.items === null ? keys.reason : "No keys."}</td></tr>`;
   render(rows.length > 0 ? rows : empty, element("key-rows"));
   element("first-keys").hidden = !isLater;
   element("next-keys").hidden = keys.more !== true;
   element("next-keys").dataset["after"] = keys.items?.at(-1)?.key ?? "";
   drawPart("locks", locks, "No locks and elections.", drawLock);
   drawPart("queues", queues, "No queues.", drawQueue);
-  drawPart("leased", leased, "No leased keys.", drawLeased);
+  drawPart("instances", instances, "No registered instances.", drawInstance);
   drawPart("actors", actors, "No process runs actors.", drawActors);
   const changed = changes.changes.map(({ atMs, key, value }) => {
     return html`<li><b>${key}</b> ${value === null ? "was deleted" : `= ${value}`}<time>${clock(atMs)}</time></li>`;
@@ -157,11 +159,9 @@ function drawActors({ id, zone, types, awake, busiest }: ActorProcessView): Temp
   </li>`;
 }
 
-/** The key begins with its kind: `key` or `service`. */
-function drawLeased({ key, value, token }: LeasedView): TemplateResult {
-  const end = key.indexOf(":");
+function drawInstance({ service, id, address, meta }: InstanceView): TemplateResult {
   return html`<li>
-    <b>${key.slice(end + 1)}</b> <span class="minor">${key.slice(0, end)} of lease ${token}</span>
-    <p>${value}</p>
+    <b>${service}</b> <span class="minor">instance ${id}</span>
+    <p>${address} <span class="minor">${meta}</span></p>
   </li>`;
 }

@@ -1,12 +1,13 @@
-/** Reads the data of a cluster for the live page: keys, locks, queues, leased keys, machines, and virtual actors. */
+/** Reads the data of a cluster for the live page: keys, locks, queues, services, machines, and virtual actors. */
 
 import { inspect } from "node:util";
 import type { Client } from "../../../client.ts";
 import { actors } from "../../../features/actors/machine.ts";
-import { leases } from "../../../features/lease/machine.ts";
+import { nameOf, SERVICES } from "../../../features/key-value/spaces.ts";
 import { locks } from "../../../features/lock/machine.ts";
 import { RECIPES } from "../../../features/machines.ts";
 import { queues } from "../../../features/queue/machine.ts";
+import { decodeInstance } from "../../../features/registry/client.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { ConclaveError, messageOf } from "../../../platform/errors.ts";
 import { type Identity, KEY_VALUE_STORE } from "../../../platform/security/rights.ts";
@@ -15,8 +16,6 @@ import { readablePrefixes } from "./identity.ts";
 
 const KEYS_MAX = 200;
 const OTHERS_MAX = 50;
-/** The keys of `client.leased` and `client.register` begin with these. */
-const LEASED_KINDS = ["key:", "service:"];
 /** The most dead letters of each queue. */
 const DEAD_JOBS_MAX = 5;
 /** The most actors of each process. */
@@ -25,7 +24,7 @@ const TEXT_LENGTH_MAX = 300;
 const TIMEOUT = { timeoutMs: 2_000 };
 
 interface DataRequest {
-  /** The start of the names of keys, locks, queues and leased keys. */
+  /** The start of the names of keys, locks, queues and services. */
   readonly prefix: string;
   /** The last key of the page before; "" for the first page. */
   readonly after: string;
@@ -34,7 +33,7 @@ interface DataRequest {
 export async function readData(client: Client, identity: Identity, request: DataRequest): Promise<LiveData> {
   const { prefix, after } = request;
   const prefixesOf = (name: string): readonly string[] => readablePrefixes(identity, name, prefix);
-  const [keys, lockPart, queuePart, leased, machines, actorPart] = await Promise.all([
+  const [keys, lockPart, queuePart, instances, machines, actorPart] = await Promise.all([
     readPart(prefixesOf(KEY_VALUE_STORE), KEYS_MAX, async (prefix, limit) => {
       const { entries, more } = await client.list(prefix, { after, limit, ...TIMEOUT });
       return { items: entries.map((entry) => ({ ...entry, value: textOf(entry.value) })), more };
@@ -54,14 +53,16 @@ export async function readData(client: Client, identity: Identity, request: Data
       });
       return { items: await Promise.all(withDeadJobs), more };
     }),
-    readPart(
-      LEASED_KINDS.flatMap((kind) => readablePrefixes(identity, leases.name, kind + prefix)),
-      OTHERS_MAX,
-      async (key, limit) => {
-        const { entries, more } = await client.machine(leases).list({ key, after: "", limit }, TIMEOUT);
-        return { items: entries.map((entry) => ({ ...entry, value: textOf(entry.value) })), more };
-      },
-    ),
+    readPart(prefixesOf(SERVICES), OTHERS_MAX, async (prefix, limit) => {
+      const { entries, more } = await client.space(SERVICES).list(prefix, { limit, ...TIMEOUT });
+      const items = entries.flatMap((entry) => {
+        const instance = decodeInstance(entry);
+        if (instance === undefined) return [];
+        const { id, address, meta } = instance;
+        return { service: nameOf(entry.key), id, address: textOf(address), meta: meta === null ? null : textOf(meta) };
+      });
+      return { items, more };
+    }),
     readPart([""], Number.POSITIVE_INFINITY, async () => {
       const all = await client.machines(TIMEOUT);
       return { items: all.filter(({ name }) => !RECIPES.some((recipe) => recipe.name === name)), more: false };
@@ -82,7 +83,7 @@ export async function readData(client: Client, identity: Identity, request: Data
       },
     ),
   ]);
-  return { keys, locks: lockPart, queues: queuePart, leased, machines, actors: actorPart };
+  return { keys, locks: lockPart, queues: queuePart, instances, machines, actors: actorPart };
 }
 
 /** Reads the first items whose names start with one of the prefixes, which are sorted. */

@@ -15,6 +15,7 @@ import { createClientWorkload } from "./features/client-workload.ts";
 import { createCounterWorkload } from "./features/counter-workload.ts";
 import { createCronWorkload } from "./features/cron-workload.ts";
 import { createDraftWorkload } from "./features/draft-workload.ts";
+import { createExpiringKeyWorkload } from "./features/expiring-key-workload.ts";
 import {
   type CreateFeatureWorkload,
   type FeatureContext,
@@ -22,7 +23,6 @@ import {
   isExpected,
 } from "./features/feature.ts";
 import { createInvalidCallWorkload } from "./features/invalid-call-workload.ts";
-import { createLeaseWorkload } from "./features/lease-workload.ts";
 import { createLockWorkload } from "./features/lock-workload.ts";
 import { LogObserver } from "./features/log-observer.ts";
 import { createNewClusterWorkload } from "./features/new-cluster-workload.ts";
@@ -55,8 +55,8 @@ const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   counters: createCounterWorkload,
   cron: createCronWorkload,
   drafts: createDraftWorkload,
+  "expiring-keys": createExpiringKeyWorkload,
   "invalid-calls": createInvalidCallWorkload,
-  leases: createLeaseWorkload,
   locks: createLockWorkload,
   [UPGRADED]: createBankWorkload,
   "new-clusters": createNewClusterWorkload,

@@ -263,23 +263,12 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "former-holder-marks-job",
-    rule: "Only the holder of its lock can mark a job of `once` as done.",
+    rule: "Only the caller that has claimed it can mark a job of `once` as done.",
     profile: "adversarial",
     features: ["once"],
     faultKinds: ["slow-client", "client-pause", "isolation"],
     caughtBy: ["once-exact"],
-    edits: [
-      {
-        file: "features/lock/machine.ts",
-        find: "      if (state.done.has(name)) return state.done.get(name) === token;\n",
-        replace: "",
-      },
-      {
-        file: "features/lock/machine.ts",
-        find: "      if (!holders.some((holder) => holder.token === token)) return false;\n",
-        replace: "",
-      },
-    ],
+    edits: [{ file: "features/once/client.ts", find: "if: [{ key, revision: token }],", replace: "" }],
   },
   {
     name: "finished-job-runs-again",
@@ -287,12 +276,6 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["once"],
     caughtBy: ["once-exact"],
-    edits: [
-      {
-        file: "features/lock/machine.ts",
-        find: 'Math.min(leftMs, STEP_MS_MAX), "forget", mark)',
-        replace: '0, "forget", { ...mark, endMs: 0 })',
-      },
-    ],
+    edits: [{ file: "features/once/client.ts", find: "ttlMs: rememberMs }", replace: "ttlMs: 1 }" }],
   },
 ];

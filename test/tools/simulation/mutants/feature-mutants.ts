@@ -81,9 +81,41 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["linearizable"],
     edits: [
       {
-        file: "features/cache/machine.ts",
-        find: "if (ttlMs === null) context.clearTimer(timerOf({ space, key }));",
-        replace: "if (ttlMs === null) continue;",
+        file: "features/key-value/machine.ts",
+        find: "else if (due !== undefined) context.timers.clear(key);",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "overwritten-key-keeps-lease",
+    rule: "A key that is put without a lease does not end with the lease that it had before.",
+    profile: "calm",
+    features: ["expiring-keys"],
+    caughtBy: ["linearizable", "watch-exact"],
+    edits: [{ file: "features/key-value/machine.ts", find: "context.attachments.detach(key);", replace: "return;" }],
+  },
+  {
+    name: "increment-restarts-time-to-live",
+    rule: "An increment keeps the time to live of its key.",
+    profile: "calm",
+    features: ["expiring-keys"],
+    caughtBy: ["linearizable", "watch-exact"],
+    edits: [
+      { file: "features/key-value/plan.ts", find: "kept ?? operation.expiry", replace: "operation.expiry ?? kept" },
+    ],
+  },
+  {
+    name: "expiry-not-watched",
+    rule: "Watches receive the deletion of a key that has expired.",
+    profile: "calm",
+    features: ["expiring-keys", "key-value"],
+    caughtBy: ["watch-exact"],
+    edits: [
+      {
+        file: "features/key-value/machine.ts",
+        find: "if (entry !== undefined) this.#delete(entry, context);",
+        replace: "if (entry !== undefined) this.#entries.delete(key);",
       },
     ],
   },
@@ -96,8 +128,8 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/rate-limit/machine.ts",
-        find: "present?.young.get(key) ?? present?.old.get(key)",
-        replace: "present?.young.get(key)",
+        find: "ttlMs: cleanupMs - nowMs",
+        replace: "ttlMs: Math.ceil(filled / limit / 4)",
       },
     ],
   },
@@ -111,8 +143,8 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/registry/client.ts",
-        find: "else await this.#put(true, {});",
-        replace: "else this.#putWith = this.#lease;",
+        find: "(lease, signal) => this.#write(lease, { signal })",
+        replace: "async () => new Promise(() => {})",
       },
     ],
   },

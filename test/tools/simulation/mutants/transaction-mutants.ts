@@ -12,11 +12,13 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/key-value/machine.ts",
-        find:
-          'if ("code" in outcome) return encodeRejected(outcome);\n' +
-          "    const answer = encodeTransactionOutcome(command, outcome);",
-        replace:
-          'const answer = "code" in outcome ? encodeRejected(outcome) : encodeTransactionOutcome(command, outcome);',
+        find: 'if ("code" in outcome) return encodeRejected(outcome);',
+        replace: "",
+      },
+      {
+        file: "features/key-value/machine.ts",
+        find: "return encodeTransactionOutcome(outcome);",
+        replace: 'return "code" in outcome ? encodeRejected(outcome) : encodeTransactionOutcome(outcome);',
       },
     ],
   },
@@ -28,7 +30,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     caughtBy: ["linearizable"],
     edits: [
       {
-        file: "features/key-value/transaction-plan.ts",
+        file: "features/key-value/plan.ts",
         find: "const succeeded = compare.every(",
         replace: "const succeeded = compare.length === 0 || compare.some(",
       },
@@ -42,9 +44,9 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     caughtBy: ["linearizable"],
     edits: [
       {
-        file: "features/key-value/transaction-plan.ts",
-        find: "return changed === undefined ? (this.#present.get(key) ?? null) : changed;",
-        replace: "return this.#present.get(key) ?? null;",
+        file: "features/key-value/plan.ts",
+        find: "return changed === undefined ? (this.#context.entries.get(key) ?? null) : changed;",
+        replace: "return this.#context.entries.get(key) ?? null;",
       },
     ],
   },

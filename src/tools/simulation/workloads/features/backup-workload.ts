@@ -4,8 +4,9 @@
  */
 
 import { saveBackup } from "../../../../backup.ts";
+import { decodePage } from "../../../../features/key-value/answers.ts";
 import { KeyValueMachine } from "../../../../features/key-value/machine.ts";
-import { decodePage, encodeQuery } from "../../../../features/key-value/payloads.ts";
+import { encodeQuery } from "../../../../features/key-value/payloads.ts";
 import { Replica } from "../../../../machine/replica.ts";
 import { machine } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";

@@ -4,6 +4,8 @@
  */
 
 import type { Emission } from "../../../../client.ts";
+import { decodeChanges, type Change as KeyChange } from "../../../../features/key-value/answers.ts";
+import { encodeQuery } from "../../../../features/key-value/payloads.ts";
 import { RECIPES } from "../../../../features/machines.ts";
 import type { ApplyContext, StateMachine } from "../../../../machine/index.ts";
 import type { AnyMachine } from "../../../../machine/typed/definition.ts";
@@ -43,6 +45,7 @@ export class LogObserver {
   readonly #context: WorkloadContext;
   /** By the name of the state machine. */
   readonly #listeners = new Map<string, ObserverListener[]>();
+  readonly #spaces: { readonly name: string; readonly listener: (change: KeyChange) => void; next: number }[] = [];
   /** The newest command or timer that any replica has applied. */
   #last = { index: 0, position: 0, elapsedMs: 0 };
   #latestTimeMs = 0;
@@ -76,6 +79,11 @@ export class LogObserver {
     this.#listeners.set(machine, [...(this.#listeners.get(machine) ?? []), listener]);
   }
 
+  /** Calls the listener for each change in the key space of a feature. */
+  onKeys(name: string, listener: (change: KeyChange) => void): void {
+    this.#spaces.push({ name, listener, next: 1 });
+  }
+
   /** Returns the state machines of a replica, observed. */
   observe(machines: StateMachine): StateMachine {
     return overrideMachine(machines, {
@@ -83,6 +91,7 @@ export class LogObserver {
         if (!this.#isNew(context)) return machines.apply(command, context);
         const result = machines.apply(command, this.#observeTimers(context));
         this.#reportCommand(machines, command, result);
+        this.#reportKeys(machines);
         return result;
       },
       fire: (id, data, context) => {
@@ -92,6 +101,7 @@ export class LogObserver {
         }
         if (!this.#attached.delete(id)) this.timers.fire(id);
         machines.fire?.(id, data, this.#observeTimers(context));
+        this.#reportKeys(machines);
         const end = id.indexOf(":");
         this.#report(machines, id.slice(0, end), { type: "timer", id: id.slice(end + 1) });
       },
@@ -134,6 +144,16 @@ export class LogObserver {
         },
       },
     };
+  }
+
+  #reportKeys(machines: StateMachine): void {
+    for (const space of this.#spaces) {
+      const query = { op: "changes", prefix: "", fromRevision: space.next, limit: CHANGES_MAX } as const;
+      const page = decodeChanges(machines.query(encodeQuery(query, space.name)));
+      if (page.type !== "changes") throw new RangeError(`the changes of ${space.name} are ${page.type}`);
+      space.next = page.nextRevision;
+      for (const change of page.changes) space.listener(change);
+    }
   }
 
   #reportCommand(machines: StateMachine, command: Uint8Array, result: Uint8Array): void {

@@ -1,12 +1,12 @@
 /** Clients that compete for jobs of `once`, one name after the other. */
 
 import type { LeaderContext } from "../../../../client.ts";
-import { lockKey } from "../../../../features/lock/client.ts";
+import { nameOf, ONCE } from "../../../../features/key-value/spaces.ts";
+import { CLAIM, MARK } from "../../../../features/once/client.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
-import { GrantChecker } from "./grant-checker.ts";
-import { LockLog } from "./lock-log.ts";
+import { GrantChecker, type GrantLog } from "./grant-checker.ts";
 
 /** Some expire before a new leader is elected. */
 const TTLS_MS = [200, 400, 800];
@@ -29,22 +29,36 @@ interface Run {
 export const createOnceWorkload: CreateFeatureWorkload = (context) => {
   const { nowMs, fastestClock } = context;
   const report = (detail: string): void => context.report("once-exact", detail);
-  const log = new LockLog(context, () => Number.POSITIVE_INFINITY); // The workload of locks checks the permits.
+  /** The claims of each name, oldest first. The last one is over once it is deleted without a mark. */
+  const claims = new Map<string, { readonly token: number; readonly id: string; isOver: boolean }[]>();
+  /** The tokens of the runs that the cluster has recorded, and their names. */
+  const recordedTokens = new Set<number>();
+  const recordedNames = new Set<string>();
+  const log: GrantLog = {
+    isHolder: (name, token) =>
+      recordedTokens.has(token) || claims.get(name)?.some((claim) => claim.token === token && !claim.isOver) === true,
+    getPosition: (name, token) => 1 + (claims.get(name)?.findIndex((claim) => claim.token === token) ?? -1),
+    onEnd: () => {},
+  };
   const grants = new GrantChecker(context, log);
   /** The runs whose callers got true, by name. */
   const counted = new Map<string, Run[]>();
-  /** The tokens of the runs that the cluster has recorded, and their locks. */
-  const recordedTokens = new Set<number>();
-  const recordedLocks = new Set<string>();
   let firstName = 0;
 
-  context.log.on("locks", (event) => {
-    if (event.type !== "command" || event.name !== "finish") return;
-    const { name, token } = event.args as { readonly name: string; readonly token: number };
-    if (event.result.type !== "done" || event.result.value !== true || recordedTokens.has(token)) return;
-    if (!log.isHolder(name, token)) report(`${name} is marked as done with token ${token}, which does not hold it`);
-    recordedTokens.add(token);
-    recordedLocks.add(name);
+  context.log.onKeys(ONCE, (change) => {
+    const name = nameOf(change.key);
+    const last = claims.get(name)?.at(-1);
+    const value = change.type === "put" ? String(change.value) : "";
+    if (value.startsWith(MARK)) {
+      if (last?.isOver !== false || value !== MARK + last.id) report(`${name} is marked as done without its claim`);
+      recordedTokens.add(last?.token ?? 0);
+      recordedNames.add(name);
+    }
+    if (last !== undefined) last.isOver = true;
+    log.onEnd(name);
+    if (!value.startsWith(CLAIM)) return;
+    const claim = { token: change.revision, id: value.slice(CLAIM.length), isOver: false };
+    claims.set(name, [...(claims.get(name) ?? []), claim]);
   });
 
   /** The mark of the earlier run was set after its end, and that of the later run before now. */
@@ -60,14 +74,13 @@ export const createOnceWorkload: CreateFeatureWorkload = (context) => {
     const { client, prng, process } = worker;
     const number = firstName + prng.below(NAMES);
     const name = `job ${number}`;
-    const lock = lockKey(`${name}:once`);
     const runs: Run[] = [];
     const job = async ({ token, signal }: LeaderContext): Promise<void> => {
       const last = counted.get(name)?.at(-1);
-      if (last !== undefined && log.isHolder(lock, token) && (nowMs() - last.endMs) * fastestClock < REMEMBER_MS) {
+      if (last !== undefined && log.isHolder(name, token) && (nowMs() - last.endMs) * fastestClock < REMEMBER_MS) {
         report(`${name} is done, and runs again with token ${token}`);
       }
-      grants.granted(worker, { name: lock, token, signal });
+      grants.granted(worker, { name, token, signal });
       await worker.sleep(prng.between(0, DURATION_MS_MAX));
       if (prng.chance(FAILED_SHARE)) throw new JobError();
       runs.push({ token, endMs: nowMs() });
@@ -78,7 +91,7 @@ export const createOnceWorkload: CreateFeatureWorkload = (context) => {
     const options = { ttlMs: prng.pick(TTLS_MS), rememberMs: REMEMBER_MS, signal: caller.signal };
     const hasRun = await client.once(name, job, options);
     const run = runs.at(-1);
-    if (!recordedLocks.has(lock)) report(`a call of ${name} returns ${hasRun} before the job is done`);
+    if (!recordedNames.has(name)) report(`a call of ${name} returns ${hasRun} before the job is done`);
     else if (hasRun && run === undefined) report(`a call of ${name} returns true without a run`);
     else if (hasRun && run !== undefined) checkCounted(name, run);
     if (number === firstName) firstName++;

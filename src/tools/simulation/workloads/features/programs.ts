@@ -2,19 +2,21 @@
 
 import { RECIPES } from "../../../../features/machines.ts";
 import type { StateMachine } from "../../../../machine/index.ts";
-import { Machines } from "../../../../machine/machines.ts";
+import { type BuiltInMachine, Machines } from "../../../../machine/machines.ts";
 import type { AnyMachine } from "../../../../machine/typed/definition.ts";
 import { bank, oldBank } from "./bank.ts";
 
 /** A small history of changes, so that slow subscribers miss some, and snapshots stay small. */
 const CHANGES_MAX = 20;
 
-const limitChanges = (machine: AnyMachine): AnyMachine =>
-  machine.changes === undefined ? machine : { ...machine, changes: { ...machine.changes, countMax: CHANGES_MAX } };
+const limitChanges = (machine: AnyMachine | BuiltInMachine): AnyMachine | BuiltInMachine =>
+  "create" in machine || machine.changes === undefined
+    ? machine
+    : { ...machine, changes: { ...machine.changes, countMax: CHANGES_MAX } };
 
-const NEW_MACHINES: readonly AnyMachine[] = [...RECIPES.map(limitChanges), bank];
-/** An old program has no recipes. */
-const OLD_MACHINES: readonly AnyMachine[] = [oldBank];
+const NEW_MACHINES = [...RECIPES.map(limitChanges), bank];
+/** An old program has only the recipes that need no activation. */
+const OLD_MACHINES = [...RECIPES.filter((machine) => "create" in machine), oldBank];
 
 /** @param others further machines of users. With them, commands are checked for determinism, as during development. */
 export const createProgram = (keyValueStore: StateMachine, others: readonly AnyMachine[] = []): StateMachine =>

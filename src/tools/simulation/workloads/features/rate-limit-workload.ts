@@ -80,7 +80,7 @@ export const createRateLimitWorkload: CreateFeatureWorkload = ({ log, report }) 
     const countedMs = log.elapsedMs;
     await store.decrement(key);
     await sleep(prng.between(0, 2 * WINDOW_MS));
-    const isOver = log.elapsedMs >= countedMs + WINDOW_MS;
+    const isOver = log.elapsedMs > countedMs + WINDOW_MS;
     const count = (await store.get(key))?.totalHits;
     if (isOver ? count !== undefined : count !== 1 && log.elapsedMs < startMs + WINDOW_MS) {
       report("rate-limit", `a window that ${isOver ? "has" : "has not"} ended has the count ${count}`);

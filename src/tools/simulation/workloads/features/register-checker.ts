@@ -11,9 +11,13 @@ interface Write {
   readonly start: number;
   /** It has taken effect by then; infinite while that is not known. */
   end: number;
-  /** Returns true if its time to live may have passed. */
+  /** Returns true if its time to live may have passed, or its lease may have ended. */
   mayHaveExpired(): boolean;
+  /** It has expired after this elapsed time of the log; infinite while that is not known. */
+  dueMs: number;
 }
+
+const NEVER = Number.POSITIVE_INFINITY;
 
 export class RegisterChecker {
   readonly #context: FeatureContext;
@@ -24,23 +28,28 @@ export class RegisterChecker {
   constructor(context: FeatureContext, keys: readonly string[]) {
     this.#context = context;
     for (const key of keys)
-      this.#writes.set(key, new Set([{ value: null, start: 0, end: 0, mayHaveExpired: () => false }]));
+      this.#writes.set(key, new Set([{ value: null, start: 0, end: 0, mayHaveExpired: () => false, dueMs: NEVER }]));
   }
 
-  /** Makes a call that sets keys to a value. */
+  /**
+   * Makes a call that sets keys to a value.
+   *
+   * @param expiry the time to live, or a function that returns true once the lease may have ended
+   */
   async write(
     keys: readonly string[],
     value: RegisterValue,
     call: () => Promise<unknown>,
-    ttlMs = Number.POSITIVE_INFINITY,
+    expiry: number | (() => boolean) = NEVER,
   ): Promise<void> {
     const getPassedMs = this.#context.log.startStopwatch();
-    const mayHaveExpired = (): boolean => getPassedMs() >= ttlMs;
-    const write: Write = { value, start: ++this.#order, end: Number.POSITIVE_INFINITY, mayHaveExpired };
+    const mayHaveExpired = typeof expiry === "number" ? () => getPassedMs() >= expiry : expiry;
+    const write: Write = { value, start: ++this.#order, end: NEVER, mayHaveExpired, dueMs: NEVER };
     for (const key of keys) this.#writes.get(key)?.add(write);
     try {
       await call();
       write.end = Math.min(write.end, ++this.#order);
+      if (typeof expiry === "number") write.dueMs = this.#context.log.elapsedMs + expiry;
     } catch (error) {
       if (!hasCode(error, "UNKNOWN_OUTCOME")) for (const key of keys) this.#writes.get(key)?.delete(write);
       throw error;
@@ -49,12 +58,12 @@ export class RegisterChecker {
 
   /** Makes a call that returns the values of keys, in their order. */
   async read(keys: readonly string[], call: () => Promise<readonly (RegisterValue | undefined)[]>): Promise<void> {
-    const start = ++this.#order;
+    const [start, startMs] = [++this.#order, this.#context.log.elapsedMs];
     const values = await call();
-    for (const [i, key] of keys.entries()) this.#check(key, values[i] ?? null, start);
+    for (const [i, key] of keys.entries()) this.#check(key, values[i] ?? null, start, startMs);
   }
 
-  #check(key: string, value: RegisterValue, start: number): void {
+  #check(key: string, value: RegisterValue, start: number, startMs: number): void {
     const writes = [...(this.#writes.get(key) ?? [])];
     // A write that was complete before the read has replaced those that were complete before it.
     const replacedUntil = writes.reduce((max, write) => (write.end < start ? Math.max(max, write.start) : max), 0);
@@ -63,6 +72,8 @@ export class RegisterChecker {
     if (found === undefined) {
       const expected = latest.map((write) => `${write.value}`).join(" or ");
       this.#context.report("linearizable", `a read of "${key}" returns ${value} instead of ${expected}`);
+    } else if (value !== null && found.dueMs < startMs) {
+      this.#context.report("linearizable", `a read of "${key}" returns ${value}, which has expired`);
     } else if (value !== null) found.end = Math.min(found.end, ++this.#order);
   }
 }

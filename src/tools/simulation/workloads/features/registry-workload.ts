@@ -1,7 +1,6 @@
 /** Clients that register instances of a service, list them, and watch them. */
 
 import type { Instance, Registration } from "../../../../client.ts";
-import { Rejection } from "../../../../machine/typed/definition.ts";
 import type { Worker } from "../../workload.ts";
 import { type CreateFeatureWorkload, hasAllowedClock, runInBackground } from "./feature.ts";
 
@@ -51,11 +50,7 @@ export const createRegistryWorkload: CreateFeatureWorkload = (context) => {
       const { client, name, prng } = worker;
       if (prng.chance(0.5)) runInBackground(context, worker, watch(worker));
       const id = prng.chance(0.5) ? SHARED_ID : name;
-      try {
-        lasting.set(await client.register(SERVICE, { id, address: name, ttlMs: LASTING_TTL_MS }), worker);
-      } catch (error) {
-        if (!(error instanceof Rejection && error.code === "TAKEN" && id === SHARED_ID)) throw error;
-      }
+      lasting.set(await client.register(SERVICE, { id, address: name, ttlMs: LASTING_TTL_MS }), worker);
     },
     work: async (worker) => {
       const { client, name, prng, sleep } = worker;

@@ -38,14 +38,14 @@ export class ReadProbes {
     });
     return {
       ...observed,
-      query: (bytes) => {
+      query: (bytes, time) => {
         const query = decodeQuery(bytes);
         const requiredIndex = query.op === "get" ? (this.#requiredIndexes.get(query.key) ?? 0) : 0;
         if (appliedIndex < requiredIndex) {
           const required = `entry ${requiredIndex} was applied before the client sent it`;
           this.#error ??= `a replica serves a read at entry ${appliedIndex}, but ${required}`;
         }
-        return machine.query(bytes);
+        return machine.query(bytes, time);
       },
       snapshot: () => withIndex(appliedIndex, machine.snapshot()),
       restore: async (pieces) => {

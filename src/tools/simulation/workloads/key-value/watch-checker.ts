@@ -3,25 +3,24 @@
  * not trust the changes that the store remembers.
  */
 
+import { type Change, decodeResult, decodeTransactionOutcome } from "../../../../features/key-value/answers.ts";
 import {
-  type Change,
+  type Command,
   decodeCommand,
-  decodeResult,
-  type KeyValueCommand,
+  keysOf,
+  type Operation,
   type Value,
 } from "../../../../features/key-value/payloads.ts";
-import {
-  decodeTransactionOutcome,
-  type Operation,
-  type TransactionCommand,
-} from "../../../../features/key-value/transaction-payloads.ts";
-import type { StateMachine } from "../../../../machine/index.ts";
-import { observeCommands } from "../../checkers/observed-machine.ts";
+import type { ApplyContext, StateMachine } from "../../../../machine/index.ts";
+import { observeCommands, overrideMachine } from "../../checkers/observed-machine.ts";
 import type { Worker } from "../../workload.ts";
 import { ChangeChecker } from "../change-checker.ts";
 
 /** A command, or an operation of a transaction, that can change a key. */
-type Write = Exclude<KeyValueCommand | Operation, { readonly op: "get" | "deletePrefix" }>;
+type Write = Extract<Command | Operation, { readonly op: "put" | "cas" | "delete" | "increment" | "append" }>;
+
+/** A change, and the write that has made it. */
+type Made = readonly [Change, (Write | undefined)?];
 
 interface WriteResult {
   readonly revision: number;
@@ -30,6 +29,8 @@ interface WriteResult {
   readonly value?: Value | number;
 }
 
+const NEVER = Number.POSITIVE_INFINITY;
+
 export class WatchChecker {
   readonly #changes: ChangeChecker<Change> = new ChangeChecker<Change>({
     isSame: (made, received, { isWanted }) => isSameChange(this.#asReceived(made, isWanted), received),
@@ -37,6 +38,8 @@ export class WatchChecker {
     canContinueAt: (revision) => this.#changes.getChange(revision - 1)?.more !== true,
   });
   readonly #values = new Map<string, Value>();
+  /** The keys that expire: after which elapsed time, if not with a lease, and the command that has set that. */
+  readonly #expiries = new Map<string, { readonly dueMs: number; readonly since: ApplyContext }>();
 
   /** The first mistake that was found. */
   get error(): string | null {
@@ -50,7 +53,17 @@ export class WatchChecker {
 
   /** Returns a state machine whose commands are observed. */
   observe(machine: StateMachine): StateMachine {
-    return observeCommands(machine, (command, _context, result) => this.#applied(decodeCommand(command), result));
+    const observed = observeCommands(machine, (command, context, result) => {
+      this.#applied(decodeCommand(command), context, result);
+    });
+    return overrideMachine(observed, {
+      fire: (key, data, context) => {
+        machine.fire?.(key, data, context);
+        // For a replica that fires after the first one, the key is gone, or is that of a later command.
+        const { index, position } = this.#expiries.get(key)?.since ?? context;
+        if ((context.index - index || context.position - position) > 0) this.#expire(key, context);
+      },
+    });
   }
 
   /**
@@ -81,38 +94,50 @@ export class WatchChecker {
     return this.#changes.allReceived();
   }
 
-  #applied(command: KeyValueCommand | TransactionCommand, result: Uint8Array): void {
-    const changes = this.#getChanges(command, result);
+  #applied(command: Command, context: ApplyContext, result: Uint8Array): void {
+    const isExpired = (key: string): boolean => (this.#expiries.get(key)?.dueMs ?? NEVER) < context.elapsedMs;
+    // A command deletes its own expired keys first.
+    if (!("prefix" in command)) for (const key of keysOf(command)) if (isExpired(key)) this.#expire(key, context);
+    const changes = this.#getChanges(command, result, isExpired);
     // The other replicas apply the command later, and change nothing new.
-    if (changes[0]?.revision !== this.revision + 1) return;
-    for (const change of changes) {
-      this.#changes.add(change);
-      if (change.type === "put") this.#values.set(change.key, change.value);
-      else this.#values.delete(change.key);
-    }
+    if (changes[0]?.[0].revision === this.revision + 1) for (const made of changes) this.#add(made, context);
   }
 
-  #getChanges(command: KeyValueCommand | TransactionCommand, bytes: Uint8Array): Change[] {
+  #expire(key: string, context: ApplyContext): void {
+    this.#add([{ type: "delete", key, revision: this.revision + 1 }], context);
+  }
+
+  #add([change, write]: Made, since: ApplyContext): void {
+    const { key } = change;
+    this.#changes.add(change);
+    if (change.type === "put") this.#values.set(key, change.value);
+    else this.#values.delete(key);
+    if ((write?.op === "increment" || write?.op === "append") && this.#expiries.has(key)) return;
+    const expiry = write !== undefined && "expiry" in write ? write.expiry : undefined;
+    if (expiry === undefined) this.#expiries.delete(key);
+    else this.#expiries.set(key, { dueMs: expiry === "lease" ? NEVER : since.elapsedMs + expiry, since });
+  }
+
+  #getChanges(command: Command, bytes: Uint8Array, isExpired: (key: string) => boolean): Made[] {
+    if (command.op === "update") return [];
+    if ("prefix" in command) {
+      const result = decodeResult("deletePrefix", bytes);
+      if ("code" in result) return [];
+      const keys = [...this.#values.keys()].filter((key) => key.startsWith(command.prefix) && !isExpired(key)).sort();
+      return keys.map((key, i) => [{ type: "delete", key, revision: result.revision - keys.length + 1 + i }]);
+    }
     if (command.op !== "transaction") {
       const result = decodeResult(command.op, bytes);
-      if ("code" in result) return [];
-      return command.op === "deletePrefix"
-        ? this.#getDeletions(command.prefix, result.revision)
-        : this.#getChange(command, result);
+      return "code" in result ? [] : this.#getChange(command, result).map((change) => [change, command]);
     }
     const outcome = decodeTransactionOutcome(command, bytes);
     if ("code" in outcome) return [];
-    const changes = (outcome.succeeded ? command.success : command.failure).flatMap((operation, i) => {
+    const changes = (outcome.succeeded ? command.success : command.failure).flatMap((operation, i): Made[] => {
       const result = outcome.results[i] ?? null;
-      return operation.op === "get" || result === null ? [] : this.#getChange(operation, result);
+      if (operation.op === "get" || result === null) return [];
+      return this.#getChange(operation, result).map((change) => [change, operation]);
     });
-    return changes.map((change, i) => (i + 1 < changes.length ? { ...change, more: true } : change));
-  }
-
-  /** @param lastRevision that of the last deletion */
-  #getDeletions(prefix: string, lastRevision: number): Change[] {
-    const keys = [...this.#values.keys()].filter((key) => key.startsWith(prefix)).sort();
-    return keys.map((key, i) => ({ type: "delete", key, revision: lastRevision - keys.length + 1 + i }));
+    return changes.map((made, i) => (i + 1 < changes.length ? [{ ...made[0], more: true }, made[1]] : made));
   }
 
   /** Returns one change, or none if the key stays as it was. */

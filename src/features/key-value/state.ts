@@ -1,23 +1,32 @@
-/** Snapshots of the key-value store, as a series of byte arrays: first the keys, then the latest changes. */
+/** The state of a key space, and its snapshots: a series of pieces, first with the keys, then with the latest changes. */
 
 import { ChangeFeed, type FeedBounds } from "../../machine/change-feed.ts";
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { emptyTree, type Tree } from "../../platform/runtime/tree.ts";
-import {
-  type Change,
-  type KeyValueEntry,
-  readChange,
-  readEntry,
-  type Value,
-  writeChange,
-  writeEntry,
-} from "./payloads.ts";
+import { type Change, readChange, writeChange } from "./answers.ts";
+import { readValue, Tag, type Value, writeValue } from "./payloads.ts";
+import type { StoredEntry } from "./plan.ts";
 
 export interface KeyValueState {
   /** In a tree, because it keeps the keys in order, and is cheap to clone for snapshots. */
-  readonly entries: Tree<string, KeyValueEntry>;
+  readonly entries: Tree<string, StoredEntry>;
   readonly changes: ChangeFeed<Change>;
+  /** The sum of `entryBytes`. */
+  bytes: number;
 }
+
+/** @param lastRevision the revision before that of the first change */
+export const emptyState = (bounds: FeedBounds, lastRevision = 0): KeyValueState => ({
+  entries: emptyTree(),
+  changes: newFeed(bounds, lastRevision),
+  bytes: 0,
+});
+
+/** The memory of an entry without its key and value: its object, two headers of strings, and its place in the tree. */
+const ENTRY_OVERHEAD_BYTES = 128;
+
+/** Estimates the size of an entry: in UTF-16 units for text, to avoid encoding it. */
+export const entryBytes = ({ key, value }: StoredEntry): number => ENTRY_OVERHEAD_BYTES + key.length + value.length;
 
 /** Estimates the size of a change: in UTF-16 units for text, to avoid encoding it. */
 const bytesOf = (change: Change): number => 32 + change.key.length + (change.type === "put" ? change.value.length : 0);
@@ -44,36 +53,44 @@ function* writePieces(
   firstRevision: number,
   lastRevision: number,
 ): Generator<Uint8Array> {
-  const startPiece = (kind: number): ByteWriter =>
-    new ByteWriter(PIECE_BUFFER_BYTES).u8(kind).u53(firstRevision).u53(lastRevision);
-  yield* writeItems(entries.values(), () => startPiece(PieceKind.entries), writeEntry);
-  yield* writeItems(changes, () => startPiece(PieceKind.changes), writeChange);
+  const head = (kind: number): Uint8Array => new ByteWriter(17).u8(kind).u53(firstRevision).u53(lastRevision).finish();
+  yield* writeItems(head(PieceKind.entries), entries.values(), writeEntry);
+  yield* writeItems(head(PieceKind.changes), changes, writeChange);
 }
 
 function* writeItems<Item>(
+  head: Uint8Array,
   items: Iterable<Item>,
-  startPiece: () => ByteWriter,
   write: (piece: ByteWriter, item: Item) => void,
 ): Generator<Uint8Array> {
-  let piece = startPiece();
+  let piece = new ByteWriter().raw(head); // Most spaces are small.
   for (const item of items) {
     write(piece, item);
     if (piece.length < PIECE_BYTES_MAX) continue;
     yield piece.finish();
-    piece = startPiece();
+    piece = new ByteWriter(PIECE_BUFFER_BYTES).raw(head);
   }
   yield piece.finish();
 }
 
-/** @throws RangeError, TypeError if the pieces are not a valid snapshot */
-export async function readSnapshot(pieces: AsyncIterable<Uint8Array>, bounds: FeedBounds): Promise<KeyValueState> {
-  const reader = new StateReader(bounds);
-  for await (const piece of pieces) reader.add(piece);
-  return reader.finish();
+function writeEntry(writer: ByteWriter, { key, value, revision, due }: StoredEntry): void {
+  writer.text(key).u53(revision);
+  if (due === "lease") writer.u8(Tag.lease);
+  else if (due !== undefined) writer.u8(Tag.ttl).f64(due);
+  writeValue(writer, value);
+}
+
+function readEntry(reader: ByteReader): StoredEntry {
+  const key = reader.text();
+  const revision = reader.u53();
+  const tag = reader.u8();
+  if (tag !== Tag.ttl && tag !== Tag.lease) return { key, value: copyValue(readValue(reader, tag)), revision };
+  const due = tag === Tag.lease ? "lease" : reader.f64();
+  return { key, value: copyValue(readValue(reader)), revision, due };
 }
 
 /** Reads a snapshot whose pieces arrive one by one. */
-class StateReader {
+export class StateReader {
   readonly #bounds: FeedBounds;
   /** Null before the first piece. `revision` is the last revision of the whole snapshot. */
   #read: (KeyValueState & { readonly revision: number }) | null = null;
@@ -88,10 +105,10 @@ class StateReader {
     const kind = reader.u8();
     const firstRevision = reader.u53();
     const revision = reader.u53();
-    this.#read ??= { entries: emptyTree(), changes: newFeed(this.#bounds, firstRevision - 1), revision };
+    this.#read ??= { ...emptyState(this.#bounds, firstRevision - 1), revision };
     const read = this.#read;
     if (revision !== read.revision) throw new RangeError(`expected revision ${read.revision}, not ${revision}`);
-    if (kind === PieceKind.entries) readEntries(reader, read.entries);
+    if (kind === PieceKind.entries) readEntries(reader, read);
     else if (kind === PieceKind.changes) readChanges(reader, read.changes);
     else throw new RangeError(`unknown kind of piece: ${kind}`);
   }
@@ -99,18 +116,19 @@ class StateReader {
   /** @throws RangeError if pieces are missing */
   finish(): KeyValueState {
     if (this.#read === null) throw new RangeError("the snapshot is empty");
-    const { entries, changes, revision } = this.#read;
+    const { entries, changes, bytes, revision } = this.#read;
     const { lastRevision } = changes;
     if (lastRevision !== revision) throw new RangeError(`the changes end at revision ${lastRevision}, not ${revision}`);
     if (!changes.isComplete) throw new RangeError("the last transaction is incomplete");
-    return { entries, changes };
+    return { entries, changes, bytes };
   }
 }
 
-function readEntries(reader: ByteReader, entries: KeyValueState["entries"]): void {
+function readEntries(reader: ByteReader, state: KeyValueState): void {
   while (reader.remaining > 0) {
-    const { key, value, revision } = readEntry(reader);
-    entries.set(key, { key, value: copyValue(value), revision });
+    const entry = readEntry(reader);
+    state.entries.set(entry.key, entry);
+    state.bytes += entryBytes(entry);
   }
 }
 

@@ -1,0 +1,305 @@
+/**
+ * Computes the changes of commands and transactions without making them, so that one that fails changes nothing. The
+ * machine and the backend for etcd share these rules.
+ */
+
+import type { KeyValueEntry, OperationOutcome, Rejected, TransactionOutcome } from "./answers.ts";
+import {
+  type Condition,
+  type Expiry,
+  type Operation,
+  TRANSACTION_BYTES_MAX,
+  type TransactionCommand,
+  type Value,
+  valueBytes,
+} from "./payloads.ts";
+
+/** A key as the store keeps it. */
+export interface StoredEntry {
+  readonly key: string;
+  readonly value: Value;
+  readonly revision: number;
+  /** The key expires after this elapsed time of the cluster, or at the end of a lease. */
+  readonly due?: number | "lease" | undefined;
+}
+
+/** Returns the time until a key expires, at least 1 ms; nothing if it has no time to live. */
+const ttlOf = (due: StoredEntry["due"], nowMs: number): { readonly ttlMs?: number } =>
+  typeof due === "number" ? { ttlMs: Math.max(1, Math.ceil(due - nowMs)) } : {};
+
+/** Returns an entry as clients see it. */
+export function toEntry({ key, value, revision, due }: StoredEntry, nowMs: number): KeyValueEntry {
+  if (due === undefined) return { key, value, revision };
+  return { key, value, revision, ...(due === "lease" ? { isLeased: true } : ttlOf(due, nowMs)) };
+}
+
+/** A change to make. It gets the next revision. */
+export interface Write {
+  readonly key: string;
+  /** Null deletes the key. */
+  readonly value: Value | null;
+  /** Replaces the expiry of the key, unless it is "keep". */
+  readonly expiry?: Expiry | "keep" | undefined;
+  /** The size of the value, if it is known. */
+  readonly bytes?: number;
+}
+
+/** Returns when a key expires after a write. */
+export const dueAfter = (
+  expiry: Write["expiry"],
+  before: StoredEntry | undefined,
+  nowMs: number,
+): StoredEntry["due"] => (expiry === "keep" ? before?.due : typeof expiry === "number" ? nowMs + expiry : expiry);
+
+/** The state of the store before a command. */
+export interface PlanContext {
+  /** Has the keys of the command, unless they have expired. */
+  readonly entries: { get(key: string): StoredEntry | undefined };
+  readonly revision: number;
+  /** The present time, on the scale of `StoredEntry.due`. */
+  readonly nowMs: number;
+  readonly work: Work;
+}
+
+type ChangingOperation = Exclude<Operation, { readonly op: "get" }>;
+
+/** Returns the change of an operation, and its result without the revision. */
+export function planWrite(
+  operation: ChangingOperation,
+  present: StoredEntry | undefined,
+  valueBytesMax: number,
+  { nowMs, work }: Pick<PlanContext, "nowMs" | "work">,
+): (Write & { readonly result: object }) | Rejected {
+  const { op, key } = operation;
+  const kept = present?.due === undefined ? undefined : "keep";
+  switch (op) {
+    case "put":
+      return { key, value: operation.value, expiry: operation.expiry, result: {} };
+    case "delete":
+      return { key, value: null, result: { existed: present !== undefined } };
+    case "increment": {
+      const sum = addToValue(key, present?.value, operation.by);
+      if (typeof sum !== "number") return sum;
+      const expiry = kept ?? operation.expiry;
+      const result = { value: sum, ...ttlOf(dueAfter(expiry, present, nowMs), nowMs) };
+      return { key, value: String(sum), expiry, result };
+    }
+    case "append": {
+      const appended = appendToValue(key, present, operation.value, valueBytesMax, work);
+      if ("code" in appended) return appended;
+      const { value, bytes } = appended;
+      return { key, value, expiry: kept, bytes, result: { bytes } };
+    }
+  }
+}
+
+export class TransactionPlan {
+  /** The changes to make if `run` succeeds, in order. */
+  readonly writes: Write[] = [];
+  readonly #command: TransactionCommand;
+  readonly #context: PlanContext;
+  readonly #bytesMax: number;
+  /** The keys that earlier operations have changed; null if they have deleted the key. */
+  readonly #changed = new Map<string, StoredEntry | null>();
+  #revision: number;
+  #writtenBytes = 0;
+  #readBytes = 0;
+
+  constructor(command: TransactionCommand, context: PlanContext) {
+    this.#command = command;
+    this.#context = context;
+    this.#revision = context.revision;
+    this.#bytesMax = Math.min(command.bytesMax, TRANSACTION_BYTES_MAX);
+  }
+
+  /** Fills `writes`. If the transaction is rejected, they must not be made. Can be called only once. */
+  run(): TransactionOutcome | Rejected {
+    const { compare, success, failure } = this.#command;
+    const succeeded = compare.every((condition) => holds(condition, this.#context.entries.get(condition.key)));
+    const results: OperationOutcome[] = [];
+    for (const operation of succeeded ? success : failure) {
+      const result = operation.op === "get" ? this.#read(operation.key) : this.#change(operation);
+      if (result !== null && "code" in result) return result;
+      results.push(result);
+    }
+    return { succeeded, results, revision: this.#revision };
+  }
+
+  #read(key: string): OperationOutcome | Rejected {
+    const entry = this.#entry(key);
+    if (entry === null) return null;
+    this.#readBytes += valueBytes(key) + entryValueBytes(entry);
+    if (this.#readBytes > this.#bytesMax) return tooLarge("ANSWER_TOO_LARGE", "read", this.#bytesMax);
+    return toEntry(entry, this.#context.nowMs);
+  }
+
+  #change(operation: ChangingOperation): OperationOutcome | Rejected {
+    const { key } = operation;
+    // Like etcd: only watches could see the first of two changes.
+    if (this.#changed.has(key)) {
+      const message = `A transaction can change a key only once, but this one changes ${quoteKey(key)} twice.`;
+      return { code: "INVALID_ARGUMENT", message };
+    }
+    const present = this.#entry(key) ?? undefined;
+    const write = planWrite(operation, present, this.#command.valueBytesMax, this.#context);
+    if ("code" in write) return write;
+    const { value, expiry, result, bytes = valueBytes(value ?? "") } = write;
+    if (value !== null || present !== undefined) {
+      this.#revision++;
+      this.#writtenBytes += valueBytes(key) + bytes;
+      this.writes.push({ key, value, expiry, bytes });
+    }
+    if (this.#writtenBytes > this.#bytesMax) return tooLarge("TOO_LARGE", "write", this.#bytesMax);
+    const due = dueAfter(expiry, present, this.#context.nowMs);
+    const entry = value === null ? null : { key, value, revision: this.#revision, due };
+    if (entry !== null) rememberValueBytes(entry, bytes);
+    this.#changed.set(key, entry);
+    return { ...result, revision: this.#revision };
+  }
+
+  /** Returns the entry as the operations before have left it. */
+  #entry(key: string): StoredEntry | null {
+    const changed = this.#changed.get(key);
+    return changed === undefined ? (this.#context.entries.get(key) ?? null) : changed;
+  }
+}
+
+export function holds(condition: Condition, entry: StoredEntry | undefined): boolean {
+  const { relation } = condition;
+  if ("revision" in condition) return isInRelation(relation, (entry?.revision ?? 0) - condition.revision);
+  // A key that does not exist has no value: no comparison holds, not even "not".
+  if (entry === undefined) return false;
+  if (relation === "equal" || relation === "not") {
+    return areEqual(entry.value, condition.value) === (relation === "equal");
+  }
+  return isInRelation(relation, compareValues(entry.value, condition.value));
+}
+
+/** @param difference 0 if both sides are equal, below 0 if the left one is less, NaN if they can't be compared */
+function isInRelation(relation: Condition["relation"], difference: number): boolean {
+  switch (relation) {
+    case "equal":
+      return difference === 0;
+    case "not":
+      return difference !== 0;
+    case "less":
+      return difference < 0;
+    case "greater":
+      return difference > 0;
+  }
+}
+
+const tooLarge = (code: "TOO_LARGE" | "ANSWER_TOO_LARGE", verb: "read" | "write", bytesMax: number): Rejected => ({
+  code,
+  message: `The transaction would ${verb} more than ${bytesMax} bytes.`,
+});
+
+/** Longer texts are measured only once. */
+const MEASURED_LENGTH_MIN = 1_024;
+const textSizes = new WeakMap<StoredEntry, number>();
+
+/** Returns the size of the value. Measuring a long text takes milliseconds, so that of each entry is remembered. */
+export function entryValueBytes(entry: StoredEntry): number {
+  const { value } = entry;
+  if (typeof value !== "string" || value.length < MEASURED_LENGTH_MIN) return valueBytes(value);
+  const bytes = textSizes.get(entry) ?? valueBytes(value);
+  textSizes.set(entry, bytes);
+  return bytes;
+}
+
+/** Remembers the size of the value of a new entry. */
+export function rememberValueBytes(entry: StoredEntry, bytes: number): void {
+  if (entry.value.length >= MEASURED_LENGTH_MIN) textSizes.set(entry, bytes);
+}
+
+/** Quotes a key for an error message, and truncates it if it is long. */
+export const quoteKey = (key: string): string => `"${key.length > 64 ? `${key.slice(0, 64)}…` : key}"`;
+
+/** Text is never equal to bytes. */
+export function areEqual(a: Value, b: Value): boolean {
+  if (typeof a === "string" || typeof b === "string") return a === b;
+  return a.byteLength === b.byteLength && a.every((byte, i) => byte === b[i]);
+}
+
+/**
+ * Returns a number below 0 if `a` comes before `b`, 0 if they are equal, and a number above 0 otherwise. Text is compared by
+ * UTF-16 units, like keys. Text and bytes can't be compared: the result is NaN.
+ */
+export function compareValues(a: Value, b: Value): number {
+  if (typeof a === "string" && typeof b === "string") return a < b ? -1 : a > b ? 1 : 0;
+  if (typeof a === "string" || typeof b === "string") return Number.NaN;
+  const length = Math.min(a.byteLength, b.byteLength);
+  for (let i = 0; i < length; i++) {
+    const difference = (a[i] ?? 0) - (b[i] ?? 0);
+    if (difference !== 0) return difference;
+  }
+  return a.byteLength - b.byteLength;
+}
+
+/** Adds to the value of a key. A key that does not exist counts as 0. */
+function addToValue(key: string, value: Value | undefined, by: number): number | Rejected {
+  const number = parseValue(value ?? "0");
+  const sum = number + by;
+  if (Number.isSafeInteger(number) && Number.isSafeInteger(sum)) return sum;
+  return { code: "NOT_A_NUMBER", message: `${quoteKey(key)} plus ${by} is not a safe integer.` };
+}
+
+/** Returns NaN if the value is not an integer. Does not read all of a long text. */
+const parseValue = (value: Value): number =>
+  typeof value === "string" && /^-?\d{1,100}$/.test(value) ? Number(value) : Number.NaN;
+
+/** The most work that the commands of one log entry can cause. It blocks the event loop of the node. */
+const WORK_BYTES_MAX = 64 * 1024 * 1024;
+
+/** The work of the commands in a log entry that is out of proportion to their size: the bytes that they copy. */
+export class Work {
+  /** The index of the log entry. */
+  readonly index: number;
+  #bytes = 0;
+
+  constructor(index: number) {
+    this.index = index;
+  }
+
+  /** Returns false if the limit is reached: the command has to be rejected with `TOO_MUCH_WORK`. */
+  add(bytes: number): boolean {
+    if (this.#bytes + bytes > WORK_BYTES_MAX) return false;
+    this.#bytes += bytes;
+    return true;
+  }
+}
+
+export const TOO_MUCH_WORK: Rejected = {
+  code: "BUSY",
+  message: "Too many commands that concern large values or many keys were sent at the same time.",
+};
+
+/** Returns the longer value with its size. A key that does not exist counts as empty. */
+function appendToValue(
+  key: string,
+  entry: StoredEntry | undefined,
+  suffix: Value,
+  valueBytesMax: number,
+  work: Work,
+): { readonly value: Value; readonly bytes: number } | Rejected {
+  if (entry !== undefined && (typeof entry.value === "string") !== (typeof suffix === "string")) {
+    const types = typeof entry.value === "string" ? "text, not bytes" : "bytes, not text";
+    return { code: "WRONG_TYPE", message: `Only ${types}, can be appended to ${quoteKey(key)}.` };
+  }
+  const bytes = valueBytes(suffix) + (entry === undefined ? 0 : entryValueBytes(entry));
+  if (bytes <= valueBytesMax) {
+    if (entry === undefined) return { value: suffix, bytes };
+    if (typeof suffix === "string" || work.add(bytes)) return { value: concatenate(entry.value, suffix), bytes };
+    return TOO_MUCH_WORK;
+  }
+  const message = `${quoteKey(key)} would have ${bytes} bytes after the append. The limit is ${valueBytesMax}.`;
+  return { code: "TOO_LARGE", message };
+}
+
+function concatenate(a: Value, b: Value): Value {
+  if (typeof a === "string" || typeof b === "string") return `${a}${b}`;
+  const all = new Uint8Array(a.byteLength + b.byteLength);
+  all.set(a);
+  all.set(b, a.byteLength);
+  return all;
+}

@@ -1,0 +1,46 @@
+/**
+ * Key spaces. The users' store is the space without a name. Each feature that is built on the store has a space of its
+ * own: another instance of the machine, with its own keys, revisions and history of changes. A space is addressed like
+ * a machine with its name, so the rights of a caller apply to each space separately.
+ */
+
+import { invalidArgument } from "../../client/errors.ts";
+import type { Leases } from "../../client/leases.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { checkNames } from "../shared/checks.ts";
+import { translateRejection } from "../shared/retry.ts";
+import type { KeyValueStore } from "./client.ts";
+
+export const CACHES = "caches";
+export const ONCE = "once";
+export const RATE_LIMITS = "rate-limits";
+export const SERVICES = "services";
+
+/** The parts of a client that a feature with a space needs, on any backend. */
+export interface SpaceClientOptions {
+  readonly environment: ClientEnvironment;
+  readonly leases: Leases;
+  readonly store: KeyValueStore;
+}
+
+/** Ends the name at the start of a key. A watch of a prefix that ends with it is woken only by its own changes. */
+export const SEPARATOR = "\0";
+
+/**
+ * Returns the prefix of the keys of a cache, job, rate limiter or service. It starts with the name, so that the rights
+ * to names with a prefix apply to it.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
+export function prefixOf(name: string): string {
+  try {
+    checkNames(name);
+  } catch (error) {
+    throw translateRejection(error);
+  }
+  if (name.isWellFormed() && !name.includes(SEPARATOR)) return name + SEPARATOR;
+  throw invalidArgument("A name must not contain the character 0, or lone surrogates.");
+}
+
+/** Returns the name of the cache, job, rate limiter or service that a key belongs to. */
+export const nameOf = (key: string): string => key.split(SEPARATOR, 1)[0] ?? key;

@@ -1,0 +1,15 @@
+/** For tests that apply commands to a machine without a replica. */
+
+import type { ApplyContext } from "../../src/machine/index.ts";
+import { UNLIMITED } from "../../src/machine/quota.ts";
+
+/** The context of a command that sets no timer and has no lease. */
+export const CONTEXT: ApplyContext = {
+  index: 0,
+  position: 0,
+  timeMs: 0,
+  elapsedMs: 0,
+  quota: UNLIMITED,
+  timers: { set: () => {}, clear: () => {} },
+  attachments: { hasLease: () => false, attach: () => {}, detach: () => {} },
+};
