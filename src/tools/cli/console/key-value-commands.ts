@@ -1,6 +1,6 @@
 /** Commands that read and write the key-value store. */
 
-import type { Change, Client, ReadOptions } from "../../../client.ts";
+import type { Change, Client, KeyValueEntry, ReadOptions } from "../../../client.ts";
 import { hasCode } from "../../../platform/errors.ts";
 import {
   type Arguments,
@@ -25,14 +25,21 @@ async function readOptions(args: Arguments, context: ConsoleContext): Promise<Re
 
 const NO_SUCH_KEY = "(no such key)";
 
+/** Returns a note to follow the value of a key that expires; "" for others. */
+const expiryText = ({ ttlMs, isLeased }: KeyValueEntry): string =>
+  ttlMs === undefined ? (isLeased ? colours.dim(" (with a lease)") : "") : colours.dim(` (expires in ${ttlMs} ms)`);
+
 const put: ConsoleCommand = {
   name: "put",
   aliases: ["set"],
-  usage: "put KEY VALUE",
-  help: "write a key",
+  usage: "put KEY VALUE [--ttl-ms N]",
+  help: "write a key; with --ttl-ms, it is deleted after N milliseconds",
   words: [2, 2],
-  run: async ({ words: [key = "", value = ""] }, { client, signal, print }) => {
-    const result = await client.put(key, value, { signal });
+  options: { "--ttl-ms": "a number" },
+  run: async ({ words: [key = "", value = ""], options }, { client, signal, print }) => {
+    const ttl = options.get("--ttl-ms");
+    const ttlMs = ttl === undefined ? undefined : parseInteger(ttl, "--ttl-ms");
+    const result = await client.put(key, value, { ttlMs, signal });
     print(`ok, ${revisionText(result.revision)}`);
     return result;
   },
@@ -82,7 +89,11 @@ const list: ConsoleCommand = {
     const [prefix = "", limitText] = args.words;
     const limit = limitText === undefined ? {} : { limit: parseInteger(limitText, "LIMIT") };
     const page = await client.list(prefix, { ...(await readOptions(args, context)), ...limit });
-    const rows = page.entries.map(({ key, revision, value }) => [onOneLine(key), String(revision), valueText(value)]);
+    const rows = page.entries.map((entry) => [
+      onOneLine(entry.key),
+      String(entry.revision),
+      valueText(entry.value) + expiryText(entry),
+    ]);
     print(rows.length === 0 ? colours.dim("(no keys)") : table([["key", "revision", "value"], ...rows]));
     if (page.more) print(colours.dim("(there are more)"));
     return { ...page, entries: page.entries.map(jsonEntry) };
