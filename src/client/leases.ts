@@ -20,8 +20,13 @@ import type { CallOptions, Lease, LeaseOptions } from "./options.ts";
 import type { Requests } from "./requests.ts";
 
 const DEFAULT_TTL_MS = 10_000;
+/**
+ * The time to live of hosts of actors and of waiting workers, for which other processes wait after a crash. A holder
+ * keeps such a lease through a pause of 2 s, with more than a second left for the renewal.
+ */
+export const SHORT_TTL_MS = 5_000;
 /** Closing a client waits at most this time for the end of its leases. Otherwise they expire later. */
-const CLOSE_MS_MAX = 500;
+export const CLOSE_MS_MAX = 500;
 const FULL_RETRY_MS = 1_000;
 
 export interface AcquireOptions {

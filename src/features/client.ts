@@ -80,6 +80,7 @@ export class Client extends BaseClient {
       },
       definitions: options.actors ?? [],
       zone: options.zone ?? null,
+      leases: actor.leases,
       machine: () => actor.machine(actors),
     });
     this.#barriers = { environment, handles, machine: () => actor.machine(barriers) };

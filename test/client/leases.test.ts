@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { type Client, machine, Rejection } from "../../src/index.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
-import { whenAborted } from "../features/clients.ts";
+import { countEntries, whenAborted } from "../features/clients.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep, virtualHost } from "../support/virtual-time.ts";
@@ -29,7 +29,6 @@ const club = machine({
 
 const createCluster = (): Promise<TestCluster> => testCluster({ machines: [club] });
 const membersOf = (client: Client): Promise<string[]> => client.machine(club).members();
-const lastIndexOf = async (cluster: TestCluster): Promise<number> => (await cluster.leader()).status().lastIndex;
 
 /** Joins with a new handle, as the features do. */
 async function join(client: Client, name: string, ttlMs: number, signal?: AbortSignal) {
@@ -37,13 +36,6 @@ async function join(client: Client, name: string, ttlMs: number, signal?: AbortS
     client.machine(club).join(name, { lease, signal }),
   );
   return lease;
-}
-
-/** Returns the number of entries that the function causes. */
-async function countEntries(cluster: TestCluster, run: () => Promise<unknown>): Promise<number> {
-  const before = await lastIndexOf(cluster);
-  await run();
-  return (await lastIndexOf(cluster)) - before;
 }
 
 test("a release ends exactly the attachments of its lease, which then rejects commands", async () => {

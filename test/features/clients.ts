@@ -28,3 +28,11 @@ export async function nextOf<T>(iterator: AsyncIterator<T, unknown>): Promise<T>
   if (done === true) throw new Error("the iterator has ended");
   return value as T;
 }
+
+/** Returns the number of entries that are added to the log while a function runs. */
+export async function countEntries(cluster: TestCluster, run: () => Promise<unknown>): Promise<number> {
+  const getLastIndex = async (): Promise<number> => (await cluster.leader()).status().lastIndex;
+  const before = await getLastIndex();
+  await run();
+  return (await getLastIndex()) - before;
+}

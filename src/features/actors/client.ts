@@ -12,13 +12,13 @@ import { TOPIC_LENGTH_MAX } from "../../transport/protocol/topics.ts";
 import type { Caller } from "./caller.ts";
 import { ActorCalls } from "./calls.ts";
 import type { Actor, ActorClient, AnyActor } from "./definition.ts";
-import { ActorHost } from "./host.ts";
+import { ActorHost, type ActorHostOptions } from "./host.ts";
 import type { actors } from "./machine.ts";
 import { broadcastTopic, GAP, type Messenger } from "./messages.ts";
 import { Placement } from "./placement.ts";
 import { splitName } from "./state.ts";
 
-export interface ActorsOptions {
+export interface ActorsOptions extends Pick<ActorHostOptions, "leases" | "ttlMs"> {
   readonly environment: ClientEnvironment;
   readonly messenger: Messenger;
   /** The types of actors that this process runs. */
@@ -34,7 +34,7 @@ export class Actors {
   readonly #host: ActorHost | null;
   readonly #calls: ActorCalls;
 
-  constructor({ environment, messenger, definitions, zone, machine }: ActorsOptions) {
+  constructor({ environment, messenger, definitions, zone, machine, leases, ttlMs }: ActorsOptions) {
     const placement = new Placement({ environment, machine, signal: this.#closing.signal });
     this.#placement = placement;
     this.messenger = messenger;
@@ -46,6 +46,8 @@ export class Actors {
             ...shared,
             definitions,
             zone,
+            leases,
+            ttlMs,
             machine,
             getActor: (definition, id, options, caller) => this.get(definition, id, options, caller),
           });

@@ -1,13 +1,15 @@
 /** Runs actors in this process: those in the slots that the log assigns to it. */
 
+import type { LeaseHandle } from "../../client/lease.ts";
+import { type Leases, SHORT_TTL_MS } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import { sleep } from "../../client/sleep.ts";
-import type { Subscription } from "../../client/topics.ts";
-import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import { hasCode, messageOf } from "../../platform/errors.ts";
+import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
+import { onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
-import { KeepAlive } from "../shared/keep-alive.ts";
-import { isRetryable, RETRY_MS, retryUntilAvailable, translateRejections } from "../shared/retry.ts";
+import { RETRY_MS, translateRejections } from "../shared/retry.ts";
 import { Attempts } from "./attempts.ts";
 import { AwakeActor, type AwakeActorOptions } from "./awake-actor.ts";
 import type { AnyActor } from "./definition.ts";
@@ -39,6 +41,9 @@ export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor"> {
   readonly zone: string | null;
   readonly placement: Placement;
   readonly messenger: Messenger;
+  readonly leases: Pick<Leases, "create">;
+  /** The time to live of its lease. The simulator uses shorter ones. Default: `SHORT_TTL_MS`. */
+  readonly ttlMs?: number | undefined;
   machine(): ClientOf<typeof actors>;
 }
 
@@ -47,30 +52,22 @@ interface RunningSlot extends OwnedSlot {
   readonly actors: Map<string, AwakeActor>;
   /** One for each call of its actors, until the answer is sent. */
   readonly replies: Set<Promise<unknown>>;
-  /** Resolves when another process can get the slot; null until this one hands it over. */
-  released: Promise<void> | null;
+  /** Resolves when another process may get the slot; null until this one hands it over. */
+  drained: Promise<void> | null;
   /** All actors have stopped, and none starts again. */
   isDrained: boolean;
 }
 
-/** Short, so that the actors of a crashed process answer elsewhere within a second. */
-const TTL_MS = 600;
-/** A process that could not renew its lease in time is overloaded. Each time, it requests twice as much time, up to this limit. */
-const TTL_MS_MAX = 12_800;
-/** After this time without a loss, it requests the shortest time again. */
-const STABLE_MS = 60_000;
-/** The delay after which a rejected process asks again for actors to run. */
-const REJECTED_MS = 1_000;
 /** An actor that moves has this time to end its present call. Then its signal is aborted, and the call runs again elsewhere. */
 const DRAIN_MS = 10_000;
 /** The most actors in a status. */
 const STATUS_MAX = 100;
 
-/** Runs the actors of this process. Joins the hosts again whenever its lease has expired. */
+/** Runs the actors of this process. Joins the hosts again whenever it has lost its lease. */
 export class ActorHost {
   readonly #options: ActorHostOptions;
   readonly #closing = new AbortController();
-  #run: Promise<void>;
+  readonly #run: Promise<void>;
   #membership: Membership | null = null;
 
   constructor(options: ActorHostOptions) {
@@ -78,7 +75,7 @@ export class ActorHost {
     this.#run = this.#joinUntilClosed();
   }
 
-  /** The id under which this process owns slots now; null while it owns none. */
+  /** The id under which this process owns slots now, if it owns any. */
   get id(): string | null {
     return this.#membership?.id ?? null;
   }
@@ -90,59 +87,44 @@ export class ActorHost {
 
   /** Ends the present calls, and hands the actors over to other processes. */
   async close(): Promise<void> {
-    this.#closing.abort(new ConclaveError("CLOSED", "The client is closed."));
+    this.#closing.abort();
     await this.#membership?.leave();
     await this.#run;
   }
 
   async #joinUntilClosed(): Promise<void> {
     const { signal } = this.#closing;
-    const { clock } = this.#options.environment;
-    let ttlMs = TTL_MS;
+    const backoff = new Backoff(this.#options.environment);
     while (!signal.aborted) {
-      const membership = new Membership(this.#options, ttlMs);
-      const startMs = clock.nowMs();
       try {
-        await membership.join(signal);
-        this.#membership = membership;
-        if (signal.aborted) await membership.leave();
-        // After a crash, other processes wait until its lease has ended: a stable process joins again with a short one.
-        if (ttlMs > TTL_MS) void membership.leaveAfter(STABLE_MS);
-        await membership.ended;
-        const isStable = clock.nowMs() - startMs >= STABLE_MS;
-        ttlMs = Math.min(Math.max(isStable ? TTL_MS : 2 * ttlMs, 2 * membership.silenceMs), TTL_MS_MAX);
+        this.#membership = new Membership(this.#options);
+        await this.#membership.run();
       } catch (error) {
         if (hasCode(error, "CLOSED") || signal.aborted) break;
-        // Rejected: for example, the key does not allow it, or there are too many hosts.
+        // Rejected: for example, the key does not allow it, or there are too many types.
         warnOnce(`This process can't run actors: ${messageOf(error)}`);
-        await sleep(this.#options.environment, REJECTED_MS, signal).catch(() => {});
-      } finally {
-        await membership.stop();
-        this.#membership = null;
+        await backoff.wait(error, signal);
       }
     }
   }
 }
 
-/** The time from joining the hosts until the lease ends. */
+/** The time from joining the hosts until the lease ends. Each has a new id, so it owns no slots of an earlier one. */
 class Membership {
   readonly id: string;
   readonly #options: ActorHostOptions;
-  readonly #ttlMs: number;
+  readonly #lease: LeaseHandle;
   readonly #definitions: ReadonlyMap<string, AnyActor>;
   readonly #slots = new Map<string, RunningSlot>();
   readonly #attempts: Attempts;
   readonly #dueCalls: DueCalls;
   /** The topics whose subscribers will soon get `GAP`. */
   readonly #gaps = new Set<string>();
-  readonly #subscriptions: Subscription[] = [];
-  #lease: KeepAlive | null = null;
-  #removeListener: () => void = () => {};
   #isLeaving = false;
 
-  constructor(options: ActorHostOptions, ttlMs: number) {
+  constructor(options: ActorHostOptions) {
     this.#options = options;
-    this.#ttlMs = ttlMs;
+    this.#lease = options.leases.create(options.ttlMs ?? SHORT_TTL_MS, "The right of this process to run actors");
     this.id = options.environment.random.id();
     const { environment, machine } = options;
     this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call) });
@@ -154,82 +136,59 @@ class Membership {
     this.#definitions = new Map(options.definitions.map((definition) => [definition.name, definition]));
   }
 
-  /** Resolves when other processes can run its actors. */
-  get ended(): Promise<void> {
-    const signal = this.#lease?.signal;
-    return new Promise((resolve) => {
-      if (signal === undefined || signal.aborted) resolve();
-      else signal.addEventListener("abort", () => resolve(), { once: true });
-    });
-  }
-
-  /** The time since the last renewal of its lease: more than a time to live if the process was blocked. */
-  get silenceMs(): number {
-    return this.#ttlMs - (this.#lease?.remainingMs ?? this.#ttlMs);
-  }
-
   #statusOf(type: string): StatusAnswer {
     const slots = [...this.#slots.values()].filter((slot) => slot.type === type);
     const all = slots.flatMap(({ actors }) => [...actors.values()].map(({ status }) => status));
     return { host: this.id, type, awake: all.length, busiest: sortByWork(all).slice(0, STATUS_MAX) };
   }
 
-  async join(signal: AbortSignal): Promise<void> {
-    const { environment, definitions, zone, messenger, machine, placement } = this.#options;
-    const host = this.id;
-    const subscribe = async ({ name }: AnyActor): Promise<void> => {
-      const subscription = await retryUntilAvailable(environment, () =>
-        messenger.subscribe(callTopic(name, host), (message) => void this.#receive(message, name), { signal }),
-      );
-      this.#subscriptions.push(subscription);
+  /** Joins the hosts, and runs actors until the lease ends. @throws the reason if the cluster rejects this process */
+  async run(): Promise<void> {
+    const { environment, definitions, messenger, placement } = this.#options;
+    const { signal } = this.#lease;
+    const subscribe = ({ name }: AnyActor): Promise<unknown> => {
+      const receive = (message: unknown): void => void this.#receive(message, name);
+      const topic = callTopic(name, this.id);
+      return retryUntilAvailable(environment, () => messenger.subscribe(topic, receive, { signal }), signal);
     };
-    const subscribed = await Promise.allSettled(definitions.map(subscribe));
-    for (const result of subscribed) if (result.status === "rejected") throw result.reason;
-    const types = definitions.map(({ name, version = 1, prefer = null }) => ({ name, version, prefer }));
-    let requestedMs = 0;
-    await retryUntilAvailable(environment, () => {
-      requestedMs = environment.clock.nowMs();
-      return translateRejections(machine().join({ host, types, zone, ttlMs: this.#ttlMs }, { signal }));
-    });
-    this.#lease = new KeepAlive({
-      environment,
-      what: "The right of this process to run actors",
-      ttlMs: this.#ttlMs,
-      requestedMs,
-      renew: (options) => machine().renew({ host }, options),
-      release: (options) => machine().leave({ host }, options),
-    });
-    this.#removeListener = placement.onChange(() => this.#updateSlots());
-    this.#updateSlots();
+    try {
+      await Promise.all(definitions.map(subscribe));
+      await this.#join(definitions);
+      const stopWatching = placement.onChange(() => this.#updateSlots());
+      this.#updateSlots();
+      if (!signal.aborted) await new Promise<void>((resolve) => onAbort(signal, resolve));
+      stopWatching();
+    } catch (thrown) {
+      const error = signal.aborted ? signal.reason : thrown;
+      if (!hasCode(error, "LOST", "RELEASED")) throw error;
+    } finally {
+      void this.#lease.release();
+      this.#stop();
+    }
   }
 
-  /** Hands the actors over to other processes, each after its present call. */
+  /** Hands the actors over to other processes, each after its present call. Does not wait for the cluster. */
   async leave(): Promise<void> {
-    const lease = this.#lease;
-    if (lease === null) return;
     this.#isLeaving = true;
-    const { environment, zone, machine } = this.#options;
     // A process without types gets no slots.
-    const request = { host: this.id, types: [], zone, ttlMs: this.#ttlMs };
-    await retryUntilAvailable(environment, () => machine().join(request, { signal: lease.signal })).catch(() => {});
+    if (this.#slots.size > 0) this.#join([]).catch(() => {});
     await this.#release([...this.#slots.values()]);
-    await lease.release();
+    void this.#lease.release();
   }
 
-  /** Leaves after a delay, unless the lease ends before. */
-  async leaveAfter(delayMs: number): Promise<void> {
-    if (this.#lease === null) return;
-    const waited = sleep(this.#options.environment, delayMs, this.#lease.signal);
-    await waited.then(() => this.leave()).catch(() => {});
+  #join(definitions: readonly AnyActor[]): Promise<void> {
+    const { environment, zone, machine } = this.#options;
+    const types = definitions.map(({ name, version = 1, prefer = null }) => ({ name, version, prefer }));
+    const options = { lease: this.#lease, signal: this.#lease.signal };
+    const join = () => translateRejections(machine().join({ host: this.id, types, zone }, options));
+    return retryUntilAvailable(environment, join, options.signal);
   }
 
   /** Stops all actors, without waiting for their calls. */
-  async stop(): Promise<void> {
-    this.#removeListener();
+  #stop(): void {
     this.#attempts.stop();
     this.#dueCalls.stop();
     for (const { actors } of this.#slots.values()) for (const actor of [...actors.values()]) actor.stop();
-    await Promise.allSettled(this.#subscriptions.map((subscription) => subscription.close()));
   }
 
   handle(call: ActorCall): Promise<ActorAnswer> {
@@ -288,14 +247,14 @@ class Membership {
   #findSlot(name: string, chain: readonly string[] = []): RunningSlot | null {
     const [type, id] = splitName(name);
     const slot = this.#slots.get(`${type}/${slotOf(id)}`);
-    if (slot === undefined || slot.isDrained || this.#lease?.isHeld !== true) return null;
-    return slot.released === null || this.#isAwaited(chain) ? slot : null;
+    if (slot === undefined || slot.isDrained || !this.#lease.isHeld) return null;
+    return slot.drained === null || this.#isAwaited(chain) ? slot : null;
   }
 
   /** Whether a slot can only be handed over after a call, because one of its actors waits for it. */
   #isAwaited(chain: readonly string[]): boolean {
     if (chain.length === 0) return false;
-    const draining = [...this.#slots.values()].filter(({ released, isDrained }) => released !== null && !isDrained);
+    const draining = [...this.#slots.values()].filter(({ drained, isDrained }) => drained !== null && !isDrained);
     return draining.some(({ actors }) => [...actors.values()].some((actor) => actor.isAwaiting(chain)));
   }
 
@@ -306,15 +265,14 @@ class Membership {
     if (present !== undefined) return present;
     const { environment, machine, getActor } = this.#options;
     const definition = this.#definitions.get(type);
-    const lease = this.#lease?.signal;
-    if (definition === undefined || lease === undefined) throw new TypeError(`this process can't run "${name}"`);
+    if (definition === undefined) throw new TypeError(`this process can't run "${name}"`);
     const actor = new AwakeActor({
       environment,
       definition,
       name,
       id,
       token,
-      lease,
+      lease: this.#lease.signal,
       machine,
       broadcast: (message) => void this.#broadcast(broadcastTopic(type, id), message),
       getActor,
@@ -352,7 +310,7 @@ class Membership {
       const key = `${type}/${number}`;
       let slot = this.#slots.get(key);
       if (slot === undefined || token > slot.token) {
-        slot = { type, slot: number, token, actors: new Map(), replies: new Set(), released: null, isDrained: false };
+        slot = { type, slot: number, token, actors: new Map(), replies: new Set(), drained: null, isDrained: false };
         this.#slots.set(key, slot);
         hasNew = true;
       }
@@ -362,25 +320,25 @@ class Membership {
     if (hasNew) this.#dueCalls.watch();
   }
 
-  /** Gives slots to other processes: at once, or after the present calls of their actors. */
+  /** Gives slots to other processes: at once, or after the present calls of their actors. Resolves after those. */
   #release(slots: readonly RunningSlot[]): Promise<unknown> {
-    const kept = slots.filter(({ released }) => released === null);
+    const kept = slots.filter(({ drained }) => drained === null);
     const idle = kept.filter(({ actors, replies }) => actors.size + replies.size === 0);
     for (const slot of idle) slot.isDrained = true;
-    const released = idle.length > 0 ? this.#sendRelease(idle) : null;
+    if (idle.length > 0) this.#sendRelease(idle);
     for (const slot of kept) {
-      slot.released = slot.isDrained ? released : this.#drain(slot).then(() => this.#sendRelease([slot]));
+      slot.drained = slot.isDrained ? Promise.resolve() : this.#drain(slot).then(() => this.#sendRelease([slot]));
     }
-    return Promise.all(slots.map((slot) => slot.released));
+    return Promise.all(slots.map((slot) => slot.drained));
   }
 
-  async #sendRelease(drained: readonly RunningSlot[]): Promise<void> {
+  #sendRelease(drained: readonly RunningSlot[]): void {
     const { environment, machine } = this.#options;
-    const signal = this.#lease?.signal;
+    const { signal } = this.#lease;
     const slots = drained.map(({ type, slot, token }) => ({ type, slot, token }));
-    await retryUntilAvailable(environment, () =>
-      machine().release({ host: this.id, slots }, signal && { signal }),
-    ).catch(() => {}); // The lease has expired, which releases them as well.
+    const release = () => machine().release({ host: this.id, slots }, { signal });
+    // The end of the lease releases them as well.
+    retryUntilAvailable(environment, release, signal).catch(() => this.#lease.release());
   }
 
   async #drain(slot: RunningSlot): Promise<void> {

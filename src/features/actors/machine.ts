@@ -3,16 +3,17 @@
  *
  * The actors of a type are spread over slots by a hash of their ids. Each slot belongs to one host, a process that runs actors,
  * and has a fencing token, which changes with the owner. A save carries that token, so that a former owner can't save. The owner
- * of a slot changes only after the owner has released it, or the owner's time to live has expired.
+ * of a slot changes only after the owner has released it, or the owner's lease has ended.
  */
 
 import { type CommandContext, changesOf, machine, Rejection } from "../../machine/typed/definition.ts";
 import type { Metric } from "../../platform/codec/prometheus.ts";
-import { checkInteger, checkNames, checkTtl, full, invalid } from "../shared/checks.ts";
+import { checkInteger, checkNames, full, invalid } from "../shared/checks.ts";
 import {
   type CallAttempt,
   type CallStatus,
   forgetOldCalls,
+  GENERATION_MS,
   isCallAttempt,
   newGeneration,
   saveCall,
@@ -36,7 +37,7 @@ import {
 } from "./state.ts";
 
 export interface HostRequest extends Host {
-  /** The id of the host, which it creates at each start. */
+  /** The id of the host, which it creates for each lease. */
   readonly host: string;
 }
 
@@ -79,31 +80,22 @@ export const actors = machine({
     dueCalls: new Map(),
   }),
   key: "name",
-  timerCommands: ["callDue", "expire"],
+  timerCommands: ["callDue", "forgetCalls", "leave"],
   changes: changesOf<SlotChange | DueCall>({ countMax: 65_536 }),
   commands: {
-    /** Adds a host, which gets its share of the slots, or restarts its time to live. */
-    join(state, { host, ...request }: HostRequest, context): void {
-      checkHost(host, request);
+    /** Adds a host until the lease of the call ends, or changes its types. It gets its share of the slots. */
+    join(state, { host, types, zone }: HostRequest, context): void {
+      checkHost(host, { types, zone });
+      context.useReserve();
       if (!state.hosts.has(host) && state.hosts.size >= HOSTS_MAX) throw full("hosts of actors", { hosts: HOSTS_MAX });
-      for (const { name } of request.types) {
+      for (const { name } of types) {
         if (state.types.has(name)) continue;
         if (state.types.size >= TYPES_MAX) throw full("types of actors", { types: TYPES_MAX });
         state.types.set(name, newType());
       }
-      state.hosts.set(host, request);
-      setTimer(host, request, context);
+      state.hosts.set(host, { types, zone });
+      context.attach(host, "leave", { host });
       placeSlots(state, context);
-    },
-
-    /** Restarts the time to live of a host. False if it has expired. */
-    renew(state, { host }: Pick<HostRequest, "host">, context): boolean {
-      const present = state.hosts.get(host);
-      if (present === undefined) return false;
-      setTimer(host, present, context);
-      // Saves are not enough: one that is rejected because there are too many calls changes nothing.
-      forgetOldCalls(state, context.elapsedMs);
-      return true;
     },
 
     /** Gives slots of this host, whose actors have stopped, to the hosts with the fewest. */
@@ -112,15 +104,24 @@ export const actors = machine({
       { host, slots }: Pick<HostRequest, "host"> & { readonly slots: readonly OwnedSlot[] },
       context,
     ): void {
+      context.useReserve();
       for (const slot of slots) releaseSlot(state, host, slot);
       placeSlots(state, context);
     },
 
-    /** Removes a host, whose actors have all stopped. */
-    leave: (state, { host }: Pick<HostRequest, "host">, context) => remove(state, host, context),
+    /** Removes a host whose lease has ended. Others get its slots at once. */
+    leave(state, { host }: Pick<HostRequest, "host">, context): void {
+      state.hosts.delete(host);
+      placeSlots(state, context);
+      for (const type of [...state.types.keys()]) deleteIfUnused(state, type);
+    },
 
-    /** The time to live of a host has expired. Committed by the timer that `setTimer` starts; each renewal restarts it. */
-    expire: (state, { host }: Pick<HostRequest, "host">, context) => remove(state, host, context),
+    /** Saves are not enough to forget old calls: one that is rejected because there are too many changes nothing. */
+    forgetCalls(state, _: undefined, context): void {
+      forgetOldCalls(state, context.elapsedMs);
+      const hasCalls = [state.young, state.old].some(({ calls, deleted }) => calls.size + deleted.size > 0);
+      if (hasCalls) forgetCallsLater(context);
+    },
 
     /**
      * Saves an actor, and returns its new revision. Rejected with `LOST` if the slot has another owner, and with `REPEATED` if one
@@ -135,7 +136,7 @@ export const actors = machine({
       if (slot === undefined || owners?.get(number) === null || tokens?.get(number) !== token) {
         throw new Rejection("LOST", undefined, `Another process runs "${name}".`);
       }
-      forgetOldCalls(state, context.elapsedMs);
+      makeRoomForCalls(state, context);
       const before = slot.actors.get(id);
       // Without a last save any revision fits: a destroyed actor can stay awake until its deletion is forgotten.
       const last = before ?? findDeleted(state, name);
@@ -165,9 +166,10 @@ export const actors = machine({
      * Returns the status of a call that has changed nothing. If it is new, this attempt and earlier ones can no longer
      * be saved.
      */
-    closeCall(state, { name, call }: CallRequest, { elapsedMs }): CallStatus {
+    closeCall(state, { name, call }: CallRequest, context): CallStatus {
       checkCall(call);
-      forgetOldCalls(state, elapsedMs);
+      context.useReserve();
+      makeRoomForCalls(state, context);
       const status = statusOf(state, name, call);
       if (status.type === "new") saveCall(state, name, call, null);
       return status;
@@ -208,8 +210,7 @@ export const actors = machine({
     },
 
     /** Returns the hosts. */
-    hosts: (state) =>
-      [...state.hosts].map(([host, { types, zone, ttlMs }]): HostRequest => ({ host, types, zone, ttlMs })),
+    hosts: (state) => [...state.hosts].map(([host, { types, zone }]): HostRequest => ({ host, types, zone })),
   },
   metrics: ({ hosts, types }): readonly Metric[] => [
     {
@@ -234,9 +235,8 @@ function checkCall(call: CallAttempt): void {
   if (!isCallAttempt(call)) throw invalid("The lane, number or attempt of a call is invalid.");
 }
 
-function checkHost(host: unknown, { types, zone, ttlMs }: Host): void {
+function checkHost(host: unknown, { types, zone }: Host): void {
   checkNames(host);
-  checkTtl(ttlMs);
   if (zone !== null) checkNames(zone);
   if (types.length > TYPES_MAX) throw invalid(`A process can run at most ${TYPES_MAX} types of actors.`);
   for (const { name, version, prefer } of types) {
@@ -246,17 +246,13 @@ function checkHost(host: unknown, { types, zone, ttlMs }: Host): void {
   }
 }
 
-const setTimer = (host: string, { ttlMs }: Host, context: CommandContext<SlotChange>): void =>
-  context.setTimer(host, ttlMs, "expire", { host }, { monotonic: true });
+const forgetCallsLater = (context: CommandContext<never>): void =>
+  context.setTimer("forget calls", GENERATION_MS / 2, "forgetCalls");
 
-/** Removes a host. Others get its slots at once. False if there was none. */
-function remove(state: State, host: string, context: CommandContext<SlotChange>): boolean {
-  const existed = state.hosts.delete(host);
-  context.clearTimer(host);
-  if (!existed) return false;
-  placeSlots(state, context);
-  for (const type of [...state.types.keys()]) deleteIfUnused(state, type);
-  return true;
+/** Forgets old calls. The first call of a generation starts the timer that does so if no other call follows. */
+function makeRoomForCalls(state: State, context: CommandContext<never>): void {
+  forgetOldCalls(state, context.elapsedMs);
+  if (state.young.bytes === 0) forgetCallsLater(context);
 }
 
 /** Deletes a type that no host runs, and that has no saved actors. A host that leaves still runs actors until it releases them. */

@@ -13,7 +13,6 @@ export interface HostedType {
 export interface Host {
   readonly types: readonly HostedType[];
   readonly zone: string | null;
-  readonly ttlMs: number;
 }
 
 /** A method that an actor has scheduled. */

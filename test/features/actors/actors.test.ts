@@ -556,6 +556,7 @@ async function withHost(
     messenger: { publish, subscribe: (topic, onMessage, options) => client.subscribe(topic, onMessage, options) },
     definitions: [definition],
     zone: null,
+    leases: client.leases,
     machine: () => client.machine(actors),
   });
   await body().finally(() => host.close());

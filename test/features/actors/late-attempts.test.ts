@@ -1,6 +1,7 @@
 /** A call takes effect once, also if one of its attempts arrives after the caller has its answer. */
 
 import * as assert from "uvu/assert";
+import { SHORT_TTL_MS } from "../../../src/client/leases.ts";
 import { Attempts, REPEATED_MAX } from "../../../src/features/actors/attempts.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { actors } from "../../../src/features/actors/machine.ts";
@@ -52,6 +53,7 @@ const createCaller = async (client: Client, publish: Messenger["publish"]): Prom
     messenger: { publish, subscribe: (topic, onMessage, options) => client.subscribe(topic, onMessage, options) },
     definitions: [],
     zone: null,
+    leases: client.leases,
     machine: () => client.machine(actors),
   });
 
@@ -187,7 +189,7 @@ test(
     await using cluster = await testCluster({ ...MOSTLY_IDLE, actors: [counter, job] });
     await cluster.client.actor(job, "1").start();
     await sleep(100);
-    virtualHost?.block(1_000);
+    virtualHost?.block(SHORT_TTL_MS);
     await passGenerations(() => cluster.client.actor(counter, "b").add());
     resumed.resolve();
     await sleep(1_000);

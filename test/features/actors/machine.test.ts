@@ -10,17 +10,20 @@ import { TestMachine } from "../test-machine.ts";
 
 const test = suite("actors: machine");
 
-const TTL_MS = 1_000;
 const newMachine = () => new TestMachine(actors);
 type Machine = ReturnType<typeof newMachine>;
 
+/** Each host has a lease with its name. */
 const join = (machine: Machine, host: string, { version = 1, zone = "", prefer = "" } = {}): void =>
-  machine.command("join", {
+  machine.command(
+    "join",
+    {
+      host,
+      types: [{ name: "room", version, prefer: prefer || null }],
+      zone: zone || null,
+    },
     host,
-    types: [{ name: "room", version, prefer: prefer || null }],
-    zone: zone || null,
-    ttlMs: TTL_MS,
-  });
+  );
 const slotsOf = (machine: Machine): readonly SlotOwner[] => decodeSlots(machine.query("placement", { name: "room/" }));
 const ownerOf = (machine: Machine, id: string): SlotOwner => {
   const found = slotsOf(machine).find(({ slot }) => slot === slotOf(id));
@@ -86,19 +89,16 @@ test("the first host gets all slots, and each further host its share, a few at a
   assert.ok(Math.max(...steps) <= 16, `${steps}`);
 });
 
-test("the slots of an expired host go to the others at once, with new fencing tokens", () => {
+test("the slots of a host whose lease has ended go to the others at once, with new fencing tokens", () => {
   const machine = newMachine();
   join(machine, "a");
   join(machine, "b");
   const before = ownerOf(machine, "lobby");
-  machine.advance(TTL_MS / 2);
-  assert.is(machine.command("renew", { host: "b" }), true);
-  machine.advance(TTL_MS / 2);
+  machine.endLease("a");
   assert.equal(countsOf(machine), { b: SLOTS });
   assert.ok(ownerOf(machine, "lobby").token > before.token);
-  assert.is(machine.command("renew", { host: "a" }), false);
   machine.command("save", saveRequest(machine));
-  machine.advance(TTL_MS);
+  machine.endLease("b");
   assert.equal(countsOf(machine), { null: SLOTS });
 });
 
@@ -107,7 +107,7 @@ test("a former owner can't save, and learns that it has lost the actor", () => {
   join(machine, "a");
   const stale = saveRequest(machine);
   assert.is(machine.command("save", stale), 1);
-  machine.advance(TTL_MS);
+  machine.endLease("a");
   join(machine, "b");
   assert.throws(() => machine.command("save", { ...stale, revision: 1 }), /LOST/);
   assert.is(machine.command("save", saveRequest(machine, { revision: 1 })), 2);
@@ -131,7 +131,7 @@ test("a call takes effect once, whichever process repeats it", () => {
   join(machine, "a");
   const results = [[callOf(), Uint8Array.of(7)]] as const;
   machine.command("save", saveRequest(machine, { results }));
-  machine.advance(TTL_MS);
+  machine.endLease("a");
   join(machine, "b");
   assert.throws(() => machine.command("save", saveRequest(machine, { revision: 1, results })), /REPEATED/);
   const status = machine.query("status", { name, call: callOf({ attempt: 2 }) });
@@ -223,7 +223,7 @@ test("a host that gets a slot reads the calls that fell due without a host, page
     const actor = withTimers(...Array.from({ length: 100 }, (_, atMs) => timerAt(atMs)));
     machine.command("save", saveRequest(machine, { name: `room/${i}`, token: ownerOf(machine, `${i}`).token, actor }));
   }
-  machine.command("leave", { host: "a" });
+  machine.endLease("a");
   machine.advance(100);
   join(machine, "b");
   const first = machine.query("dueCalls", { host: "b", after: "" });
@@ -245,21 +245,21 @@ test("slots stay in the preferred zone as long as a host of it lives", () => {
   join(machine, "b", { zone: "us", prefer: "us" });
   while (releaseMoving(machine, "a") > 0);
   assert.equal(countsOf(machine), { b: SLOTS });
-  machine.command("leave", { host: "b" });
+  machine.endLease("b");
   assert.equal(countsOf(machine), { a: SLOTS });
 });
 
 test("a type of actors is deleted when no host runs it and none of its actors was saved", () => {
   const machine = newMachine();
   const joinWith = (name: string): void =>
-    machine.command("join", { host: "a", types: [{ name, version: 1, prefer: null }], zone: null, ttlMs: TTL_MS });
+    machine.command("join", { host: "a", types: [{ name, version: 1, prefer: null }], zone: null }, "a");
   for (let i = 0; i < 200; i++) {
     joinWith(`type-${i}`);
-    machine.command("leave", { host: "a" });
+    machine.endLease("a");
   }
   join(machine, "a");
   machine.command("save", saveRequest(machine));
-  machine.command("leave", { host: "a" });
+  machine.endLease("a");
   assert.is(machine.query("load", { name: "room/lobby" }).revision, 1);
 });
 
@@ -267,23 +267,22 @@ test("a host that leaves keeps its slots until it has released them, whatever ot
   const machine = newMachine();
   join(machine, "a");
   const { token } = ownerOf(machine, "lobby");
-  machine.command("join", { host: "a", types: [], zone: null, ttlMs: TTL_MS }); // Its present calls still run.
+  machine.command("join", { host: "a", types: [], zone: null }, "a"); // Its present calls still run.
   join(machine, "b");
-  machine.command("leave", { host: "b" });
+  machine.endLease("b");
   assert.equal([ownerOf(machine, "lobby").owner, ownerOf(machine, "lobby").token], ["a", token]);
-  machine.command("leave", { host: "a" });
+  machine.endLease("a");
   assert.equal(slotsOf(machine), []);
 });
 
 test("old calls are forgotten without a save, which may be rejected because there are too many", () => {
   const machine = newMachine();
   save(machine, [callOf()]);
-  for (let i = 0; i < 2; i++) {
-    machine.advance(GENERATION_MS);
-    join(machine, "a");
-    machine.command("renew", { host: "a" });
-  }
+  machine.advance(GENERATION_MS);
+  assert.is(statusOf(machine, callOf()), "saved");
+  machine.advance(GENERATION_MS);
   assert.is(statusOf(machine, callOf()), "forgotten");
+  assert.is(machine.timers, 0, "without calls, nothing is written");
 });
 
 test("the calls of scheduled methods leave room for others, such as the one that cancels them", () => {

@@ -224,6 +224,16 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "host-outlives-its-lease",
+    rule: "A host of actors is removed when its lease ends.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["resources-released", "calls-answered"],
+    edits: [
+      { file: "features/actors/machine.ts", find: '      context.attach(host, "leave", { host });\n', replace: "" },
+    ],
+  },
+  {
     name: "forwarded-call-runs-again",
     rule: "If a method runs again, the calls that it makes take effect once.",
     profile: "adversarial",

@@ -60,7 +60,7 @@ export class ActorLog implements GrantLog {
       if (event.result.type === "done") this.#checkSave(event.args as SaveRequest);
       return;
     }
-    if (event.type === "command" && ["renew", "closeCall"].includes(event.name)) return;
+    if (event.type === "command" && event.name === "closeCall") return;
     const slots = machine.query("placement", { name: NAMES[0] }) as SlotChange;
     for (const slot of decodeSlots(slots)) this.#updateOwner(slot);
   }

@@ -1,5 +1,6 @@
 /** Clients that run virtual actors, and call those of each other: one call after the other, or many at once. */
 
+import { SHORT_TTL_MS } from "../../../../client/leases.ts";
 import { Actors } from "../../../../features/actors/client.ts";
 import type { ActorClient } from "../../../../features/actors/definition.ts";
 import { actors } from "../../../../features/actors/machine.ts";
@@ -29,6 +30,8 @@ const TIMEOUTS_MS = [150, 600, 3_000, 3_000];
 const REFUSED_SHARES = [0.05, 0.1, 0.5];
 const ACTOR_COUNTS = [2, 3, KEPT_IDS.length];
 const HOST_COUNTS = [2, 2, 3, 5];
+/** Few faults last long enough to end a lease with the default time to live. */
+const TTLS_MS = [600, 600, 1_200, SHORT_TTL_MS];
 /** The share of messages that are late without a fault, as if they had waited at a former leader. */
 const LATE_SHARES = [0, 0, 0.03, 0.2];
 /** The most calls of one operation. */
@@ -81,6 +84,7 @@ class ActorWorkload implements FeatureWorkload {
   readonly #refusedShare: number;
   readonly #lateShare: number;
   readonly #hostCount: number;
+  readonly #ttlMs: number;
   readonly #ids: readonly string[];
   readonly #observedSignals = new WeakSet<AbortSignal>();
   readonly #members = new Map<Worker["client"], Member>();
@@ -103,6 +107,7 @@ class ActorWorkload implements FeatureWorkload {
     this.#refusedShare = context.prng.pick(REFUSED_SHARES);
     this.#lateShare = context.prng.pick(LATE_SHARES);
     this.#hostCount = context.prng.pick(HOST_COUNTS);
+    this.#ttlMs = context.prng.pick(TTLS_MS);
     this.#ids = KEPT_IDS.slice(0, context.prng.pick(ACTOR_COUNTS));
   }
 
@@ -168,6 +173,8 @@ class ActorWorkload implements FeatureWorkload {
       messenger: createLateMessenger(worker, this.#lateShare),
       definitions: isHost ? [journal] : [],
       zone: null,
+      leases: client.leases,
+      ttlMs: this.#ttlMs,
       machine: () => client.machine(actors),
     });
     const member = { worker, journal, actors: started, isHost };

@@ -1,0 +1,96 @@
+/** Processes that run actors, and their leases. */
+
+import * as assert from "uvu/assert";
+import { SHORT_TTL_MS } from "../../../src/client/leases.ts";
+import { actor } from "../../../src/index.ts";
+import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep, virtualHost } from "../../support/virtual-time.ts";
+import { countEntries } from "../clients.ts";
+
+const test = virtualSuite("actors: host");
+
+const owner = actor({
+  name: "owner",
+  state: () => ({ calls: 0 }),
+  methods: { token: ({ state, token }) => ++state.calls && token },
+});
+
+/** Calls some actors, and returns the fencing tokens of their owners. */
+const callAll = ({ client }: TestCluster): Promise<number[]> =>
+  Promise.all(Array.from({ length: 12 }, (_, i) => client.actor(owner, `${i}`).token()));
+
+/** Starts three nodes, and waits until each has its share of the actors. */
+async function startCluster(): Promise<TestCluster> {
+  const cluster = await testCluster({ actors: [owner] });
+  await sleep(500);
+  await callAll(cluster);
+  return cluster;
+}
+
+/** Returns the virtual time that a function takes. */
+async function measure(run: () => Promise<unknown>): Promise<number> {
+  const startMs = performance.now();
+  await run();
+  return performance.now() - startMs;
+}
+
+test("idle hosts and their waiting workers write only the renewals of one lease each", async () => {
+  await using cluster = await startCluster();
+  for (const id of cluster.ids)
+    cluster
+      .node(id)
+      .client.queue("q")
+      .work(() => {}, { concurrency: 20 });
+  await sleep(100);
+  assert.ok((await countEntries(cluster, () => sleep(SHORT_TTL_MS))) <= 10);
+});
+
+test("hosts keep their actors if they are blocked for 3 seconds", async () => {
+  await using cluster = await startCluster();
+  const tokens = await callAll(cluster);
+  await sleep(1_100); // Shortly before a renewal.
+  virtualHost?.block(3_000);
+  await sleep(100);
+  assert.equal(await callAll(cluster), tokens);
+});
+
+test("hosts that have lost their leases run actors again as soon as the cluster is back", async () => {
+  await using cluster = await startCluster();
+  const before = await callAll(cluster);
+  cluster.partition(...cluster.ids.map((id) => [id]));
+  await sleep(SHORT_TTL_MS);
+  cluster.heal();
+  await cluster.client.put("back", "1");
+  assert.ok((await measure(() => callAll(cluster))) < 1_500);
+  assert.ok((await callAll(cluster)).every((token) => token > Math.max(...before)));
+});
+
+test("the actors of a killed host move within its time to live, however often the leader changes", async () => {
+  await using cluster = await startCluster();
+  cluster.kill("n3");
+  const moved = measure(() => callAll(cluster));
+  for (let i = 0; i < 10; i++) {
+    await sleep(500);
+    await cluster.client.cluster.transferLeadership((await cluster.leader()).id === "n1" ? "n2" : "n1");
+  }
+  const movedMs = await moved;
+  assert.ok(movedMs > 3_000 && movedMs < SHORT_TTL_MS + 500, `${movedMs} ms`);
+});
+
+test("an orderly stop hands the actors over at once, and does not wait for a cluster that is gone", async () => {
+  await using cluster = await startCluster();
+  assert.ok(
+    (await measure(() =>
+      cluster
+        .node("n1")
+        .client.close()
+        .then(() => callAll(cluster)),
+    )) < 200,
+  );
+  const { client } = cluster.node("n2");
+  cluster.partition(...cluster.ids.map((id) => [id]));
+  assert.ok((await measure(() => client.close())) < 2_000);
+});
+
+test.run();
