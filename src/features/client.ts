@@ -33,6 +33,7 @@ import { type ConnectOptions, TOKEN_OPTIONS, type TokenOptions } from "./options
 import { type Queue, WorkQueue } from "./queue/client.ts";
 import type { QueueClientOptions } from "./queue/job.ts";
 import { queues } from "./queue/machine.ts";
+import { OpenJobs } from "./queue/open-jobs.ts";
 import type { QueueOptions } from "./queue/options.ts";
 import { RATE_LIMIT_OPTIONS, type RateLimiter, rateLimiter } from "./rate-limit/client.ts";
 import type { RateLimit } from "./rate-limit/machine.ts";
@@ -86,7 +87,8 @@ export class Client extends BaseClient {
     this.#barriers = { environment, handles, machine: () => actor.machine(barriers) };
     this.#queues = {
       environment,
-      handles,
+      leases: actor.leases,
+      openJobs: new OpenJobs(environment, () => actor.machine(queues)),
       machine: () => actor.machine(queues),
       publish: (topic, event, options) => actor.topics.publish(topic, event, options),
       subscribe: (topic, onEvent, options) => actor.topics.subscribe(topic, onEvent, options),
@@ -451,8 +453,8 @@ export class Client extends BaseClient {
   async #close(): Promise<void> {
     const handedOver = this.#actors.close();
     if (handedOver !== null) await handedOver;
-    const released = this.releaseAll();
-    if (released !== null) await released;
+    const releases = [this.#queues.openJobs.close(), this.releaseAll()];
+    for (const released of releases) if (released !== null) await released;
     await this.#actor.close();
   }
 }

@@ -1,7 +1,9 @@
 /** Work queues: clients add jobs, and other clients take and acknowledge them. */
 
 import { closableIterator } from "../../client/closable-iterator.ts";
-import { abortedError } from "../../client/errors.ts";
+import { abortedError, closedError } from "../../client/errors.ts";
+import type { LeaseHandle } from "../../client/lease.ts";
+import { SHORT_TTL_MS } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import {
   CALL_OPTIONS,
@@ -11,12 +13,13 @@ import {
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
-import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { checkOptions, rejectInvalid } from "../../platform/options.ts";
+import { isAborted } from "../../platform/runtime/abort.ts";
 import { parseCron } from "../schedule/cron.ts";
 import { joinNames } from "../shared/checks.ts";
-import { type GrantRequest, isAborted, requestGrant } from "../shared/grant.ts";
 import { retryUntilAvailable, translateRejections } from "../shared/retry.ts";
+import { nextChange } from "../shared/watch-state.ts";
 import {
   decodeItem,
   encodePlain,
@@ -26,7 +29,6 @@ import {
   type QueueEvent,
   readItem,
   TakenJob,
-  type TakerId,
 } from "./job.ts";
 import type { queues } from "./machine.ts";
 import {
@@ -37,7 +39,7 @@ import {
   SCHEDULE_OPTIONS,
   type ScheduleOptions,
 } from "./options.ts";
-import { type AssignedJob, resultTopic } from "./state.ts";
+import { resultTopic } from "./state.ts";
 import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker.ts";
 
 /** A schedule of a queue. */
@@ -133,8 +135,6 @@ export interface Queue<T> {
   status(options?: ReadOptions): Promise<QueueStatus>;
 }
 
-/** The time to live of the position of a waiting client. */
-const WAITING_TTL_MS = 15_000;
 const DEAD_PAGE_MAX = 100;
 const RETURNED_MS = 1_000;
 
@@ -177,18 +177,35 @@ export class WorkQueue<T> implements Queue<T> {
     }
   }
 
+  /** Waits for a job, attached to the lease of the client. The job itself has a deadline instead. */
   async #take({ signal }: { readonly signal?: AbortSignal }): Promise<TakenJob<T>> {
-    const { environment, handles } = this.#client;
-    const { visibleMs } = this.#options;
-    const options = { environment, handles, ttlMs: WAITING_TTL_MS, grantTtlMs: visibleMs, signal, wait: true };
-    let taker: TakerId = { queue: this.#name, taker: "" };
-    const grant = await requestGrant(options, (owner) => {
-      taker = { queue: this.#name, taker: owner };
-      return this.#takeRequest(taker);
-    });
-    if (grant === null) throw new ConclaveError("LOST", `The request for a job of "${this.#name}" has expired.`);
-    const { granted, requestedMs } = grant;
-    return handles.add(new TakenJob<T>(this.#client, taker, granted, { visibleMs, requestedMs }));
+    const { environment, leases, openJobs } = this.#client;
+    const { visibleMs, attemptsMax } = this.#options;
+    // The same for all attempts, so that a job is not lost with an answer.
+    const taker = { queue: this.#name, taker: environment.random.id() };
+    const request = { ...taker, visibleMs, attemptsMax, wait: true };
+    const attempt = async (lease: LeaseHandle, ended: AbortSignal): Promise<TakenJob<T>> => {
+      for (let lateToken = 0; ; ) {
+        const requestedMs = environment.clock.nowMs();
+        openJobs.takers.set(taker, null);
+        const { job, revision } = await translateRejections(this.#machine.take(request, { lease, signal: ended }));
+        if (!openJobs.takers.has(taker)) throw closedError();
+        if (job === null) {
+          openJobs.takers.delete(taker);
+          // The change does not include the job: changes are kept for a while, and jobs may be large.
+          await nextChange(this.#machine, joinNames(taker.queue, taker.taker), revision, ended);
+        } else if (environment.clock.nowMs() - requestedMs < visibleMs / 2 || job.token === lateToken) {
+          lease.forget();
+          return new TakenJob<T>(this.#client, taker, job, { visibleMs, requestedMs });
+        } else lateToken = job.token; // Asks once more, which restarts its deadline.
+      }
+    };
+    try {
+      return (await leases.acquire({ ttlMs: SHORT_TTL_MS, signal, wait: true }, attempt)).result;
+    } catch (error) {
+      void openJobs.release(taker);
+      throw error;
+    }
   }
 
   jobs(options: { readonly signal?: AbortSignal } = {}): AsyncIterableIterator<Job<T>> {
@@ -219,7 +236,7 @@ export class WorkQueue<T> implements Queue<T> {
         const reason = outcome.type === "failed" ? (outcome.reason ?? "it has failed too often") : "it is unknown";
         throw new ConclaveError("JOB_FAILED", `Job "${id}" has no result: ${reason}.`);
       }
-      await this.#whenEnded(id, outcome.revision + 1, options);
+      await nextChange(this.#machine, resultTopic(this.#name, id), outcome.revision, options.signal);
     }
   }
 
@@ -305,39 +322,7 @@ export class WorkQueue<T> implements Queue<T> {
     }
   }
 
-  async #whenEnded(id: string, fromRevision: number, options: CallOptions): Promise<void> {
-    try {
-      const topic = resultTopic(this.#name, id);
-      for await (const _ended of this.#machine.changes({ topic, fromRevision, ...options })) return;
-    } catch (error) {
-      // The change may no longer be kept.
-      if (!hasCode(error, "COMPACTED")) throw error;
-    }
-  }
-
   get #machine(): ClientOf<typeof queues> {
     return this.#client.machine();
-  }
-
-  #takeRequest(taker: TakerId): GrantRequest<AssignedJob> {
-    const { visibleMs, attemptsMax } = this.#options;
-    return {
-      submit: async (options) => {
-        const request = { ...taker, visibleMs, attemptsMax, ttlMs: WAITING_TTL_MS, wait: true };
-        const { job, revision } = await translateRejections(this.#machine.take(request, options));
-        return { granted: job, revision };
-      },
-      // The change does not include the job: changes are kept for a while, and jobs may be large.
-      notified: async (fromRevision, signal) => {
-        const topic = joinNames(taker.queue, taker.taker);
-        for await (const _assigned of this.#machine.changes({ topic, fromRevision, signal })) break;
-        return null;
-      },
-      renew: async (options) => {
-        const renewed = await this.#machine.renew(taker, options);
-        return renewed && { granted: renewed.job };
-      },
-      cancel: (options) => this.#machine.leave(taker, options),
-    };
   }
 }

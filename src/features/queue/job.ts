@@ -3,6 +3,8 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { invalidArgument } from "../../client/errors.ts";
+import { safeTtlMs } from "../../client/lease.ts";
+import type { Leases } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
@@ -12,12 +14,11 @@ import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { tracing } from "../../platform/runtime/tracing.ts";
 import { ExpiringSignal } from "../shared/expiring-signal.ts";
-import { releaseBeforeExpiry, safeTtlMs } from "../shared/keep-alive.ts";
-import type { Handle, OpenHandles } from "../shared/open-handles.ts";
 import { translateRejections } from "../shared/retry.ts";
 import { traceUntilAborted } from "../shared/trace.ts";
 import { type queues, REASON_LENGTH_MAX } from "./machine.ts";
-import type { AssignedJob, PendingSchedule } from "./state.ts";
+import type { OpenJobs } from "./open-jobs.ts";
+import type { AssignedJob, OfTaker, PendingSchedule } from "./state.ts";
 
 /** Options of `nack`. */
 export interface NackOptions extends CallOptions {
@@ -76,18 +77,14 @@ export const eventTopic = (queue: string): string => `${queue}:events`;
 
 export interface QueueClientOptions {
   readonly environment: ClientEnvironment;
-  readonly handles: OpenHandles;
+  readonly leases: Pick<Leases, "acquire">;
+  readonly openJobs: OpenJobs;
   machine(): ClientOf<typeof queues>;
   publish(topic: string, event: unknown, options: CallOptions): Promise<unknown>;
   subscribe(topic: string, onEvent: (event: QueueEvent) => void, options: SubscribeOptions): Promise<Subscription>;
 }
 
-export interface TakerId {
-  readonly queue: string;
-  readonly taker: string;
-}
-
-export class TakenJob<T> implements Job<T>, Handle {
+export class TakenJob<T> implements Job<T> {
   readonly id: string;
   readonly item: T;
   /** Why the item can't be read; null if it can. */
@@ -97,13 +94,13 @@ export class TakenJob<T> implements Job<T>, Handle {
   /** The schedule that waits for this client to compute its next time. */
   readonly schedule: PendingSchedule | undefined;
   readonly #client: QueueClientOptions;
-  readonly #taker: TakerId;
+  readonly #taker: OfTaker;
   readonly #visibleMs: number;
   readonly #expiringSignal: ExpiringSignal;
 
   constructor(
     client: QueueClientOptions,
-    taker: TakerId,
+    taker: OfTaker,
     { id, item, attempt, token, schedule }: AssignedJob,
     { visibleMs, requestedMs }: { readonly visibleMs: number; readonly requestedMs: number },
   ) {
@@ -117,6 +114,9 @@ export class TakenJob<T> implements Job<T>, Handle {
     this.#visibleMs = visibleMs;
     const { clock } = client.environment;
     this.#expiringSignal = new ExpiringSignal(clock, requestedMs + safeTtlMs(visibleMs), () => this.#lostError());
+    const { takers } = client.openJobs;
+    takers.set(taker, () => this.#expiringSignal.abort(this.#releasedError()));
+    this.signal.addEventListener("abort", () => takers.delete(taker), { once: true });
     traceUntilAborted(tracing.job, { queue: taker.queue, id, attempt }, this.signal);
   }
 
@@ -157,19 +157,15 @@ export class TakenJob<T> implements Job<T>, Handle {
     const { environment } = this.#client;
     if (this.#expiringSignal.hasExpired) throw this.#lostError();
     const requestedMs = environment.clock.nowMs();
-    const renewed = await this.#client.machine().renew(this.#taker, options);
-    if (renewed?.job?.token === this.token) this.#expiringSignal.extend(requestedMs + safeTtlMs(this.#visibleMs));
+    const isTaken = await this.#client.machine().extend(this.#takenJob, options);
+    if (isTaken) this.#expiringSignal.extend(requestedMs + safeTtlMs(this.#visibleMs));
     else this.#expiringSignal.abort(this.#lostError());
     if (this.#expiringSignal.hasExpired) throw this.#lostError();
   }
 
-  /** Returns the job when the client is closed. The attempt does not count. */
-  async release(): Promise<void> {
-    const { environment } = this.#client;
-    this.#expiringSignal.abort(this.#releasedError());
-    await releaseBeforeExpiry(environment, this.#visibleMs, (options) =>
-      this.#client.machine().leave(this.#taker, options),
-    );
+  /** Returns the job, unless it has ended. The attempt does not count. */
+  release(): Promise<void> {
+    return this.#client.openJobs.release(this.#taker);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

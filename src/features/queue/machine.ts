@@ -1,7 +1,7 @@
 /**
  * Work queues as a replicated state machine. A taken job is invisible to others for a time, and visible again if it is not
  * acknowledged by then. After too many failed attempts it becomes a dead letter. Clients that find no job wait in the queue of
- * takers. The log decides about all times, by timers of the leader.
+ * takers, as long as their leases live.
  */
 
 import { changesOf, machine } from "../../machine/typed/definition.ts";
@@ -14,7 +14,6 @@ import { scheduleCommands } from "./schedules.ts";
 import {
   type AssignedJob,
   addJob,
-  addWaitingTaker,
   assign,
   bytesOf,
   checkItem,
@@ -39,7 +38,7 @@ import {
   removeDeadLetter,
   removeJob,
   removeTaker,
-  restartTimer,
+  restartDeadline,
   type State,
   type TakeOptions,
   unassign,
@@ -89,7 +88,7 @@ export const queues = machine({
   version: 1,
   state: newState,
   key: "queue",
-  timerCommands: ["delayElapsed", "jobExpired", "scheduleDue", "takerExpired"],
+  timerCommands: ["delayElapsed", "jobExpired", "scheduleDue"],
   changes: changesOf<QueueChange>({ countMax: 65_536 }),
   metrics: metricsOf,
   commands: {
@@ -118,46 +117,53 @@ export const queues = machine({
 
     /**
      * Takes the job with the lowest priority that has been ready longest. If there is none and `wait` is true, adds the taker to
-     * the waiting ones.
+     * the waiting ones until the lease of the call ends. A taker fetches the job that it is assigned by calling this again.
      */
     take(
       state,
-      { queue: name, taker, wait, visibleMs, attemptsMax, ttlMs }: OfTaker & TakeOptions & { readonly wait: boolean },
+      { queue: name, taker, wait, visibleMs, attemptsMax }: OfTaker & TakeOptions & { readonly wait: boolean },
       context,
     ): { readonly job: AssignedJob | null; readonly revision: number } {
       checkNames(name, taker);
-      const options = { visibleMs, attemptsMax, ttlMs };
-      checkTakeOptions(options);
-      const { revision } = context;
+      checkTtl(visibleMs, "visibleMs");
+      checkInteger("attemptsMax", attemptsMax, 1, ATTEMPTS_MAX);
+      context.useReserve();
       const queue = getOrCreateQueue(state, name);
-      // The client has not received the first answer. It counts its time from this retry on.
-      if (queue.takers.has(taker)) return { job: restartTimer(queue, taker, context), revision };
-      const id = queue.isPaused ? null : firstReady(queue);
+      const isKnown = queue.takers.has(taker);
+      const id = isKnown || queue.isPaused ? null : firstReady(queue);
       if (id !== null) {
-        queue.takers.set(taker, { ...options, position: null, job: null });
+        queue.takers.set(taker, { visibleMs, attemptsMax, position: null, job: null });
         assign(queue, taker, id, context);
-        return { job: restartTimer(queue, taker, context), revision };
+      } else if (wait && !isKnown) {
+        if (queue.waiting.at.size >= WAITING_MAX) throw full("waiting takers", { waiting: WAITING_MAX });
+        queue.takers.set(taker, { visibleMs, attemptsMax, position: append(queue.waiting, taker), job: null });
       }
-      if (wait && queue.waiting.at.size >= WAITING_MAX) throw full("waiting takers", { waiting: WAITING_MAX });
-      if (wait) addWaitingTaker(queue, taker, options, context);
-      deleteIfEmpty(state, queue);
-      return { job: null, revision };
+      // The client counts the time for its job from this call on, also if it has lost an earlier answer.
+      const job = restartDeadline(queue, taker, context);
+      if (job === null && wait) context.attach(joinNames(name, taker), "leave", { queue: name, taker });
+      else if (job === null) deleteIfEmpty(state, queue);
+      else if (isKnown) context.detach(joinNames(name, taker));
+      return { job, revision: context.revision };
     },
 
-    /** Restarts the timer of a taker, for its job or its position. Null if it has neither. */
-    renew(state, { queue: name, taker }: OfTaker, context): { readonly job: AssignedJob | null } | null {
-      const queue = state.queues.get(name);
-      return queue?.takers.has(taker) === true ? { job: restartTimer(queue, taker, context) } : null;
+    /** Restarts the deadline of a job. False if another taker has it. */
+    extend(state, job: OfTakenJob, context): boolean {
+      context.useReserve();
+      const queue = queueWithTaken(state, job);
+      if (queue !== null) restartDeadline(queue, job.taker, context);
+      return queue !== null;
     },
 
     /** Stops waiting, or returns a job as if it had never been taken. False if the taker had neither. */
     leave(state, taker: OfTaker, context): boolean {
+      context.useReserve();
       return removeTaker(state, taker, context);
     },
 
     /** Acknowledges a job, which is then deleted. False if another taker has it or has acknowledged it. */
     ack(state, { result = null, ...job }: OfTakenJob & { readonly result?: Uint8Array | null }, context): boolean {
       if (result !== null) checkItem(result, RESULT_BYTES_MAX);
+      context.useReserve();
       const { queue: name, id, token } = job;
       const queue = queueWithTaken(state, job);
       // A retry of an acknowledgement whose answer was lost succeeds again.
@@ -197,6 +203,7 @@ export const queues = machine({
     ): boolean {
       checkDelay(delayMs);
       checkReason(reason);
+      context.useReserve();
       const queue = queueWithTaken(state, job);
       if (queue !== null) failAttempt(queue, job.id, { delayMs, reason }, context);
       return queue !== null;
@@ -244,15 +251,10 @@ export const queues = machine({
       if (queue !== undefined) makeReady(queue, id, append, context);
     },
 
-    /** A job was not acknowledged in time. Committed by the timer that `restartTimer` starts. */
+    /** A job was not acknowledged in time. Committed by the timer that `restartDeadline` starts. */
     jobExpired(state, job: OfTakenJob, context): void {
       const queue = queueWithTaken(state, job);
       if (queue !== null) failAttempt(queue, job.id, { delayMs: 0, reason: "not acknowledged in time" }, context);
-    },
-
-    /** A taker has not renewed its position, or not fetched its job. Committed by the timer that `restartTimer` starts. */
-    takerExpired(state, taker: OfTaker, context): void {
-      removeTaker(state, taker, context);
     },
   },
   queries: {
@@ -347,9 +349,3 @@ function checkReason(reason: unknown): void {
 }
 
 const checkDelay = (delayMs: unknown): void => checkNumber("delayMs", delayMs, 0, DELAY_MS_MAX);
-
-function checkTakeOptions({ visibleMs, attemptsMax, ttlMs }: TakeOptions): void {
-  checkTtl(visibleMs, "visibleMs");
-  checkTtl(ttlMs);
-  checkInteger("attemptsMax", attemptsMax, 1, ATTEMPTS_MAX);
-}

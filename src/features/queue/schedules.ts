@@ -74,6 +74,7 @@ export const scheduleCommands = {
     context: Context,
   ): boolean {
     checkInteger("nextMs", nextMs, lastMs + 1, Number.MAX_SAFE_INTEGER);
+    context.useReserve();
     const queue = state.queues.get(name);
     const schedule = queue?.schedules.get(id);
     const job = jobIdOf(id, lastMs);

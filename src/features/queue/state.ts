@@ -95,11 +95,9 @@ export interface TakeOptions {
   readonly visibleMs: number;
   /** The job becomes a dead letter if this many attempts have failed. */
   readonly attemptsMax: number;
-  /** The taker loses its position in the queue after this time without a renewal. */
-  readonly ttlMs: number;
 }
 
-/** A client that waits for a job, or has one. */
+/** A client that waits for a job, or has one. Until it has fetched its job, it is attached to its lease. */
 interface Taker extends TakeOptions {
   /** The position among the waiting takers; null for a taker with a job. */
   readonly position: number | null;
@@ -211,7 +209,6 @@ export function checkItem(item: unknown, bytesMax = ITEM_BYTES_MAX): void {
 export const bytesOf = (id: string, item: Uint8Array): number => id.length + item.byteLength;
 
 const jobTimer = (queue: string, id: string): string => `job ${joinNames(queue, id)}`;
-const takerTimer = (queue: string, taker: string): string => `taker ${joinNames(queue, taker)}`;
 
 /** Returns the queue. Creates it if it does not exist. */
 export function getOrCreateQueue(state: State, name: string): QueueState {
@@ -269,9 +266,9 @@ export function makeReady(queue: QueueState, id: string, add: typeof append | ty
   const taker = queue.isPaused ? null : shift(queue.waiting);
   if (taker !== null) {
     assign(queue, taker, id, context);
-    // It may have died. So the timer of its position continues until it fetches the job, or is replaced by a shorter one.
-    const { visibleMs = 0, ttlMs = 0 } = queue.takers.get(taker) ?? {};
-    if (visibleMs < ttlMs) setTakerTimer(queue, taker, visibleMs, context);
+    // It may have died. Then the job returns at the end of its lease, or after this time.
+    const { visibleMs = 0 } = queue.takers.get(taker) ?? {};
+    context.setTimer(jobTimer(queue.name, id), visibleMs, "leave", { queue: queue.name, taker });
     context.emit({ type: "assigned" }, joinNames(queue.name, taker));
   } else if (job !== undefined) {
     const ready = queue.ready.get(job.priority) ?? newOrderedSet();
@@ -301,27 +298,13 @@ export function assign(queue: QueueState, taker: string, id: string, context: Co
   queue.takers.set(taker, { ...options, position: null, job: id });
 }
 
-export function addWaitingTaker(queue: QueueState, taker: string, options: TakeOptions, context: Context): void {
-  queue.takers.set(taker, { ...options, position: append(queue.waiting, taker), job: null });
-  restartTimer(queue, taker, context);
-}
-
-const setTakerTimer = ({ name }: QueueState, taker: string, delayMs: number, context: Context): void =>
-  context.setTimer(takerTimer(name, taker), delayMs, "takerExpired", { queue: name, taker }, { monotonic: true });
-
-/** Restarts the timer of a taker: for its job if it has one, otherwise for its position. Returns the job. */
-export function restartTimer(queue: QueueState, taker: string, context: Context): AssignedJob | null {
+/** Restarts the deadline of the job of a taker, and returns the job; null if it has none. */
+export function restartDeadline(queue: QueueState, taker: string, context: Context): AssignedJob | null {
   const { name } = queue;
-  const present = queue.takers.get(taker);
-  const job = present?.job == null ? undefined : queue.jobs.get(present.job);
-  if (present === undefined) return null;
-  if (present.job === null || job?.taken == null) {
-    setTakerTimer(queue, taker, present.ttlMs, context);
-    return null;
-  }
-  const { job: id, visibleMs } = present;
+  const { job: id = null, visibleMs = 0 } = queue.takers.get(taker) ?? {};
+  const job = id === null ? undefined : queue.jobs.get(id);
+  if (id === null || job?.taken == null) return null;
   const { token } = job.taken;
-  context.clearTimer(takerTimer(name, taker));
   // The signal of the job has to fire first, whatever the wall clocks show.
   context.setTimer(jobTimer(name, id), visibleMs, "jobExpired", { queue: name, id, taker, token }, { monotonic: true });
   const schedule = pendingSchedule(queue, id, job, context);
@@ -345,6 +328,7 @@ export function removeTaker(state: State, { queue: name, taker }: OfTaker, conte
   const queue = state.queues.get(name);
   const present = queue?.takers.get(taker);
   if (queue === undefined || present === undefined) return false;
+  context.detach(joinNames(name, taker));
   const { job: id, position } = present;
   const job = id === null ? undefined : queue.jobs.get(id);
   if (id !== null && job !== undefined) {
@@ -354,7 +338,6 @@ export function removeTaker(state: State, { queue: name, taker }: OfTaker, conte
   } else if (position !== null) {
     remove(queue.waiting, position);
     queue.takers.delete(taker);
-    context.clearTimer(takerTimer(name, taker));
   }
   deleteIfEmpty(state, queue);
   return true;
@@ -369,7 +352,6 @@ export function unassign(queue: QueueState, id: string, context: Context): TakeO
   queue.takers.delete(taker);
   job.taken = null;
   context.clearTimer(jobTimer(queue.name, id));
-  context.clearTimer(takerTimer(queue.name, taker));
   return options;
 }
 

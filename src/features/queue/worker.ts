@@ -7,8 +7,8 @@ import { sleep } from "../../client/sleep.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { RENEWALS_PER_TTL, RETRY_MS, retryUntilAvailable } from "../shared/retry.ts";
 import type { Job, QueueEvent, TakenJob } from "./job.ts";
 import { RESULT_BYTES_MAX } from "./machine.ts";
 
@@ -42,6 +42,8 @@ export interface QueueWorker {
 }
 
 const CONCURRENCY_MAX = 1_000;
+/** A running job is extended this often within `visibleMs`. */
+const EXTENSIONS_PER_DEADLINE = 3;
 const DELAY_MS_MAX = 24 * 60 * 60 * 1_000;
 
 export interface WorkerSource<T> {
@@ -152,11 +154,11 @@ export class FunctionWorker<T> implements QueueWorker {
     const { signal } = job;
     try {
       for (;;) {
-        await sleep(environment, visibleMs / RENEWALS_PER_TTL, signal);
-        await job.extend({ signal }).catch(() => sleep(environment, RETRY_MS, signal));
+        await sleep(environment, visibleMs / EXTENSIONS_PER_DEADLINE, signal);
+        await retryUntilAvailable(environment, () => job.extend({ signal }), signal);
       }
     } catch {
-      // The signal was aborted.
+      // The job has ended, or is lost. Its signal says which.
     }
   }
 }

@@ -36,6 +36,7 @@ export const schedules = machine({
     claim(state, { name, timeMs, owner, mayBeFirst }: ClaimRequest, context): Claim {
       checkNames(name, ...(owner === null ? [] : [owner]));
       checkInteger("timeMs", timeMs, 0, Number.MAX_SAFE_INTEGER);
+      context.useReserve();
       // Otherwise a process whose clock is a year ahead would stop the job for a year.
       if (timeMs > context.timeMs) return { type: "early", leftMs: timeMs - context.timeMs };
       const job = state.jobs.get(name);
@@ -51,6 +52,7 @@ export const schedules = machine({
     /** Records that a run is done, for a client that holds a lock while it runs the job. Returns the time up to which runs are done. */
     finish(state, { name, timeMs }: RunRequest, context): number {
       checkInteger("timeMs", timeMs, 0, Number.MAX_SAFE_INTEGER);
+      context.useReserve();
       const doneMs = Math.max(timeMs, state.jobs.get(name)?.doneMs ?? 0);
       recordRun(state, name, { doneMs, owner: null }, context.timeMs);
       return doneMs;

@@ -92,10 +92,11 @@ export async function nextChange<Change>(
   machine: { changes(options: ChangesOptions): AsyncIterable<Emission<Change>> },
   topic: string,
   revision: number,
-  signal: AbortSignal,
+  signal: AbortSignal | undefined,
 ): Promise<Change | null> {
+  const options = { topic, fromRevision: revision + 1, ...(signal && { signal }) };
   try {
-    for await (const { change } of machine.changes({ topic, fromRevision: revision + 1, signal })) return change;
+    for await (const { change } of machine.changes(options)) return change;
   } catch (error) {
     if (!hasCode(error, "COMPACTED")) throw error;
   }

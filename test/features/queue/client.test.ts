@@ -1,12 +1,13 @@
 /** Work queues, with several clients and changing leaders. */
 
 import * as assert from "uvu/assert";
+import { SHORT_TTL_MS } from "../../../src/client/leases.ts";
 import { queues } from "../../../src/features/queue/machine.ts";
 import type { Job, Queue } from "../../../src/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { isolate, whenAborted, withClients } from "../clients.ts";
+import { countEntries, isolate, whenAborted, withClients } from "../clients.ts";
 
 const test = virtualSuite("queue: client");
 
@@ -193,6 +194,39 @@ test("a client that is closed returns its jobs, and stops waiting for others", (
     assert.ok(job.signal.aborted);
     const next = await waiting;
     assert.equal([next.item, next.attempt], ["item", 1]);
+  }));
+
+test("a disconnected client loses its position with its lease, and waits again when it is back", () =>
+  withClients(async ([a], cluster) => {
+    const queue = a.queue<string>("work");
+    const disconnected = cluster.node("n1").client.queue<string>("work").take();
+    await whenWaiting(queue, 1);
+    isolate(cluster, "n1");
+    await queue.push("first");
+    const job = await queue.take({ signal: AbortSignal.timeout(SHORT_TTL_MS + 1_000) });
+    assert.equal([job.item, job.attempt], ["first", 1]);
+    cluster.heal();
+    await queue.push("second");
+    assert.is((await disconnected).item, "second");
+  }));
+
+test("a job that is ready costs one entry to take, and is returned if its client no longer waits for the answer", () =>
+  withClients(async ([a, b], cluster) => {
+    const queue = a.queue<string>("work");
+    for (const item of ["a", "b", "c", "d"]) await queue.push(item);
+    await (await queue.take()).ack();
+    assert.is(await countEntries(cluster, async () => (await queue.take()).ack()), 2);
+    const end = new AbortController();
+    const ended = [codeOf(queue.take({ signal: end.signal })), codeOf(b.queue("work").take())];
+    await sleep(0); // The request is sent.
+    end.abort();
+    await b.close();
+    assert.equal(await Promise.all(ended), ["ABORTED", "CLOSED"]);
+    const jobs = [await queue.take(), await queue.take()];
+    assert.equal(
+      jobs.map(({ attempt }) => attempt),
+      [1, 1],
+    );
   }));
 
 test("a client can stop waiting for a job", () =>

@@ -12,8 +12,7 @@ import { TestMachine } from "../test-machine.ts";
 const test = suite("queue: machine");
 
 const VISIBLE_MS = 1_000;
-const WAITING_TTL_MS = 500;
-const TAKE_OPTIONS = { visibleMs: VISIBLE_MS, attemptsMax: 2, ttlMs: WAITING_TTL_MS };
+const TAKE_OPTIONS = { visibleMs: VISIBLE_MS, attemptsMax: 2 };
 const LIMITS = { itemsMax: 1_000, bytesMax: 1_000_000 };
 
 /** The machine, with methods for commands on the queue "q". */
@@ -34,8 +33,9 @@ class TestQueues extends TestMachine<typeof queues.commands, typeof queues.queri
     return this.command("push", { queue: "q", id, item, delayMs, priority, ...LIMITS });
   }
 
+  /** Each taker has a lease with its name. */
   take(taker: string, wait = true, queue = "q"): AssignedJob | null {
-    return this.#remember(taker, this.command("take", { queue, taker, wait, ...TAKE_OPTIONS }).job);
+    return this.#remember(taker, this.command("take", { queue, taker, wait, ...TAKE_OPTIONS }, taker).job);
   }
 
   /** Takes a job that is ready. */
@@ -53,10 +53,8 @@ class TestQueues extends TestMachine<typeof queues.commands, typeof queues.queri
     return this.command("nack", { ...this.#taken(job), delayMs });
   }
 
-  renew(taker: string): { readonly job: AssignedJob | null } | null {
-    const renewed = this.command("renew", { queue: "q", taker });
-    this.#remember(taker, renewed?.job ?? null);
-    return renewed;
+  extend(job: AssignedJob): boolean {
+    return this.command("extend", this.#taken(job));
   }
 
   #remember(taker: string, job: AssignedJob | null): AssignedJob | null {
@@ -123,7 +121,7 @@ test("a job that is not acknowledged in time can be taken again, and its first t
   machine.push("a");
   const first = machine.takeReady("1");
   machine.advance(VISIBLE_MS - 1);
-  assert.equal(machine.renew("1"), { job: first });
+  assert.ok(machine.extend(first));
   machine.advance(VISIBLE_MS - 1);
   assert.is(machine.take("2", false), null);
   machine.advance(1);
@@ -132,7 +130,7 @@ test("a job that is not acknowledged in time can be taken again, and its first t
   assert.ok(second.token > first.token);
   assert.not(machine.ack(first));
   assert.not(machine.nack(first));
-  assert.is(machine.renew("1"), null);
+  assert.not(machine.extend(first));
   assert.ok(machine.ack(second));
   assert.not(machine.ack(first));
 });
@@ -161,8 +159,8 @@ test("a job is a dead letter after too many attempts, until it is revived or dis
   );
   assert.is(machine.take("1"), null);
   assert.ok(machine.command("revive", { queue: "q", id: "a" }));
-  assert.is(machine.renew("1")?.job?.id, "a");
-  assert.is(machine.renew("1")?.job?.attempt, 1);
+  assert.is(machine.takeReady("1").id, "a");
+  assert.is(machine.takeReady("1").attempt, 1);
   assert.ok(machine.command("revive", { queue: "q", id: "c" }));
   assert.is(machine.takeReady("2").id, "c");
   assert.not(machine.command("discard", { queue: "q", id: "c" }));
@@ -249,7 +247,7 @@ test("takers get no jobs from a paused queue, and those that wait get them when 
   assert.equal(machine.counts(), { ...EMPTY, ready: 3, waiting: 2 });
   setPaused(false);
   assert.equal(machine.counts(), { ...EMPTY, ready: 1, taken: 2 });
-  assert.equal([machine.renew("2")?.job?.id, machine.renew("3")?.job?.id], ["b", "c"]);
+  assert.equal([machine.takeReady("2").id, machine.takeReady("3").id], ["b", "c"]);
   assert.equal(machine.changes(joinNames("q", "3")), [{ type: "assigned" }]);
   assert.is(machine.takeReady("4").id, "d");
 });
@@ -260,46 +258,41 @@ test("takers that find no job wait, and are notified of jobs in the order of the
   assert.equal(machine.counts(), { ...EMPTY, waiting: 4 });
   assert.ok(machine.command("leave", { queue: "q", taker: "1" }));
   assert.not(machine.command("leave", { queue: "q", taker: "1" }));
-  assert.is(machine.timers, 3);
+  assert.equal([machine.attachments, machine.timers], [3, 0]);
   machine.push("a");
-  assert.is(machine.timers, 3);
-  assert.equal(machine.renew("3"), { job: null });
-  const given = machine.renew("2");
-  assert.is(given?.job?.id, "a");
+  assert.is(machine.take("3"), null);
+  const given = machine.takeReady("2");
+  assert.is(given.id, "a");
   assert.equal(machine.changes(joinNames("q", "2")), [{ type: "assigned" }]);
   assert.equal(machine.changes(joinNames("q", "3")), []);
-  // The fourth taker is not renewed.
-  machine.advance(WAITING_TTL_MS - 1);
-  assert.ok(machine.renew("3"));
-  machine.advance(1);
-  assert.is(machine.renew("4"), null);
+  machine.endLease("2"); // A job that was fetched has a deadline instead.
+  machine.endLease("4");
   assert.equal(machine.counts(), { ...EMPTY, taken: 1, waiting: 1 });
   // A returned job is given to the next waiting taker.
-  if (given?.job != null) machine.nack(given.job);
-  assert.is(machine.renew("3")?.job?.attempt, 2);
+  machine.nack(given);
+  assert.is(machine.takeReady("3").attempt, 2);
 });
 
 test("a job for a waiting taker that has died soon goes to the next one, and the attempt does not count", () => {
   const machine = new TestQueues();
   assert.is(machine.take("dead"), null);
-  machine.advance(WAITING_TTL_MS - 100);
   assert.is(machine.take("next"), null);
   machine.push("a");
-  assert.is(machine.renew("next")?.job, null);
-  machine.advance(100);
-  assert.is(machine.renew("next")?.job?.attempt, 1);
-  assert.is(machine.renew("dead"), null);
+  assert.is(machine.take("next"), null);
+  machine.endLease("dead");
+  assert.is(machine.takeReady("next").attempt, 1);
+  assert.equal([machine.attachments, machine.timers], [0, 1]);
 });
 
 test("jobs that go to many waiting takers of a killed worker, one after the other, do not use up their attempts", () => {
   const machine = new TestQueues();
   const options = { ...TAKE_OPTIONS, visibleMs: 100, wait: true };
-  for (let i = 0; i < 5; i++) machine.command("take", { queue: "q", taker: `dead ${i}`, ...options });
+  for (let i = 0; i < 5; i++) machine.command("take", { queue: "q", taker: `dead ${i}`, ...options }, "dead");
   machine.push("a");
   machine.advance(300);
   assert.is(machine.take("live"), null);
   machine.advance(300);
-  assert.is(machine.renew("live")?.job?.attempt, 1);
+  assert.is(machine.takeReady("live").attempt, 1);
 });
 
 test("a repeated command, whose answer was lost, has the same result", () => {
@@ -332,7 +325,7 @@ test("a taker that leaves returns its job to the front of the queue, and the att
   assert.is(machine.takeReady("3").id, "b");
   machine.take("4");
   machine.command("leave", { queue: "q", taker: "2" });
-  assert.is(machine.renew("4")?.job?.id, "a");
+  assert.is(machine.takeReady("4").id, "a");
 });
 
 test("the timers of queues and jobs with similar names are independent", () => {
@@ -534,7 +527,7 @@ test("a schedule adds one job for each time, which the client that takes the las
   assert.equal(job.schedule, { ...pending, afterMs: START_MS + 6 * MINUTE_MS });
   machine.continueSchedule(pending.lastMs, START_MS + 7 * MINUTE_MS);
   machine.continueSchedule(pending.lastMs, START_MS + 8 * MINUTE_MS);
-  assert.is(machine.renew("1")?.job?.schedule, undefined);
+  assert.is(machine.takeReady("1").schedule, undefined);
   assert.ok(machine.ack(job));
   machine.pass(MINUTE_MS);
   assert.is(machine.takeReady("2").id, `s ${START_MS + 7 * MINUTE_MS}`);

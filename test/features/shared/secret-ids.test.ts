@@ -42,12 +42,12 @@ test("queries and changes of barriers do not reveal the ids of the clients", () 
 
 test("queries and changes of queues do not reveal the ids of takers, and only the taker can acknowledge a job", () => {
   const machine = new TestMachine(queues);
-  const options = { wait: true, visibleMs: TTL_MS, attemptsMax: 1, ttlMs: TTL_MS };
-  for (const taker of OWNERS) machine.command("take", { queue: "q", taker, ...options });
+  const options = { wait: true, visibleMs: TTL_MS, attemptsMax: 1 };
+  for (const taker of OWNERS) machine.command("take", { queue: "q", taker, ...options }, taker);
   const push = { queue: "q", id: "job", item: new Uint8Array(1), delayMs: 0, itemsMax: 10, bytesMax: 100 };
   machine.command("push", push);
   checkAnswers(machine, query("status", { queue: "q" }));
-  const token = machine.command("renew", { queue: "q", taker: "secret 1" })?.job?.token ?? 0;
+  const token = machine.command("take", { queue: "q", taker: "secret 1", ...options }).job?.token ?? 0;
   const taken = { queue: "q", id: "job", token };
   assert.not(machine.command("ack", { ...taken, taker: "other" }));
   assert.not(machine.command("nack", { ...taken, taker: "other", delayMs: 0 }));
@@ -59,7 +59,6 @@ test("clients can't call the commands of timers", () => {
   const commands = {
     "locks.expire": () => new TestMachine(locks).command("expire", { name: "a", owner: "b" }),
     "barriers.expire": () => new TestMachine(barriers).command("expire", { name: "a", owner: "b" }),
-    "queues.takerExpired": () => new TestMachine(queues).command("takerExpired", { queue: "a", taker: "b" }),
     "queues.delayElapsed": () => new TestMachine(queues).command("delayElapsed", { queue: "a", id: "b" }),
     "queues.scheduleDue": () => new TestMachine(queues).command("scheduleDue", { queue: "a", id: "b" }),
     "queues.jobExpired": () =>

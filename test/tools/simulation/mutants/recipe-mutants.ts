@@ -76,6 +76,34 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "taker-outlives-its-lease",
+    rule: "A client waits for a job only as long as its lease lives.",
+    profile: "calm",
+    features: ["queues"],
+    caughtBy: ["resources-released"],
+    edits: [
+      {
+        file: "features/queue/machine.ts",
+        find: 'context.attach(joinNames(name, taker), "leave", { queue: name, taker });',
+        replace: "void 0;",
+      },
+    ],
+  },
+  {
+    name: "fetched-job-ends-with-lease",
+    rule: "A job that a client has fetched is its own until its deadline, also if its lease ends.",
+    profile: "faulty",
+    features: ["queue-workers"],
+    caughtBy: ["mutual-exclusion", "queue-exact"],
+    edits: [
+      {
+        file: "features/queue/machine.ts",
+        find: "      else if (isKnown) context.detach(joinNames(name, taker));\n",
+        replace: "",
+      },
+    ],
+  },
+  {
     name: "abandoned-job-lost",
     rule: "A job that is not acknowledged in time can be taken again.",
     profile: "faulty",

@@ -70,7 +70,7 @@ export class QueueLog implements GrantLog {
   }
 
   #commandApplied(command: string, { id = "", token = 0 }: JobArgs, result: unknown): void {
-    if (command === "take" || command === "renew") {
+    if (command === "take") {
       const job = (result as { readonly job: AssignedJob | null } | null)?.job ?? null;
       if (job !== null) this.#taken(job);
     }

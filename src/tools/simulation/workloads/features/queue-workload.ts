@@ -67,7 +67,8 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
     findUnreleased: async ({ client }) => {
       const queue = client.queue<number>(QUEUE);
       for await (const { id } of queue.dead()) await queue.discard(id);
-      let { ready } = await queue.status();
+      let { ready, waiting } = await queue.status();
+      if (waiting > 0) return `${waiting} clients still wait for a job of ${QUEUE}`;
       for (; ready > 0; ready--) await (await queue.take()).ack();
       return log.openJobs === 0 ? null : `${log.openJobs} jobs of ${QUEUE} are not completed`;
     },

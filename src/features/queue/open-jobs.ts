@@ -1,0 +1,41 @@
+/** The jobs that a client has, or may have. No lease holds them, so the client returns them when it is closed. */
+
+import { waitAtMost } from "../../client/lease.ts";
+import { CLOSE_MS_MAX, SHORT_TTL_MS } from "../../client/leases.ts";
+import type { ClientOf } from "../../client/machine-client.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import type { queues } from "./machine.ts";
+import type { OfTaker } from "./state.ts";
+
+export class OpenJobs {
+  readonly #environment: ClientEnvironment;
+  readonly #machine: () => ClientOf<typeof queues>;
+  /** For each taker, a function that aborts the signal of its job; null while it has no answer. */
+  readonly takers = new Map<OfTaker, (() => void) | null>();
+  /** The returns that the cluster has not confirmed yet. */
+  readonly #releases = new Set<Promise<unknown>>();
+
+  constructor(environment: ClientEnvironment, machine: () => ClientOf<typeof queues>) {
+    this.#environment = environment;
+    this.#machine = machine;
+  }
+
+  /** Returns the job of a taker, and the attempt does not count. Never rejects: the job also returns at its deadline. */
+  async release(taker: OfTaker): Promise<void> {
+    const abort = this.takers.get(taker);
+    if (!this.takers.delete(taker)) return;
+    abort?.();
+    const released = this.#machine()
+      .leave(taker, { timeoutMs: SHORT_TTL_MS })
+      .catch(() => {});
+    this.#releases.add(released);
+    await released;
+    this.#releases.delete(released);
+  }
+
+  /** Returns all jobs. Returns null if there is nothing to wait for. */
+  close(): Promise<void> | null {
+    for (const taker of this.takers.keys()) void this.release(taker);
+    return this.#releases.size === 0 ? null : waitAtMost(this.#environment, CLOSE_MS_MAX, Promise.all(this.#releases));
+  }
+}
