@@ -1,11 +1,7 @@
-/**
- * `npm run docs`: writes a site to docs/, or to the folder that is its argument: the guides, which are the README files of the
- * repository, and the API reference. It needs no server: open `index.html`.
- */
+/** `npm run docs`: writes the site. VitePress renders the guides, and `deno doc` the API reference. */
 
 import { spawnSync } from "node:child_process";
 import {
-  copyFileSync,
   cpSync,
   existsSync,
   globSync,
@@ -20,192 +16,156 @@ import {
 } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
-import { Marked } from "marked";
+import jsr from "../../jsr.json" with { type: "json" };
+import { invalidArgument } from "../../src/tools/cli/console/index.ts";
+import { createCommand, fail } from "../../src/tools/cli/processes/command.ts";
+
+const { out, serve } = createCommand("npm run docs --")
+  .description("Writes the guides and the API reference as a site.")
+  .option("--out <dir>", "a new folder for the site; by default docs, which is replaced")
+  .option("--serve", "then serve the site on this computer, until Ctrl-C")
+  .parse()
+  .opts();
 
 const PROJECT = path.join(import.meta.dirname, "..", "..");
 const PACKAGE = "conclave";
+/** Highlighting the long source files would take most of the time. */
+const HIGHLIGHTED_LENGTH_MAX = 4_000;
 
-const [, , folder] = process.argv;
-const output = folder === undefined ? path.join(PROJECT, "docs") : path.resolve(folder);
-const api = path.join(output, "api");
-const modules: Readonly<Record<string, string>> = JSON.parse(
-  readFileSync(path.join(PROJECT, "jsr.json"), "utf8"),
-).exports;
+/** The groups of the sidebar. A guide belongs to the first one that matches its path. */
+const GROUPS = {
+  Start: /^(README|src\/join|scripts\/examples)/,
+  Features: /^src\/(features|machine)\//,
+  Adapters: /^src\/adapters\//,
+  "Operations and testing": /^src\/.+\//,
+  Project: /./,
+};
 
-/**
- * Writes the API reference. `deno doc` takes module names from a `deno.json` beside the sources, so it runs on a copy of the
- * project. It omits the package's name, which `addPackageName` adds.
- */
-function writeReference(): void {
-  const copy = mkdtempSync(path.join(os.tmpdir(), "conclave-docs-"));
-  try {
-    for (const name of ["package.json", "src"]) {
-      cpSync(path.join(PROJECT, name), path.join(copy, name), { recursive: true });
-    }
-    cpSync(path.join(PROJECT, "jsr.json"), path.join(copy, "deno.json"));
-    symlinkSync(path.join(PROJECT, "node_modules"), path.join(copy, "node_modules"), "junction");
-    const deno = path.join(PROJECT, "node_modules", ".bin", "deno");
-    const args = ["doc", "--quiet", "--html", `--name=${PACKAGE}`, `--output=${api}`, ...Object.values(modules)];
-    const { status, error } = spawnSync(deno, args, { cwd: copy, stdio: "inherit" });
-    if (error !== undefined) throw error;
-    if (status !== 0) throw new Error(`deno doc failed with exit code ${status}`);
-  } finally {
-    rmSync(copy, { recursive: true });
-  }
+const output = out === undefined ? path.join(PROJECT, "docs") : path.resolve(out);
+if (out === undefined) rmSync(output, { recursive: true, force: true });
+else if (existsSync(output)) fail(invalidArgument(`${output} exists. Choose another folder.`));
+
+const temporary = mkdtempSync(path.join(os.tmpdir(), "conclave-docs-"));
+process.on("exit", () => rmSync(temporary, { recursive: true }));
+process.on("SIGINT", () => {}); // Ctrl-C ends the running program, and then this one removes the folder.
+const site = path.join(temporary, "site");
+const api = path.join(temporary, "api");
+
+function run(cwd: string, program: string, ...args: readonly string[]): void {
+  const { status, error } = spawnSync(program, args, { cwd, stdio: "inherit" });
+  if (error !== undefined) throw error;
+  if (status !== 0) process.exit(1);
 }
 
-/** Changes `from "."` to `from "conclave"`, and `from "client"` to `from "conclave/client"`. */
-function addPackageName(): void {
-  for (const file of readdirSync(api, { recursive: true, encoding: "utf8" })) {
-    if (!file.endsWith(".html")) continue;
-    const page = path.join(api, file);
-    const text = readFileSync(page, "utf8").replaceAll(/ from &quot;([^&]+)&quot;;/g, (all, name: string) => {
-      if (name === ".") return ` from &quot;${PACKAGE}&quot;;`;
-      return `./${name}` in modules ? ` from &quot;${PACKAGE}/${name}&quot;;` : all;
-    });
-    writeFileSync(page, text);
-  }
-}
+const read = (file: string): string => readFileSync(path.join(PROJECT, file), "utf8");
 
-interface Section {
-  readonly id: number;
-  readonly title: string;
-  readonly text: string;
-  readonly url: string;
-}
-
-const sections: Section[] = [];
-/** Files, and folders without a guide, to which guides link. */
-const linkedFiles = new Set<string>();
-
-const idOf = (heading: string): string =>
-  heading
-    .toLowerCase()
-    .replace(/[^\w\s-]/g, "")
-    .trim()
-    .replace(/\s+/g, "-");
-const escapeHtml = (text: string): string => text.replace(/&/g, "&amp;").replace(/</g, "&lt;");
-
-/** Returns the page of a file: `src/tools/cli/index.html` for src/tools/cli/README.md, `src/platform/limits.ts.html` for src/platform/limits.ts. */
-const pageOf = (file: string): string =>
-  file.endsWith("README.md") ? file.replace(/README\.md$/, "index.html") : `${file}.html`;
-
-/** Returns the URL of a link on the site. Links to folders lead to their guides. */
-function urlOf(href: string, from: string): string {
-  if (/^(\w+:|#)/.test(href)) return href;
-  const [target = "", fragment] = href.split("#");
-  const at = path.posix.join(path.posix.dirname(from), target);
-  const file = path.join(PROJECT, at);
-  if (!existsSync(file)) throw new Error(`${from} links to ${href}, which does not exist`);
-  const guide = path.posix.join(at, "README.md");
-  const linked = existsSync(path.join(PROJECT, guide)) ? guide : at;
-  if (!linked.endsWith(".md")) linkedFiles.add(linked);
-  const url = /\.(svg|png)$/.test(linked) ? linked : pageOf(linked);
-  return path.posix.relative(path.posix.dirname(pageOf(from)), url) + (fragment === undefined ? "" : `#${fragment}`);
-}
-
-/** Returns links to the files in a folder. */
-function listOf(folder: string): string {
-  const names = readdirSync(path.join(PROJECT, folder)).sort();
-  for (const name of names) linkedFiles.add(path.posix.join(folder, name));
-  const base = path.posix.basename(folder);
-  const links = names.map((name) => `<li><a href="${base}/${name}.html">${name}</a></li>`);
-  return `<h1>${folder}</h1><ul>${links.join("")}</ul>`;
-}
-
-const titleOf = (markdown: string): string => /^# (.+)$/m.exec(markdown)?.[1] ?? PACKAGE;
-
-function writeGuide(file: string, guides: ReadonlyMap<string, string>): void {
-  const markdown = guides.get(file) ?? "";
-  const page = pageOf(file);
-  const marked = new Marked({
-    walkTokens: (token) => {
-      if (token.type === "link" || token.type === "image") token["href"] = urlOf(token["href"], file);
-    },
-    renderer: {
-      heading({ tokens, depth, text }) {
-        return `<h${depth} id="${idOf(text)}">${this.parser.parseInline(tokens)}</h${depth}>\n`;
-      },
-    },
-  });
-  for (const section of markdown.split(/^(?=#{1,3} )/m)) {
-    const heading = /^#+ (.+)$/m.exec(section)?.[1];
-    if (heading === undefined) continue;
-    sections.push({ id: sections.length, title: heading, text: section, url: `${page}#${idOf(heading)}` });
-  }
-  writePage(page, titleOf(markdown), marked.parse(markdown, { async: false }), guides);
-}
-
-function writePage(page: string, title: string, content: string, guides: ReadonlyMap<string, string>): void {
-  const root = path.posix.relative(path.posix.dirname(page), ".") || ".";
-  const links = [...guides].map(([file, text]) => `<a href="${root}/${pageOf(file)}">${escapeHtml(titleOf(text))}</a>`);
-  const file = path.join(output, page);
+function writePage(page: string, markdown: string): void {
+  const file = path.join(site, "pages", page);
   mkdirSync(path.dirname(file), { recursive: true });
-  writeFileSync(
-    file,
-    `<!doctype html><html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">
-<title>${escapeHtml(title)}</title><link rel="stylesheet" href="${root}/site.css">
-<nav><input type="search" id="search" placeholder="Search" aria-label="Search" data-root="${root}"><ul id="found"></ul>
-${links.join("\n")}\n<a href="${root}/api/index.html">API reference</a></nav>
-<main>${content}</main>
-<script src="${root}/minisearch.js"></script><script src="${root}/sections.js"></script><script src="${root}/search.js"></script></html>\n`,
-  );
+  writeFileSync(file, markdown);
 }
 
-const STYLE = `body { margin: 0 auto; max-width: 76rem; display: flex; flex-wrap: wrap; font: 16px/1.6 system-ui, sans-serif; }
-nav { flex: 1 1 14rem; padding: 1rem; } nav a { display: block; } main { flex: 1 1 40rem; min-width: 0; padding: 0 1rem 4rem; }
-pre { overflow-x: auto; padding: 1rem; background: #f4f4f6; font-size: 13px; line-height: 1.45; } img { max-width: 100%; }
-table { border-collapse: collapse; display: block; overflow-x: auto; } td, th { border: 1px solid #ccc; padding: .3rem .6rem; text-align: left; }
-#search { width: 100%; box-sizing: border-box; padding: .4rem; } #found { padding-left: 1rem; }
-@media (prefers-color-scheme: dark) { body { background: #16181d; color: #ddd; } a { color: #8ab4f8; } pre { background: #22252c; } }
-`;
-
-/** Runs in the browser. Scripts instead of modules and requests, so that it also works for files. */
-const SEARCH = `const index = new MiniSearch({ fields: ["title", "text"], storeFields: ["title", "url"] });
-index.addAll(SECTIONS);
-const [input, found] = [document.querySelector("#search"), document.querySelector("#found")];
-input.addEventListener("input", () => {
-  found.replaceChildren(...index.search(input.value, { prefix: true, fuzzy: 0.2, boost: { title: 3 } }).slice(0, 12).map(({ title, url }) => {
-    const [item, link] = [document.createElement("li"), document.createElement("a")];
-    link.href = input.dataset.root + "/" + url;
-    link.textContent = title;
-    item.append(link);
-    return item;
-  }));
-});
-`;
-
-/** Adds the names of the API reference to the search. */
-function addReference(): void {
-  for (const file of globSync("**/~/*.html", { cwd: api })) {
-    const title = path.basename(file, ".html");
-    // Members of classes have pages such as `Client.put.html`.
-    sections.push({ id: sections.length, title, text: title.replaceAll(".", " "), url: `api/${file}` });
+/** `deno doc` takes module names from a `deno.json` beside the sources, so it runs on a copy of the project. */
+function writeReference(): void {
+  const copy = path.join(temporary, "project");
+  for (const name of ["package.json", "src"]) {
+    cpSync(path.join(PROJECT, name), path.join(copy, name), { recursive: true });
+  }
+  cpSync(path.join(PROJECT, "jsr.json"), path.join(copy, "deno.json"));
+  symlinkSync(path.join(PROJECT, "node_modules"), path.join(copy, "node_modules"), "junction");
+  const deno = path.join(PROJECT, "node_modules", ".bin", "deno");
+  run(copy, deno, "doc", "--quiet", "--html", `--name=${PACKAGE}`, `--output=${api}`, ...Object.values(jsr.exports));
+  // It omits the name of the package: `from "client"` has to be `from "conclave/client"`.
+  for (const file of globSync("**/*.html", { cwd: api }).map((name) => path.join(api, name))) {
+    const text = readFileSync(file, "utf8").replaceAll(/(?<= from &quot;)[^&]+(?=&quot;;)/g, (name) =>
+      name === "." || `./${name}` in jsr.exports ? path.posix.join(PACKAGE, name) : name,
+    );
+    writeFileSync(file, text);
   }
 }
 
-if (folder === undefined) rmSync(output, { recursive: true, force: true });
-else if (existsSync(output)) throw new Error(`${output} exists already: choose another folder`);
-mkdirSync(output, { recursive: true });
-writeReference();
-addPackageName();
-const files = [
-  "README.md",
-  ...globSync(["src/**/*.md", "test/**/*.md"], { cwd: PROJECT }).sort(),
-  "CONTRIBUTING.md",
-  "CHANGELOG.md",
-];
-const guides = new Map(files.map((file) => [file, readFileSync(path.join(PROJECT, file), "utf8")]));
-for (const file of files) writeGuide(file, guides);
-for (const file of linkedFiles) {
-  const source = path.join(PROJECT, file);
-  if (/\.(svg|png)$/.test(file)) cpSync(source, path.join(output, file));
-  else if (statSync(source).isDirectory()) writePage(pageOf(file), file, listOf(file), guides);
-  else writePage(pageOf(file), file, `<h1>${file}</h1><pre>${escapeHtml(readFileSync(source, "utf8"))}</pre>`, guides);
+/** Writes a page that links to every name of the reference, so that the search finds them. */
+function writeReferenceIndex(): void {
+  const sections = Object.keys(jsr.exports).flatMap((entry) => {
+    const folder = path.posix.join(entry, "~");
+    // A member has a page such as `Client.prototype.put.html`.
+    const pages = globSync("*.html", { cwd: path.join(api, folder) }).map((file) => path.basename(file, ".html"));
+    const linkTo = (page: string): string =>
+      `[\`${page.replace(/^\w+\.(prototype\.)?/, "")}\`](<./api/${folder}/${page}.html>){target="_self"}`;
+    const names = Map.groupBy(
+      pages.filter((page) => !page.endsWith(".prototype")).sort(),
+      (page) => page.split(".")[0],
+    );
+    const items = [...names].map(([name, own]) => `### ${name}\n\n${own.map(linkTo).join(" ")}`);
+    return [`## ${path.posix.join(PACKAGE, entry)}`, ...items];
+  });
+  writePage("reference.md", ["# API reference", ...sections].join("\n\n"));
 }
-addReference();
-writeFileSync(path.join(output, "site.css"), STYLE);
-writeFileSync(path.join(output, "search.js"), SEARCH);
-writeFileSync(path.join(output, "sections.js"), `const SECTIONS = ${JSON.stringify(sections)};\n`);
-copyFileSync(path.join(PROJECT, "node_modules/minisearch/dist/umd/index.js"), path.join(output, "minisearch.js"));
-console.log(`Open ${path.join(output, "index.html")}`);
+
+/** Returns the file that a link to a path shows: for a folder its guide, if it has one. */
+function targetOf(at: string): string {
+  const guide = path.posix.join(at, "README.md");
+  return existsSync(path.join(PROJECT, guide)) ? guide : at.replace(/\/$/, "");
+}
+
+const isImage = (file: string): boolean => /\.(svg|png)$/.test(file);
+
+/** Returns `src/index.md` for src/README.md, and `src/index.ts.md` for src/index.ts. */
+const pageOf = (file: string): string =>
+  file.endsWith(".md") || isImage(file) ? file.replace(/README\.md$/, "index.md") : `${file}.md`;
+
+function codeBlockOf(file: string): string {
+  const text = read(file).trimEnd();
+  const isHighlighted = text.length < HIGHLIGHTED_LENGTH_MAX && /\.(ts|mjs|json)$/.test(file);
+  return `~~~~${isHighlighted ? "ts" : "text"}\n${text}\n~~~~\n`;
+}
+
+/** Writes the guides, and a page for each file and folder to which they link. */
+function writePages(guides: readonly string[]): void {
+  const files = new Set(guides);
+  const withLinks = (from: string, markdown: string): string =>
+    markdown.replaceAll(/(?<=\]\()[^):#\s]+(?=[)#])/g, (href) => {
+      const at = path.posix.join(from, "..", href);
+      if (!existsSync(path.join(PROJECT, at))) return href; // VitePress reports it, unless it is code.
+      const target = targetOf(at);
+      files.add(target);
+      return `./${path.posix.relative(path.posix.dirname(from), pageOf(target))}`;
+    });
+  for (const file of files) {
+    const source = path.join(PROJECT, file);
+    const top = `---\nsearch: false\naside: false\n---\n\n# ${file}\n\n`;
+    if (isImage(file)) cpSync(source, path.join(site, "pages", file));
+    else if (file.endsWith(".md")) writePage(pageOf(file), withLinks(file, read(file)));
+    else if (statSync(source).isDirectory()) {
+      const links = readdirSync(source).map((name) => `- [${name}](${path.posix.basename(file)}/${name})`);
+      writePage(pageOf(file), top + withLinks(file, links.join("\n")));
+    } else writePage(pageOf(file), top + codeBlockOf(file));
+  }
+}
+
+function sidebarOf(guides: readonly string[]): object {
+  const groups = Object.entries(GROUPS);
+  return groups.map(([text]) => ({
+    text,
+    items: guides
+      .filter((file) => groups.find(([, pattern]) => pattern.test(file))?.[0] === text)
+      .map((file) => ({ text: /^# (.+)$/m.exec(read(file))?.[1] ?? file, link: `/${pageOf(file)}` })),
+  }));
+}
+
+const inFolders = globSync("{src,scripts,test}/**/*.md", { cwd: PROJECT }).map((file) => file.replaceAll("\\", "/"));
+const guides = ["README.md", ...inFolders.sort(), "CONTRIBUTING.md", "CHANGELOG.md"];
+writeReference();
+writeReferenceIndex();
+writePages(guides);
+cpSync(path.join(import.meta.dirname, "site"), site, { recursive: true });
+cpSync(path.join(site, "config.ts"), path.join(site, ".vitepress", "config.ts"));
+writeFileSync(path.join(site, ".vitepress", "sidebar.json"), JSON.stringify(sidebarOf(guides)));
+run(site, "npm", "ci", "--include=dev", "--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund");
+const vitepress = path.join(site, "node_modules", "vitepress", "bin", "vitepress.js");
+const built = path.join(site, ".vitepress", "dist");
+run(site, process.execPath, vitepress, "build");
+cpSync(api, path.join(built, "api"), { recursive: true });
+cpSync(built, output, { recursive: true });
+console.log(`The site is in ${output}. It needs a web server, such as that of "npm run docs -- --serve".`);
+if (serve === true) run(site, process.execPath, vitepress, "preview");

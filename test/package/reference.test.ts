@@ -112,9 +112,14 @@ if (SKIP_REASON === null) {
     async () => {
       const site = path.join(folder, "docs");
       const pages = path.join(site, "api");
-      await run(process.execPath, [path.join(PROJECT, "scripts", "release", "docs.ts"), site], PROJECT);
-      assert.match(readFileSync(path.join(site, "src", "features", "index.html"), "utf8"), /<h1[^>]*>Coordination/);
-      assert.match(readFileSync(path.join(site, "sections.js"), "utf8"), /"url":"index\.html#/);
+      await run(process.execPath, [path.join(PROJECT, "scripts", "release", "docs.ts"), "--out", site], PROJECT);
+      const read = (file: string): string => readFileSync(path.join(site, file), "utf8");
+      assert.match(read("index.html"), /href="[^"]*src\/features\/index\.html"/);
+      assert.match(read("src/index.html"), '<img alt="Diagram" src="data:image/svg+xml');
+      assert.match(read("src/platform/errors.ts.html"), "class ConclaveError");
+      const [index = ""] = globSync("assets/chunks/@localSearchIndex*", { cwd: site });
+      assert.match(read(index), "/#use-it");
+      assert.match(read(index), "/reference.html#connect");
       for (const { name } of publicNames.filter((one) => !/[./]/.test(one.name))) {
         const file = Object.keys(EXPORTS)
           .map((entry) => path.join(pages, entry, "~", `${name}.html`))
@@ -123,7 +128,7 @@ if (SKIP_REASON === null) {
         assert.match(readFileSync(file, "utf8"), /Usage<[\s\S]* from &quot;conclave/);
       }
     },
-    { timeoutMs: 120_000 },
+    { timeoutMs: 300_000 },
   );
 
   test.after(() => rmSync(folder, { recursive: true }));

@@ -1,0 +1,39 @@
+/** The configuration of VitePress. ../docs.ts writes the pages and `sidebar.json`. */
+
+import { renderMermaidSVG } from "beautiful-mermaid";
+import { defineConfig, type MarkdownRenderer } from "vitepress";
+import sidebar from "./sidebar.json" with { type: "json" };
+
+/** Returns the anchor that GitHub gives to a heading, so that the same links work in both places. */
+const slugify = (heading: string): string =>
+  heading
+    .toLowerCase()
+    .replace(/[^\p{L}\p{N}_ -]/gu, "")
+    .replaceAll(" ", "-");
+
+/** Draws diagrams during the build, so that pages need no script for them. */
+function drawDiagrams({ renderer: { rules } }: MarkdownRenderer): void {
+  const { fence } = rules;
+  rules.fence = (tokens, i, ...rest) => {
+    const token = tokens[i];
+    if (token?.info !== "mermaid") return fence?.(tokens, i, ...rest) ?? "";
+    // From left to right, a diagram would have to shrink to fit into the column of text.
+    const diagram = token.content.replace(/^flowchart LR/, "flowchart TD");
+    const image = Buffer.from(renderMermaidSVG(diagram, { muted: "#3c3c43", line: "#67676c" })).toString("base64");
+    return `<p><img alt="Diagram" src="data:image/svg+xml;base64,${image}"></p>`;
+  };
+}
+
+export default defineConfig({
+  title: "Conclave",
+  description: "Raft consensus for Node, Deno and Bun",
+  srcDir: "pages",
+  // Every other link that leads nowhere fails the build. These pages are from `deno doc`.
+  ignoreDeadLinks: [/^\.\/api\//],
+  markdown: { html: false, anchor: { slugify }, config: drawDiagrams },
+  themeConfig: {
+    nav: [{ text: "API reference", link: "/reference" }],
+    sidebar,
+    search: { provider: "local" },
+  },
+});
