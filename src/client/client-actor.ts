@@ -1,6 +1,6 @@
 /**
- * The client actor: follows the leader, and sends it commands, queries and watches. The key-value store, typed machines and
- * recipes are built on it; it knows nothing of them.
+ * The client actor: follows the leader, and sends it commands, queries and watches. The key-value store, typed machines
+ * and recipes are built on it; it knows nothing of them.
  */
 
 import type { AnyMachine, Machine } from "../machine/typed/definition.ts";
@@ -41,8 +41,8 @@ type Listeners = { readonly [Name in keyof ClientEvents]: Set<(value: ClientEven
 const DEFAULT_TIMEOUT_MS = 5_000;
 const DEFAULT_CALLS_MAX = 100_000;
 /**
- * A link is closed if nothing was received for this long. Shorter than the timeout of calls: the address of a node that has lost
- * its power may not answer at all, while the node has returned with another one.
+ * A link is closed if nothing was received for this long. Shorter than the timeout of calls: the address of a node that
+ * has lost its power may not answer at all, while the node has returned with another one.
  */
 const SILENCE_MAX_MS = 4_000;
 /** Holds all small messages of subscriptions that can arrive in one turn, so that none is lost. */

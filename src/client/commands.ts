@@ -1,6 +1,6 @@
 /**
- * Sends commands to the leader. Each has a number within a session, so that it is applied once and in order, however often
- * it is sent (thesis, section 6.3). When the leader dies, its unanswered commands are sent to the next one.
+ * Sends commands to the leader. Each has a number within a session, so that it is applied once and in order, however
+ * often it is sent (thesis, section 6.3). When the leader dies, its unanswered commands are sent to the next one.
  */
 
 import { Rejection } from "../machine/typed/definition.ts";
@@ -103,7 +103,9 @@ export class Commands {
   #opening: { readonly leader: ConnectedLeader | null; readonly answer: Promise<void> } | null = null;
   #nextNumber = 1;
   #submitted = 0;
-  /** For each pending promise of `holdUntil`, the position of the first command that waits for it, in ascending order. */
+  /**
+   * For each pending promise of `holdUntil`, the position of the first command that waits for it, in ascending order.
+   */
   readonly #holds = new Set<{ readonly from: number }>();
 
   constructor(options: CommandsOptions) {

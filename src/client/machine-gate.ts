@@ -1,6 +1,6 @@
 /**
- * Holds back calls that the cluster can't run yet: those of a machine that is not active yet, and those of a method that is new
- * in a later version than the active one. All other calls pass at once.
+ * Holds back calls that the cluster can't run yet: those of a machine that is not active yet, and those of a method
+ * that is new in a later version than the active one. All other calls pass at once.
  */
 
 import type { AnyMachine } from "../machine/typed/definition.ts";

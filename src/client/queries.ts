@@ -1,4 +1,6 @@
-/** Sends queries to the leader or to other nodes. Queries of one turn share a message. Repeating a query is always safe. */
+/**
+ * Sends queries to the leader or to other nodes. Queries of one turn share a message. Repeating a query is always safe.
+ */
 
 import { hasCode } from "../platform/errors.ts";
 import { CLIENT_READS_MAX } from "../platform/limits.ts";

@@ -1,6 +1,6 @@
 /**
- * The one path of all requests of a client. A queue sends its requests in order, follows the leader or goes from node to
- * node, backs off, and knows whether a request may have taken effect. Its owner only says how a batch is sent.
+ * The one path of all requests of a client. A queue sends its requests in order, follows the leader or goes from node
+ * to node, backs off, and knows whether a request may have taken effect. Its owner only says how a batch is sent.
  */
 
 import { ConclaveError, hasCode, retryAfterMs } from "../platform/errors.ts";
@@ -240,7 +240,7 @@ export class RequestQueue<R extends Request> {
 
   /**
    * The leader is lost, or another one is connected. The old one may never answer, so the next one gets its requests.
-   * Those that can't be repeated wait for their answers, and so do those for a certain node.
+   * Requests that can't be repeated, or are meant for a certain node, wait for their answers.
    */
   handleLeaderChange(leader: ConnectedLeader | null): void {
     const { to } = this.#options;

@@ -66,7 +66,9 @@ export class TopicRequests {
     return this.#calls.open(options, (start: CallStart<number>) => this.#queue.add(new OpenRequest(start, message)));
   }
 
-  /** Repeats a request that the last leader has carried out, until the present leader or a later one has done so too. */
+  /**
+   * Repeats a request that the last leader has carried out, until the present leader or a later one has done so too.
+   */
   restore(request: RequestFields, signal: AbortSignal): Promise<number> {
     const ask = (): Promise<number> => this.ask(request, { signal, timeoutMs: Number.POSITIVE_INFINITY });
     return retryUntilAvailable(this.#options.environment, ask, signal);

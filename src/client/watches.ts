@@ -1,6 +1,7 @@
 /**
- * Watches: streams of changes, each delivered once and in order. The client asks a node for the changes from a revision on, and
- * the node answers as soon as there are some (long polling). Only the client knows its position, so it can ask any node.
+ * Watches: streams of changes, each delivered once and in order. The client asks a node for the changes from a revision
+ * on, and the node answers as soon as there are some (long polling). Only the client knows its position, so it can ask
+ * any node.
  */
 
 import { hasCode } from "../platform/errors.ts";
@@ -54,7 +55,9 @@ interface Watch<Change> {
   /** The id of the only node to ask; null for any. */
   readonly node: string | null;
   readonly signal: AbortSignal;
-  /** The node that answered last, and the leader at that time. The watch stays with that node until the leader changes. */
+  /**
+   * The node that answered last, and the leader at that time. The watch stays with that node until the leader changes.
+   */
   last: { readonly url: string; readonly leader: ConnectedLeader | null } | null;
   pageMax: number;
 }

@@ -24,7 +24,7 @@ export const ERROR_CODES = {
   COMPACTED:
     "The requested changes are no longer kept. `details.firstRevision` is the first one that a watch can read.",
   NOT_EMPTY: "The target has data, which a copy would replace. Nothing was changed.",
-  CHANGE_IN_PROGRESS: "Another membership change is in progress. Retry when it is complete.",
+  CHANGE_IN_PROGRESS: "Another membership change was in progress until the deadline. Nothing was changed. Retry later.",
   TRANSFER_FAILED: "The leader has not changed: the transfer target can't be reached, or did not take over in time.",
   INVALID_ARGUMENT: "An argument has the wrong type, or is out of range. Nothing was changed.",
   JOB_FAILED: "The job has failed too often, or is unknown: it was discarded, or done too long ago.",

@@ -15,7 +15,9 @@ export type Outcome = "not-done" | "unknown" | "final";
 
 interface Failure {
   readonly outcome: Outcome;
-  /** The cause is one node or the link to it: another node may not fail. Otherwise it is the request, or the cluster. */
+  /**
+   * The cause is one node or the link to it: another node may not fail. Otherwise it is the request, or the cluster.
+   */
   readonly isNodeFault: boolean;
 }
 

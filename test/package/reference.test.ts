@@ -16,7 +16,6 @@ import * as path from "node:path";
 import { pathToFileURL } from "node:url";
 import { format } from "node:util";
 import * as assert from "uvu/assert";
-import { hasCode } from "../../src/platform/errors.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { suite } from "../support/suite.ts";
@@ -169,11 +168,8 @@ async function startReadyCluster(): Promise<TestCluster> {
   const cluster = await testCluster();
   for (;;) {
     const members = await cluster.client.cluster.members();
-    const isAccepted = await cluster.client.cluster.change([]).then(
-      () => true,
-      (error) => !hasCode(error, "CHANGE_IN_PROGRESS") && Promise.reject(error),
-    );
-    if (isAccepted && members.every(({ incarnation }) => incarnation !== null)) return cluster;
+    await cluster.client.cluster.change([]);
+    if (members.every(({ incarnation }) => incarnation !== null)) return cluster;
   }
 }
 

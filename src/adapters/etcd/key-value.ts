@@ -297,7 +297,11 @@ export class EtcdKeyValue implements KeyValueStore {
   async #nextRevision(signal: AbortSignal | undefined): Promise<number> {
     const options = signal === undefined ? {} : { signal };
     const request = { key: this.#records.encodeKey(KEY_START) };
-    const { revision } = await retryUntilAvailable(this.#options.environment, () => this.#read(request, options));
+    const { revision } = await retryUntilAvailable(
+      this.#options.environment,
+      () => this.#read(request, options),
+      signal,
+    );
     return revision + 1;
   }
 

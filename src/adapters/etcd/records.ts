@@ -5,13 +5,13 @@
 
 import { compactedError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
-import { sleep } from "../../client/sleep.ts";
 import type { Value } from "../../features/key-value/payloads.ts";
 import { compareValues } from "../../features/key-value/plan.ts";
 import { isRetryable } from "../../features/shared/retry.ts";
 import type { EntryPage } from "../../features/shared/watch-state.ts";
 import { decodeText, encodeText } from "../../platform/codec/bytes.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { Backoff } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { decodeBase64, encodeBase64 } from "../../platform/runtime/http.ts";
 import type { Gateway } from "./gateway.ts";
@@ -89,7 +89,6 @@ export interface RecordChange {
   readonly more: boolean;
 }
 
-const RETRY_MS = 100;
 const PAGE_MAX = 1_000;
 
 export class Records {
@@ -182,6 +181,7 @@ export class Records {
     fromRevision: number,
     signal: AbortSignal,
   ): AsyncGenerator<RecordChange, void, undefined> {
+    const backoff = new Backoff(this.#environment);
     for (let next = fromRevision; ; ) {
       /** Changes with the same revision. They are complete when a later one follows, or the response ends. */
       let together: Omit<RecordChange, "more">[] = [];
@@ -210,7 +210,8 @@ export class Records {
       } catch (error) {
         if ((error instanceof ConclaveError && !isRetryable(error)) || signal.aborted) throw error;
       }
-      await sleep(this.#environment, RETRY_MS, signal);
+      await backoff.wait(null, signal);
+      signal.throwIfAborted();
     }
   }
 }

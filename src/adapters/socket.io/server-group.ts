@@ -1,8 +1,9 @@
 /** The connection of one Socket.IO server to those of other processes. */
 
 import type { Client, Presence } from "../../client.ts";
-import { isRetryable, RETRY_MS } from "../../features/shared/retry.ts";
+import { isRetryable } from "../../features/shared/retry.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
+import { Backoff } from "../../platform/retry.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import { History, type HistoryOptions, type RestoredSession } from "./history.ts";
@@ -66,6 +67,7 @@ export class ServerGroup {
   readonly #ready: Promise<void>;
   #presence: Presence | null = null;
   #markTimer: Timer | null = null;
+  readonly #backoff = new Backoff({ clock: standardClock, random: standardRandom });
   #hasWarned = false;
 
   constructor(client: Client, { name, timeoutMs, history }: ServerGroupOptions) {
@@ -251,8 +253,10 @@ export class ServerGroup {
     this.#send(topic, content).catch((error) => {
       this.#history?.clear();
       this.#warn(error);
+      if (!isRetryable(error)) return;
       // The next event shows the other servers that one is missing.
-      if (isRetryable(error)) this.#markTimer ??= standardClock.setTimer(RETRY_MS, () => this.#markPosition());
+      this.#backoff.fail(error);
+      this.#markTimer ??= standardClock.setTimer(this.#backoff.remainingMs, () => this.#markPosition());
     });
   }
 

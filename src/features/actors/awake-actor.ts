@@ -10,10 +10,11 @@ import type { CallOptions } from "../../client/options.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeState, decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import { Backoff } from "../../platform/retry.ts";
 import type { ClientEnvironment, Timer } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
-import { isRetryable, retryUntilAvailable, translateRejection, waitForRetry } from "../shared/retry.ts";
+import { isRetryable, retryUntilAvailable, translateRejection } from "../shared/retry.ts";
 import { CallContext, type CallEffects, encode, tooLarge } from "./call-context.ts";
 import { Caller } from "./caller.ts";
 import type { Actor, ActorClient, AnyActor } from "./definition.ts";
@@ -189,7 +190,11 @@ export class AwakeActor {
   async #load(): Promise<void> {
     const { definition, name, environment, machine, lease: signal } = this.#options;
     const { version = 1, upgrade } = definition;
-    const { actor, revision } = await retryUntilAvailable(environment, () => machine().load({ name }, { signal }));
+    const { actor, revision } = await retryUntilAvailable(
+      environment,
+      () => machine().load({ name }, { signal }),
+      signal,
+    );
     this.#revision = revision;
     if (actor === null) this.#state = definition.state();
     else if (actor.version === version) this.#state = decodeState(actor.state) as object;
@@ -390,6 +395,7 @@ export class AwakeActor {
       results,
       timeMs: environment.clock.timeMs(),
     };
+    const backoff = new Backoff(environment);
     for (let unknown: unknown = null; ; ) {
       try {
         this.#revision = await machine().save(request);
@@ -399,7 +405,7 @@ export class AwakeActor {
         // After an unknown outcome, the machine recognizes the same save.
         if (hasCode(error, "UNKNOWN_OUTCOME")) unknown = error;
         if (!isRetryable(error) || this.#isLost) throw unknown ?? error;
-        await waitForRetry(environment);
+        await backoff.wait(error);
       }
     }
   }

@@ -6,12 +6,13 @@
 import type { ClientOf } from "../../client/machine-client.ts";
 import { hasCode } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
+import { Backoff } from "../../platform/retry.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import type { Clock, Random } from "../../platform/runtime/environment.ts";
 import type { Lock } from "../lock/client.ts";
 import type { RateLimiter } from "../rate-limit/client.ts";
 import type { RateLimit } from "../rate-limit/machine.ts";
-import { isRetryable, retryUntilAvailable, translateRejections, waitForRetry } from "../shared/retry.ts";
+import { isRetryable, retryUntilAvailable, translateRejections } from "../shared/retry.ts";
 import { MISSED_RUNS, type MissedRuns } from "./last-runs.ts";
 import { type Claim, schedules } from "./machine.ts";
 
@@ -171,6 +172,7 @@ export class ScheduledJob {
   /** Asks whether a run is due. If so, and `owner` is not null, it is done for all others. */
   async #claim(timeMs: number, owner: string | null, mayBeFirst: boolean): Promise<Claim> {
     const { client, name } = this.#options;
+    const backoff = new Backoff(this.#environment);
     for (;;) {
       try {
         const claim = await translateRejections(client.machine(schedules).claim({ name, timeMs, owner, mayBeFirst }));
@@ -184,7 +186,7 @@ export class ScheduledJob {
         // The next run replaces this one.
         if (hasCode(error, "CLOSED") || (isRetryable(error) && timeMs < this.#latestMs)) return { type: "done" };
         if (!isRetryable(error)) throw error;
-        await waitForRetry(this.#environment);
+        await backoff.wait(error);
       }
     }
   }

@@ -106,6 +106,7 @@ test.virtual("a replay has the state of every node after every step, although th
       const isRestarted = (name: string): boolean => name === restarted;
       await changes.until("the recording of the restarted node", () => changes.all.filter(isRestarted).length === 2);
       await putAll();
+      await client.get("secret-key-0", { node: restarted }); // It has made steps since its recording started.
       await stop();
 
       const summary = new Summary();

@@ -3,6 +3,7 @@
 import { invalidResponse, toConclaveError } from "../../../client/errors.ts";
 import { sleep } from "../../../client/sleep.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
+import { Backoff } from "../../../platform/retry.ts";
 import { linkAbort } from "../../../platform/runtime/abort.ts";
 import type { Environment } from "../../../platform/runtime/environment.ts";
 import { IncidentWriter } from "../../../storage/index.ts";
@@ -15,7 +16,6 @@ const READ_EVERY_MS = 200;
 /** Of this many reads, one also requests a digest of the state, and one what the live page shows. */
 const READS_PER_DIGEST = 25;
 const READS_PER_RECORDING = 10;
-const RETRY_MS = 1_000;
 const MEMBERS_EVERY_MS = 2_000;
 const ASK_TIMEOUT_MS = 3_000;
 
@@ -104,6 +104,7 @@ class IncidentRecorder {
   async #record(url: string, name: string): Promise<void> {
     const { signal } = this.#stopping;
     let reported: string | null = null;
+    const backoff = new Backoff(this.#options.environment);
     let isOpen = false;
     let recording: Recording | null = null;
     for (let reads = 0; !signal.aborted; reads++) {
@@ -118,7 +119,7 @@ class IncidentRecorder {
       if (state !== reported) this.#options.onChange(name, error);
       reported = state;
       if (isOpen && reads % READS_PER_RECORDING === 0) recording = await this.#readRecording(url, recording);
-      if (result !== "more") await this.#sleep(isOpen ? READ_EVERY_MS : RETRY_MS);
+      if (result !== "more") await (isOpen ? this.#sleep(READ_EVERY_MS) : backoff.wait(error, signal));
     }
     if (!isOpen) return;
     await this.#readRecording(url, recording);
