@@ -7,7 +7,7 @@
  *     quota             the quota, once it is set
  *     deadlines         the time of the cluster, and its deadlines
  *     leases            the leases, and their attachments
- *     sessionsEnd       number of sessions
+ *     headEnd           number of the pieces before it
  *     machine           the pieces of `StateMachine.snapshot`
  *     end               number of these pieces, index
  *
@@ -26,7 +26,7 @@ import { firstStoredNumber, newSession, type Session, type SessionTree, storeOut
 
 const Tag = {
   sessions: 1,
-  sessionsEnd: 2,
+  headEnd: 2,
   machine: 3,
   end: 4,
   deadlines: 5,
@@ -57,10 +57,23 @@ export interface ReplicaState {
 export const deadlinePieces = (deadlines: Deadlines): Iterable<Uint8Array> => deadlines.snapshot(Tag.deadlines);
 export const leasePieces = (leases: Leases): Iterable<Uint8Array> => leases.snapshot(Tag.leases);
 
-export function* snapshotPieces(
-  index: number,
-  { protocolVersion, deadlines, leases, sessions, revokedKeys, quota, machine }: ReplicaState,
-): Generator<Uint8Array> {
+export function* snapshotPieces(index: number, state: ReplicaState): Generator<Uint8Array> {
+  let count = 0;
+  for (const piece of headPieces(state)) {
+    count++;
+    yield piece;
+  }
+  yield new ByteWriter(9).u8(Tag.headEnd).u53(count).finish();
+  count = 0;
+  for (const bytes of state.machine) {
+    count++;
+    yield tagged(Tag.machine, bytes);
+  }
+  yield new ByteWriter(17).u8(Tag.end).u53(count).u53(index).finish();
+}
+
+function* headPieces(state: ReplicaState): Generator<Uint8Array> {
+  const { protocolVersion, deadlines, leases, sessions, revokedKeys, quota } = state;
   if (protocolVersion > FIRST_PROTOCOL_VERSION) {
     yield new ByteWriter(5).u8(Tag.protocolVersion).u32(protocolVersion).finish();
   }
@@ -80,13 +93,6 @@ export function* snapshotPieces(
   if (Number.isFinite(quota.bytes)) yield writeQuota(new ByteWriter(64).u8(Tag.quota), quota).finish();
   yield* deadlines;
   yield* leases;
-  yield new ByteWriter(9).u8(Tag.sessionsEnd).u53(sessions.size).finish();
-  let count = 0;
-  for (const bytes of machine) {
-    count++;
-    yield tagged(Tag.machine, bytes);
-  }
-  yield new ByteWriter(17).u8(Tag.end).u53(count).u53(index).finish();
 }
 
 const tagged = (tag: number, bytes: Uint8Array): Uint8Array =>
@@ -120,13 +126,12 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<Snaps
   const deadlines = new Deadlines();
   let quota = NO_QUOTA;
   const leases = new Leases(deadlines);
-  for (;;) {
+  for (let count = 0; ; count++) {
     const reader = await nextPiece(pieces);
     const tag = reader.u8();
-    if (tag === Tag.sessionsEnd) {
-      const read = sessions.finish();
-      checkCount("sessions", reader.u53(), read.size);
-      return { protocolVersion, deadlines, leases, sessions: read, revokedKeys, quota };
+    if (tag === Tag.headEnd) {
+      checkCount("pieces before those of the machine", reader.u53(), count);
+      return { protocolVersion, deadlines, leases, sessions: sessions.finish(), revokedKeys, quota };
     }
     if (tag === Tag.sessions) sessions.read(reader);
     else if (tag === Tag.deadlines) deadlines.read(reader);

@@ -58,7 +58,7 @@ export const DEADLINE_MUTANTS: readonly Mutant[] = [
     rule: "The time between the last entry of a leader and the first of the next one counts.",
     profile: "faulty",
     features: ["machines"],
-    faultKinds: ["kill", "isolation"],
+    faultKinds: ["long-outage", "idle-period", "crash", "isolation"],
     caughtBy: ["elapsed-time-rate"],
     edits: [{ file: "machine/cluster-time.ts", find: "reading.clockMs + reading.ageMs", replace: "reading.clockMs" }],
   },
