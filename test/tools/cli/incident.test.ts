@@ -96,9 +96,11 @@ test.virtual("a replay has the state of every node after every step, although th
     async (cluster) => {
       const logs = new Map(cluster.ids.map((id) => [id, new StateLog()]));
       await Promise.all(cluster.ids.map((id) => cluster.start(id, logs.get(id))));
+      const client = await cluster.client();
+      // In their first start, nodes replace their links, which ends a capture.
+      for (const node of cluster.ids) await client.get("a", { node });
       const { file, changes, stop } = record(cluster.folder, [cluster.urlOf("n1")]);
       await changes.until("the recording of all nodes", () => cluster.ids.every((id) => changes.all.includes(id)));
-      const client = await cluster.client();
       const putAll = () =>
         Promise.all(Array.from({ length: 50 }, (_, i) => client.put(`secret-key-${i}`, "secret-value")));
       await putAll();
@@ -106,7 +108,6 @@ test.virtual("a replay has the state of every node after every step, although th
       const isRestarted = (name: string): boolean => name === restarted;
       await changes.until("the recording of the restarted node", () => changes.all.filter(isRestarted).length === 2);
       await putAll();
-      await client.get("secret-key-0", { node: restarted }); // It has made steps since its recording started.
       await stop();
 
       const summary = new Summary();
