@@ -186,7 +186,7 @@ function traceparentOf(span: Span): string | null {
 }
 
 /**
- * Renewals continue for as long as a lock is held, which may be much longer than a trace should be. The commands for virtual
+ * Renewals continue for as long as a job runs, which may be much longer than a trace should be. The commands for virtual
  * actors concern many callers at once.
  */
 const isInternal = ({ machine, name }: Call): boolean =>

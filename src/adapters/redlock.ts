@@ -25,6 +25,7 @@ import { RETRY_MS } from "../features/shared/retry.ts";
 import { hasCode, messageOf } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import { standardClock, standardRandom } from "../platform/runtime/clock.ts";
+import { TTL_MS_MAX, TTL_MS_MIN } from "../transport/protocol/leases.ts";
 
 /** The settings of `Redlock`, with the same defaults as in the package `redlock`. */
 export interface Settings {
@@ -128,8 +129,6 @@ export class Lock {
   expiration = 0;
   /** @internal When the lock expires, by the clock of this process. */
   expiresAtMs = 0;
-  /** @internal The time to live that the cluster has granted last. */
-  ttlMs = 0;
   /** @internal */
   readonly owners: readonly LockOwner[];
 
@@ -171,8 +170,6 @@ const DEFAULTS: Settings = {
   retryJitter: 100,
   automaticExtensionThreshold: 500,
 };
-/** The shortest and longest time to live of a lock in the cluster. */
-const [TTL_MS_MIN, TTL_MS_MAX] = [10, 24 * 60 * 60 * 1_000];
 const environment = { clock: standardClock, random: standardRandom };
 
 /**
@@ -226,8 +223,7 @@ export class Redlock extends EventEmitter {
       const owners = [...new Set(resources)].map((name) => ({ name: lockKey(name), owner: environment.random.id() }));
       const startMs = environment.clock.nowMs();
       const requests = owners.map(async (owner) => {
-        const request = { ...owner, ttlMs, permits: 1, value: null, wait: false };
-        const { token } = await lockBackend.acquire(request, {});
+        const token = await lockBackend.acquireFor({ ...owner, ttlMs });
         if (token === null) throw new ResourceLockedError(`Another process holds the lock "${owner.name}".`);
         return token;
       });
@@ -241,7 +237,7 @@ export class Redlock extends EventEmitter {
           return result?.status === "rejected" && result.reason instanceof ResourceLockedError;
         };
         const acquired = owners.filter((_, i) => !isLocked(i));
-        const released = Promise.allSettled(acquired.map((owner) => lockBackend.release(owner, {})));
+        const released = Promise.allSettled(acquired.map((owner) => lockBackend.release(owner)));
         if (error instanceof ResourceLockedError) await released; // Otherwise the cluster does not answer.
         throw error;
       }
@@ -255,7 +251,7 @@ export class Redlock extends EventEmitter {
     lock.expiration = 0;
     lock.expiresAtMs = 0;
     const release = async (): Promise<void> => {
-      const released = await Promise.all(lock.owners.map((owner) => this.#client.lockBackend.release(owner, {})));
+      const released = await Promise.all(lock.owners.map((owner) => this.#client.lockBackend.release(owner)));
       if (released.includes(false)) throw new LostError("The lock has expired.");
     };
     await this.#attempt(settings, release, expiresAtMs);
@@ -268,9 +264,8 @@ export class Redlock extends EventEmitter {
       const startMs = environment.clock.nowMs();
       if (startMs >= lock.expiresAtMs) throw new LostError("The lock has expired.");
       const { lockBackend } = this.#client;
-      const change = ttlMs === lock.ttlMs ? {} : { ttlMs };
-      const renewed = await Promise.all(lock.owners.map((owner) => lockBackend.renew({ ...owner, ...change }, {})));
-      if (renewed.includes(null)) throw new LostError("The lock has expired.");
+      const extended = await Promise.all(lock.owners.map((owner) => lockBackend.extend({ ...owner, ttlMs })));
+      if (extended.includes(false)) throw new LostError("The lock has expired.");
       return this.#restart(lock, startMs, ttlMs, settings);
     });
   }
@@ -336,7 +331,6 @@ export class Redlock extends EventEmitter {
   /** Sets the time at which a lock expires, counted from before the request was sent. */
   #restart(lock: Lock, startMs: number, ttlMs: number, settings: Partial<Settings>): Lock {
     const { driftFactor } = merge(this.settings, settings);
-    lock.ttlMs = ttlMs;
     lock.expiresAtMs = startMs + ttlMs * (1 - driftFactor);
     const leftMs = lock.expiresAtMs - environment.clock.nowMs();
     if (leftMs <= 0) throw new Error("The answer of the cluster came after the lock had expired.");

@@ -14,9 +14,9 @@ import type { ClientEnvironment, Timer } from "../platform/runtime/environment.t
 import type { Lease } from "./options.ts";
 
 /** The share by which the client's clock may run slower than the leader's. */
-const CLOCK_DRIFT_MAX = 0.01;
+export const CLOCK_DRIFT_MAX = 0.01;
 /** The number of renewals within a time to live. */
-const RENEWALS_PER_TTL = 3;
+export const RENEWALS_PER_TTL = 3;
 
 /** The part of a time to live that the client can rely on. */
 export const safeTtlMs = (ttlMs: number): number => ttlMs * (1 - CLOCK_DRIFT_MAX);
@@ -204,6 +204,11 @@ export class LeaseHandle implements Lease {
     const reason = this.#isAborted ? null : this.#lease.endReason;
     if (reason !== null) this.abort(reason);
     return !this.#isAborted;
+  }
+
+  /** The secret id of the lease in the backend. */
+  get id(): string {
+    return this.#lease.id;
   }
 
   get isForgotten(): boolean {

@@ -80,7 +80,7 @@ export abstract class BaseClient implements KeyValueStore {
     this.#environment = environment;
     this.#store = store;
     this.lockBackend = locks;
-    this.#locks = new Locks({ environment, handles: this.handles, backend: locks });
+    this.#locks = new Locks(leases, locks);
     this.#registry = { environment, leases, store: services };
   }
 
@@ -378,8 +378,8 @@ export abstract class BaseClient implements KeyValueStore {
    * again. When it returns or throws, the call ends, and another process is elected: it runs the function as well. For a job that
    * should run only once, use `once`.
    *
-   * When this client is closed, the function has half a second to end before another process is elected. The call then returns
-   * undefined.
+   * When this client is closed, another process is elected as soon as the function has ended, or after `ttlMs` if that
+   * takes more than half a second. The call then returns undefined.
    *
    * @example
    * ```ts
@@ -400,7 +400,7 @@ export abstract class BaseClient implements KeyValueStore {
 
   /**
    * Creates a lease, and renews it until it is released. Keys that are put with it are deleted with it, also if this
-   * process fails.
+   * process fails. So are the things that commands of your own machines attach to it, see `CommandContext.attach`.
    *
    * @example
    * ```ts

@@ -84,7 +84,7 @@ export class Client extends BaseClient {
       leases: actor.leases,
       machine: () => actor.machine(actors),
     });
-    this.#barriers = { environment, handles, machine: () => actor.machine(barriers) };
+    this.#barriers = { environment, leases: actor.leases, machine: () => actor.machine(barriers) };
     this.#queues = {
       environment,
       leases: actor.leases,
@@ -370,8 +370,8 @@ export class Client extends BaseClient {
    * ```
    *
    * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if others pass another number of parties; `LOST` if
-   * this client was disconnected while 20,000 others passed barriers, so that the cluster no longer knows whether it
-   * has passed
+   * this client was disconnected while 20,000 others passed or left barriers, so that the cluster no longer knows
+   * whether it has passed
    */
   barrier(name: string, options: BarrierOptions): Promise<{ readonly token: number }> {
     return barrier(this.#barriers, name, options);

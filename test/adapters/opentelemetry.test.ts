@@ -118,19 +118,11 @@ test("a query has a span, and a failed command has one with the code of its erro
   assert.is(only(spans, "increment").attributes["error.type"], "NOT_A_NUMBER");
 });
 
-test("a lock has a span for waiting and one for holding it, and none for its renewals", async () => {
+test("a lock has a span for waiting and one for holding it", async () => {
   await using cluster = await testCluster({ nodes: 1 });
-  const commands: string[] = [];
-  const stop = tracing.command.subscribe("asyncEnd", ({ name }) => void commands.push(name));
-  const spans = await spansOf(8, async () => {
-    const lock = await cluster.client.lock("invoices", { ttlMs: 300 });
-    await eventually("a renewal", () => commands.includes("renew"));
-    await lock.release();
-  });
-  stop();
+  const spans = await spansOf(5, async () => (await cluster.client.lock("invoices")).release());
   const [caller, wait, hold] = ["caller", "wait invoices:lock", "hold invoices:lock"].map((name) => only(spans, name));
   for (const span of [wait, hold]) assert.is(span?.parentSpanContext?.spanId, caller?.spanContext().spanId);
-  assert.not([...spans.keys()].some((name) => name.includes("renew")));
 });
 
 test("a job has a span from when it is taken until it is acknowledged", async () => {

@@ -41,7 +41,7 @@ async function join(client: Client, name: string, ttlMs: number, signal?: AbortS
 test("a release ends exactly the attachments of its lease, which then rejects commands", async () => {
   await using cluster = await createCluster();
   const { client } = cluster;
-  const [first, second] = await Promise.all([client.leases.grant({}), client.leases.grant({})]);
+  const [first, second] = await Promise.all([client.lease(), client.lease()]);
   assert.ok(second.token > first.token);
   await client.machine(club).join("ann", { lease: first });
   await client.machine(club).join("bob", { lease: second });
@@ -54,7 +54,7 @@ test("a release ends exactly the attachments of its lease, which then rejects co
 test("a command that attaches is rejected without a lease, and with that of another client", async () => {
   await using cluster = await createCluster();
   const { join: call } = cluster.client.machine(club);
-  const lease = await (await cluster.connect()).leases.grant({});
+  const lease = await (await cluster.connect()).lease();
   assert.is(await call("ann").catch(({ code }) => code), "INVALID_ARGUMENT");
   assert.is(await codeOf(call("ann", { lease })), "INVALID_ARGUMENT");
   assert.equal(await membersOf(cluster.client), []);

@@ -15,7 +15,7 @@ import { HttpClient } from "../../platform/runtime/http.ts";
 import { network } from "../../platform/runtime/network.ts";
 import { Gateway } from "./gateway.ts";
 import { EtcdKeyValue } from "./key-value.ts";
-import { EtcdLeases } from "./lease-backend.ts";
+import { EtcdLeases } from "./leases.ts";
 import { etcdLocks } from "./locks.ts";
 import { OwnedRecords } from "./owned-records.ts";
 import { RECORD_MARK, Records } from "./records.ts";
@@ -71,12 +71,13 @@ export class EtcdClient extends BaseClient {
     const { environment } = gateway;
     const owned = (kind: string): OwnedRecords =>
       new OwnedRecords(gateway, new Records(gateway, environment, `${prefix}${RECORD_MARK}${kind}/`));
-    const leases = new Leases(environment, new EtcdLeases(gateway, owned("leases")));
+    const leaseBackend = new EtcdLeases(gateway, owned("leases"));
+    const leases = new Leases(environment, leaseBackend);
     const store = { ...options, environment, gateway, prefix, timeoutMs, leases };
     super({
       environment,
       store: new EtcdKeyValue(store),
-      locks: etcdLocks(owned("locks"), environment),
+      locks: etcdLocks(owned("locks"), leaseBackend, environment),
       leases,
       services: new EtcdKeyValue({ ...store, space: SERVICES }),
     });

@@ -2,10 +2,9 @@
 
 import { abortedError, closedError, invalidArgument } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
-import { isAborted } from "../../features/shared/grant.ts";
 import { ConclaveError, type ErrorCode, hasCode, messageOf } from "../../platform/errors.ts";
 import { Backoff } from "../../platform/retry.ts";
-import { onAbort } from "../../platform/runtime/abort.ts";
+import { isAborted, onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type HttpClient, HttpFailure, type HttpRequest } from "../../platform/runtime/http.ts";
 

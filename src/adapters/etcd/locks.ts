@@ -9,8 +9,12 @@ import type { ElectedLeader, LockBackend } from "../../features/lock/backend.ts"
 import type { LockOwner, LockRequest } from "../../features/lock/machine.ts";
 import { checkInteger, checkNames } from "../../features/shared/checks.ts";
 import { watchState } from "../../features/shared/watch-state.ts";
+import { hasCode } from "../../platform/errors.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
+import { onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { decodePlain, type OwnedRecords, roundTtlMs } from "./owned-records.ts";
+import { type EtcdLeases, leaseLost } from "./leases.ts";
+import { decodePlain, type OwnedRecords } from "./owned-records.ts";
 import type { Record } from "./records.ts";
 
 /** The value of a record. */
@@ -37,7 +41,7 @@ interface Position {
 const prefixOf = (name: string): string => `${encodeURIComponent(name)}/`;
 const keyOf = ({ name, owner }: LockOwner): string => prefixOf(name) + owner;
 
-export function etcdLocks(owned: OwnedRecords, environment: ClientEnvironment): LockBackend {
+export function etcdLocks(owned: OwnedRecords, leases: EtcdLeases, environment: ClientEnvironment): LockBackend {
   const { records } = owned;
 
   /** Returns the position of a record. Records before it can only disappear, so a holder remains one. */
@@ -73,59 +77,82 @@ export function etcdLocks(owned: OwnedRecords, environment: ClientEnvironment): 
     return oldest?.key === key ? { record: own, token: own.created, ahead: [], revision } : positionOf(own, options);
   };
 
+  /** Creates the record of an owner whose lease is open. Returns null if the lock is not free, and `wait` is false. */
+  const enter = async ({ name, owner, permits, value, wait }: LockRequest, options: CallOptions) => {
+    checkNames(name, owner);
+    checkInteger("permits", permits, 1, PERMITS_MAX);
+    if (!name.isWellFormed()) throw invalidArgument("A name must not have lone surrogates.");
+    // Without `wait`, the record is only created if the lock is free: it would delay others otherwise.
+    const condition = wait ? [] : [{ ...records.range(prefixOf(name)), target: "CREATE", create_revision: "0" }];
+    const record = { owner, key: keyOf({ name, owner }), value: { permits, value } };
+    const [own, oldest] = await owned.create(record, options, { condition, also: oldestOf(name) });
+    if (own === undefined || oldest === undefined || own.key !== record.key) return null;
+    const { permits: others } = decodePlain(oldest) as LockValue;
+    if (others !== permits) {
+      throw invalidArgument(`Other clients use this semaphore with ${others} permits, not with ${permits}.`);
+    }
+    return { token: own.key === oldest.key ? own.created : null };
+  };
+
+  /** Waits until the owner holds the lock, and returns its token. @throws ConclaveError `LOST` */
+  const admitted = async (owner: LockOwner, signal: AbortSignal): Promise<number> => {
+    for (;;) {
+      const position = await retryUntilAvailable(environment, () => find(owner, { signal }), signal);
+      if (position === null) throw leaseLost();
+      const [next, ...others] = position.ahead;
+      if (position.token !== null || next === undefined) return position.record.created;
+      // A lock is free when the owner before this one is gone. A permit can come from any of the holders.
+      const watched = others.length === 0 ? next.key : prefixOf(owner.name);
+      try {
+        for await (const { type } of records.changes(watched, position.revision + 1, signal)) {
+          if (type === "delete") break;
+        }
+      } catch (error) {
+        if (!hasCode(error, "COMPACTED")) throw error;
+      }
+    }
+  };
+
+  const hasRecord = async (owner: LockOwner): Promise<boolean> => (await records.get(keyOf(owner), {})) !== null;
+
   return {
-    roundTtlMs,
+    acquire: (request, lease, signal) =>
+      lease.use(async (id) => {
+        const owner = { name: request.name, owner: id };
+        const entered = await enter({ ...request, ...owner }, { signal });
+        if (entered === null) return null;
+        // An administrator may delete the record.
+        if (lease.isHeld)
+          onAbort(
+            lease.signal,
+            leases.checkAtRenewals(id, () => hasRecord(owner)),
+          );
+        return { ...owner, token: entered.token ?? (await admitted(owner, signal)) };
+      }),
 
-    async acquire({ name, owner, permits, value, ttlMs, wait }: LockRequest, options) {
-      checkNames(name, owner);
-      checkInteger("permits", permits, 1, PERMITS_MAX);
-      if (!name.isWellFormed()) throw invalidArgument("A name must not have lone surrogates.");
-      // Without `wait`, the record is only created if the lock is free: it would delay others otherwise.
-      const condition = wait ? [] : [{ ...records.range(prefixOf(name)), target: "CREATE", create_revision: "0" }];
-      const record = { owner, key: keyOf({ name, owner }), value: { permits, value }, ttlMs };
-      const [own, oldest] = await owned.create(record, options, { condition, also: oldestOf(name) });
-      if (own === undefined || oldest === undefined || own.key !== record.key) {
-        await owned.revoke(owner, options);
-        return { token: null, revision: 0 };
-      }
-      const { permits: others } = decodePlain(oldest) as LockValue;
-      if (others !== permits) {
-        await owned.revoke(owner, options);
-        throw invalidArgument(`Other clients use this semaphore with ${others} permits, not with ${permits}.`);
-      }
-      const { token } = own.key === oldest.key ? { token: own.created } : await positionOf(own, options);
-      return { token, revision: own.created };
+    async acquireFor({ ttlMs, ...owner }) {
+      await leases.open(owner.owner, leases.roundTtlMs(ttlMs));
+      const entered = await enter({ ...owner, permits: 1, value: null, wait: false }, {});
+      if (entered === null) await leases.end(owner.owner);
+      return entered?.token ?? null;
     },
 
-    async renew({ ttlMs = 0, ...owner }, options) {
-      // Also reads the record, because an administrator may have deleted it.
-      const [isAlive, position] = await Promise.all([owned.renew(owner.owner, options, ttlMs), find(owner, options)]);
-      return isAlive ? position : null;
+    async extend({ ttlMs, ...owner }) {
+      const [grantedMs, exists] = await Promise.all([leases.keepAlive(owner.owner, {}), hasRecord(owner)]);
+      if (grantedMs > 0 && grantedMs < ttlMs) {
+        throw invalidArgument(`etcd has granted ${grantedMs} ms, and can't extend that to ${ttlMs} ms.`);
+      }
+      return grantedMs > 0 && exists;
     },
 
-    release: ({ owner }, options) => owned.revoke(owner, options),
+    release: ({ owner }) => leases.end(owner),
 
     async update({ value, ...owner }, options) {
       const position = await find(owner, options);
       if (position === null || position.token === null) return false;
       const { permits } = decodePlain(position.record) as LockValue;
       const next = { owner: owner.owner, value: { permits, value } };
-      return owned.replace(position.record.key, position.record, next, options);
-    },
-
-    async notified(owner, _fromRevision, signal) {
-      for (;;) {
-        const position = await find(owner, { signal });
-        if (position === null) return null;
-        if (position.token !== null) return position.token;
-        const [next, ...others] = position.ahead;
-        if (next === undefined) return null;
-        // A lock is free when the owner before this one is gone. A permit can come from any of the holders.
-        const watched = others.length === 0 ? next.key : prefixOf(owner.name);
-        for await (const { type } of records.changes(watched, position.revision + 1, signal)) {
-          if (type === "delete") break;
-        }
-      }
+      return owned.replace(position.record, next, options);
     },
 
     async *watchHolder(name, signal) {

@@ -1,14 +1,13 @@
 /** Barriers: a number of clients wait for each other. */
 
+import type { Leases } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
-import { ConclaveError } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { joinNames } from "../shared/checks.ts";
-import { requestGrant } from "../shared/grant.ts";
-import type { OpenHandles } from "../shared/open-handles.ts";
 import { translateRejections } from "../shared/retry.ts";
-import type { barriers } from "./machine.ts";
+import { nextChange } from "../shared/watch-state.ts";
+import type { barriers, KnownParty } from "./machine.ts";
 
 /** Options of `barrier`. */
 export interface BarrierOptions {
@@ -22,11 +21,9 @@ export interface BarrierOptions {
 
 const BARRIER_OPTIONS: OptionTypes<BarrierOptions> = { parties: "number", ttlMs: "number?", signal: "AbortSignal?" };
 
-const DEFAULT_TTL_MS = 10_000;
-
 export interface BarrierClientOptions {
   readonly environment: ClientEnvironment;
-  readonly handles: OpenHandles;
+  readonly leases: Leases;
   machine(): ClientOf<typeof barriers>;
 }
 
@@ -36,37 +33,23 @@ export async function barrier(
   given: BarrierOptions,
 ): Promise<{ readonly token: number }> {
   checkOptions("barrier", given, BARRIER_OPTIONS);
-  const { parties, ttlMs = DEFAULT_TTL_MS, signal } = given;
+  const { parties, ttlMs, signal: callerSignal } = given;
   const machine = client.machine();
-  // A passed barrier does not expire.
-  const options = { ...client, ttlMs, grantTtlMs: Number.POSITIVE_INFINITY, signal, wait: true };
-  const grant = await requestGrant<number>(options, (owner) => {
-    const party = { name, owner };
-    /** Undefined before the first request. With it, a repeated request does not count for a second round. */
-    let passes: number | undefined;
-    return {
-      submit: async (callOptions) => {
-        const repeated = passes === undefined ? {} : { passes };
-        passes ??= (await machine.inspect({ name }, callOptions)).passes;
-        const entered = await translateRejections(
-          machine.enter({ ...party, parties, ttlMs, ...repeated }, callOptions),
-        );
-        passes = entered.passes;
-        return { granted: entered.token, revision: entered.revision };
-      },
-      notified: async (fromRevision, ended) => {
-        const topic = joinNames(name, owner);
-        for await (const { change } of machine.changes({ topic, fromRevision, signal: ended })) return change.token;
-        return null;
-      },
-      renew: async (callOptions) => {
-        const renewed = await machine.renew(party, callOptions);
-        passes = renewed?.passes ?? passes;
-        return renewed && { granted: renewed.token };
-      },
-      cancel: (callOptions) => machine.leave(party, callOptions),
-    };
+  /** The party of the last attempt. It may have passed, and then must not count for a second round. */
+  let party: KnownParty | null = null;
+  const { result } = await client.leases.acquire({ ttlMs, signal: callerSignal, wait: true }, async (lease, signal) => {
+    let token = party && (await translateRejections(machine.withdraw(party, { signal })));
+    while (token === null) {
+      const { departures } = await machine.inspect({ name }, { signal });
+      const owner = client.environment.random.id();
+      party = { name, owner, departures };
+      const entered = await translateRejections(machine.enter({ name, owner, parties }, { lease, signal }));
+      token =
+        entered.token ?? (await nextChange(machine, joinNames(name, owner), entered.revision, signal))?.token ?? null;
+      token ??= await translateRejections(machine.withdraw(party, { signal })); // The notification may have been missed.
+    }
+    lease.forget();
+    return token;
   });
-  if (grant === null) throw new ConclaveError("LOST", `The request to pass the barrier "${name}" has expired.`);
-  return { token: grant.granted };
+  return { token: result };
 }

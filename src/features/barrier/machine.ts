@@ -1,10 +1,10 @@
 /**
- * Barriers as a replicated state machine: clients wait until a given number of them has arrived, and then continue together. A
- * client that stops renewing its time to live no longer counts.
+ * Barriers as a replicated state machine: clients wait until a given number of them has arrived, and then continue
+ * together. A client counts as long as its lease lives.
  */
 
 import { type CommandContext, changesOf, machine, Rejection } from "../../machine/typed/definition.ts";
-import { checkInteger, checkNames, checkTtl, full, invalid, joinNames } from "../shared/checks.ts";
+import { checkInteger, checkNames, invalid, joinNames } from "../shared/checks.ts";
 import { newRecentTokens, type RecentTokens, rememberToken } from "../shared/recent-results.ts";
 
 /** Notifies a client, on its own topic, that the barrier has opened. */
@@ -16,15 +16,15 @@ export interface BarrierChange {
 interface Barrier {
   /** The number of clients that it waits for. */
   readonly parties: number;
-  /** The times to live of the waiting clients, by owner. */
-  readonly waiting: Map<string, number>;
+  /** The owners of the waiting clients. */
+  readonly waiting: Set<string>;
 }
 
 interface State {
   /** Barriers with at least one waiting client. */
   readonly barriers: Map<string, Barrier>;
-  /** The tokens of the clients that have passed recently, by barrier and owner. */
-  readonly passed: RecentTokens;
+  /** The clients that have passed or left recently, by barrier and owner: with their token, or `LEFT`. */
+  readonly departed: RecentTokens;
 }
 
 type Context = CommandContext<BarrierChange>;
@@ -32,88 +32,72 @@ type Context = CommandContext<BarrierChange>;
 /** A client that waits at a barrier. */
 interface Party {
   readonly name: string;
-  /** A random id that the client creates for each call, and keeps secret. */
+  /** A random id that the client creates for each attempt, and keeps secret. */
   readonly owner: string;
 }
 
-interface EnterRequest extends Party {
-  readonly parties: number;
-  readonly ttlMs: number;
-  /** For a repeated request: the `passes` of the last answer before which the client had not passed. */
-  readonly passes?: number;
+export interface KnownParty extends Party {
+  /** The `departures` before it entered. */
+  readonly departures: number;
 }
 
-/** The state of a client. `token` is null while the barrier is closed. */
-interface PartyState {
-  readonly token: number | null;
-  /** How many clients have passed any barrier. */
-  readonly passes: number;
-}
-
-const BARRIERS_MAX = 10_000;
 const PARTIES_MAX = 10_000;
-const PASSED_MAX = 2 * PARTIES_MAX;
+const DEPARTED_MAX = 2 * PARTIES_MAX;
+/** Tokens start at 1. */
+const LEFT = 0;
 
 /** The state machine of `client.barrier`. */
 export const barriers = machine({
   name: "barriers",
   version: 1,
-  state: (): State => ({ barriers: new Map(), passed: newRecentTokens() }),
+  state: (): State => ({ barriers: new Map(), departed: newRecentTokens() }),
   key: "name",
-  timerCommands: ["expire"],
+  timerCommands: ["leave"],
   changes: changesOf<BarrierChange>({ countMax: 65_536 }),
   commands: {
-    /** Arrives at the barrier. Rejected with `LOST` if the client may have passed, and was forgotten. */
-    enter(state, request: EnterRequest, context): PartyState & { readonly revision: number } {
-      const { name, owner, parties, ttlMs } = request;
+    /** Arrives at the barrier. `token` is null while that is closed. */
+    enter(state, { name, owner, parties }: Party & Pick<Barrier, "parties">, context) {
       checkNames(name, owner);
-      checkTtl(ttlMs);
       checkInteger("parties", parties, 1, PARTIES_MAX);
-      const { revision } = context;
-      const { first: forgotten, next: passes } = state.passed.order;
-      // The client has not received the first answer.
-      const passed = state.passed.tokens.get(joinNames(name, owner));
-      if (passed !== undefined) return { token: passed, passes, revision };
-      if ((request.passes ?? passes) < forgotten && state.barriers.get(name)?.waiting.has(owner) !== true) {
-        throw new Rejection("LOST", undefined, `The cluster no longer knows whether this client has passed "${name}".`);
-      }
+      context.useReserve();
       const barrier = state.barriers.get(name) ?? newBarrier(state, name, parties);
       if (barrier.parties !== parties) {
         throw invalid(`Other clients wait at barrier "${name}" for ${barrier.parties} parties, not for ${parties}.`);
       }
-      barrier.waiting.set(owner, ttlMs);
-      setTimer({ name, owner }, ttlMs, context);
-      if (barrier.waiting.size < parties) return { token: null, passes, revision };
-      return { token: open(state, name, barrier, context), passes, revision };
+      barrier.waiting.add(owner);
+      context.attach(joinNames(name, owner), "leave", { name, owner });
+      const token = barrier.waiting.size < parties ? null : open(state, name, barrier, context);
+      return { token, revision: context.revision };
     },
 
-    /** Restarts the time to live of a client. Null if it neither waits nor has passed recently. */
-    renew(state, { name, owner }: Party, context): PartyState | null {
-      const passed = state.passed.tokens.get(joinNames(name, owner));
-      const ttlMs = state.barriers.get(name)?.waiting.get(owner);
-      if (ttlMs !== undefined) setTimer({ name, owner }, ttlMs, context);
-      if (passed === undefined && ttlMs === undefined) return null;
-      return { token: passed ?? null, passes: state.passed.order.next };
+    /**
+     * Stops waiting. Returns the token if the client has passed before, and otherwise null. Rejected with `LOST` if it
+     * may have passed, and was forgotten.
+     */
+    withdraw(state, { name, owner, departures }: KnownParty, context): number | null {
+      context.useReserve();
+      leave(state, { name, owner }, context);
+      const token = state.departed.tokens.get(joinNames(name, owner));
+      if (token === undefined && departures < state.departed.order.first) {
+        throw new Rejection("LOST", undefined, `The cluster no longer knows whether this client has passed "${name}".`);
+      }
+      return token === undefined || token === LEFT ? null : token;
     },
 
-    /** Stops waiting. False if the client did not wait. */
-    leave: (state, party: Party, context) => remove(state, party, context),
-
-    /** The time to live of a client has expired. Committed by the timer that `setTimer` starts. */
-    expire: (state, party: Party, context) => remove(state, party, context),
+    /** The lease of a waiting client has ended. */
+    leave: (state, party: Party, context) => leave(state, party, context),
   },
   queries: {
-    /** The number of clients that wait at a barrier, and of those that have passed any. */
+    /** The number of clients that wait at a barrier, and of those that have passed or left any. */
     inspect: (state, { name }: Pick<Party, "name">) => ({
       waiting: state.barriers.get(name)?.waiting.size ?? 0,
-      passes: state.passed.order.next,
+      departures: state.departed.order.next,
     }),
   },
 });
 
 function newBarrier(state: State, name: string, parties: number): Barrier {
-  if (state.barriers.size >= BARRIERS_MAX) throw full("barriers", { barriers: BARRIERS_MAX });
-  const barrier = { parties, waiting: new Map<string, number>() };
+  const barrier = { parties, waiting: new Set<string>() };
   state.barriers.set(name, barrier);
   return barrier;
 }
@@ -121,23 +105,21 @@ function newBarrier(state: State, name: string, parties: number): Barrier {
 /** Lets all waiting clients pass. The barrier is closed again for the next ones. */
 function open(state: State, name: string, { waiting }: Barrier, context: Context): number {
   const token = context.token();
-  for (const owner of waiting.keys()) {
+  for (const owner of waiting) {
     const key = joinNames(name, owner);
-    rememberToken(state.passed, key, token, PASSED_MAX);
-    context.clearTimer(key);
+    rememberToken(state.departed, key, token, DEPARTED_MAX);
+    context.detach(key);
     context.emit({ type: "opened", token }, key);
   }
   state.barriers.delete(name);
   return token;
 }
 
-function remove(state: State, { name, owner }: Party, context: Context): boolean {
+function leave(state: State, { name, owner }: Party, context: Context): void {
   const barrier = state.barriers.get(name);
-  if (barrier?.waiting.delete(owner) !== true) return false;
-  context.clearTimer(joinNames(name, owner));
+  if (barrier?.waiting.delete(owner) !== true) return;
+  const key = joinNames(name, owner);
+  rememberToken(state.departed, key, LEFT, DEPARTED_MAX);
+  context.detach(key);
   if (barrier.waiting.size === 0) state.barriers.delete(name);
-  return true;
 }
-
-const setTimer = (party: Party, ttlMs: number, context: Context): void =>
-  context.setTimer(joinNames(party.name, party.owner), ttlMs, "expire", party, { monotonic: true });

@@ -3,21 +3,18 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { abortedError } from "../../client/errors.ts";
+import type { LeaseHandle } from "../../client/lease.ts";
+import type { Leases } from "../../client/leases.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { type OptionTypes, rejectInvalid } from "../../platform/options.ts";
-import { onAbort } from "../../platform/runtime/abort.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { isAborted, onAbort } from "../../platform/runtime/abort.ts";
 import { tracing } from "../../platform/runtime/tracing.ts";
 import { checkNames } from "../shared/checks.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
-import { type GrantRequest, isAborted, requestGrant } from "../shared/grant.ts";
-import { KeepAlive } from "../shared/keep-alive.ts";
-import type { Handle, OpenHandles } from "../shared/open-handles.ts";
 import { translateRejection, translateRejections } from "../shared/retry.ts";
 import { traceUntilAborted } from "../shared/trace.ts";
-import type { ElectedLeader, LockBackend } from "./backend.ts";
-import type { LockOwner } from "./machine.ts";
+import type { ElectedLeader, GrantedLock, LockBackend } from "./backend.ts";
 
 /** Options of `lock` and `tryLock`. */
 export interface LockOptions {
@@ -61,7 +58,7 @@ export interface Lock {
   readonly signal: AbortSignal;
   /** False as soon as another client may hold the lock. */
   readonly isHeld: boolean;
-  /** Resolves when the cluster has released the lock, or its time to live has expired. */
+  /** Resolves when the cluster has released the lock. See `Lease.release`. */
   release(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
 }
@@ -92,7 +89,6 @@ export interface LeaderContext {
   readonly token: number;
 }
 
-const LOCK_TTL_MS = 10_000;
 const ELECTION_TTL_MS = 5_000;
 /** Short, so that another process continues about a second after a crash. */
 const SINGLETON_TTL_MS = 800;
@@ -108,18 +104,19 @@ interface ReentrantLock {
   count: number;
 }
 
-export interface LocksOptions {
-  readonly environment: ClientEnvironment;
-  readonly handles: OpenHandles;
-  readonly backend: LockBackend;
+/** A lock that the cluster has granted, by the key of the backend. It is held as long as its lease. */
+interface HeldLock extends GrantedLock {
+  readonly lease: LeaseHandle;
 }
 
 export class Locks {
-  readonly #options: LocksOptions;
+  readonly #leases: Leases;
+  readonly #backend: LockBackend;
   readonly #reentrant = new Map<string, ReentrantLock>();
 
-  constructor(options: LocksOptions) {
-    this.#options = options;
+  constructor(leases: Leases, backend: LockBackend) {
+    this.#leases = leases;
+    this.#backend = backend;
   }
 
   async lock(name: string, options: LockOptions): Promise<Lock> {
@@ -138,8 +135,12 @@ export class Locks {
 
   async elect(name: string, options: ElectOptions): Promise<Leadership> {
     const held = await this.#elect(name, options);
-    const proclaim: Leadership["proclaim"] = (next, callOptions) =>
-      rejectInvalid("proclaim", callOptions, CALL_OPTIONS) ?? held.update(next, callOptions);
+    const update = async (value: unknown, callOptions: CallOptions = {}): Promise<void> => {
+      if (await this.#backend.update({ name: held.name, owner: held.owner, value }, callOptions)) return;
+      throw new ConclaveError("LOST", `"${held.name}" is no longer held.`);
+    };
+    const proclaim: Leadership["proclaim"] = (value, callOptions) =>
+      rejectInvalid("proclaim", callOptions, CALL_OPTIONS) ?? update(value, callOptions);
     return Object.assign(toLock(held, name), { proclaim });
   }
 
@@ -148,7 +149,7 @@ export class Locks {
   }
 
   async *observe(name: string, signal: AbortSignal): AsyncGenerator<ElectedLeader | null, void, undefined> {
-    yield* this.#options.backend.watchHolder(keyOf("election", name), signal);
+    yield* this.#backend.watchHolder(keyOf("election", name), signal);
   }
 
   async runOnLeader<T>(
@@ -156,7 +157,7 @@ export class Locks {
     run: (context: LeaderContext) => Promise<T> | T,
     options: ElectOptions,
   ): Promise<T | undefined> {
-    const wasOpen = !this.#options.handles.isClosing;
+    const wasOpen = !this.#leases.isClosing;
     for (;;) {
       let leadership: HeldLock;
       try {
@@ -165,16 +166,16 @@ export class Locks {
         if (wasOpen && hasCode(error, "CLOSED")) return undefined;
         throw error;
       }
-      const { token } = leadership;
-      const signal = linkExpiringSignal(leadership.signal, options.signal);
+      const { token, lease } = leadership;
+      const signal = linkExpiringSignal(lease.signal, options.signal);
       try {
-        const result = await leadership.run(() => run({ signal, token }));
+        const result = await lease.run(() => run({ signal, token }));
         // After the leadership was lost, another process may have started to run the function: this result does not count.
-        if (leadership.isHeld) return result;
+        if (lease.isHeld) return result;
       } catch (error) {
-        if (leadership.isHeld && options.signal?.aborted !== true) throw error;
+        if (lease.isHeld && options.signal?.aborted !== true) throw error;
       } finally {
-        await leadership.release();
+        await lease.release();
       }
       if (options.signal?.aborted === true) throw abortedError(options.signal);
     }
@@ -191,35 +192,18 @@ export class Locks {
   async #request(
     key: string,
     permits: number,
-    { ttlMs: requestedTtlMs = LOCK_TTL_MS, signal }: AcquireOptions,
+    { ttlMs, signal }: AcquireOptions,
     value: unknown,
     wait: boolean,
   ): Promise<HeldLock | null> {
-    const { environment, handles, backend } = this.#options;
-    const ttlMs = backend.roundTtlMs?.(requestedTtlMs) ?? requestedTtlMs;
-    let owner: LockOwner = { name: key, owner: "" };
-    const createRequest = (id: string): GrantRequest<number> => {
-      owner = { name: key, owner: id };
-      return {
-        submit: async (options) => {
-          const request = { ...owner, permits, ttlMs, value, wait };
-          const { token, revision } = await translateRejections(backend.acquire(request, options));
-          return { granted: token, revision };
-        },
-        notified: (fromRevision, ended) => backend.notified(owner, fromRevision, ended),
-        renew: async (options) => {
-          const renewed = await backend.renew(owner, options);
-          return renewed && { granted: renewed.token };
-        },
-        cancel: (options) => backend.release(owner, options),
-      };
-    };
-    const grant = await tracing.lock.trace({ phase: "wait", name: key }, () =>
-      requestGrant({ environment, handles, ttlMs, signal, wait }, createRequest),
+    const { lease, result } = await tracing.lock.trace({ phase: "wait", name: key }, () =>
+      this.#leases.acquire({ ttlMs, signal, wait, what: `The lock "${key}"` }, (handle, ended) =>
+        translateRejections(this.#backend.acquire({ name: key, permits, value, wait }, handle, ended)),
+      ),
     );
-    if (grant === null) return null;
-    const { granted: token, requestedMs } = grant;
-    return handles.add(new HeldLock(this.#options, owner, token, { ttlMs, requestedMs }));
+    if (result === null) void lease.release();
+    else traceUntilAborted(tracing.lock, { phase: "hold", name: key }, lease.signal);
+    return result && { ...result, lease };
   }
 
   async #lockReentrant(name: string, options: LockOptions): Promise<Lock> {
@@ -251,13 +235,13 @@ export class Locks {
       if (leave()) {
         own.controller.abort();
         own.acquired.then(
-          (late) => late.release(), // The lock was granted just before.
+          (late) => late.lease.release(), // The lock was granted just before.
           () => {},
         );
       }
       throw error;
     }
-    if (!held.isHeld) {
+    if (!held.lease.isHeld) {
       forget();
       return this.#lockReentrant(name, options);
     }
@@ -265,76 +249,18 @@ export class Locks {
     return toLock(held, name, async () => {
       if (isReleased) return;
       isReleased = true;
-      if (leave()) await held.release();
+      if (leave()) await held.lease.release();
     });
   }
 }
 
-/** A lock that the cluster has granted, by the key of the backend. */
-class HeldLock implements Handle {
-  readonly token: number;
-  readonly #backend: LockBackend;
-  readonly #handles: OpenHandles;
-  readonly #owner: LockOwner;
-  readonly #keepAlive: KeepAlive;
-  #work: Promise<unknown> | null = null;
-
-  constructor(
-    { environment, backend, handles }: LocksOptions,
-    owner: LockOwner,
-    token: number,
-    { ttlMs, requestedMs }: { readonly ttlMs: number; readonly requestedMs: number },
-  ) {
-    this.token = token;
-    this.#backend = backend;
-    this.#handles = handles;
-    this.#owner = owner;
-    this.#keepAlive = new KeepAlive({
-      environment,
-      what: `The lock "${owner.name}"`,
-      ttlMs,
-      requestedMs,
-      renew: async (options) => (await backend.renew(owner, options))?.token === token,
-      release: (options) => backend.release(owner, options),
-    });
-    traceUntilAborted(tracing.lock, { phase: "hold", name: owner.name }, this.signal);
-  }
-
-  get signal(): AbortSignal {
-    return this.#keepAlive.signal;
-  }
-
-  get isHeld(): boolean {
-    return this.#keepAlive.isHeld;
-  }
-
-  release(): Promise<void> {
-    const released = this.#keepAlive.release(this.#work);
-    this.#handles.addRelease(released);
-    return released;
-  }
-
-  /** Runs a function. The lock is not released before it has ended, even if the client is closed. */
-  run<T>(work: () => Promise<T> | T): Promise<T> {
-    const running = (async () => work())();
-    this.#work = running;
-    return running;
-  }
-
-  /** @throws ConclaveError `LOST` */
-  async update(value: unknown, options: CallOptions = {}): Promise<void> {
-    const isHeld = await this.#backend.update({ ...this.#owner, value }, options);
-    if (!isHeld) throw new ConclaveError("LOST", `"${this.#owner.name}" is no longer held.`);
-  }
-}
-
-function toLock(held: HeldLock, name: string, release = (): Promise<void> => held.release()): Lock {
+function toLock({ token, lease }: HeldLock, name: string, release = lease.release): Lock {
   return {
     name,
-    token: held.token,
-    signal: held.signal,
+    token,
+    signal: lease.signal,
     get isHeld() {
-      return held.isHeld;
+      return lease.isHeld;
     },
     release,
     [Symbol.asyncDispose]: release,

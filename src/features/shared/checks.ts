@@ -4,11 +4,10 @@
  */
 
 import { Rejection } from "../../machine/typed/definition.ts";
+import { TTL_MS_MAX, TTL_MS_MIN } from "../../transport/protocol/leases.ts";
 
 /** The longest name of a lock, a queue and the like, in UTF-16 units. */
 export const NAME_LENGTH_MAX = 512;
-const TTL_MS_MIN = 10;
-const TTL_MS_MAX = 24 * 60 * 60 * 1_000;
 
 export const invalid = (message: string): Rejection => new Rejection("INVALID_ARGUMENT", undefined, message);
 

@@ -89,7 +89,7 @@ export interface WorkloadContext {
   /** The rate of the fastest clock that a node may have; 1 is accurate. */
   readonly fastestClock: number;
   /** @internal */
-  readonly timeline: Pick<Timeline, "find">;
+  readonly timeline: Pick<Timeline, "find" | "renewedAt">;
   /** True if the nodes start with `oldMachine`, if there is one. */
   readonly isUpgrade: boolean;
   readonly profile: Profile;

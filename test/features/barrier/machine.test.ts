@@ -8,29 +8,23 @@ import { TestMachine } from "../test-machine.ts";
 
 const test = suite("barrier: machine");
 
-const TTL_MS = 1_000;
-
+/** Each owner has a lease with its name. */
 const createMachine = (parties: number) => {
   const machine = new TestMachine(barriers);
-  const enter = (owner: string, name = "b") => machine.command("enter", { name, owner, parties, ttlMs: TTL_MS }).token;
-  const renew = (owner: string, name = "b") => machine.command("renew", { name, owner });
-  return { machine, enter, renew };
+  const enter = (owner: string, name = "b") => machine.command("enter", { name, owner, parties }, owner).token;
+  const withdraw = (owner: string, departures = 0) => machine.command("withdraw", { name: "b", owner, departures });
+  return { machine, enter, withdraw };
 };
 
 test("a barrier opens when all parties have arrived, and closes again for the next ones", () => {
-  const { machine, enter, renew } = createMachine(3);
-  assert.is(enter("1"), null);
-  assert.is(enter("2"), null);
-  assert.is(enter("2"), null);
-  assert.equal(renew("1"), { token: null, passes: 0 });
+  const { machine, enter, withdraw } = createMachine(3);
+  assert.equal([enter("1"), enter("2"), enter("2")], [null, null, null]);
   const token = enter("3");
   assert.type(token, "number");
-  assert.is(machine.timers, 0);
+  assert.is(machine.attachments, 0);
   for (const owner of ["1", "2", "3"]) {
     assert.equal(machine.changes(joinNames("b", owner)), [{ type: "opened", token }]);
-    // A client that has not received the answer repeats its request.
-    assert.equal(renew(owner), { token, passes: 3 });
-    assert.is(enter(owner), token);
+    assert.is(withdraw(owner), token, "a client that has missed the notification learns that it has passed");
   }
   assert.is(enter("4"), null);
   assert.is(machine.query("inspect", { name: "b" }).waiting, 1);
@@ -38,47 +32,37 @@ test("a barrier opens when all parties have arrived, and closes again for the ne
   assert.ok(Number(enter("6")) > Number(token));
 });
 
-test("clients that leave, or are not renewed in time, no longer count", () => {
-  const { machine, enter, renew } = createMachine(3);
-  enter("expiring");
-  enter("renewed");
-  machine.advance(TTL_MS - 1);
-  renew("renewed");
-  assert.is(machine.query("inspect", { name: "b" }).waiting, 2);
-  renew("renewed");
-  machine.advance(1);
-  assert.is(renew("expiring"), null);
-  enter("left");
-  assert.ok(machine.command("leave", { name: "b", owner: "left" }));
-  assert.not(machine.command("leave", { name: "b", owner: "left" }));
-  assert.is(machine.timers, 1);
-  assert.is(enter("2"), null);
-  assert.type(enter("3"), "number");
-  assert.not(machine.command("leave", { name: "b", owner: "2" }));
+test("clients that withdraw, or whose lease ends, no longer count", () => {
+  const { machine, enter, withdraw } = createMachine(3);
+  enter("expired");
+  enter("withdrawn");
+  machine.endLease("expired");
+  assert.equal([withdraw("expired"), withdraw("withdrawn"), withdraw("unknown")], [null, null, null]);
+  assert.equal([machine.query("inspect", { name: "b" }).waiting, machine.attachments], [0, 0]);
 });
 
-test.slow("the state has limits, and invalid arguments are rejected", () => {
-  const { machine, enter, renew } = createMachine(1);
-  for (let i = 0; i < 20_001; i++) enter(`${i}`);
-  assert.is(renew("0"), null);
-  assert.ok(renew("1"));
-  const repeat = (owner: string, passes: number) => () =>
-    machine.command("enter", { name: "b", owner, parties: 1, ttlMs: TTL_MS, passes });
-  assert.throws(repeat("0", 0), /LOST/, "a client that was forgotten does not pass twice");
-  assert.type(repeat("expired", 1)().token, "number");
-  const change = { name: "b", owner: "1", parties: 2, ttlMs: TTL_MS };
-  const entering = (more: object) => () => machine.command("enter", { ...change, name: "c", ...more });
+test("invalid arguments of a barrier are rejected", () => {
+  const { machine } = createMachine(2);
+  const entering = (more: object) => () =>
+    machine.command("enter", { name: "c", owner: "1", parties: 2, ...more }, "a");
   assert.throws(entering({ owner: "" }), /INVALID_ARGUMENT/);
-  assert.throws(entering({ ttlMs: 1 }), /INVALID_ARGUMENT/);
   assert.throws(entering({ parties: 0 }), /INVALID_ARGUMENT/);
   assert.is(entering({})().token, null);
   assert.throws(entering({ owner: "2", parties: 3 }), /INVALID_ARGUMENT/);
-  const more = (): void => {
-    for (let i = 0; i < 10_000; i++) machine.command("enter", { ...change, name: `b${i}` });
-  };
-  assert.throws(more, /BUSY/);
-  machine.advance(TTL_MS);
-  more();
 });
+
+test.slow(
+  "a client that was forgotten does not pass twice, and one that has only waited for long can enter again",
+  () => {
+    const { machine, enter, withdraw } = createMachine(1);
+    machine.command("enter", { name: "long", owner: "waiter", parties: 2 }, "waiter");
+    for (let i = 0; i < 20_001; i++) enter(`${i}`);
+    assert.throws(() => withdraw("0"), /LOST/);
+    assert.type(withdraw("1"), "number");
+    assert.is(withdraw("never entered", 1), null);
+    machine.endLease("waiter");
+    assert.is(machine.command("withdraw", { name: "long", owner: "waiter", departures: 0 }), null);
+  },
+);
 
 test.run();

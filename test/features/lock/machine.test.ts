@@ -8,68 +8,51 @@ import { TestMachine } from "../test-machine.ts";
 
 const test = suite("lock: machine");
 
-/** Requests the lock "a" for a second, and returns the token if it is free. */
+/** Requests the lock "a" with a lease that has the name of the owner, and returns the token if it has the lock. */
 const acquire = (machine: TestMachine<typeof locks.commands, typeof locks.queries>, owner: string): number | null =>
-  machine.command("acquire", { name: "a", owner, value: null, ttlMs: 1_000, permits: 1, wait: true }).token;
+  machine.command("acquire", { name: "a", owner, value: null, permits: 1, wait: true }, owner).token;
 
-test("a released lock notifies the next waiter, and none of the others", () => {
+test("the end of a holder's lease notifies the next waiter that is left, and none of the others", () => {
   const machine = new TestMachine(locks);
   const topicOf = (owner: string): unknown[] => machine.changes(joinNames("a", owner));
   assert.type(acquire(machine, "holder"), "number");
-  for (const owner of ["first", "second", "third"]) assert.is(acquire(machine, owner), null);
-  machine.command("release", { name: "a", owner: "holder" });
-  const token = machine.command("renew", { name: "a", owner: "first" })?.token;
+  for (const owner of ["dead", "first", "second", "first"]) assert.is(acquire(machine, owner), null);
+  machine.endLease("dead");
+  machine.endLease("holder");
+  const token = acquire(machine, "first");
   assert.type(token, "number");
   assert.equal(topicOf("first"), [{ type: "admitted", token }]);
-  assert.equal([...topicOf("second"), ...topicOf("third")], []);
-  machine.advance(500);
-  machine.command("renew", { name: "a", owner: "first" });
-  machine.advance(1_000);
-  assert.equal(topicOf("third"), [], "a waiter whose request has expired is not notified");
+  assert.equal([...topicOf("dead"), ...topicOf("second")], []);
 });
 
-test("a lock for a waiter that has died goes to the next one when the dead one had to renew its request", () => {
+test("a request that does not wait for a lock that is held attaches nothing", () => {
   const machine = new TestMachine(locks);
   acquire(machine, "holder");
-  acquire(machine, "dead");
-  machine.advance(900);
-  assert.is(acquire(machine, "next"), null);
-  machine.command("release", { name: "a", owner: "holder" });
-  machine.advance(100);
-  assert.type(machine.command("renew", { name: "a", owner: "next" })?.token, "number");
+  const { token } = machine.command("acquire", { name: "a", owner: "b", value: null, permits: 1, wait: false }, "b");
+  assert.equal([token, machine.attachments], [null, 1]);
 });
 
-test("a cluster with version 1 keeps the rules of release 0.1.0 until it is upgraded", () => {
-  const machine = new TestMachine(locks, 1);
-  acquire(machine, "holder");
-  acquire(machine, "next");
-  machine.advance(900);
-  machine.command("release", { name: "a", owner: "holder" });
-  machine.advance(900);
-  assert.equal(Object.keys(machine.command("renew", { name: "a", owner: "next", ttlMs: 5_000 }) ?? {}), ["token"]);
-});
-
-test("a renewal can replace the time to live of a lock", () => {
+test("a lock for a fixed time ends after the time of its last extension", () => {
   const machine = new TestMachine(locks);
   const owner = { name: "a", owner: "holder" };
-  machine.command("acquire", { ...owner, value: null, ttlMs: 1_000, permits: 1, wait: false });
-  assert.throws(() => machine.command("renew", { ...owner, ttlMs: 0 }), /INVALID_ARGUMENT/);
-  machine.command("renew", { ...owner, ttlMs: 5_000 });
-  for (let i = 0; i < 2; i++) {
-    machine.advance(4_999);
-    assert.ok(machine.command("renew", owner), "the new time to live also holds for later renewals");
-  }
-  machine.advance(5_000);
-  assert.is(machine.command("renew", owner), null);
+  assert.type(machine.command("acquireFor", { ...owner, ttlMs: 1_000 }), "number");
+  assert.is(acquire(machine, "next"), null);
+  assert.throws(() => machine.command("extend", { ...owner, ttlMs: 0 }), /INVALID_ARGUMENT/);
+  assert.ok(machine.command("extend", { ...owner, ttlMs: 5_000 }));
+  machine.advance(4_999);
+  assert.is(acquire(machine, "next"), null);
+  machine.advance(1);
+  assert.type(acquire(machine, "next"), "number");
+  assert.equal([machine.command("extend", { ...owner, ttlMs: 5_000 }), machine.timers], [false, 0]);
 });
 
 test("locks are listed by prefix and in pages, without the secret ids of their owners", () => {
   const machine = new TestMachine(locks);
   for (const [name, owner] of ["b", "a2", "a1", "a1"].map((name, i) => [name, `secret-${i}`] as const)) {
-    machine.command("acquire", { name, owner, value: name, ttlMs: 1_000, permits: 1, wait: true });
+    machine.command("acquire", { name, owner, value: name, permits: 1, wait: true }, owner);
   }
   const all = machine.query("list", { name: "", after: "", limit: 10 });
-  const token = machine.command("renew", { name: "a1", owner: "secret-2" })?.token;
+  const token = machine.query("inspect", { name: "a1" }).holders[0]?.token;
   assert.equal(all.items[0], { name: "a1", permits: 1, held: 1, holders: [{ token, value: "a1" }], waiting: 1 });
   assert.not.match(JSON.stringify(all), /secret/);
   const pageOf = (name: string, after: string, limit: number): unknown[] => {
@@ -80,26 +63,6 @@ test("locks are listed by prefix and in pages, without the secret ids of their o
   assert.equal(pageOf("", "", 2), ["a1 a2", true]);
   assert.equal(pageOf("", "a2", 2), ["b", false]);
   assert.throws(() => pageOf("", "", 0), /INVALID_ARGUMENT/);
-});
-
-test("only the holder of a lock can mark its job as done, and the mark lasts for `rememberMs`", () => {
-  const machine = new TestMachine(locks);
-  const name = "report";
-  const acquire = (owner: string): number =>
-    machine.command("acquire", { name, owner, permits: 1, ttlMs: 1_000, value: null, wait: false }).token ?? 0;
-  const dayMs = 86_400_000;
-  const finish = (token: number): boolean => machine.command("finish", { name, token, rememberMs: dayMs });
-  const former = acquire("a");
-  machine.advance(1_000);
-  const present = acquire("b");
-  assert.equal([finish(former), machine.query("isDone", { name })], [false, false]);
-  assert.equal([finish(present), finish(present), finish(former)], [true, true, false]);
-  machine.command("release", { name, owner: "" });
-  machine.advance(dayMs / 2);
-  machine.advance(dayMs / 2 - 1);
-  assert.is(machine.query("isDone", { name }), true);
-  machine.advance(1);
-  assert.equal([machine.query("isDone", { name }), finish(present), machine.timers], [false, false, 0]);
 });
 
 test.run();

@@ -25,18 +25,18 @@ function checkAnswers(machine: { answerTo(call: MachineCall): Uint8Array }, ...q
 
 test("queries and changes of locks do not reveal the ids of holders and waiting clients", () => {
   const machine = new TestMachine(locks);
-  const request = { name: "a", value: 1, ttlMs: TTL_MS, permits: 1, wait: true };
-  for (const owner of OWNERS) machine.command("acquire", { ...request, owner });
+  const request = { name: "a", value: 1, permits: 1, wait: true };
+  for (const owner of OWNERS) machine.command("acquire", { ...request, owner }, "lease");
   machine.command("update", { name: "a", owner: "secret 1", value: 2 });
   machine.command("release", { name: "a", owner: "secret 1" });
   checkAnswers(machine, query("inspect", { name: "a" }));
-  machine.advance(TTL_MS);
+  machine.endLease("lease");
   checkAnswers(machine);
 });
 
 test("queries and changes of barriers do not reveal the ids of the clients", () => {
   const machine = new TestMachine(barriers);
-  for (const owner of OWNERS) machine.command("enter", { name: "b", owner, parties: 2, ttlMs: TTL_MS });
+  for (const owner of OWNERS) machine.command("enter", { name: "b", owner, parties: 2 }, "lease");
   checkAnswers(machine, query("inspect", { name: "b" }));
 });
 
@@ -57,13 +57,11 @@ test("queries and changes of queues do not reveal the ids of takers, and only th
 
 test("clients can't call the commands of timers", () => {
   const commands = {
-    "locks.expire": () => new TestMachine(locks).command("expire", { name: "a", owner: "b" }),
-    "barriers.expire": () => new TestMachine(barriers).command("expire", { name: "a", owner: "b" }),
+    "barriers.leave": () => new TestMachine(barriers).command("leave", { name: "a", owner: "b" }),
     "queues.delayElapsed": () => new TestMachine(queues).command("delayElapsed", { queue: "a", id: "b" }),
     "queues.scheduleDue": () => new TestMachine(queues).command("scheduleDue", { queue: "a", id: "b" }),
     "queues.jobExpired": () =>
       new TestMachine(queues).command("jobExpired", { queue: "a", id: "b", taker: "c", token: 1 }),
-    "locks.forget": () => new TestMachine(locks).command("forget", { name: "a", endMs: 0 }),
   };
   for (const [name, call] of Object.entries(commands)) assert.throws(call, /BAD_CALL/, name);
 });

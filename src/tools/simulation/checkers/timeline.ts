@@ -4,7 +4,7 @@
  */
 
 import { type Entry, EntryKind, logIndex, type Raft } from "../../../raft/index.ts";
-import { timesOf } from "../../../transport/protocol/entry.ts";
+import { decodePayload, timesOf } from "../../../transport/protocol/entry.ts";
 import type { ClockRates, Process } from "../engine/process.ts";
 import type { ReportViolation } from "../invariants.ts";
 
@@ -38,6 +38,8 @@ export class Timeline {
   readonly #byStamp = new Map<string, Moment>();
   /** When any log has last received an entry of each term. */
   readonly #receivedMs = new Map<number, number>();
+  /** The highest `uptimeMsMin` of the renewals of each lease, committed or not. */
+  readonly #renewals = new Map<string, number>();
   readonly #startMs = new WeakMap<Raft, number>();
 
   constructor(rates: ClockRates, nowMs: () => number, report: ReportViolation) {
@@ -49,6 +51,11 @@ export class Timeline {
   /** Returns the moment of a command. */
   find({ index, timeMs }: { readonly index: number; readonly timeMs: number }): Moment | undefined {
     return this.#byStamp.get(`${index}/${timeMs}`);
+  }
+
+  /** Returns the `uptimeMsMin` of a lease's last renewal, or a later one; 0 if there was none. */
+  renewedAt(lease: string): number {
+    return this.#renewals.get(lease) ?? 0;
   }
 
   nodeStarted(raft: Raft): void {
@@ -80,6 +87,9 @@ export class Timeline {
     };
     this.#byEntry.set(`${index}/${term}`, moment);
     this.#byStamp.set(`${index}/${times.timeMs}`, moment);
+    const decoded = decodePayload(payload);
+    if (decoded.type !== "renew-leases") return;
+    for (const id of decoded.ids) this.#renewals.set(id, Math.max(this.renewedAt(id), moment.uptimeMsMin));
   }
 
   #boundsBetween(

@@ -1,12 +1,13 @@
 /** The default workload. Each run picks a few features of the product, and uses them heavily (swarm testing). */
 
+import { CLOCK_DRIFT_MAX } from "../../../client/lease.ts";
 import { KeyValueMachine } from "../../../features/key-value/machine.ts";
-import { CLOCK_DRIFT_MAX } from "../../../features/shared/keep-alive.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import type { Profile } from "../faults/profiles.ts";
 import type { Worker, WorkerGroup, Workload, WorkloadContext } from "../workload.ts";
 import { createActorWorkload } from "./features/actor-workload.ts";
 import { createAdministrationWorkload } from "./features/administration-workload.ts";
+import { createAttachmentWorkload } from "./features/attachment-workload.ts";
 import { createBackupWorkload } from "./features/backup-workload.ts";
 import { createBankWorkload } from "./features/bank-workload.ts";
 import { createBarrierWorkload } from "./features/barrier-workload.ts";
@@ -48,6 +49,7 @@ const EXCLUSIVE = "backups";
 const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   actors: createActorWorkload,
   administration: createAdministrationWorkload,
+  attachments: createAttachmentWorkload,
   [EXCLUSIVE]: createBackupWorkload,
   barriers: createBarrierWorkload,
   caches: createCacheWorkload,

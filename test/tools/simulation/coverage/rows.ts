@@ -55,7 +55,6 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
 
 /** The functions that are not counted in other files, by the reason: patterns of the path and the name. */
 export const EXCLUDED_FUNCTIONS: Readonly<Record<string, RegExp>> = {
-  "the states of version 1, and their upgrades": /^features\/(lock)\/machine.ts state$/,
   "called only by the command line":
     /^(platform\/security\/key.ts (createKey|parseInvitation)|storage\/identity.ts forceNewCluster)$/,
   "real servers": /^join\/join.ts onServerClose$/,

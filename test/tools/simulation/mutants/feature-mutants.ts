@@ -12,8 +12,8 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/lock/machine.ts",
-        find: "for (const [next, request] of lock.waiting) {",
-        replace: "for (const [next, request] of [...lock.waiting].reverse()) {",
+        find: "for (const [next, value] of lock.waiting) {",
+        replace: "for (const [next, value] of [...lock.waiting].reverse()) {",
       },
     ],
   },
@@ -26,8 +26,8 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/lock/client.ts",
-        find: "if (leave()) await held.release();",
-        replace: "leave();\n      await held.release();",
+        find: "if (leave()) await held.lease.release();",
+        replace: "leave();\n      await held.lease.release();",
       },
     ],
   },
@@ -40,8 +40,8 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/barrier/machine.ts",
-        find: "barrier.waiting.size < parties)",
-        replace: "barrier.waiting.size < parties - 1)",
+        find: "barrier.waiting.size < parties ?",
+        replace: "barrier.waiting.size < parties - 1 ?",
       },
     ],
   },

@@ -6,6 +6,7 @@ import { DEADLINE_MUTANTS } from "./deadline-mutants.ts";
 import { ELECTION_MUTANTS } from "./election-mutants.ts";
 import { FEATURE_MUTANTS } from "./feature-mutants.ts";
 import { IDENTITY_MUTANTS } from "./identity-mutants.ts";
+import { LEASE_MUTANTS } from "./lease-mutants.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership-mutants.ts";
 import type { Mutant } from "./mutant.ts";
 import { NODE_MUTANTS } from "./node-mutants.ts";
@@ -33,6 +34,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...IDENTITY_MUTANTS,
   ...RECIPE_MUTANTS,
   ...DEADLINE_MUTANTS,
+  ...LEASE_MUTANTS,
   ...FEATURE_MUTANTS,
   ...ACTOR_MUTANTS,
 ];

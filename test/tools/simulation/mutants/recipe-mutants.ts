@@ -4,21 +4,6 @@ import type { Mutant } from "./mutant.ts";
 
 export const RECIPE_MUTANTS: readonly Mutant[] = [
   {
-    name: "lock-renewed-at-response",
-    rule: "A lock is renewed from the time at which the request was sent, not from its response.",
-    profile: "calm",
-    features: ["locks"],
-    faultKinds: ["slow-client"],
-    caughtBy: ["mutual-exclusion"],
-    edits: [
-      {
-        file: "features/shared/keep-alive.ts",
-        find: "if (isAlive) this.#expiringSignal.extend(requestedMs + safeTtlMs(ttlMs));",
-        replace: "if (isAlive) this.#expiringSignal.extend(environment.clock.nowMs() + safeTtlMs(ttlMs));",
-      },
-    ],
-  },
-  {
     name: "signal-depends-on-timer",
     rule: "A signal checks the clock when it is read, because a paused process runs its timers late.",
     profile: "calm",
@@ -30,20 +15,6 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
         file: "platform/runtime/abort.ts",
         find: "  const read = (): boolean => {\n    check();",
         replace: "  const read = (): boolean => {",
-      },
-    ],
-  },
-  {
-    name: "renewal-ignored",
-    rule: "A renewal gives a lock its full time to live again.",
-    profile: "faulty",
-    features: ["locks"],
-    caughtBy: ["mutual-exclusion"],
-    edits: [
-      {
-        file: "features/lock/machine.ts",
-        find: "      setTimer({ name, owner }, ttlMs, context);\n      return { token, ttlMs };",
-        replace: "      return { token, ttlMs };",
       },
     ],
   },

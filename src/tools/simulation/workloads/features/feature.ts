@@ -1,6 +1,6 @@
 /** The interface between the workload of one feature, such as locks, and the workload that combines them. */
 
-import { CLOCK_DRIFT_MAX } from "../../../../features/shared/keep-alive.ts";
+import { CLOCK_DRIFT_MAX } from "../../../../client/lease.ts";
 import type { AnyMachine } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import { isUnavailable } from "../../expected-errors.ts";

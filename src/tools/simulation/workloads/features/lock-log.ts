@@ -65,7 +65,6 @@ export class LockLog implements GrantLog {
         lock.states.push({ token, value: change.value });
         return;
       case "released":
-      case "expired":
         lock.holders.delete(token);
         this.onEnd(name);
         lock.states.push(null);

@@ -1,8 +1,8 @@
 /** Clients that use locks, semaphores and elections, and observers of an election. */
 
+import { RENEWALS_PER_TTL } from "../../../../client/lease.ts";
 import type { ElectedLeader, Lock, LockOptions } from "../../../../client.ts";
 import { locks } from "../../../../features/lock/machine.ts";
-import { RENEWALS_PER_TTL } from "../../../../features/shared/retry.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload, runInBackground } from "./feature.ts";
 import { GrantChecker, type ObservedGrant } from "./grant-checker.ts";

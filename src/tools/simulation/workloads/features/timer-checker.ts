@@ -18,8 +18,10 @@ interface Timer {
   readonly set: Moment;
   readonly delayMs: number;
   readonly isMonotonic: boolean;
+  /** Set for the end of a lease, whose renewals restart the delay. */
+  readonly lease?: string;
   /** The round in which it was first seen to be due. */
-  dueRound?: number;
+  dueRound?: number | undefined;
 }
 
 export class TimerChecker {
@@ -50,6 +52,11 @@ export class TimerChecker {
     if (this.#last !== null) this.#timers.set(id, { set: this.#last.moment, delayMs, isMonotonic });
   }
 
+  /** Checks that `clear` is called for something that the last command has attached, if the lease is not renewed. */
+  expectLeaseEnd(id: string, lease: string, ttlMs: number): void {
+    if (this.#last !== null) this.#timers.set(id, { set: this.#last.moment, delayMs: ttlMs, isMonotonic: true, lease });
+  }
+
   clear(id: string): void {
     this.#timers.delete(id);
   }
@@ -71,7 +78,8 @@ export class TimerChecker {
 
   /** Returns a description of a timer that has to fire before the run ends, or null. */
   findPending(): string | null {
-    const [id, timer] = [...this.#timers].find(([, { delayMs }]) => delayMs <= AWAITED_DELAY_MS_MAX) ?? [];
+    const isAwaited = ({ delayMs, lease }: Timer): boolean => lease === undefined && delayMs <= AWAITED_DELAY_MS_MAX;
+    const [id, timer] = [...this.#timers].find(([, one]) => isAwaited(one)) ?? [];
     return timer === undefined ? null : `the timer ${id}, of ${timer.delayMs} ms, has not fired`;
   }
 
@@ -93,15 +101,14 @@ export class TimerChecker {
     const number = isNewTerm ? last : last + 1;
     this.#round = { number, start: now };
     for (const [id, timer] of this.#timers) {
-      const { set, delayMs, isMonotonic } = timer;
-      const passedMs = isMonotonic ? now.uptimeMsMin - set.uptimeMsMin : now.elapsedMsMin - set.elapsedMsMin;
-      if (passedMs <= delayMs + 1) continue;
-      timer.dueRound ??= number;
-      if (number - timer.dueRound < ROUNDS_MAX) continue;
-      this.#context.report(
-        "timer-on-time",
-        `the timer ${id} has not fired after ${passedMs.toFixed(0)} of ${delayMs} ms`,
-      );
+      const { set, delayMs, isMonotonic, lease } = timer;
+      const startMs = Math.max(set.uptimeMsMin, lease === undefined ? 0 : this.#context.timeline.renewedAt(lease));
+      const passedMs = isMonotonic ? now.uptimeMsMin - startMs : now.elapsedMsMin - set.elapsedMsMin;
+      timer.dueRound = passedMs <= delayMs + 1 ? undefined : (timer.dueRound ?? number);
+      if (timer.dueRound === undefined || number - timer.dueRound < ROUNDS_MAX) continue;
+      const late = `after ${passedMs.toFixed(0)} of ${delayMs} ms`;
+      if (lease === undefined) this.#context.report("timer-on-time", `the timer ${id} has not fired ${late}`);
+      else this.#context.report("lease-on-time", `the lease of ${id} has not ended ${late}`);
     }
   }
 }

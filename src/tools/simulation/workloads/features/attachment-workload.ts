@@ -1,0 +1,97 @@
+/**
+ * Clients that attach members of a user's machine to their leases. A member stays until its client's signal has fired,
+ * leaves soon after the last renewal, and leaves after a release or a failed call although the lease lives on.
+ */
+
+import type { Lease } from "../../../../client.ts";
+import { machine } from "../../../../machine/typed/definition.ts";
+import type { Worker } from "../../workload.ts";
+import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
+import { GrantChecker, type GrantLog } from "./grant-checker.ts";
+
+const club = machine({
+  name: "club",
+  version: 1,
+  state: () => ({ members: new Set<string>() }),
+  timerCommands: ["leave"],
+  commands: {
+    join(state, name: string, context) {
+      state.members.add(name);
+      context.attach(name, "leave", name);
+    },
+    leave: (state, name: string) => void state.members.delete(name),
+  },
+  queries: { members: (state) => [...state.members] },
+});
+
+/** Each client keeps its lease with this time to live, so that only releases remove its other members. */
+const KEPT_TTL_MS = 3_000;
+const TTLS_MS = [200, 800, KEPT_TTL_MS, KEPT_TTL_MS];
+const ABORTED_SHARE = 0.3;
+const ABORT_MS_MAX = 20;
+const HOLD_MS_MAX = 1_500;
+/** Each member joins once. */
+const TOKEN = 1;
+
+interface Member {
+  readonly worker: Worker;
+  readonly lease: Lease;
+  readonly leaseId: string;
+  readonly ttlMs: number;
+}
+
+export const createAttachmentWorkload: CreateFeatureWorkload = (context) => {
+  const members = new Map<string, Member>();
+  const present = new Set<string>();
+  const log: GrantLog = { isHolder: (name) => present.has(name), getPosition: () => TOKEN, onEnd: () => {} };
+  const grants = new GrantChecker(context, log);
+
+  context.log.on(club.name, (event) => {
+    if (event.type === "timer") {
+      present.delete(event.id);
+      context.log.timers.clear(event.id);
+      log.onEnd(event.id);
+      return;
+    }
+    const name = String(event.args);
+    const member = members.get(name);
+    if (member === undefined) return;
+    present.add(name);
+    context.log.timers.expectLeaseEnd(name, member.leaseId, member.ttlMs);
+  });
+
+  const join = async (worker: Worker, ttlMs: number, signal?: AbortSignal) => {
+    const { client, prng } = worker;
+    const options = { ttlMs, signal, wait: prng.chance(0.5) };
+    const { lease, result: name } = await client.leases.acquire(options, async (lease, signal) => {
+      const name = `member ${members.size + 1}`;
+      members.set(name, { worker, lease, leaseId: lease.id, ttlMs });
+      await client.machine(club).join(name, { lease, signal });
+      return name;
+    });
+    grants.granted(worker, { name, token: TOKEN, signal: lease.signal });
+    return lease;
+  };
+
+  return {
+    machines: [club],
+    start: async (worker) => void (await join(worker, KEPT_TTL_MS)),
+    work: async (worker) => {
+      const { prng, sleep } = worker;
+      const signal = prng.chance(ABORTED_SHARE) ? abortAfter(worker, prng.skewed(0, ABORT_MS_MAX)) : undefined;
+      const lease = await join(worker, prng.pick(TTLS_MS), signal);
+      await sleep(prng.skewed(0, HOLD_MS_MAX));
+      await lease.release();
+    },
+    clientsAtRisk: () => grants.holders,
+    findUnreleased: async ({ client }) => {
+      for (const name of await client.machine(club).members()) {
+        const member = members.get(name);
+        if (member?.worker.process.isAlive !== true || member.lease.signal.reason !== undefined) {
+          return `${name} of ${member?.worker.name} is still attached`;
+        }
+      }
+      return null;
+    },
+  };
+};
