@@ -49,7 +49,6 @@ import {
   watchInstances,
 } from "./registry/client.ts";
 import { type Settings, settings } from "./settings/client.ts";
-import { OpenHandles } from "./shared/open-handles.ts";
 
 /** The parts that a backend has to implement. */
 export interface Backend {
@@ -65,8 +64,6 @@ export abstract class BaseClient implements KeyValueStore {
   /** @internal */
   readonly lockBackend: LockBackend;
   /** @internal */
-  protected readonly handles: OpenHandles;
-  /** @internal */
   readonly leases: Leases;
   readonly #environment: ClientEnvironment;
   readonly #store: KeyValueStore;
@@ -76,18 +73,11 @@ export abstract class BaseClient implements KeyValueStore {
   /** @internal */
   constructor({ environment, store, locks, leases, services }: Backend) {
     this.leases = leases;
-    this.handles = new OpenHandles(environment.clock);
     this.#environment = environment;
     this.#store = store;
     this.lockBackend = locks;
     this.#locks = new Locks(leases, locks);
     this.#registry = { environment, leases, store: services };
-  }
-
-  /** @internal Releases everything that the client holds. Returns null if there is nothing to wait for. */
-  protected releaseAll(): Promise<unknown> | null {
-    const releases = [this.handles.releaseAll(), this.leases.close()].filter((release) => release !== null);
-    return releases.length === 0 ? null : Promise.all(releases);
   }
 
   /**

@@ -69,7 +69,6 @@ export class Client extends BaseClient {
       leases: actor.leases,
       services: new KeyValueClient(actor, options, SERVICES),
     });
-    const { handles } = this;
     this.#actor = actor;
     this.#options = options;
     this.#environment = environment;
@@ -453,7 +452,7 @@ export class Client extends BaseClient {
   async #close(): Promise<void> {
     const handedOver = this.#actors.close();
     if (handedOver !== null) await handedOver;
-    const releases = [this.#queues.openJobs.close(), this.releaseAll()];
+    const releases = [this.#queues.openJobs.close(), this.leases.close()];
     for (const released of releases) if (released !== null) await released;
     await this.#actor.close();
   }

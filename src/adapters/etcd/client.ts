@@ -116,7 +116,7 @@ export class EtcdClient extends BaseClient {
   }
 
   async #close(): Promise<void> {
-    await this.releaseAll();
+    await this.leases.close();
     this.#gateway.close();
   }
 }

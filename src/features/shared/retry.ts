@@ -4,8 +4,6 @@ import { Rejection } from "../../machine/typed/definition.ts";
 import { ConclaveError, isErrorCode } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 
-/** The number of renewals of a lock, lease or request within its time to live. */
-export const RENEWALS_PER_TTL = 3;
 export const RETRY_MS = 50;
 
 export { isRetryable, retryUntilAvailable } from "../../platform/retry.ts";

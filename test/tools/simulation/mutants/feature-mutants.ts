@@ -252,9 +252,9 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["mutual-exclusion", "resources-released"],
     edits: [
       {
-        file: "features/shared/open-handles.ts",
-        find: "for (const handle of this.#handles) this.addRelease(handle.release());",
-        replace: "",
+        file: "client/leases.ts",
+        find: "for (const lease of this.#open) {",
+        replace: "for (const lease of []) {",
       },
     ],
   },
