@@ -7,6 +7,8 @@ import { GrantChecker, type ObservedGrant } from "./grant-checker.ts";
 import { getJobName, QueueLog } from "./queue-log.ts";
 
 const QUEUE = "q";
+/** No job is added to it, so only the end of their leases removes its takers. */
+const EMPTY_QUEUE = "empty";
 /** The times in which a job has to be acknowledged. */
 const VISIBLE_MS = [200, 400, 800];
 const ATTEMPTS_MAX = 3;
@@ -57,7 +59,8 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
     work: async (worker) => {
       const { client, prng } = worker;
       const queue = client.queue<number>(QUEUE, { visibleMs: prng.pick(VISIBLE_MS), attemptsMax: ATTEMPTS_MAX });
-      if (prng.chance(0.5)) await take(worker, queue);
+      if (prng.chance(0.05)) await take(worker, client.queue(EMPTY_QUEUE));
+      else if (prng.chance(0.5)) await take(worker, queue);
       else {
         const delayMs = prng.chance(0.7) ? 0 : prng.between(0, DELAY_MS_MAX);
         await queue.push(++pushed, { delayMs, priority: prng.pick(PRIORITIES) });
@@ -67,8 +70,9 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
     findUnreleased: async ({ client }) => {
       const queue = client.queue<number>(QUEUE);
       for await (const { id } of queue.dead()) await queue.discard(id);
-      let { ready, waiting } = await queue.status();
-      if (waiting > 0) return `${waiting} clients still wait for a job of ${QUEUE}`;
+      const { waiting } = await client.queue(EMPTY_QUEUE).status();
+      if (waiting > 0) return `${waiting} clients still wait for a job of ${EMPTY_QUEUE}`;
+      let { ready } = await queue.status();
       for (; ready > 0; ready--) await (await queue.take()).ack();
       return log.openJobs === 0 ? null : `${log.openJobs} jobs of ${QUEUE} are not completed`;
     },
