@@ -1,10 +1,10 @@
-/** The commands `backup` and `restore`, with two clusters. */
+/** The steps of the guide to save and restore a backup, with real processes. */
 
-import { existsSync } from "node:fs";
+import { existsSync, renameSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
-import { type Cluster, type Running, withCluster } from "./cluster.ts";
+import { type Cluster, type Running, untilMembers, withCluster } from "./cluster.ts";
 
 const test = suite("end-to-end: backup");
 
@@ -15,7 +15,7 @@ const run = async (cluster: Cluster, ...args: readonly string[]): Promise<Runnin
 };
 
 test.slow(
-  "a backup that was taken while clients write is consistent, and can be restored into a new cluster",
+  "a backup that was taken while clients write is consistent, and can be restored after all nodes were lost",
   () =>
     withCluster(3, async (cluster) => {
       const client = await cluster.client();
@@ -36,6 +36,22 @@ test.slow(
       assert.ok(existsSync(file));
       isWriting = false;
       await writer;
+      const lost = await client.put("key-0", "lost");
+
+      await Promise.all(cluster.ids.map((id) => cluster.node(id).kill("SIGKILL")));
+      renameSync(cluster.dataDir, `${cluster.dataDir}.old`);
+      const restorer = await cluster.startNode("n2", ["--restore", file]);
+      await Promise.all(["n1", "n3"].map((id) => cluster.startNode(id)));
+      await restorer.line(({ type }) => type === "backup-restored");
+      await untilMembers(client, (members) => members.filter(({ role }) => role === "voter").length === 3);
+
+      const [first = 0, second = 0] = await Promise.all(
+        ["first", "second"].map(async (key) => Number((await client.get(key))?.value)),
+      );
+      assert.ok(first >= 1 && [0, 1].includes(first - second), `the backup is inconsistent: ${first} and ${second}`);
+      const found = await Promise.all(entries.map(async ({ key }) => ({ key, value: (await client.get(key))?.value })));
+      assert.equal(found, entries);
+      assert.ok((await client.put("key-0", "new")).revision > lost.revision);
     }),
   { timeoutMs: 90_000 },
 );

@@ -124,7 +124,7 @@ function podAfterFirstStart(): Pod {
 }
 
 test.slow(
-  "the pods of the StatefulSet start at once, are updated and added while the cluster runs, and the CronJob saves a backup",
+  "the pods of the StatefulSet start at once, are updated and added while the cluster runs, and restore a backup of the CronJob",
   async () => {
     const objects = parseYaml(textOf("kubernetes.yaml"));
     const ports = await freePorts(4);
@@ -135,7 +135,7 @@ test.slow(
     const config = find(objects, "ConfigMap").data["cluster.config.json"] ?? "";
     writeFileSync(path.join(app, "cluster.config.json"), withLocalUrls(config));
 
-    const variables = { CONCLAVE_KEY: createKey(), NO_COLOR: "1" };
+    const variables: Record<string, string> = { CONCLAVE_KEY: createKey(), NO_COLOR: "1" };
     const start = ({ containers: [{ args }] }: Pod, name: string): Running => {
       const words = args.map((word) => withLocalUrls(word.replace("$(POD_NAME)", name)));
       const inFolder = words.map((word) => word.replace("/data", path.join(app, "data")));
@@ -164,6 +164,14 @@ test.slow(
       const backup = start(job, "backup");
       assert.is((await backup.exited).code, 0, backup.output + backup.errors);
       assert.match(backup.output, "restored it as a test");
+
+      await Promise.all(pods.map((running) => running.kill("SIGKILL")));
+      for (const i of [0, 1, 2]) rmSync(path.join(app, "data", `store-${i}`), { recursive: true });
+      const [, name = ""] =
+        /^# +kubectl set env statefulset\/store (\w+)=/m.exec(textOf("kubernetes-restore.yaml")) ?? [];
+      variables[name] = /in (\S+\.backup)/.exec(backup.output)?.[1] ?? "";
+      await Promise.all([0, 1, 2].map((i) => startPod(updated, i)));
+      await pods[0]?.text(/RESTORED/);
     } finally {
       await Promise.all(pods.map((running) => running.kill("SIGKILL")));
     }
@@ -224,6 +232,7 @@ withTool(
     for (const [file, kind] of [
       ["kubernetes.yaml", "StatefulSet"],
       ["kubernetes-backup.yaml", "CronJob"],
+      ["kubernetes-restore.yaml", "Pod"],
     ] as const) {
       const object = find(parseYaml(textOf(file)), kind);
       const input = path.join(folder, `${kind}.json`);
