@@ -109,6 +109,8 @@ export const INVARIANTS = {
   "presence-exact": "A member joins and leaves in turn, and sees itself.",
   "backup-exact":
     "A backup holds the state of all machines at one moment of the call, and a restore yields exactly it.",
+  "generations-apart":
+    "A restored or forced cluster uses no revision or token again, and no watch continues in it without an error.",
   "status-exact": "Nodes and clients report the same leader for a term, and a status that is possible.",
   "invalid-rejected": "An invalid call fails with the documented code, and changes nothing.",
   "access-limited": "A key does only what it allows, and nothing after it was revoked.",

@@ -35,6 +35,7 @@ import { createQueueWorkerWorkload } from "./features/queue-worker-workload.ts";
 import { createQueueWorkload } from "./features/queue-workload.ts";
 import { createRateLimitWorkload } from "./features/rate-limit-workload.ts";
 import { createRegistryWorkload } from "./features/registry-workload.ts";
+import { createRestoreWorkload } from "./features/restore-workload.ts";
 import { createSettingsWorkload } from "./features/settings-workload.ts";
 import { createTopicWorkload } from "./features/topic-workload.ts";
 import { keyValueWorkload } from "./key-value/workload.ts";
@@ -42,7 +43,7 @@ import { keyValueWorkload } from "./key-value/workload.ts";
 const KEY_VALUE = "key-value";
 /** The only feature that has an old version. */
 const UPGRADED = "machines";
-/** A restore takes back what the checkers of other features have seen, so it is not combined with them. */
+/** Backups have to be small to fit into simulated messages, so they are not combined with other features. */
 const EXCLUSIVE = "backups";
 
 /** The workloads of all features but the key-value store, by name. */
@@ -69,6 +70,7 @@ const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   queues: createQueueWorkload,
   "rate-limits": createRateLimitWorkload,
   registry: createRegistryWorkload,
+  restores: createRestoreWorkload,
   settings: createSettingsWorkload,
   topics: createTopicWorkload,
 };

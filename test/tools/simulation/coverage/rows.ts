@@ -34,10 +34,8 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "platform/config/invitation",
     "platform/config/json-schema",
     "server/monitoring/captures",
-    "server/membership/force-new-cluster",
     "transport/protocol/capture",
     "raft/capture",
-    "storage/force-new-cluster",
     "storage/incident-file",
     "storage/inspect",
   ],
@@ -55,15 +53,20 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
 
 /** The functions that are not counted in other files, by the reason: patterns of the path and the name. */
 export const EXCLUDED_FUNCTIONS: Readonly<Record<string, RegExp>> = {
-  "called only by the command line":
-    /^(platform\/security\/key.ts (createKey|parseInvitation)|storage\/identity.ts forceNewCluster)$/,
+  "called only by the command line": /^platform\/security\/key.ts (createKey|parseInvitation)$/,
   "real servers": /^join\/join.ts onServerClose$/,
   "real disks": /^(backup.ts testRestore|platform\/config\/config.ts (readConfig|describeReadError))$/,
 };
 
 /** The features that are not a folder of src/ or of src/features/. */
 const ROWS: Readonly<Record<string, readonly string[]>> = {
-  backup: ["backup.ts", "client/backups", "storage/backup-file"],
+  backup: [
+    "backup.ts",
+    "client/backups",
+    "storage/backup-file",
+    "server/membership/restore",
+    "server/membership/generation",
+  ],
   "typed machines": ["machine/typed/", "client/machine-"],
   "topics and presence": ["client/topic", "client/presence", "server/requests/topics"],
   client: ["client.ts", "features/base-", "features/client.ts", "features/options.ts"],

@@ -13,6 +13,7 @@ import { NODE_MUTANTS } from "./node-mutants.ts";
 import { READ_MUTANTS } from "./read-mutants.ts";
 import { RECIPE_MUTANTS } from "./recipe-mutants.ts";
 import { REPLICATION_MUTANTS } from "./replication-mutants.ts";
+import { RESTORE_MUTANTS } from "./restore-mutants.ts";
 import { SESSION_MUTANTS } from "./session-mutants.ts";
 import { SNAPSHOT_MUTANTS } from "./snapshot-mutants.ts";
 import { STORAGE_MUTANTS } from "./storage-mutants.ts";
@@ -36,6 +37,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...DEADLINE_MUTANTS,
   ...LEASE_MUTANTS,
   ...FEATURE_MUTANTS,
+  ...RESTORE_MUTANTS,
   ...ACTOR_MUTANTS,
 ];
 

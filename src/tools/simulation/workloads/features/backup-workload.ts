@@ -1,7 +1,4 @@
-/**
- * Clients that write to three state machines, and save backups. The history has to be linearizable: a
- * backup reads all machines at one moment.
- */
+/** Clients that write to three state machines, and save backups. Each backup has to read all of them at one moment. */
 
 import { saveBackup } from "../../../../backup.ts";
 import { decodePage } from "../../../../features/key-value/answers.ts";

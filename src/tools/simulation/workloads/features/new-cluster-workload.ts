@@ -1,8 +1,5 @@
-/**
- * Programs that found a cluster of their own, with one node and its directory. Its data survives a restart.
- */
+/** Programs that found a cluster of their own, with one node and its directory. Its data survives a restart. */
 
-import { saveBackup } from "../../../../backup.ts";
 import { bootstrap, join } from "../../../../join/index.ts";
 import { MemoryDisk } from "../../../../platform/runtime/memory-disk.ts";
 import { ActorSystem } from "../../../../transport/mailbox/index.ts";
@@ -15,8 +12,6 @@ import type { CreateFeatureWorkload } from "./feature.ts";
 const FIRST_PORT = 8_000;
 const FIRST_VALUE_LENGTH = 300_000;
 const CLAIM_TIMEOUT_MS = 500;
-const FOLDER = "/backups";
-const PATH = `${FOLDER}/1`;
 
 export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
   let port = FIRST_PORT;
@@ -54,10 +49,9 @@ export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
     }
   };
 
-  const move = async (worker: Worker): Promise<void> => {
+  const restart = async (worker: Worker): Promise<void> => {
     const value = `${port}`.padEnd(port === FIRST_PORT ? FIRST_VALUE_LENGTH : 0);
-    const [first, disk] = [getOptions(worker), new MemoryDisk()];
-    await disk.makeFolder(FOLDER);
+    const first = getOptions(worker);
     if (worker.prng.chance(0.5)) await bootstrap(first);
     const use = async (options: typeof first, act: (client: Worker["client"]) => Promise<unknown>): Promise<void> => {
       const node = await join(options);
@@ -73,17 +67,14 @@ export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
       }
     };
     await use(first, (client) => Promise.all([client.put("key", value), client.queue("queue").push(null)]));
-    await use(first, async (client) => {
-      await saveBackup(client, PATH, { disk });
-      await claimLeadership(first);
-    });
+    await use(first, () => claimLeadership(first));
   };
 
   return {
     work: async (worker) => {
       if ([...busy].some(({ isAlive }) => isAlive)) return worker.sleep(1_000);
       busy.add(worker.process);
-      await move(worker).finally(() => busy.delete(worker.process));
+      await restart(worker).finally(() => busy.delete(worker.process));
     },
   };
 };

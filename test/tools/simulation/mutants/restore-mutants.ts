@@ -1,0 +1,61 @@
+/** Mutants that break the rules of restores and forced clusters. */
+
+import type { Mutant } from "./mutant.ts";
+
+const RESTORES = { profile: "calm", features: ["restores"] } as const;
+
+export const RESTORE_MUTANTS: readonly Mutant[] = [
+  {
+    ...RESTORES,
+    name: "numbers-skip-from-backup",
+    rule: "Numbers are not used again although a backup is restored twice, or an older one after a newer one.",
+    caughtBy: ["generations-apart"],
+    edits: [
+      {
+        file: "machine/replica.ts",
+        find: "this.#machine.skipNumbers?.(index);",
+        replace: "this.#machine.skipNumbers?.(this.#appliedIndex + 1_000_000);",
+      },
+    ],
+  },
+  {
+    ...RESTORES,
+    name: "later-machine-counts-from-zero",
+    rule: "A machine that is not in the backup uses no token of an earlier generation again.",
+    caughtBy: ["generations-apart"],
+    edits: [{ file: "machine/machines.ts", find: "machine.skipNumbers(this.#lastUsed);", replace: "" }],
+  },
+  {
+    ...RESTORES,
+    name: "no-grace-period",
+    rule: "A new generation grants no lock while a holder of the old one may not have noticed its loss.",
+    caughtBy: ["mutual-exclusion"],
+    edits: [{ file: "machine/leases.ts", find: "if (this.#isTooEarlyFor(command.ttlMs))", replace: "if (false)" }],
+  },
+  {
+    ...RESTORES,
+    name: "first-node-ignores-backup-of-another",
+    rule: "No empty cluster starts if one of its nodes has a backup to restore.",
+    caughtBy: ["backup-exact", "no-unexpected-error"],
+    edits: [{ file: "server/membership/verify-link.ts", find: "(ids.find(hasBackup) ?? ids[0])", replace: "ids[0]" }],
+  },
+  {
+    ...RESTORES,
+    name: "restore-without-all-nodes",
+    rule: "A backup is restored only if none of the configured nodes has data.",
+    caughtBy: ["backup-exact"],
+    edits: [
+      {
+        file: "server/start.ts",
+        find: "if (clusterId === null && initialMembers.length === 1)",
+        replace:
+          'if (clusterId === null && (initialMembers.length === 1 || (id === "a" && options.restore !== undefined)))',
+      },
+      {
+        file: "server/membership/generation.ts",
+        find: "const isRestored = source.backupTimeMs !== null;",
+        replace: "const isRestored = false;",
+      },
+    ],
+  },
+];
