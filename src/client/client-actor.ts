@@ -86,7 +86,7 @@ export class ClientActor implements StateMachineClient {
         silenceMaxMs: SILENCE_MAX_MS,
       },
     });
-    this.#knownCluster = new KnownCluster(this.#system, options.ownNode ?? null);
+    this.#knownCluster = new KnownCluster(this.#system, options.ownNode ?? null, () => this.leases.loseAll());
     const context = this.#spawn();
     this.#leaderTracker = new LeaderTracker({
       environment,

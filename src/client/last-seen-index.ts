@@ -17,8 +17,8 @@ export class LastSeenIndex {
 
   /**
    * Records the answer to a command or a linearizable read, which includes everything that was committed when it was sent.
-   * If the node's applied index is lower than what this client had seen then, the cluster has a new log: a new cluster was
-   * forced from the data of one node. The index then goes back.
+   * If the node's applied index is lower than what this client had seen then, the disks of all nodes were rolled
+   * back. The index then goes back.
    *
    * @param seenBefore the last seen index when the request was sent
    */

@@ -27,7 +27,9 @@ const DEFAULT_TTL_MS = 10_000;
 export const SHORT_TTL_MS = 5_000;
 /** Closing a client waits at most this time for the end of its leases. Otherwise they expire later. */
 export const CLOSE_MS_MAX = 500;
-const FULL_RETRY_MS = 1_000;
+const REOPEN_MS = 1_000;
+/** A new generation of the cluster opens no lease at first. All callers wait for that: it ends within a minute. */
+const TOO_EARLY = "The cluster was just restored or forced, and waits until earlier locks and leases have expired.";
 
 export interface AcquireOptions {
   readonly ttlMs?: number | undefined;
@@ -129,7 +131,8 @@ export class Leases {
         if (this.#isClosing) throw closedError();
         // A shared lease may have been about to end, so even a caller that does not wait gets a second one.
         if (hasEnded && hasCode(error, "LOST") && (wait || count === 1)) continue;
-        if (!wait || !isRetryable(error)) throw error;
+        const isEarly = hasCode(error, "BUSY") && error.message === TOO_EARLY;
+        if (!isEarly && (!wait || !isRetryable(error))) throw error;
         backoff ??= new Backoff(this.#context.environment);
         const waited = new AbortController();
         await backoff.wait(error, linkAbort(waited, signal, this.#closed.signal));
@@ -144,6 +147,12 @@ export class Leases {
   handleOf(lease: Lease): LeaseHandle {
     if (lease instanceof LeaseHandle && lease.belongsTo(this.#context)) return lease;
     throw invalidArgument("The option `lease` must be a result of `lease()` of the same client.");
+  }
+
+  /** The cluster has a new generation. Nothing that rests on a lease may reach it, such as the state of an actor. */
+  loseAll(): void {
+    const lost = (what: string) => new ConclaveError("LOST", `${what} is lost: the cluster was restored or forced.`);
+    for (const lease of [...this.#open]) void lease.end(lost);
   }
 
   /** Ends all leases, each with one command. Returns null if there is nothing to wait for. */
@@ -185,7 +194,8 @@ export class Leases {
 function decodeResult(bytes: Uint8Array): LeaseResult {
   const result = decodeLeaseResult(bytes);
   if (result.status === "ended") throw new ConclaveError("LOST", "The lease has ended.");
-  if (result.status === "full") throw busy("The cluster has no room for more leases.", FULL_RETRY_MS);
+  if (result.status === "full") throw busy("The cluster has no room for more leases.", REOPEN_MS);
+  if (result.status === "early") throw busy(TOO_EARLY, REOPEN_MS);
   return result;
 }
 

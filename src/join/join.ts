@@ -174,8 +174,8 @@ export function join(options: JoinOptions): Promise<ClusterNode> {
   return joinWithHooks(options, {});
 }
 
-/** @internal Lets the simulator observe a node, and gives it settings that programs cannot choose. */
-export interface JoinHooks extends Pick<NodeOptions, "onStart" | "recorder"> {
+/** @internal Lets the simulator observe a node, and gives tests settings that programs cannot choose. */
+export interface JoinHooks extends Pick<NodeOptions, "onStart" | "recorder" | "hasGracePeriod"> {
   /** Replaces all state machines. */
   readonly machine?: StateMachine;
   /** Replaces the configured limits. They may be lower than a configuration allows. */

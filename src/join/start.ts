@@ -7,7 +7,15 @@ import type { DirectoryOptions } from "../server/directory/index.ts";
 import { type NodeOptions, type RunningNode, resolveAddress, startNode } from "../server/index.ts";
 import { closeAll, startDirectories } from "./directories.ts";
 
-type PassedOptions = "id" | "environment" | "machine" | "onEvent" | "onFatal" | "onStart" | "recorder";
+type PassedOptions =
+  | "id"
+  | "environment"
+  | "machine"
+  | "onEvent"
+  | "onFatal"
+  | "onStart"
+  | "recorder"
+  | "hasGracePeriod";
 
 export interface ConfiguredNodeOptions
   extends Pick<NodeOptions, PassedOptions | "url" | "joinUrls" | "forceNewCluster" | "restore" | "clockOffsetMs"> {
@@ -66,6 +74,7 @@ export async function startConfiguredNode(options: ConfiguredNodeOptions): Promi
       onEvent: options.onEvent,
       onFatal: options.onFatal,
       onStart: options.onStart,
+      hasGracePeriod: options.hasGracePeriod,
       recorder: options.recorder,
     });
     const close = async (): Promise<void> => {

@@ -22,6 +22,11 @@ const PIECE_BYTES_MAX = 64 * 1024;
 const Item = { lease: 0, attachment: 1 } as const;
 /** The time to live of a lease that has ended, and exists only until its attachments have fired. */
 const ENDED = 0;
+/** The time to live of a lease of an earlier generation, which ends only by its deadline. */
+const REVOKED = 1;
+/** The deadline until which new leases may have to wait, see `revokeAll`. No lease can have this id. */
+const GRACE_PERIOD = "grace period";
+const GRACE_PERIOD_MS = 60_000;
 /** The memory of a lease with its deadline. */
 const LEASE_BYTES = 384;
 const NO_DATA = new Uint8Array(0);
@@ -48,7 +53,7 @@ export class Leases {
   };
   /** The memory of the attachments. */
   readonly sizes = new DeferredSizes((id) => this.#attached.get(this.#keys.get(id) ?? "")?.data);
-  readonly #deadlines: Pick<Deadlines, "set" | "clear">;
+  readonly #deadlines: Pick<Deadlines, "set" | "clear" | "dueInMs">;
   /** The time to live by the id of the lease. */
   readonly #leases: Tree<string, number> = emptyTree();
   /** By a key of the lease, the handle and the id, so that those of a lease or handle are adjacent. */
@@ -61,7 +66,7 @@ export class Leases {
   #firedInEntry = 0;
   #leasesMax = LEASES_MAX;
 
-  constructor(deadlines: Pick<Deadlines, "set" | "clear">) {
+  constructor(deadlines: Pick<Deadlines, "set" | "clear" | "dueInMs">) {
     this.#deadlines = deadlines;
   }
 
@@ -77,7 +82,7 @@ export class Leases {
   /** Returns null if the lease has ended. */
   ttlMsOf(id: string): number | null {
     const ttlMs = this.#leases.get(id) ?? ENDED;
-    return ttlMs === ENDED ? null : ttlMs;
+    return ttlMs === ENDED || ttlMs === REVOKED ? null : ttlMs;
   }
 
   beginEntry(quotaBytes: number): void {
@@ -88,10 +93,14 @@ export class Leases {
   /** Returns the result of a command. @throws any error of `apply` */
   apply(command: LeaseCommand, apply: Apply, fire: Fire): Uint8Array {
     const { id } = command;
+    if (this.#leases.get(id) === REVOKED) {
+      return encodeLeaseResult(command.type === "end" || command.type === "release" ? "empty" : "ended");
+    }
     switch (command.type) {
       case "open":
         if (this.#leases.has(id)) return encodeLeaseResult("ended");
         if (this.#leases.size >= this.#leasesMax) return encodeLeaseResult("full");
+        if (this.#isTooEarlyFor(command.ttlMs)) return encodeLeaseResult("early");
         this.#leases.set(id, command.ttlMs);
         this.renew(id);
         return encodeLeaseResult("empty");
@@ -129,11 +138,15 @@ export class Leases {
   /**
    * Later entries are lost, so clients may hold things that this state does not show. No lease can be renewed any more,
    * which tells them. But a lost entry may have renewed it, so its attachments stay for one more time to live.
+   *
+   * A lost entry may also have opened a lease, whose holder has not noticed the loss yet. So a new lease opens only
+   * when its own time to live has passed, or the grace period.
    */
-  revokeAll(firstToken: number): void {
+  revokeAll(firstToken: number, hasGracePeriod: boolean): void {
+    if (hasGracePeriod) this.#deadlines.set("lease", GRACE_PERIOD, GRACE_PERIOD_MS);
     for (const id of this.#leases.keysArray()) {
       this.renew(id);
-      this.#leases.set(id, ENDED);
+      this.#leases.set(id, REVOKED);
     }
     this.#lastToken = Math.max(this.#lastToken, firstToken);
   }
@@ -152,6 +165,10 @@ export class Leases {
       else if (item === Item.attachment) this.#add(reader.shortText(), reader.text(), reader.bytes());
       else throw new RangeError(`unknown item ${item} among the leases`);
     }
+  }
+
+  #isTooEarlyFor(ttlMs: number): boolean {
+    return this.#deadlines.dueInMs("lease", GRACE_PERIOD) > Math.max(0, GRACE_PERIOD_MS - ttlMs);
   }
 
   #call(handle: string, call: Uint8Array, apply: Apply): Uint8Array {

@@ -283,14 +283,16 @@ export class Replica {
   /**
    * Continues from this state in a new generation of the cluster, because the entries after it are lost. All numbers
    * continue after `index`. The sessions end: whether their last commands have taken effect is not known.
+   *
+   * @param hasGracePeriod see `Leases.revokeAll`
    */
-  skipTo(index: number): void {
+  skipTo(index: number, hasGracePeriod = true): void {
     this.#checkNotRestoring();
     if (index <= this.#appliedIndex) {
       throw new RangeError(`${index} is not after the applied index ${this.#appliedIndex}`);
     }
     this.#machine.skipNumbers?.(index);
-    this.#leases.revokeAll(index);
+    this.#leases.revokeAll(index, hasGracePeriod);
     this.#sessions = emptyTree();
     this.#storedBytes = 0;
     this.#appliedIndex = index;

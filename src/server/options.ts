@@ -82,6 +82,8 @@ export interface NodeOptions {
   readonly onEvent: (event: NodeEvent) => void;
   /** @internal Receives the state of the core before the first step, for checkers. They must not change it. */
   readonly onStart?: ((raft: Raft) => void) | undefined;
+  /** @internal False if no client of an earlier generation can exist, so that new leases need not wait for theirs. */
+  readonly hasGracePeriod?: boolean | undefined;
   /** @internal Records the node for the live page. The simulator's has the virtual time, and not the node's own. */
   readonly recorder?: Recorder | undefined;
   /** The node has stopped by itself: its disk has failed, or it was removed from its cluster. The process should end. */
@@ -111,6 +113,7 @@ const NODE_OPTIONS: OptionTypes<NodeOptions> = {
   quotaBytes: "number or null?",
   onEvent: "function",
   onStart: "function?",
+  hasGracePeriod: "boolean?",
   recorder: "object?",
   onFatal: "function",
 };

@@ -26,7 +26,10 @@ const TIME_MS_MAX = 7.3e12;
 /** The most by which the clock of a backup's node may have been ahead of this one. */
 const CLOCK_SKEW_MS_MAX = 60_000;
 
-export type GenerationOptions = Pick<NodeOptions, "environment" | "dataDir" | "members" | "clockOffsetMs">;
+export type GenerationOptions = Pick<
+  NodeOptions,
+  "environment" | "dataDir" | "members" | "clockOffsetMs" | "hasGracePeriod"
+>;
 
 /** Where the state of a new generation comes from. */
 export interface GenerationSource {
@@ -69,7 +72,7 @@ export async function startGeneration(
   // Like a bootstrapped node, a restored one waits for a majority: another node may have restored a backup, too.
   const admitted = !isRestored || options.members.length === 1;
   const members = createConfiguration([member]).members.map((one) => (admitted ? { ...one, incarnation } : one));
-  replica.skipTo(index);
+  replica.skipTo(index, options.hasGracePeriod);
   const header = { index, term, configuration: encodeConfiguration({ members }) };
   const data = { disk, folder: options.dataDir, salt: identity.clusterSalt };
   await writeNewClusterSnapshot(data, clusterId, header, replica.snapshot().pieces);

@@ -4,8 +4,8 @@
 
 import { type Client, type ConnectOptions, connect } from "../../client.ts";
 import { CONNECT_OPTIONS } from "../../features/options.ts";
-import { type ClusterNode, type JoinOptions, join } from "../../join/index.ts";
-import { JOIN_OPTIONS, warnOfFailures } from "../../join/join.ts";
+import type { ClusterNode, JoinOptions } from "../../join/index.ts";
+import { JOIN_OPTIONS, joinWithHooks, warnOfFailures } from "../../join/join.ts";
 import { parseConfig } from "../../platform/config/index.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../platform/limits.ts";
@@ -162,7 +162,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     // A killed node must not reach the others any more, so each start has an address of its own.
     const address = `${id}#${host.kills}`;
     host.program = { ...host.program, ...changes };
-    host.node = await join({
+    const joinOptions: JoinOptions = {
       id,
       config,
       ...host.program,
@@ -176,7 +176,8 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
         onEvent(id, event);
       },
       environment: { clock: standardClock, random: standardRandom, network: network.at(address), disk: host.disk },
-    });
+    };
+    host.node = await joinWithHooks(joinOptions, { hasGracePeriod: false });
     resume();
     return host.node;
   };

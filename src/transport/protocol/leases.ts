@@ -71,8 +71,9 @@ export function callsAmong(commands: readonly Uint8Array[]): readonly Uint8Array
 /**
  * `empty`, `attached`: whether the handle has attachments after the command; after `end`, whether the lease has.
  * `ended`, `full`: nothing was done, because the lease has ended, or there are too many leases.
+ * `early`: nothing was done, because a lease of an earlier generation may not have expired yet.
  */
-const STATUSES = ["empty", "attached", "ended", "full"] as const;
+const STATUSES = ["empty", "attached", "ended", "full", "early"] as const;
 
 export interface LeaseResult {
   readonly status: (typeof STATUSES)[number];

@@ -1,10 +1,20 @@
 /** A cluster starts from a backup if none of its nodes has data, and uses no number of an earlier generation again. */
 
 import * as assert from "uvu/assert";
-import { bootstrap, type Client, type JoinOptions, machine, type NodeEvent, saveBackup } from "../../../src/index.ts";
+import {
+  actor,
+  bootstrap,
+  type Client,
+  connect,
+  type JoinOptions,
+  machine,
+  type NodeEvent,
+  saveBackup,
+} from "../../../src/index.ts";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { KEY, keyFor } from "../../support/keyed-cluster.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -102,6 +112,7 @@ test(
     const { client, backup } = await prepare(hosts);
     const { revision } = await client.put("k", "lost");
     const watched = codeOf(client.watch("", { fromRevision: revision + 1 }).next());
+    const lease = await client.lease({ ttlMs: 600_000 });
     const settings = client.settings("").watch();
     assert.equal((await settings.next()).value, { type: "current", values: { k: "lost" } });
     hosts.cut("a", "b", "c");
@@ -112,11 +123,77 @@ test(
     hosts.network.heal();
     await restore(hosts, backup);
     assert.is(await inFlight, "UNKNOWN_OUTCOME");
-    assert.is(await watched, "COMPACTED");
+    assert.equal([await watched, lease.signal.reason?.code], ["COMPACTED", "LOST"]);
     assert.equal((await settings.next()).value, { type: "current", values: { k: "saved" } });
     assert.is((await client.get("k", { consistency: "stale" }))?.value, "saved");
     await client.put("k", "new");
     assert.not((await client.cas("k", { revision }, "based on the lost value")).swapped);
+  }),
+);
+
+for (const when of ["before", "after"]) {
+  test(
+    `a lock from ${when} the backup is lost before it is granted again, although its holder does not reach the cluster`,
+    withHosts(async (hosts) => {
+      let { client, backup } = await prepare(hosts, ["a"]);
+      const lock = await client.lock("invoice", { ttlMs: 30_000 });
+      if (when === "before") backup = await backUp(client);
+      await hosts.stopAll();
+      hosts.cut("host", "a");
+      await restore(hosts, backup, ["a"]);
+      const next = await hosts.node("a").client.lock("invoice", { ttlMs: 30_000 });
+      assert.equal([lock.signal.reason?.code, next.token > lock.token], ["LOST", true]);
+    }),
+  );
+}
+
+test(
+  "a running process loads its actors from the backup, and registers again although the backup has an earlier one",
+  withHosts(async (hosts) => {
+    const counter = actor({ name: "counter", state: () => ({ sum: 0 }), methods: { add: ({ state }) => ++state.sum } });
+    const { client } = await prepare(hosts, ["a"]);
+    await using host = await connect({ nodes: [urlOf("a")], actors: [counter] });
+    await client.register("search", { id: "1", address: "old" });
+    const add = (): Promise<number> => client.actor(counter, "one", { timeoutMs: 60_000 }).add();
+    await add();
+    const backup = await backUp(client);
+    assert.equal([await add(), await add()], [2, 3]);
+    const registration = await host.register("search", { id: "1", address: "new" });
+    await restore(hosts, backup, ["a"]);
+    assert.is(await add(), 2);
+    await client.register("search", { id: "2", address: "after" });
+    await sleep(15_000);
+    const addresses = (await client.instances("search")).map(({ address }) => address);
+    assert.equal([addresses, registration.signal.aborted], [["new", "after"], false]);
+  }),
+);
+
+test(
+  "a delayed job of a backup is ready at its time",
+  withHosts(async (hosts) => {
+    const { client } = await prepare(hosts, ["a"]);
+    const dueMs = Date.now() + 40_000;
+    await client.queue("mails").push("reminder", { delayMs: 40_000 });
+    const backup = await backUp(client);
+    await hosts.stopAll();
+    await sleep(20_000);
+    await restore(hosts, backup, ["a"]);
+    await using _ = await client.queue("mails").take();
+    assert.ok(Date.now() >= dueMs && Date.now() < dueMs + 1_000, `${Date.now() - dueMs} ms late`);
+  }),
+);
+
+test(
+  "a key that was revoked before the backup stays revoked on all nodes",
+  withHosts(async (hosts) => {
+    await hosts.found(["a"], { peers: peersOf("a"), keys: [KEY] });
+    const { client } = hosts.node("a");
+    await client.cluster.revokeKey("shop");
+    await restore(hosts, await backUp(client), ["a", "b"], { keys: [KEY] });
+    for (const id of ["a", "b"]) {
+      await using shop = await connect({ nodes: [urlOf(id)], key: keyFor({ right: "read", id: "shop" }) });
+      assert.is(await codeOf(shop.get("k", { consistency: "stale" })), "KEY_EXPIRED");
+    }
   }),
 );
 
