@@ -110,7 +110,10 @@ export class EtcdKeyValue implements KeyValueStore {
   async put(key: string, value: Value, options: PutOptions = {}): Promise<KeyValueResults["put"]> {
     this.#checkKeys(key);
     this.#checks.value(value);
-    const { revision } = await this.#writeIf([], [{ key, value, expiry: expiryOf(options) }], options);
+    const expiry = expiryOf(options);
+    const { revision } = await (expiry === undefined
+      ? this.#write("kv/put", { key: this.#records.encodeKey(key), value: encodeStored(value) }, options)
+      : this.#writeIf([], [{ key, value, expiry }], options));
     return { revision };
   }
 

@@ -167,7 +167,7 @@ export class KeyValueMachine implements NamedMachine {
       case "changes":
         return encodeChanges(this.#state.changes.read(feedQueryOf(query)));
       case undefined:
-        return encodePage(this.#page([], false));
+        return encodePage({ entries: [], more: false, revision: 0 }); // The caller may have no right to this space.
     }
   }
 

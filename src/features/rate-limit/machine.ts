@@ -41,7 +41,7 @@ const LEVEL_MAX = 2 ** 52;
 const CLEANUP_MS = 10_000;
 
 export const updateRateLimit: Update = (present, args, nowMs) => {
-  const request = args as RateLimitRequest; // Each field is checked before its use.
+  const request = (args ?? {}) as RateLimitRequest; // Each field is checked before its use.
   return request.type === "take" ? take(present, request, Math.floor(nowMs)) : prolong(present, request.ttlMs, nowMs);
 };
 

@@ -213,7 +213,9 @@ class ActiveRegistration implements Registration {
   /** @throws ConclaveError `INVALID_ARGUMENT` */
   #encode(meta: unknown, token: number | null): Uint8Array {
     try {
-      return encodeValue({ address: this.address, meta, author: this.#author, token } satisfies Listing);
+      const value = encodeValue({ address: this.address, meta, author: this.#author, token } satisfies Listing);
+      decodeUntrusted(value); // Readers have limits of their own, and would not list the instance.
+      return value;
     } catch (cause) {
       throw invalidArgument(messageOf(cause), cause);
     }

@@ -31,12 +31,13 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     });
   };
 
-  const checkForbidden = async ({ prng }: Worker, own: Client): Promise<void> => {
+  const checkForbidden = async ({ prng }: Worker, own: Client, id: string): Promise<void> => {
     const calls = {
       put: () => own.put("other", ""),
       get: () => own.get("other"),
       tryLock: () => own.tryLock("other"),
       publish: () => own.publish("other", null),
+      instances: () => own.instances(id),
       revokeKey: () => own.cluster.revokeKey("other"),
     };
     const [name, call] = prng.pick(Object.entries<() => Promise<unknown>>(calls));
@@ -80,7 +81,7 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
       try {
         const hasKey = worker.process.environment.security !== undefined;
         await own.delete(id);
-        if (hasKey) await checkForbidden(worker, own);
+        if (hasKey) await checkForbidden(worker, own, id);
         await (hasKey && worker.prng.chance(0.5) ? checkRevocation : checkClose)(worker, own, id);
       } finally {
         await own.close();
