@@ -12,8 +12,9 @@
 
 import type { Client } from "../client.ts";
 import type { KeyValueClient } from "../features/key-value/client.ts";
-import { LIST_LIMIT_MAX } from "../features/key-value/payloads.ts";
+import { LIST_LIMIT_MAX, TRANSACTION_LENGTH_MAX } from "../features/key-value/payloads.ts";
 import { CACHES, prefixOf } from "../features/key-value/spaces.ts";
+import type { TransactionOperation } from "../features/key-value/transactions.ts";
 import { ConclaveError } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 
@@ -25,6 +26,8 @@ export interface KeyvStoreOptions {
 
 /** The most calls that a method has open at a time. The client sends them together. */
 const CALLS_MAX = 1_000;
+/** The most text that `setMany` puts in one transaction, in UTF-16 units. A single entry may be longer. */
+const TRANSACTION_TEXT_MAX = 100_000;
 
 type ErrorListener = (error: ConclaveError) => void;
 
@@ -86,15 +89,26 @@ export class KeyvStore {
     return (await this.getMany(keys)).map((value) => value !== undefined);
   }
 
-  /** @param ttl in milliseconds; Keyv uses 0 for values that do not expire */
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    await this.#store.put(this.#prefix + key, String(value), { ttlMs: ttl === 0 ? undefined : (ttl ?? undefined) });
+    await this.#store.put(this.#prefix + key, String(value), { ttlMs: ttlMsOf(ttl) });
     return true;
   }
 
-  /** Sets the values one by one: if it fails, some of them may be set. */
+  /** Sets the values in transactions of up to 128. If one of these fails, others may have succeeded. */
   async setMany(entries: readonly { key: string; value: unknown; ttl?: number | undefined }[]): Promise<void> {
-    await mapInGroups(entries, ({ key, value, ttl }) => this.set(key, value, ttl));
+    const transactions: TransactionOperation[][] = [];
+    let length = 0;
+    // A transaction can change a key only once.
+    for (const { key, value, ttl } of new Map(entries.map((entry) => [entry.key, entry])).values()) {
+      const put = { put: this.#prefix + key, value: String(value), ttlMs: ttlMsOf(ttl) };
+      const last = transactions.at(-1);
+      const added = put.put.length + put.value.length;
+      const fits = last !== undefined && last.length < TRANSACTION_LENGTH_MAX && length + added <= TRANSACTION_TEXT_MAX;
+      if (fits) last.push(put);
+      else transactions.push([put]);
+      length = fits ? length + added : added;
+    }
+    await mapInGroups(transactions, (then) => this.#store.transaction({ then }));
   }
 
   async delete(key: string): Promise<boolean> {
@@ -142,6 +156,9 @@ export class KeyvStore {
     return namespace === undefined || namespace === "" ? this.#prefix : `${this.#prefix}${namespace}:`;
   }
 }
+
+/** Keyv also uses 0 for values that do not expire. */
+const ttlMsOf = (ttl: number | undefined): number | undefined => (ttl === 0 ? undefined : (ttl ?? undefined));
 
 async function mapInGroups<Item, Result>(
   items: readonly Item[],

@@ -25,12 +25,14 @@ test("instances of Keyv with the same namespace share their values, also after a
   assert.ok(await same.has("key"));
   assert.equal(await same.getMany(["key", "none"]), [{ deep: [1, null, "text"] }, undefined]);
   await keyv.setMany([
+    { key: "x", value: 0 },
     { key: "x", value: 1 },
     { key: "y", value: 2 },
   ]);
   const seen: unknown[] = [];
   for await (const [key] of keyvStore(other).iterator("a")) seen.push(key);
   assert.equal(seen, ["a:key", "a:x", "a:y"]);
+  assert.is(await same.get("x"), 1);
   assert.is(await keyv.delete("x"), true);
   assert.is(await keyv.delete("x"), false);
   await keyv.clear();
