@@ -92,6 +92,30 @@ test.virtual("a copy into a store with other keys fails, unless they are to be r
   assert.equal(await contentOf(target.client), [["new", "1"]]);
 });
 
+test.virtual("a copy keeps the times to live of keys, and leaves out keys with leases", async () => {
+  await using source = await testCluster({ nodes: 1 });
+  await using target = await testCluster({ nodes: 1 });
+  const { client } = source;
+  const lease = await client.lease();
+  const putBoth = async (name: string): Promise<void> => {
+    await client.put(`${name} leased`, "", { lease });
+    await client.put(name, "", { ttlMs: 60_000 });
+  };
+  await putBoth("before");
+  const copy = await startCopy(client, target.client);
+  await putBoth("during");
+  while ((await target.client.get("during")) === null);
+  assert.is(await copy.finish(), 2);
+  const { entries } = await target.client.list("");
+  assert.equal(
+    entries.map(({ key, ttlMs = 0 }) => [key, ttlMs > 50_000 && ttlMs <= 60_000]),
+    [
+      ["before", true],
+      ["during", true],
+    ],
+  );
+});
+
 if (NO_ETCD !== null) test.skip("the command copies a cluster to etcd, and back", NO_ETCD);
 else {
   test.slow(
@@ -100,7 +124,7 @@ else {
       withCluster(1, async (cluster) => {
         await using etcd = await EtcdCluster.start(1);
         const [url = ""] = etcd.urls;
-        const guide = readFileSync(path.join(PROJECT, "src", "etcd", "README.md"), "utf8");
+        const guide = readFileSync(path.join(PROJECT, "src", "adapters", "etcd", "README.md"), "utf8");
         const [typed = "", ...shown] = (/^```console\n\$ (.*?)^```/ms.exec(guide)?.[1] ?? "").trimEnd().split("\n");
         const client = await cluster.client();
         const other = await connect({ nodes: etcd.urls });

@@ -38,8 +38,8 @@ const put: ConsoleCommand = {
   options: { "--ttl-ms": "a number" },
   run: async ({ words: [key = "", value = ""], options }, { client, signal, print }) => {
     const ttl = options.get("--ttl-ms");
-    const ttlMs = ttl === undefined ? undefined : parseInteger(ttl, "--ttl-ms");
-    const result = await client.put(key, value, { ttlMs, signal });
+    const expiry = ttl === undefined ? {} : { ttlMs: parseInteger(ttl, "--ttl-ms") };
+    const result = await client.put(key, value, { ...expiry, signal });
     print(`ok, ${revisionText(result.revision)}`);
     return result;
   },

@@ -174,6 +174,7 @@ const LINES: readonly (readonly [string, unknown, readonly unknown[], string, un
     "ok, revision 6",
     { swapped: true, revision: 6 },
   ],
+  ["put k v --ttl-ms 500", { revision: 4 }, ["put", "k", "v", { ...OPTIONS, ttlMs: 500 }], "ok, revision 4", { revision: 4 }],
   ["put -- --k --", { revision: 4 }, ["put", "--k", "--", OPTIONS], "ok, revision 4", { revision: 4 }],
   ["get --stale -- --node", null, ["get", "--node", { consistency: "stale" }], "(no such key)", null],
   ["incr k", { value: 1, revision: 7 }, ["increment", "k", 1, OPTIONS], "1", { value: 1, revision: 7 }],
