@@ -28,7 +28,7 @@ export const RECIPES: readonly (AnyMachine | BuiltInMachine)[] = [
   locks,
   queues,
   schedules,
-  keySpace(NOT_WATCHED, { name: CACHES }),
+  keySpace(NOT_WATCHED, { name: CACHES, isCache: true }),
   keySpace(WATCHED, { name: ONCE }),
   keySpace(NOT_WATCHED, { name: RATE_LIMITS, update: updateRateLimit }),
   keySpace(WATCHED, { name: SERVICES }),

@@ -107,9 +107,15 @@ export class Machines implements StateMachine {
     return bytes;
   }
 
-  trim(room: Room, context: ApplyContext): void {
-    this.#root.trim?.(room, context);
-    for (const machine of this.#active.values()) machine.trim?.(room, context);
+  get cacheBytes(): number {
+    let bytes = 0;
+    for (const machine of this.#active.values()) bytes += machine.cacheBytes ?? 0;
+    return bytes;
+  }
+
+  trim(room: Room, getContext: () => ApplyContext): void {
+    this.#root.trim?.(room, () => contextFor("", getContext()));
+    for (const [name, machine] of this.#active) machine.trim?.(room, () => contextFor(name, getContext()));
   }
 
   apply(command: Uint8Array, context: ApplyContext): Uint8Array {

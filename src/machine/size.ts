@@ -24,16 +24,16 @@ const SHARED_KEYS_MAX = 16;
 /** The size of a container is remembered if measuring it takes this many steps. */
 const STEPS_MAX = 64;
 
-/** Engines store a text in one byte for each character, unless it has one of these. */
-const TWO_BYTE_CHARACTER = /[\u0100-\uffff]/;
-
 /** The sizes of large containers. This only saves time: no size depends on it. */
 const knownSizes = new WeakMap<object, number>();
 /** How many values were measured, apart from those in containers whose size is now known. */
 let steps = 0;
 
-export const sizeOfText = (text: string): number =>
-  16 + 8 * Math.ceil(text.length / (TWO_BYTE_CHARACTER.test(text) ? 4 : 8));
+/** Engines store a text in one byte for each character, unless it has one that needs two. */
+export const isTwoByteText = (text: string): boolean => /[\u0100-\uffff]/.test(text);
+
+export const sizeOfText = (text: string, isTwoByte = isTwoByteText(text)): number =>
+  16 + 8 * Math.ceil(text.length / (isTwoByte ? 4 : 8));
 
 /**
  * Returns the size of a value with all that it contains. Containers in it must not change afterwards, unless

@@ -3,6 +3,7 @@
 import type { FeedBounds, FeedQuery } from "../../machine/change-feed.ts";
 import type { ApplyContext, ChangeListener, QueryTime } from "../../machine/machine.ts";
 import type { NamedMachine } from "../../machine/machines.ts";
+import type { Room } from "../../machine/quota.ts";
 import type { SnapshotLoader } from "../../machine/typed/typed-machine.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
@@ -47,12 +48,15 @@ import {
   type Write,
 } from "./plan.ts";
 import { SEPARATOR } from "./spaces.ts";
-import { copyValue, emptyState, entryBytes, type KeyValueState, newFeed, StateReader, writeSnapshot } from "./state.ts";
+import { copyValue, emptyState, type KeyValueState, newFeed, StateReader, writeSnapshot } from "./state.ts";
+import type { SpaceKind } from "./usage.ts";
 
 /** Finding and deleting a key takes as long as copying this many bytes. */
 const FOUND_KEY_BYTES = 128;
 /** A page ends when it has this size, even if its limit allows more keys. */
 const PAGE_BYTES_MAX = 2 * 1024 * 1024;
+/** The most keys that a cache evicts after one entry of the log. They are larger than what an entry usually adds. */
+const EVICTED_MAX = 10_000;
 /** How many changes the users' store keeps for watches. */
 export const FEED_BOUNDS: FeedBounds = { countMax: 65_536, bytesMax: 8 * 1024 * 1024 };
 
@@ -71,9 +75,14 @@ export type Update = (
 ) => { readonly result: unknown; readonly next?: { readonly value: Value; readonly ttlMs: number } };
 
 /** The space of a feature. */
-export interface Space {
-  readonly name: string;
+export interface Space extends SpaceKind {
   readonly update?: Update;
+}
+
+/** The entries of a key before and after a write. Undefined if the key does not exist. */
+interface Replacement extends Pick<Write, "key" | "expiry"> {
+  readonly before: StoredEntry | undefined;
+  readonly after: StoredEntry | undefined;
 }
 
 export class KeyValueMachine implements NamedMachine {
@@ -90,12 +99,27 @@ export class KeyValueMachine implements NamedMachine {
   constructor(feedBounds: FeedBounds = FEED_BOUNDS, space: Space = { name: "" }) {
     this.#feedBounds = feedBounds;
     this.#space = space;
-    this.#state = emptyState(feedBounds);
+    this.#state = emptyState(feedBounds, space);
   }
 
-  /** The estimated size of all keys and values. It is the same on all replicas. */
   get bytes(): number {
-    return this.#state.bytes;
+    return this.#state.usage.bytes + this.#state.changes.memoryBytes;
+  }
+
+  get cacheBytes(): number {
+    return this.#state.usage.cacheBytes;
+  }
+
+  trim({ historyBytes, cacheBytes }: Room, getContext: () => ApplyContext): void {
+    const { usage, changes } = this.#state;
+    changes.trim(historyBytes);
+    if (usage.cacheBytes <= cacheBytes) return;
+    const context = getContext();
+    for (let left = EVICTED_MAX; left > 0 && usage.cacheBytes > cacheBytes; left--) {
+      const entry = usage.oldestCached;
+      if (entry === undefined) return;
+      this.#delete(entry, context);
+    }
   }
 
   apply(bytes: Uint8Array, context: ApplyContext): Uint8Array {
@@ -111,7 +135,7 @@ export class KeyValueMachine implements NamedMachine {
     }
     switch (command.op) {
       case "put":
-        return encodeResult("put", { revision: this.#set(command, this.#find(command.key, context), context) });
+        return encodeResult("put", { revision: this.#put(command, this.#find(command.key, context), context) });
       case "delete": {
         const present = this.#find(command.key, context);
         if (present !== undefined) this.#delete(present, context);
@@ -121,7 +145,7 @@ export class KeyValueMachine implements NamedMachine {
         const { key, expected } = command;
         const present = this.#find(key, context);
         const swapped = holds({ key, relation: "equal", ...expected }, present);
-        if (swapped) this.#set(command, present, context);
+        if (swapped) this.#put(command, present, context);
         return encodeResult("cas", { swapped, revision: this.#revision });
       }
       case "increment":
@@ -130,7 +154,7 @@ export class KeyValueMachine implements NamedMachine {
         const valueBytesMax = command.op === "append" ? command.valueBytesMax : 0;
         const write = planWrite(command, present, valueBytesMax, { nowMs: context.elapsedMs, work: this.#work });
         if ("code" in write) return encodeRejected(write);
-        this.#write(write, present, context);
+        this.#put(write, present, context);
         // The plan has the other fields of the result.
         return encodeResult(command.op, { ...write.result, revision: this.#revision } as KeyValueResults["append"]);
       }
@@ -194,7 +218,7 @@ export class KeyValueMachine implements NamedMachine {
   }
 
   loadSnapshot(): SnapshotLoader {
-    const reader = new StateReader(this.#feedBounds);
+    const reader = new StateReader(this.#feedBounds, this.#space);
     return {
       add: (piece) => reader.add(piece),
       finish: () => {
@@ -231,40 +255,74 @@ export class KeyValueMachine implements NamedMachine {
     return undefined;
   }
 
-  /** @param more true if the next change is part of the same transaction */
-  #write(write: Write, present: StoredEntry | undefined, context: ApplyContext, more = false): void {
-    const { value } = write;
-    if (value !== null) this.#set({ ...write, value }, present, context, more);
-    else if (present !== undefined) this.#delete(present, context, more);
+  /** Makes a single change. @returns the revision */
+  #put(write: Write, present: StoredEntry | undefined, context: ApplyContext): number {
+    this.#write([this.#prepare(write, present, context, 0)], context);
+    return this.#revision;
   }
 
-  /** @returns the revision */
+  /** @param position the number of changes that come before it in its transaction */
+  #prepare(write: Write, before: StoredEntry | undefined, { elapsedMs }: ApplyContext, position: number): Replacement {
+    const { key, value, expiry, bytes, isTwoByte } = write;
+    if (value === null) return { key, before, after: undefined, expiry };
+    const revision = this.#revision + 1 + position;
+    const due = dueAfter(expiry, before, elapsedMs);
+    // An entry without an expiry is stored as its change, too, to save memory.
+    const put = { type: "put", key, value: copyValue(value), revision } as const;
+    const after = due === undefined ? put : { key, value: put.value, revision, due };
+    if (bytes !== undefined) rememberValueBytes(after, bytes, isTwoByte);
+    return { key, before, after, expiry };
+  }
+
+  /** Makes all changes, or none if the quota has no room for them. */
+  #write(replacements: readonly Replacement[], context: ApplyContext): void {
+    if (this.#space.isCache !== true) this.#admit(replacements, context);
+    let left = replacements.length;
+    for (const { before, after, expiry } of replacements) {
+      const more = --left > 0;
+      if (after !== undefined) this.#set(after, before, expiry, context, more);
+      else if (before !== undefined) this.#delete(before, context, more);
+    }
+  }
+
+  /** The growth counts for the name of the key that grows most. The features, unlike users, may use the reserve. */
+  #admit(replacements: readonly Replacement[], { quota }: ApplyContext): void {
+    const { usage } = this.#state;
+    let growth = 0;
+    let largest = { key: "", bytes: 0 };
+    for (const { key, before, after } of replacements) {
+      const bytes = usage.sizeOf(after) - usage.sizeOf(before);
+      growth += bytes;
+      if (bytes > largest.bytes) largest = { key, bytes };
+    }
+    if (growth <= 0) return;
+    const { name: machine } = this.#space;
+    quota.admit(growth, usage.bytes, { machine, share: () => usage.shareOf(largest.key), usesReserve: machine !== "" });
+  }
+
+  /** @param more true if the next change is part of the same transaction */
   #set(
-    { key, value, expiry, bytes }: Write & { readonly value: Value },
+    entry: StoredEntry | (StoredEntry & Change),
     present: StoredEntry | undefined,
+    expiry: Write["expiry"],
     context: ApplyContext,
-    more = false,
-  ): number {
-    const revision = this.#revision + 1;
-    const change = { type: "put", key, value: copyValue(value), revision } as const;
-    const due = dueAfter(expiry, present, context.elapsedMs);
+    more: boolean,
+  ): void {
+    const { key, value, revision, due } = entry;
     if (present !== undefined && present.due !== due) cancelExpiry(present, context);
     if (expiry === "lease") context.attachments.attach(key);
     else if (typeof expiry === "number" && present?.due !== due) context.timers.set(key, expiry);
-    // The change is stored as the entry, too, to save memory.
-    const entry = due === undefined ? change : { key, value: change.value, revision, due };
-    if (bytes !== undefined) rememberValueBytes(entry, bytes);
     this.#entries.set(key, entry);
-    this.#state.bytes += entryBytes(entry) - (present === undefined ? 0 : entryBytes(present));
-    this.#record(change, more);
-    return revision;
+    this.#state.usage.add(entry);
+    if (present !== undefined) this.#state.usage.remove(present);
+    this.#record("type" in entry ? entry : { type: "put", key, value, revision }, more);
   }
 
   #delete(entry: StoredEntry, context: ApplyContext, more = false): void {
     const { key } = entry;
     cancelExpiry(entry, context);
     this.#entries.delete(key);
-    this.#state.bytes -= entryBytes(entry);
+    this.#state.usage.remove(entry);
     this.#record({ type: "delete", key, revision: this.#revision + 1 }, more);
   }
 
@@ -301,9 +359,10 @@ export class KeyValueMachine implements NamedMachine {
     const plan = new TransactionPlan(command, before);
     const outcome = plan.run();
     if ("code" in outcome) return encodeRejected(outcome);
-    const { writes } = plan;
-    for (const [i, write] of writes.entries())
-      this.#write(write, entries.get(write.key), context, i + 1 < writes.length);
+    this.#write(
+      plan.writes.map((write, i) => this.#prepare(write, entries.get(write.key), context, i)),
+      context,
+    );
     return encodeTransactionOutcome(outcome);
   }
 
@@ -318,7 +377,7 @@ export class KeyValueMachine implements NamedMachine {
       return encodeRejected({ code: "INVALID_ARGUMENT", message: messageOf(error) });
     }
     const { result, next } = outcome;
-    if (next !== undefined) this.#set({ key, value: next.value, expiry: next.ttlMs }, present, context);
+    if (next !== undefined) this.#put({ key, value: next.value, expiry: next.ttlMs }, present, context);
     return encodeUpdateResult(encodeValue(result));
   }
 

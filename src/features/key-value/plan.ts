@@ -3,6 +3,7 @@
  * machine and the backend for etcd share these rules.
  */
 
+import { isTwoByteText } from "../../machine/size.ts";
 import type { KeyValueEntry, OperationOutcome, Rejected, TransactionOutcome } from "./answers.ts";
 import {
   type Condition,
@@ -42,6 +43,8 @@ export interface Write {
   readonly expiry?: Expiry | "keep" | undefined;
   /** The size of the value, if it is known. */
   readonly bytes?: number;
+  /** See `hasTwoByteText`. Set if it is known. */
+  readonly isTwoByte?: boolean | undefined;
 }
 
 /** Returns when a key expires after a write. */
@@ -87,8 +90,7 @@ export function planWrite(
     case "append": {
       const appended = appendToValue(key, present, operation.value, valueBytesMax, work);
       if ("code" in appended) return appended;
-      const { value, bytes } = appended;
-      return { key, value, expiry: kept, bytes, result: { bytes } };
+      return { ...appended, key, expiry: kept, result: { bytes: appended.bytes } };
     }
   }
 }
@@ -143,11 +145,11 @@ export class TransactionPlan {
     const present = this.#entry(key) ?? undefined;
     const write = planWrite(operation, present, this.#command.valueBytesMax, this.#context);
     if ("code" in write) return write;
-    const { value, expiry, result, bytes = valueBytes(value ?? "") } = write;
+    const { value, expiry, result, isTwoByte, bytes = valueBytes(value ?? "") } = write;
     if (value !== null || present !== undefined) {
       this.#revision++;
       this.#writtenBytes += valueBytes(key) + bytes;
-      this.writes.push({ key, value, expiry, bytes });
+      this.writes.push({ key, value, expiry, bytes, isTwoByte });
     }
     if (this.#writtenBytes > this.#bytesMax) return tooLarge("TOO_LARGE", "write", this.#bytesMax);
     const due = dueAfter(expiry, present, this.#context.nowMs);
@@ -197,6 +199,7 @@ const tooLarge = (code: "TOO_LARGE" | "ANSWER_TOO_LARGE", verb: "read" | "write"
 /** Longer texts are measured only once. */
 const MEASURED_LENGTH_MIN = 1_024;
 const textSizes = new WeakMap<StoredEntry, number>();
+const twoByteTexts = new WeakMap<StoredEntry, boolean>();
 
 /** Returns the size of the value. Measuring a long text takes milliseconds, so that of each entry is remembered. */
 export function entryValueBytes(entry: StoredEntry): number {
@@ -207,9 +210,18 @@ export function entryValueBytes(entry: StoredEntry): number {
   return bytes;
 }
 
-/** Remembers the size of the value of a new entry. */
-export function rememberValueBytes(entry: StoredEntry, bytes: number): void {
-  if (entry.value.length >= MEASURED_LENGTH_MIN) textSizes.set(entry, bytes);
+/** Whether the value takes two bytes of memory for each character. Reading it after an append would copy it. */
+export function hasTwoByteText(entry: StoredEntry): boolean {
+  const { value } = entry;
+  const known = value.length < MEASURED_LENGTH_MIN ? undefined : twoByteTexts.get(entry);
+  return known ?? (typeof value === "string" && isTwoByteText(value));
+}
+
+/** Remembers what is known about the value of a new entry. */
+export function rememberValueBytes(entry: StoredEntry, bytes: number, isTwoByte?: boolean): void {
+  if (entry.value.length < MEASURED_LENGTH_MIN) return;
+  textSizes.set(entry, bytes);
+  if (isTwoByte !== undefined) twoByteTexts.set(entry, isTwoByte);
 }
 
 /** Quotes a key for an error message, and truncates it if it is long. */
@@ -281,7 +293,7 @@ function appendToValue(
   suffix: Value,
   valueBytesMax: number,
   work: Work,
-): { readonly value: Value; readonly bytes: number } | Rejected {
+): { readonly value: Value; readonly bytes: number; readonly isTwoByte?: boolean } | Rejected {
   if (entry !== undefined && (typeof entry.value === "string") !== (typeof suffix === "string")) {
     const types = typeof entry.value === "string" ? "text, not bytes" : "bytes, not text";
     return { code: "WRONG_TYPE", message: `Only ${types}, can be appended to ${quoteKey(key)}.` };
@@ -289,15 +301,22 @@ function appendToValue(
   const bytes = valueBytes(suffix) + (entry === undefined ? 0 : entryValueBytes(entry));
   if (bytes <= valueBytesMax) {
     if (entry === undefined) return { value: suffix, bytes };
-    if (typeof suffix === "string" || work.add(bytes)) return { value: concatenate(entry.value, suffix), bytes };
-    return TOO_MUCH_WORK;
+    if (typeof suffix !== "string" && !work.add(bytes)) return TOO_MUCH_WORK;
+    const isTwoByte = typeof suffix === "string" && (hasTwoByteText(entry) || isTwoByteText(suffix));
+    return { value: concatenate(entry.value, suffix), bytes, isTwoByte };
   }
   const message = `${quoteKey(key)} would have ${bytes} bytes after the append. The limit is ${valueBytesMax}.`;
   return { code: "TOO_LARGE", message };
 }
 
+/** Engines keep the parts of `a + b`, at 60 bytes each. So a text is copied whenever it has grown by about a 64th. */
+function concatenateText(a: string, b: string): string {
+  const shift = Math.max(0, 25 - Math.clz32(a.length));
+  return a.length >> shift === (a.length + b.length) >> shift ? a + b : [a, b].join("");
+}
+
 function concatenate(a: Value, b: Value): Value {
-  if (typeof a === "string" || typeof b === "string") return `${a}${b}`;
+  if (typeof a === "string" || typeof b === "string") return concatenateText(`${a}`, `${b}`);
   const all = new Uint8Array(a.byteLength + b.byteLength);
   all.set(a);
   all.set(b, a.byteLength);

@@ -6,27 +6,21 @@ import { emptyTree, type Tree } from "../../platform/runtime/tree.ts";
 import { type Change, readChange, writeChange } from "./answers.ts";
 import { readValue, Tag, type Value, writeValue } from "./payloads.ts";
 import type { StoredEntry } from "./plan.ts";
+import { type SpaceKind, SpaceUsage } from "./usage.ts";
 
 export interface KeyValueState {
   /** In a tree, because it keeps the keys in order, and is cheap to clone for snapshots. */
   readonly entries: Tree<string, StoredEntry>;
   readonly changes: ChangeFeed<Change>;
-  /** The sum of `entryBytes`. */
-  bytes: number;
+  readonly usage: SpaceUsage;
 }
 
 /** @param lastRevision the revision before that of the first change */
-export const emptyState = (bounds: FeedBounds, lastRevision = 0): KeyValueState => ({
+export const emptyState = (bounds: FeedBounds, space: SpaceKind, lastRevision = 0): KeyValueState => ({
   entries: emptyTree(),
   changes: newFeed(bounds, lastRevision),
-  bytes: 0,
+  usage: new SpaceUsage(space),
 });
-
-/** The memory of an entry without its key and value: its object, two headers of strings, and its place in the tree. */
-const ENTRY_OVERHEAD_BYTES = 128;
-
-/** Estimates the size of an entry: in UTF-16 units for text, to avoid encoding it. */
-export const entryBytes = ({ key, value }: StoredEntry): number => ENTRY_OVERHEAD_BYTES + key.length + value.length;
 
 /** Estimates the size of a change: in UTF-16 units for text, to avoid encoding it. */
 const bytesOf = (change: Change): number => 32 + change.key.length + (change.type === "put" ? change.value.length : 0);
@@ -92,10 +86,12 @@ function readEntry(reader: ByteReader): StoredEntry {
 /** Reads a snapshot whose pieces arrive one by one. */
 export class StateReader {
   readonly #bounds: FeedBounds;
+  readonly #space: SpaceKind;
   /** Null before the first piece. `revision` is the last revision of the whole snapshot. */
   #read: (KeyValueState & { readonly revision: number }) | null = null;
 
-  constructor(bounds: FeedBounds) {
+  constructor(bounds: FeedBounds, space: SpaceKind) {
+    this.#space = space;
     this.#bounds = bounds;
   }
 
@@ -105,7 +101,7 @@ export class StateReader {
     const kind = reader.u8();
     const firstRevision = reader.u53();
     const revision = reader.u53();
-    this.#read ??= { ...emptyState(this.#bounds, firstRevision - 1), revision };
+    this.#read ??= { ...emptyState(this.#bounds, this.#space, firstRevision - 1), revision };
     const read = this.#read;
     if (revision !== read.revision) throw new RangeError(`expected revision ${read.revision}, not ${revision}`);
     if (kind === PieceKind.entries) readEntries(reader, read);
@@ -116,11 +112,11 @@ export class StateReader {
   /** @throws RangeError if pieces are missing */
   finish(): KeyValueState {
     if (this.#read === null) throw new RangeError("the snapshot is empty");
-    const { entries, changes, bytes, revision } = this.#read;
+    const { entries, changes, usage, revision } = this.#read;
     const { lastRevision } = changes;
     if (lastRevision !== revision) throw new RangeError(`the changes end at revision ${lastRevision}, not ${revision}`);
     if (!changes.isComplete) throw new RangeError("the last transaction is incomplete");
-    return { entries, changes, bytes };
+    return { entries, changes, usage };
   }
 }
 
@@ -128,7 +124,7 @@ function readEntries(reader: ByteReader, state: KeyValueState): void {
   while (reader.remaining > 0) {
     const entry = readEntry(reader);
     state.entries.set(entry.key, entry);
-    state.bytes += entryBytes(entry);
+    state.usage.add(entry);
   }
 }
 
