@@ -15,6 +15,8 @@ import type { DeferredChanges, DeferredSizes } from "./deferred-sizes.ts";
 export interface Quota {
   /** The size of the quota. Infinity until a leader has set it. */
   readonly bytes: number;
+  /** @internal */
+  readonly room: Room;
   /**
    * Call this before a command changes anything, and do not catch its error: if there is no room, the command ends, and
    * its caller gets `QUOTA_EXCEEDED`. A command that does not grow always passes.
@@ -94,8 +96,12 @@ export const WARNING_SHARE = 0.7;
 export const countMaxOf = (quotaBytes: number, bytes: number): number =>
   Math.floor((quotaBytes * CLIENTS_SHARE) / bytes);
 
-/** For commands that must not fail. */
-export const UNLIMITED: Quota = { bytes: Number.POSITIVE_INFINITY, admit: () => {} };
+/** A quota that rejects nothing. */
+export const UNLIMITED: Quota = {
+  bytes: Number.POSITIVE_INFINITY,
+  room: { historyBytes: Number.POSITIVE_INFINITY, cacheBytes: Number.POSITIVE_INFINITY },
+  admit: () => {},
+};
 
 /** How much of its reserve a machine has used. Whatever it deletes afterwards refills the reserve. */
 interface UsedReserve {
@@ -153,13 +159,16 @@ export class ReplicaQuota implements Quota {
     this.#usedReserves = new Map(usedReserves);
   }
 
-  /** The same quota for the commands of timers, which all use the reserve. */
-  get withReserve(): Quota {
-    return {
-      bytes: this.#bytes,
-      admit: (growth: number, ownBytes: number, claim: Claim = ROOT) =>
-        this.admit(growth, ownBytes, { ...claim, usesReserve: true }),
-    };
+  /** The quota for the command of a timer, which uses the reserve. */
+  get forTimer(): Quota {
+    const admit = (growth: number, ownBytes: number, claim: Claim = ROOT): void =>
+      this.admit(growth, ownBytes, { ...claim, usesReserve: true });
+    return { bytes: this.#bytes, room: this.room, admit };
+  }
+
+  /** The quota for the command of a lease that has ended, which is never rejected. */
+  get forAttachment(): Quota {
+    return { ...UNLIMITED, bytes: this.#bytes, room: this.room };
   }
 
   /** All caches together are treated like one name, which evicts instead of being rejected. */

@@ -32,7 +32,7 @@ import {
   type StateMachine,
   type SupportedMachine,
 } from "./machine.ts";
-import { OverQuota, type Quota, ReplicaQuota, UNLIMITED } from "./quota.ts";
+import { OverQuota, type Quota, ReplicaQuota } from "./quota.ts";
 import {
   checkProtocolVersion,
   deadlinePieces,
@@ -214,7 +214,7 @@ export class Replica {
     this.#position = 0;
     this.#leases.beginEntry(this.#quota.bytes);
     const applied = this.#applyPayload(index, decoded);
-    this.#machine.trim?.(this.#quota.room, this.#nextContext());
+    this.#machine.trim?.(this.#quota.room, () => this.#nextContext());
     return applied;
   }
 
@@ -411,11 +411,11 @@ export class Replica {
 
   /** Unlike an attachment, a timer can set itself again, and so grow without end. */
   #fireTimer({ kind, id, data }: Deadline): void {
-    if (!this.#fire(id, data, this.#quota.withReserve)) this.#deadlines.set(kind, id, POSTPONED_MS, data);
+    if (!this.#fire(id, data, this.#quota.forTimer)) this.#deadlines.set(kind, id, POSTPONED_MS, data);
   }
 
   /** Returns false if the quota has no room. */
-  readonly #fire = (id: string, data: Uint8Array, quota = UNLIMITED): boolean => {
+  readonly #fire = (id: string, data: Uint8Array, quota = this.#quota.forAttachment): boolean => {
     try {
       this.#machine.fire?.(id, data, this.#nextContext(quota));
     } catch (error) {

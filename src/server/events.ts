@@ -81,7 +81,7 @@ export type QuotaEvent =
   | { readonly type: "quota-changed"; readonly quotaBytes: number }
   /** Writes that make the state grow may be rejected soon. Delete data, or give every node more memory. */
   | { readonly type: "quota-nearly-used"; readonly stateBytes: number; readonly quotaBytes: number }
-  /** The first command since that warning was rejected. `name` is that of a queue, for example, or "". */
+  /** A command was rejected. Not repeated before `quota-has-room`. `name` is that of a queue, for example, or "". */
   | { readonly type: "quota-exceeded"; readonly machine: string; readonly name: string }
   | { readonly type: "quota-has-room"; readonly stateBytes: number; readonly quotaBytes: number };
 

@@ -7,7 +7,7 @@
 import { WARNING_SHARE } from "../machine/index.ts";
 import { QUOTA_BYTES_MIN } from "../platform/limits.ts";
 import { getConfiguration } from "../raft/index.ts";
-import type { Applied, Payload } from "../transport/protocol/entry.ts";
+import type { Applied, Payload, QuotaOwner } from "../transport/protocol/entry.ts";
 import type { NodeContext } from "./context.ts";
 
 const MiB = 1024 * 1024;
@@ -18,8 +18,8 @@ const NODE_BYTES = 24 * MiB;
  * is for the reserves, the garbage collector and the host program.
  */
 const MEMORY_PER_QUOTA = 4;
-/** A warning ends below this share of the quota. It is lower than that of the warning, so that they do not alternate. */
-const RELIEF_SHARE = 0.6;
+/** A warning ends when the used share of the quota has fallen by this factor, so that the events do not alternate. */
+const RELIEF_FACTOR = 0.85;
 
 /** Returns the quota that a node can hold; undefined if its memory has no limit. */
 export function getDefaultQuota(memoryBytes = Number.POSITIVE_INFINITY): number | undefined {
@@ -37,7 +37,8 @@ export class QuotaKeeper {
   #offers = new Map<string, number>();
   /** The last proposal of this leader, which may not be applied yet. */
   #proposed: number | null = null;
-  #level: "room" | "warned" | "rejected" = "room";
+  /** The warning that is in effect, and the used share of the quota below which it ends. */
+  #warning: { readonly endShare: number; hasRejected: boolean } | null = null;
 
   constructor(context: KeeperContext) {
     this.#context = context;
@@ -77,25 +78,27 @@ export class QuotaKeeper {
       this.resetProposal();
       if (applied.hasChanged) onEvent({ type: "quota-changed", quotaBytes: replica.quotaBytes });
     }
-    this.#checkUsage();
-    if (applied?.type !== "outcomes") return;
-    for (const outcome of applied.outcomes) {
-      if (outcome.type !== "over-quota") continue;
-      if (raft.role.name === "leader") this.rejectedCount++;
-      if (this.#level !== "warned") continue;
-      this.#level = "rejected";
-      onEvent({ type: "quota-exceeded", machine: outcome.machine, name: outcome.name });
-    }
+    const outcomes = applied?.type === "outcomes" ? applied.outcomes : [];
+    const rejected = outcomes.filter((outcome) => outcome.type === "over-quota");
+    if (raft.role.name === "leader") this.rejectedCount += rejected.length;
+    this.#warn(rejected[0]);
   }
 
-  #checkUsage(): void {
+  /** A very large command can be rejected before the usual share for a warning is reached. */
+  #warn(rejected: QuotaOwner | undefined): void {
     const { replica, onEvent } = this.#context;
     const { stateBytes, quotaBytes } = replica;
-    if (this.#level === "room" && stateBytes >= WARNING_SHARE * quotaBytes) {
-      this.#level = "warned";
-      onEvent({ type: "quota-nearly-used", stateBytes, quotaBytes });
-    } else if (this.#level !== "room" && stateBytes < RELIEF_SHARE * quotaBytes) {
-      this.#level = "room";
+    const share = stateBytes / quotaBytes;
+    if (this.#warning === null) {
+      if (share < WARNING_SHARE && rejected === undefined) return;
+      this.#warning = { endShare: RELIEF_FACTOR * Math.min(share, WARNING_SHARE), hasRejected: false };
+      if (share >= WARNING_SHARE) onEvent({ type: "quota-nearly-used", stateBytes, quotaBytes });
+    }
+    if (rejected !== undefined && !this.#warning.hasRejected) {
+      this.#warning.hasRejected = true;
+      onEvent({ type: "quota-exceeded", machine: rejected.machine, name: rejected.name });
+    } else if (rejected === undefined && share < this.#warning.endShare) {
+      this.#warning = null;
       onEvent({ type: "quota-has-room", stateBytes, quotaBytes });
     }
   }

@@ -53,6 +53,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
   get metrics(): Readonly<Record<string, unknown>> {
     const samples = this.#machines
       .metrics()
+      .filter(({ name }) => name !== "conclave_machine_bytes")
       .flatMap(({ name, samples }) => samples.map((sample) => ({ name, ...sample })));
     return Object.fromEntries(
       samples.map(({ name, labels = {}, value }) => [[name, ...Object.values(labels)].join(" "), value]),

@@ -15,6 +15,8 @@ export class Hosts {
   readonly network: MemoryNetwork;
   /** By host. A host without one gets an empty disk. */
   readonly disks = new Map<string, MemoryDisk>();
+  /** By host. The memory of other hosts has no limit. */
+  readonly memoryBytes = new Map<string, number>();
   readonly #running = new Map<string, ClusterNode>();
   /** The options of the last start. */
   readonly #options = new Map<string, Partial<JoinOptions>>();
@@ -40,7 +42,7 @@ export class Hosts {
         return listen(at, accept);
       },
     };
-    const environment = { ...realEnvironment, network, disk };
+    const environment = { ...realEnvironment, network, disk, memoryBytes: this.memoryBytes.get(host) };
     const node = await join({ id: host, dataDir: "/data", onEvent: () => {}, environment, ...options });
     this.#running.set(host, node);
     return node;

@@ -17,6 +17,7 @@ import {
   isCallAttempt,
   newGeneration,
   saveCall,
+  setIn,
   statusOf,
 } from "./saved-calls.ts";
 import { addDueCall, dueCallsOf, updateTimers } from "./scheduled-calls.ts";
@@ -76,10 +77,13 @@ export const actors = machine({
     young: newGeneration(0),
     old: newGeneration(0),
     timerCalls: new Map(),
-    timerCallBytes: 0,
     dueCalls: new Map(),
   }),
   key: "name",
+  shareOf({ types, young, old }, actor) {
+    const [name] = splitName(actor);
+    return { name, parts: [types, young.calls, young.deleted, old.calls, old.deleted].map((map) => map.get(name)) };
+  },
   timerCommands: ["callDue", "forgetCalls", "leave"],
   changes: changesOf<SlotChange | DueCall>({ countMax: 65_536 }),
   commands: {
@@ -116,7 +120,7 @@ export const actors = machine({
       for (const type of [...state.types.keys()]) deleteIfUnused(state, type);
     },
 
-    /** Saves are not enough to forget old calls: one that is rejected because there are too many changes nothing. */
+    /** Saves are not enough to forget old calls: one that is rejected for the quota changes nothing. */
     forgetCalls(state, _: undefined, context): void {
       forgetOldCalls(state, context.elapsedMs);
       const hasCalls = [state.young, state.old].some(({ calls, deleted }) => calls.size + deleted.size > 0);
@@ -150,11 +154,12 @@ export const actors = machine({
         if (status !== "new") throw new Rejection("REPEATED", undefined, `A call of "${name}" is ${status}.`);
         saveCall(state, name, call, result);
       }
+      if (sizeOf(actor) <= sizeOf(before)) context.useReserve(); // For the results.
       updateTimers(state, request, before?.timers ?? [], actor?.timers ?? [], context);
       const save = { revision: revision + 1, saveId };
       if (actor === null) {
         slot.actors.delete(id);
-        state.young.deleted.set(name, save);
+        setIn(state.young.deleted, type, id, save);
       } else slot.actors.set(id, { ...actor, ...save });
       return save.revision;
     },
@@ -252,7 +257,7 @@ const forgetCallsLater = (context: CommandContext<never>): void =>
 /** Forgets old calls. The first call of a generation starts the timer that does so if no other call follows. */
 function makeRoomForCalls(state: State, context: CommandContext<never>): void {
   forgetOldCalls(state, context.elapsedMs);
-  if (state.young.bytes === 0) forgetCallsLater(context);
+  if (state.young.calls.size === 0) forgetCallsLater(context);
 }
 
 /** Deletes a type that no host runs, and that has no saved actors. A host that leaves still runs actors until it releases them. */
@@ -263,5 +268,11 @@ function deleteIfUnused({ types }: State, type: string): void {
 }
 
 /** Returns the last save of an actor that was deleted recently. */
-const findDeleted = ({ young, old }: State, name: string): LastSave | undefined =>
-  young.deleted.get(name) ?? old.deleted.get(name);
+function findDeleted({ young, old }: State, name: string): LastSave | undefined {
+  const [type, id] = splitName(name);
+  return young.deleted.get(type)?.get(id) ?? old.deleted.get(type)?.get(id);
+}
+
+/** Returns a size by which two saves of an actor can be compared. */
+const sizeOf = (actor: SaveRequest["actor"] | undefined): number =>
+  actor?.timers.reduce((sum, { args }) => sum + 1 + args.byteLength, 1 + actor.state.byteLength) ?? 0;

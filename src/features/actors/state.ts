@@ -80,14 +80,12 @@ export interface SavedCall {
 
 /** The calls and deletions of some minutes, by which repeated calls and saves are recognized. */
 export interface Generation {
-  /** By type and lane. */
-  readonly calls: Map<string, SavedCall>;
-  /** The last saves of deleted actors, by name. */
-  readonly deleted: Map<string, LastSave>;
+  /** By type and lane. Each type has lanes of its own, because a client may have access to only one type. */
+  readonly calls: Map<string, Map<string, SavedCall>>;
+  /** The last saves of deleted actors, by type and id. */
+  readonly deleted: Map<string, Map<string, LastSave>>;
   /** The elapsed time of the cluster at which it began. */
   readonly sinceMs: number;
-  /** The size of all calls. */
-  bytes: number;
 }
 
 export interface State {
@@ -95,9 +93,8 @@ export interface State {
   readonly types: Map<string, TypeState>;
   young: Generation;
   old: Generation;
-  /** The calls of scheduled methods that may run again, by the id of the timer, and then by type and lane. */
+  /** The calls of scheduled methods that may run again, by the id of the timer, and then by `type/lane`. */
   readonly timerCalls: Map<string, Map<string, SavedCall>>;
-  timerCallBytes: number;
   /** By the id of the timer that has fired, in the order of their keys. */
   readonly dueCalls: Map<string, DueCall>;
 }

@@ -52,6 +52,7 @@ export const barriers = machine({
   version: 1,
   state: (): State => ({ barriers: new Map(), departed: newRecentTokens() }),
   key: "name",
+  shareOf: ({ barriers }, name) => ({ name, parts: [barriers.get(name)] }),
   timerCommands: ["leave"],
   changes: changesOf<BarrierChange>({ countMax: 65_536 }),
   commands: {
@@ -107,7 +108,7 @@ function open(state: State, name: string, { waiting }: Barrier, context: Context
   const token = context.token();
   for (const owner of waiting) {
     const key = joinNames(name, owner);
-    rememberToken(state.departed, key, token, DEPARTED_MAX);
+    rememberToken(state.departed, key, token, DEPARTED_MAX, context);
     context.detach(key);
     context.emit({ type: "opened", token }, key);
   }
@@ -119,7 +120,7 @@ function leave(state: State, { name, owner }: Party, context: Context): void {
   const barrier = state.barriers.get(name);
   if (barrier?.waiting.delete(owner) !== true) return;
   const key = joinNames(name, owner);
-  rememberToken(state.departed, key, LEFT, DEPARTED_MAX);
+  rememberToken(state.departed, key, LEFT, DEPARTED_MAX, context);
   context.detach(key);
   if (barrier.waiting.size === 0) state.barriers.delete(name);
 }

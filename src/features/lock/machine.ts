@@ -68,6 +68,7 @@ export const locks = machine({
   version: 1,
   state: (): State => ({ locks: new Map() }),
   key: "name",
+  shareOf: ({ locks }, name) => ({ name, parts: [locks.get(name)] }),
   changes: changesOf<LockChange>({ countMax: 65_536 }),
   commands: {
     /** Grants the lock, or adds the owner to the queue: then `token` is null. An owner that asks again keeps its position. */

@@ -91,6 +91,7 @@ export const queues = machine({
   timerCommands: ["delayElapsed", "jobExpired", "scheduleDue"],
   changes: changesOf<QueueChange>({ countMax: 65_536 }),
   metrics: metricsOf,
+  shareOf: ({ queues }, name) => ({ name, parts: [queues.get(name)] }),
   commands: {
     /** Adds a job. False if a job with that id is in the queue, or was acknowledged recently. */
     push(state, { queue: name, id, item, delayMs, priority = 0, itemsMax, bytesMax }: PushRequest, context): boolean {
@@ -174,9 +175,9 @@ export const queues = machine({
         queue.bytes -= bytesOf(id, done.item);
         emitEnd(queue, id, done, context);
       }
-      rememberResult(state, name, id, result);
+      rememberResult(state, joinNames(name, id), result, context);
       queue.jobs.delete(id);
-      rememberToken(state.done, joinNames(name, id), token, DONE_MAX);
+      rememberToken(state.done, joinNames(name, id), token, DONE_MAX, context);
       deleteIfEmpty(state, queue);
       return true;
     },
@@ -233,6 +234,7 @@ export const queues = machine({
     /** Stops giving jobs to takers, or starts again. */
     setPaused(state, { queue: name, isPaused }: { readonly queue: string; readonly isPaused: boolean }, context): void {
       checkNames(name);
+      context.useReserve();
       const queue = getOrCreateQueue(state, name);
       queue.isPaused = isPaused;
       while (!isPaused && queue.waiting.at.size > 0) {

@@ -119,7 +119,7 @@ function addJobWhenDue(state: State, queue: QueueState, id: string, context: Con
     return;
   }
   queue.schedules.set(id, { ...schedule, isAdded: true });
-  recordRun(state.lastRuns, joinNames(name, id), { doneMs: timeMs, owner: null }, context.timeMs);
+  recordRun(state.lastRuns, joinNames(name, id), { doneMs: timeMs, owner: null }, context);
   const job = jobIdOf(id, timeMs);
   if (queue.jobs.has(job) || queue.dead.has(job)) return;
   addJob(queue, job, { item, priority, schedule: id });

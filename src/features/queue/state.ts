@@ -147,6 +147,8 @@ interface RecentResults {
 export const PRIORITY_MAX = 100;
 const ITEM_BYTES_MAX = 1024 * 1024;
 const RESULTS_BYTES_MAX = 16 * 1024 * 1024;
+/** The memory of a kept result beside its bytes. */
+const RESULT_OVERHEAD_BYTES = 512;
 
 export type Context = CommandContext<QueueChange>;
 
@@ -167,9 +169,8 @@ export const newState = (): State => ({
 });
 
 /** Keeps a result until there are too many others, in place of that of an earlier job with the same id. */
-export function rememberResult({ results }: State, queue: string, id: string, result: Uint8Array | null): void {
+export function rememberResult({ results }: State, key: string, result: Uint8Array | null, context: Context): void {
   const { values, order } = results;
-  const key = joinNames(queue, id);
   const present = values.get(key);
   if (present !== undefined) {
     remove(order, present.position);
@@ -178,7 +179,10 @@ export function rememberResult({ results }: State, queue: string, id: string, re
   if (result === null) return;
   values.set(key, { result, position: append(order, key) });
   results.bytes += bytesOf(key, result);
-  while (values.size > DONE_MAX || results.bytes > RESULTS_BYTES_MAX) {
+  const { historyBytes } = context;
+  const isTooLarge = (): boolean =>
+    results.bytes > RESULTS_BYTES_MAX || results.bytes + values.size * RESULT_OVERHEAD_BYTES > historyBytes;
+  while (values.size > DONE_MAX || (values.size > 1 && isTooLarge())) {
     const oldest = shift(order);
     const value = oldest === null ? undefined : values.get(oldest);
     if (oldest === null || value === undefined) break;

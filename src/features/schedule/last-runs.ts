@@ -4,6 +4,9 @@
  * made twice, whatever the clocks of the clients show.
  */
 
+import type { CommandContext } from "../../machine/typed/definition.ts";
+import { recentCountMax } from "../shared/recent-results.ts";
+
 /** The values of the option `missed`: which runs are made later, if they could not be made at their time. */
 export const MISSED_RUNS = ["skip", "last", "all"] as const;
 export type MissedRuns = (typeof MISSED_RUNS)[number];
@@ -31,13 +34,14 @@ export const newLastRuns = (): LastRuns => ({ jobs: new Map(), forgottenMs: -1 }
 export const doneUntil = ({ jobs, forgottenMs }: LastRuns, name: string, startMs = -1): number =>
   jobs.get(name)?.doneMs ?? Math.max(startMs, forgottenMs);
 
-/** @param nowMs the time of day. A job that claims to be done beyond it must not stop all new ones */
-export function recordRun(runs: LastRuns, name: string, run: LastRun, nowMs: number): void {
+export function recordRun(runs: LastRuns, name: string, run: LastRun, context: CommandContext<never>): void {
   runs.jobs.delete(name);
   runs.jobs.set(name, run);
+  const countMax = recentCountMax(JOBS_MAX, name, context);
   for (const [oldest, { doneMs }] of runs.jobs) {
-    if (runs.jobs.size <= JOBS_MAX) return;
+    if (runs.jobs.size <= countMax) return;
     runs.jobs.delete(oldest);
-    runs.forgottenMs = Math.max(runs.forgottenMs, Math.min(doneMs, nowMs));
+    // A job that claims to be done in the future must not stop all new ones.
+    runs.forgottenMs = Math.max(runs.forgottenMs, Math.min(doneMs, context.timeMs));
   }
 }

@@ -44,8 +44,8 @@ export const schedules = machine({
       // The client has not received the first answer.
       if (owner !== null && job?.owner === owner) return { type: "due", doneMs: timeMs - 1 };
       const isDue = timeMs > doneMs;
-      if (isDue && owner !== null) recordRun(state, name, { doneMs: timeMs, owner }, context.timeMs);
-      else if (job === undefined) recordRun(state, name, { doneMs, owner: null }, context.timeMs);
+      if (isDue && owner !== null) recordRun(state, name, { doneMs: timeMs, owner }, context);
+      else if (job === undefined) recordRun(state, name, { doneMs, owner: null }, context);
       return isDue ? { type: "due", doneMs } : { type: "done" };
     },
 
@@ -54,7 +54,7 @@ export const schedules = machine({
       checkInteger("timeMs", timeMs, 0, Number.MAX_SAFE_INTEGER);
       context.useReserve();
       const doneMs = Math.max(timeMs, state.jobs.get(name)?.doneMs ?? 0);
-      recordRun(state, name, { doneMs, owner: null }, context.timeMs);
+      recordRun(state, name, { doneMs, owner: null }, context);
       return doneMs;
     },
   },

@@ -1,5 +1,7 @@
 /** The tokens of recent grants. A client that retries a command whose answer was lost gets the same token again. */
 
+import { sizeOfText } from "../../machine/size.ts";
+import type { CommandContext } from "../../machine/typed/definition.ts";
 import { append, newOrderedSet, type OrderedSet, shift } from "./ordered-set.ts";
 
 export interface RecentTokens {
@@ -10,9 +12,23 @@ export interface RecentTokens {
 
 export const newRecentTokens = (): RecentTokens => ({ tokens: new Map(), order: newOrderedSet() });
 
-/** @param countMax if there are more, the oldest is forgotten */
-export function rememberToken(recent: RecentTokens, key: string, token: number, countMax: number): void {
+/** The memory of a remembered item without its key. */
+const ITEM_BYTES = 128;
+
+/** Returns how many items with keys like this one may be remembered: `countMax`, or fewer if the quota is small. */
+export const recentCountMax = (countMax: number, key: string, { historyBytes }: CommandContext<never>): number =>
+  Math.max(1, Math.min(countMax, historyBytes / (ITEM_BYTES + 2 * sizeOfText(key))));
+
+/** @param countMax if there are more, the oldest are forgotten */
+export function rememberToken(
+  recent: RecentTokens,
+  key: string,
+  token: number,
+  countMax: number,
+  context: CommandContext<never>,
+): void {
   if (!recent.tokens.has(key)) append(recent.order, key);
   recent.tokens.set(key, token);
-  if (recent.tokens.size > countMax) recent.tokens.delete(shift(recent.order) ?? "");
+  const keptMax = recentCountMax(countMax, key, context);
+  while (recent.tokens.size > keptMax) recent.tokens.delete(shift(recent.order) ?? "");
 }

@@ -6,6 +6,7 @@
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { checkTimer } from "../deadlines.ts";
 import type { ApplyContext, TimerOptions } from "../machine.ts";
+import type { Quota } from "../quota.ts";
 import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts";
 import { plainCopy } from "./draft.ts";
 import { seededRandom } from "./seeded-random.ts";
@@ -36,11 +37,13 @@ export class CommandEffects implements CommandContext {
   /** The last number that was used for an id or a token. */
   serial: number;
   readonly #definition: AnyMachine;
+  readonly #quota: Quota;
   readonly #hasLease: boolean;
   #hasEnded = false;
 
   constructor(definition: AnyMachine, context: ApplyContext, serial: number, revision: number) {
     this.#definition = definition;
+    this.#quota = context.quota;
     this.#hasLease = context.attachments.hasLease();
     this.index = context.index;
     this.timeMs = context.timeMs;
@@ -48,6 +51,10 @@ export class CommandEffects implements CommandContext {
     this.random = seededRandom(context.index, context.position);
     this.serial = serial;
     this.revision = revision;
+  }
+
+  get historyBytes(): number {
+    return this.#quota.room.historyBytes / 2;
   }
 
   id(): string {

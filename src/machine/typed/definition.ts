@@ -226,6 +226,8 @@ export interface CommandContext<Change = unknown> {
    * ```
    */
   useReserve(): void;
+  /** @internal The memory that a record of recent events in the state may take. It is less than the reserve. */
+  readonly historyBytes: number;
   /**
    * Applies a command of this machine once, when the lease of the running command is released or expires. Replaces an
    * attachment with the same id, also one of another lease.

@@ -2,9 +2,9 @@
 
 import * as assert from "uvu/assert";
 import { actors, type SaveRequest } from "../../../src/features/actors/machine.ts";
-import { type CallAttempt, GENERATION_MS, saveCall } from "../../../src/features/actors/saved-calls.ts";
+import { type CallAttempt, GENERATION_MS } from "../../../src/features/actors/saved-calls.ts";
 import { DUE_PAGE_MAX, dueTopic } from "../../../src/features/actors/scheduled-calls.ts";
-import { decodeSlots, newType, SLOTS, type SlotOwner, slotOf } from "../../../src/features/actors/state.ts";
+import { decodeSlots, SLOTS, type SlotOwner, slotOf } from "../../../src/features/actors/state.ts";
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
 
@@ -275,7 +275,7 @@ test("a host that leaves keeps its slots until it has released them, whatever ot
   assert.equal(slotsOf(machine), []);
 });
 
-test("old calls are forgotten without a save, which may be rejected because there are too many", () => {
+test("old calls are forgotten without a save, which may be rejected for the quota", () => {
   const machine = newMachine();
   save(machine, [callOf()]);
   machine.advance(GENERATION_MS);
@@ -283,21 +283,6 @@ test("old calls are forgotten without a save, which may be rejected because ther
   machine.advance(GENERATION_MS);
   assert.is(statusOf(machine, callOf()), "forgotten");
   assert.is(machine.timers, 0, "without calls, nothing is written");
-});
-
-test("the calls of scheduled methods leave room for others, such as the one that cancels them", () => {
-  const state = actors.state();
-  const type = newType();
-  const bytes = new Uint8Array(1024 * 1024);
-  const timers = [{ id: "t", atMs: 0, method: "run", args: bytes, failures: 0 }];
-  type.slots.get(slotOf("lobby"))?.actors.set("lobby", { version: 1, state: bytes, timers, revision: 1, saveId: 1 });
-  state.types.set("room", type);
-  const timer = { name, id: "t", failures: 0 };
-  const fill = (): void => {
-    for (let i = 0; i < 1_000; i++) saveCall(state, name, callOf({ lane: `${i}`, timer }), bytes);
-  };
-  assert.throws(fill, ({ code }: { code: string }) => code === "BUSY");
-  saveCall(state, name, callOf(), bytes);
 });
 
 test.run();

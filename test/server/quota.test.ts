@@ -1,0 +1,220 @@
+/** A cluster whose state reaches its quota: what is rejected, what goes on, and how the quota follows the members. */
+
+import * as assert from "uvu/assert";
+import { keyvStore } from "../../src/adapters/keyv.ts";
+import { actor, type Client, type ConclaveError, hasCode, type JoinOptions, machine } from "../../src/index.ts";
+import type { NodeEvent } from "../../src/server/index.ts";
+import { eventually } from "../support/network.ts";
+import { suite } from "../support/suite.ts";
+import { type Hosts, peersOf, urlOf, withHosts } from "./hosts.ts";
+
+const test = suite("quota of a cluster");
+
+const MiB = 1024 * 1024;
+const QUOTA_BYTES = 4 * MiB;
+const LARGE = "x".repeat(50_000);
+
+const notes = machine({
+  name: "notes",
+  version: 1,
+  state: () => ({ notes: new Map<string, string>(), ticks: [] as string[] }),
+  commands: {
+    add: ({ notes }, id: string) => void notes.set(id, LARGE),
+    remove: ({ notes }, id: string) => notes.delete(id),
+    remind: (_, id: string, context) => context.setTimer(id, 3_600_000, "remove", LARGE),
+    tick({ ticks }, _: undefined, context) {
+      ticks.push(LARGE);
+      context.setTimer("tick", 10, "tick");
+    },
+  },
+  queries: { ticks: ({ ticks }) => ticks.length },
+});
+
+const definePage = (name: string) =>
+  actor({
+    name,
+    state: () => ({ text: "" }),
+    methods: {
+      write({ state }, text: string) {
+        state.text = text;
+      },
+      read: ({ state }) => state.text,
+    },
+  });
+const [page, draft] = [definePage("page"), definePage("draft")];
+
+async function startOne(hosts: Hosts, options: Partial<JoinOptions> = {}): Promise<Client> {
+  const program = { machines: [notes], actors: [page, draft] };
+  return (await hosts.start("n1", { peers: peersOf("n1"), quotaBytes: QUOTA_BYTES, ...program, ...options })).client;
+}
+
+/** Calls `add` until it is rejected for the quota. Returns the error, and the number of calls that have succeeded. */
+async function flood(add: (id: string) => Promise<unknown>): Promise<{ error: ConclaveError; count: number }> {
+  for (let count = 0; count < 1_000; count++) {
+    try {
+      await add(`${count}`);
+    } catch (error) {
+      if (hasCode(error, "QUOTA_EXCEEDED")) return { error, count };
+      throw error;
+    }
+  }
+  throw new Error("nothing was rejected");
+}
+
+const quotaEvents = (events: readonly NodeEvent[]): string[] =>
+  events.flatMap(({ type }) => (type.startsWith("quota-") ? [type] : []));
+
+test.virtual(
+  "a full store warns, rejects what grows, serves all else, restarts, and is writable again after a deletion",
+  withHosts(async (hosts) => {
+    const events: NodeEvent[] = [];
+    let client = await startOne(hosts, { onEvent: (event) => events.push(event) });
+    const { error, count } = await flood((id) => client.put(`k/${id}`, LARGE));
+    assert.match(error.message, /no room for more data of the store\. Nothing was changed\. Delete data/);
+    assert.equal(quotaEvents(events), ["quota-changed", "quota-nearly-used", "quota-exceeded"]);
+    const { stateBytes, quotaBytes } = hosts.node("n1").status();
+    assert.ok(quotaBytes === QUOTA_BYTES && stateBytes > 0.75 * QUOTA_BYTES && stateBytes < 0.85 * QUOTA_BYTES);
+    assert.is(await client.get(`k/${count}`), null);
+
+    const next = `k/${count}`;
+    const growing = [
+      () => client.append("k/0", LARGE),
+      () => client.put("k/0", "€".repeat(LARGE.length)),
+      () => client.transaction({ then: [{ delete: "none" }, { put: next, value: LARGE }] }),
+    ];
+    for (const grow of growing) assert.is((await flood(grow)).count, 0);
+    await client.put("k/0", "y".repeat(LARGE.length));
+    await client.transaction({ then: [{ put: next, value: LARGE }, { delete: "k/1" }] });
+
+    await hosts.stop("n1");
+    client = (await hosts.start("n1")).client;
+    assert.ok((await flood((id) => client.put(`k/new ${id}`, LARGE))).count <= 1);
+    await client.deletePrefix("k/");
+    await client.put("new", LARGE);
+    assert.is(quotaEvents(events).at(-1), "quota-has-room");
+  }),
+);
+
+type Add = (client: Client, id: string) => Promise<unknown>;
+const longKey = (id: string): string => id.padEnd(500, "€");
+const many = (count: number, call: (i: number) => Promise<unknown>): Promise<unknown> =>
+  Promise.all(Array.from({ length: count }, (_, i) => call(i)));
+const limit = (name: string): Add => {
+  const options = { limit: 1, perMs: 3_600_000 };
+  return (client, id) => many(20, (i) => client.rateLimiter(name, options).take(longKey(`${id}/${i}`)));
+};
+
+/** By the machine and the name that an error has. */
+const NAMES: Readonly<Record<string, Add>> = {
+  "/": (client, id) => client.put(id, LARGE),
+  "notes/": (client, id) => client.machine(notes).add(id),
+  "queues/mail": (client, id) => client.queue("mail").push(LARGE, { id, delayMs: Number(id) % 2 === 0 ? 0 : 1e9 }),
+  "queues/orders": (client, id) => client.queue("orders").push(LARGE, { id }),
+  "actors/page": (client, id) => client.actor(page, id).write(LARGE),
+  "actors/draft": (client, id) => client.actor(draft, id).write(LARGE),
+  "rate-limits/login": limit("login"),
+  "rate-limits/search": limit("search"),
+};
+
+for (const flooder of ["/", "notes/", "queues/mail", "actors/page", "rate-limits/login"]) {
+  (flooder === "queues/mail" ? test.virtual : test.virtual.slow)(
+    `while "${flooder}" floods, all other names can grow`,
+    withHosts(async (hosts) => {
+      const client = await startOne(hosts, { quotaBytes: 2 * QUOTA_BYTES });
+      const { details } = (await flood(async (id) => NAMES[flooder]?.(client, id))).error;
+      assert.is(`${details["machine"]}/${details["name"]}`, flooder);
+      for (const [name, add] of Object.entries(NAMES)) if (name !== flooder) await add(client, "0");
+    }),
+  );
+}
+
+test.virtual(
+  "with a state above its quota, jobs finish, and locks, leases, timers and actors that do not grow go on",
+  withHosts(async (hosts) => {
+    let client = await startOne(hosts, { quotaBytes: 2 * QUOTA_BYTES });
+    await client.actor(page, "a").write("one");
+    await client.put("expiring", "", { ttlMs: 20_000 });
+    const { count } = await flood((id) => client.queue("mail").push(LARGE, { id }));
+    await hosts.stop("n1");
+    client = await startOne(hosts);
+    await eventually("the lower quota", () => hosts.node("n1").status().quotaBytes === QUOTA_BYTES);
+    assert.is((await flood((id) => client.put(id, ""))).count, 0);
+    assert.is((await flood(() => client.actor(page, "a").write("longer"))).count, 0);
+    assert.is(await client.actor(page, "a").read(), "one");
+    await client.actor(page, "a").write("two");
+    await using lock = await client.lock("held", { ttlMs: 500 });
+    await using lease = await client.lease({ ttlMs: 700 });
+    await client.once("migration", () => {});
+    await keyvStore(client).set("cached", "value");
+    await client.watch("expiring").next();
+    assert.ok(lock.isHeld && lease.isHeld);
+    for (let left = count; left > 0; left--) await (await client.queue("mail").take()).ack({ result: LARGE });
+    await client.put("writable", LARGE);
+  }),
+);
+
+test.virtual(
+  "timers count for their machine, and one that grows without end is delayed until there is room",
+  withHosts(async (hosts) => {
+    const client = await startOne(hosts);
+    const own = client.machine(notes);
+    await own.add("note");
+    await own.tick();
+    const { error } = await flood((id) => own.remind(id));
+    assert.is(error.details["machine"], "notes");
+    await new Promise((resolve) => setTimeout(resolve, 20_000));
+    assert.ok(hosts.node("n1").status().stateBytes < 0.85 * QUOTA_BYTES);
+    const ticks = await own.ticks();
+    await own.remove("note");
+    await new Promise((resolve) => setTimeout(resolve, 6_000));
+    assert.is(await own.ticks(), ticks + 1);
+  }),
+);
+
+test.virtual(
+  "the largest cache evicts its oldest keys, also after a restart, and caches give way to other data",
+  withHosts(async (hosts) => {
+    const events: NodeEvent[] = [];
+    let client = await startOne(hosts, { onEvent: (event) => events.push(event) });
+    const has = (space: string, ...keys: string[]) => keyvStore(client, { space }).hasMany(keys);
+    await keyvStore(client, { space: "small" }).set("first", LARGE);
+    for (let i = 100; i > 0; i--) await keyvStore(client, { space: "large" }).set(`${i}`, LARGE, i % 2 === 0 ? 0 : 1e9);
+    assert.equal(await has("large", "100", "70", "60", "1"), [false, false, true, true]);
+    assert.equal(quotaEvents(events), ["quota-changed"]);
+    await hosts.stop("n1");
+    client = (await hosts.start("n1")).client;
+    assert.ok((await flood((id) => client.put(id, LARGE))).count > 55);
+    assert.equal([await has("large", "20", "1"), await has("small", "first")], [[false, true], [true]]);
+  }),
+);
+
+test.virtual(
+  "the quota is that of the member with the least memory, and rises only when all members are known",
+  withHosts(async (hosts) => {
+    const untilQuota = (quotaMiB: number) =>
+      eventually(`a quota of ${quotaMiB} MiB`, () => hosts.node("n1").status().quotaBytes === quotaMiB * MiB);
+    hosts.memoryBytes
+      .set("n1", 1024 * MiB)
+      .set("n2", 424 * MiB)
+      .set("n3", 224 * MiB)
+      .set("n4", 64 * MiB);
+    await hosts.found(["n1", "n2", "n3"]);
+    await untilQuota(50);
+    await hosts.start("n4", { peers: peersOf("n1"), url: urlOf("n4"), joinUrls: [urlOf("n1")] });
+    await untilQuota(10);
+    await hosts.untilVoter("n4");
+    await hosts.stop("n1", "n2", "n3", "n4");
+    for (const id of ["n1", "n2", "n3"]) await hosts.start(id);
+    const { client } = hosts.node("n1");
+    await client.put("key", "value");
+    assert.is(hosts.node("n1").status().quotaBytes, 10 * MiB, "n4 may come back");
+    await client.cluster.change([{ type: "remove", id: "n4" }]);
+    await untilQuota(50);
+    await hosts.stop("n3");
+    hosts.memoryBytes.set("n3", 1024 * MiB);
+    await hosts.start("n3");
+    await untilQuota(100);
+  }),
+);
+
+test.run();
