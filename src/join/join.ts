@@ -180,6 +180,8 @@ export interface JoinHooks extends Pick<NodeOptions, "onStart" | "recorder" | "h
   readonly machine?: StateMachine;
   /** Replaces the configured limits. They may be lower than a configuration allows. */
   readonly limits?: Limits;
+  /** Replaces the configured quota, in the same way. */
+  readonly quotaBytes?: number | undefined;
 }
 
 /** @internal */
@@ -201,7 +203,7 @@ export async function joinWithHooks(options: JoinOptions, hooks: JoinHooks): Pro
   });
   const node = await startConfiguredNode({
     ...hooks,
-    config: { ...config, limits: hooks.limits ?? config.limits },
+    config: { ...config, limits: hooks.limits ?? config.limits, quotaBytes: hooks.quotaBytes ?? config.quotaBytes },
     id,
     url: options.url,
     host: options.host,

@@ -35,6 +35,8 @@ export const NO_COVERAGE = {
   /** Grants that ended before their clients released them. */
   grantsLost: 0,
   timersFired: 0,
+  /** Commands for which the quota had no room. */
+  quotaRejections: 0,
   /** Calls of virtual actors that have succeeded. */
   actorCalls: 0,
   /** Slots with actors that another process runs now. */

@@ -238,6 +238,7 @@ class Simulation {
       createMachine: () => createMachine(workload),
       createOldMachine: isUpgrade ? createOldMachine : null,
       getActors: (client) => workload.actors?.(client) ?? [],
+      getQuota: (id) => workload.quotaOf?.(id),
       onClientStart: (client) => this.#workers.nodeStarted(client),
       onClientStop: (client) => this.#workers.nodeStopped(client),
       onEvent: (process, event) => this.#handleEvent(process, event),

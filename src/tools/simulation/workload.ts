@@ -60,6 +60,8 @@ export interface Workload {
   readonly groups?: readonly WorkerGroup[];
   /** Returns the virtual actors that a client runs, as the option `actors` of `join` and `connect`. Called at its start. */
   actors?(client: Pick<Worker, "name" | "process">): readonly AnyActor[];
+  /** @internal Returns the quota that a node can hold. By default, its memory has no limit. */
+  quotaOf?(node: string): number | undefined;
   /** The names of the features that this run uses. */
   readonly features?: readonly string[];
   /**

@@ -2,19 +2,21 @@
 
 import { crc32 } from "node:zlib";
 import type { ApplyContext, StateMachine } from "../../../machine/index.ts";
+import { OverQuota } from "../../../machine/quota.ts";
 import { ByteWriter } from "../../../platform/codec/bytes.ts";
 
 /** Returns a state machine that forwards to `machine` everything except the given methods. */
 export function overrideMachine(machine: StateMachine, overrides: Partial<StateMachine>): StateMachine {
-  const forwarded: Record<string, unknown> = {};
+  const forwarded: Record<string, unknown> = { ...overrides };
   for (let object: object = machine; object !== Object.prototype; object = Object.getPrototypeOf(object)) {
     for (const name of Object.getOwnPropertyNames(object)) {
+      if (name === "constructor" || Object.hasOwn(forwarded, name)) continue;
       const value: unknown = Reflect.get(machine, name);
-      if (name === "constructor" || value === undefined) continue;
-      forwarded[name] ??= typeof value === "function" ? value.bind(machine) : value;
+      if (typeof value === "function") forwarded[name] = value.bind(machine);
+      else Object.defineProperty(forwarded, name, { get: () => Reflect.get(machine, name) });
     }
   }
-  return { ...(forwarded as unknown as StateMachine), ...overrides };
+  return forwarded as unknown as StateMachine;
 }
 
 /** Calls `onApplied` after each command. */
@@ -35,8 +37,10 @@ export interface ReplicaObserver {
   needsState(index: number): boolean;
   /** Receives the digest of the current state. */
   checkState(digest: number): void;
-  /** Called after each command, timer and activation. */
+  /** Called after each command, timer and activation, and after changes or cached keys were dropped. */
   applied(index: number, command: Uint8Array, result: Uint8Array): void;
+  /** The state is larger than the quota allows. */
+  exceeded(detail: string): void;
   /** Returns true if the next command is to be applied twice: a fault. */
   shouldApplyTwice(): boolean;
   /** A command was applied twice, and this has changed the state. */
@@ -50,10 +54,30 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
   const beforeCommand = (index: number): void => {
     if (observer.needsState(index)) observer.checkState(digestOf(machine));
   };
+  /** All replicas have to reject the same commands. */
+  const applyOrReject = (command: Uint8Array, context: ApplyContext): Uint8Array => {
+    try {
+      return machine.apply(command, context);
+    } catch (error) {
+      if (error instanceof OverQuota) observer.applied(context.index, command, NO_RESULT);
+      throw error;
+    }
+  };
   return overrideMachine(machine, {
+    trim: (room, getContext) => {
+      const context = getContext();
+      const { index, quota } = context;
+      if (Number.isFinite(quota.bytes)) beforeCommand(index);
+      const before = machine.bytes;
+      machine.trim?.(room, () => context);
+      const { bytes = 0 } = machine;
+      if (bytes !== (before ?? 0)) observer.applied(index, NO_RESULT, new ByteWriter().u53(bytes).finish());
+      if (bytes > quota.bytes * QUOTA_WITH_RESERVES)
+        observer.exceeded(`${bytes} bytes, with a quota of ${quota.bytes}`);
+    },
     apply: (command, context) => {
       beforeCommand(context.index);
-      const result = machine.apply(command, context);
+      const result = applyOrReject(command, context);
       if (observer.shouldApplyTwice()) {
         const correct = digestOf(machine);
         machine.apply(command, context);
@@ -84,14 +108,15 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
   });
 }
 
-/** Returns the CRC of a snapshot. Equal states have equal snapshots. */
+/** Returns the CRC of a snapshot. Equal states have equal snapshots, and equal sizes. */
 function digestOf(machine: StateMachine): number {
-  let digest = 0;
+  let digest = crc32(`${machine.bytes} ${machine.cacheBytes}`);
   for (const piece of machine.snapshot()) digest = crc32(piece, digest);
   return digest;
 }
 
 const NO_RESULT = new Uint8Array(0);
+const QUOTA_WITH_RESERVES = 1.125;
 const PART_BYTES_MAX = 512;
 /** The first byte of a part. */
 const LAST_PART = 1;

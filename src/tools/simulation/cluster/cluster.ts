@@ -30,7 +30,7 @@ export type ClusterEvent = NodeEvent | DirectoryEvent;
 
 export interface SimulatedClusterOptions
   extends RollingUpgradeOptions,
-    Pick<NodeStarterOptions, "raftChecker" | "getActors" | "onClientStart" | "onNodeStart"> {
+    Pick<NodeStarterOptions, "raftChecker" | "getActors" | "getQuota" | "onClientStart" | "onNodeStart"> {
   /** Determines the first start of a cluster that is bootstrapped; null if all nodes start together. */
   readonly bootstrap: Prng | null;
   onEvent(process: string, event: ClusterEvent): void;

@@ -28,6 +28,7 @@ export interface NodeStarterOptions {
   readonly eventChecker: EventChecker;
   readonly readinessChecker: ReadinessChecker;
   readonly getActors: GetActors;
+  getQuota(id: string): number | undefined;
   /** Returns the URLs through which a new node joins. */
   getJoinUrls(id: string): readonly string[];
   onEvent(id: string, event: NodeEvent): void;
@@ -97,7 +98,8 @@ export class NodeStarter {
       if (process.isAlive) this.#recovered(host, raft);
       if (recorder !== undefined) onNodeStart?.(recorder, raft);
     };
-    joinWithHooks(options, { machine: this.#observeMachine(host, process, machine), limits, recorder, onStart }).then(
+    const hooks = { limits, recorder, onStart, quotaBytes: this.#options.getQuota(host.id) };
+    joinWithHooks(options, { ...hooks, machine: this.#observeMachine(host, process, machine) }).then(
       async (node) => {
         if (!process.isAlive) return;
         host.node = node;
@@ -150,6 +152,7 @@ export class NodeStarter {
         process.spendTime(this.#context.prng.skewed(0, host.applyMsMax));
         raftChecker.commandApplied(id, index, command, result);
       },
+      exceeded: (detail) => this.#context.report("quota-respected", `the state of ${id} has ${detail}`),
       shouldApplyTwice: () => host.appliesTwice,
       diverged: () => {
         host.appliesTwice = false;

@@ -48,6 +48,7 @@ const NO_OBSERVER: ReplicaObserver = {
   needsState: () => false,
   checkState: () => {},
   applied: () => {},
+  exceeded: () => {},
   shouldApplyTwice: () => false,
   diverged: () => {},
   restored: () => {},

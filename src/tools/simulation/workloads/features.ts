@@ -33,6 +33,7 @@ import { createOldProgram, createProgram } from "./features/programs.ts";
 import { createQueueScheduleWorkload } from "./features/queue-schedule-workload.ts";
 import { createQueueWorkerWorkload } from "./features/queue-worker-workload.ts";
 import { createQueueWorkload } from "./features/queue-workload.ts";
+import { createQuotaWorkload } from "./features/quota-workload.ts";
 import { createRateLimitWorkload } from "./features/rate-limit-workload.ts";
 import { createRegistryWorkload } from "./features/registry-workload.ts";
 import { createRestoreWorkload } from "./features/restore-workload.ts";
@@ -43,15 +44,15 @@ import { keyValueWorkload } from "./key-value/workload.ts";
 const KEY_VALUE = "key-value";
 /** The only feature that has an old version. */
 const UPGRADED = "machines";
-/** Backups have to be small to fit into simulated messages, so they are not combined with other features. */
-const EXCLUSIVE = "backups";
+/** Features that are not combined with others, whose state would not fit into simulated messages or into the quota. */
+export const EXCLUSIVE: readonly string[] = ["backups", "quota"];
 
 /** The workloads of all features but the key-value store, by name. */
 const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   actors: createActorWorkload,
   administration: createAdministrationWorkload,
   attachments: createAttachmentWorkload,
-  [EXCLUSIVE]: createBackupWorkload,
+  backups: createBackupWorkload,
   barriers: createBarrierWorkload,
   caches: createCacheWorkload,
   clients: createClientWorkload,
@@ -68,6 +69,7 @@ const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   "queue-schedules": createQueueScheduleWorkload,
   "queue-workers": createQueueWorkerWorkload,
   queues: createQueueWorkload,
+  quota: createQuotaWorkload,
   "rate-limits": createRateLimitWorkload,
   registry: createRegistryWorkload,
   restores: createRestoreWorkload,
@@ -125,15 +127,17 @@ export function featuresWorkload(context: WorkloadContext): Workload {
     clockLagMax: CLOCK_DRIFT_MAX,
     work,
   };
-  const isExclusive = features.includes(EXCLUSIVE);
-  const createStore = isExclusive ? () => new KeyValueMachine(FEW_CHANGES) : keyValue.machine;
+  const isExclusive = features.some((name) => EXCLUSIVE.includes(name));
+  const feedBounds = features.includes("backups") ? FEW_CHANGES : undefined;
+  const createStore = isExclusive ? () => new KeyValueMachine(feedBounds) : keyValue.machine;
   const usesKeyValue = features.includes(KEY_VALUE);
   return {
     features,
     machine: () => featureContext.log.observe(createProgram(createStore(), machines)),
     oldMachine: () => featureContext.log.observe(createOldProgram(createStore())),
     work: usesKeyValue ? keyValue.work : work,
-    probe: keyValue.probe,
+    quotaOf: (node) => workloads[0]?.quotaOf?.(node),
+    probe: features.includes("quota") ? (client, options) => client.delete("liveness", options) : keyValue.probe,
     groups: workloads.length > 0 ? [users] : [],
     clientsAtRisk: () => workloads.flatMap((workload) => workload.clientsAtRisk?.() ?? []),
     finish: async (worker) => {
@@ -155,13 +159,14 @@ function selectFeatures({ features, prng, profile, isUpgrade }: WorkloadContext)
     for (let count = 1 + prng.below(FEATURES_MAX); picked.size < count; ) picked.add(prng.pick(Object.keys(WORKLOADS)));
   }
   if (picked.size === 0 || prng.chance(ALSO_KEY_VALUE_CHANCE)) picked.add(KEY_VALUE);
-  const selected = features ?? (picked.has(EXCLUSIVE) ? [EXCLUSIVE] : [...picked]);
+  const exclusive = EXCLUSIVE.find((name) => features?.includes(name) ?? picked.has(name));
+  const selected = features ?? (exclusive === undefined ? [...picked] : [exclusive]);
   const unknown = selected.length === 0 ? "" : selected.find((name) => !FEATURES.includes(name));
   if (unknown !== undefined) {
     throw new ConclaveError("INVALID_ARGUMENT", `Unknown feature "${unknown}". Use some of ${FEATURES.join(", ")}.`);
   }
-  if (selected.includes(EXCLUSIVE) && selected.length > 1) {
-    throw new ConclaveError("INVALID_ARGUMENT", `The feature "${EXCLUSIVE}" can't be combined with others.`);
+  if (exclusive !== undefined && selected.length > 1) {
+    throw new ConclaveError("INVALID_ARGUMENT", `The feature "${exclusive}" can't be combined with others.`);
   }
   return FEATURES.filter((name) => selected.includes(name));
 }

@@ -11,6 +11,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "platform/runtime/data-lock",
     "platform/runtime/disk",
     "platform/runtime/http",
+    "platform/runtime/memory-limit",
     "platform/runtime/network",
     "platform/runtime/pages",
     "platform/runtime/real-environment",

@@ -95,11 +95,11 @@ const getUrl = (file: string): string => pathToFileURL(path.join(SRC, file)).hre
 async function simulateRound(round: number): Promise<boolean> {
   const { PROFILES, Prng, simulate } = await import("../../../../src/tools/simulation/index.ts");
   const { pickSettings } = await import("../../../../src/tools/simulation/cluster/settings.ts");
-  const { FEATURES } = await import("../../../../src/tools/simulation/workloads/features.ts");
+  const { EXCLUSIVE, FEATURES } = await import("../../../../src/tools/simulation/workloads/features.ts");
   const runs: Run[] = [
     ...FEATURES.map((feature) => ({ features: [feature] })),
     // The feature "administration" lists what the others hold.
-    { profile: "faulty", features: FEATURES.filter((feature) => feature !== "backups") },
+    { profile: "faulty", features: FEATURES.filter((feature) => !EXCLUSIVE.includes(feature)) },
     ...PROFILES.map((profile) => ({ profile, features: ["key-value"] })),
     ...RARE_RUNS,
   ];

@@ -14,6 +14,8 @@ export interface FeatureContext extends WorkloadContext {
 export interface FeatureWorkload {
   /** The state machines that the nodes need in addition to those of every run. */
   readonly machines?: readonly AnyMachine[];
+  /** As `Workload.quotaOf`. */
+  quotaOf?(node: string): number;
   /** The first operation of each client: starts what lasts as long as the client, such as a watch. */
   start?(worker: Worker): Promise<void> | void;
   /** As `Workload.work`. Errors for which `isExpected` returns true need not be caught. */

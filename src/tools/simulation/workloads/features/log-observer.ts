@@ -94,6 +94,12 @@ export class LogObserver {
         this.#reportKeys(machines);
         return result;
       },
+      // Evicting a key clears its timer.
+      trim: (room, getContext) =>
+        machines.trim?.(room, () => {
+          const context = getContext();
+          return this.#isNew(context) ? this.#observeTimers(context) : context;
+        }),
       fire: (id, data, context) => {
         if (!this.#isNew(context)) {
           machines.fire?.(id, data, context);

@@ -1,0 +1,116 @@
+/** A cluster with a small quota, in which a cache and one other name flood. Everything else has to go on. */
+
+import { keyvStore } from "../../../../adapters/keyv.ts";
+import type { Client } from "../../../../client.ts";
+import { machine } from "../../../../machine/typed/definition.ts";
+import { hasCode } from "../../../../platform/errors.ts";
+import type { Worker } from "../../workload.ts";
+import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
+
+const QUOTAS_BYTES = [248, 250, 252, 254, 256].map((kib) => kib * 1024);
+const FLOOD_BATCH = 12;
+const VALUE = "x".repeat(200);
+const WAIT_MS = 500;
+
+/** Its items are large in memory, and small in snapshots. */
+const shelves = machine({
+  name: "shelves",
+  version: 1,
+  state: () => ({ items: new Map<string, Set<number>[]>() }),
+  commands: {
+    add: ({ items }, id: string) => void items.set(id, [new Set([1]), new Set(), new Set()]),
+    remove: ({ items }, id: string) => items.delete(id),
+  },
+});
+
+/** Data that a name can add and remove. */
+interface Name {
+  add(client: Client, id: string): Promise<unknown>;
+  /** Returns whether the item existed. */
+  remove(client: Client, id: string): Promise<boolean>;
+}
+
+const queueName = (queue: string): Name => ({
+  add: (client, id) => client.queue(queue).push(0, { id }),
+  remove: (client, id) => client.queue(queue).discard(id),
+});
+
+const FLOODED_QUEUE = "flooded";
+const NAMES: readonly Name[] = [
+  { add: (client, id) => client.put(id, VALUE), remove: async (client, id) => (await client.delete(id)).existed },
+  { add: (client, id) => client.machine(shelves).add(id), remove: (client, id) => client.machine(shelves).remove(id) },
+  queueName(FLOODED_QUEUE),
+  queueName("other"),
+];
+
+export const createQuotaWorkload: CreateFeatureWorkload = ({ prng, report, count }) => {
+  const flooder = prng.pick(NAMES.slice(0, -1));
+  const quotas = new Map<string, number>();
+  const added: string[] = [];
+  const rejected: string[] = [];
+  let created = 0;
+
+  const quotaOf = (node: string): number => {
+    const bytes = quotas.get(node) ?? prng.pick(QUOTAS_BYTES);
+    quotas.set(node, bytes);
+    return bytes;
+  };
+
+  const flood = async ({ client }: Worker): Promise<void> => {
+    const id = `item ${++created}`;
+    try {
+      await flooder.add(client, id);
+      added.push(id);
+    } catch (error) {
+      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+      count("quotaRejections");
+      rejected.push(id);
+    }
+  };
+
+  /** None of these may be rejected for the quota. */
+  const others: readonly ((worker: Worker) => Promise<unknown>)[] = [
+    async ({ client, prng }) => {
+      const [name, id] = [prng.pick(NAMES.filter((name) => name !== flooder)), `other ${prng.below(2)}`];
+      await name.remove(client, id);
+      await name.add(client, id);
+    },
+    ({ client }) => flooder.remove(client, added.pop() ?? "none"),
+    async ({ client }) => {
+      const id = rejected.pop() ?? "none";
+      if (await flooder.remove(client, id)) report("quota-respected", `"${id}" exists, although it was rejected`);
+    },
+    async (worker) => {
+      const job = await worker.client.queue(FLOODED_QUEUE).take({ signal: abortAfter(worker, WAIT_MS) });
+      await job.ack();
+    },
+    async (worker) =>
+      (await worker.client.lock("lock", { signal: abortAfter(worker, WAIT_MS), ttlMs: 1_000 })).release(),
+    ({ client, prng }) =>
+      keyvStore(client).setMany(
+        Array.from({ length: FLOOD_BATCH }, () => ({ key: `${++created}`, value: VALUE, ttl: prng.pick([0, 2_000]) })),
+      ),
+  ];
+
+  return {
+    machines: [shelves],
+    quotaOf,
+    work: async (worker) => {
+      if (worker.prng.chance(0.5)) {
+        await Promise.all(Array.from({ length: FLOOD_BATCH }, () => flood(worker)));
+        return;
+      }
+      try {
+        await worker.prng.pick(others)(worker);
+      } catch (error) {
+        if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+        report("quota-shared", `a call of ${worker.name} that does not flood fails: ${error.message}`);
+      }
+    },
+    findUnreleased: async ({ client }) => {
+      const lowest = Math.min(...(await client.cluster.members()).map(({ id }) => quotaOf(id)));
+      const wrong = (await client.cluster.status()).find((node) => "error" in node || node.quotaBytes !== lowest);
+      return wrong === undefined ? null : `the quota of ${wrong.id} is not ${lowest}, that of the smallest member`;
+    },
+  };
+};
