@@ -21,11 +21,13 @@ import type { LockBackend } from "../features/lock/backend.ts";
 import { lockKey } from "../features/lock/client.ts";
 import type { LockOwner } from "../features/lock/machine.ts";
 import { ExpiringSignal } from "../features/shared/expiring-signal.ts";
-import { RETRY_MS } from "../features/shared/retry.ts";
 import { hasCode, messageOf } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import { standardClock, standardRandom } from "../platform/runtime/clock.ts";
 import { TTL_MS_MAX, TTL_MS_MIN } from "../transport/protocol/leases.ts";
+
+/** `using` extends a lock no more often than this, whatever its threshold. */
+const EXTEND_EVERY_MS_MIN = 50;
 
 /** The settings of `Redlock`, with the same defaults as in the package `redlock`. */
 export interface Settings {
@@ -298,7 +300,11 @@ export class Redlock extends EventEmitter {
     const ended = new AbortController();
     const extend = async (): Promise<void> => {
       while (!expiring.hasExpired) {
-        await sleep(environment, Math.max(RETRY_MS, expiring.remainingMs - automaticExtensionThreshold), ended.signal);
+        await sleep(
+          environment,
+          Math.max(EXTEND_EVERY_MS_MIN, expiring.remainingMs - automaticExtensionThreshold),
+          ended.signal,
+        );
         await this.extend(lock, duration, { ...settings, retryCount: 0 }).then(
           () => expiring.extend(lock.expiresAtMs),
           ({ cause }) => {

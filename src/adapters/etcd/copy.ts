@@ -8,9 +8,9 @@ import type { BaseClient } from "../../features/base-client.ts";
 import type { KeyValueEntry } from "../../features/key-value/answers.ts";
 import { LIST_LIMIT_MAX } from "../../features/key-value/payloads.ts";
 import { areEqual } from "../../features/key-value/plan.ts";
-import { retryUntilAvailable } from "../../features/shared/retry.ts";
 import { type EntryPage, readPages } from "../../features/shared/watch-state.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 
 type Store = Pick<BaseClient, "list" | "watch" | "put" | "delete">;

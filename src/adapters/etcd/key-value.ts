@@ -29,8 +29,8 @@ import {
   type TransactionResult,
   toTransactionCommand,
 } from "../../features/key-value/transactions.ts";
-import { retryUntilAvailable } from "../../features/shared/retry.ts";
 import { ConclaveError } from "../../platform/errors.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { dueOf, ExpiryLeases } from "./expiry.ts";

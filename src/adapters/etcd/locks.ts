@@ -158,6 +158,7 @@ export function etcdLocks(owned: OwnedRecords, leases: EtcdLeases, environment: 
     async *watchHolder(name, signal) {
       const updates = watchState({
         environment,
+        signal,
         page: (after) => records.page(prefixOf(name), after, { signal }),
         changes: async function* (fromRevision) {
           for await (const change of records.changes(prefixOf(name), fromRevision, signal)) {

@@ -1,9 +1,8 @@
 /** The connection of one Socket.IO server to those of other processes. */
 
 import type { Client, Presence } from "../../client.ts";
-import { isRetryable } from "../../features/shared/retry.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
-import { Backoff } from "../../platform/retry.ts";
+import { Backoff, isRetryable } from "../../platform/retry.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import { History, type HistoryOptions, type RestoredSession } from "./history.ts";

@@ -47,6 +47,7 @@ export class DueCalls {
     while (!signal.aborted) {
       const updates = watchState({
         environment,
+        signal,
         page: (after) => machine().dueCalls({ host, after }, { signal }),
         changes: async function* (fromRevision) {
           for await (const { revision, change } of machine().changes({ topic: dueTopic(host), fromRevision, signal })) {

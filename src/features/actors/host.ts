@@ -9,7 +9,7 @@ import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
-import { RETRY_MS, translateRejections } from "../shared/retry.ts";
+import { translateRejections } from "../shared/rejections.ts";
 import { Attempts } from "./attempts.ts";
 import { AwakeActor, type AwakeActorOptions } from "./awake-actor.ts";
 import type { AnyActor } from "./definition.ts";
@@ -283,17 +283,17 @@ class Membership {
   }
 
   /** Publishes a message of an actor. If it may be lost, subscribers get `GAP` as soon as the cluster answers. */
-  async #broadcast(topic: string, message: Uint8Array | typeof GAP): Promise<void> {
+  async #broadcast(topic: string, message: Uint8Array | typeof GAP, earlier?: Backoff): Promise<void> {
     const { environment, messenger } = this.#options;
     try {
       await messenger.publish(topic, message);
     } catch (error) {
       if (!isRetryable(error) || this.#gaps.has(topic)) return;
       this.#gaps.add(topic);
-      environment.clock.setTimer(RETRY_MS, () => {
-        this.#gaps.delete(topic);
-        void this.#broadcast(topic, GAP);
-      });
+      const backoff = earlier ?? new Backoff(environment);
+      await backoff.wait(error);
+      this.#gaps.delete(topic);
+      void this.#broadcast(topic, GAP, backoff);
     }
   }
 

@@ -81,6 +81,7 @@ export class Placement {
     const name = `${type}/`;
     return watchState({
       environment,
+      signal,
       page: async () => {
         try {
           const { revision, ...slots } = await machine().placement({ name }, { signal });

@@ -5,7 +5,7 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { joinNames } from "../shared/checks.ts";
-import { translateRejections } from "../shared/retry.ts";
+import { translateRejections } from "../shared/rejections.ts";
 import { nextChange } from "../shared/watch-state.ts";
 import type { barriers, KnownParty } from "./machine.ts";
 

@@ -8,7 +8,7 @@ import { invalidArgument } from "../../client/errors.ts";
 import type { Leases } from "../../client/leases.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { checkNames } from "../shared/checks.ts";
-import { translateRejection } from "../shared/retry.ts";
+import { translateRejection } from "../shared/rejections.ts";
 import type { KeyValueStore } from "./client.ts";
 
 export const CACHES = "caches";

@@ -54,6 +54,7 @@ export const machineLocks = (client: () => ClientOf<typeof locks>, environment: 
   async *watchHolder(key, signal) {
     const updates = watchState({
       environment,
+      signal,
       page: async () => {
         const { holders, revision } = await client().inspect({ name: key }, { signal });
         return { entries: holders.map((leader) => ({ key, leader })), more: false, revision };

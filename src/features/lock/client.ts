@@ -12,7 +12,7 @@ import { isAborted, onAbort } from "../../platform/runtime/abort.ts";
 import { tracing } from "../../platform/runtime/tracing.ts";
 import { checkNames } from "../shared/checks.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
-import { translateRejection, translateRejections } from "../shared/retry.ts";
+import { translateRejection, translateRejections } from "../shared/rejections.ts";
 import { traceUntilAborted } from "../shared/trace.ts";
 import type { ElectedLeader, GrantedLock, LockBackend } from "./backend.ts";
 

@@ -15,10 +15,11 @@ import {
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { checkOptions, rejectInvalid } from "../../platform/options.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
 import { isAborted } from "../../platform/runtime/abort.ts";
 import { parseCron } from "../schedule/cron.ts";
 import { joinNames } from "../shared/checks.ts";
-import { retryUntilAvailable, translateRejections } from "../shared/retry.ts";
+import { translateRejections } from "../shared/rejections.ts";
 import { nextChange } from "../shared/watch-state.ts";
 import {
   decodeItem,
@@ -228,7 +229,7 @@ export class WorkQueue<T> implements Queue<T> {
     const request = { queue: this.#name, id };
     const ask = () => translateRejections(this.#machine.awaitResult(request, options));
     for (;;) {
-      const outcome = await retryUntilAvailable(this.#client.environment, ask);
+      const outcome = await retryUntilAvailable(this.#client.environment, ask, options.signal);
       if (outcome.type === "done") {
         return (outcome.result === null ? undefined : decodeItem(id, outcome.result)) as R;
       }
@@ -315,7 +316,7 @@ export class WorkQueue<T> implements Queue<T> {
     try {
       const request = { queue: this.#name, id, lastMs, nextMs: (await parseCron(cron, timeZone))(afterMs) };
       const ask = () => this.#machine.continueSchedule(request, { signal: job.signal });
-      if (!(await retryUntilAvailable(this.#client.environment, ask))) await job.release();
+      if (!(await retryUntilAvailable(this.#client.environment, ask, job.signal))) await job.release();
       return null;
     } catch (error) {
       return messageOf(error); // This host may not know the time zone, or the job has expired.

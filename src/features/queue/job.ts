@@ -14,7 +14,7 @@ import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { tracing } from "../../platform/runtime/tracing.ts";
 import { ExpiringSignal } from "../shared/expiring-signal.ts";
-import { translateRejections } from "../shared/retry.ts";
+import { translateRejections } from "../shared/rejections.ts";
 import { traceUntilAborted } from "../shared/trace.ts";
 import { type queues, REASON_LENGTH_MAX } from "./machine.ts";
 import type { OpenJobs } from "./open-jobs.ts";

@@ -133,7 +133,7 @@ export class FunctionWorker<T> implements QueueWorker {
       const result = storable(await this.#run(job));
       if (hasCode(job.signal.reason, "RELEASED")) return;
       // After its time, others get the job.
-      await retryUntilAvailable(environment, () => job.ack({ result, signal: job.signal }));
+      await retryUntilAvailable(environment, () => job.ack({ result, signal: job.signal }), job.signal);
       publish(job, { type: "done", id, attempt });
     } catch (error) {
       const isOpen = !job.signal.aborted;

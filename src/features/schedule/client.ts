@@ -6,13 +6,13 @@
 import type { ClientOf } from "../../client/machine-client.ts";
 import { hasCode } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
-import { Backoff } from "../../platform/retry.ts";
+import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import type { Clock, Random } from "../../platform/runtime/environment.ts";
 import type { Lock } from "../lock/client.ts";
 import type { RateLimiter } from "../rate-limit/client.ts";
 import type { RateLimit } from "../rate-limit/machine.ts";
-import { isRetryable, retryUntilAvailable, translateRejections } from "../shared/retry.ts";
+import { translateRejections } from "../shared/rejections.ts";
 import { MISSED_RUNS, type MissedRuns } from "./last-runs.ts";
 import { type Claim, schedules } from "./machine.ts";
 

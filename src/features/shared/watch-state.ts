@@ -3,11 +3,11 @@
 import type { ChangesOptions, Emission } from "../../client/machine-client.ts";
 import type { ReadOptions } from "../../client/options.ts";
 import { hasCode } from "../../platform/errors.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { Change as KeyChange, KeyValueEntry } from "../key-value/answers.ts";
 import type { KeyValueStore } from "../key-value/client.ts";
 import { LIST_LIMIT_MAX } from "../key-value/payloads.ts";
-import { retryUntilAvailable } from "./retry.ts";
 
 /** Some entries, in the order of their keys. */
 export interface EntryPage<Entry> {
@@ -20,6 +20,8 @@ export interface EntryPage<Entry> {
 
 export interface WatchStateOptions<Entry, Change> {
   readonly environment: ClientEnvironment;
+  /** Ends the wait between two attempts to read. `page` and `changes` have to use it as well. */
+  readonly signal: AbortSignal | undefined;
   /** Reads the entries after a key. */
   page(after: string): Promise<EntryPage<Entry>>;
   changes(fromRevision: number): AsyncIterable<{ readonly revision: number; readonly change: Change }>;
@@ -65,11 +67,12 @@ export async function readPages<Entry extends WithKey>(
  */
 export async function* watchState<Entry extends WithKey, Change extends WithKey>({
   environment,
+  signal,
   page,
   changes,
 }: WatchStateOptions<Entry, Change>): AsyncGenerator<StateUpdate<Entry, Change>, void, undefined> {
   for (;;) {
-    const current = await readPages((after) => retryUntilAvailable(environment, () => page(after)));
+    const current = await readPages((after) => retryUntilAvailable(environment, () => page(after), signal));
     yield { type: "current", entries: current.entries };
     try {
       for await (const { revision, change } of changes(current.revision + 1)) {
@@ -113,6 +116,7 @@ export function watchPrefix(
   const options = signal === undefined ? {} : { signal };
   return watchState({
     environment,
+    signal,
     page: (after) => store.list(prefix, { ...options, after, limit: LIST_LIMIT_MAX }),
     changes: async function* (fromRevision) {
       for await (const change of store.watch(prefix, { ...options, fromRevision })) {

@@ -34,6 +34,7 @@ async function watchAll(
   const [remainingPages, remainingStreams] = [[...pages], [...streams]];
   const watch = watchState<Entry, Entry>({
     environment,
+    signal: undefined,
     page: async (after) => {
       requests.push(after);
       const page = remainingPages.shift();

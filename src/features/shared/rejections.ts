@@ -1,17 +1,9 @@
-/** Retries of calls while the cluster is unavailable. */
+/** Turns the rejections of a feature's machine into the errors that its callers get. */
 
 import { Rejection } from "../../machine/typed/definition.ts";
 import { ConclaveError, isErrorCode } from "../../platform/errors.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 
-export const RETRY_MS = 50;
-
-export { isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
-
-export const waitForRetry = ({ clock }: Pick<ClientEnvironment, "clock">): Promise<void> =>
-  new Promise((resolve) => void clock.setTimer(RETRY_MS, resolve));
-
-/** Throws rejections of a recipe's machine as a `ConclaveError` with the same code: `INVALID_ARGUMENT`, `BUSY` or `TOO_LARGE`. */
+/** Throws a rejection as a `ConclaveError` with the same code, such as `INVALID_ARGUMENT`, `BUSY` or `TOO_LARGE`. */
 export const translateRejections = <T>(result: Promise<T>): Promise<T> =>
   result.catch((error: unknown) => {
     throw translateRejection(error);
