@@ -4,7 +4,7 @@
  */
 
 import { hasCode, messageOf } from "../../platform/errors.ts";
-import { isRetryable } from "../../platform/retry.ts";
+import { Backoff, isRetryable } from "../../platform/retry.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import { isUrl } from "../../transport/mailbox/index.ts";
 import { NODE_ACTOR, nodeProtocol } from "../../transport/protocol/node.ts";
@@ -14,16 +14,19 @@ import type { NodeEvent } from "../events.ts";
 import type { Membership } from "./membership.ts";
 
 const TIMEOUT_MS = 5_000;
-/** A node that was named as the leader is asked after this time, not at once: two nodes may name each other. */
-const REDIRECT_MS = 20;
 const REPORTED_MAX = 100;
 
-type JoinerContext = Pick<NodeContext, "clock" | "url" | "joinUrls" | "raft" | "peers" | "actor" | "onEvent" | "fail">;
+type JoinerContext = Pick<
+  NodeContext,
+  "clock" | "random" | "url" | "joinUrls" | "raft" | "peers" | "actor" | "onEvent" | "fail"
+>;
 
 export class Joiner {
   readonly #context: JoinerContext;
   readonly #membership: Pick<Membership, "hasToJoin" | "joinRequest">;
   readonly #announcer: Pick<Announcer, "getKnownUrls">;
+  /** A node that was named as the leader is not asked at once: two nodes may name each other. */
+  readonly #backoff: Backoff;
   #timer: Timer | null = null;
   #isAsking = false;
   #attempts = 0;
@@ -41,6 +44,7 @@ export class Joiner {
     this.#context = context;
     this.#membership = membership;
     this.#announcer = announcer;
+    this.#backoff = new Backoff(context);
   }
 
   /** Asks the next node, unless a request is in progress or this node does not have to join. */
@@ -98,7 +102,9 @@ export class Joiner {
   #setTimer(): void {
     if (this.#stopped) return;
     const { clock, raft } = this.#context;
-    const delayMs = this.#redirect === null ? raft.config.electionTimeoutMaxMs : REDIRECT_MS;
+    if (this.#redirect === null) this.#backoff.reset();
+    else this.#backoff.fail(null);
+    const delayMs = this.#redirect === null ? raft.config.electionTimeoutMaxMs : this.#backoff.remainingMs;
     this.#timer = clock.setTimer(delayMs, () => {
       this.#timer = null;
       this.run();
