@@ -55,6 +55,8 @@ type Reason = (what: string) => unknown;
 
 const expired: Reason = (what) => new ConclaveError("LOST", `${what} has expired.`);
 export const released: Reason = (what) => new ConclaveError("RELEASED", `${what} was released.`);
+/** Shared, because a queue forgets a handle for each job, and an error costs more than the handle. */
+const FORGOTTEN = /* @__PURE__ */ released("The lease");
 
 export class SharedLease {
   readonly id: string;
@@ -270,6 +272,7 @@ export class LeaseHandle implements Lease {
   /** Releases the handle without a command. Only for a caller that knows that its machine has detached everything. */
   forget(): void {
     this.#isForgotten = true;
+    if (this.isHeld) this.abort(() => FORGOTTEN);
     void this.release();
   }
 
