@@ -136,7 +136,10 @@ export const queues = machine({
         queue.takers.set(taker, { visibleMs, attemptsMax, position: null, job: null });
         assign(queue, taker, id, context);
       } else if (wait && !isKnown) {
-        if (queue.waiting.at.size >= WAITING_MAX) throw full("waiting takers", { waiting: WAITING_MAX });
+        if (queue.waiting.at.size >= WAITING_MAX) {
+          // Each request is written to the log, so thousands of clients must not repeat theirs at once.
+          throw full("waiting takers", { waiting: WAITING_MAX, retryAfterMs: 2_000 });
+        }
         queue.takers.set(taker, { visibleMs, attemptsMax, position: append(queue.waiting, taker), job: null });
       }
       // The client counts the time for its job from this call on, also if it has lost an earlier answer.
