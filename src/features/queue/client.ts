@@ -31,7 +31,7 @@ import {
   readItem,
   TakenJob,
 } from "./job.ts";
-import type { queues } from "./machine.ts";
+import type { QueueStatus, queues } from "./machine.ts";
 import {
   PUSH_OPTIONS,
   type PushOptions,
@@ -60,21 +60,6 @@ export interface DeadJob<T> {
   readonly attempts: number;
   /** Why the last attempt has failed; null if its client has not said it. */
   readonly reason: string | null;
-}
-
-/** The status of a queue. */
-export interface QueueStatus {
-  /** Jobs that can be taken now. */
-  readonly ready: number;
-  readonly delayed: number;
-  readonly taken: number;
-  readonly dead: number;
-  /** Clients that wait for a job. */
-  readonly waiting: number;
-  /** The size of all jobs. */
-  readonly bytes: number;
-  /** True from `pause` to `resume`. */
-  readonly isPaused: boolean;
 }
 
 /** A queue of jobs. Items are plain data of up to 1 MiB. */

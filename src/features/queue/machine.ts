@@ -72,13 +72,18 @@ type JobOutcome =
   | { readonly type: "failed"; readonly reason: string | null }
   | { readonly type: "unknown" };
 
-interface QueueCounts {
+/** The status of a queue. */
+export interface QueueStatus {
+  /** Jobs that can be taken now. */
   readonly ready: number;
   readonly delayed: number;
   readonly taken: number;
   readonly dead: number;
+  /** Clients that wait for a job. */
   readonly waiting: number;
+  /** The size of all jobs. */
   readonly bytes: number;
+  /** True from `pause` to `resume`. */
   readonly isPaused: boolean;
 }
 
@@ -118,7 +123,7 @@ export const queues = machine({
 
     /**
      * Takes the job with the lowest priority that has been ready longest. If there is none and `wait` is true, adds the taker to
-     * the waiting ones until the lease of the call ends. A taker fetches the job that it is assigned by calling this again.
+     * the waiting ones until the lease of the call ends. It fetches the job that it is assigned by calling this again.
      */
     take(
       state,
@@ -302,7 +307,7 @@ export const queues = machine({
   },
 });
 
-function statusOf(queue: QueueState | undefined): QueueCounts {
+function statusOf(queue: QueueState | undefined): QueueStatus {
   const ready = [...(queue?.ready.values() ?? [])].reduce((sum, { at }) => sum + at.size, 0);
   const waiting = queue?.waiting.at.size ?? 0;
   const taken = (queue?.takers.size ?? 0) - waiting;

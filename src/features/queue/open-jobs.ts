@@ -20,7 +20,7 @@ export class OpenJobs {
     this.#machine = machine;
   }
 
-  /** Returns the job of a taker, and the attempt does not count. Never rejects: the job also returns at its deadline. */
+  /** Returns the job of a taker; the attempt does not count. Never rejects: the job also returns at its deadline. */
   async release(taker: OfTaker): Promise<void> {
     const abort = this.takers.get(taker);
     if (!this.takers.delete(taker)) return;
