@@ -36,7 +36,7 @@ export const RESTORE_MUTANTS: readonly Mutant[] = [
     ...RESTORES,
     name: "first-node-ignores-backup-of-another",
     rule: "No empty cluster starts if one of its nodes has a backup to restore.",
-    caughtBy: ["backup-exact", "no-unexpected-error"],
+    caughtBy: ["backup-exact"],
     edits: [{ file: "server/membership/verify-link.ts", find: "(ids.find(hasBackup) ?? ids[0])", replace: "ids[0]" }],
   },
   {
@@ -48,13 +48,7 @@ export const RESTORE_MUTANTS: readonly Mutant[] = [
       {
         file: "server/start.ts",
         find: "if (clusterId === null && initialMembers.length === 1)",
-        replace:
-          'if (clusterId === null && (initialMembers.length === 1 || (id === "a" && options.restore !== undefined)))',
-      },
-      {
-        file: "server/membership/generation.ts",
-        find: "const isRestored = source.backupTimeMs !== null;",
-        replace: "const isRestored = false;",
+        replace: "if (clusterId === null && (initialMembers.length === 1 || options.restore !== undefined))",
       },
     ],
   },

@@ -10,6 +10,7 @@ import { machine } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Environment, Network } from "../../../../platform/runtime/environment.ts";
 import { MemoryDisk } from "../../../../platform/runtime/memory-disk.ts";
+import type { NodeEvent } from "../../../../server/index.ts";
 import { createNodeSecurity } from "../../cluster/keys.ts";
 import { getUrl } from "../../cluster/settings.ts";
 import { getVirtualClock } from "../../engine/process.ts";
@@ -31,6 +32,8 @@ const tickets = machine({
   state: () => ({}),
   commands: { next: (_state, _args: undefined, context) => context.token() },
 });
+
+const PROGRAM = { machines: [tickets] };
 
 /** Nodes in the process of a worker, each with a disk of its own. */
 class OwnCluster {
@@ -109,6 +112,11 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
     const found = (await client.get(KEY))?.value;
     if (found !== expected) report("backup-exact", `after ${after}, the value is ${found}, not ${expected}`);
   };
+  /** Returns the options of a node that must not emit an event. */
+  const forbidding = (type: NodeEvent["type"], when: string): Partial<JoinOptions> => ({
+    ...PROGRAM,
+    onEvent: (event) => void (event.type === type && report("backup-exact", `a node reports ${type} ${when}`)),
+  });
   const lock = async (by: Client) => {
     const held = await by.lock("lock", { ttlMs: TTL_MS, signal: abortAfter(worker, TIMEOUT_MS) });
     checkNumber("token of a lock", held.token);
@@ -121,8 +129,7 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
     await write();
     backups.set(`${value}`, await backUp(client));
     await cluster.stop();
-    const options = { machines: [tickets] };
-    for (const id of ids) await cluster.start(id, options);
+    for (const id of ids) await cluster.start(id, PROGRAM);
     for (let left = DISASTERS; ; left--) {
       checkNumber("ticket", await client.machine(tickets).next());
       if (left === 0) return;
@@ -136,15 +143,17 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
       const [saved, backup] = prng.pick([...backups]);
       if (ids.length === 3 && left === DISASTERS && prng.chance(0.5)) {
         cluster.disks.delete("a");
+        const options = forbidding("backup-restored", "although others have data");
         for (const id of ids) await cluster.start(id, options, backup);
         await checkValue(`${value}`, "the loss of one disk");
         continue;
       }
       if (ids.length === 1 && prng.chance(0.3) && left === DISASTERS) {
-        await cluster.start("a", { ...options, forceNewCluster: "a" });
+        await cluster.start("a", { ...PROGRAM, forceNewCluster: "a" });
         await checkValue(`${value}`, "a new cluster was forced");
       } else {
         cluster.disks.clear();
+        const options = forbidding("restore-skipped", "although none has data");
         const restorer = prng.pick(ids);
         for (const id of ids) await cluster.start(id, options, id === restorer || prng.chance(0.5) ? backup : null);
         await checkValue(saved, "a restore");
