@@ -1,7 +1,7 @@
 /** Draws the results of `node scripts/bench.ts --json` as an SVG chart, for light and dark backgrounds. */
 
 import * as v from "valibot";
-import { invalidArgument } from "../../src/tools/cli/console/index.ts";
+import { invalidArgument } from "../../src/platform/errors.ts";
 import { THROUGHPUTS } from "./workloads.ts";
 
 interface Bar {

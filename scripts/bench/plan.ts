@@ -1,7 +1,7 @@
 /** The options of `node scripts/bench.ts`. */
 
 import { type Command, InvalidArgumentError } from "commander";
-import { invalidArgument } from "../../src/tools/cli/console/index.ts";
+import { invalidArgument } from "../../src/platform/errors.ts";
 import { integer } from "../../src/tools/cli/processes/command.ts";
 import { VALUE_BYTES_MIN } from "./ledger.ts";
 import { COMPARED, DEFAULT_WORKLOADS, WORKLOADS, workloadsNamed } from "./workloads.ts";

@@ -1,8 +1,7 @@
 /** Prints a chart of the results that `node scripts/bench.ts --save FILE` has written. */
 
 import { readFile } from "node:fs/promises";
-import { messageOf } from "../../src/platform/errors.ts";
-import { invalidArgument } from "../../src/tools/cli/console/index.ts";
+import { invalidArgument, messageOf } from "../../src/platform/errors.ts";
 import { createCommand, fail } from "../../src/tools/cli/processes/command.ts";
 import { chartOf, svgOf } from "./chart.ts";
 

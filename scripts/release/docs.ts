@@ -17,7 +17,7 @@ import {
 import * as os from "node:os";
 import * as path from "node:path";
 import jsr from "../../jsr.json" with { type: "json" };
-import { invalidArgument } from "../../src/tools/cli/console/index.ts";
+import { invalidArgument } from "../../src/platform/errors.ts";
 import { createCommand, fail } from "../../src/tools/cli/processes/command.ts";
 
 const { out, serve } = createCommand("npm run docs --")

@@ -11,7 +11,6 @@
  * ```
  */
 
-import { invalidArgument } from "../client/errors.ts";
 import type { Client } from "../client.ts";
 import {
   canHaveMissed,
@@ -21,6 +20,7 @@ import {
   ScheduledJob,
   type ScheduledRun,
 } from "../features/schedule/client.ts";
+import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { toDate } from "../platform/runtime/clock.ts";
 

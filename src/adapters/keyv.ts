@@ -15,7 +15,7 @@ import type { KeyValueClient } from "../features/key-value/client.ts";
 import { LIST_LIMIT_MAX, TRANSACTION_LENGTH_MAX } from "../features/key-value/payloads.ts";
 import { CACHES, prefixOf } from "../features/key-value/spaces.ts";
 import type { TransactionOperation } from "../features/key-value/transactions.ts";
-import { ConclaveError } from "../platform/errors.ts";
+import { type ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 
 /** The options of `keyvStore`. */
@@ -129,7 +129,7 @@ export class KeyvStore {
     if (this.#hasSeveralNamespaces) {
       const message =
         "Can't clear a store that several namespaces share. Create one with keyvStore for each namespace.";
-      throw new ConclaveError("INVALID_ARGUMENT", message);
+      throw invalidArgument(message);
     }
     await this.#store.clear(this.#prefixOf(this.namespace));
   }

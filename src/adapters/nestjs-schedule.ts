@@ -11,7 +11,6 @@
  * ```
  */
 
-import { invalidArgument } from "../client/errors.ts";
 import type { Client } from "../client.ts";
 import {
   canHaveMissed,
@@ -22,6 +21,7 @@ import {
   ScheduledJob,
   type ScheduledRun,
 } from "../features/schedule/client.ts";
+import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { standardClock, toDate } from "../platform/runtime/clock.ts";
 

@@ -12,7 +12,6 @@
  * ```
  */
 
-import { invalidArgument } from "../client/errors.ts";
 import type { Client } from "../client.ts";
 import {
   findLatest,
@@ -21,7 +20,7 @@ import {
   ScheduledJob,
   type ScheduledRun,
 } from "../features/schedule/client.ts";
-import { ConclaveError } from "../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { standardClock, toDate } from "../platform/runtime/clock.ts";
 

@@ -14,14 +14,13 @@
  */
 
 import { EventEmitter } from "node:events";
-import { invalidArgument } from "../client/errors.ts";
 import { sleep } from "../client/sleep.ts";
 import type { Client } from "../client.ts";
 import type { LockBackend } from "../features/lock/backend.ts";
 import { lockKey } from "../features/lock/client.ts";
 import type { LockOwner } from "../features/lock/machine.ts";
 import { ExpiringSignal } from "../features/shared/expiring-signal.ts";
-import { hasCode, messageOf } from "../platform/errors.ts";
+import { hasCode, invalidArgument, messageOf } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import { standardClock, standardRandom } from "../platform/runtime/clock.ts";
 import { TTL_MS_MAX, TTL_MS_MIN } from "../transport/protocol/leases.ts";

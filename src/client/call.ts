@@ -1,11 +1,11 @@
 /** Open calls: each ends once, with a result, at its deadline, or when its caller aborts it. */
 
-import { ConclaveError } from "../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { onAbort } from "../platform/runtime/abort.ts";
 import { Alarm } from "../platform/runtime/alarm.ts";
 import { List, type ListNode } from "../platform/runtime/collections.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import { abortedError, closedError, invalidArgument } from "./errors.ts";
+import { abortedError, closedError } from "./errors.ts";
 
 export interface CallStart<T> {
   readonly startMs: number;

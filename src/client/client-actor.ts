@@ -4,6 +4,7 @@
  */
 
 import type { AnyMachine, Machine } from "../machine/typed/definition.ts";
+import { invalidArgument } from "../platform/errors.ts";
 import { DEFAULT_LIMITS } from "../platform/limits.ts";
 import { suggestName } from "../platform/options.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
@@ -15,7 +16,6 @@ import { describeCall } from "../transport/protocol/target.ts";
 import { callListener } from "./call-listener.ts";
 import { type ClusterAdmin, createClusterAdmin } from "./cluster-admin.ts";
 import { Commands } from "./commands.ts";
-import { invalidArgument } from "./errors.ts";
 import { KnownCluster } from "./known-cluster.ts";
 import { LastSeenIndex } from "./last-seen-index.ts";
 import { type LeaderInfo, LeaderTracker, type LinkFailure } from "./leader-tracker.ts";

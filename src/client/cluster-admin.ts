@@ -1,11 +1,11 @@
 /** Administration of the cluster: members, leadership, status, and backups. */
 
-import { type ConclaveError, hasCode } from "../platform/errors.ts";
+import { type ConclaveError, hasCode, invalidArgument } from "../platform/errors.ts";
 import { checkNoOptions, checkOptions, type OptionTypes, suggestName } from "../platform/options.ts";
 import { normalUrl } from "../transport/mailbox/index.ts";
 import type { MembershipChange, MemberView, NodeStatus } from "../transport/protocol/node.ts";
 import { type BackupPart, type BackupsOptions, readBackup } from "./backups.ts";
-import { invalidArgument, toConclaveError } from "./errors.ts";
+import { toConclaveError } from "./errors.ts";
 import { BACKUP_OPTIONS, type BackupOptions, CALL_OPTIONS, type CallOptions } from "./options.ts";
 
 /** The status of a node, or the error if it did not answer. */

@@ -1,10 +1,7 @@
 /** The errors that calls of a client fail with. */
 
-import { ConclaveError, type ErrorCode, messageOf, QUOTA_REMEDY } from "../platform/errors.ts";
+import { ConclaveError, type ErrorCode, invalidArgument, messageOf, QUOTA_REMEDY } from "../platform/errors.ts";
 import { describeOwner, type QuotaOwner } from "../transport/protocol/entry.ts";
-
-export const invalidArgument = (message: string, cause?: unknown): ConclaveError =>
-  new ConclaveError("INVALID_ARGUMENT", message, { cause });
 
 export const abortedError = (signal: AbortSignal): ConclaveError =>
   new ConclaveError("ABORTED", "The call was aborted.", { cause: signal.reason });

@@ -1,7 +1,7 @@
 /** The leases of a client: one for each time to live that it uses, however much it holds. */
 
 import { ByteReader } from "../platform/codec/bytes.ts";
-import { busy, ConclaveError, hasCode } from "../platform/errors.ts";
+import { busy, ConclaveError, hasCode, invalidArgument } from "../platform/errors.ts";
 import { Backoff, isRetryable } from "../platform/retry.ts";
 import { isAborted, linkAbort } from "../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
@@ -14,7 +14,7 @@ import {
   TTL_MS_MIN,
 } from "../transport/protocol/leases.ts";
 import type { Commands } from "./commands.ts";
-import { abortedError, closedError, invalidArgument } from "./errors.ts";
+import { abortedError, closedError } from "./errors.ts";
 import { type LeaseBackend, type LeaseContext, LeaseHandle, released, SharedLease, waitAtMost } from "./lease.ts";
 import type { CallOptions, Lease, LeaseOptions } from "./options.ts";
 import type { Requests } from "./requests.ts";

@@ -2,7 +2,7 @@
 
 import { type AnyMachine, type Machine, type MethodsOf, Rejection, validateArgs } from "../machine/typed/definition.ts";
 import { decodeValue } from "../platform/codec/value-codec.ts";
-import { ConclaveError, messageOf } from "../platform/errors.ts";
+import { ConclaveError, invalidArgument, messageOf } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import {
@@ -13,7 +13,6 @@ import {
   type MachineInterface,
   type TypedChangesPage,
 } from "../transport/protocol/machine-calls.ts";
-import { invalidArgument } from "./errors.ts";
 import { MachineGate } from "./machine-gate.ts";
 import {
   COMMAND_OPTIONS,

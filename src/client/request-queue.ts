@@ -17,7 +17,7 @@ import { invalidResponse, timeoutError, toConclaveError, unknownOutcome } from "
 import type { ConnectedLeader, LeaderTracker, NodeRef } from "./leader-tracker.ts";
 
 /** The node that gets a request. With `any`, one after the other is tried, beginning with the leader. */
-export type Destination = "leader" | "any" | { readonly id: string } | { readonly url: string };
+type Destination = "leader" | "any" | { readonly id: string } | { readonly url: string };
 
 export interface RequestKind {
   /** It is sent again after an attempt that may have taken effect. */

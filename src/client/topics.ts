@@ -3,7 +3,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { decodeUntrusted, encodeValue } from "../platform/codec/value-codec.ts";
-import { ConclaveError, messageOf } from "../platform/errors.ts";
+import { ConclaveError, invalidArgument, messageOf } from "../platform/errors.ts";
 import type { OptionTypes } from "../platform/options.ts";
 import { onAbort } from "../platform/runtime/abort.ts";
 import type { Timer } from "../platform/runtime/environment.ts";
@@ -17,7 +17,7 @@ import {
 } from "../transport/protocol/topics.ts";
 import type { OpenOptions } from "./call.ts";
 import { callListener } from "./call-listener.ts";
-import { abortedError, invalidArgument } from "./errors.ts";
+import { abortedError } from "./errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "./options.ts";
 import { MemberLists, type Presence, type PresenceOptions } from "./presence.ts";
 import type { Request } from "./request-queue.ts";

@@ -2,7 +2,7 @@
 
 import * as path from "node:path";
 import { machineOf } from "../features/machines.ts";
-import { ConclaveError } from "../platform/errors.ts";
+import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
 import { bootstrapNode } from "../server/index.ts";
@@ -31,10 +31,10 @@ export async function bootstrap(options: Omit<JoinOptions, "joinUrls" | "forceNe
   checkOptions<JoinOptions>("bootstrap", options, JOIN_OPTIONS);
   if ("joinUrls" in options && options.joinUrls !== undefined) {
     const message = 'bootstrap starts a new cluster, and "joinUrls" names an existing one. To join it, call only join.';
-    throw new ConclaveError("INVALID_ARGUMENT", message);
+    throw invalidArgument(message);
   }
   if ("forceNewCluster" in options && options.forceNewCluster !== undefined) {
-    throw new ConclaveError("INVALID_ARGUMENT", 'bootstrap needs a node without data. Pass "forceNewCluster" to join.');
+    throw invalidArgument('bootstrap needs a node without data. Pass "forceNewCluster" to join.');
   }
   const { id, environment = realEnvironment } = options;
   const { cluster, nodes } = await configOf(options);

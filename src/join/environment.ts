@@ -2,7 +2,7 @@
 
 import type { Server } from "node:http";
 import type { Config } from "../platform/config/index.ts";
-import { ConclaveError } from "../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
 import { usesTls } from "../platform/runtime/exposure.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
@@ -28,10 +28,10 @@ export function environmentOf(options: EnvironmentOptions, config: Config): Envi
     throw new ConclaveError("KEY_REQUIRED", TLS_WITHOUT_KEY);
   }
   if (proxies.length > 0 && (server === undefined || usesTls(server))) {
-    throw new ConclaveError("INVALID_ARGUMENT", UNUSED_PROXIES);
+    throw invalidArgument(UNUSED_PROXIES);
   }
   const hasOwnPort = server === undefined || config.directories.some(({ node }) => node === id);
-  if (tls?.cert !== undefined && !hasOwnPort) throw new ConclaveError("INVALID_ARGUMENT", UNUSED_CERTIFICATE);
+  if (tls?.cert !== undefined && !hasOwnPort) throw invalidArgument(UNUSED_CERTIFICATE);
   // Not a copy of all properties: `security` of the real environment reads variables that `keys` replaces.
   const { clock, random, network, disk, memoryBytes } = options.environment ?? realEnvironment;
   return { clock, random, network, disk, memoryBytes, security };

@@ -3,14 +3,13 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import type { Server } from "node:http";
-import { invalidArgument } from "../client/errors.ts";
 import { type Client, type ConnectOptions, connect, type NodeStatus } from "../client.ts";
 import { ACTOR_OPTIONS } from "../features/actors/definition.ts";
 import { machineOf } from "../features/machines.ts";
 import type { AnyMachine, StateMachine } from "../machine/index.ts";
 import { MACHINE_OPTIONS } from "../machine/typed/definition.ts";
 import { type Config, parseConfig, readConfig } from "../platform/config/index.ts";
-import { type ConclaveError, QUOTA_REMEDY } from "../platform/errors.ts";
+import { type ConclaveError, invalidArgument, QUOTA_REMEDY } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { Environment } from "../platform/runtime/environment.ts";

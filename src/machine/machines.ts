@@ -6,7 +6,7 @@
 
 import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import type { Metric } from "../platform/codec/prometheus.ts";
-import { ConclaveError } from "../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import { checkOptions } from "../platform/options.ts";
 import { KEY_VALUE_STORE } from "../platform/security/rights.ts";
@@ -96,8 +96,7 @@ export class Machines implements StateMachine {
     this.#builtIn = new Map(machines.flatMap((one) => ("create" in one ? [[one.name, one]] : [])));
     this.#options = options;
     const twice = machines.find(({ name }, i) => machines.findIndex((other) => other.name === name) < i);
-    if (twice !== undefined)
-      throw new ConclaveError("INVALID_ARGUMENT", `Two machines have the same name, "${twice.name}".`);
+    if (twice !== undefined) throw invalidArgument(`Two machines have the same name, "${twice.name}".`);
     for (const name of this.#builtIn.keys()) this.activate({ name, version: 1 });
   }
 

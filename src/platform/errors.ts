@@ -134,6 +134,10 @@ export const hasCode = (error: unknown, ...codes: readonly ErrorCode[]): error i
 /** The remedy in every message about the quota. */
 export const QUOTA_REMEDY = "Delete data, give every node more memory, or raise `quotaBytes` if it is set.";
 
+/** Creates an `INVALID_ARGUMENT` error. */
+export const invalidArgument = (message: string, cause?: unknown): ConclaveError =>
+  new ConclaveError("INVALID_ARGUMENT", message, { cause });
+
 /** Creates a `BUSY` error that asks the client to retry after a delay. */
 export const busy = (message: string, retryMs: number): ConclaveError =>
   new ConclaveError("BUSY", message, { details: { retryAfterMs: Math.ceil(retryMs) } });

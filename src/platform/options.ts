@@ -1,6 +1,6 @@
 /** Checks the options of public functions: programs in JavaScript have no compiler that finds a misspelt name. */
 
-import { ConclaveError } from "./errors.ts";
+import { invalidArgument } from "./errors.ts";
 
 interface TypesByName {
   string: string;
@@ -85,7 +85,7 @@ export function rejectInvalid<Options>(
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
 export function checkNoOptions(owner: string, [options]: readonly unknown[]): void {
-  if (typeOf(options) === "object") throw invalid(`${owner} has no options.`);
+  if (typeOf(options) === "object") throw invalidArgument(`${owner} has no options.`);
 }
 
 /** @param prefix the path of nested options, such as "tls." */
@@ -93,27 +93,32 @@ function checkTable(owner: string, prefix: string, options: unknown, types: Tabl
   if (typeOf(options) !== "object") {
     const subject = prefix === "" ? "The options" : `The option "${prefix.slice(0, -1)}"`;
     const known = Object.keys(types).join(", ");
-    throw invalid(`${subject} of ${owner} must be an object { ${known} }, not ${typeOf(options)}.`);
+    throw invalidArgument(`${subject} of ${owner} must be an object { ${known} }, not ${typeOf(options)}.`);
   }
   const values = options as Readonly<Record<string, unknown>>;
   for (const name in values) {
     if (Object.hasOwn(types, name)) continue;
-    throw invalid(`Unknown option "${prefix}${name}" of ${owner}. ${suggestName(name, Object.keys(types))}`);
+    throw invalidArgument(`Unknown option "${prefix}${name}" of ${owner}. ${suggestName(name, Object.keys(types))}`);
   }
   for (const name in types) checkValue(owner, prefix + name, values[name], types[name] ?? "");
 }
 
 function checkValue(owner: string, name: string, value: unknown, type: Type): void {
   if (value === undefined) {
-    if (typeof type === "string" && !type.endsWith("?")) throw invalid(`The option "${name}" of ${owner} is missing.`);
+    if (typeof type === "string" && !type.endsWith("?"))
+      throw invalidArgument(`The option "${name}" of ${owner} is missing.`);
   } else if (typeof type === "string") {
     if (hasType(value, type)) return;
     const actual = Array.isArray(value) ? `[${[...new Set(value.map(typeOf))].join(", ")}]` : typeOf(value);
-    throw invalid(`The option "${name}" of ${owner} must have the type ${type.replace("?", "")}, not ${actual}.`);
+    throw invalidArgument(
+      `The option "${name}" of ${owner} must have the type ${type.replace("?", "")}, not ${actual}.`,
+    );
   } else if (isList(type)) {
     checkValue(owner, name, value, "string");
     if (type.includes(value as string)) return;
-    throw invalid(`The option "${name}" of ${owner} can't be "${value}". ${suggestName(value as string, type)}`);
+    throw invalidArgument(
+      `The option "${name}" of ${owner} can't be "${value}". ${suggestName(value as string, type)}`,
+    );
   } else if ("[]" in type) {
     checkValue(owner, name, value, "object[]");
     for (const [i, item] of (value as unknown[]).entries()) checkValue(owner, `${name}[${i}]`, item, type["[]"]);
@@ -139,8 +144,6 @@ function typeOf(value: unknown): string {
   if ("aborted" in value && "addEventListener" in value) return "AbortSignal";
   return value instanceof Promise ? "Promise" : "object";
 }
-
-const invalid = (message: string): ConclaveError => new ConclaveError("INVALID_ARGUMENT", message);
 
 /** Returns a sentence with the name that was probably meant, or with all names. */
 export function suggestName(word: string, names: readonly string[]): string {

@@ -115,7 +115,7 @@ const DELAY_MS_MAX = 1_000;
 /** The longest delay that a server can ask for. */
 const REQUESTED_MS_MAX = 5_000;
 
-export type RetryEnvironment = Pick<ClientEnvironment, "clock" | "random" | "closed">;
+type RetryEnvironment = Pick<ClientEnvironment, "clock" | "random" | "closed">;
 
 /** Exponential back-off with jitter, so that clients do not return together. */
 export class Backoff {

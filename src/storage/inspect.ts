@@ -1,6 +1,6 @@
 /** Describes the data directory of a node without changing it and without starting the node. */
 
-import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
+import { hasCode, invalidArgument, messageOf } from "../platform/errors.ts";
 import type { Disk } from "../platform/runtime/environment.ts";
 import { isNotFoundError, readFile, toDiskError } from "./files.ts";
 import { clusterSaltOf, type NodeIdentity, nodeSaltOf, readIdentity } from "./identity.ts";
@@ -96,7 +96,7 @@ export async function inspect(disk: Disk, folder: string): Promise<Inspection> {
 
 async function inspectOnce(disk: Disk, folder: string): Promise<Inspection> {
   const identity = await readIdentity(disk, folder);
-  if (identity === null) throw new ConclaveError("INVALID_ARGUMENT", `${folder} is not the data directory of a node.`);
+  if (identity === null) throw invalidArgument(`${folder} is not the data directory of a node.`);
   // The log comes first: a running node deletes a part of it only when a snapshot covers that part.
   const log = await inspectLog(disk, folder, nodeSaltOf(identity));
   const snapshots: SnapshotReport[] = [];

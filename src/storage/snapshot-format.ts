@@ -17,7 +17,7 @@
 
 import { crc32 } from "node:zlib";
 import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
-import { ConclaveError } from "../platform/errors.ts";
+import { invalidArgument } from "../platform/errors.ts";
 import { checkVersion } from "./files.ts";
 import type { EntryId } from "./wal-format.ts";
 
@@ -128,8 +128,7 @@ const kindOf = (kind: number): ChunkKind | null => Object.values(ChunkKind).find
 export function encodeHeader({ index, term, configuration }: SnapshotHeader): Uint8Array {
   const content = new ByteWriter(64).raw(MAGIC).u32(FORMAT_VERSION).u53(index).u53(term).raw(configuration).finish();
   if (content.byteLength <= CHUNK_BYTES_MAX) return content;
-  throw new ConclaveError(
-    "INVALID_ARGUMENT",
+  throw invalidArgument(
     `The configuration has ${configuration.byteLength} bytes, too many for a snapshot. Remove members from the cluster.`,
   );
 }

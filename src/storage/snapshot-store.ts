@@ -3,7 +3,7 @@
  * complete as soon as it has its final name.
  */
 
-import { ConclaveError, hasCode } from "../platform/errors.ts";
+import { ConclaveError, hasCode, invalidArgument } from "../platform/errors.ts";
 import type { Disk } from "../platform/runtime/environment.ts";
 import { DAMAGE_ADVICE, dataError, removeIfExists, toDiskError } from "./files.ts";
 import {
@@ -192,7 +192,7 @@ export class SnapshotStore {
   async readChunks(index: number, offset: number, bytesMax: number): Promise<Chunks> {
     const path = this.#existing(index);
     if (offset >= (this.#infos.get(index)?.bytes ?? 0)) {
-      throw new ConclaveError("INVALID_ARGUMENT", `${path} ends before offset ${offset}.`);
+      throw invalidArgument(`${path} ends before offset ${offset}.`);
     }
     try {
       return await readChunks(this.#disk, path, this.#salt, offset, bytesMax);
@@ -200,7 +200,7 @@ export class SnapshotStore {
       if (!hasCode(error, "DATA_CORRUPT")) throw error;
       // The other node may have asked for an invalid offset. That must not make an intact snapshot count as damaged.
       await verifySnapshot(this.#disk, path, this.#salt);
-      throw new ConclaveError("INVALID_ARGUMENT", `No chunk starts at offset ${offset} of ${path}.`, { cause: error });
+      throw invalidArgument(`No chunk starts at offset ${offset} of ${path}.`, error);
     }
   }
 

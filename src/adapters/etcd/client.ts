@@ -2,13 +2,12 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { invalidArgument } from "../../client/errors.ts";
 import { Leases } from "../../client/leases.ts";
 import type { ConnectOptions } from "../../client/options.ts";
 import { BaseClient } from "../../features/base-client.ts";
 import type { Client } from "../../features/client.ts";
 import { SERVICES } from "../../features/key-value/spaces.ts";
-import { ConclaveError } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import { HttpClient } from "../../platform/runtime/http.ts";

@@ -1,8 +1,8 @@
 /** Calls of etcd's HTTP gateway: endpoints, retries, the user's token, and what an error says about the outcome. */
 
-import { abortedError, closedError, invalidArgument } from "../../client/errors.ts";
+import { abortedError, closedError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
-import { ConclaveError, type ErrorCode, hasCode, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, type ErrorCode, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { Backoff } from "../../platform/retry.ts";
 import { isAborted, onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";

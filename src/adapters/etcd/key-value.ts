@@ -1,7 +1,7 @@
 /** The key-value store on etcd. */
 
 import { closableIterator } from "../../client/closable-iterator.ts";
-import { abortedError, invalidArgument, timeoutError } from "../../client/errors.ts";
+import { abortedError, timeoutError } from "../../client/errors.ts";
 import type { Leases } from "../../client/leases.ts";
 import type {
   CallOptions,
@@ -29,7 +29,7 @@ import {
   type TransactionResult,
   toTransactionCommand,
 } from "../../features/key-value/transactions.ts";
-import { ConclaveError } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";

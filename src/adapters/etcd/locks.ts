@@ -3,13 +3,12 @@
  * that has created the record is the fencing token.
  */
 
-import { invalidArgument } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
 import type { ElectedLeader, LockBackend } from "../../features/lock/backend.ts";
 import type { LockOwner, LockRequest } from "../../features/lock/machine.ts";
 import { checkInteger, checkNames } from "../../features/shared/checks.ts";
 import { watchState } from "../../features/shared/watch-state.ts";
-import { hasCode } from "../../platform/errors.ts";
+import { hasCode, invalidArgument } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";

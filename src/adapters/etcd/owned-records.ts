@@ -1,12 +1,11 @@
 /** Records that belong to a lease of etcd, and are deleted with it. Each owner has one lease. */
 
-import { invalidArgument } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
 import type { Value } from "../../features/key-value/payloads.ts";
 import { areEqual } from "../../features/key-value/plan.ts";
 import { encodeText } from "../../platform/codec/bytes.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
-import { messageOf } from "../../platform/errors.ts";
+import { invalidArgument, messageOf } from "../../platform/errors.ts";
 import type { Gateway } from "./gateway.ts";
 import { encodeStored, type Record, type Records, type TransactionResponse } from "./records.ts";
 

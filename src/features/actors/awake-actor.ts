@@ -9,7 +9,7 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeState, decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment, Timer } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
@@ -313,7 +313,7 @@ export class AwakeActor {
   ): Promise<{ readonly result: Uint8Array; readonly state: object; readonly effects: CallEffects }> {
     const { name: type, methods } = this.#options.definition;
     if (!Object.hasOwn(methods, method)) {
-      throw new ConclaveError("INVALID_ARGUMENT", `The type of actors "${type}" has no method "${method}".`);
+      throw invalidArgument(`The type of actors "${type}" has no method "${method}".`);
     }
     const body = methods[method] as (context: unknown, ...args: readonly unknown[]) => unknown;
     const run = async (): Promise<unknown> => body(context, ...(decodeUntrusted(args) as readonly unknown[]));
@@ -338,7 +338,7 @@ export class AwakeActor {
       if (this.#isLost) return MOVED;
       if (!isSame(encodeValue(state), saved)) {
         const why = "it interleaves, so it can't change the state. Call another method for that";
-        throw new ConclaveError("INVALID_ARGUMENT", `${this.#options.name}.${call.method}: ${why}.`);
+        throw invalidArgument(`${this.#options.name}.${call.method}: ${why}.`);
       }
       for (const message of effects.broadcasts) this.#options.broadcast(message);
       return { type: "done", result, isSaved: false };

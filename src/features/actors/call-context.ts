@@ -2,7 +2,7 @@
 
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import type { Actor, ActorClient, ActorContext } from "./definition.ts";
 import type { ActorTimer } from "./state.ts";
@@ -79,9 +79,11 @@ export class CallContext implements ActorContext<object> {
   readonly schedule = (at: { valueOf(): number }, method: string, ...args: readonly unknown[]): string => {
     this.#checkRunning();
     const atMs = Number(at);
-    if (this.#options.timers === null) throw invalid("A method that interleaves can't schedule calls.");
-    if (!(atMs >= 0 && atMs <= TIME_MS_MAX)) throw invalid(`${at} is not a time at which a call can be scheduled.`);
-    if (!Object.hasOwn(this.#options.methods, method)) throw invalid(`There is no method "${method}" to schedule.`);
+    if (this.#options.timers === null) throw invalidArgument("A method that interleaves can't schedule calls.");
+    if (!(atMs >= 0 && atMs <= TIME_MS_MAX))
+      throw invalidArgument(`${at} is not a time at which a call can be scheduled.`);
+    if (!Object.hasOwn(this.#options.methods, method))
+      throw invalidArgument(`There is no method "${method}" to schedule.`);
     if (this.#timers.length >= TIMERS_MAX) {
       throw new ConclaveError("BUSY", `An actor can have at most ${TIMERS_MAX} scheduled calls.`);
     }
@@ -103,7 +105,7 @@ export class CallContext implements ActorContext<object> {
 
   readonly destroy = (): void => {
     this.#checkRunning();
-    if (this.#options.timers === null) throw invalid("A method that interleaves can't destroy the actor.");
+    if (this.#options.timers === null) throw invalidArgument("A method that interleaves can't destroy the actor.");
     this.#isDestroyed = true;
   };
 
@@ -131,5 +133,3 @@ export function encode(what: string, value: unknown, bytesMax: number): Uint8Arr
 
 export const tooLarge = (what: string, bytes: number, bytesMax: number): ConclaveError =>
   new ConclaveError("TOO_LARGE", `The ${what} has ${bytes} bytes. The limit is ${bytesMax}.`);
-
-const invalid = (message: string): ConclaveError => new ConclaveError("INVALID_ARGUMENT", message);

@@ -1,13 +1,13 @@
 /** Calls of actors. Each is sent to the process that runs the actor, and again to the next one if that has changed. */
 
 import { type CallStart, Calls, OpenCall } from "../../client/call.ts";
-import { abortedError, invalidArgument, toConclaveError } from "../../client/errors.ts";
+import { abortedError, toConclaveError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
 import type { Request } from "../../client/request-queue.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, isErrorCode, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument, isErrorCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable, outcomeOf, retryUntilAvailable } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";

@@ -1,10 +1,10 @@
 /** The part of a client that calls actors, and runs some if it was asked to. */
 
-import { invalidArgument } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
 import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";

@@ -2,7 +2,7 @@
 
 import type { CallOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
-import { ConclaveError } from "../../platform/errors.ts";
+import { type ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 
 /**
@@ -34,8 +34,7 @@ export function actor<State extends object, M extends ActorMethods<State>>(
 ): Actor<State, M> {
   checkOptions<AnyActor>("actor", options, ACTOR_OPTIONS);
   const { name, version = 1, methods, interleave = [], idleAfterMs = 1 } = options;
-  const invalid = (why: string): ConclaveError =>
-    new ConclaveError("INVALID_ARGUMENT", `The type of actors "${name}" ${why}.`);
+  const invalid = (why: string): ConclaveError => invalidArgument(`The type of actors "${name}" ${why}.`);
   if (!ACTOR_NAME.test(name)) {
     throw invalid('needs a name that starts with a letter and has at most 63 letters, digits, "-" and "_"');
   }

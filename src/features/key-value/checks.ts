@@ -1,9 +1,8 @@
 /** Checks of commands: of the arguments in a client, and of the sizes on the leader. */
 
-import { invalidArgument } from "../../client/errors.ts";
 import type { ConnectOptions, Lease, ListOptions, WatchOptions } from "../../client/options.ts";
 import { ByteReader } from "../../platform/codec/bytes.ts";
-import { ConclaveError } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { commandBytesMax, DEFAULT_LIMITS, type Limits } from "../../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import {

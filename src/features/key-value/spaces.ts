@@ -4,8 +4,8 @@
  * a machine with its name, so the rights of a caller apply to each space separately.
  */
 
-import { invalidArgument } from "../../client/errors.ts";
 import type { Leases } from "../../client/leases.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { checkNames } from "../shared/checks.ts";
 import { translateRejection } from "../shared/rejections.ts";

@@ -1,7 +1,7 @@
 /** Transactions as a program writes them. The types of the results follow from the operations. */
 
-import { invalidArgument } from "../../client/errors.ts";
 import type { Lease } from "../../client/options.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import { nearestName } from "../../platform/options.ts";
 import type { KeyValueEntry, KeyValueResults } from "./answers.ts";
 import { type Checks, type ExpiryOptions, expiryOf } from "./checks.ts";

@@ -3,7 +3,8 @@
  * a claim that is attached to the lease of its caller, and afterwards a mark with a time to live.
  */
 
-import { abortedError, invalidArgument } from "../../client/errors.ts";
+import { abortedError } from "../../client/errors.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { prefixOf, type SpaceClientOptions } from "../key-value/spaces.ts";

@@ -2,14 +2,13 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { invalidArgument } from "../../client/errors.ts";
 import { safeTtlMs } from "../../client/lease.ts";
 import type { Leases } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { tracing } from "../../platform/runtime/tracing.ts";

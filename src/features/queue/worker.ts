@@ -2,10 +2,9 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { invalidArgument } from "../../client/errors.ts";
 import { sleep } from "../../client/sleep.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
-import { hasCode, messageOf } from "../../platform/errors.ts";
+import { hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";

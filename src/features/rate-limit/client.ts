@@ -1,7 +1,7 @@
 /** Rate limits that all clients of a cluster share. */
 
-import { invalidArgument } from "../../client/errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { KeyValueClient } from "../key-value/client.ts";
 import { prefixOf } from "../key-value/spaces.ts";

@@ -3,10 +3,9 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { closableIterator } from "../../client/closable-iterator.ts";
-import { invalidArgument } from "../../client/errors.ts";
 import { CALL_OPTIONS, type CallOptions, type Lease, type ReadOptions } from "../../client/options.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
 import type { KeyValueEntry } from "../key-value/answers.ts";

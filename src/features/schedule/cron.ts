@@ -3,8 +3,7 @@
  * `croner`, so state machines must not compute them: a client does, and sends the result.
  */
 
-import { invalidArgument } from "../../client/errors.ts";
-import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { toDate } from "../../platform/runtime/clock.ts";
 
 let croner: typeof import("croner") | null = null;

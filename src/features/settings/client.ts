@@ -1,7 +1,6 @@
 /** Settings: keys of the key-value store with a common prefix, as typed values. */
 
 import { closableIterator } from "../../client/closable-iterator.ts";
-import { invalidArgument } from "../../client/errors.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -9,7 +8,7 @@ import {
   type ReadOptions,
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
-import { messageOf } from "../../platform/errors.ts";
+import { invalidArgument, messageOf } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { KeyValueStore } from "../key-value/client.ts";

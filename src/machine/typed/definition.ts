@@ -4,7 +4,7 @@
  */
 
 import type { Metric } from "../../platform/codec/prometheus.ts";
-import { ConclaveError } from "../../platform/errors.ts";
+import { type ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { KEY_VALUE_STORE, TOPICS } from "../../platform/security/rights.ts";
 import type { TimerOptions } from "../machine.ts";
@@ -96,8 +96,7 @@ function checkUpgrade({ name, version, key, commands, queries = {} }: AnyMachine
   }
 }
 
-const invalid = (name: string, why: string): ConclaveError =>
-  new ConclaveError("INVALID_ARGUMENT", `The machine "${name}" ${why}.`);
+const invalid = (name: string, why: string): ConclaveError => invalidArgument(`The machine "${name}" ${why}.`);
 
 /** The options of `machine`. */
 export interface MachineOptions<State, Change, C, Q, A> {
@@ -467,8 +466,7 @@ export function validateArgs({ name, args: schemas }: AnyMachine, method: string
   const schema = schemas !== undefined && Object.hasOwn(schemas, method) ? schemas[method] : undefined;
   if (schema === undefined) return args;
   const result = schema["~standard"].validate(args);
-  const invalidArgs = (why: string): ConclaveError =>
-    new ConclaveError("INVALID_ARGUMENT", `${name}.${method}: ${why}`);
+  const invalidArgs = (why: string): ConclaveError => invalidArgument(`${name}.${method}: ${why}`);
   // Waiting for the result would let a later command overtake this one.
   if (result instanceof Promise) throw invalidArgs('schemas in "args" must be synchronous');
   if (result.issues === undefined) return result.value;

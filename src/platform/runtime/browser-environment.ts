@@ -1,6 +1,6 @@
 /** The environment of a client in a browser. */
 
-import { ConclaveError } from "../errors.ts";
+import { invalidArgument } from "../errors.ts";
 import { TokenAuthenticator } from "../security/token-authenticator.ts";
 import { network } from "./browser-network.ts";
 import { standardClock, standardRandom } from "./clock.ts";
@@ -17,7 +17,7 @@ export async function createClientEnvironment(options: ClientSecurityOptions): P
   const { key, tls, insecure = false } = options;
   if (tls !== undefined || insecure !== false) {
     const problem = "`tls` and `insecure` have no effect in a browser, which chooses the certificates that it trusts.";
-    throw new ConclaveError("INVALID_ARGUMENT", `${problem} Leave them out.`);
+    throw invalidArgument(`${problem} Leave them out.`);
   }
   const environment = { clock: standardClock, random: standardRandom, network };
   if (key === undefined || key === "none") return environment;

@@ -1,6 +1,6 @@
 /** `Network` over the built-in WebSocket of browsers, Node, Deno and Bun. It can connect, but not listen. */
 
-import { ConclaveError } from "../errors.ts";
+import { invalidArgument } from "../errors.ts";
 import { LOOPBACK } from "../security/admission.ts";
 import { shortened } from "./close-reason.ts";
 import type { Network, Socket, SocketHandlers, SocketOptions } from "./environment.ts";
@@ -59,6 +59,5 @@ export const network: Network = {
   // Chromium's longest delay. It counts an attempt that is closed during the delay as another failure.
   connectDelayMsMax: 5_000,
   connect,
-  listen: () =>
-    Promise.reject(new ConclaveError("INVALID_ARGUMENT", "This runtime can't listen for WebSocket connections.")),
+  listen: () => Promise.reject(invalidArgument("This runtime can't listen for WebSocket connections.")),
 };

@@ -2,7 +2,7 @@
 
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
-import { ConclaveError, messageOf } from "../errors.ts";
+import { ConclaveError, invalidArgument, messageOf } from "../errors.ts";
 import type { ServerCertificate, TlsFiles } from "./encryption.ts";
 import { readSecretFile } from "./key-variables.ts";
 
@@ -20,7 +20,7 @@ export class CertificateFiles {
   /** @throws ConclaveError `INVALID_ARGUMENT`, `KEY_INVALID` */
   constructor(files: TlsFiles) {
     const problem = findProblem(files);
-    if (problem !== null) throw new ConclaveError("INVALID_ARGUMENT", problem);
+    if (problem !== null) throw invalidArgument(problem);
     this.#files = files;
     this.#certificate = readCertificate(files);
     this.#authorities = readAuthorities(files);

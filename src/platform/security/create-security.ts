@@ -1,7 +1,7 @@
 /** Creates the keys and certificates of a process from the options of its program, on Node, Deno and Bun. */
 
 import { isIP } from "node:net";
-import { ConclaveError } from "../errors.ts";
+import { ConclaveError, invalidArgument } from "../errors.ts";
 import { normalAddress } from "./admission.ts";
 import { WITHOUT_KEYS } from "./authenticator.ts";
 import { authorityCertificate, type CertificateAuthority, createServerCertificate } from "./certificate.ts";
@@ -48,7 +48,7 @@ export interface SecurityOptions {
  */
 export function createSecurity(options: SecurityOptions): Security | undefined {
   const problem = findProblem(options);
-  if (problem !== null) throw new ConclaveError("INVALID_ARGUMENT", problem);
+  if (problem !== null) throw invalidArgument(problem);
   const { insecure: isInsecure = false, tls, authenticate, proxies = [] } = options;
   const texts = options.keys === undefined ? readKeys() : options.keys.flatMap((text) => splitKeys(text, "`keys`"));
   const keys = texts.filter((text) => text !== NO_KEY).map((text) => parseKey(text));
@@ -64,7 +64,7 @@ export function createSecurity(options: SecurityOptions): Security | undefined {
   }
   const authorities = keys.map(({ authority }) => authority);
   const allowsNoKey = texts.includes(NO_KEY);
-  if (allowsNoKey && proxies.length > 0) throw new ConclaveError("INVALID_ARGUMENT", PROXIES_WITHOUT_KEY);
+  if (allowsNoKey && proxies.length > 0) throw invalidArgument(PROXIES_WITHOUT_KEY);
   const revokedKeys = new Set<string>();
   const authenticator = new KeyAuthenticator({ keys, allowsNoKey, revokedKeys, authenticate });
   // With a derived key, a process would take every other holder of that key for a node.

@@ -1,7 +1,7 @@
 /** Reads and checks grants, which come from command lines, programs and other processes. */
 
 import * as v from "valibot";
-import { ConclaveError } from "../errors.ts";
+import { invalidArgument } from "../errors.ts";
 import { type Grant, type Identity, RIGHTS } from "./rights.ts";
 
 const text = v.pipe(v.string(), v.minLength(1), v.maxLength(200));
@@ -19,7 +19,7 @@ export function checkGrant(grant: unknown): Grant {
   const result = v.safeParse(grantSchema, grant);
   if (result.success) return result.output as Grant;
   const [issue] = result.issues;
-  throw new ConclaveError("INVALID_ARGUMENT", `${v.getDotPath(issue) ?? "The grant"}: ${issue.message}`);
+  throw invalidArgument(`${v.getDotPath(issue) ?? "The grant"}: ${issue.message}`);
 }
 
 /** @throws ConclaveError `INVALID_ARGUMENT`, SyntaxError */

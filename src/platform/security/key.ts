@@ -9,7 +9,7 @@
  */
 
 import { createHash, createHmac, createPublicKey, hkdfSync, type KeyObject, randomBytes } from "node:crypto";
-import { ConclaveError } from "../errors.ts";
+import { ConclaveError, invalidArgument } from "../errors.ts";
 import { checkNoOptions } from "../options.ts";
 import { KEY_LENGTH_MAX } from "./authenticator.ts";
 import { derivePrivateKey } from "./certificate.ts";
@@ -128,7 +128,7 @@ function parseAccessKey(text: string): Key | string {
 /** Returns a key that can do what the given one can, within the limits of the grant. */
 export function deriveKey({ authority, grants, parent }: Key, grant: Grant): string {
   if (grants.length === GRANTS_MAX) {
-    throw new ConclaveError("INVALID_ARGUMENT", `This key was derived ${GRANTS_MAX} times, which is the maximum.`);
+    throw invalidArgument(`This key was derived ${GRANTS_MAX} times, which is the maximum.`);
   }
   const id = grant.id ?? randomBytes(6).toString("base64url");
   const text = JSON.stringify({ ...parseGrant(JSON.stringify(grant)), id });
@@ -140,7 +140,7 @@ export function deriveKey({ authority, grants, parent }: Key, grant: Grant): str
   const key = ACCESS_PREFIX + Buffer.from(JSON.stringify(json)).toString("base64url");
   if (key.length <= KEY_LENGTH_MAX) return key;
   const problem = `The key would have ${key.length} characters, of at most ${KEY_LENGTH_MAX}`;
-  throw new ConclaveError("INVALID_ARGUMENT", `${problem}. Allow a common prefix instead of many names.`);
+  throw invalidArgument(`${problem}. Allow a common prefix instead of many names.`);
 }
 
 /** Returns the secret of the key that is derived with these grants. */

@@ -1,6 +1,6 @@
 /** The keys and certificates of a process. */
 
-import { ConclaveError } from "../errors.ts";
+import { invalidArgument } from "../errors.ts";
 import type { Authenticator, Verifier } from "./authenticator.ts";
 import type { Encryption } from "./encryption.ts";
 import type { Grant } from "./rights.ts";
@@ -46,5 +46,5 @@ export function hasSecurityOptions(
   if (name === undefined || existing === undefined) return name !== undefined;
   const problem = `\`${name}\` has no effect, because \`environment\` has its own \`security\``;
   const remedy = "Leave it out, or pass `{ ...environment, security: undefined }`.";
-  throw new ConclaveError("INVALID_ARGUMENT", `${problem}, for example from CONCLAVE_KEY. ${remedy}`);
+  throw invalidArgument(`${problem}, for example from CONCLAVE_KEY. ${remedy}`);
 }

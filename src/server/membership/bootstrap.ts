@@ -7,7 +7,7 @@
  * disk was lost, a second bootstrap may find a majority of nodes that have not joined the first cluster, or have lost their data.
  */
 
-import { ConclaveError } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { IdentityFile, inspect } from "../../storage/index.ts";
 import { createClusterId } from "../../transport/protocol/cluster-id.ts";
 import { isFounder } from "../context.ts";
@@ -39,8 +39,7 @@ export async function bootstrapNode(options: BootstrapNodeOptions): Promise<void
     const { state } = await inspect(disk, folder);
     if (identity.failure !== null) throw identity.failure;
     if (!isFounder(identity) || (state !== null && state.term > 0)) {
-      throw new ConclaveError(
-        "INVALID_ARGUMENT",
+      throw invalidArgument(
         `${folder} has data of a cluster already. Start ${id} with it, and do not bootstrap again.`,
       );
     }

@@ -4,7 +4,7 @@
  */
 
 import { Replica } from "../../machine/index.ts";
-import { ConclaveError } from "../../platform/errors.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import type { Disk } from "../../platform/runtime/environment.ts";
 import { EntryKind, findMember, type LogIndex, logIndex, type Raft } from "../../raft/index.ts";
 import { type IdentityFile, readIdentity, SnapshotStore, Wal } from "../../storage/index.ts";
@@ -31,15 +31,15 @@ export async function checkForceNewCluster(
 ): Promise<void> {
   const identity = await readIdentity(disk, folder);
   if (identity === null || identity.clusterId === null) {
-    throw invalid(`${folder} contains no data of a cluster, so no new cluster can be created from it.`);
+    throw invalidArgument(`${folder} contains no data of a cluster, so no new cluster can be created from it.`);
   }
   const { clusterId } = identity;
   const expected = isForced(clusterId) ? `${id}:${clusterId}` : id;
   if (confirmation === expected) return;
   if (!isForced(clusterId)) {
-    throw invalid(`To force a new cluster from the data of ${id} alone, use --force-new-cluster ${expected}.`);
+    throw invalidArgument(`To force a new cluster from the data of ${id} alone, use --force-new-cluster ${expected}.`);
   }
-  throw invalid(
+  throw invalidArgument(
     `A new cluster was already forced from the data of ${id}: start it without --force-new-cluster. Only if the majority ` +
       `of the new cluster is lost for good, too, use --force-new-cluster ${expected}.`,
   );
@@ -71,7 +71,7 @@ export async function forceNewCluster(
     const { lastIndex, lastTerm } = log;
     const { clusterId } = identity;
     if (lastIndex === 0 || clusterId === null) {
-      throw invalid(`${folder} contains no log entries, so no new cluster can be created from it.`);
+      throw invalidArgument(`${folder} contains no log entries, so no new cluster can be created from it.`);
     }
     const { configuration } = configurations.at(-1) ?? snapshot;
     const member = { id, url: normalUrl(url), priority: findMember(configuration, id)?.priority ?? 0 };
@@ -102,5 +102,3 @@ async function applyAll(replica: Replica, log: Raft["log"], wal: Wal): Promise<v
     }
   }
 }
-
-const invalid = (message: string): ConclaveError => new ConclaveError("INVALID_ARGUMENT", message);

@@ -4,7 +4,7 @@
  */
 
 import { checkProtocolVersion } from "../../machine/index.ts";
-import { busy, ConclaveError, type ErrorCode } from "../../platform/errors.ts";
+import { busy, ConclaveError, type ErrorCode, invalidArgument } from "../../platform/errors.ts";
 import {
   type ChangeOutcome,
   type ChangeRejection,
@@ -165,7 +165,7 @@ export class MembershipChanges {
     if (rejection === "not-leader") return notLeader(getLeaderView(this.#context));
     if (rejection === "transferring") return busy("Leadership is being transferred.", RETRY_MS);
     if ("id" in rejection) {
-      return new ConclaveError("INVALID_ARGUMENT", `${rejection.id} ${MEMBER_MESSAGES[rejection.reason]}.`);
+      return invalidArgument(`${rejection.id} ${MEMBER_MESSAGES[rejection.reason]}.`);
     }
     const [code, message] = MESSAGES[rejection.reason];
     return new ConclaveError(code, message);

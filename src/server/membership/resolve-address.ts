@@ -1,7 +1,7 @@
 /** Determines the URL of a node, and the members through which it joins, from its options and its data. */
 
 import { isNodeId } from "../../platform/config/index.ts";
-import { ConclaveError } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import type { Disk } from "../../platform/runtime/environment.ts";
 import { isNodeFolder, isNotFoundError, readIdentity, toDiskError } from "../../storage/index.ts";
 import type { NodeOptions } from "../options.ts";
@@ -27,7 +27,7 @@ export async function resolveAddress(options: AddressOptions): Promise<ResolvedA
   const configured = members.find((member) => member.id === id);
   if (!isNodeId(id)) {
     const rule = "An id has 1 to 64 letters, digits, dots, dashes or underscores";
-    throw new ConclaveError("INVALID_ARGUMENT", `${rule}, and does not start with a dot: not "${id}".`);
+    throw invalidArgument(`${rule}, and does not start with a dot: not "${id}".`);
   }
   if (configured !== undefined) return { url: url ?? configured.url, joinUrls };
   const hasData = await isNodeFolder(disk, folder).catch((error: unknown) => {
@@ -42,7 +42,7 @@ export async function resolveAddress(options: AddressOptions): Promise<ResolvedA
   }
   if (identity === null && joinUrls.length === 0) {
     const message = `"${id}" is new. Name a member of the cluster with --join, or in a program with the option joinUrls.`;
-    throw new ConclaveError("INVALID_ARGUMENT", message);
+    throw invalidArgument(message);
   }
   return { url: own, joinUrls: joinUrls.length > 0 ? joinUrls : members.map((member) => member.url) };
 }

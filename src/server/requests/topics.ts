@@ -3,7 +3,7 @@
  * leaves. It stores nothing, so all of this ends with its leadership: then clients subscribe again at the next leader.
  */
 
-import { ConclaveError } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
@@ -157,7 +157,7 @@ export class Topics {
   /** Returns the answer. @throws ConclaveError `BUSY`, `TOO_LARGE`, `INVALID_ARGUMENT`, `FORBIDDEN` */
   *#carryOut({ type, topic: name, id, value }: TopicRequest, peer: Peer): Work<number> {
     if (name === "" || name.length > TOPIC_LENGTH_MAX) {
-      throw new ConclaveError("INVALID_ARGUMENT", `A topic has 1 to ${TOPIC_LENGTH_MAX} characters.`);
+      throw invalidArgument(`A topic has 1 to ${TOPIC_LENGTH_MAX} characters.`);
     }
     switch (type) {
       case "publish": {
@@ -217,7 +217,7 @@ export class Topics {
 
   *#join(name: string, id: string, value: Uint8Array, peer: Peer): Work {
     if (id === "" || id.length > ID_LENGTH_MAX) {
-      throw new ConclaveError("INVALID_ARGUMENT", `The id of a member has 1 to ${ID_LENGTH_MAX} characters.`);
+      throw invalidArgument(`The id of a member has 1 to ${ID_LENGTH_MAX} characters.`);
     }
     const owner = this.#subscriberOf(peer);
     const members = this.#presence.get(name)?.members;

@@ -1,6 +1,6 @@
 /** Requests to transfer leadership, until another node leads or the transfer has failed. */
 
-import { busy, ConclaveError } from "../../platform/errors.ts";
+import { busy, ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { findMember, getConfiguration } from "../../raft/index.ts";
 import type { Answer } from "../../transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
@@ -32,9 +32,9 @@ export class TransferRequests {
       return;
     }
     const target = to === null ? null : findMember(getConfiguration(raft), to);
-    if (target === undefined) throw new ConclaveError("INVALID_ARGUMENT", `${to} is not a member.`);
+    if (target === undefined) throw invalidArgument(`${to} is not a member.`);
     if (target?.role === "learner") {
-      throw new ConclaveError("INVALID_ARGUMENT", `${to} is a learner and cannot lead. Promote it first.`);
+      throw invalidArgument(`${to} is a learner and cannot lead. Promote it first.`);
     }
     if (this.#waiting.length >= REQUESTS_MAX) throw busy("Leadership is being transferred.", RETRY_MS);
     this.#waiting.push(answer);

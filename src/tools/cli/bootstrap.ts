@@ -2,7 +2,7 @@
 
 import type { Command } from "commander";
 import { bootstrap } from "../../join/index.ts";
-import { invalidArgument } from "./console/index.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import { CLOCK_OFFSET_OPTION, CONFIG_OPTION, configOf, DATA_DIR_OPTION, RESTORE_OPTION } from "./processes/cluster.ts";
 
 export const define = (command: Command) =>

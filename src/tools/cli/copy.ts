@@ -3,8 +3,8 @@
 import type { Command } from "commander";
 import { copyStore } from "../../adapters/etcd/copy.ts";
 import { connect, type EtcdClient } from "../../adapters/etcd/index.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { invalidArgument } from "./console/index.ts";
 import { CONFIG_OPTION, connectByOptions, URL_OPTION } from "./processes/cluster.ts";
 import { onStop, repeated } from "./processes/command.ts";
 

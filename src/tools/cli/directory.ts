@@ -2,9 +2,9 @@
 
 import type { Command } from "commander";
 import { hostOf, portOf, readConfig } from "../../platform/config/index.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { startDirectory } from "../../server/directory/index.ts";
-import { invalidArgument } from "./console/index.ts";
 import { CONFIG_FILE, CONFIG_OPTION, directoryName } from "./processes/cluster.ts";
 import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger, logOptions, serve } from "./processes/server.ts";
 

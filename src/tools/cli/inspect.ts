@@ -3,7 +3,7 @@
 import { readdir, stat } from "node:fs/promises";
 import * as path from "node:path";
 import type { Command } from "commander";
-import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import {
   type Inspection,
@@ -13,7 +13,7 @@ import {
   type SnapshotReport,
   verifyBackup,
 } from "../../storage/index.ts";
-import { byteSize, colours, errorText, invalidArgument, table } from "./console/index.ts";
+import { byteSize, colours, errorText, table } from "./console/index.ts";
 
 export const define = (command: Command) =>
   command

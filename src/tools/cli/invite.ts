@@ -2,9 +2,9 @@
 
 import type { Command } from "commander";
 import { createInvitation, portOf } from "../../platform/config/index.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import { isAccessKey } from "../../platform/security/key.ts";
 import { readOwnKey } from "../../platform/security/key-variables.ts";
-import { invalidArgument } from "./console/index.ts";
 import { CONFIG_OPTION, configOf, connectToCluster } from "./processes/cluster.ts";
 
 export const define = (command: Command) =>

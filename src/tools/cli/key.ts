@@ -1,10 +1,10 @@
 /** `conclave key`: prints a new key for a cluster, or one with fewer rights that is derived from the cluster's key. */
 
 import { type Command, Option } from "commander";
+import { invalidArgument } from "../../platform/errors.ts";
 import { createKey, deriveKey, parseKey } from "../../platform/security/key.ts";
 import { readOwnKey } from "../../platform/security/key-variables.ts";
 import type { Grant } from "../../platform/security/rights.ts";
-import { invalidArgument } from "./console/index.ts";
 import { integer, repeated } from "./processes/command.ts";
 
 const DAY_MS = 86_400_000;

@@ -4,9 +4,9 @@ import { type Command, Option } from "commander";
 import { machineOf } from "../../features/machines.ts";
 import { startConfiguredNode } from "../../join/start.ts";
 import { configOfInvitation } from "../../platform/config/index.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { isUrl } from "../../transport/mailbox/index.ts";
-import { invalidArgument } from "./console/index.ts";
 import { withPartition } from "./partition.ts";
 import { SUPERVISED } from "./processes/child.ts";
 import {

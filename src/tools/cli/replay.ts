@@ -1,12 +1,12 @@
 /** `conclave replay`: repeats what `conclave record` has recorded, and compares the states with those of the nodes. */
 
 import type { Command } from "commander";
-import { hasCode } from "../../platform/errors.ts";
+import { hasCode, invalidArgument } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { captureRaft, type Raft } from "../../raft/index.ts";
 import { VERSION } from "../../server/version.ts";
 import { readIncident } from "../../storage/index.ts";
-import { colours, errorText, invalidArgument, table } from "./console/index.ts";
+import { colours, errorText, table } from "./console/index.ts";
 import { alignClocks, type RecordingAnswer } from "./incident/clocks.ts";
 import { decodePiece } from "./incident/pieces.ts";
 import { replay } from "./incident/replay.ts";

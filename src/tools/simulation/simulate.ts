@@ -5,7 +5,7 @@ import { RECIPES } from "../../features/machines.ts";
 import { loadCroner } from "../../features/schedule/cron.ts";
 import type { StateMachine } from "../../machine/index.ts";
 import { Machines } from "../../machine/machines.ts";
-import { ConclaveError } from "../../platform/errors.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { getLeader, type Raft } from "../../raft/index.ts";
 import type { Recorder } from "../../server/monitoring/recorder.ts";
@@ -152,12 +152,12 @@ export async function simulate(options: SimulationOptions): Promise<SimulationRe
   checkOptions("simulate", options, SIMULATION_OPTIONS);
   const { nodes = NODES_MIN, faultKinds } = options;
   if (!Number.isInteger(nodes) || nodes < NODES_MIN) {
-    throw new ConclaveError("INVALID_ARGUMENT", `A simulated cluster has at least ${NODES_MIN} nodes, not ${nodes}.`);
+    throw invalidArgument(`A simulated cluster has at least ${NODES_MIN} nodes, not ${nodes}.`);
   }
   const unknown = faultKinds?.length === 0 ? "" : faultKinds?.find((kind) => !Object.hasOwn(FAULTS, kind));
   if (unknown !== undefined) {
     const kinds = Object.keys(FAULTS).join(", ");
-    throw new ConclaveError("INVALID_ARGUMENT", `Unknown kind of fault "${unknown}". Use some of ${kinds}.`);
+    throw invalidArgument(`Unknown kind of fault "${unknown}". Use some of ${kinds}.`);
   }
   await loadCroner();
   return new Simulation(options).run();

@@ -7,7 +7,7 @@ import { CONNECT_OPTIONS } from "../../features/options.ts";
 import type { ClusterNode, JoinOptions } from "../../join/index.ts";
 import { JOIN_OPTIONS, joinWithHooks, warnOfFailures } from "../../join/join.ts";
 import { parseConfig } from "../../platform/config/index.ts";
-import { ConclaveError } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
@@ -107,7 +107,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
   checkOptions("testCluster", options, TEST_CLUSTER_OPTIONS);
   const { nodes: count = 3, machine, machines = [], onEvent = (_id, event) => warnOfFailures(event) } = options;
   if (!(Number.isInteger(count) && count >= 1 && count <= NODES_MAX)) {
-    throw invalid(`A test cluster has 1 to ${NODES_MAX} nodes, not ${count}.`);
+    throw invalidArgument(`A test cluster has 1 to ${NODES_MAX} nodes, not ${count}.`);
   }
   const ids = Array.from({ length: count }, (_, i) => `n${i + 1}`);
   const hosts = new Map<string, TestHost>(
@@ -252,7 +252,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     client: await connectClient(),
     node: (id) => {
       const node = hosts.get(id)?.node ?? null;
-      if (node === null) throw invalid(`The node "${id}" is not running.`);
+      if (node === null) throw invalidArgument(`The node "${id}" is not running.`);
       return node;
     },
     leader: () => findLeader(),
@@ -291,13 +291,12 @@ interface TestHost {
 }
 
 function checkGroups(groups: readonly unknown[], names: readonly string[]): void {
-  if (groups.length < 2) throw invalid(`A partition needs at least two groups of names, not ${groups.length}.`);
+  if (groups.length < 2) throw invalidArgument(`A partition needs at least two groups of names, not ${groups.length}.`);
   for (const group of groups) {
-    if (!Array.isArray(group)) throw invalid(`A group is an array of names, not ${group}.`);
+    if (!Array.isArray(group)) throw invalidArgument(`A group is an array of names, not ${group}.`);
     for (const name of group) if (!names.includes(name)) throw unknownName(name, names);
   }
 }
 
-const invalid = (message: string): ConclaveError => new ConclaveError("INVALID_ARGUMENT", message);
 const unknownName = (name: string, names: readonly string[]): ConclaveError =>
-  invalid(`There is no node "${name}". The names are ${names.join(", ")}.`);
+  invalidArgument(`There is no node "${name}". The names are ${names.join(", ")}.`);

@@ -3,7 +3,7 @@
 import * as v from "valibot";
 import type { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { decodeUntrusted, encodeValue, writeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, isErrorCode, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument, isErrorCode, messageOf } from "../../platform/errors.ts";
 import type { Right, Scope } from "../../platform/security/rights.ts";
 import type { TrafficClass } from "../link/index.ts";
 
@@ -83,7 +83,7 @@ export interface Address {
 export function normalUrl(text: string): string {
   const url = urlOf(text);
   if (url !== null) return url;
-  throw new ConclaveError("INVALID_ARGUMENT", `"${text}" is not a WebSocket URL such as ws://127.0.0.1:7101`);
+  throw invalidArgument(`"${text}" is not a WebSocket URL such as ws://127.0.0.1:7101`);
 }
 
 export const isUrl = (text: string): boolean => urlOf(text) !== null;
@@ -94,10 +94,7 @@ export function parseAddress(text: string): Address {
   const end = whole.lastIndexOf("/");
   const name = end < whole.indexOf("//") + 2 ? "" : decodeName(whole.slice(end + 1));
   if (name === "" || name.includes("/")) {
-    throw new ConclaveError(
-      "INVALID_ARGUMENT",
-      `"${text}" does not end with the name of an actor: ws://host:port/name`,
-    );
+    throw invalidArgument(`"${text}" does not end with the name of an actor: ws://host:port/name`);
   }
   return { url: whole.slice(0, end), name };
 }

@@ -1,7 +1,7 @@
 /** The actors of one process, and the messages between them and the actors of other processes. */
 
 import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
-import { busy, ConclaveError, messageOf } from "../../platform/errors.ts";
+import { busy, ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { findMissingRight, nameOf } from "../../platform/security/rights.ts";
 import {
@@ -136,7 +136,7 @@ export class ActorSystem {
     const { environment, cluster, name } = options;
     if (!cluster.isWellFormed() || !name.isWellFormed()) {
       const names = JSON.stringify([cluster, name]);
-      throw new ConclaveError("INVALID_ARGUMENT", `One of the names ${names} contains half of a surrogate pair.`);
+      throw invalidArgument(`One of the names ${names} contains half of a surrogate pair.`);
     }
     this.#options = { ...options, onEvent: harmless(options.onEvent ?? (() => {})) };
     this.#url = options.url === undefined ? null : normalUrl(options.url);
@@ -156,7 +156,7 @@ export class ActorSystem {
     };
     if (decodeHello(encodeHello(hello)) === null) {
       const given = JSON.stringify([cluster, name, this.#url]);
-      throw new ConclaveError("INVALID_ARGUMENT", `Names and URLs must have 1 to 255 characters: ${given}`);
+      throw invalidArgument(`Names and URLs must have 1 to 255 characters: ${given}`);
     }
     this.#hello = hello;
     this.#links = new Links({
@@ -197,7 +197,7 @@ export class ActorSystem {
     create: (context: ActorContext<I>) => Behaviour<M, A, I>,
   ): ActorRef<M, A> {
     if (this.#actors.has(name)) {
-      throw new ConclaveError("INVALID_ARGUMENT", `This process already has an actor named "${name}".`);
+      throw invalidArgument(`This process already has an actor named "${name}".`);
     }
     const { clock } = this.#options.environment;
     const capacity = this.#options.mailboxMax ?? DEFAULT_MAILBOX_MAX;

@@ -1,7 +1,7 @@
 /** The commands of the prompt: their type, and how a typed line becomes a call of one. */
 
 import type { Client } from "../../../client.ts";
-import { ConclaveError } from "../../../platform/errors.ts";
+import { invalidArgument } from "../../../platform/errors.ts";
 import { nearestName } from "../../../platform/options.ts";
 import type { Clock, Disk } from "../../../platform/runtime/environment.ts";
 
@@ -42,8 +42,6 @@ export interface ConsoleContext {
   /** Aborted when the user presses Ctrl-C. */
   readonly signal: AbortSignal;
 }
-
-export const invalidArgument = (message: string): ConclaveError => new ConclaveError("INVALID_ARGUMENT", message);
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function parseInteger(text: string, name: string): number {

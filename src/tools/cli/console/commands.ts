@@ -1,9 +1,9 @@
 /** All commands of the prompt and of `conclave client`, and how one is found and run. */
 
-import { messageOf } from "../../../platform/errors.ts";
+import { invalidArgument, messageOf } from "../../../platform/errors.ts";
 import { nearestName } from "../../../platform/options.ts";
 import { CLUSTER_COMMANDS } from "./cluster-commands.ts";
-import { type ConsoleCommand, type ConsoleContext, invalidArgument, parseArguments } from "./command.ts";
+import { type ConsoleCommand, type ConsoleContext, parseArguments } from "./command.ts";
 import { KEY_VALUE_COMMANDS } from "./key-value-commands.ts";
 import { colours, errorColours, onOneLine } from "./text.ts";
 

@@ -1,7 +1,7 @@
 /** Terminal output: the log, the prompt and its commands. */
 
 export type { ConsoleCommand, ConsoleContext } from "./command.ts";
-export { invalidArgument, splitLine } from "./command.ts";
+export { splitLine } from "./command.ts";
 export { CLIENT_COMMANDS, errorText, helpText, runCommand } from "./commands.ts";
 export { describeEvent, LOG_LEVELS, type LogLevel, type ProcessEvent } from "./events.ts";
 export {

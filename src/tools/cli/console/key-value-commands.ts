@@ -1,12 +1,11 @@
 /** Commands that read and write the key-value store. */
 
 import type { Change, Client, KeyValueEntry, ReadOptions } from "../../../client.ts";
-import { hasCode } from "../../../platform/errors.ts";
+import { hasCode, invalidArgument } from "../../../platform/errors.ts";
 import {
   type Arguments,
   type ConsoleCommand,
   type ConsoleContext,
-  invalidArgument,
   NODE_OPTION,
   nodeOption,
   parseInteger,

@@ -1,7 +1,8 @@
 /** The `txn` command: several operations that take effect together. */
 
 import type { Comparison, OperationResult, TransactionOperation } from "../../../client.ts";
-import { type ConsoleCommand, invalidArgument, parseInteger } from "./command.ts";
+import { invalidArgument } from "../../../platform/errors.ts";
+import { type ConsoleCommand, parseInteger } from "./command.ts";
 import { colours, jsonEntry, onOneLine, revisionText, valueText } from "./text.ts";
 
 const USAGE = "txn [if COMPARISON...] then OPERATION [; ...] [else OPERATION [; ...]]";

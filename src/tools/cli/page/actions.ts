@@ -2,8 +2,8 @@
 
 import * as v from "valibot";
 import type { Client } from "../../../client.ts";
+import { invalidArgument } from "../../../platform/errors.ts";
 import { NODE_ACTIONS, type PageAction } from "../../../transport/protocol/live-data.ts";
-import { invalidArgument } from "../console/index.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
 
 const actionSchema: v.GenericSchema<unknown, PageAction> = v.union([

@@ -9,7 +9,7 @@ import { RECIPES } from "../../../features/machines.ts";
 import { queues } from "../../../features/queue/machine.ts";
 import { decodeInstance } from "../../../features/registry/client.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
-import { ConclaveError, messageOf } from "../../../platform/errors.ts";
+import { ConclaveError, invalidArgument, messageOf } from "../../../platform/errors.ts";
 import { type Identity, KEY_VALUE_STORE } from "../../../platform/security/rights.ts";
 import type { ActorProcessView, LiveData, Part, QueueView } from "../../../transport/protocol/live-data.ts";
 import { readablePrefixes } from "./identity.ts";
@@ -131,7 +131,7 @@ async function readDeadJobs(client: Client, queue: string): Promise<QueueView["d
 export async function runQuery(client: Client, name: string, query: string, args: string): Promise<string> {
   const found = (await client.machines(TIMEOUT)).find((each) => each.name === name);
   if (found === undefined || !found.queries.includes(query)) {
-    throw new ConclaveError("INVALID_ARGUMENT", `There is no query "${query}" of a machine "${name}".`);
+    throw invalidArgument(`There is no query "${query}" of a machine "${name}".`);
   }
   const result = await client.queryMachine(found, query, args.trim() === "" ? undefined : JSON.parse(args), TIMEOUT);
   return inspect(result, { depth: 8 });

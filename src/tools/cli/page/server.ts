@@ -1,10 +1,10 @@
 /** The live page with the data of a running cluster, and with actions. It uses the key of this process. */
 
 import type { Client } from "../../../client.ts";
+import { invalidArgument } from "../../../platform/errors.ts";
 import type { Page, PageContent, PageRequest } from "../../../platform/runtime/environment.ts";
 import type { Access } from "../../../transport/protocol/live-data.ts";
 import type { Recording } from "../../../transport/protocol/recording.ts";
-import { invalidArgument } from "../console/index.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
 import { runAction } from "./actions.ts";
 import { readData, reasonOf, runQuery } from "./data.ts";

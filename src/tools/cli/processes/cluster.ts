@@ -4,7 +4,7 @@ import { existsSync } from "node:fs";
 import { Option } from "commander";
 import { type Client, type ConnectOptions, connect } from "../../../client.ts";
 import { type Config, configOfInvitation, readConfig } from "../../../platform/config/index.ts";
-import { invalidArgument } from "../console/index.ts";
+import { invalidArgument } from "../../../platform/errors.ts";
 import { integer, repeated } from "./command.ts";
 
 /** Where commands look for the configuration and the data unless options say otherwise. */

@@ -2,8 +2,8 @@
 
 import * as os from "node:os";
 import { Command, type CommandUnknownOpts, InvalidArgumentError } from "commander";
-import { ConclaveError } from "../../../platform/errors.ts";
-import { errorText, invalidArgument } from "../console/index.ts";
+import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
+import { errorText } from "../console/index.ts";
 import { SUPERVISED } from "./child.ts";
 
 const HELP_WIDTH_MAX = 120;

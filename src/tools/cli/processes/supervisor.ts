@@ -1,7 +1,7 @@
 /** Starts the processes of a cluster on this computer as children of this process, and controls them. */
 
 import { createInterface } from "node:readline";
-import { ConclaveError, type ErrorCode, isErrorCode } from "../../../platform/errors.ts";
+import { ConclaveError, type ErrorCode, invalidArgument, isErrorCode } from "../../../platform/errors.ts";
 import type { ProcessState } from "../../../transport/protocol/live-data.ts";
 import { type LogEntry, logEntry, type ProcessEvent, parseLog } from "../console/index.ts";
 import { type Child, COMMAND_LINE, sendSignal, spawnProgram, stopChild } from "./child.ts";
@@ -82,7 +82,7 @@ export class Supervisor {
   restart(name: string): Promise<void> {
     const process = this.#find(name);
     if (process.child === null) return this.#run(process);
-    throw new ConclaveError("INVALID_ARGUMENT", `${name} is running. Kill it first.`);
+    throw invalidArgument(`${name} is running. Kill it first.`);
   }
 
   /** Sends SIGKILL: the process cannot flush or close anything. @throws ConclaveError */
@@ -141,7 +141,7 @@ export class Supervisor {
   #find(name: string): SupervisedProcess {
     const process = this.#processes.get(name);
     if (process !== undefined) return process;
-    throw new ConclaveError("INVALID_ARGUMENT", `There is no process "${name}", only ${this.names.join(", ")}.`);
+    throw invalidArgument(`There is no process "${name}", only ${this.names.join(", ")}.`);
   }
 
   #emit(event: ProcessEvent): void {
@@ -189,7 +189,7 @@ export class Supervisor {
 
 function runningChild({ name, child }: SupervisedProcess): Child {
   if (child !== null) return child;
-  throw new ConclaveError("INVALID_ARGUMENT", `${name} is not running.`);
+  throw invalidArgument(`${name} is not running.`);
 }
 
 async function stopProcess({ child, isPaused }: SupervisedProcess): Promise<void> {

@@ -1,9 +1,9 @@
 /** The command-line arguments of `simulate`. */
 
 import { type Command, InvalidArgumentError, Option } from "commander";
+import { invalidArgument } from "../../../platform/errors.ts";
 import { type FaultKind, PROFILES, type Profile } from "../../simulation/index.ts";
 import { NODES_MIN } from "../../simulation/simulate.ts";
-import { invalidArgument } from "../console/index.ts";
 import { integer } from "../processes/command.ts";
 import type { RunOptions } from "./report.ts";
 

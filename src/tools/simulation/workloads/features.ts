@@ -2,7 +2,7 @@
 
 import { CLOCK_DRIFT_MAX } from "../../../client/lease.ts";
 import { KeyValueMachine } from "../../../features/key-value/machine.ts";
-import { ConclaveError } from "../../../platform/errors.ts";
+import { invalidArgument } from "../../../platform/errors.ts";
 import type { Profile } from "../faults/profiles.ts";
 import type { Worker, WorkerGroup, Workload, WorkloadContext } from "../workload.ts";
 import { createActorWorkload } from "./features/actor-workload.ts";
@@ -163,10 +163,10 @@ function selectFeatures({ features, prng, profile, isUpgrade }: WorkloadContext)
   const selected = features ?? (exclusive === undefined ? [...picked] : [exclusive]);
   const unknown = selected.length === 0 ? "" : selected.find((name) => !FEATURES.includes(name));
   if (unknown !== undefined) {
-    throw new ConclaveError("INVALID_ARGUMENT", `Unknown feature "${unknown}". Use some of ${FEATURES.join(", ")}.`);
+    throw invalidArgument(`Unknown feature "${unknown}". Use some of ${FEATURES.join(", ")}.`);
   }
   if (exclusive !== undefined && selected.length > 1) {
-    throw new ConclaveError("INVALID_ARGUMENT", `The feature "${exclusive}" can't be combined with others.`);
+    throw invalidArgument(`The feature "${exclusive}" can't be combined with others.`);
   }
   return FEATURES.filter((name) => selected.includes(name));
 }
