@@ -13,12 +13,6 @@ if (args.includes("--mutants")) {
   const { runMutants } = await import("../test/tools/simulation/mutants/run.ts");
   process.exit(await runMutants(args.filter((word) => word !== "--mutants")).catch(fail));
 }
-if (args.includes("--help")) {
-  console.log(`Usage: node scripts/simulate.ts --mutants [--only NAME]... [--starts N] [--seeds N] [--survive N] [--markdown]
-       node scripts/simulate.ts --coverage [--list] [--rounds N]
-
-  --mutants   break one rule of the code after the other, and count the seeds until the simulator notices it
-  --coverage  print the share of each feature's functions that the simulator reaches; --list shows the others
-`);
-}
+if (args.includes("--help"))
+  console.log('To test the simulator itself, see "--mutants --help" and "--coverage --help".\n');
 await run("simulate", args, "node scripts/simulate.ts");

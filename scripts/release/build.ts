@@ -43,7 +43,7 @@ const livePage = (page: string): Plugin => ({
 
 const COMMON = {
   transform: { target: "es2022" },
-  // Such as an import that is not found, which would otherwise fail only in a user's program.
+  // Warnings fail the build. An import that is not found would otherwise fail only in a user's program.
   onLog: (level, log, handle) => handle(level === "warn" ? "error" : level, log),
   checks: { pluginTimings: false },
 } as const satisfies BuildOptions;

@@ -89,7 +89,7 @@ test.slow("each script is a command with the same options", () => {
   }
   assert.match(
     runScript("simulate.ts", ["--help"]).output,
-    /^Usage: node scripts\/simulate\.ts --mutants .*^Usage: node scripts\/simulate\.ts \[options\]/ms,
+    /--mutants --help.*^Usage: node scripts\/simulate\.ts \[options\]/ms,
   );
 });
 

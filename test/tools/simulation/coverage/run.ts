@@ -1,7 +1,7 @@
 /**
  * Prints, for each feature of the product, the share of its functions that the simulator calls.
  *
- *     node scripts/simulate.ts --coverage [--list] [--rounds N]
+ *     node scripts/simulate.ts --coverage --help
  *
  * V8 counts the calls. It knows the functions inside a function only if that was called: a function that is not reached
  * counts as one, whatever it contains.
@@ -11,7 +11,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { Session } from "node:inspector/promises";
 import * as path from "node:path";
 import { pathToFileURL } from "node:url";
-import { parseArgs } from "node:util";
+import { Command } from "commander";
 import type { ClusterSettings } from "../../../../src/tools/simulation/cluster/settings.ts";
 import type { SimulationOptions } from "../../../../src/tools/simulation/index.ts";
 import { EXCLUDED, EXCLUDED_FUNCTIONS, getRow } from "./rows.ts";
@@ -50,8 +50,13 @@ interface Row {
 
 /** @returns the exit code: 0 if no invariant was violated, and every row has at least 90 % */
 export async function runCoverage(args: readonly string[]): Promise<number> {
-  const options = { list: { type: "boolean", default: false }, rounds: { type: "string", default: "1" } } as const;
-  const { values } = parseArgs({ args: [...args], options });
+  // Not `createCommand`: no source file may be loaded before the measurement.
+  const values = new Command("node scripts/simulate.ts --coverage")
+    .description("Prints the share of each feature's functions that the simulator reaches.")
+    .option("--list", "show the functions that it does not reach", false)
+    .option("--rounds <n>", "simulate every feature and profile at least N times", "1")
+    .parse(args, { from: "user" })
+    .opts();
   const roundsMin = Number(values.rounds);
   const files = readdirSync(SRC, { recursive: true, encoding: "utf8" })
     .map((file) => file.replaceAll("\\", "/"))

@@ -2,9 +2,7 @@
  * Tests the simulator: breaks one rule of the real code after another, and counts the seeds until an invariant is violated.
  * Then the real code has to pass a multiple of the seeds that the most difficult mutant needed.
  *
- *     node scripts/simulate.ts --mutants [--only NAME]... [--part 1/2] [--profile NAME] [--starts 5] [--seeds 500]
- *                                        [--events 10000] [--survive 200] [--survive-max N] [--markdown]
- *                                        [--known] [--save]
+ *     node scripts/simulate.ts --mutants --help
  *
  * `seeds.json` has a seed for each mutant that has detected it. `--known` starts there, which takes seconds instead of minutes
  * until a change of the code changes the runs. `--save` updates the file.
@@ -15,7 +13,8 @@ import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import { createInterface } from "node:readline";
-import { parseArgs } from "node:util";
+import { Option } from "commander";
+import { createCommand, integer, repeated } from "../../../../src/tools/cli/processes/command.ts";
 import { PROFILES, type Profile } from "../../../../src/tools/simulation/faults/profiles.ts";
 import type { Detection, Task } from "./detect.ts";
 import type { Mutant } from "./mutant.ts";
@@ -72,25 +71,23 @@ export async function runMutants(args: readonly string[]): Promise<number> {
 }
 
 function readSettings(args: readonly string[]): Settings {
-  const { values } = parseArgs({
-    args: [...args],
-    options: {
-      only: { type: "string", multiple: true },
-      part: { type: "string", default: "1/1" },
-      profile: { type: "string" },
-      starts: { type: "string", default: "5" },
-      seeds: { type: "string", default: "500" },
-      events: { type: "string", default: "10000" },
-      survive: { type: "string", default: "200" },
-      "survive-max": { type: "string", default: "Infinity" },
-      markdown: { type: "boolean", default: false },
-      known: { type: "boolean", default: false },
-      save: { type: "boolean", default: false },
-    },
-  });
-  const { only, markdown, known, save } = values;
-  const profile = PROFILES.find((name) => name === values.profile);
-  if (profile !== values.profile) throw new RangeError(`there is no profile ${values.profile}: ${PROFILES.join(", ")}`);
+  const count = integer(1, Number.MAX_SAFE_INTEGER);
+  const values = createCommand("node scripts/simulate.ts --mutants")
+    .description("Breaks one rule of the code after the other, and counts the seeds until the simulator detects it.")
+    .option("--only <name>", "only this mutant; can be repeated", repeated)
+    .option("--part <i/n>", "only one of N parts of the mutants", "1/1")
+    .addOption(new Option("--profile <name>", "replaces the profiles of the mutants").choices(PROFILES))
+    .option("--starts <n>", "the number of searches for each mutant", count, 5)
+    .option("--seeds <n>", "the most seeds of a search", count, 500)
+    .option("--events <n>", "the number of events of a seed", count, 10_000)
+    .option("--survive <n>", "the real code has to pass N times the seeds of the hardest mutant", integer(0, 1e6), 200)
+    .option("--survive-max <n>", "the most seeds for the real code", count)
+    .option("--markdown", "also print the results as a table", false)
+    .option("--known", "start with the seeds in seeds.json", false)
+    .option("--save", "write the detecting seeds to seeds.json", false)
+    .parse(args, { from: "user" })
+    .opts();
+  const { only, profile, starts, events, survive, surviveMax = Infinity, markdown, known, save } = values;
   const unknown = only?.find((name) => !MUTANTS.some((mutant) => mutant.name === name));
   if (unknown !== undefined) throw new RangeError(`there is no mutant ${unknown}`);
   const selected = only === undefined ? DETECTED_MUTANTS : MUTANTS.filter(({ name }) => only.includes(name));
@@ -99,11 +96,11 @@ function readSettings(args: readonly string[]): Settings {
   return {
     mutants: selected.filter((_, i) => i % parts === part - 1),
     profile,
-    starts: Number(values.starts),
-    seedsMax: Number(values.seeds),
-    events: Number(values.events),
-    survive: Number(values.survive),
-    surviveMax: Number(values["survive-max"]),
+    starts,
+    seedsMax: values.seeds,
+    events,
+    survive,
+    surviveMax,
     markdown,
     known,
     save,
