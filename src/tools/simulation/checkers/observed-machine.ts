@@ -13,7 +13,7 @@ export function overrideMachine(machine: StateMachine, overrides: Partial<StateM
       if (name === "constructor" || Object.hasOwn(forwarded, name)) continue;
       const value: unknown = Reflect.get(machine, name);
       if (typeof value === "function") forwarded[name] = value.bind(machine);
-      else Object.defineProperty(forwarded, name, { get: () => Reflect.get(machine, name) });
+      else Object.defineProperty(forwarded, name, { enumerable: true, get: () => Reflect.get(machine, name) });
     }
   }
   return forwarded as unknown as StateMachine;
