@@ -1,10 +1,10 @@
 /**
  * The time of the cluster, which every replica computes from the log.
  *
- * Each entry has a reading of its leader's monotonic clock, so the time between two entries of one term is known. Clocks of
- * different leaders can't be compared. So the first entry of a leader says how long ago the clock of its predecessor showed a
- * certain value, see `server/leader-clocks.ts`. That is unknown only if the nodes that elected it have all restarted since. Only
- * then do the wall clocks of the two leaders say how much time has passed.
+ * Each entry has a reading of its leader's monotonic clock, so the time between two entries of one term is known.
+ * Clocks of different leaders can't be compared. So the first entry of a leader says how long ago the clock of its
+ * predecessor showed a certain value, see `server/leader-clocks.ts`. That is unknown only if the nodes that elected it
+ * have all restarted since. Only then do the wall clocks of the two leaders say how much time has passed.
  */
 
 import type { ClockReading, EntryTimes } from "../transport/protocol/entry.ts";
@@ -15,7 +15,7 @@ export interface ClusterTime extends EntryTimes {
   readonly term: number;
   /** The time since the first entry, including downtime. It never decreases. */
   readonly elapsedMs: number;
-  /** The part of `elapsedMs` that monotonic clocks have measured. Between any two entries, at least that much has passed. */
+  /** The part of `elapsedMs` that monotonic clocks have measured. At least that much has really passed. */
   readonly uptimeMs: number;
 }
 

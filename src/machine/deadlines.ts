@@ -1,6 +1,7 @@
 /**
- * The deadlines of all machines and leases, in the order in which they fall due. They are a part of the replicated state, so a
- * new leader has nothing to restart: it waits for the first one, and proposes a tick. Applying that fires those that are due.
+ * The deadlines of all machines and leases, in the order in which they fall due. They are a part of the replicated
+ * state, so a new leader has nothing to restart: it waits for the first one, and proposes a tick. Applying that fires
+ * those that are due.
  */
 
 import { type ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
@@ -10,8 +11,8 @@ import { DeferredSizes, sizeOfDeferred } from "./deferred-sizes.ts";
 import type { Timers } from "./machine.ts";
 
 /**
- * A `timer` counts the elapsed time. A `lease` and a `monotonic` timer count the uptime. Each kind has its own share of a tick,
- * so that no number of timers delays the end of a lease.
+ * A `timer` counts the elapsed time. A `lease` and a `monotonic` timer count the uptime. Each kind has its own share of
+ * a tick, so that no number of timers delays the end of a lease.
  */
 const KINDS = ["lease", "monotonic", "timer"] as const;
 export type DeadlineKind = (typeof KINDS)[number];
@@ -92,8 +93,8 @@ export class Deadlines {
   /**
    * Removes and yields deadlines that are due. The caller may set and clear others in between.
    *
-   * A deadline is due only after its millisecond has ended. So rounding never shortens a delay, and a deadline never fires in
-   * the entry that has set it.
+   * A deadline is due only after its millisecond has ended. So rounding never shortens a delay, and a deadline never
+   * fires in the entry that has set it.
    */
   *takeDue(): Generator<Deadline> {
     for (const kind of KINDS) {

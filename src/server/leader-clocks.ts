@@ -1,12 +1,12 @@
 /**
- * Follows the monotonic clocks of recent leaders, so that the next one can say how much time has passed since the last entry,
- * whatever the wall clocks show. See `machine/cluster-time.ts`.
+ * Follows the monotonic clocks of recent leaders, so that the next one can say how much time has passed since the last
+ * entry, whatever the wall clocks show. See `machine/cluster-time.ts`.
  *
- * Each entry that arrives from its own leader is a reading of that leader's clock. A node measures the age of the reading with
- * its own clock, from the arrival. So the age may be too short by a network delay, but is never too long.
+ * Each entry that arrives from its own leader is a reading of that leader's clock. A node measures the age of the
+ * reading with its own clock, from the arrival. So the age may be too short by a network delay, but is never too long.
  *
- * Nodes pass their readings on when a link opens, before they vote, and when they are elected. So readings outlast a rolling
- * restart of an idle cluster, and a node that is elected right after its start has those of its voters.
+ * Nodes pass their readings on when a link opens, before they vote, and when they are elected. So readings outlast a
+ * rolling restart of an idle cluster, and a node that is elected right after its start has those of its voters.
  */
 
 import { type Entry, EntryKind } from "../raft/index.ts";

@@ -1,6 +1,6 @@
 /**
- * Proposes ticks on the leader: entries that carry only its time, and fire the deadlines that are due then. At most one is on its
- * way at a time. Waiting costs one alarm, however many deadlines there are.
+ * Proposes ticks on the leader: entries that carry only its time, and fire the deadlines that are due then. At most one
+ * is on its way at a time. Waiting costs one alarm, however many deadlines there are.
  */
 
 import { Alarm } from "../platform/runtime/alarm.ts";
@@ -62,7 +62,7 @@ export class Ticker {
     // Downtime would be measured from the time of day in the last entry.
     if (Math.abs(clock.timeMs() - time.timeMs - (clock.nowMs() - time.clockMs)) > WALL_STEP_MS) return time.clockMs;
     if (this.#resumedMs === null || !needsUptime) return time.clockMs + firstDueInMs;
-    // Uptime after the last entry is lost when all nodes restart. If they do so again and again, leases still have to end.
+    // A restart of all nodes loses the uptime since the last entry. Leases have to end even if that keeps happening.
     return time.clockMs + Math.min(firstDueInMs, Math.max(FIRST_PROGRESS_MS, time.clockMs - this.#resumedMs));
   }
 

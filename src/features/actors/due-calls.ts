@@ -1,4 +1,4 @@
-/** Runs the scheduled calls that the cluster reports as due for a host. See `scheduled-calls.ts` for the machine's side. */
+/** Runs the scheduled calls that the cluster reports as due for a host. See also `scheduled-calls.ts`. */
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import { sleep } from "../../client/sleep.ts";

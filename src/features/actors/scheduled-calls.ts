@@ -1,6 +1,6 @@
 /**
- * The scheduled calls of actors, in the machine. Each has a timer of the cluster. When that fires, the call is due until the actor
- * saves its outcome, and the host of the actor is notified. See `due-calls.ts` for the host's side.
+ * The scheduled calls of actors, in the machine. Each has a timer of the cluster. When that fires, the call is due
+ * until the actor saves its outcome, and the host of the actor is notified. See `due-calls.ts` for the host's side.
  */
 
 import type { CommandContext } from "../../machine/typed/definition.ts";

@@ -195,9 +195,9 @@ export interface CommandContext<Change = unknown> {
   /** Sends a change to the subscribers of this topic, and to those of all topics, if the command succeeds. */
   emit(change: Change, topic?: string): void;
   /**
-   * Applies a command of this machine once, when `elapsedMs` has grown by more than `delayMs`. Replaces a timer with the
-   * same id. Changes of the leader, restarts and downtime do not prolong the delay. If the command throws, the timer is
-   * gone all the same.
+   * Applies a command of this machine once, when `elapsedMs` has grown by more than `delayMs`. Replaces a timer with
+   * the same id. Changes of the leader, restarts and downtime do not prolong the delay. If the command throws, the
+   * timer is gone all the same.
    */
   setTimer(id: string, delayMs: number, command: string, args?: unknown, options?: TimerOptions): void;
   /** Clears a timer. Does nothing if it is not set. */

@@ -5,7 +5,7 @@ import { EmptyBTree } from "sorted-btree";
 
 export type Tree<Key, Value> = sortedBTree.default<Key, Value>;
 
-/** The default export of the package differs between runtimes. The class of its empty tree is the same on all of them. */
+/** The default export of the package differs between runtimes. The class of its empty tree does not. */
 const BTree = EmptyBTree.constructor as typeof sortedBTree.default;
 
 /** @param compare needed unless the keys are numbers or strings */

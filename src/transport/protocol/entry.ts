@@ -24,7 +24,10 @@ export type Payload =
   | { readonly type: "open-session"; readonly secret?: string }
   /** Ends idle sessions. `next` is the number of the session's next command: if it has changed, the session continues. */
   | { readonly type: "expire-sessions"; readonly sessions: readonly { readonly id: number; readonly next: number }[] }
-  /** Fires the deadlines that are due at its time. The first tick of a leader has readings of the clocks of earlier ones. */
+  /**
+   * Fires the deadlines that are due at its time. The first tick of a leader has readings of the clocks of earlier
+   * ones.
+   */
   | { readonly type: "tick"; readonly readings: readonly ClockReading[] }
   /** Restarts the time to live of those of these leases that have not ended. */
   | { readonly type: "renew-leases"; readonly ids: readonly string[] }

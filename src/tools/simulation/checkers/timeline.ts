@@ -1,6 +1,6 @@
 /**
- * Knows the virtual time at which a leader has stamped each entry, and from that, how much time the replicas may count between
- * two entries. The checkers of timers compare with this, and do not trust the time in the log.
+ * Knows the virtual time at which a leader has stamped each entry, and from that, how much time the replicas may count
+ * between two entries. The checkers of timers compare with this, and do not trust the time in the log.
  */
 
 import { type Entry, EntryKind, logIndex, type Raft } from "../../../raft/index.ts";

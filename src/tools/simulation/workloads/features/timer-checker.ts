@@ -1,6 +1,6 @@
 /**
- * Checks the time that commands see, and the timers that they set: none fires early, and each fires soon after it is due,
- * however often the leader has changed or the nodes have restarted since it was set.
+ * Checks the time that commands see, and the timers that they set: none fires early, and each fires soon after it is
+ * due, however often the leader has changed or the nodes have restarted since it was set.
  */
 
 import type { ApplyContext } from "../../../../machine/index.ts";
@@ -30,8 +30,8 @@ export class TimerChecker {
   readonly #timers = new Map<string, Timer>();
   #last: { readonly moment: Moment; readonly elapsedMs: number } | null = null;
   /**
-   * A round ends with an entry that a leader has created after it had applied the first one of the round. So lateness is
-   * measured in commits of one leader, however slow disks and links are.
+   * A round ends with an entry that a leader has created after it had applied the first one of the round. So lateness
+   * is measured in commits of one leader, however slow disks and links are.
    */
   #round: { readonly number: number; readonly start: Moment } | null = null;
 
