@@ -9,6 +9,7 @@ import { emptyTree, type Tree } from "../platform/runtime/tree.ts";
 import { type ClusterTime, NO_TIME } from "./cluster-time.ts";
 import { DeferredSizes, sizeOfDeferred } from "./deferred-sizes.ts";
 import type { Timers } from "./machine.ts";
+import { packPieces } from "./pieces.ts";
 
 /**
  * A `timer` counts the elapsed time. A `lease` and a `monotonic` timer count the uptime. Each kind has its own share of
@@ -31,8 +32,6 @@ type Order = Tree<Deadline, undefined>;
 
 /** Bounds the work of a tick. */
 export const FIRED_PER_KIND_MAX = 500;
-/** A piece of a snapshot ends when it has reached this size. */
-const PIECE_BYTES_MAX = 64 * 1024;
 const NO_DATA = new Uint8Array(0);
 
 const newOrder = (): Order => emptyTree((a, b) => a.dueMs - b.dueMs || a.sequence - b.sequence);
@@ -117,11 +116,9 @@ export class Deadlines {
   read(reader: ByteReader): void {
     const [term, timeMs, clockMs] = [reader.u53(), reader.u53(), reader.u53()];
     this.time = { term, timeMs, clockMs, elapsedMs: reader.u53(), uptimeMs: reader.u53() };
-    while (reader.remaining > 0) {
-      const kind = KINDS[reader.u8()];
-      if (kind === undefined) throw new RangeError("unknown kind of deadline");
-      this.#add(kind, reader.text(), reader.u53(), reader.bytes());
-    }
+    const kind = KINDS[reader.u8()];
+    if (kind === undefined) throw new RangeError("unknown kind of deadline");
+    while (reader.remaining > 0) this.#add(kind, reader.text(), reader.u53(), reader.bytes());
   }
 
   /** Copies the data, because a view would keep its whole entry or piece in memory. */
@@ -155,18 +152,13 @@ export function checkTimer(id: string, delayMs: number): void {
   if (!(delayMs >= 0 && delayMs <= Number.MAX_SAFE_INTEGER)) throw new RangeError(`invalid delay: ${delayMs} ms`);
 }
 
-/** Each piece has the time, and then deadlines. */
+/** Each piece has the time, and then deadlines of one kind. */
 function* piecesOf(tag: number, time: ClusterTime, orders: readonly Order[]): Generator<Uint8Array> {
   const { term, timeMs, clockMs, elapsedMs, uptimeMs } = time;
-  const start = () => new ByteWriter().u8(tag).u53(term).u53(timeMs).u53(clockMs).u53(elapsedMs).u53(uptimeMs);
-  let piece = start();
   for (const [kind, order] of orders.entries()) {
-    for (const { id, dueMs, data } of order.keys()) {
-      piece.u8(kind).text(id).u53(dueMs).bytes(data);
-      if (piece.length < PIECE_BYTES_MAX) continue;
-      yield piece.finish();
-      piece = start();
-    }
+    const head = new ByteWriter().u8(tag).u53(term).u53(timeMs).u53(clockMs).u53(elapsedMs).u53(uptimeMs).u8(kind);
+    yield* packPieces(head.finish(), order.keys(), (piece, { id, dueMs, data }) =>
+      piece.text(id).u53(dueMs).bytes(data),
+    );
   }
-  yield piece.finish();
 }

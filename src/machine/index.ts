@@ -7,7 +7,7 @@
  * | machine.ts | `StateMachine`, the interface that every machine implements |
  * | machines.ts | combines the key-value store with machines defined by `machine()`, so that they share one log |
  * | replica.ts, session.ts | applies entries to the machine, each command of a client session once |
- * | replica-snapshot.ts, snapshot-iterator.ts | snapshots of the machine and the sessions |
+ * | replica-snapshot.ts, pieces.ts, snapshot-iterator.ts | snapshots of the machine and the sessions |
  * | cluster-time.ts, deadlines.ts | the time by the log, and the timers of all machines |
  * | quota.ts, size.ts, deferred-sizes.ts | the bound on the memory of the state, and the estimate of that memory |
  * | digest.ts | the hash of a snapshot, by which replicas compare their states |

@@ -13,12 +13,11 @@ import { encodeLeaseResult, type LeaseCommand } from "../transport/protocol/leas
 import { checkTimer, type Deadlines } from "./deadlines.ts";
 import { DeferredSizes, sizeOfDeferred } from "./deferred-sizes.ts";
 import type { Attachments } from "./machine.ts";
+import { packPieces } from "./pieces.ts";
 import { countMaxOf } from "./quota.ts";
 
 /** Bounds the work of an entry. Beyond this number, each command or deadline fires only one attachment. */
 export const FIRED_PER_ENTRY_MAX = 500;
-/** A piece of a snapshot ends when it has reached this size. */
-const PIECE_BYTES_MAX = 64 * 1024;
 const Item = { lease: 0, attachment: 1 } as const;
 /** The time to live of a lease that has ended, and exists only until its attachments have fired. */
 const ENDED = 0;
@@ -221,21 +220,10 @@ function* piecesOf(
   leases: Tree<string, number>,
   attached: Tree<string, Attachment>,
 ): Generator<Uint8Array> {
-  const start = (): ByteWriter => new ByteWriter().u8(tag).u53(lastToken);
-  let piece = start();
-  function* flushIfFull(): Generator<Uint8Array> {
-    if (piece.length < PIECE_BYTES_MAX) return;
-    yield piece.finish();
-    piece = start();
-  }
-  for (const [id, ttlMs] of leases.entries()) {
-    piece.u8(Item.lease).shortText(id).u32(ttlMs);
-    yield* flushIfFull();
-  }
-  for (const [key, { id, data }] of attached.entries()) {
+  const head = new ByteWriter().u8(tag).u53(lastToken).finish();
+  yield* packPieces(head, leases.entries(), (piece, [id, ttlMs]) => piece.u8(Item.lease).shortText(id).u32(ttlMs));
+  yield* packPieces(head, attached.entries(), (piece, [key, { id, data }]) => {
     const handle = key.slice(0, key.length - id.length);
     piece.u8(Item.attachment).shortText(handle).text(id).bytes(data);
-    yield* flushIfFull();
-  }
-  yield piece.finish();
+  });
 }

@@ -21,6 +21,7 @@ import { PROTOCOL_VERSIONS } from "../transport/link/index.ts";
 import { type Outcome, readOutcome, writeOutcome } from "../transport/protocol/entry.ts";
 import { Deadlines } from "./deadlines.ts";
 import { Leases } from "./leases.ts";
+import { packPieces } from "./pieces.ts";
 import { NO_QUOTA, type QuotaState, readQuota, writeQuota } from "./quota.ts";
 import { firstStoredNumber, newSession, type Session, type SessionTree, storeOutcome } from "./session.ts";
 
@@ -39,9 +40,6 @@ const Item = { session: 1, outcome: 2 } as const;
 
 /** The protocol version of a new cluster. Snapshots name the version only if it is higher. */
 export const FIRST_PROTOCOL_VERSION = 1;
-
-/** A piece of sessions ends when it has reached this size. */
-const PIECE_BYTES_MAX = 64 * 1024;
 
 /** The content of a snapshot. It must not change while the pieces are read. */
 export interface ReplicaState {
@@ -77,14 +75,7 @@ function* headPieces(state: ReplicaState): Generator<Uint8Array> {
   if (protocolVersion > FIRST_PROTOCOL_VERSION) {
     yield new ByteWriter(5).u8(Tag.protocolVersion).u32(protocolVersion).finish();
   }
-  let piece = sessionsPiece();
-  for (const write of itemsOf(sessions)) {
-    write(piece);
-    if (piece.length < PIECE_BYTES_MAX) continue;
-    yield piece.finish();
-    piece = sessionsPiece();
-  }
-  yield piece.finish();
+  yield* packPieces(Uint8Array.of(Tag.sessions), itemsOf(sessions), (piece, write) => write(piece));
   if (revokedKeys.length > 0) {
     const writer = new ByteWriter(64).u8(Tag.revokedKeys);
     for (const id of revokedKeys) writer.text(id);
@@ -97,8 +88,6 @@ function* headPieces(state: ReplicaState): Generator<Uint8Array> {
 
 const tagged = (tag: number, bytes: Uint8Array): Uint8Array =>
   new ByteWriter(1 + bytes.byteLength).u8(tag).raw(bytes).finish();
-
-const sessionsPiece = (): ByteWriter => new ByteWriter(PIECE_BYTES_MAX).u8(Tag.sessions);
 
 /** Yields functions that write one item each, so that a session with many outcomes can be split between pieces. */
 function* itemsOf(sessions: SessionTree): Generator<(writer: ByteWriter) => void> {

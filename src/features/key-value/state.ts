@@ -1,6 +1,7 @@
 /** The state of a key space, and its snapshots: a series of pieces, first with the keys, then with the latest changes. */
 
 import { ChangeFeed, type FeedBounds } from "../../machine/change-feed.ts";
+import { packPieces } from "../../machine/pieces.ts";
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { emptyTree, type Tree } from "../../platform/runtime/tree.ts";
 import { type Change, readChange, writeChange } from "./answers.ts";
@@ -29,10 +30,6 @@ const bytesOf = (change: Change): number => 32 + change.key.length + (change.typ
 export const newFeed = (bounds: FeedBounds, lastRevision = 0): ChangeFeed<Change> =>
   new ChangeFeed({ ...bounds, match: "prefix", bytesOf }, lastRevision);
 
-/** A piece ends when it has this size. Its last entry can exceed it. */
-const PIECE_BYTES_MAX = 64 * 1024;
-const PIECE_BUFFER_BYTES = PIECE_BYTES_MAX + 8 * 1024;
-
 /** The first byte of a piece: the type of its items. */
 const PieceKind = { entries: 1, changes: 2 } as const;
 
@@ -48,23 +45,8 @@ function* writePieces(
   lastRevision: number,
 ): Generator<Uint8Array> {
   const head = (kind: number): Uint8Array => new ByteWriter(17).u8(kind).u53(firstRevision).u53(lastRevision).finish();
-  yield* writeItems(head(PieceKind.entries), entries.values(), writeEntry);
-  yield* writeItems(head(PieceKind.changes), changes, writeChange);
-}
-
-function* writeItems<Item>(
-  head: Uint8Array,
-  items: Iterable<Item>,
-  write: (piece: ByteWriter, item: Item) => void,
-): Generator<Uint8Array> {
-  let piece = new ByteWriter().raw(head); // Most spaces are small.
-  for (const item of items) {
-    write(piece, item);
-    if (piece.length < PIECE_BYTES_MAX) continue;
-    yield piece.finish();
-    piece = new ByteWriter(PIECE_BUFFER_BYTES).raw(head);
-  }
-  yield piece.finish();
+  yield* packPieces(head(PieceKind.entries), entries.values(), writeEntry);
+  yield* packPieces(head(PieceKind.changes), changes, writeChange);
 }
 
 function writeEntry(writer: ByteWriter, { key, value, revision, due }: StoredEntry): void {

@@ -2,9 +2,8 @@
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { messageOf } from "../../platform/errors.ts";
+import { PIECE_BYTES_MAX } from "../pieces.ts";
 import type { SnapshotFormat } from "./definition.ts";
-
-const PIECE_BYTES_MAX = 64 * 1024;
 
 /** Splits the bytes of `SnapshotFormat.save` into pieces. The first piece contains their total length. */
 export function* splitSnapshot(bytes: Uint8Array): Generator<Uint8Array> {

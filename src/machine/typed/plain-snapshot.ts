@@ -8,9 +8,7 @@ import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { type Collection, isObject } from "../../platform/codec/plain-value.ts";
 import { readValue, writeValue } from "../../platform/codec/value-codec.ts";
 
-/** A piece ends when it has reached this size. */
-export const PIECE_BYTES_MAX = 64 * 1024;
-/** The space for the last value of a piece, which may exceed that size. */
+/** The space for the last value of a piece, which may exceed its size. */
 const LAST_VALUE_BYTES = 8 * 1024;
 
 /** The content of a Map or Set before it was changed, as arrays, because copying a Map takes ten times as long. */

@@ -4,15 +4,10 @@
  */
 
 import { type Collection, isArray, isMap, isObject, isPlainObject, isSet } from "../../platform/codec/plain-value.ts";
+import { PIECE_BYTES_MAX } from "../pieces.ts";
 import { sizeOf } from "../size.ts";
 import { openDraft, plainCopy, stateCopy } from "./draft.ts";
-import {
-  type CollectionCopy,
-  copyCollection,
-  PIECE_BYTES_MAX,
-  PlainSnapshot,
-  takeDecodedRoot,
-} from "./plain-snapshot.ts";
+import { type CollectionCopy, copyCollection, PlainSnapshot, takeDecodedRoot } from "./plain-snapshot.ts";
 
 export class PlainState<S> {
   #root: S;

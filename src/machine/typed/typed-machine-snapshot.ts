@@ -6,6 +6,7 @@
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { ChangeFeed, type FeedChange } from "../change-feed.ts";
+import { packPieces } from "../pieces.ts";
 import { CustomStateReader, splitSnapshot } from "./custom-snapshot.ts";
 import type { AnyMachine } from "./definition.ts";
 import { PlainStateReader } from "./plain-snapshot.ts";
@@ -69,8 +70,6 @@ export function nextVersion(newest: AnyMachine, version: number): AnyMachine {
 }
 
 const Piece = { head: 1, changes: 2, state: 3 } as const;
-/** A piece of changes ends when it has reached this size. */
-const PIECE_BYTES_MAX = 64 * 1024;
 
 /**
  * Returns the current state in pieces. It may change while they are read.
@@ -104,24 +103,10 @@ function* taggedPieces(
   userState: Iterable<Uint8Array>,
 ): Generator<Uint8Array> {
   yield head;
-  yield* packed(Piece.changes, changes, (writer, { key, bytes }) => void writer.text(key).bytes(bytes));
-  for (const piece of userState) yield new ByteWriter(1 + piece.byteLength).u8(Piece.state).raw(piece).finish();
-}
-
-/** Writes as many items into each piece as fit. */
-function* packed<T>(
-  kind: number,
-  items: readonly T[],
-  write: (writer: ByteWriter, item: T) => void,
-): Generator<Uint8Array> {
-  let writer = new ByteWriter().u8(kind);
-  for (const item of items) {
-    write(writer, item);
-    if (writer.length < PIECE_BYTES_MAX) continue;
-    yield writer.finish();
-    writer = new ByteWriter().u8(kind);
+  if (changes.length > 0) {
+    yield* packPieces(Uint8Array.of(Piece.changes), changes, (piece, { key, bytes }) => piece.text(key).bytes(bytes));
   }
-  if (writer.length > 1) yield writer.finish();
+  for (const piece of userState) yield new ByteWriter(1 + piece.byteLength).u8(Piece.state).raw(piece).finish();
 }
 
 /** Reads a state from its pieces. */

@@ -1,0 +1,24 @@
+/** Splits a state into the pieces of a snapshot. They are small, so that none blocks the node. */
+
+import { ByteWriter } from "../platform/codec/bytes.ts";
+
+/** A piece ends when it has reached this size. Its last item can exceed it. */
+export const PIECE_BYTES_MAX = 64 * 1024;
+const BUFFER_BYTES = PIECE_BYTES_MAX + 8 * 1024;
+
+/** Yields at least one piece. Each starts with `head`, and has as many items as fit. */
+export function* packPieces<Item>(
+  head: Uint8Array,
+  items: Iterable<Item>,
+  write: (piece: ByteWriter, item: Item) => void,
+): Generator<Uint8Array> {
+  let piece = new ByteWriter().raw(head); // Most lists are short.
+  for (const item of items) {
+    if (piece.length >= PIECE_BYTES_MAX) {
+      yield piece.finish();
+      piece = new ByteWriter(BUFFER_BYTES).raw(head);
+    }
+    write(piece, item);
+  }
+  yield piece.finish();
+}
