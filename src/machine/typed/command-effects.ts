@@ -4,12 +4,15 @@
  */
 
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
+import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { checkTimer } from "../deadlines.ts";
 import type { ApplyContext, TimerOptions } from "../machine.ts";
 import type { Quota } from "../quota.ts";
 import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts";
 import { plainCopy } from "./draft.ts";
 import { seededRandom } from "./seeded-random.ts";
+
+const TIMER_OPTIONS: OptionTypes<TimerOptions> = { monotonic: "boolean?" };
 
 interface CommandTimer extends TimerOptions {
   readonly delayMs: number;
@@ -73,9 +76,10 @@ export class CommandEffects implements CommandContext {
     this.emitted.push({ key: topic, bytes: encodeValue(plainCopy(change)) });
   }
 
-  setTimer(id: string, delayMs: number, command: string, args?: unknown, options?: TimerOptions): void {
+  setTimer(id: string, delayMs: number, command: string, args?: unknown, options: TimerOptions = {}): void {
+    checkOptions("setTimer", options, TIMER_OPTIONS);
     checkTimer(id, delayMs);
-    const timer = { delayMs, data: this.#encodeDeferredCall(command, args), monotonic: options?.monotonic === true };
+    const timer = { delayMs, data: this.#encodeDeferredCall(command, args), monotonic: options.monotonic === true };
     this.timers.delete(id); // Timers are in the order in which they were set last.
     this.timers.set(id, timer);
   }

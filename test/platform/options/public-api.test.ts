@@ -10,6 +10,7 @@ import { cronCoordinator } from "../../../src/adapters/node-cron.ts";
 import { Redlock } from "../../../src/adapters/redlock.ts";
 import { createAdapter } from "../../../src/adapters/socket.io.ts";
 import * as conclave from "../../../src/index.ts";
+import { CommandEffects } from "../../../src/machine/typed/command-effects.ts";
 import { shrink, simulate } from "../../../src/tools/simulation/index.ts";
 import * as testing from "../../../src/tools/testing/index.ts";
 import { suite } from "../../support/suite.ts";
@@ -140,6 +141,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "machine(options)": conclave.machine,
     "actor(options)": conclave.actor,
     "changesOf(bounds)": conclave.changesOf,
+    "CommandContext.setTimer(options)": (o) => CommandEffects.prototype.setTimer("a", 1, "add", 1, o),
     "Machines(options)": (o) => new conclave.Machines(new conclave.KeyValueMachine(), [], o),
     "KeyValueMachine(changeLogLimits)": (o) => new conclave.KeyValueMachine(o),
     "MemoryDisk.crash(options)": (o) => new testing.MemoryDisk().crash(o),
