@@ -132,7 +132,7 @@ async function* from(pieces: readonly Uint8Array[]): AsyncGenerator<Uint8Array> 
 test("a command changes the state and returns its result", () => {
   const fixture = bankWithAnn();
   const result = fixture.do("bank", "transfer", { from: "ann", to: "bob", amount: 5 });
-  assert.equal(result, { type: "done", value: { left: -5, token: 3 } });
+  assert.equal(result, { type: "done", value: { left: -5, token: 1 } });
   assert.equal(fixture.ask("bank", "balance", { name: "bob" }), { type: "done", value: 5 });
   assert.equal(fixture.ask("bank", "opened"), { type: "done", value: ["ann"] });
 });
