@@ -11,16 +11,23 @@ import { isLeaf, isObject, type PlainObject } from "../platform/codec/plain-valu
 
 /** An object or array without its content. */
 const OBJECT_BYTES = 48;
-/** A property or an element. It includes a number, so that no number is larger than another. */
-const SLOT_BYTES = 16;
+/** These include a number, so that no number is larger than another. */
+const ELEMENT_BYTES = 16;
+const PROPERTY_BYTES = 20;
 /** A Map or Set with its first hash table. */
 const COLLECTION_BYTES = 192;
 /** An entry of a hash table that is two thirds full. */
 const ENTRY_BYTES = 48;
 /** A typed array and its buffer, without the bytes. */
 export const BINARY_BYTES = 224;
-/** An object with more properties is probably a dictionary, which does not share its keys with other objects. */
+/** Objects share the keys that a program names. Keys from data, such as ids, are many or look different. */
 const SHARED_KEYS_MAX = 16;
+const SHARED_KEY = /^[A-Za-z_]{1,32}$/;
+/** A key that is not shared, in a hash table, or with a hidden class of its own. */
+const DICTIONARY_KEY_BYTES = 72;
+const OWN_KEY_BYTES = 160;
+/** Up to this length, a loop is faster than a regular expression. */
+const SHORT_TEXT_MAX = 24;
 /** The size of a container is remembered if measuring it takes this many steps. */
 const STEPS_MAX = 64;
 
@@ -30,7 +37,11 @@ const knownSizes = new WeakMap<object, number>();
 let steps = 0;
 
 /** Engines store a text in one byte for each character, unless it has one that needs two. */
-export const isTwoByteText = (text: string): boolean => /[\u0100-\uffff]/.test(text);
+export function isTwoByteText(text: string): boolean {
+  if (text.length > SHORT_TEXT_MAX) return /[\u0100-\uffff]/.test(text);
+  for (let i = 0; i < text.length; i++) if (text.charCodeAt(i) > 0xff) return true;
+  return false;
+}
 
 export const sizeOfText = (text: string, isTwoByte = isTwoByteText(text)): number =>
   16 + 8 * Math.ceil(text.length / (isTwoByte ? 4 : 8));
@@ -61,12 +72,15 @@ export function shallowSizeOf(value: unknown): number {
   if (typeof value === "string") return sizeOfText(value);
   if (typeof value === "bigint") return sizeOfText(value.toString(32));
   if (!isObject(value)) return 0;
-  if (Array.isArray(value)) return OBJECT_BYTES + SLOT_BYTES * value.length;
+  if (Array.isArray(value)) return OBJECT_BYTES + ELEMENT_BYTES * value.length;
   if (value instanceof Map || value instanceof Set) return COLLECTION_BYTES;
   if (isLeaf(value)) return "byteLength" in value ? BINARY_BYTES + value.byteLength : 2 * OBJECT_BYTES;
   const keys = Object.keys(value);
   let size = OBJECT_BYTES;
-  for (const key of keys) size += keys.length > SHARED_KEYS_MAX ? sizeOfKey(key) : SLOT_BYTES + key.length;
+  for (const key of keys) {
+    if (keys.length > SHARED_KEYS_MAX) size += DICTIONARY_KEY_BYTES + sizeOfText(key);
+    else size += SHARED_KEY.test(key) ? PROPERTY_BYTES : OWN_KEY_BYTES + sizeOfText(key);
+  }
   return size;
 }
 

@@ -23,11 +23,14 @@ const isIndex = (key: string): boolean => Number(key) < ARRAY_LENGTH_MAX && Stri
 
 /** Returns the change of the size by added and deleted properties, without the values that were added or replaced. */
 function growthOfProperties(before: PlainObject, after: PlainObject): number {
-  let growth = shallowSizeOf(after) - shallowSizeOf(before);
-  if (Array.isArray(before) && Array.isArray(after)) {
-    for (let i = after.length; i < before.length; i++) growth -= sizeOf(before[i]);
-  } else for (const key of Object.keys(before)) if (!Object.hasOwn(after, key)) growth -= sizeOf(before[key]);
-  return growth;
+  let deleted: unknown[];
+  if (Array.isArray(before) && Array.isArray(after)) deleted = before.slice(after.length);
+  else {
+    const keys = Object.keys(before);
+    deleted = keys.filter((key) => !Object.hasOwn(after, key)).map((key) => before[key]);
+    if (deleted.length === 0 && Object.keys(after).length === keys.length) return 0;
+  }
+  return deleted.reduce<number>((sum, value) => sum - sizeOf(value), shallowSizeOf(after) - shallowSizeOf(before));
 }
 
 export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {

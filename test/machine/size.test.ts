@@ -1,0 +1,105 @@
+/** The estimated size of a state is near the memory that it takes. */
+// Needs its own process: it measures the heap.
+
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
+import * as assert from "uvu/assert";
+import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
+import { encodeCommand, type Value } from "../../src/features/key-value/payloads.ts";
+import { CACHES, ONCE } from "../../src/features/key-value/spaces.ts";
+import { RECIPES } from "../../src/features/machines.ts";
+import { queues } from "../../src/features/queue/machine.ts";
+import { Machines, machine, Replica } from "../../src/machine/index.ts";
+import type { AnyMachine } from "../../src/machine/typed/definition.ts";
+import { encodePayload } from "../../src/transport/protocol/entry.ts";
+import { encodeCall } from "../../src/transport/protocol/machine-calls.ts";
+import { fromDisk } from "../support/pieces.ts";
+import { suite } from "../support/suite.ts";
+
+const test = suite("size of the state");
+
+const STATE_BYTES = 4 * 1024 * 1024;
+const BATCH = 20;
+const NO_HISTORY = { countMax: 0, bytesMax: 0 };
+
+const things = machine({
+  name: "things",
+  version: 1,
+  state: () => new Map<string, unknown>(),
+  commands: { set: (state, [id, value]: [string, unknown]) => void state.set(id, value) },
+});
+
+const call = (definition: AnyMachine, name: string, args: unknown): Uint8Array =>
+  encodeCall(definition, { type: "command", name, args });
+const put = (key: string, value: Value, expiry?: number, space?: string): Uint8Array =>
+  encodeCommand({ op: "put", key, value, expiry }, space);
+const push = (i: number, delayMs: number): Uint8Array => {
+  const job = { id: `${i}`.padStart(21, "x"), item: new Uint8Array(20), delayMs };
+  return call(queues, "push", { queue: "mail", ...job, itemsMax: 1e6, bytesMax: 1e9 });
+};
+const thing = (i: number, value: unknown): Uint8Array => call(things, "set", [`id ${i}`, value]);
+const savedActor = (i: number) => ({
+  version: 1,
+  state: new Uint8Array(30),
+  timers: [],
+  revision: 1,
+  saveId: 2 ** 40 + i,
+});
+
+/** Each returns the command that adds an item. */
+const FLOODS: Readonly<Record<string, (i: number) => Uint8Array>> = {
+  "tiny keys": (i) => put(`k${i}`, `${i}`),
+  "large values": (i) => put(`k${i}`, `${i}`.padEnd(20_000, "x")),
+  "two-byte texts": (i) => put(`k${i}`, `${i}`.padEnd(500, "€")),
+  "accented texts": (i) => put(`k${i}`, `${i}`.padEnd(500, "é")),
+  "binary values": (i) => put(`k${i}`, new Uint8Array(10)),
+  "expiring keys": (i) => put(`k${i}`, `${i}`, 1e9),
+  "cached keys": (i) => put(`keyv\0k${i}`, `${i}`, 1e9, CACHES),
+  "names of a space": (i) => put(`job ${i}\0`, "done", 1e9, ONCE),
+  jobs: (i) => push(i, 0),
+  "delayed jobs": (i) => push(i, 1e9),
+  "saved actors": (i) => thing(i, savedActor(i)),
+  "small objects": (i) => thing(i, { name: `user ${i}`, age: 30, tags: ["a", "b"], at: { x: i + 0.5, y: 1 } }),
+  "small Maps and Sets": (i) => thing(i, new Map([["a", new Set([i])]])),
+  dictionaries: (i) => thing(i, Object.fromEntries(Array.from({ length: 40 }, (_, k) => [`key ${i} ${k}`, k]))),
+  "objects with keys of their own": (i) => thing(i, { [`user ${i}`]: 1, [`group ${i}`]: 2 }),
+};
+
+setFlagsFromString("--expose-gc");
+const collectGarbage: () => void = runInNewContext("gc");
+
+function getMemory(): number {
+  collectGarbage();
+  const { heapUsed, arrayBuffers } = process.memoryUsage();
+  return heapUsed + arrayBuffers;
+}
+
+function newReplica(): { readonly replica: Replica; getBytes(): number } {
+  const machines = new Machines(new KeyValueMachine(NO_HISTORY), [...RECIPES, things], { checkDeterminism: false });
+  const replica = new Replica(machines, (_, error) => assert.unreachable(error));
+  return { replica, getBytes: () => replica.stateBytes + machines.cacheBytes };
+}
+
+for (const [name, commandOf] of Object.entries(FLOODS)) {
+  test.slow(`${name} take about as much memory as estimated, also after a snapshot`, async () => {
+    const [first, second] = [newReplica(), newReplica()];
+    const { replica } = first;
+    const apply = (payload: Parameters<typeof encodePayload>[0]): unknown =>
+      replica.apply(replica.appliedIndex + 1, encodePayload(payload));
+    apply({ type: "open-session" });
+    for (const { name } of [queues, things]) apply({ type: "activate", name, version: 1 });
+    const start = getMemory();
+    for (let at = 1; first.getBytes() < STATE_BYTES; at += BATCH) {
+      const commands = Array.from({ length: BATCH }, (_, i) => commandOf(at + i));
+      apply({ type: "commands", session: 1, floor: at, first: at, commands });
+    }
+    const filled = getMemory();
+    await second.replica.restore(replica.appliedIndex, fromDisk(replica.snapshot().pieces));
+    const ratios = [filled - start, getMemory() - filled].map((bytes) => bytes / first.getBytes());
+    assert.is(second.getBytes(), first.getBytes());
+    test.note([`${name}: memory / estimate ${ratios.map((ratio) => ratio.toFixed(2)).join(", after a snapshot ")}`]);
+    assert.ok(Math.max(...ratios) > 0.5 && Math.max(...ratios) < 1.4);
+  });
+}
+
+test.run();
