@@ -52,8 +52,7 @@ export class ChangeFeed<Change extends FeedChange> {
   #first = 0;
   /** The bytes of all changes, with those that were dropped. */
   #addedBytes = 0;
-  /** The memory of the changes that are kept, beside their bytes. */
-  #overheadBytes = 0;
+  #memoryBytes = 0;
   /** The last argument of `trim`. Only for watches, because snapshots do not have it. */
   #memoryBytesMax = Number.POSITIVE_INFINITY;
   /** For exact matches: the last revision of each key that still has changes. */
@@ -90,7 +89,7 @@ export class ChangeFeed<Change extends FeedChange> {
 
   /** The estimated memory of the changes that are kept. */
   get memoryBytes(): number {
-    return this.bytes + this.#overheadBytes;
+    return this.#memoryBytes;
   }
 
   /** True if the last transaction has all of its changes. */
@@ -103,12 +102,12 @@ export class ChangeFeed<Change extends FeedChange> {
     if (change.revision !== this.#lastRevision + 1) {
       throw new RangeError(`expected the change with revision ${this.#lastRevision + 1}, not ${change.revision}`);
     }
-    const { bytesOf } = this.#options;
+    const bytes = this.#options.bytesOf(change);
     this.#lastRevision = change.revision;
     this.#changes.push(change);
     this.#offsets.push(this.#addedBytes);
-    this.#addedBytes += bytesOf(change);
-    this.#overheadBytes += overheadOf(change);
+    this.#addedBytes += bytes;
+    this.#memoryBytes += bytes + overheadOf(change);
     this.#lastOfKey?.set(change.key, change.revision);
     this.#dropBeyond(Number.POSITIVE_INFINITY);
   }
@@ -116,7 +115,7 @@ export class ChangeFeed<Change extends FeedChange> {
   /** Drops the oldest changes until the others fit into the memory that the quota leaves for them. */
   trim(memoryBytesMax: number): void {
     this.#memoryBytesMax = memoryBytesMax;
-    this.#dropBeyond(memoryBytesMax);
+    if (this.#memoryBytes > memoryBytesMax) this.#dropBeyond(memoryBytesMax);
   }
 
   /** Returns a copy of the changes, oldest first. */
@@ -190,7 +189,7 @@ export class ChangeFeed<Change extends FeedChange> {
     const oldest = this.#changes[this.#first];
     this.#changes[this.#first++] = undefined;
     this.#isCut = oldest?.more === true;
-    if (oldest !== undefined) this.#overheadBytes -= overheadOf(oldest);
+    if (oldest !== undefined) this.#memoryBytes -= this.#options.bytesOf(oldest) + overheadOf(oldest);
     if (oldest !== undefined && this.#lastOfKey?.get(oldest.key) === oldest.revision)
       this.#lastOfKey.delete(oldest.key);
     // Copies the arrays so rarely that each change is moved only once on average.

@@ -52,7 +52,7 @@ export interface StateMachine {
   /** @internal The memory that evicting all caches would free, with that of their timers. */
   readonly cacheBytes?: number;
   /** @internal Drops old changes, and evicts from caches, until they fit. Called after every entry. */
-  trim?(room: Room, getContext: () => ApplyContext): void;
+  trim?(room: Room, getContext: (machine: string) => ApplyContext): void;
   /** Applies one command and returns its result. Must not throw: return a result that describes the error instead. */
   apply(command: Uint8Array, context: ApplyContext): Uint8Array;
   /**

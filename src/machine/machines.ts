@@ -112,9 +112,10 @@ export class Machines implements StateMachine {
     return bytes;
   }
 
-  trim(room: Room, getContext: () => ApplyContext): void {
-    this.#root.trim?.(room, () => contextFor("", getContext()));
-    for (const [name, machine] of this.#active) machine.trim?.(room, () => contextFor(name, getContext()));
+  trim(room: Room, getContext: (machine: string) => ApplyContext): void {
+    const contextOf = (name: string): ApplyContext => contextFor(name, getContext(name));
+    this.#root.trim?.(room, contextOf);
+    for (const machine of this.#active.values()) machine.trim?.(room, contextOf);
   }
 
   apply(command: Uint8Array, context: ApplyContext): Uint8Array {

@@ -183,7 +183,8 @@ export class ReplicaQuota implements Quota {
   /** @throws OverQuota */
   admit(growth: number, ownBytes: number, claim: Claim = ROOT): void {
     const { machine, share, usesReserve } = claim;
-    const [timers, attachments] = [this.#usage.timers(), this.#usage.attachments()];
+    const timers = this.#usage.timers();
+    const attachments = this.#usage.attachments();
     const bytes = growth + timers.growthOf(machine, claim.timers) + attachments.growthOf(machine, claim.attachments);
     if (bytes <= 0) return;
     const machineBytes = ownBytes + timers.bytesOf(machine) + attachments.bytesOf(machine);

@@ -37,6 +37,7 @@ import {
   dueAfter,
   entryValueBytes,
   holds,
+  type PlanContext,
   planWrite,
   quoteKey,
   rememberValueBytes,
@@ -49,7 +50,7 @@ import {
 } from "./plan.ts";
 import { SEPARATOR } from "./spaces.ts";
 import { copyValue, emptyState, type KeyValueState, newFeed, StateReader, writeSnapshot } from "./state.ts";
-import type { SpaceKind } from "./usage.ts";
+import type { Replacement, SpaceKind } from "./usage.ts";
 
 /** Finding and deleting a key takes as long as copying this many bytes. */
 const FOUND_KEY_BYTES = 128;
@@ -79,12 +80,6 @@ export interface Space extends SpaceKind {
   readonly update?: Update;
 }
 
-/** The entries of a key before and after a write. Undefined if the key does not exist. */
-interface Replacement extends Pick<Write, "key" | "expiry"> {
-  readonly before: StoredEntry | undefined;
-  readonly after: StoredEntry | undefined;
-}
-
 export class KeyValueMachine implements NamedMachine {
   readonly readsTargets = true;
   readonly version = 1;
@@ -110,11 +105,11 @@ export class KeyValueMachine implements NamedMachine {
     return this.#state.usage.cacheBytes;
   }
 
-  trim({ historyBytes, cacheBytes }: Room, getContext: () => ApplyContext): void {
+  trim({ historyBytes, cacheBytes }: Room, getContext: (machine: string) => ApplyContext): void {
     const { usage, changes } = this.#state;
     changes.trim(historyBytes);
     if (usage.cacheBytes <= cacheBytes) return;
-    const context = getContext();
+    const context = getContext(this.#space.name);
     for (let left = EVICTED_MAX; left > 0 && usage.cacheBytes > cacheBytes; left--) {
       const entry = usage.oldestCached;
       if (entry === undefined) return;
@@ -255,75 +250,58 @@ export class KeyValueMachine implements NamedMachine {
     return undefined;
   }
 
-  /** Makes a single change. @returns the revision */
+  /** Makes a single change, if the quota has room. @returns the revision */
   #put(write: Write, present: StoredEntry | undefined, context: ApplyContext): number {
-    this.#write([this.#prepare(write, present, context, 0)], context);
+    const replacement = this.#prepare(write, present, context);
+    this.#admit(replacement.growth, write.key, context);
+    this.#replace(replacement, write.expiry, context);
     return this.#revision;
   }
 
+  /** Makes all changes of a transaction, or none. Their growth counts for the name of the key that grows most. */
+  #putAll(writes: readonly Write[], entries: PlanContext["entries"], context: ApplyContext): void {
+    const replacements = writes.map((write, i) => this.#prepare(write, entries.get(write.key), context, i));
+    const growth = replacements.reduce((sum, one) => sum + one.growth, 0);
+    this.#admit(growth, replacements.toSorted((a, b) => b.growth - a.growth)[0]?.key ?? "", context);
+    for (const [i, one] of replacements.entries())
+      this.#replace(one, writes[i]?.expiry, context, i + 1 < writes.length);
+  }
+
+  #delete(entry: StoredEntry, context: ApplyContext): void {
+    this.#replace(this.#state.usage.measure(entry.key, entry, undefined), undefined, context);
+  }
+
   /** @param position the number of changes that come before it in its transaction */
-  #prepare(write: Write, before: StoredEntry | undefined, { elapsedMs }: ApplyContext, position: number): Replacement {
+  #prepare(write: Write, present: StoredEntry | undefined, { elapsedMs }: ApplyContext, position = 0): Replacement {
     const { key, value, expiry, bytes, isTwoByte } = write;
-    if (value === null) return { key, before, after: undefined, expiry };
+    if (value === null) return this.#state.usage.measure(key, present, undefined);
     const revision = this.#revision + 1 + position;
-    const due = dueAfter(expiry, before, elapsedMs);
+    const due = dueAfter(expiry, present, elapsedMs);
     // An entry without an expiry is stored as its change, too, to save memory.
     const put = { type: "put", key, value: copyValue(value), revision } as const;
-    const after = due === undefined ? put : { key, value: put.value, revision, due };
-    if (bytes !== undefined) rememberValueBytes(after, bytes, isTwoByte);
-    return { key, before, after, expiry };
+    const entry = due === undefined ? put : { key, value: put.value, revision, due };
+    if (bytes !== undefined) rememberValueBytes(entry, bytes, isTwoByte);
+    return this.#state.usage.measure(key, present, entry);
   }
 
-  /** Makes all changes, or none if the quota has no room for them. */
-  #write(replacements: readonly Replacement[], context: ApplyContext): void {
-    if (this.#space.isCache !== true) this.#admit(replacements, context);
-    let left = replacements.length;
-    for (const { before, after, expiry } of replacements) {
-      const more = --left > 0;
-      if (after !== undefined) this.#set(after, before, expiry, context, more);
-      else if (before !== undefined) this.#delete(before, context, more);
-    }
-  }
-
-  /** The growth counts for the name of the key that grows most. The features, unlike users, may use the reserve. */
-  #admit(replacements: readonly Replacement[], { quota }: ApplyContext): void {
+  /** The spaces of features, unlike the users' store, may use the reserve. */
+  #admit(growth: number, key: string, { quota }: ApplyContext): void {
+    const { name: machine, isCache } = this.#space;
+    if (growth <= 0 || isCache === true) return;
     const { usage } = this.#state;
-    let growth = 0;
-    let largest = { key: "", bytes: 0 };
-    for (const { key, before, after } of replacements) {
-      const bytes = usage.sizeOf(after) - usage.sizeOf(before);
-      growth += bytes;
-      if (bytes > largest.bytes) largest = { key, bytes };
-    }
-    if (growth <= 0) return;
-    const { name: machine } = this.#space;
-    quota.admit(growth, usage.bytes, { machine, share: () => usage.shareOf(largest.key), usesReserve: machine !== "" });
+    quota.admit(growth, usage.bytes, { machine, share: () => usage.shareOf(key), usesReserve: machine !== "" });
   }
 
   /** @param more true if the next change is part of the same transaction */
-  #set(
-    entry: StoredEntry | (StoredEntry & Change),
-    present: StoredEntry | undefined,
-    expiry: Write["expiry"],
-    context: ApplyContext,
-    more: boolean,
-  ): void {
-    const { key, value, revision, due } = entry;
-    if (present !== undefined && present.due !== due) cancelExpiry(present, context);
+  #replace(replacement: Replacement, expiry: Write["expiry"], context: ApplyContext, more = false): void {
+    const { key, before, after } = replacement;
+    if (before !== undefined && before.due !== after?.due) cancelExpiry(before, context);
     if (expiry === "lease") context.attachments.attach(key);
-    else if (typeof expiry === "number" && present?.due !== due) context.timers.set(key, expiry);
-    this.#entries.set(key, entry);
-    this.#state.usage.add(entry);
-    if (present !== undefined) this.#state.usage.remove(present);
-    this.#record("type" in entry ? entry : { type: "put", key, value, revision }, more);
-  }
-
-  #delete(entry: StoredEntry, context: ApplyContext, more = false): void {
-    const { key } = entry;
-    cancelExpiry(entry, context);
-    this.#entries.delete(key);
-    this.#state.usage.remove(entry);
-    this.#record({ type: "delete", key, revision: this.#revision + 1 }, more);
+    else if (typeof expiry === "number" && before?.due !== after?.due) context.timers.set(key, expiry);
+    if (after === undefined) this.#entries.delete(key);
+    else this.#entries.set(key, after);
+    this.#state.usage.record(replacement);
+    this.#record(after === undefined ? { type: "delete", key, revision: this.#revision + 1 } : toPut(after), more);
   }
 
   #record(change: Change, more: boolean): void {
@@ -359,10 +337,7 @@ export class KeyValueMachine implements NamedMachine {
     const plan = new TransactionPlan(command, before);
     const outcome = plan.run();
     if ("code" in outcome) return encodeRejected(outcome);
-    this.#write(
-      plan.writes.map((write, i) => this.#prepare(write, entries.get(write.key), context, i)),
-      context,
-    );
+    this.#putAll(plan.writes, entries, context);
     return encodeTransactionOutcome(outcome);
   }
 
@@ -415,6 +390,9 @@ export class KeyValueMachine implements NamedMachine {
  */
 const isExpired = ({ due }: StoredEntry, { elapsedMs }: Pick<ApplyContext, "elapsedMs">): boolean =>
   typeof due === "number" && due < elapsedMs;
+
+const toPut = (entry: StoredEntry | (StoredEntry & Change)): Change =>
+  "type" in entry ? entry : { type: "put", key: entry.key, value: entry.value, revision: entry.revision };
 
 function cancelExpiry({ key, due }: StoredEntry, context: ApplyContext): void {
   if (due === "lease") context.attachments.detach(key);

@@ -106,7 +106,7 @@ function readEntries(reader: ByteReader, state: KeyValueState): void {
   while (reader.remaining > 0) {
     const entry = readEntry(reader);
     state.entries.set(entry.key, entry);
-    state.usage.add(entry);
+    state.usage.record(state.usage.measure(entry.key, undefined, entry));
   }
 }
 

@@ -21,6 +21,16 @@ export interface SpaceKind {
   readonly isCache?: boolean;
 }
 
+/** The entries of a key before and after a change. */
+export interface Replacement {
+  readonly key: string;
+  readonly before: StoredEntry | undefined;
+  readonly after: StoredEntry | undefined;
+  /** The change of the size, and the part of it that belongs to a timer or attachment. */
+  readonly growth: number;
+  readonly expiryGrowth: number;
+}
+
 interface Name extends Share {
   bytes: number;
   /** In a cache: the entries by their revision. */
@@ -58,9 +68,14 @@ export class SpaceUsage {
     return entries?.get(entries.minKey() ?? 0);
   }
 
-  /** Returns the size of an entry with its timer or attachment; 0 if there is none. */
-  sizeOf(entry: StoredEntry | undefined): number {
-    return entry === undefined ? 0 : this.#ownSizeOf(entry) + this.#expirySizeOf(entry);
+  /** Measures a change of a key. An entry is undefined if the key does not exist. */
+  measure(key: string, before: StoredEntry | undefined, after: StoredEntry | undefined): Replacement {
+    const added = Number(after !== undefined) - Number(before !== undefined);
+    const expiring = Number(after?.due !== undefined) - Number(before?.due !== undefined);
+    const keyBytes = added === 0 ? 0 : ENTRY_BYTES + (this.#caches === null ? 0 : CACHE_ENTRY_BYTES) + sizeOfText(key);
+    const expiryGrowth = expiring === 0 ? 0 : expiring * sizeOfDeferred(this.#space.name + COLON + key);
+    const growth = added * keyBytes + sizeOfValue(after) - sizeOfValue(before) + expiryGrowth;
+    return { key, before, after, growth, expiryGrowth };
   }
 
   /** Returns the name that a key belongs to; null in the users' store. */
@@ -70,21 +85,13 @@ export class SpaceUsage {
     return this.#names.get(name) ?? { name, bytes: 0 };
   }
 
-  add(entry: StoredEntry): void {
-    this.#count(entry, 1)?.entries?.set(entry.revision, entry);
-  }
-
-  remove(entry: StoredEntry): void {
-    this.#count(entry, -1)?.entries?.delete(entry.revision);
-  }
-
-  #count(entry: StoredEntry, sign: 1 | -1): Name | null {
-    const bytes = sign * this.#ownSizeOf(entry);
-    this.#bytes += bytes;
-    if (this.#names === null) return null;
-    const expiryBytes = sign * this.#expirySizeOf(entry);
-    this.#expiryBytes += expiryBytes;
-    return this.#resize(this.#names, nameOf(entry.key), bytes + expiryBytes);
+  /** Counts a change that was made. */
+  record({ key, before, after, growth, expiryGrowth }: Replacement): void {
+    this.#bytes += growth - expiryGrowth;
+    this.#expiryBytes += expiryGrowth;
+    const entries = this.#names === null ? null : this.#resize(this.#names, nameOf(key), growth).entries;
+    if (before !== undefined) entries?.delete(before.revision);
+    if (after !== undefined) entries?.set(after.revision, after);
   }
 
   #resize(names: Map<string, Name>, text: string, growth: number): Name {
@@ -101,17 +108,12 @@ export class SpaceUsage {
     this.#bytes += (names.size - countBefore) * (NAME_BYTES + (caches === null ? 0 : CACHE_BYTES));
     return name;
   }
+}
 
-  #ownSizeOf(entry: StoredEntry): number {
-    const { key, value } = entry;
-    const valueBytes =
-      typeof value === "string" ? sizeOfText(value, hasTwoByteText(entry)) : BINARY_BYTES + value.byteLength;
-    return ENTRY_BYTES + (this.#caches === null ? 0 : CACHE_ENTRY_BYTES) + sizeOfText(key) + valueBytes;
-  }
-
-  #expirySizeOf({ key, due }: StoredEntry): number {
-    return due === undefined ? 0 : sizeOfDeferred(this.#space.name + COLON + key);
-  }
+function sizeOfValue(entry: StoredEntry | undefined): number {
+  if (entry === undefined) return 0;
+  const { value } = entry;
+  return typeof value === "string" ? sizeOfText(value, hasTwoByteText(entry)) : BINARY_BYTES + value.byteLength;
 }
 
 const compareNames = (a: Name, b: Name): number =>

@@ -65,7 +65,7 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
   };
   return overrideMachine(machine, {
     trim: (room, getContext) => {
-      const context = getContext();
+      const context = getContext("");
       const { index, quota } = context;
       if (Number.isFinite(quota.bytes)) beforeCommand(index);
       const before = machine.bytes;

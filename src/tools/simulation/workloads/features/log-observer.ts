@@ -96,8 +96,8 @@ export class LogObserver {
       },
       // Evicting a key clears its timer.
       trim: (room, getContext) =>
-        machines.trim?.(room, () => {
-          const context = getContext();
+        machines.trim?.(room, (machine) => {
+          const context = getContext(machine);
           return this.#isNew(context) ? this.#observeTimers(context) : context;
         }),
       fire: (id, data, context) => {
