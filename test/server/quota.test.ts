@@ -153,7 +153,23 @@ test.virtual(
   }),
 );
 
-test.virtual(
+test.virtual.slow(
+  "a worker waits while the reserve is used up, and then finishes all jobs",
+  withHosts(async (hosts) => {
+    const queue = (await startOne(hosts)).queue("mail", { visibleMs: 600_000 });
+    await many(300, (i) => queue.push(i));
+    const { count } = await flood(() => queue.push(LARGE, { priority: 1 }));
+    let [started, done] = [0, 0];
+    const gate = Promise.withResolvers<void>();
+    await using _worker = queue.work(() => ++started && gate.promise.then(() => done++), { concurrency: 300 });
+    await new Promise((resolve) => setTimeout(resolve, 1_000));
+    assert.ok(started > 0 && started < 300, `${started}`);
+    gate.resolve();
+    await eventually("all jobs", () => done === 300 + count);
+  }),
+);
+
+test.virtual.slow(
   "timers count for their machine, and one that grows without end is delayed until there is room",
   withHosts(async (hosts) => {
     const client = await startOne(hosts);

@@ -13,7 +13,7 @@ import {
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
-import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 import { checkOptions, rejectInvalid } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { isAborted } from "../../platform/runtime/abort.ts";
@@ -174,7 +174,8 @@ export class WorkQueue<T> implements Queue<T> {
       for (let lateToken = 0; ; ) {
         const requestedMs = environment.clock.nowMs();
         openJobs.takers.set(taker, null);
-        const { job, revision } = await translateRejections(this.#machine.take(request, { lease, signal: ended }));
+        const taking = this.#machine.take(request, { lease, signal: ended }).catch(waitForRoom);
+        const { job, revision } = await translateRejections(taking);
         if (!openJobs.takers.has(taker)) throw closedError();
         if (job === null) {
           openJobs.takers.delete(taker);
@@ -311,4 +312,9 @@ export class WorkQueue<T> implements Queue<T> {
   get #machine(): ClientOf<typeof queues> {
     return this.#client.machine();
   }
+}
+
+/** Lets a taker try again if even the reserve of the quota is used up: jobs that end make room. */
+function waitForRoom(error: unknown): never {
+  throw hasCode(error, "QUOTA_EXCEEDED") ? new ConclaveError("BUSY", error.message, { cause: error }) : error;
 }
