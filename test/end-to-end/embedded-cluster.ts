@@ -17,9 +17,9 @@ export class Program extends Running {
   readonly name: string;
   #calls = 0;
 
-  constructor(name: string, file: string, settings: object) {
+  constructor(name: string, file: string, settings: object, env: Readonly<Record<string, string>> = {}) {
     const [runtime, args] = command(path.join(import.meta.dirname, "programs", file));
-    super(runtime, [...args, JSON.stringify(settings)]);
+    super(runtime, [...args, JSON.stringify(settings)], env);
     this.name = name;
     this.child.stdin?.on("error", () => {}); // The program may have ended.
   }
@@ -73,8 +73,8 @@ export class EmbeddedCluster {
     return new EmbeddedCluster(await freePorts(nodes + 1), settings);
   }
 
-  startProgram(name: string, file: string, settings: object): Program {
-    const program = new Program(name, file, settings);
+  startProgram(name: string, file: string, settings: object, env: Readonly<Record<string, string>> = {}): Program {
+    const program = new Program(name, file, settings, env);
     this.#programs.add(program);
     return program;
   }

@@ -8,8 +8,10 @@ import { resourceLimits } from "node:worker_threads";
 const MiB = 1024 * 1024;
 /** The memory of a process beside its long-lived objects: the runtime, compiled code, buffers and new objects. */
 const RUNTIME_BYTES = 128 * MiB;
-/** The part of V8's heap limit that holds only new objects. V8 does not report it: it is 48 to 192 MiB. */
-const YOUNG_GENERATION_BYTES = 96 * MiB;
+/** V8's heap limit includes the space for new objects, which it does not report. By default, that is below this share. */
+const YOUNG_SHARE = 1 / 8;
+/** That space does not shrink with a flag that lowers the limit, and Deno does not show its flags. */
+const DENO_YOUNG_BYTES = 96 * MiB;
 
 interface DenoGlobal {
   readonly permissions: { querySync(permission: object): { readonly state: string } };
@@ -22,8 +24,10 @@ export const getMemoryLimit = (): number => Math.max(0, Math.min(getHeapLimit(),
 
 function getHeapLimit(): number {
   if (Bun !== undefined) return Number.POSITIVE_INFINITY; // Its heap has no limit.
-  const configuredMb = Deno === undefined ? getOldSpaceMb() : undefined;
-  return configuredMb === undefined ? getHeapStatistics().heap_size_limit - YOUNG_GENERATION_BYTES : configuredMb * MiB;
+  const { heap_size_limit: limit } = getHeapStatistics();
+  if (Deno !== undefined) return limit - DENO_YOUNG_BYTES;
+  const configuredMb = getOldSpaceMb();
+  return configuredMb === undefined ? limit * (1 - YOUNG_SHARE) : configuredMb * MiB;
 }
 
 /** Returns the limit with which Node was started. The last flag counts, and it also applies to worker threads. */

@@ -1,0 +1,76 @@
+/** A program with an embedded node, which fills the cluster with one kind of data. */
+
+import { keyvStore } from "../../../src/adapters/keyv.ts";
+import { actor, join, machine } from "../../../src/index.ts";
+import { codeOf, fail, readSettings, report, serveCalls } from "./common.ts";
+
+const CALLERS = 64;
+/** The calls of a flood that is never rejected. */
+const CACHED_COUNT = 10_000;
+
+const people = machine({
+  name: "people",
+  version: 1,
+  state: () => new Map<number, object>(),
+  commands: { add: (state, id: number) => void state.set(id, { name: `user ${id}`, tags: ["a"], at: { x: id / 3 } }) },
+});
+
+const page = actor({
+  name: "page",
+  state: () => ({ text: "" }),
+  idleAfterMs: 500,
+  methods: {
+    write({ state }, text: string) {
+      state.text = text;
+    },
+  },
+});
+
+const options = readSettings<{ id: string; peers: Record<string, string>; dataDir: string }>();
+const program = { machines: [people], actors: [page] };
+const node = await join({ ...options, ...program, onEvent: (event) => report(event.type) }).catch(fail);
+const { client } = node;
+const LONG = { timeoutMs: 60_000 };
+
+const FLOODS = {
+  "large values": (i: number) => client.put(`k${i}`, `${i}`.padEnd(20_000, "x"), LONG),
+  "tiny keys": (i: number) => client.put(`k${i}`, "", LONG),
+  "two-byte texts": (i: number) => client.put(`k${i}`, `${i}`.padEnd(2_000, "€"), LONG),
+  jobs: (i: number) => client.queue("mail").push(i, { delayMs: i % 2 === 0 ? 0 : 1e9, ...LONG }),
+  actors: (i: number) => client.actor(page, `${i}`).write("text"),
+  "small objects": (i: number) => client.machine(people).add(i, LONG),
+  "cached values": (i: number) => keyvStore(client).set(`k${i}`, `${i}`.padEnd(10_000, "x")),
+};
+
+export type Flood = keyof typeof FLOODS;
+
+export interface Flooded {
+  /** The first item that was not added. */
+  readonly end: number;
+  /** The code of the first error. */
+  readonly code: string | null;
+}
+
+serveCalls({
+  status: () => node.status(),
+  clear: () => client.deletePrefix("k1", LONG),
+
+  /** Adds or overwrites items until a call fails, or up to `to`. */
+  async flood({ kind, from, to }: { kind: Flood; from: number; to?: number }): Promise<Flooded> {
+    let next = from;
+    let result: Flooded = {
+      end: to ?? (kind === "cached values" ? from + CACHED_COUNT : Number.MAX_VALUE),
+      code: null,
+    };
+    const call = async (): Promise<void> => {
+      for (let i = next++; i < result.end; i = next++) {
+        await FLOODS[kind](i).catch((error: unknown) => {
+          if (i < result.end) result = { end: i, code: codeOf(error) };
+        });
+      }
+    };
+    await Promise.all(Array.from({ length: CALLERS }, call));
+    return result;
+  },
+});
+report("ready");
