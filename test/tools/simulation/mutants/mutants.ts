@@ -10,6 +10,7 @@ import { LEASE_MUTANTS } from "./lease-mutants.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership-mutants.ts";
 import type { Mutant } from "./mutant.ts";
 import { NODE_MUTANTS } from "./node-mutants.ts";
+import { QUOTA_MUTANTS } from "./quota-mutants.ts";
 import { READ_MUTANTS } from "./read-mutants.ts";
 import { RECIPE_MUTANTS } from "./recipe-mutants.ts";
 import { REPLICATION_MUTANTS } from "./replication-mutants.ts";
@@ -35,6 +36,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...IDENTITY_MUTANTS,
   ...RECIPE_MUTANTS,
   ...DEADLINE_MUTANTS,
+  ...QUOTA_MUTANTS,
   ...LEASE_MUTANTS,
   ...FEATURE_MUTANTS,
   ...RESTORE_MUTANTS,

@@ -7,9 +7,11 @@ import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 
-const QUOTAS_BYTES = [248, 250, 252, 254, 256].map((kib) => kib * 1024);
-const FLOOD_BATCH = 12;
-const VALUE = "x".repeat(200);
+const QUOTAS_BYTES = [124, 125, 126, 127, 128].map((kib) => kib * 1024);
+const FLOOD_BATCH = 4;
+/** Small in a snapshot, unlike a text of the same size in memory. */
+const VALUE = new Uint8Array(8);
+const CACHED = "x".repeat(50);
 const WAIT_MS = 500;
 
 /** Its items are large in memory, and small in snapshots. */
@@ -88,7 +90,7 @@ export const createQuotaWorkload: CreateFeatureWorkload = ({ prng, report, count
       (await worker.client.lock("lock", { signal: abortAfter(worker, WAIT_MS), ttlMs: 1_000 })).release(),
     ({ client, prng }) =>
       keyvStore(client).setMany(
-        Array.from({ length: FLOOD_BATCH }, () => ({ key: `${++created}`, value: VALUE, ttl: prng.pick([0, 2_000]) })),
+        Array.from({ length: FLOOD_BATCH }, () => ({ key: `${++created}`, value: CACHED, ttl: prng.pick([0, 2_000]) })),
       ),
   ];
 

@@ -1,0 +1,89 @@
+/** Mutants of the quota, and of the sizes that it depends on. */
+
+import type { Mutant } from "./mutant.ts";
+
+export const QUOTA_MUTANTS: readonly Mutant[] = [
+  {
+    name: "quota-ignored",
+    rule: "A command that would exceed the quota is rejected.",
+    profile: "calm",
+    features: ["quota"],
+    caughtBy: ["quota-respected"],
+    edits: [
+      {
+        file: "machine/quota.ts",
+        find: "    if (bytes <= 0) return;",
+        replace: "    if (bytes <= Number.MAX_VALUE) return;",
+      },
+    ],
+  },
+  {
+    name: "flood-takes-all-room",
+    rule: "A name that floods leaves room for the others.",
+    profile: "calm",
+    features: ["quota"],
+    caughtBy: ["quota-shared"],
+    edits: [
+      {
+        file: "machine/quota.ts",
+        find: "    if (machineBytes + bytes <= NAME_FACTOR * freeBytes) return null;",
+        replace: "    if (freeBytes >= 0) return null;",
+      },
+    ],
+  },
+  {
+    name: "cache-never-evicts",
+    rule: "Caches give way to other data.",
+    profile: "calm",
+    features: ["quota"],
+    caughtBy: ["quota-respected"],
+    edits: [
+      {
+        file: "features/key-value/machine.ts",
+        find: "    if (usage.cacheBytes <= cacheBytes) return;",
+        replace: "    if (usage.cacheBytes >= 0) return;",
+      },
+    ],
+  },
+  {
+    name: "quota-of-leader",
+    rule: "The quota is that of the smallest member.",
+    profile: "calm",
+    features: ["quota"],
+    caughtBy: ["resources-released"],
+    edits: [
+      {
+        file: "server/quota-keeper.ts",
+        find: "Math.min(...this.#offers.values())",
+        replace: "this.#offers.get(raft.config.id) ?? 0",
+      },
+    ],
+  },
+  {
+    name: "quota-not-restored",
+    rule: "A replica that has read a snapshot rejects the same commands as the others.",
+    profile: "faulty",
+    features: ["quota"],
+    edits: [
+      {
+        file: "machine/replica.ts",
+        find: "      this.#quota.state = quota;\n",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "size-depends-on-history",
+    rule: "The size of a state is the same after a snapshot.",
+    profile: "faulty",
+    features: ["locks"],
+    caughtBy: ["snapshot-exact"],
+    edits: [
+      {
+        file: "machine/typed/draft-map.ts",
+        find: "finalizer.grow(-sizeOfKey(key) - sizeOf(base.get(key)));",
+        replace: "finalizer.grow(-sizeOf(base.get(key)));",
+      },
+    ],
+  },
+];
