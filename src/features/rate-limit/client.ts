@@ -17,7 +17,8 @@ export interface RateLimiter {
    *
    * @param key has a limit of its own, for example the name of a user
    * @param cost an integer up to `limit`; with 0 the call is only checked. Default 1
-   * @throws ConclaveError `INVALID_ARGUMENT` if an argument is out of range
+   * @throws ConclaveError `INVALID_ARGUMENT` if an argument is out of range; `QUOTA_EXCEEDED` for a new key, if
+   * this limiter has used up its share of the cluster's memory
    */
   take(key?: string, cost?: number, options?: CallOptions): Promise<RateLimitResult>;
 }
