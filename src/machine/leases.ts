@@ -31,6 +31,8 @@ const LEASE_BYTES = 384;
 const NO_DATA = new Uint8Array(0);
 
 interface Attachment {
+  /** The lease, the handle and the id, so that the attachments of a lease or handle are adjacent in its order. */
+  readonly key: string;
   readonly id: string;
   readonly data: Uint8Array;
 }
@@ -51,14 +53,13 @@ export class Leases {
     detach: (id) => this.#remove(id),
   };
   /** The memory of the attachments. */
-  readonly sizes = new DeferredSizes((id) => this.#attached.get(this.#keys.get(id) ?? "")?.data);
+  readonly sizes = new DeferredSizes((id) => this.#byId.get(id)?.data);
   readonly #deadlines: Pick<Deadlines, "set" | "clear" | "dueInMs">;
   /** The time to live by the id of the lease. */
   readonly #leases: Tree<string, number> = emptyTree();
-  /** By a key of the lease, the handle and the id, so that those of a lease or handle are adjacent. */
+  /** By key. */
   readonly #attached: Tree<string, Attachment> = emptyTree();
-  /** The keys in `#attached` by id. */
-  readonly #keys = new Map<string, string>();
+  readonly #byId = new Map<string, Attachment>();
   /** The start of the keys of the handle with which the running command was sent. */
   #handle: string | null = null;
   #lastToken = 0;
@@ -198,18 +199,18 @@ export class Leases {
 
   /** Copies the data, because a view would keep its whole entry or piece in memory. */
   #add(handle: string, id: string, data: Uint8Array = NO_DATA): void {
-    const key = handle + id;
-    this.#keys.set(id, key);
+    const attachment = { key: handle + id, id, data: data.byteLength === 0 ? NO_DATA : new Uint8Array(data) };
+    this.#byId.set(id, attachment);
+    this.#attached.set(attachment.key, attachment);
     this.sizes.add(id, sizeOfDeferred(id, data));
-    this.#attached.set(key, { id, data: data.byteLength === 0 ? NO_DATA : new Uint8Array(data) });
   }
 
   #remove(id: string): void {
-    const key = this.#keys.size === 0 ? undefined : this.#keys.get(id);
-    if (key === undefined) return;
-    this.#keys.delete(id);
-    this.sizes.add(id, -sizeOfDeferred(id, this.#attached.get(key)?.data));
-    this.#attached.delete(key);
+    const attachment = this.#byId.size === 0 ? undefined : this.#byId.get(id);
+    if (attachment === undefined) return;
+    this.#byId.delete(id);
+    this.#attached.delete(attachment.key);
+    this.sizes.add(id, -sizeOfDeferred(id, attachment.data));
   }
 }
 

@@ -68,6 +68,7 @@ export const locks = machine({
   version: 1,
   state: (): State => ({ locks: new Map() }),
   key: "name",
+  timerCommands: ["leave"],
   shareOf: ({ locks }, name) => ({ name, parts: [locks.get(name)] }),
   changes: changesOf<LockChange>({ countMax: 65_536 }),
   commands: {
@@ -75,7 +76,7 @@ export const locks = machine({
     acquire(state, request: LockRequest, context): { readonly token: number | null; readonly revision: number } {
       const { name, owner } = request;
       const token = acquire(state, request, context);
-      if (token !== null || request.wait) context.attach(joinNames(name, owner), "release", { name, owner });
+      if (token !== null || request.wait) context.attach(joinNames(name, owner), "leave", { name, owner });
       return { token, revision: context.revision };
     },
 
@@ -93,25 +94,15 @@ export const locks = machine({
       return isHeld;
     },
 
-    /** Releases the lock, or leaves the queue. False if the owner did neither hold it nor wait. */
+    /** Releases a lock of `acquireFor`. False if the owner did not hold it. */
     release(state, { name, owner }: LockOwner, context): boolean {
-      const lock = state.locks.get(name);
-      const held = lock?.holders.get(owner);
-      if (lock === undefined || !(lock.holders.delete(owner) || lock.waiting.delete(owner))) return false;
       context.useReserve();
-      context.detach(joinNames(name, owner));
       context.clearTimer(joinNames(name, owner));
-      if (held !== undefined) context.emit({ type: "released", name, token: held.token }, name);
-      for (const [next, value] of lock.waiting) {
-        if (lock.holders.size >= lock.permits) break;
-        lock.waiting.delete(next);
-        const token = grant(lock, { name, owner: next }, value, context);
-        // On a topic of its own, so that the other waiting clients do not receive it.
-        context.emit({ type: "admitted", token }, joinNames(name, next));
-      }
-      if (lock.holders.size === 0) state.locks.delete(name);
-      return true;
+      return leave(state, { name, owner }, context);
     },
+
+    /** The lease or the time of an owner has ended. */
+    leave: (state, owner: LockOwner, context) => leave(state, owner, context),
 
     /** Changes the value for observers. False if the owner does not hold the lock. */
     update(state, { name, owner, value }: LockOwner & Pick<Holder, "value">, context): boolean {
@@ -159,6 +150,23 @@ function acquire(state: State, { name, owner, permits, value, wait }: LockReques
   return null;
 }
 
+/** Removes an owner, and grants the lock to the next owners in the queue. False if it did neither hold it nor wait. */
+function leave(state: State, { name, owner }: LockOwner, context: Context): boolean {
+  const lock = state.locks.get(name);
+  const held = lock?.holders.get(owner);
+  if (lock === undefined || !(lock.holders.delete(owner) || lock.waiting.delete(owner))) return false;
+  if (held !== undefined) context.emit({ type: "released", name, token: held.token }, name);
+  for (const [next, value] of lock.waiting) {
+    if (lock.holders.size >= lock.permits) break;
+    lock.waiting.delete(next);
+    const token = grant(lock, { name, owner: next }, value, context);
+    // On a topic of its own, so that the other waiting clients do not receive it.
+    context.emit({ type: "admitted", token }, joinNames(name, next));
+  }
+  if (lock.holders.size === 0) state.locks.delete(name);
+  return true;
+}
+
 function newLock(state: State, name: string, permits: number): LockState {
   state.locks.set(name, { permits, holders: new Map(), waiting: new Map() });
   const lock = state.locks.get(name);
@@ -176,5 +184,5 @@ function grant(lock: LockState, { name, owner }: LockOwner, value: unknown, cont
 /** The holder relies on this time, so no clock that is set may shorten it. */
 function releaseLater({ name, owner, ttlMs }: TimedLock, context: Context): void {
   checkTtl(ttlMs);
-  context.setTimer(joinNames(name, owner), ttlMs, "release", { name, owner }, { monotonic: true });
+  context.setTimer(joinNames(name, owner), ttlMs, "leave", { name, owner }, { monotonic: true });
 }

@@ -33,7 +33,10 @@ export type LeaseCommand = { readonly id: string } & (
 const TYPES = ["open", "call", "release", "end", "token"] as const;
 const FIRST_KIND = 16;
 
-export const isLeaseCommand = ({ 0: kind = 0 }: Uint8Array): boolean => TYPES[kind - FIRST_KIND] !== undefined;
+export function isLeaseCommand(bytes: Uint8Array): boolean {
+  const kind = bytes[0] ?? 0;
+  return kind >= FIRST_KIND && kind < FIRST_KIND + TYPES.length;
+}
 
 export function encodeLeaseCommand(command: LeaseCommand): Uint8Array {
   const writer = new ByteWriter(80 + (command.type === "call" ? command.call.byteLength : 0));
@@ -48,7 +51,7 @@ export function encodeLeaseCommand(command: LeaseCommand): Uint8Array {
 export function decodeLeaseCommand(bytes: Uint8Array): LeaseCommand {
   const reader = new ByteReader(bytes);
   const type = TYPES[reader.u8() - FIRST_KIND];
-  const id = reader.shortText();
+  const id = reader.knownText();
   if (type === undefined || !LEASE_ID.test(id)) throw new RangeError("the command of a lease is invalid");
   if (type === "end" || type === "token") return { type, id };
   const number = reader.u53();

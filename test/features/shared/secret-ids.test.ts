@@ -57,6 +57,7 @@ test("queries and changes of queues do not reveal the ids of takers, and only th
 
 test("clients can't call the commands of timers", () => {
   const commands = {
+    "locks.leave": () => new TestMachine(locks).command("leave", { name: "a", owner: "b" }),
     "barriers.leave": () => new TestMachine(barriers).command("leave", { name: "a", owner: "b" }),
     "queues.delayElapsed": () => new TestMachine(queues).command("delayElapsed", { queue: "a", id: "b" }),
     "queues.scheduleDue": () => new TestMachine(queues).command("scheduleDue", { queue: "a", id: "b" }),
