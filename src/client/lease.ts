@@ -1,9 +1,9 @@
 /**
  * A lease of this client in the cluster, and the handles that share it.
  *
- * The client counts the time to live from before it sent the last renewal, and the cluster from when the leader received
- * it. So the signals of the handles are aborted before the cluster ends the lease, unless the client's clock is slower
- * than `CLOCK_DRIFT_MAX` allows.
+ * The client counts the time to live from before it sent the last renewal, and the cluster from when the leader
+ * received it. So the signals of the handles are aborted before the cluster ends the lease, unless the client's clock
+ * is slower than `CLOCK_DRIFT_MAX` allows.
  */
 
 /// <reference lib="esnext.disposable" preserve="true" />
@@ -34,8 +34,8 @@ export interface LeaseBackend {
   /** Ends the lease. Returns false if it has to be called again, because attachments are left. */
   end(id: string): Promise<boolean>;
   /**
-   * Ends the attachments of one handle, and returns like `end`. A backend with this method applies the client's calls in
-   * their order. Without it, each handle has a lease of its own, and its calls wait until that is open.
+   * Ends the attachments of one handle, and returns like `end`. A backend with this method applies the client's calls
+   * in their order. Without it, each handle has a lease of its own, and its calls wait until that is open.
    */
   release?(id: string, handle: number): Promise<boolean>;
 }

@@ -106,9 +106,10 @@ export class Leases {
    * fails, the handle is released, which also undoes calls whose outcome is unknown. If the lease is lost before the
    * attempt has ended, it is repeated with a new one.
    *
-   * @param attempt its signal is aborted with that of the caller, and with that of the handle. If it calls `forget`, its
-   * result counts whether the lease lives or not
-   * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT`; errors of the attempt, except those that `wait` retries
+   * @param attempt its signal is aborted with that of the caller, and with that of the handle. If it calls `forget`,
+   * its result counts whether the lease lives or not
+   * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT`; errors of the attempt, except those that `wait`
+   * retries
    */
   async acquire<T>(
     { ttlMs, signal, wait, what }: AcquireOptions,

@@ -16,8 +16,9 @@ export interface ConnectOptions {
   /** @internal The URL of the node in this process. */
   readonly ownNode?: string;
   /**
-   * A key, from `npx conclave key --client`. In a browser, a token: a function is called for each connection, so that it can get a
-   * new token from your server. Default: the environment variable CONCLAVE_KEY, or the file that CONCLAVE_KEY_FILE names.
+   * A key, from `npx conclave key --client`. In a browser, a token: a function is called for each connection, so that
+   * it can get a new token from your server. Default: the environment variable CONCLAVE_KEY, or the file that
+   * CONCLAVE_KEY_FILE names.
    */
   readonly key?: string | (() => Promise<string>);
   /** For servers with certificates of your own; also the certificate of this client, for mutual TLS. */
@@ -55,7 +56,9 @@ export const CALL_OPTIONS: OptionTypes<CallOptions> = { timeoutMs: "number?", si
 
 /** Options of `lease`. */
 export interface LeaseOptions {
-  /** The time to live: the lease ends this long after its client has failed. From 10 ms to 24 hours; default 10,000 ms. */
+  /**
+   * The time to live: the lease ends this long after its client has failed. From 10 ms to 24 hours; default 10,000 ms.
+   */
   readonly ttlMs?: number;
   /** Cancels the request, with `ABORTED`. */
   readonly signal?: AbortSignal;
@@ -69,14 +72,16 @@ export interface Lease {
   readonly token: number;
   /**
    * Aborted before the cluster ends the attachments: with `LOST` if the lease could not be renewed in time, and with
-   * `RELEASED`. Reading `signal.aborted` checks the clock, while the `abort` event is late after a pause of the process.
+   * `RELEASED`. Reading `signal.aborted` checks the clock, while the `abort` event is late after a pause of the
+   * process.
    */
   readonly signal: AbortSignal;
   /** False as soon as the lease may have ended. */
   readonly isHeld: boolean;
   /**
-   * Ends the lease and its attachments, also those of calls whose outcome is unknown. Resolves when the cluster has done
-   * so. If that takes longer than `ttlMs` or 5 seconds, it resolves then, and the client keeps trying. Never rejects.
+   * Ends the lease and its attachments, also those of calls whose outcome is unknown. Resolves when the cluster has
+   * done so. If that takes longer than `ttlMs` or 5 seconds, it resolves then, and the client keeps trying. Never
+   * rejects.
    */
   release(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;

@@ -1,6 +1,7 @@
 /**
  * The leases of all clients, and what machines have attached to them. They are a part of the replicated state. A lease
- * ends by its client's command, or by its deadline, which each renewal postpones. Then its attachments fire like timers.
+ * ends by its client's command, or by its deadline, which each renewal postpones. Then its attachments fire like
+ * timers.
  *
  * A client has one lease for each time to live. Its users share that through handles: an attachment belongs to one
  * handle, which can be released alone.

@@ -46,7 +46,8 @@ export async function barrier(
       const entered = await translateRejections(machine.enter({ name, owner, parties }, { lease, signal }));
       token =
         entered.token ?? (await nextChange(machine, joinNames(name, owner), entered.revision, signal))?.token ?? null;
-      token ??= await translateRejections(machine.withdraw(party, { signal })); // The notification may have been missed.
+      // The notification may have been missed.
+      token ??= await translateRejections(machine.withdraw(party, { signal }));
     }
     lease.forget();
     return token;

@@ -18,7 +18,10 @@ import type { ElectedLeader, GrantedLock, LockBackend } from "./backend.ts";
 
 /** Options of `lock` and `tryLock`. */
 export interface LockOptions {
-  /** The time to live: if this client fails, others get the lock after this time. From 10 ms to 24 hours; default 10,000 ms. */
+  /**
+   * The time to live: if this client fails, others get the lock after this time. From 10 ms to 24 hours; default 10,000
+   * ms.
+   */
   readonly ttlMs?: number;
   /** Stops waiting, with `ABORTED`. */
   readonly signal?: AbortSignal;
@@ -41,19 +44,20 @@ export interface SemaphoreOptions extends Omit<LockOptions, "reentrant"> {
 export const SEMAPHORE_OPTIONS: OptionTypes<SemaphoreOptions> = { permits: "number", ...TRY_LOCK_OPTIONS };
 
 /**
- * A lock, a permit of a semaphore, or the leadership of an election, while this client holds it. It is renewed until it is
- * released.
+ * A lock, a permit of a semaphore, or the leadership of an election, while this client holds it. It is renewed until it
+ * is released.
  */
 export interface Lock {
   readonly name: string;
   /**
-   * A fencing token: larger than that of every earlier holder of any lock. A store that remembers the largest token can reject
-   * late writes of earlier holders.
+   * A fencing token: larger than that of every earlier holder of any lock. A store that remembers the largest token can
+   * reject late writes of earlier holders.
    */
   readonly token: number;
   /**
    * Aborted before another client can hold the lock, if it could not be renewed in time, and when it is released. Check
-   * `signal.aborted` before each step: it reads the clock, while the `abort` event is late after a pause of the process.
+   * `signal.aborted` before each step: it reads the clock, while the `abort` event is late after a pause of the
+   * process.
    */
   readonly signal: AbortSignal;
   /** False as soon as another client may hold the lock. */
@@ -67,7 +71,10 @@ export interface Lock {
 export interface ElectOptions {
   /** A value for observers, such as the address of this process. */
   readonly value?: unknown;
-  /** If this client fails, another leader is elected after this time. From 10 ms to 24 hours; default 5,000 ms, `runOnLeader` 800 ms. */
+  /**
+   * If this client fails, another leader is elected after this time. From 10 ms to 24 hours; default 5,000 ms,
+   * `runOnLeader` 800 ms.
+   */
   readonly ttlMs?: number;
   /** Leaves the election, with `ABORTED`. */
   readonly signal?: AbortSignal;
@@ -170,7 +177,7 @@ export class Locks {
       const signal = linkExpiringSignal(lease.signal, options.signal);
       try {
         const result = await lease.run(() => run({ signal, token }));
-        // After the leadership was lost, another process may have started to run the function: this result does not count.
+        // After the leadership was lost, another process may run the function: this result does not count.
         if (lease.isHeld) return result;
       } catch (error) {
         if (lease.isHeld && options.signal?.aborted !== true) throw error;
@@ -280,8 +287,8 @@ function rejectOnAbort<T>(promise: Promise<T>, signal: AbortSignal | undefined):
 export const lockKey = (name: string): string => keyOf("lock", name);
 
 /**
- * The key of the backend. Locks, semaphores and elections have names of their own. The key starts with the name, because access
- * rights depend on it.
+ * The key of the backend. Locks, semaphores and elections have names of their own. The key starts with the name,
+ * because access rights depend on it.
  *
  * @throws ConclaveError `INVALID_ARGUMENT` if the name is invalid: the backend only sees the key, which is never empty
  */

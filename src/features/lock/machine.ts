@@ -1,7 +1,7 @@
 /**
- * Locks, semaphores and elections as a replicated state machine. Each is a lock with a number of permits, and a queue of
- * owners that wait for one. An owner is attached to its client's lease: when that is released or expires, the lock goes
- * to the next owner in the queue.
+ * Locks, semaphores and elections as a replicated state machine. Each is a lock with a number of permits, and a queue
+ * of owners that wait for one. An owner is attached to its client's lease: when that is released or expires, the lock
+ * goes to the next owner in the queue.
  */
 
 import { type CommandContext, changesOf, machine } from "../../machine/typed/definition.ts";
@@ -40,7 +40,9 @@ type Context = CommandContext<LockChange>;
 /** A request for a lock, queued or granted. */
 export interface LockOwner {
   readonly name: string;
-  /** A random id that the client creates for each request. It is secret: any client that knows it can release the lock. */
+  /**
+   * A random id that the client creates for each request. It is secret: any client that knows it can release the lock.
+   */
   readonly owner: string;
 }
 
@@ -72,7 +74,10 @@ export const locks = machine({
   shareOf: ({ locks }, name) => ({ name, parts: [locks.get(name)] }),
   changes: changesOf<LockChange>({ countMax: 65_536 }),
   commands: {
-    /** Grants the lock, or adds the owner to the queue: then `token` is null. An owner that asks again keeps its position. */
+    /**
+     * Grants the lock, or adds the owner to the queue: then `token` is null. An owner that asks again keeps its
+     * position.
+     */
     acquire(state, request: LockRequest, context): { readonly token: number | null; readonly revision: number } {
       const { name, owner } = request;
       const token = acquire(state, request, context);

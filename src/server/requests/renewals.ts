@@ -1,7 +1,7 @@
 /**
  * The renewals of leases, on the leader. They wait for other commands as little as possible: they have a limit of their
- * own, and are answered when their entry is committed, even if many entries before it still have to be applied. Those of
- * many clients share an entry.
+ * own, and are answered when their entry is committed, even if many entries before it still have to be applied. Those
+ * of many clients share an entry.
  */
 
 import { ConclaveError } from "../../platform/errors.ts";

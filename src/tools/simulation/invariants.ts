@@ -95,7 +95,7 @@ export const INVARIANTS = {
   "once-exact": "Only the caller that has claimed it marks a job of `once` as done, and only that caller gets true.",
   "timer-safety": "A timer does not fire before its delay has passed, nor after it was replaced or cleared.",
   "timer-on-time": "A timer that is due fires within a few commits, whatever happened to the nodes since it was set.",
-  "lease-on-time": "A lease that is not renewed ends within a few commits of its time to live, whoever leads.",
+  "lease-on-time": "A lease that is not renewed ends within a few commits of its time to live, under any leader.",
   "resources-released":
     "After recovery, everything that disconnected clients held or waited for is released, and every timer has fired.",
 
