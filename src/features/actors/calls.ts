@@ -72,6 +72,8 @@ class Call extends OpenCall<unknown> {
   repeatMs = Number.POSITIVE_INFINITY;
   /** Delays the attempts while the owner does not run the actor. Each owner starts with a new one. */
   backoff: Backoff | null = null;
+  /** The topic on which no process has received the last attempt; otherwise null. */
+  deadTopic: string | null = null;
   /** The number of attempts that may have reached an actor. */
   sent = 0;
   /** Ends the publication of the last attempt, if that is still open. */
@@ -136,6 +138,8 @@ export class ActorCalls implements CallOwner {
   readonly #subscribed = new Set<string>();
   /** The requests that calls wait for, by their purpose. They are aborted when the last call has ended. */
   readonly #preparations = new Map<string, AbortController>();
+  /** For each topic without a receiver, the one call that is repeated soon. The others follow when it arrives. */
+  readonly #probes = new Map<string, Call>();
 
   constructor(options: ActorCallsOptions) {
     const { environment, placement, machine } = options;
@@ -212,6 +216,7 @@ export class ActorCalls implements CallOwner {
     const { owner, token } = placement.find(fields.name) ?? { owner: null, token: 0 };
     call.withdraw?.();
     call.token = null;
+    call.deadTopic = null;
     call.repeatMs = Number.POSITIVE_INFINITY;
     // After a pause the event of a signal is late, and another process may have made this call minutes ago.
     if (owner === null || call.signals.some(({ aborted }) => aborted) || call.hasEnded) return;
@@ -280,15 +285,29 @@ export class ActorCalls implements CallOwner {
     };
     try {
       const options = { timeoutMs: Number.POSITIVE_INFINITY, onOpen };
-      if ((await this.#options.messenger.publish(topic, message, options)) > 0) return;
-      markUnsent(); // The owner has probably crashed. Its actors soon get a new one.
-      this.#repeatSoon(call, message.attempt);
+      if ((await this.#options.messenger.publish(topic, message, options)) > 0) return this.#received(topic);
+      markUnsent();
+      if (call.attempt === message.attempt) this.#notReceived(call, topic);
     } catch (error) {
       if (outcomeOf(error) !== "unknown") markUnsent();
       if (error === WITHDRAWN || call.attempt !== message.attempt) return;
       if (isRetryable(error)) this.#repeatSoon(call, message.attempt);
       else call.cancel(toConclaveError(error));
     }
+  }
+
+  #received(topic: string): void {
+    if (!this.#probes.delete(topic)) return;
+    for (const call of [...this.#open.values()]) if (call.deadTopic === topic) this.#send(call);
+  }
+
+  /** The owner connects again, or has crashed. Then its actors have no other one until its lease has expired. */
+  #notReceived(call: Call, topic: string): void {
+    call.deadTopic = topic;
+    const probe = this.#probes.get(topic) ?? call;
+    if (probe !== call && !probe.hasEnded) return;
+    this.#probes.set(topic, call);
+    this.#repeatSoon(call, call.attempt);
   }
 
   /** @param message can be anything: others can publish to the topic */
@@ -317,6 +336,7 @@ export class ActorCalls implements CallOwner {
 
   /** Sends the calls again whose actors have new owners. */
   #ownersChanged(): void {
+    for (const [topic, probe] of this.#probes) if (probe.hasEnded) this.#probes.delete(topic);
     for (const call of [...this.#open.values()]) {
       const present = this.#options.placement.find(call.fields.name);
       if (present === null || present.owner === null || present.token === call.token) continue;

@@ -2,7 +2,10 @@
 
 import * as assert from "uvu/assert";
 import { SHORT_TTL_MS } from "../../../src/client/leases.ts";
+import { Actors } from "../../../src/features/actors/client.ts";
+import { actors } from "../../../src/features/actors/machine.ts";
 import { actor } from "../../../src/index.ts";
+import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep, virtualHost } from "../../support/virtual-time.ts";
@@ -76,6 +79,32 @@ test("the actors of a killed host move within its time to live, however often th
   }
   const movedMs = await moved;
   assert.ok(movedMs > 3_000 && movedMs < SHORT_TTL_MS + 500, `${movedMs} ms`);
+});
+
+test("of the calls that a host does not receive, only one is repeated soon, and the others follow it", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const { client } = cluster;
+  const host = await cluster.connect({ actors: [owner] });
+  await host.actor(owner, "0").token();
+  let isReachable = false;
+  let published = 0;
+  const caller = new Actors({
+    environment: await createClientEnvironment({}),
+    messenger: {
+      publish: async (topic, message) => (++published && isReachable ? client.publish(topic, message) : 0),
+      subscribe: (topic, onMessage, options) => client.subscribe(topic, onMessage, options),
+    },
+    definitions: [],
+    zone: null,
+    leases: client.leases,
+    machine: () => client.machine(actors),
+  });
+  const calls = Promise.all(Array.from({ length: 50 }, (_, i) => caller.get(owner, `${i}`, {}).token()));
+  await sleep(3_500);
+  assert.ok(published < 200, `${published} messages`);
+  isReachable = true;
+  assert.ok((await measure(() => calls)) < 1_500, "all calls follow the first one that arrives");
+  await caller.close();
 });
 
 test("an orderly stop hands the actors over at once, and does not wait for a cluster that is gone", async () => {
