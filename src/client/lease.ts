@@ -61,7 +61,7 @@ const FORGOTTEN = /* @__PURE__ */ released("The lease");
 export class SharedLease {
   readonly id: string;
   readonly ttlMs: number;
-  readonly handles = new Set<LeaseHandle>();
+  readonly handles: Set<LeaseHandle> = new Set();
   readonly context: LeaseContext;
   #lastHandle = 0;
   #opened: Promise<void> | null = null;

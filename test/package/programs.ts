@@ -70,7 +70,8 @@ async function main() {
   const { value } = await cluster.client.get("greeting");
   const isStored = await keyvStore(cluster.client).has("key");
   const error = await testCluster({ nodes: 0 }).catch((reason) => reason);
-  const invalidCron = await cluster.client.queue("reports").schedule("daily", "61 * * * *", {}).catch(({ code }) => code);
+  const reports = cluster.client.queue("reports");
+  const invalidCron = await reports.schedule("daily", "61 * * * *", {}).catch(({ code }) => code);
   await cluster.close();
   console.log(JSON.stringify([value, isStored, error instanceof ConclaveError, invalidCron]));
 }
