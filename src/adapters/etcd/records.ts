@@ -63,7 +63,7 @@ interface WatchResponse {
   readonly compact_revision?: string;
   /** More events with the same revision may follow in the next response. */
   readonly fragment?: boolean;
-  readonly events?: readonly { readonly type?: string; readonly kv: RawEntry; readonly prev_kv?: RawEntry }[];
+  readonly events?: readonly { readonly type?: string; readonly kv: RawEntry }[];
 }
 
 export interface Record {
@@ -82,8 +82,6 @@ export interface RecordChange {
   readonly key: string;
   /** Without a value if the key was deleted. */
   readonly record: Record;
-  /** The record before the change, unless etcd no longer has it. */
-  readonly before: Record | null;
   /** The next change is part of the same transaction. */
   readonly more: boolean;
 }
@@ -195,11 +193,10 @@ export class Records {
         for await (const response of this.#gateway.stream<WatchResponse>("watch", { create_request }, signal)) {
           const { events = [], fragment = false, header } = response;
           if (response.canceled === true) throw watchError(response, next);
-          for (const { type, kv, prev_kv } of events) {
+          for (const { type, kv } of events) {
             const record = this.decode(kv);
             if (together[0] !== undefined && together[0].record.revision !== record.revision) yield* complete();
-            const before = prev_kv === undefined ? null : this.decode(prev_kv);
-            together.push({ type: type === "DELETE" ? "delete" : "put", key: record.key, record, before });
+            together.push({ type: type === "DELETE" ? "delete" : "put", key: record.key, record });
           }
           if (!fragment) yield* complete();
           // Reports from time to time that there were no changes up to this revision.
@@ -215,7 +212,7 @@ export class Records {
   }
 }
 
-const WATCH_OPTIONS = { prev_kv: true, fragment: true, progress_notify: true } as const;
+const WATCH_OPTIONS = { fragment: true, progress_notify: true } as const;
 
 function watchError({ compact_revision = "0", cancel_reason = "" }: WatchResponse, from: number): Error {
   if (Number(compact_revision) > 0) return compactedError(from, Number(compact_revision));

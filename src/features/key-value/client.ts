@@ -171,7 +171,7 @@ export class KeyValueClient implements KeyValueStore {
   }
 }
 
-/** Returns a function that decodes the answer to a command, and throws a ConclaveError if the machine has rejected it. */
+/** Returns a function that decodes the answer to a command, and throws a ConclaveError if it is a rejection. */
 const decoder =
   <Result extends object>(decode: (answer: Uint8Array) => Result | Rejected<string>) =>
   (answer: Uint8Array): Result => {

@@ -80,6 +80,7 @@ export interface Space extends SpaceKind {
   readonly update?: Update;
 }
 
+/** The state machine of the key-value store, or of the key space of a feature. */
 export class KeyValueMachine implements NamedMachine {
   readonly readsTargets = true;
   readonly version = 1;

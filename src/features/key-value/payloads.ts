@@ -31,7 +31,7 @@ export type KeyValueCommand =
   /** The limit is part of the command, so that nodes with different settings get the same result. */
   | (OperationOf<"append"> & { readonly valueBytesMax: number })
   | (Omit<OperationOf<"put">, "op"> & { readonly op: "cas"; readonly expected: Expected })
-  /** If there are more than `DELETED_KEYS_MAX` keys, `deletePrefix` is rejected, and `deleteFirst` deletes that many. */
+  /** If there are more than `DELETED_KEYS_MAX` keys, `deletePrefix` fails, and `deleteFirst` deletes that many. */
   | { readonly op: "deletePrefix" | "deleteFirst"; readonly prefix: string };
 
 /** Runs the function `update` of a space. */

@@ -234,8 +234,8 @@ export function areEqual(a: Value, b: Value): boolean {
 }
 
 /**
- * Returns a number below 0 if `a` comes before `b`, 0 if they are equal, and a number above 0 otherwise. Text is compared by
- * UTF-16 units, like keys. Text and bytes can't be compared: the result is NaN.
+ * Returns a number below 0 if `a` comes before `b`, 0 if they are equal, and a number above 0 otherwise. Text is
+ * compared by UTF-16 units, like keys. Text and bytes can't be compared: the result is NaN.
  */
 export function compareValues(a: Value, b: Value): number {
   if (typeof a === "string" && typeof b === "string") return a < b ? -1 : a > b ? 1 : 0;

@@ -1,4 +1,4 @@
-/** The state of a key space, and its snapshots: a series of pieces, first with the keys, then with the latest changes. */
+/** The state of a key space, and its snapshots: pieces with the keys, and then with the latest changes. */
 
 import { ChangeFeed, type FeedBounds } from "../../machine/change-feed.ts";
 import { packPieces } from "../../machine/pieces.ts";

@@ -30,7 +30,7 @@ export interface RateLimitResult {
 export type RateLimitRequest =
   /** Returns a `RateLimitResult`. */
   | ({ readonly type: "take"; readonly cost: number } & RateLimit)
-  /** Lets a window last for at least this time from now on. Returns the time that it has left, or null if it is gone. */
+  /** Lets a window last for at least this time from now on. Returns its time left, or null if it is gone. */
   | { readonly type: "prolong"; readonly ttlMs: number };
 
 const LIMIT_MAX = 1_000_000_000;

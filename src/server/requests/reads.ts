@@ -195,7 +195,7 @@ export class Reads {
     }
   }
 
-  /** Returns the time of this node's clock after which reads have to wait for a tick, or they could see expired keys. */
+  /** Returns the time of this node's clock after which reads wait for a tick, so that they see no expired keys. */
   #getCurrentUntilMs(): number {
     const { raft, replica } = this.#context;
     const { appliedIndex, deadlines, time } = replica;

@@ -57,13 +57,6 @@ export function readTarget(reader: ByteReader): Target {
   return { type, machine, name, keys };
 }
 
-/** Reads the target of a call for the machine without a name. @throws RangeError, TypeError if the call is for another machine */
-export function readRootTarget(reader: ByteReader): Target {
-  const target = readTarget(reader);
-  if (target.machine !== "") throw new RangeError(`there is no machine "${target.machine}"`);
-  return target;
-}
-
 /** Returns the target of a command or query without decoding the rest. @throws RangeError, TypeError if it is not valid */
 export const targetOf = (call: Uint8Array): Target => readTarget(new ByteReader(call));
 
@@ -98,7 +91,8 @@ export const encodeBytesCall = (bytes: Uint8Array): Uint8Array =>
 /** Returns the bytes that `encodeBytesCall` has encoded. @throws RangeError, TypeError if the call has another type */
 export function decodeBytesCall(call: Uint8Array): Uint8Array {
   const reader = new ByteReader(call);
-  const { type, name, keys } = readRootTarget(reader);
+  const { type, machine, name, keys } = readTarget(reader);
+  if (machine !== "") throw new RangeError(`there is no machine "${machine}"`);
   if (type !== "bytes") throw new RangeError(`this state machine has no ${type} "${name}", it accepts only bytes`);
   if (keys.length !== 1 || keys[0] !== "") throw new RangeError("bytes concern everything, and not single keys");
   return reader.raw(reader.remaining);

@@ -37,7 +37,7 @@ test("an instance that was replaced while it was cut off does not return", () =>
     assert.is((await a.instances("api"))[0]?.address, "new");
   }));
 
-test("a value that is no instance is ignored, and the instance that it has replaced is registered again", () =>
+test("an invalid value is not listed, and the instance that it has replaced is registered again", () =>
   withClients(async ([a, b]) => {
     await a.register("api", { id: "1", address: "x" });
     const updates = b.watchInstances("api");
