@@ -42,7 +42,7 @@ export interface Quota {
   admit(growth: number, ownBytes: number, claim: Claim): void;
 }
 
-/** @internal The owner of the data that is about to grow. */
+/** The owner of the data that is about to grow. */
 export interface Claim {
   /** "" for the machine without a name. */
   readonly machine: string;

@@ -16,8 +16,8 @@ export const newRecentTokens = (): RecentTokens => ({ tokens: new Map(), order: 
 const ITEM_BYTES = 128;
 
 /** Returns how many items with keys like this one may be remembered: `countMax`, or fewer if the quota is small. */
-export const recentCountMax = (countMax: number, key: string, { historyBytes }: CommandContext<never>): number =>
-  Math.max(1, Math.min(countMax, historyBytes / (ITEM_BYTES + 2 * sizeOfText(key))));
+export const recentCountMax = (countMax: number, key: string, context: CommandContext<never>): number =>
+  Math.max(1, Math.min(countMax, context.historyBytes / (ITEM_BYTES + 2 * sizeOfText(key))));
 
 /** @param countMax if there are more, the oldest are forgotten */
 export function rememberToken(

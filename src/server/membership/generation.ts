@@ -26,10 +26,10 @@ const TIME_MS_MAX = 7.3e12;
 /** The most by which the clock of a backup's node may have been ahead of this one. */
 const CLOCK_SKEW_MS_MAX = 60_000;
 
-export type GenerationOptions = Pick<
-  NodeOptions,
-  "environment" | "dataDir" | "members" | "clockOffsetMs" | "hasGracePeriod"
->;
+export interface GenerationOptions extends Pick<NodeOptions, "environment" | "dataDir" | "members" | "clockOffsetMs"> {
+  /** @internal */
+  readonly hasGracePeriod?: NodeOptions["hasGracePeriod"];
+}
 
 /** Where the state of a new generation comes from. */
 export interface GenerationSource {
