@@ -128,6 +128,21 @@ for (const flooder of ["/", "notes/", "queues/mail", "actors/page", "rate-limits
   );
 }
 
+test.virtual.slow(
+  "a limiter that floods does not gain the room that expired keys of another one leave",
+  withHosts(async (hosts) => {
+    const client = await startOne(hosts);
+    const getBytes = (): number => hosts.node("n1").status().stateBytes;
+    const other = client.rateLimiter("other", { limit: 1, perMs: 10 });
+    await flood((id) => limit("login")(client, id));
+    const before = getBytes();
+    await many(50, (i) => other.take(longKey(`${i}`)));
+    await new Promise((resolve) => setTimeout(resolve, 15_000));
+    await flood((id) => limit("login")(client, `later ${id}`));
+    assert.ok(getBytes() < before + 20_000, `${getBytes() - before}`);
+  }),
+);
+
 test.virtual(
   "with a state above its quota, jobs finish, and locks, leases, timers and actors that do not grow go on",
   withHosts(async (hosts) => {
@@ -188,7 +203,7 @@ test.virtual.slow(
 );
 
 test.virtual(
-  "the largest cache evicts its oldest keys, also after a restart, and caches give way to other data",
+  "the largest cache evicts its oldest keys, also after a restart, and other data takes the room of caches",
   withHosts(async (hosts) => {
     const events: NodeEvent[] = [];
     let client = await startOne(hosts, { onEvent: (event) => events.push(event) });

@@ -58,6 +58,8 @@ const FOUND_KEY_BYTES = 128;
 const PAGE_BYTES_MAX = 2 * 1024 * 1024;
 /** The most keys that a cache evicts after one entry of the log. They are larger than what an entry usually adds. */
 const EVICTED_MAX = 10_000;
+/** A service or a rate limiter with about a hundred keys. */
+const SMALL_NAME_BYTES = 64 * 1024;
 /** How many changes the users' store keeps for watches. */
 export const FEED_BOUNDS: FeedBounds = { countMax: 65_536, bytesMax: 8 * 1024 * 1024 };
 
@@ -285,12 +287,14 @@ export class KeyValueMachine implements NamedMachine {
     return this.#state.usage.measure(key, present, entry);
   }
 
-  /** The spaces of features, unlike the users' store, may use the reserve. */
+  /** Small names may use the reserve. One that floods would keep taking what the expiring keys of the others refill. */
   #admit(growth: number, key: string, { quota }: ApplyContext): void {
     const { name: machine, isCache } = this.#space;
     if (growth <= 0 || isCache === true) return;
     const { usage } = this.#state;
-    quota.admit(growth, usage.bytes, { machine, share: () => usage.shareOf(key), usesReserve: machine !== "" });
+    const share = usage.shareOf(key);
+    const usesReserve = share !== null && share.bytes <= SMALL_NAME_BYTES;
+    quota.admit(growth, usage.bytes, { machine, share: () => share, usesReserve });
   }
 
   /** @param more true if the next change is part of the same transaction */
