@@ -70,9 +70,9 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
       if (Number.isFinite(quota.bytes)) beforeCommand(index);
       const before = machine.bytes;
       machine.trim?.(room, () => context);
-      const { bytes = 0 } = machine;
+      const { bytes = 0, cacheBytes = 0 } = machine;
       if (bytes !== (before ?? 0)) observer.applied(index, NO_RESULT, new ByteWriter().u53(bytes).finish());
-      if (bytes > quota.bytes * QUOTA_WITH_RESERVES)
+      if (bytes > quota.bytes * (cacheBytes > 0 ? 1 : QUOTA_WITH_RESERVES))
         observer.exceeded(`${bytes} bytes, with a quota of ${quota.bytes}`);
     },
     apply: (command, context) => {

@@ -11,7 +11,8 @@ const QUOTAS_BYTES = [124, 125, 126, 127, 128].map((kib) => kib * 1024);
 const FLOOD_BATCH = 4;
 /** Small in a snapshot, unlike a text of the same size in memory. */
 const VALUE = new Uint8Array(8);
-const CACHED = "x".repeat(50);
+const CACHED = "x".repeat(250);
+const CACHED_BATCH = 10;
 const WAIT_MS = 500;
 
 /** Its items are large in memory, and small in snapshots. */
@@ -90,7 +91,7 @@ export const createQuotaWorkload: CreateFeatureWorkload = ({ prng, report, count
       (await worker.client.lock("lock", { signal: abortAfter(worker, WAIT_MS), ttlMs: 1_000 })).release(),
     ({ client, prng }) =>
       keyvStore(client).setMany(
-        Array.from({ length: FLOOD_BATCH }, () => ({ key: `${++created}`, value: CACHED, ttl: prng.pick([0, 2_000]) })),
+        Array.from({ length: CACHED_BATCH }, () => ({ key: `${++created}`, value: CACHED, ttl: prng.pick([0, 0, 0, 2_000]) })),
       ),
   ];
 
