@@ -123,7 +123,7 @@ export const NO_QUOTA: QuotaState = { bytes: Number.POSITIVE_INFINITY, usedReser
 
 /** The sizes that a quota needs from its replica. */
 export interface Usage {
-  /** Returns the size of the whole state. Caches do not count, because they give way. */
+  /** Returns the size of the whole state. Caches do not count, because they can be evicted. */
   usedBytes(): number;
   timers(): DeferredSizes;
   attachments(): DeferredSizes;

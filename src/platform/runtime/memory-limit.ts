@@ -8,7 +8,7 @@ import { resourceLimits } from "node:worker_threads";
 const MiB = 1024 * 1024;
 /** The memory of a process beside its long-lived objects: the runtime, compiled code, buffers and new objects. */
 const RUNTIME_BYTES = 128 * MiB;
-/** V8's heap limit includes the space for new objects, which it does not report. By default, that is below this share. */
+/** V8's heap limit includes the space for new objects. By default, that takes less than this share. */
 const YOUNG_SHARE = 1 / 8;
 /** That space does not shrink with a flag that lowers the limit, and Deno does not show its flags. */
 const DENO_YOUNG_BYTES = 96 * MiB;

@@ -6,7 +6,7 @@ import { codeOf, fail, readSettings, report, serveCalls } from "./common.ts";
 
 const CALLERS = 64;
 /** The calls of a flood that is never rejected. */
-const CACHED_COUNT = 10_000;
+const CACHED_COUNT = 4_000;
 
 const people = machine({
   name: "people",
@@ -37,9 +37,9 @@ const FLOODS = {
   "tiny keys": (i: number) => client.put(`k${i}`, "", LONG),
   "two-byte texts": (i: number) => client.put(`k${i}`, `${i}`.padEnd(2_000, "€"), LONG),
   jobs: (i: number) => client.queue("mail").push(i, { delayMs: i % 2 === 0 ? 0 : 1e9, ...LONG }),
-  actors: (i: number) => client.actor(page, `${i}`).write("text"),
+  actors: (i: number) => client.actor(page, `${i}`).write("x".repeat(4_000)),
   "small objects": (i: number) => client.machine(people).add(i, LONG),
-  "cached values": (i: number) => keyvStore(client).set(`k${i}`, `${i}`.padEnd(10_000, "x")),
+  "cached values": (i: number) => keyvStore(client).set(`k${i}`, `${i}`.padEnd(20_000, "x")),
 };
 
 export type Flood = keyof typeof FLOODS;
