@@ -2,7 +2,7 @@
 
 import { crc32 } from "node:zlib";
 import type { ApplyContext, StateMachine } from "../../../machine/index.ts";
-import { OverQuota } from "../../../machine/quota.ts";
+import { OverQuota, UNLIMITED } from "../../../machine/quota.ts";
 import { ByteWriter } from "../../../platform/codec/bytes.ts";
 
 /** Returns a state machine that forwards to `machine` everything except the given methods. */
@@ -80,7 +80,7 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
       const result = applyOrReject(command, context);
       if (observer.shouldApplyTwice()) {
         const correct = digestOf(machine);
-        machine.apply(command, context);
+        machine.apply(command, { ...context, quota: UNLIMITED });
         if (digestOf(machine) !== correct) observer.diverged();
       }
       observer.applied(context.index, command, result);

@@ -91,7 +91,11 @@ export const createQuotaWorkload: CreateFeatureWorkload = ({ prng, report, count
       (await worker.client.lock("lock", { signal: abortAfter(worker, WAIT_MS), ttlMs: 1_000 })).release(),
     ({ client, prng }) =>
       keyvStore(client).setMany(
-        Array.from({ length: CACHED_BATCH }, () => ({ key: `${++created}`, value: CACHED, ttl: prng.pick([0, 0, 0, 2_000]) })),
+        Array.from({ length: CACHED_BATCH }, () => ({
+          key: `${++created}`,
+          value: CACHED,
+          ttl: prng.pick([0, 0, 0, 2_000]),
+        })),
       ),
   ];
 
