@@ -16,7 +16,6 @@
 
 export { saveBackup } from "./backup.ts";
 export * from "./client.ts";
-export { KeyValueMachine } from "./features/key-value/machine.ts";
 export { bootstrap, type ClusterNode, type JoinOptions, join } from "./join/index.ts";
 export {
   type AnyMachine,
@@ -28,7 +27,6 @@ export {
   changesOf,
   type Machine,
   type MachineOptions,
-  Machines,
   type MachineVersion,
   machine,
   type Quota,
@@ -41,7 +39,6 @@ export {
   type Timers,
   type Upgrade,
 } from "./machine/index.ts";
-export { type Config, hostOf, parseConfig, portOf, readConfig } from "./platform/config/index.ts";
 export { DEFAULT_LIMITS, type Limits } from "./platform/limits.ts";
 export type { Disk, Environment } from "./platform/runtime/environment.ts";
 export { realEnvironment } from "./platform/runtime/real-environment.ts";
@@ -49,13 +46,5 @@ export type { SecurityOptions } from "./platform/security/create-security.ts";
 export type { TlsFiles } from "./platform/security/encryption.ts";
 export { createKey } from "./platform/security/key.ts";
 export type { Security } from "./platform/security/security.ts";
-export { type DirectoryOptions, type RunningDirectory, startDirectory } from "./server/directory/index.ts";
-export {
-  type Member,
-  type NodeEvent,
-  type NodeOptions,
-  type RunningNode,
-  startNode,
-  type Timing,
-} from "./server/index.ts";
+export type { Member, NodeEvent, Timing } from "./server/index.ts";
 export type { VerifiedBackup } from "./storage/index.ts";

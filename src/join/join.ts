@@ -167,7 +167,9 @@ export interface ClusterNode {
  * await node.close();
  * ```
  *
- * @throws ConclaveError as `startNode` and `startDirectory`; `CONFIG_INVALID`, `INVALID_ARGUMENT`
+ * @throws ConclaveError `CONFIG_INVALID`, `INVALID_ARGUMENT`; `ADDRESS_IN_USE`, `LISTEN_FAILED`; `DISK_FAILED`,
+ * `DISK_FULL`, `DATA_LOCKED`, `DATA_FOREIGN`, `DATA_CORRUPT`, `DATA_TOO_NEW`, `DATA_ROLLED_BACK`, `DATA_COPIED`;
+ * `REMOVED`, `WRONG_CLUSTER`, `ENTRIES_LOST`
  */
 export function join(options: JoinOptions): Promise<ClusterNode> {
   return joinWithHooks(options, {});

@@ -8,7 +8,6 @@ import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import type { Metric } from "../platform/codec/prometheus.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
-import { checkOptions } from "../platform/options.ts";
 import { KEY_VALUE_STORE } from "../platform/security/rights.ts";
 import { type CallRejection, encodeCallResult, encodeInactive, inactive } from "../transport/protocol/machine-calls.ts";
 import {
@@ -55,24 +54,7 @@ export interface BuiltInMachine {
   create(): NamedMachine;
 }
 
-/**
- * Combines a state machine without a name and several machines made with `machine()`, so that they share one log.
- *
- * @example
- * ```ts
- * import { KeyValueMachine, Machines, machine } from "conclave";
- *
- * const tally = machine({
- *   name: "tally",
- *   version: 1,
- *   state: () => ({ sum: 0 }),
- *   commands: { add: (state, by: number) => (state.sum += by) },
- * });
- * // An option of `startNode`.
- * const both = new Machines(new KeyValueMachine(), [tally], { checkDeterminism: true });
- * console.log(both.supported().map(({ name }) => name)); // [ 'tally' ]
- * ```
- */
+/** Combines a state machine without a name and several machines made with `machine()`, so that they share one log. */
 export class Machines implements StateMachine {
   readonly readsTargets = true;
   readonly #root: StateMachine;
@@ -90,7 +72,6 @@ export class Machines implements StateMachine {
    * @throws ConclaveError `INVALID_ARGUMENT` if two definitions have the same name
    */
   constructor(root: StateMachine, machines: readonly (AnyMachine | BuiltInMachine)[], options: TypedMachineOptions) {
-    checkOptions("Machines", options, { checkDeterminism: "boolean" });
     this.#root = root;
     this.#definitions = new Map(machines.flatMap((one) => ("create" in one ? [] : [[one.name, one]])));
     this.#builtIn = new Map(machines.flatMap((one) => ("create" in one ? [[one.name, one]] : [])));

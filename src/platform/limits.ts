@@ -1,6 +1,5 @@
 /** All limits with their defaults. Sizes are in bytes, times in milliseconds. */
 
-import type { OptionTypes } from "./options.ts";
 
 /** Limits on memory, disk space and traffic. Sizes are in bytes, times in milliseconds. */
 export interface Limits {
@@ -159,7 +158,3 @@ export const DEFAULT_LIMITS: Limits = {
   logBytesMax: 64 * MiB,
   segmentBytesMax: 8 * MiB,
 };
-
-export const LIMIT_OPTIONS = Object.fromEntries(
-  Object.keys(DEFAULT_LIMITS).map((name) => [name, "number"]),
-) as OptionTypes<Limits>;

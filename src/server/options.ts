@@ -1,10 +1,8 @@
 /** The options of a node. */
 
 import type { StateMachine } from "../machine/index.ts";
-import type { Config } from "../platform/config/index.ts";
 import type { ConclaveError } from "../platform/errors.ts";
-import { LIMIT_OPTIONS, type Limits } from "../platform/limits.ts";
-import { checkOptions, type OptionTypes } from "../platform/options.ts";
+import type { Limits } from "../platform/limits.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
 import type { Raft } from "../raft/index.ts";
 import type { InitialMember } from "../storage/index.ts";
@@ -22,12 +20,6 @@ export interface Timing {
   readonly electionTimeoutMinMs: number;
   readonly electionTimeoutMaxMs: number;
 }
-
-const TIMING_OPTIONS: OptionTypes<Timing> = {
-  heartbeatMs: "number",
-  electionTimeoutMinMs: "number",
-  electionTimeoutMaxMs: "number",
-};
 
 /** The options of `startNode`. */
 export interface NodeOptions {
@@ -88,49 +80,6 @@ export interface NodeOptions {
   readonly recorder?: Recorder | undefined;
   /** The node has stopped by itself: its disk has failed, or it was removed from its cluster. The process should end. */
   readonly onFatal: (error: ConclaveError) => void;
-}
-
-const NODE_OPTIONS: OptionTypes<NodeOptions> = {
-  environment: "object",
-  cluster: "string",
-  id: "string",
-  members: "object[]",
-  url: "string?",
-  joinUrls: "string[]?",
-  forceNewCluster: "string?",
-  restore: "string?",
-  clockOffsetMs: "number?",
-  directories: "string[]",
-  host: "string",
-  port: "number",
-  allowedOrigins: "string[]",
-  dataDir: "string",
-  machine: "object",
-  timing: "object",
-  limits: "object",
-  clockDriftMax: "number or null?",
-  removeAbsentMs: "number or null?",
-  quotaBytes: "number or null?",
-  onEvent: "function",
-  onStart: "function?",
-  hasGracePeriod: "boolean?",
-  recorder: "object?",
-  onFatal: "function",
-};
-
-/** @throws ConclaveError `INVALID_ARGUMENT` */
-export function checkNodeOptions(options: NodeOptions): void {
-  checkOptions("startNode", options, NODE_OPTIONS);
-  checkOptions("the timing of startNode", options.timing, TIMING_OPTIONS);
-  checkOptions("the limits of startNode", options.limits, LIMIT_OPTIONS);
-  checkMembers("startNode", options.members);
-}
-
-/** Accepts the nodes of a configuration as members. @throws ConclaveError `INVALID_ARGUMENT` */
-export function checkMembers(owner: string, members: Config["nodes"]): void {
-  for (const member of members) {
-    checkOptions(`a member of ${owner}`, member, { id: "string", url: "string", host: "string?", priority: "number?" });
-  }
 }
 
 /** A node that joins an existing cluster learns the members from the log. */

@@ -28,7 +28,7 @@ import { SingleRequests } from "./membership/single-requests.ts";
 import { getStartWatermark } from "./membership/watermarks.ts";
 import { Recorder } from "./monitoring/recorder.ts";
 import { NodeActor } from "./node.ts";
-import { checkNodeOptions, getInitialMembers, type NodeOptions } from "./options.ts";
+import { getInitialMembers, type NodeOptions } from "./options.ts";
 import { getDefaultQuota } from "./quota-keeper.ts";
 import { getLatestSnapshot, Recovery } from "./recovery.ts";
 import { APPEND_HEADROOM_BYTES } from "./requests/admission.ts";
@@ -58,37 +58,13 @@ const TRANSFER_POLL_MS = 2;
 const STARTING = { code: CloseCode.goingAway, reason: "the node is starting" };
 
 /**
- * Starts a node with explicit parts. Most programs use `join`, which chooses them.
- *
- * @example
- * ```ts
- * import { DEFAULT_LIMITS, hostOf, KeyValueMachine, Machines, portOf, realEnvironment, startNode } from "conclave";
- *
- * const node = await startNode({
- *   environment: realEnvironment,
- *   cluster: "demo",
- *   id: "n1",
- *   members: [{ id: "n1", url }],
- *   directories: [],
- *   host: hostOf({ url }),
- *   port: portOf(url),
- *   allowedOrigins: [],
- *   dataDir: folder,
- *   machine: new Machines(new KeyValueMachine(), [], { checkDeterminism: true }),
- *   timing: { heartbeatMs: 100, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 },
- *   limits: DEFAULT_LIMITS,
- *   onEvent: () => {},
- *   onFatal: (error) => console.error(error.code),
- * });
- * await node.close();
- * ```
+ * Starts a node from parts that `join` or the command line has chosen and checked.
  *
  * @throws ConclaveError `DATA_LOCKED`, `DATA_FOREIGN`, `DATA_CORRUPT`, `DATA_TOO_NEW`, `DISK_FAILED`, `DISK_FULL`,
  * `ADDRESS_IN_USE`, `LISTEN_FAILED`, `REMOVED`, `WRONG_CLUSTER`, `DATA_ROLLED_BACK`, `DATA_COPIED`, `ENTRIES_LOST`,
- * `CONFIG_INVALID`, `INVALID_ARGUMENT` if a new cluster cannot be forced, and as `restoreBackup`
+ * `CONFIG_INVALID`, `INVALID_ARGUMENT` if a new cluster cannot be forced, or a backup not be restored
  */
 export async function startNode(given: NodeOptions): Promise<RunningNode> {
-  checkNodeOptions(given);
   const onEvent = harmless(given.onEvent);
   let isRunning = false;
   const disk = waitForDescriptors(given.environment.disk, {

@@ -2,7 +2,8 @@
 
 import * as assert from "uvu/assert";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
-import { KeyValueMachine, realEnvironment } from "../../src/index.ts";
+import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
+import { realEnvironment } from "../../src/index.ts";
 import { logIndex, type Message, term } from "../../src/raft/index.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import type { Consistency } from "../../src/transport/protocol/node.ts";

@@ -1,14 +1,8 @@
 /** Clusters with the same name and members never merge, and the wrong one stops. */
 
 import * as assert from "uvu/assert";
-import {
-  bootstrap,
-  DEFAULT_LIMITS,
-  hasCode,
-  type NodeEvent,
-  realEnvironment,
-  startDirectory,
-} from "../../src/index.ts";
+import { bootstrap, DEFAULT_LIMITS, hasCode, type NodeEvent, realEnvironment } from "../../src/index.ts";
+import { startDirectory } from "../../src/server/directory/index.ts";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { readIdentity } from "../../src/storage/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";

@@ -9,17 +9,6 @@ import { type Config, configSchema, findProblem } from "./schema.ts";
 /**
  * Reads a configuration from a file, checks it, and fills in defaults.
  *
- * @example
- * ```ts
- * import { writeFile } from "node:fs/promises";
- * import { readConfig } from "conclave";
- *
- * const nodes = [{ id: "n1", url: "ws://10.0.0.1:7101" }];
- * const directories = [{ url: "ws://10.0.0.1:7000" }];
- * await writeFile(`${folder}/demo.json`, JSON.stringify({ cluster: "demo", nodes, directories }));
- * console.log((await readConfig(`${folder}/demo.json`)).heartbeatMs); // 100
- * ```
- *
  * @throws ConclaveError `CONFIG_INVALID`
  */
 export async function readConfig(file: string): Promise<Config> {
@@ -47,17 +36,6 @@ function describeReadError(error: unknown): string {
 
 /**
  * Checks a configuration and fills in defaults.
- *
- * @example
- * ```ts
- * import { ConclaveError, parseConfig } from "conclave";
- *
- * try {
- *   parseConfig({ cluster: "demo", directories: [], nodes: [] }, "demo.json");
- * } catch (error) {
- *   if (error instanceof ConclaveError) console.log(error.code); // CONFIG_INVALID
- * }
- * ```
  *
  * @param source the name of the configuration in error messages, for example the file
  * @throws ConclaveError `CONFIG_INVALID`
@@ -96,28 +74,9 @@ function describeIssue(issue: Issue): string {
 const invalid = (source: string, problem: string): ConclaveError =>
   new ConclaveError("CONFIG_INVALID", `${source}: ${problem}`);
 
-/**
- * Returns the port of a URL such as ws://127.0.0.1:7101.
- *
- * @example
- * ```ts
- * import { portOf } from "conclave";
- *
- * console.log(portOf("ws://10.0.0.1:7101"), portOf("wss://conclave.example.org")); // 7101 443
- * ```
- */
+/** Returns the port of a URL such as ws://127.0.0.1:7101. */
 export const portOf = (url: string): number => Number(new URL(url).port) || (url.startsWith("wss:") ? 443 : 80);
 
-/**
- * Returns the host to bind: `host` if it is given, otherwise the host of the URL.
- *
- * @example
- * ```ts
- * import { hostOf } from "conclave";
- *
- * console.log(hostOf({ url: "ws://10.0.0.1:7101" })); // 10.0.0.1
- * console.log(hostOf({ url: "ws://10.0.0.1:7101", host: "0.0.0.0" })); // 0.0.0.0
- * ```
- */
+/** Returns the host to bind: `host` if it is given, otherwise the host of the URL. */
 export const hostOf = ({ url, host }: { readonly url: string; readonly host?: string | undefined }): string =>
   (host ?? new URL(url).hostname).replace(/^\[|\]$/g, ""); // `[::]` in a URL is the address `::`.

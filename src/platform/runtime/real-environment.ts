@@ -10,8 +10,8 @@ import { getMemoryLimit } from "./memory-limit.ts";
 import { network } from "./network.ts";
 
 /**
- * The real clock, random numbers, network and disk, for `startNode`, `startDirectory` and backups. The keys are those in the
- * environment variables CONCLAVE_KEY or CONCLAVE_KEY_FILE.
+ * The real clock, random numbers, network and disk: the default of the option `environment`. The keys are
+ * those in the environment variables CONCLAVE_KEY or CONCLAVE_KEY_FILE.
  *
  * @example
  * ```ts

@@ -1,13 +1,11 @@
 /** Starts a directory. */
 
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
-import { LIMIT_OPTIONS, type Limits } from "../../platform/limits.ts";
-import { checkOptions, type OptionTypes } from "../../platform/options.ts";
+import type { Limits } from "../../platform/limits.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type ActorEvent, ActorSystem, harmless, normalUrl } from "../../transport/mailbox/index.ts";
 import { DIRECTORY_ACTOR, directoryProtocol } from "../../transport/protocol/directory.ts";
 import type { Member } from "../../transport/protocol/node.ts";
-import { checkMembers } from "../options.ts";
 import { type DirectoryEvent, directoryActor } from "./directory.ts";
 
 /** The options of `startDirectory`. */
@@ -25,18 +23,6 @@ export interface DirectoryOptions {
   readonly onEvent: (event: ActorEvent | DirectoryEvent) => void;
 }
 
-const DIRECTORY_OPTIONS: OptionTypes<DirectoryOptions> = {
-  environment: "object",
-  cluster: "string",
-  url: "string",
-  host: "string",
-  port: "number",
-  members: "object[]",
-  allowedOrigins: "string[]",
-  limits: "object",
-  onEvent: "function",
-};
-
 /** A directory that runs in this process. */
 export interface RunningDirectory {
   readonly port: number;
@@ -47,30 +33,9 @@ export interface RunningDirectory {
  * Starts a directory, from which clients and nodes learn the current leader. `join` starts those that the configuration assigns to
  * its node.
  *
- * @example
- * ```ts
- * import { DEFAULT_LIMITS, hostOf, portOf, realEnvironment, startDirectory } from "conclave";
- *
- * const directory = await startDirectory({
- *   environment: realEnvironment,
- *   cluster: "demo",
- *   url,
- *   host: hostOf({ url }),
- *   port: portOf(url),
- *   members: [{ id: "n1", url: "ws://10.0.0.1:7101" }],
- *   allowedOrigins: [],
- *   limits: DEFAULT_LIMITS,
- *   onEvent: () => {},
- * });
- * await directory.close();
- * ```
- *
  * @throws ConclaveError `ADDRESS_IN_USE`
  */
 export async function startDirectory(options: DirectoryOptions): Promise<RunningDirectory> {
-  checkOptions("startDirectory", options, DIRECTORY_OPTIONS);
-  checkOptions("the limits of startDirectory", options.limits, LIMIT_OPTIONS);
-  checkMembers("startDirectory", options.members);
   const { environment, cluster, url, limits, members } = options;
   const onEvent = harmless(options.onEvent);
   const nodes = new Map(members.map(({ id, url: at }) => [id, { name: id, url: normalUrl(at) }]));

@@ -5,16 +5,8 @@ import * as etcd from "../../../src/adapters/etcd/index.ts";
 import { rateLimitStore } from "../../../src/adapters/fastify-rate-limit.ts";
 import { rateLimitClient } from "../../../src/adapters/rate-limiter-flexible.ts";
 import { Redlock } from "../../../src/adapters/redlock.ts";
-import {
-  bootstrap,
-  type Client,
-  ConclaveError,
-  connect,
-  createKey,
-  join,
-  machine,
-  parseConfig,
-} from "../../../src/index.ts";
+import { bootstrap, type Client, ConclaveError, connect, createKey, join, machine } from "../../../src/index.ts";
+import { parseConfig } from "../../../src/platform/config/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
 

@@ -65,8 +65,6 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "bootstrap(options)": conclave.bootstrap,
     "connect(options)": conclave.connect,
     "etcd.connect(options)": etcd.connect,
-    "startNode(given)": conclave.startNode,
-    "startDirectory(options)": conclave.startDirectory,
     "saveBackup(given)": (o) => conclave.saveBackup(client, "/backup", o),
     "testCluster(options)": testing.testCluster,
     "TestCluster.connect(options)": cluster.connect,
@@ -142,8 +140,6 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "actor(options)": conclave.actor,
     "changesOf(bounds)": conclave.changesOf,
     "CommandContext.setTimer(options)": (o) => CommandEffects.prototype.setTimer("a", 1, "add", 1, o),
-    "Machines(options)": (o) => new conclave.Machines(new conclave.KeyValueMachine(), [], o),
-    "KeyValueMachine(changeLogLimits)": (o) => new conclave.KeyValueMachine(o),
     "MemoryDisk.crash(options)": (o) => new testing.MemoryDisk().crash(o),
     "checkLinearizability(options)": (o) => testing.checkLinearizability(testing.keyValueModel, [], o),
     "Client.watch(options)": (o) => client.watch("a", o),
@@ -178,9 +174,8 @@ const NOT_OPTIONS = [
   /^(Client|ClusterAdmin|etcd\.EtcdClient|ConclaveError|keyValueWorkload)\(/,
   // Other packages call these functions, or define them.
   /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|recordSpans)/,
-  // Implementations of interfaces, results of other functions, dates, and entries of the configuration.
+  // Implementations of interfaces, results of other functions, and dates.
   /\((client|root|model|job|task|definition|machine|failing|at)\)$/,
-  /^hostOf\(/,
 ];
 
 function assertInvalid(name: string, error: unknown, message: RegExp): void {

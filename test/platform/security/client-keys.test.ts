@@ -2,14 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { encodeCommand } from "../../../src/features/key-value/payloads.ts";
-import {
-  changesOf,
-  DEFAULT_LIMITS,
-  KeyValueMachine,
-  machine,
-  realEnvironment,
-  type StateMachine,
-} from "../../../src/index.ts";
+import { changesOf, DEFAULT_LIMITS, machine, realEnvironment, type StateMachine } from "../../../src/index.ts";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import type { Grant } from "../../../src/platform/security/rights.ts";

@@ -1,4 +1,4 @@
-import { KeyValueMachine } from "../../../src/index.ts";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import type { ApplyContext } from "../../../src/machine/index.ts";
 
 /** A key-value store that returns a different result on each replica. */
