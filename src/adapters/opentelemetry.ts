@@ -11,7 +11,6 @@
  */
 
 import { actors } from "../features/actors/machine.ts";
-import { RECIPES } from "../features/machines.ts";
 import { Rejection } from "../machine/typed/definition.ts";
 import { ConclaveError, messageOf } from "../platform/errors.ts";
 import { type TraceContexts, type TracingChannel, tracing } from "../platform/runtime/tracing.ts";
@@ -185,12 +184,8 @@ function traceparentOf(span: Span): string | null {
   return (traceFlags & SAMPLED) === 0 ? null : `00-${traceId}-${spanId}-01`;
 }
 
-/**
- * Renewals continue for as long as a job runs, which may be much longer than a trace should be. The commands for virtual
- * actors concern many callers at once.
- */
-const isInternal = ({ machine, name }: Call): boolean =>
-  machine === actors.name || (name === "renew" && RECIPES.some((recipe) => recipe.name === machine));
+/** The commands for virtual actors concern many callers at once. */
+const isInternal = ({ machine }: Call): boolean => machine === actors.name;
 
 const nameOf = ({ machine, name }: Call): string => (machine === "" ? name : `${name} ${machine}`);
 

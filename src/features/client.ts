@@ -1,4 +1,4 @@
-/** The client of a Conclave cluster, composed of the client actor, the key-value store, and the recipes. */
+/** The client of a Conclave cluster, composed of the client actor and the features. */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 

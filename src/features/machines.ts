@@ -1,4 +1,4 @@
-/** The state machines of the recipes. Every cluster has them. */
+/** The state machines of the features. Every cluster has them. */
 
 import type { FeedBounds } from "../machine/change-feed.ts";
 import { type AnyMachine, Machines, type StateMachine } from "../machine/index.ts";
@@ -22,7 +22,7 @@ const keySpace = (bounds: FeedBounds, space: Space): BuiltInMachine => ({
   create: () => new KeyValueMachine(bounds, space),
 });
 
-export const RECIPES: readonly (AnyMachine | BuiltInMachine)[] = [
+export const BUILT_IN_MACHINES: readonly (AnyMachine | BuiltInMachine)[] = [
   actors,
   barriers,
   locks,
@@ -40,10 +40,10 @@ interface ProgramOptions {
   readonly checkDeterminism?: boolean | undefined;
 }
 
-/** Returns the state machine of a node: the store, the recipes, and the machines of its program. */
+/** Returns the combined state machines of a node: those of the features, and those of its program. */
 export const machineOf = ({
   machine,
   machines = [],
   checkDeterminism = !isProduction(),
 }: ProgramOptions): StateMachine =>
-  new Machines(machine ?? new KeyValueMachine(), [...RECIPES, ...machines], { checkDeterminism });
+  new Machines(machine ?? new KeyValueMachine(), [...BUILT_IN_MACHINES, ...machines], { checkDeterminism });

@@ -6,7 +6,7 @@ import { isDeepStrictEqual, stripVTControlCharacters } from "node:util";
 import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { RECIPES } from "../../src/features/machines.ts";
+import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { actor, connect } from "../../src/index.ts";
 import { Machines } from "../../src/machine/index.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
@@ -43,7 +43,7 @@ const withCluster = (body: (cluster: InProcessCluster) => Promise<void>): Promis
   withNodes(
     3,
     async (cluster) => {
-      const machine = () => new Machines(new KeyValueMachine(), RECIPES, { checkDeterminism: true });
+      const machine = () => new Machines(new KeyValueMachine(), BUILT_IN_MACHINES, { checkDeterminism: true });
       await Promise.all(cluster.ids.map((id) => cluster.start(id, { machine: machine() })));
       await body(cluster);
     },

@@ -7,7 +7,7 @@ import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { encodeCommand, type Value } from "../../src/features/key-value/payloads.ts";
 import { CACHES, ONCE } from "../../src/features/key-value/spaces.ts";
-import { RECIPES } from "../../src/features/machines.ts";
+import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { queues } from "../../src/features/queue/machine.ts";
 import { Machines, machine, Replica } from "../../src/machine/index.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
@@ -75,7 +75,7 @@ function getMemory(): number {
 }
 
 function newReplica(): { readonly replica: Replica; getBytes(): number } {
-  const machines = new Machines(new KeyValueMachine(NO_HISTORY), [...RECIPES, things], { checkDeterminism: false });
+  const machines = new Machines(new KeyValueMachine(NO_HISTORY), [...BUILT_IN_MACHINES, things], { checkDeterminism: false });
   const replica = new Replica(machines, (_, error) => assert.unreachable(error));
   return { replica, getBytes: () => replica.stateBytes + machines.cacheBytes };
 }

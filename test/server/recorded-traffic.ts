@@ -1,6 +1,6 @@
 /** The messages between the processes of a simulated cluster. They are the same in every run. */
 
-import { RECIPES } from "../../src/features/machines.ts";
+import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { connect, DEFAULT_LIMITS } from "../../src/index.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { Machines } from "../../src/machine/index.ts";
@@ -40,7 +40,7 @@ export async function recordTraffic(cluster: string): Promise<readonly Conversat
     await startDirectory({ ...common, environment, url: DIRECTORY, host: "directory", members });
     for (const { id, url } of members) {
       const host = new URL(url).hostname;
-      const machine = new Machines(new KeyValueMachine(), RECIPES, { checkDeterminism: false });
+      const machine = new Machines(new KeyValueMachine(), BUILT_IN_MACHINES, { checkDeterminism: false });
       const own = { environment: createEnvironment(host), host, machine, dataDir: `/${id}` };
       await startNode({ ...common, ...own, id, members, directories: [DIRECTORY], timing, onFatal: () => {} });
     }

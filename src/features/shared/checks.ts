@@ -1,5 +1,5 @@
 /**
- * Checks of arguments, for the machines of the recipes. Their rejections have codes of `ERROR_CODES`: clients throw a
+ * Checks of arguments, for the machines of the features. Their rejections have codes of `ERROR_CODES`: clients throw a
  * `ConclaveError` with the same code and message. The messages are part of results, so they must be the same on all replicas.
  */
 

@@ -1,7 +1,7 @@
 /** Simulates a cluster with its clients and faults, all determined by a seed, and checks the invariants. */
 
 import { KeyValueMachine } from "../../features/key-value/machine.ts";
-import { RECIPES } from "../../features/machines.ts";
+import { BUILT_IN_MACHINES } from "../../features/machines.ts";
 import { loadCroner } from "../../features/schedule/cron.ts";
 import type { StateMachine } from "../../machine/index.ts";
 import { Machines } from "../../machine/machines.ts";
@@ -393,9 +393,9 @@ class Simulation {
   }
 }
 
-/** Returns the machine of a workload, or what all clusters have: the key-value store and the recipes. */
+/** Returns the machine of a workload, or what all clusters have: the key-value store and the features. */
 function createMachine({ machine, machines }: Workload): StateMachine {
   if (machine !== undefined && machines === undefined) return machine();
   const store = machine?.() ?? new KeyValueMachine();
-  return new Machines(store, [...RECIPES, ...(machines ?? [])], { checkDeterminism: true });
+  return new Machines(store, [...BUILT_IN_MACHINES, ...(machines ?? [])], { checkDeterminism: true });
 }

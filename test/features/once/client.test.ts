@@ -12,7 +12,7 @@ import { virtualSuite } from "../../support/suite.ts";
 import { choosePorts, sleep } from "../../support/virtual-time.ts";
 import { isolate } from "../clients.ts";
 
-const test = virtualSuite("recipes: once");
+const test = virtualSuite("features: once");
 
 /** Runs a test with two clients of a node that listens on a port of this host. */
 async function withClients(body: (first: Client, second: Client, url: string) => Promise<void>): Promise<void> {

@@ -27,7 +27,7 @@ function createSignal(): { clock: LateClock; expiry: ExpiringSignal; events: str
   return { clock, expiry, events };
 }
 
-const test = suite("recipes: expiring signal");
+const test = suite("features: expiring signal");
 
 test("reading an expired signal aborts it and calls its listeners, even if its timer is late", () => {
   const { clock, expiry, events } = createSignal();

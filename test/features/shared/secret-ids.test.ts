@@ -8,7 +8,7 @@ import type { MachineCall } from "../../../src/transport/protocol/machine-calls.
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
 
-const test = suite("recipes: secret ids");
+const test = suite("features: secret ids");
 
 const TTL_MS = 1_000;
 const OWNERS = ["secret 1", "secret 2", "secret 3"];

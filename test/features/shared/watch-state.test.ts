@@ -8,7 +8,7 @@ import { standardClock, standardRandom } from "../../../src/platform/runtime/clo
 import type { ClientEnvironment } from "../../../src/platform/runtime/environment.ts";
 import { suite } from "../../support/suite.ts";
 
-const test = suite("recipes: watch state");
+const test = suite("features: watch state");
 
 type Entry = { readonly key: string; readonly at: number };
 type Emission = { readonly revision: number; readonly change: Entry };

@@ -5,7 +5,7 @@ import type { Client } from "../../../client.ts";
 import { actors } from "../../../features/actors/machine.ts";
 import { nameOf, SERVICES } from "../../../features/key-value/spaces.ts";
 import { locks } from "../../../features/lock/machine.ts";
-import { RECIPES } from "../../../features/machines.ts";
+import { BUILT_IN_MACHINES } from "../../../features/machines.ts";
 import { queues } from "../../../features/queue/machine.ts";
 import { decodeInstance } from "../../../features/registry/client.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
@@ -65,7 +65,7 @@ export async function readData(client: Client, identity: Identity, request: Data
     }),
     readPart([""], Number.POSITIVE_INFINITY, async () => {
       const all = await client.machines(TIMEOUT);
-      return { items: all.filter(({ name }) => !RECIPES.some((recipe) => recipe.name === name)), more: false };
+      return { items: all.filter(({ name }) => !BUILT_IN_MACHINES.some((own) => own.name === name)), more: false };
     }),
     readPart(
       readablePrefixes(identity, actors.name, "").includes("") ? [prefix] : [],

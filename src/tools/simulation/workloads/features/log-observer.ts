@@ -1,12 +1,12 @@
 /**
- * Reports each command and timer in the log once, when the first replica has applied it. The checkers of the recipes derive
+ * Reports each command and timer in the log once, when the first replica has applied it. The checkers of the features derive
  * from this who must hold a lock or a job, and do not trust the state machines.
  */
 
 import type { Emission } from "../../../../client.ts";
 import { decodeChanges, type Change as KeyChange } from "../../../../features/key-value/answers.ts";
 import { encodeQuery } from "../../../../features/key-value/payloads.ts";
-import { RECIPES } from "../../../../features/machines.ts";
+import { BUILT_IN_MACHINES } from "../../../../features/machines.ts";
 import type { ApplyContext, StateMachine } from "../../../../machine/index.ts";
 import type { AnyMachine } from "../../../../machine/typed/definition.ts";
 import { decodeValue } from "../../../../platform/codec/value-codec.ts";
@@ -35,7 +35,7 @@ export interface MachineReader {
 type ObserverListener = (event: ObservedMachineEvent, machine: MachineReader) => void;
 
 const findDefinition = (machine: string): Pick<AnyMachine, "name" | "key" | "keyless"> =>
-  RECIPES.find(({ name }) => name === machine) ?? { name: machine };
+  BUILT_IN_MACHINES.find(({ name }) => name === machine) ?? { name: machine };
 
 const CHANGES_MAX = 1_000;
 const ROUNDING_MS = 1;

@@ -1,6 +1,6 @@
-/** The state machines of the simulated nodes: those of the recipes, and the bank, next to the key-value store. */
+/** The state machines of the simulated nodes: those of the features, and the bank, next to the key-value store. */
 
-import { RECIPES } from "../../../../features/machines.ts";
+import { BUILT_IN_MACHINES } from "../../../../features/machines.ts";
 import type { StateMachine } from "../../../../machine/index.ts";
 import { type BuiltInMachine, Machines } from "../../../../machine/machines.ts";
 import type { AnyMachine } from "../../../../machine/typed/definition.ts";
@@ -14,9 +14,9 @@ const limitChanges = (machine: AnyMachine | BuiltInMachine): AnyMachine | BuiltI
     ? machine
     : { ...machine, changes: { ...machine.changes, countMax: CHANGES_MAX } };
 
-const NEW_MACHINES = [...RECIPES.map(limitChanges), bank];
-/** An old program has only the recipes that need no activation. */
-const OLD_MACHINES = [...RECIPES.filter((machine) => "create" in machine), oldBank];
+const NEW_MACHINES = [...BUILT_IN_MACHINES.map(limitChanges), bank];
+/** An old program has only the features that need no activation. */
+const OLD_MACHINES = [...BUILT_IN_MACHINES.filter((machine) => "create" in machine), oldBank];
 
 /** @param others further machines of users. With them, commands are checked for determinism, as during development. */
 export const createProgram = (keyValueStore: StateMachine, others: readonly AnyMachine[] = []): StateMachine =>
