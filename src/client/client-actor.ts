@@ -1,6 +1,6 @@
 /**
- * The client actor: follows the leader, and sends it commands, queries and watches. The key-value store, typed machines
- * and features are built on it; it knows nothing of them.
+ * The client actor: follows the leader, and sends it commands, queries and watches. The features are
+ * built on it; it knows nothing of them.
  */
 
 import type { AnyMachine, Machine } from "../machine/typed/definition.ts";

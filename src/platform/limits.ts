@@ -1,6 +1,5 @@
 /** All limits with their defaults. Sizes are in bytes, times in milliseconds. */
 
-
 /** Limits on memory, disk space and traffic. Sizes are in bytes, times in milliseconds. */
 export interface Limits {
   /** The longest key that clients and leaders accept. */

@@ -1,8 +1,8 @@
 /** Fake nodes and a fake directory, whose answers a test can script. Links and the replicated state are real. */
 
+import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { decodeCommand, decodeQuery, encodeQuery, type KeyValueQuery } from "../../src/features/key-value/payloads.ts";
 import { type Client, ConclaveError, type ConnectOptions, connect, realEnvironment } from "../../src/index.ts";
-import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import type { FeedBounds } from "../../src/machine/change-feed.ts";
 import { Replica } from "../../src/machine/index.ts";
 import { ActorSystem, type Answer, type Peer } from "../../src/transport/mailbox/index.ts";

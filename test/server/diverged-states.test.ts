@@ -3,9 +3,9 @@
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
+import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { encodeQuery } from "../../src/features/key-value/payloads.ts";
 import { type AnyMachine, type Client, machine, type NodeEvent, realEnvironment } from "../../src/index.ts";
-import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { Machines } from "../../src/machine/index.ts";
 import type { Disk } from "../../src/platform/runtime/environment.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";

@@ -3,12 +3,25 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
-import { type Client, ConclaveError, type ConnectOptions, connect, DEFAULT_LIMITS, type Environment, type Limits, type Member, type NodeEvent, realEnvironment, type StateMachine, type Timing } from "../../src/index.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { type RunningDirectory, startDirectory } from "../../src/server/directory/index.ts";
-import { type RunningNode, startNode } from "../../src/server/index.ts";
+import {
+  type Client,
+  ConclaveError,
+  type ConnectOptions,
+  connect,
+  DEFAULT_LIMITS,
+  type Environment,
+  type Limits,
+  type Member,
+  type NodeEvent,
+  realEnvironment,
+  type StateMachine,
+  type Timing,
+} from "../../src/index.ts";
 import type { Raft } from "../../src/raft/index.ts";
 import type { DirectoryEvent } from "../../src/server/directory/index.ts";
+import { type RunningDirectory, startDirectory } from "../../src/server/directory/index.ts";
+import { type RunningNode, startNode } from "../../src/server/index.ts";
 import { type ActorEvent, type ActorRef, ActorSystem } from "../../src/transport/mailbox/index.ts";
 import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../src/transport/protocol/node.ts";
 import { Events, eventually } from "../support/network.ts";

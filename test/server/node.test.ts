@@ -1,8 +1,8 @@
 /** The node actor with a real log. The test delivers each message, and nothing is sent. */
 
 import * as assert from "uvu/assert";
-import { DEFAULT_LIMITS, realEnvironment } from "../../src/index.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
+import { DEFAULT_LIMITS, realEnvironment } from "../../src/index.ts";
 import { Replica } from "../../src/machine/index.ts";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { createConfiguration, createRaft, logIndex, term } from "../../src/raft/index.ts";

@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { bootstrap, DEFAULT_LIMITS, hasCode, type NodeEvent, realEnvironment } from "../../src/index.ts";
-import { startDirectory } from "../../src/server/directory/index.ts";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { startDirectory } from "../../src/server/directory/index.ts";
 import { readIdentity } from "../../src/storage/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { eventually } from "../support/network.ts";

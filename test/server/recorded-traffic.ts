@@ -1,12 +1,12 @@
 /** The messages between the processes of a simulated cluster. They are the same in every run. */
 
+import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { connect, DEFAULT_LIMITS } from "../../src/index.ts";
-import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { Machines } from "../../src/machine/index.ts";
+import type { Environment, Network } from "../../src/platform/runtime/environment.ts";
 import { startDirectory } from "../../src/server/directory/index.ts";
 import { startNode } from "../../src/server/index.ts";
-import type { Environment, Network } from "../../src/platform/runtime/environment.ts";
 import { SimulatedNetwork } from "../../src/tools/simulation/engine/network.ts";
 import { Prng } from "../../src/tools/simulation/engine/prng.ts";
 import { Process } from "../../src/tools/simulation/engine/process.ts";

@@ -1,9 +1,9 @@
 /** Processes with a key of their own that try to do more than it allows, with messages that no client of Conclave sends. */
 
 import * as assert from "uvu/assert";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { encodeCommand } from "../../../src/features/key-value/payloads.ts";
 import { changesOf, DEFAULT_LIMITS, machine, realEnvironment, type StateMachine } from "../../../src/index.ts";
-import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import type { Grant } from "../../../src/platform/security/rights.ts";

@@ -5,8 +5,8 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { BUILT_IN_MACHINES } from "../../../src/features/machines.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import { BUILT_IN_MACHINES } from "../../../src/features/machines.ts";
 import { Machines } from "../../../src/machine/index.ts";
 import { PROJECT } from "../../end-to-end/cluster.ts";
 import { withNodes } from "../../server/in-process.ts";
@@ -30,7 +30,9 @@ test("the alert rules and the dashboard use only metrics that a node has", () =>
   withNodes(
     1,
     async (cluster) => {
-      await cluster.start("n1", { machine: new Machines(new KeyValueMachine(), BUILT_IN_MACHINES, { checkDeterminism: true }) });
+      await cluster.start("n1", {
+        machine: new Machines(new KeyValueMachine(), BUILT_IN_MACHINES, { checkDeterminism: true }),
+      });
       const text = await (await fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/metrics`)).text();
       const known = new Set([...text.matchAll(/^# TYPE (\w+)/gm)].map(([, name]) => name));
       const used = [...`${alerts}${queries}`.matchAll(/\bconclave_\w+/g)].map(([name]) => name);

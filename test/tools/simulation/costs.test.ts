@@ -5,10 +5,10 @@
 
 import * as assert from "uvu/assert";
 import { Client } from "../../../src/features/client.ts";
-import { DEFAULT_LIMITS } from "../../../src/index.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { startNode } from "../../../src/server/index.ts";
+import { DEFAULT_LIMITS } from "../../../src/index.ts";
 import type { Environment, Network, Socket } from "../../../src/platform/runtime/environment.ts";
+import { startNode } from "../../../src/server/index.ts";
 import { SimulatedNetwork } from "../../../src/tools/simulation/engine/network.ts";
 import { Process } from "../../../src/tools/simulation/engine/process.ts";
 import { Scheduler } from "../../../src/tools/simulation/engine/scheduler.ts";
