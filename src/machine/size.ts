@@ -24,7 +24,7 @@ export const BINARY_BYTES = 224;
 const SHARED_KEYS_MAX = 16;
 const SHARED_KEY = /^[A-Za-z_]{1,32}$/;
 /** A key that is not shared, in a hash table, or with a hidden class of its own. */
-const DICTIONARY_KEY_BYTES = 72;
+const DICTIONARY_KEY_BYTES = 96;
 const OWN_KEY_BYTES = 160;
 /** Up to this length, a loop is faster than a regular expression. */
 const SHORT_TEXT_MAX = 24;

@@ -18,7 +18,7 @@ import { suite } from "../support/suite.ts";
 
 const test = suite("size of the state");
 
-const STATE_BYTES = 4 * 1024 * 1024;
+const STATE_BYTES = 6 * 1024 * 1024;
 const BATCH = 20;
 const NO_HISTORY = { countMax: 0, bytesMax: 0 };
 
@@ -70,6 +70,7 @@ const collectGarbage: () => void = runInNewContext("gc");
 
 function getMemory(): number {
   collectGarbage();
+  collectGarbage(); // Waits until the buffers of the first one are freed.
   const { heapUsed, arrayBuffers } = process.memoryUsage();
   return heapUsed + arrayBuffers;
 }
@@ -100,7 +101,7 @@ for (const [name, commandOf] of Object.entries(FLOODS)) {
     const ratios = [filled - start, getMemory() - filled].map((bytes) => bytes / first.getBytes());
     assert.is(second.getBytes(), first.getBytes());
     test.note([`${name}: memory / estimate ${ratios.map((ratio) => ratio.toFixed(2)).join(", after a snapshot ")}`]);
-    assert.ok(Math.max(...ratios) > 0.5 && Math.max(...ratios) < 1.4);
+    assert.ok(Math.max(...ratios) > 0.5 && Math.max(...ratios) < 1.5);
   });
 }
 

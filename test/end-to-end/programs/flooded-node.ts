@@ -57,6 +57,7 @@ serveCalls({
 
   /** Adds or overwrites items until a call fails, or up to `to`. */
   async flood({ kind, from, to }: { kind: Flood; from: number; to?: number }): Promise<Flooded> {
+    await client.get("k0", LONG); // After a restart, the node first applies its log.
     let next = from;
     let result: Flooded = {
       end: to ?? (kind === "cached values" ? from + CACHED_COUNT : Number.MAX_VALUE),
