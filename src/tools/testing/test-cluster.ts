@@ -241,7 +241,9 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     // Until all nodes are admitted, the cluster needs every one of them.
     const isReady = (): boolean => nodes.every((node) => ["leader", "follower"].includes(node.status().role));
     const failures = nodes.map(async ({ stopped }) => Promise.reject(await stopped));
-    await Promise.race([findLeader(isReady), ...failures]);
+    const leader = await Promise.race([findLeader(isReady), ...failures]);
+    // The others have joined the node that restored. Until that change is complete, the cluster needs this node.
+    if (restore !== undefined) await leader.client.cluster.change([]);
   } catch (error) {
     await close();
     throw error;
