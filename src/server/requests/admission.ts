@@ -21,6 +21,8 @@ const WINDOW_RETRY_MS = 100;
 const JOINING_RETRY_MS = 250;
 /** A log on a full disk checks for space about as often. */
 const DISK_RETRY_MS = 500;
+/** A renewal of an unknown lease has an entry of its own, which takes room among the commands of all clients. */
+const LINK_RENEWALS_MAX = 1_000;
 
 type AdmissionContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "peers" | "url" | "health">;
 
@@ -63,7 +65,13 @@ export class Admission {
       linkBytesMax: limits.linkProposalBytesMax,
       waitMsMax: limits.proposalWaitMsMax,
     });
-    this.renewals = new Backlog({ clock, name: "renewals", countMax: LEASES_MAX, bytesMax: Number.POSITIVE_INFINITY });
+    this.renewals = new Backlog({
+      clock,
+      name: "renewals",
+      countMax: LEASES_MAX,
+      bytesMax: Number.POSITIVE_INFINITY,
+      linkCountMax: LINK_RENEWALS_MAX,
+    });
     this.pendingReads = new Backlog({ clock, name: "reads", ...reads });
     this.readyReads = new Backlog({ clock, name: "reads", ...reads });
     this.polls = new Backlog({ clock, name: "watches", countMax: limits.pollsMax, bytesMax });

@@ -44,6 +44,14 @@ test("a node whose state has diverged accepts neither commands nor reads", () =>
   assert.equal([command(), codeOf(() => admission.checkRead())], ["DIVERGED", "DIVERGED"]);
 });
 
+test("the renewals of one connection can't fill the backlog of commands, although each may need an entry", () => {
+  const { admission, limits } = bench();
+  const link = {};
+  while (codeOf(() => admission.checkRenewal(link)) === "accepted") admission.renewals.add(link, 21);
+  assert.ok(admission.renewals.size <= limits.linkProposalsMax);
+  admission.checkRenewal({});
+});
+
 test("commands are rejected while no quorum has space on its disks", () => {
   const { admission, command } = bench();
   admission.setDiskFull("n1", true);
