@@ -151,7 +151,7 @@ export const queues = machine({
       const job = restartDeadline(queue, taker, context);
       if (job === null && wait) context.attach(joinNames(name, taker), "leave", { queue: name, taker });
       else if (job === null) deleteIfEmpty(state, queue);
-      else if (isKnown) context.detach(joinNames(name, taker));
+      else context.detach(joinNames(name, taker));
       return { job, revision: context.revision };
     },
 

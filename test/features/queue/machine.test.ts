@@ -582,6 +582,21 @@ test("a schedule that skips missed runs deletes a job that is taken more than a 
   assert.is(machine.takeReady("3").id, `s ${timesMs[2]}`);
 });
 
+test("a taker whose job was skipped before it could fetch it keeps its next job when its lease ends", () => {
+  const machine = new TestQueues();
+  const firstMs = START_MS + MINUTE_MS;
+  machine.schedule(firstMs, { missed: "skip" });
+  machine.pass(3 * MINUTE_MS, 10_000);
+  machine.takeReady("slow");
+  machine.take("next");
+  machine.pass(VISIBLE_MS);
+  assert.not(machine.continueSchedule(firstMs, firstMs + 60 * MINUTE_MS));
+  machine.push("a");
+  const job = machine.take("next");
+  machine.endLease("next");
+  assert.ok(job !== null && machine.ack(job));
+});
+
 test("a client whose clock is late does not repeat a time, also if the schedule was changed or deleted", () => {
   const machine = new TestQueues();
   const firstMs = START_MS + MINUTE_MS;

@@ -69,7 +69,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine.ts",
-        find: "      else if (isKnown) context.detach(joinNames(name, taker));\n",
+        find: "      else context.detach(joinNames(name, taker));\n",
         replace: "",
       },
     ],
