@@ -51,6 +51,7 @@ export const schedules = machine({
 
     /** Records that a run is done, for a client that holds a lock while it runs the job. Returns the time up to which runs are done. */
     finish(state, { name, timeMs }: RunRequest, context): number {
+      checkNames(name);
       checkInteger("timeMs", timeMs, 0, Number.MAX_SAFE_INTEGER);
       context.useReserve();
       const doneMs = Math.max(timeMs, state.jobs.get(name)?.doneMs ?? 0);

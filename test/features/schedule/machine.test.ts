@@ -29,6 +29,11 @@ test("a process that has not received the answer to its claim gets the run when 
   for (let i = 0; i < 2; i++) assert.is(claim(2_000, "a").type, "due");
 });
 
+test("a name that is too long is rejected, because it would displace the records of other jobs", () => {
+  const { machine } = createMachine();
+  assert.throws(() => machine.command("finish", { name: "x".repeat(100_000), timeMs: 1 }), /INVALID_ARGUMENT/);
+});
+
 test("a run that lies in the future of the leader's clock is not due yet", () => {
   const { machine, claim } = createMachine();
   assert.equal(claim(machine.timeMs + 500, "a"), { type: "early", leftMs: 500 });
