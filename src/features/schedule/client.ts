@@ -40,7 +40,7 @@ export const ONE_PROCESS_OPTIONS: OptionTypes<OneProcessOptions> = {
 export interface ScheduledRun {
   /** The time for which the run is scheduled, in milliseconds since 1970. */
   readonly timeMs: number;
-  /** Aborted before another process may repeat the run, and after the run. */
+  /** Aborted before another process may repeat the run. */
   readonly signal: AbortSignal;
 }
 
@@ -205,10 +205,10 @@ export class ScheduledJob {
     try {
       for (let doneMs = Number.NEGATIVE_INFINITY; doneMs < this.#dueMs; ) {
         const lock = await this.#retry(() => client.lock(lockName(name)));
-        if (lock === null) return;
+        if (lock === null) break;
         try {
-          doneMs = this.#dueMs;
-          await this.#runUntil(doneMs, lock.signal, errors);
+          const untilMs = this.#dueMs;
+          if (await this.#runUntil(untilMs, lock.signal, errors)) doneMs = untilMs;
         } finally {
           await lock.release();
         }
@@ -220,11 +220,15 @@ export class ScheduledJob {
     if (errors.length === 1) throw errors[0];
   }
 
-  /** @param errors receives the errors of the job */
-  async #runUntil(untilMs: number, signal: AbortSignal, errors: unknown[]): Promise<void> {
+  /**
+   * Returns false if the lock was lost before a run began: there may be no other process to continue.
+   *
+   * @param errors receives the errors of the job
+   */
+  async #runUntil(untilMs: number, signal: AbortSignal, errors: unknown[]): Promise<boolean> {
     const { client, name, next, run, missed, repeat = false } = this.#options;
     const claim = await this.#claim(untilMs, null, true);
-    if (claim.type !== "due") return;
+    if (claim.type !== "due") return true;
     /** Both return false if another process may have continued. */
     const begin = async (timeMs: number): Promise<boolean> => {
       const request = { name, timeMs, owner: this.#environment.random.id(), mayBeFirst: true };
@@ -234,13 +238,14 @@ export class ScheduledJob {
       !signal.aborted && (await this.#retry(() => client.machine(schedules).finish({ name, timeMs }))) !== null;
     let timeMs = missed === "all" ? next(claim.doneMs) : untilMs;
     for (; timeMs !== null && timeMs <= untilMs; timeMs = next(timeMs)) {
-      if (repeat ? signal.aborted : !(await begin(timeMs))) return;
+      if (repeat ? signal.aborted : !(await begin(timeMs))) return !signal.aborted;
       try {
         await run({ timeMs, signal });
       } catch (error) {
         errors.push(error);
       }
-      if (repeat && !(await finish(timeMs))) return;
+      if (repeat && !(await finish(timeMs))) break;
     }
+    return true;
   }
 }

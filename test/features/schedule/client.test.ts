@@ -7,7 +7,7 @@ import type { Client } from "../../../src/index.ts";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import { eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
-import { withClients } from "../clients.ts";
+import { whenAborted, withClients } from "../clients.ts";
 
 const test = virtualSuite("schedule: client");
 
@@ -108,6 +108,20 @@ test("a missed run is not made if another process has made it since, after this 
     };
     await scheduleHourly(first, [], { run, missed: "all" }).runMissed(hour(3));
     assert.equal(hours, [0, 1]);
+  }));
+
+test("the only process continues with the missed runs after it has lost its lock", () =>
+  withClients(async ([first], cluster) => {
+    const hours: number[] = [];
+    await scheduleHourly(first, hours).runDue(hour(0));
+    const run: ScheduledJobOptions["run"] = async ({ timeMs, signal }) => {
+      if (hours.push((timeMs - START_MS) / HOUR_MS) > 2) return;
+      cluster.partition(["client"], cluster.ids);
+      await whenAborted(signal);
+      cluster.heal();
+    };
+    await scheduleHourly(first, [], { run, missed: "all" }).runMissed(hour(3));
+    assert.equal(hours, [0, 1, 2, 3]);
   }));
 
 test("all missed runs are made even if some of them fail", () =>
