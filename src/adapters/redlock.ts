@@ -264,6 +264,8 @@ export class Redlock extends EventEmitter {
     return this.#attempt(settings, async () => {
       const startMs = environment.clock.nowMs();
       if (startMs >= lock.expiresAtMs) throw new LostError("The lock has expired.");
+      // The cluster may shorten the time, and fail to answer.
+      if (startMs + ttlMs < lock.expiresAtMs) this.#restart(lock, startMs, ttlMs, settings);
       const { lockBackend } = this.#client;
       const extended = await Promise.all(lock.owners.map((owner) => lockBackend.extend({ ...owner, ttlMs })));
       if (extended.includes(false)) throw new LostError("The lock has expired.");

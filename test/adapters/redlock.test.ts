@@ -177,6 +177,15 @@ test("the signal of `using` is aborted when the lock can no longer be extended, 
   assert.match(String(error), /expired/);
 });
 
+test("a lock expires earlier if an `extend` without an answer may have shortened its time", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const lock = await new Redlock(await cluster.connect({ timeoutMs: 300 }), { retryCount: 0 }).acquire(["a"], 60_000);
+  const extended = errorOf(lock.extend(1_000));
+  cluster.kill("n1");
+  assert.instance(await extended, ExecutionError);
+  assert.ok(lock.expiration < Date.now() + 1_000);
+});
+
 test("the signal of `using` is aborted at the first look after a pause of the process", async ({ block }) => {
   await using cluster = await testCluster({ nodes: 1 });
   const settings = { automaticExtensionThreshold: 100 };
