@@ -173,9 +173,8 @@ function leave(state: State, { name, owner }: LockOwner, context: Context): bool
 }
 
 function newLock(state: State, name: string, permits: number): LockState {
-  state.locks.set(name, { permits, holders: new Map(), waiting: new Map() });
-  const lock = state.locks.get(name);
-  if (lock === undefined) throw new TypeError("the new lock is missing");
+  const lock: LockState = { permits, holders: new Map(), waiting: new Map() };
+  state.locks.set(name, lock);
   return lock;
 }
 
