@@ -23,11 +23,11 @@ class JobError extends Error {}
 /** A run of a job that has ended without an error. */
 interface Run {
   readonly token: number;
-  readonly endMs: number;
+  /** Returns the time since its end. After restarts, that of the cluster depends on wall clocks. */
+  readonly getAgeMs: () => number;
 }
 
 export const createOnceWorkload: CreateFeatureWorkload = (context) => {
-  const { nowMs, fastestClock } = context;
   const report = (detail: string): void => context.report("once-exact", detail);
   /** The claims of each name, oldest first. The last one is over once it is deleted without a mark. */
   const claims = new Map<string, { readonly token: number; readonly id: string; isOver: boolean }[]>();
@@ -64,7 +64,7 @@ export const createOnceWorkload: CreateFeatureWorkload = (context) => {
   /** The mark of the earlier run was set after its end, and that of the later run before now. */
   const checkCounted = (name: string, run: Run): void => {
     const others = counted.get(name) ?? [];
-    const other = others.find(({ endMs }) => (nowMs() - Math.min(endMs, run.endMs)) * fastestClock < REMEMBER_MS);
+    const other = others.find(({ getAgeMs }) => Math.max(getAgeMs(), run.getAgeMs()) < REMEMBER_MS);
     if (other !== undefined) report(`the runs of ${name} with tokens ${other.token} and ${run.token} both return true`);
     if (!recordedTokens.has(run.token)) report(`the run of ${name} with token ${run.token} is not recorded`);
     counted.set(name, [...others, run]);
@@ -77,13 +77,13 @@ export const createOnceWorkload: CreateFeatureWorkload = (context) => {
     const runs: Run[] = [];
     const job = async ({ token, signal }: LeaderContext): Promise<void> => {
       const last = counted.get(name)?.at(-1);
-      if (last !== undefined && log.isHolder(name, token) && (nowMs() - last.endMs) * fastestClock < REMEMBER_MS) {
+      if (last !== undefined && log.isHolder(name, token) && last.getAgeMs() < REMEMBER_MS) {
         report(`${name} is done, and runs again with token ${token}`);
       }
       grants.granted(worker, { name, token, signal });
       await worker.sleep(prng.between(0, DURATION_MS_MAX));
       if (prng.chance(FAILED_SHARE)) throw new JobError();
-      runs.push({ token, endMs: nowMs() });
+      runs.push({ token, getAgeMs: context.log.startStopwatch() });
     };
     const caller = new AbortController();
     if (prng.chance(ABORTED_SHARE))
