@@ -73,6 +73,7 @@ export class CommandEffects implements CommandContext {
     this.#checkRunning();
     const { changes, name } = this.#definition;
     if (changes === undefined) throw new TypeError(`"${name}" emits a change, but its definition has no "changes"`);
+    if (typeof topic !== "string" || !topic.isWellFormed()) throw new TypeError("a topic must be a valid string");
     this.emitted.push({ key: topic, bytes: encodeValue(plainCopy(change)) });
   }
 

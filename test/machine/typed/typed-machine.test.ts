@@ -369,6 +369,21 @@ test("a snapshot with more changes than the machine keeps now can be restored", 
   assert.equal(after.changes("log", 1), { type: "compacted", firstRevision: 41 });
 });
 
+test("a topic that a snapshot could not store fails its command, and leaves the size of the state alone", () => {
+  const echo = machine({
+    name: "echo",
+    version: 1,
+    state: () => ({}),
+    changes: changesOf<number>(),
+    commands: { emit: (_state, topic: string, context) => context.emit(1, topic) },
+  });
+  const fixture = new Fixture(echo);
+  fixture.activate("echo");
+  const { bytes } = fixture.machines;
+  for (const topic of [7, null, {}]) assert.throws(() => fixture.do("echo", "emit", topic), /topic must be/);
+  assert.is(fixture.machines.bytes, bytes);
+});
+
 test("a subscriber finds the change of its topic after any number of others", () => {
   const busy = machine({
     name: "busy",
