@@ -39,8 +39,13 @@ const PER_MS_MAX = 366 * 24 * 60 * 60 * 1_000;
 const LEVEL_MAX = 2 ** 52;
 /** Empty buckets are deleted at multiples of this time: many share one log entry, and most calls set no timer. */
 const CLEANUP_MS = 10_000;
+/** All buckets have values of this length, so that a key that exists never needs more room in the quota. */
+const VALUE_LENGTH = 36;
 
 export const updateRateLimit: Update = (present, args, nowMs) => {
+  if (present !== undefined && present.value.length > VALUE_LENGTH) {
+    throw invalid("The key has a value that is neither a bucket nor a window.");
+  }
   const request = (args ?? {}) as RateLimitRequest; // Each field is checked before its use.
   return request.type === "take" ? take(present, request, Math.floor(nowMs)) : prolong(present, request.ttlMs, nowMs);
 };
@@ -59,7 +64,7 @@ function take(
   checkInteger("cost", cost, 0, limit);
   const capacity = limit * perMs;
   if (capacity > LEVEL_MAX) throw invalid(`limit * perMs must be at most ${LEVEL_MAX}.`);
-  const [, lastLevel = 0, lastMs = 0] = /^(\d{1,16}) at (\d{1,16})$/.exec(String(bucket?.value))?.map(Number) ?? [];
+  const [, lastLevel = 0, lastMs = 0] = /^(\d{1,16}) at (\d{1,16}) *$/.exec(String(bucket?.value))?.map(Number) ?? [];
   const level = Math.max(0, lastLevel - (nowMs - lastMs) * limit);
   const filled = level + cost * perMs;
   if (filled > capacity) {
@@ -69,7 +74,7 @@ function take(
   const result = { allowed: true, remaining: Math.floor((capacity - filled) / perMs), retryAfterMs: 0 };
   if (cost === 0) return { result };
   const cleanupMs = Math.ceil((nowMs + Math.ceil(filled / limit)) / CLEANUP_MS) * CLEANUP_MS;
-  return { result, next: { value: `${filled} at ${nowMs}`, ttlMs: cleanupMs - nowMs } };
+  return { result, next: { value: `${filled} at ${nowMs}`.padEnd(VALUE_LENGTH), ttlMs: cleanupMs - nowMs } };
 }
 
 function prolong(window: StoredEntry | undefined, ttlMs: number, nowMs: number): ReturnType<Update> {

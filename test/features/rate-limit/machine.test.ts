@@ -60,6 +60,23 @@ test("a value that is not a bucket counts as an empty one", () => {
   }
 });
 
+test("the value of a bucket does not grow, so that its key goes on when the quota has no room", () => {
+  const { machine, take } = createMachine(1_000, 60_000);
+  take();
+  const length = machine.buckets.get("")?.value.length;
+  machine.advance(1e12);
+  take("", 1_000);
+  assert.is(machine.buckets.get("")?.value.length, length);
+});
+
+test("a large value is rejected, because reading it for each short command would block the nodes", () => {
+  for (const type of ["take", "prolong"]) {
+    const request = { type, limit: 1, perMs: 1_000, cost: 0, ttlMs: 1 };
+    const present = { key: "", value: new Uint8Array(1_000), revision: 1, due: 5 };
+    assert.throws(() => updateRateLimit(present, request, 0), /neither a bucket nor a window/);
+  }
+});
+
 test("invalid arguments are rejected", () => {
   const wrong = [{ limit: 0 }, { limit: 1.5 }, { perMs: 0 }, { limit: 1e9, perMs: 1e9 }, { type: "prolong" }];
   for (const more of [...wrong, ...[-1, 0.5, 2, Number.NaN].map((cost) => ({ cost }))]) {
