@@ -217,7 +217,7 @@ export function hasTwoByteText(entry: StoredEntry): boolean {
   return known ?? (typeof value === "string" && isTwoByteText(value));
 }
 
-/** Remembers what is known about the value of a new entry. */
+/** Remembers what is known about the value of an entry. */
 export function rememberValueBytes(entry: StoredEntry, bytes: number, isTwoByte?: boolean): void {
   if (entry.value.length < MEASURED_LENGTH_MIN) return;
   textSizes.set(entry, bytes);
@@ -302,6 +302,8 @@ function appendToValue(
   if (bytes <= valueBytesMax) {
     if (entry === undefined) return { value: suffix, bytes };
     if (typeof suffix !== "string" && !work.add(bytes)) return TOO_MUCH_WORK;
+    // If the command is rejected, the entry stays, and the next one must not scan its text again.
+    rememberValueBytes(entry, entryValueBytes(entry), hasTwoByteText(entry));
     const isTwoByte = typeof suffix === "string" && (hasTwoByteText(entry) || isTwoByteText(suffix));
     return { value: concatenate(entry.value, suffix), bytes, isTwoByte };
   }
