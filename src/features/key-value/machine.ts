@@ -48,7 +48,7 @@ import {
   Work,
   type Write,
 } from "./plan.ts";
-import { SEPARATOR } from "./spaces.ts";
+import { topicsOf } from "./spaces.ts";
 import { copyValue, emptyState, type KeyValueState, newFeed, StateReader, writeSnapshot } from "./state.ts";
 import type { Replacement, SpaceKind } from "./usage.ts";
 
@@ -56,7 +56,7 @@ import type { Replacement, SpaceKind } from "./usage.ts";
 const FOUND_KEY_BYTES = 128;
 /** A page ends when it has this size, even if its limit allows more keys. */
 const PAGE_BYTES_MAX = 2 * 1024 * 1024;
-/** The most keys that a cache evicts after one entry of the log. They are larger than what an entry usually adds. */
+/** The most keys that caches evict after one entry of the log, unless it takes more to make up for what it has added. */
 const EVICTED_MAX = 10_000;
 /** A service or a rate limiter with about a hundred keys. */
 const SMALL_NAME_BYTES = 64 * 1024;
@@ -90,6 +90,8 @@ export class KeyValueMachine implements NamedMachine {
   readonly #space: Space;
   #state: KeyValueState;
   #work = new Work(0);
+  /** `cacheBytes` before the entry that is being applied. */
+  #cacheBytesBefore = 0;
   /** Null if watches do not wait for topics. */
   #onChange: ChangeListener | null = null;
 
@@ -109,15 +111,9 @@ export class KeyValueMachine implements NamedMachine {
   }
 
   trim({ historyBytes, cacheBytes }: Room, getContext: (machine: string) => ApplyContext): void {
-    const { usage, changes } = this.#state;
-    changes.trim(historyBytes);
-    if (usage.cacheBytes <= cacheBytes) return;
-    const context = getContext(this.#space.name);
-    for (let left = EVICTED_MAX; left > 0 && usage.cacheBytes > cacheBytes; left--) {
-      const entry = usage.oldestCached;
-      if (entry === undefined) return;
-      this.#delete(entry, context);
-    }
+    this.#state.changes.trim(historyBytes);
+    if (this.cacheBytes > cacheBytes) this.#evict(cacheBytes, getContext(this.#space.name));
+    this.#cacheBytesBefore = this.cacheBytes;
   }
 
   apply(bytes: Uint8Array, context: ApplyContext): Uint8Array {
@@ -203,7 +199,7 @@ export class KeyValueMachine implements NamedMachine {
 
   topicOf(bytes: Uint8Array): string | null {
     const query = this.#onChange === null ? null : this.#tryDecodeQuery(bytes);
-    return query?.op === "changes" && query.prefix.endsWith(SEPARATOR) ? query.prefix : null;
+    return query?.op === "changes" ? (topicsOf(query.prefix).at(-1) ?? null) : null;
   }
 
   /** The users' store has no topics: its keys have no structure. */
@@ -221,6 +217,8 @@ export class KeyValueMachine implements NamedMachine {
       add: (piece) => reader.add(piece),
       finish: () => {
         this.#state = reader.finish();
+        this.#work = new Work(0); // The snapshot may be older, so that the last entry is applied again.
+        this.#cacheBytesBefore = this.cacheBytes;
       },
     };
   }
@@ -274,6 +272,14 @@ export class KeyValueMachine implements NamedMachine {
     this.#replace(this.#state.usage.measure(entry.key, entry, undefined), undefined, context);
   }
 
+  #evict(roomBytes: number, context: ApplyContext): void {
+    for (let count = 0; this.cacheBytes > roomBytes; count++) {
+      const entry = this.#state.usage.oldestCached;
+      if (entry === undefined || (count >= EVICTED_MAX && this.cacheBytes <= this.#cacheBytesBefore)) return;
+      this.#delete(entry, context);
+    }
+  }
+
   /** @param position the number of changes that come before it in its transaction */
   #prepare(write: Write, present: StoredEntry | undefined, { elapsedMs }: ApplyContext, position = 0): Replacement {
     const { key, value, expiry, bytes, isTwoByte } = write;
@@ -311,11 +317,7 @@ export class KeyValueMachine implements NamedMachine {
 
   #record(change: Change, more: boolean): void {
     this.#state.changes.add(more ? { ...change, more } : change);
-    if (this.#onChange === null) return;
-    const { key } = change;
-    for (let at = key.indexOf(SEPARATOR); at >= 0; at = key.indexOf(SEPARATOR, at + 1)) {
-      this.#onChange(key.slice(0, at + 1));
-    }
+    if (this.#onChange !== null) for (const topic of topicsOf(change.key)) this.#onChange(topic);
   }
 
   /** @param isPartial deletes the first keys if there are too many */

@@ -23,7 +23,7 @@ export interface SpaceClientOptions {
   readonly store: KeyValueStore;
 }
 
-/** Ends the name at the start of a key. A watch of a prefix that ends with it is woken only by its own changes. */
+/** Ends the name at the start of a key. */
 export const SEPARATOR = "\0";
 
 /**
@@ -44,3 +44,13 @@ export function prefixOf(name: string): string {
 
 /** Returns the name of the cache, job, rate limiter or service that a key belongs to. */
 export const nameOf = (key: string): string => key.split(SEPARATOR, 1)[0] ?? key;
+
+/**
+ * Returns the prefixes of a key that end with its first and its second separator, such as those of a service and of an
+ * instance. A change wakes only the watches of these.
+ */
+export function topicsOf(key: string): string[] {
+  const first = key.indexOf(SEPARATOR) + 1;
+  const second = key.indexOf(SEPARATOR, first) + 1;
+  return [first, second].filter((end) => end > 0).map((end) => key.slice(0, end));
+}

@@ -40,8 +40,8 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/key-value/machine.ts",
-        find: "    if (usage.cacheBytes <= cacheBytes) return;",
-        replace: "    if (usage.cacheBytes >= 0) return;",
+        find: "if (this.cacheBytes > cacheBytes) this.#evict(",
+        replace: "if (this.cacheBytes < 0) this.#evict(",
       },
     ],
   },

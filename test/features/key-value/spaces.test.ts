@@ -1,0 +1,58 @@
+/** The key spaces of features: eviction, topics, and the bounds on the work of an entry. */
+
+import * as assert from "uvu/assert";
+import { decodeResult } from "../../../src/features/key-value/answers.ts";
+import { FEED_BOUNDS, KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import { encodeCommand, encodeQuery } from "../../../src/features/key-value/payloads.ts";
+import { CONTEXT } from "../../machine/apply-context.ts";
+import { fromDisk } from "../../support/pieces.ts";
+import { suite } from "../../support/suite.ts";
+
+const test = suite("key-value: spaces");
+
+const put = (machine: KeyValueMachine, key: string): Uint8Array =>
+  machine.apply(encodeCommand({ op: "put", key, value: "v" }, "space"), CONTEXT);
+
+test("no entry makes a cache outgrow its room, and one that is too large shrinks alike after a snapshot", async () => {
+  const create = () => new KeyValueMachine({ countMax: 0, bytesMax: 0 }, { name: "space", isCache: true });
+  const trim = (cache: KeyValueMachine, cacheBytes: number) =>
+    cache.trim({ historyBytes: 0, cacheBytes }, () => CONTEXT);
+  const [cache, restored] = [create(), create()];
+  for (let i = 0; i < 22_000; i++) put(cache, `pages\0${i}`);
+  const roomBytes = cache.cacheBytes / 2;
+  trim(cache, roomBytes);
+  assert.ok(cache.cacheBytes <= roomBytes);
+  await restored.restore(fromDisk(cache.snapshot()));
+  for (const one of [cache, restored]) trim(one, 0);
+  assert.ok(cache.cacheBytes > 0);
+  assert.is(restored.cacheBytes, cache.cacheBytes);
+});
+
+test("a change has at most two topics, and among them that of every watch that receives it", () => {
+  const machine = new KeyValueMachine(FEED_BOUNDS, { name: "space" });
+  const topics: (string | null)[] = [];
+  machine.onChange((topic) => topics.push(topic));
+  const key = "api\0one\0\0\0rest";
+  put(machine, key);
+  assert.equal(topics, ["api\0", "api\0one\0"]);
+  for (let length = 0; length <= key.length; length++) {
+    const query = encodeQuery({ op: "changes", prefix: key.slice(0, length), fromRevision: 1, limit: 1 }, "space");
+    assert.ok([null, ...topics].includes(machine.topicOf(query)));
+  }
+});
+
+test("an entry that is applied again after an older snapshot may do the same work as at first", async () => {
+  const machine = new KeyValueMachine();
+  const append = (value: Uint8Array, index: number) => {
+    const command = encodeCommand({ op: "append", key: "k", value, valueBytesMax: 2 ** 21 });
+    return decodeResult("append", machine.apply(command, { ...CONTEXT, index }));
+  };
+  const applyEntry = () => Array.from({ length: 40 }, () => append(Uint8Array.of(1), 2));
+  append(new Uint8Array(2 ** 20), 1);
+  const pieces = [...machine.snapshot()];
+  const first = applyEntry();
+  await machine.restore(fromDisk(pieces));
+  assert.equal(applyEntry(), first);
+});
+
+test.run();
