@@ -65,6 +65,8 @@ export class Machines implements StateMachine {
   #active: ReadonlyMap<string, NamedMachine> = new Map();
   /** See `skipNumbers`. A machine that is activated later may have been active in the entries that were lost. */
   #lastUsed = 0;
+  /** By machine, so that commands need no closures of their own. */
+  readonly #scopes = new Map<string, Scope>();
   #listener: ChangeListener = () => {};
 
   /**
@@ -94,16 +96,16 @@ export class Machines implements StateMachine {
   }
 
   trim(room: Room, getContext: (machine: string) => ApplyContext): void {
-    const contextOf = (name: string): ApplyContext => contextFor(name, getContext(name));
+    const contextOf = (name: string): ApplyContext => this.#contextFor(name, getContext(name));
     this.#root.trim?.(room, contextOf);
     for (const machine of this.#active.values()) machine.trim?.(room, contextOf);
   }
 
   apply(command: Uint8Array, context: ApplyContext): Uint8Array {
-    if (isForRootMachine(command)) return this.#root.apply(callFor(this.#root, command), contextFor("", context));
+    if (isForRootMachine(command)) return this.#root.apply(callFor(this.#root, command), this.#contextFor("", context));
     const { type, machine: name } = targetIn(command);
     const machine = this.#active.get(name);
-    return machine?.apply(command, contextFor(name, context)) ?? encodeInactive(type, notActive(name));
+    return machine?.apply(command, this.#contextFor(name, context)) ?? encodeInactive(type, notActive(name));
   }
 
   checkCommand(command: Uint8Array, limits: Limits): void {
@@ -158,6 +160,7 @@ export class Machines implements StateMachine {
     await this.#root.restore(rootPieces(pieces, reader));
     this.#active = reader.finish();
     this.#lastUsed = reader.lastUsed;
+    this.#scopes.clear(); // They would keep the replaced timers in memory.
   }
 
   skipNumbers(lastUsed: number): void {
@@ -170,7 +173,7 @@ export class Machines implements StateMachine {
     const end = id.indexOf(COLON);
     const name = id.slice(0, end);
     const machine = name === "" ? this.#root : this.#active.get(name);
-    machine?.fire?.(id.slice(end + 1), data, contextFor(name, context));
+    machine?.fire?.(id.slice(end + 1), data, this.#contextFor(name, context));
   }
 
   supported(): readonly SupportedMachine[] {
@@ -208,6 +211,16 @@ export class Machines implements StateMachine {
     const present = this.#active.get(name);
     if (present === undefined) this.#create(name, version);
     else if (present instanceof TypedMachine) present.checkUpgrade(version);
+  }
+
+  #contextFor(name: string, context: ApplyContext): ApplyContext {
+    let scope = this.#scopes.get(name);
+    if (scope?.outer.timers !== context.timers || scope.outer.attachments !== context.attachments) {
+      scope = scopeOf(name, context);
+      this.#scopes.set(name, scope);
+    }
+    const { index, position, timeMs, elapsedMs, quota } = context;
+    return { index, position, timeMs, elapsedMs, timers: scope.timers, attachments: scope.attachments, quota };
   }
 
   #describeAll(): Uint8Array {
@@ -248,17 +261,22 @@ function targetIn(bytes: Uint8Array): Target {
 const notActive = (name: string): CallRejection =>
   inactive(name, `Machine "${name}" is not active yet: each member of the cluster has to run a program that has it.`);
 
-/** Returns the context for a machine: the ids of its timers and attachments start with its name, which may be empty. */
-const contextFor = (name: string, context: ApplyContext): ApplyContext => ({
-  ...context,
+/** The timers and attachments of one machine: their ids start with its name, which may be empty. */
+interface Scope extends Pick<ApplyContext, "timers" | "attachments"> {
+  /** The context whose timers and attachments they pass their calls to. */
+  readonly outer: ApplyContext;
+}
+
+const scopeOf = (name: string, outer: ApplyContext): Scope => ({
+  outer,
   timers: {
-    set: (id, delayMs, options) => context.timers.set(name + COLON + id, delayMs, options),
-    clear: (id) => context.timers.clear(name + COLON + id),
+    set: (id, delayMs, options) => outer.timers.set(name + COLON + id, delayMs, options),
+    clear: (id) => outer.timers.clear(name + COLON + id),
   },
   attachments: {
-    hasLease: context.attachments.hasLease,
-    attach: (id, data) => context.attachments.attach(name + COLON + id, data),
-    detach: (id) => context.attachments.detach(name + COLON + id),
+    hasLease: outer.attachments.hasLease,
+    attach: (id, data) => outer.attachments.attach(name + COLON + id, data),
+    detach: (id) => outer.attachments.detach(name + COLON + id),
   },
 });
 
