@@ -56,7 +56,7 @@ export interface Limits {
 const KiB = 1024;
 const MiB = 1024 * KiB;
 
-/** The lowest quota of the replicated state: the largest value must fit, with its change in the history. */
+/** The lowest quota of the replicated state: the largest value must fit. */
 export const QUOTA_BYTES_MIN = 4 * MiB;
 /** The most unanswered commands of a client. */
 export const CLIENT_WINDOW_MAX = 2_048;
