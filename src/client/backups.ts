@@ -53,7 +53,7 @@ export async function* readBackup(
   let preferred: string | null = null;
   // A snapshot counts as progress, unless the one before was lost before its first part.
   for (let hasRead = true; ; ) {
-    const snapshot = await takeSnapshot(options, node, preferred, leftMs(), signal);
+    const snapshot = await takeSnapshot(options, node, () => preferred, leftMs(), signal);
     const { url, index } = snapshot;
     if (hasRead) progressMs = environment.clock.nowMs();
     hasRead = false;
@@ -82,7 +82,7 @@ export async function* readBackup(
 function takeSnapshot(
   { requests, leaderTracker }: BackupsOptions,
   id: string | undefined,
-  preferred: string | null,
+  preferred: () => string | null,
   timeoutMs: number,
   signal: AbortSignal | undefined,
 ): Promise<KeptSnapshot> {

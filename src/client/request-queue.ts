@@ -111,8 +111,8 @@ export class Attempt {
 
 export interface RouteOptions {
   readonly to: Destination;
-  /** With `any`: the URL of the node that is tried first. */
-  readonly preferred?: string | null;
+  /** With `any`: returns the URL of the node that is tried first. */
+  readonly preferred?: () => string | null;
   /** A final error that is the fault of a node ends a request only when all nodes have answered with one. */
   readonly asksAllNodes?: boolean;
   /** After this many failures, a request ends with the last error. */
@@ -280,10 +280,11 @@ export class RequestQueue<R extends Request> {
   /** The URLs that are still to be tried in this round. */
   #findUrls(): readonly string[] {
     const { leaderTracker } = this.#context;
-    const { to, preferred } = this.#options;
+    const { to } = this.#options;
     if (to === "leader") return leaderTracker.leader === null ? [] : [leaderTracker.leader.url];
     const all = to === "any" ? leaderTracker.candidates : "id" in to ? leaderTracker.urlsOf(to.id) : [to.url];
     const urls = all.filter((url) => !this.#round.has(url));
+    const preferred = this.#options.preferred?.();
     return preferred != null && urls.includes(preferred) ? [preferred] : urls;
   }
 

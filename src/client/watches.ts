@@ -140,9 +140,9 @@ export class Watches {
   /** The next page. All nodes are asked before the watch fails, because a single one may run an old version. */
   async #page<Change>(watch: Watch<Change>, from: number): Promise<WatchPage<Change> & { readonly type: "changes" }> {
     const { requests, leaderTracker } = this.#options;
-    const { node, signal, last } = watch;
+    const { node, signal } = watch;
     const to = node === null ? "any" : { id: node };
-    const preferred = last?.leader === leaderTracker.leader ? last.url : null;
+    const preferred = (): string | null => (watch.last?.leader === leaderTracker.leader ? watch.last.url : null);
     const page = await requests.run(
       { to, preferred, asksAllNodes: true, repeatable: true, timeoutMs: Number.POSITIVE_INFINITY, signal },
       (attempt) => this.#poll(attempt, watch, from),

@@ -118,6 +118,20 @@ test("a watch reads from the leader, and continues with another node if the lead
     assert.is(fromOf(n2.polls.all[0] ?? never()), 3);
   }));
 
+test("a watch leaves a leader that hangs as soon as the next one is connected", () =>
+  withFakes(async ({ client, directory, n1, n2 }) => {
+    const writer = await client();
+    await putAll(writer, "a");
+    const watch = writer.watch("", { fromRevision: 1 });
+    await take(watch, 1);
+    n1.pollScript = [silent];
+    const later = take(watch, 1);
+    await n1.polls.first(2);
+    for (const source of [n2, directory]) source.push(n2.leading(2));
+    await putAll(writer, "b");
+    assert.equal([await later, n1.polls.all.length], [["+b=b @2"], 2]);
+  }));
+
 const never = (): never => {
   throw new Error("there was no poll");
 };
