@@ -64,6 +64,8 @@ export class Leases {
   /** The start of the keys of the handle with which the running command was sent. */
   #handle: string | null = null;
   #lastToken = 0;
+  /** Of all leases so far, also those that have ended. */
+  #longestTtlMs = 0;
   #firedInEntry = 0;
   #leasesMax = LEASES_MAX;
 
@@ -103,6 +105,7 @@ export class Leases {
         if (this.#leases.size >= this.#leasesMax) return encodeLeaseResult("full");
         if (this.#isTooEarlyFor(command.ttlMs)) return encodeLeaseResult("early");
         this.#leases.set(id, command.ttlMs);
+        this.#longestTtlMs = Math.max(this.#longestTtlMs, command.ttlMs);
         this.renew(id);
         return encodeLeaseResult("empty");
       case "call":
@@ -141,7 +144,7 @@ export class Leases {
    * which tells them. But a lost entry may have renewed it, so its attachments stay for one more time to live.
    *
    * A lost entry may also have opened a lease, whose holder has not noticed the loss yet. So a new lease opens only
-   * when its own time to live has passed, or the grace period.
+   * when its own time to live and the longest one so far have passed, or the grace period.
    */
   revokeAll(firstToken: number, hasGracePeriod: boolean): void {
     if (hasGracePeriod) this.#deadlines.set("lease", GRACE_PERIOD, GRACE_PERIOD_MS);
@@ -154,12 +157,14 @@ export class Leases {
 
   /** Returns the leases in pieces that start with `tag`. Later changes do not affect them. */
   snapshot(tag: number): Iterable<Uint8Array> {
-    return piecesOf(tag, this.#lastToken, this.#leases.clone(), this.#attached.clone());
+    const head = new ByteWriter().u8(tag).u53(this.#lastToken).u32(this.#longestTtlMs).finish();
+    return piecesOf(head, this.#leases.clone(), this.#attached.clone());
   }
 
   /** Adds a piece of a snapshot, after its tag. @throws RangeError if it is invalid */
   read(reader: ByteReader): void {
     this.#lastToken = reader.u53();
+    this.#longestTtlMs = reader.u32();
     while (reader.remaining > 0) {
       const item = reader.u8();
       if (item === Item.lease) this.#leases.set(reader.shortText(), reader.u32());
@@ -169,7 +174,8 @@ export class Leases {
   }
 
   #isTooEarlyFor(ttlMs: number): boolean {
-    return this.#deadlines.dueInMs("lease", GRACE_PERIOD) > Math.max(0, GRACE_PERIOD_MS - ttlMs);
+    const waitMs = Math.min(Math.max(ttlMs, this.#longestTtlMs), GRACE_PERIOD_MS);
+    return this.#deadlines.dueInMs("lease", GRACE_PERIOD) > GRACE_PERIOD_MS - waitMs;
   }
 
   #call(handle: string, call: Uint8Array, apply: Apply): Uint8Array {
@@ -215,14 +221,12 @@ export class Leases {
   }
 }
 
-/** Each piece has the last token, and then leases or attachments. */
+/** Each piece has the head, and then leases or attachments. */
 function* piecesOf(
-  tag: number,
-  lastToken: number,
+  head: Uint8Array,
   leases: Tree<string, number>,
   attached: Tree<string, Attachment>,
 ): Generator<Uint8Array> {
-  const head = new ByteWriter().u8(tag).u53(lastToken).finish();
   yield* packPieces(head, leases.entries(), (piece, [id, ttlMs]) => piece.u8(Item.lease).shortText(id).u32(ttlMs));
   yield* packPieces(head, attached.entries(), (piece, [key, { id, data }]) => {
     const handle = key.slice(0, key.length - id.length);

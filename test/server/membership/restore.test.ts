@@ -148,6 +148,21 @@ for (const when of ["before", "after"]) {
 }
 
 test(
+  "a lock from after the backup is lost before it is granted with a shorter time to live",
+  withHosts(async (hosts) => {
+    const { client } = await prepare(hosts, ["a"]);
+    await (await client.lock("invoice", { ttlMs: 30_000 })).release();
+    const backup = await backUp(client);
+    const lock = await client.lock("invoice", { ttlMs: 30_000 });
+    await hosts.stopAll();
+    hosts.cut("host", "a");
+    await restore(hosts, backup, ["a"]);
+    await hosts.node("a").client.lock("invoice", { ttlMs: 1_000 });
+    assert.is(lock.signal.reason?.code, "LOST");
+  }),
+);
+
+test(
   "a running process loads its actors from the backup, and registers again although the backup has an earlier one",
   withHosts(async (hosts) => {
     const counter = actor({ name: "counter", state: () => ({ sum: 0 }), methods: { add: ({ state }) => ++state.sum } });
