@@ -12,6 +12,7 @@ import { type TraceContexts, tracing } from "../platform/runtime/tracing.ts";
 import { ANY_CLUSTER } from "../transport/link/index.ts";
 import { type ActorContext, ActorSystem, type Behaviour } from "../transport/mailbox/index.ts";
 import { CLIENT_ACTOR, type ClientMessage, clientProtocol } from "../transport/protocol/client.ts";
+import { isSuccessor } from "../transport/protocol/cluster-id.ts";
 import { describeCall } from "../transport/protocol/target.ts";
 import { callListener } from "./call-listener.ts";
 import { type ClusterAdmin, createClusterAdmin } from "./cluster-admin.ts";
@@ -65,6 +66,8 @@ export class ClientActor implements StateMachineClient {
   readonly #machines = new Map<object, ReturnType<typeof machineClient>>();
   readonly #listeners: Listeners = { leader: new Set(), "link-failed": new Set() };
   readonly #closing = new AbortController();
+  /** That of the last connected leader, which has granted the leases. */
+  #clusterId = "";
 
   /** @throws ConclaveError `INVALID_ARGUMENT` */
   constructor(options: ConnectOptions, given: ClientEnvironment) {
@@ -86,7 +89,7 @@ export class ClientActor implements StateMachineClient {
         silenceMaxMs: SILENCE_MAX_MS,
       },
     });
-    this.#knownCluster = new KnownCluster(this.#system, options.ownNode ?? null, () => this.leases.loseAll());
+    this.#knownCluster = new KnownCluster(this.#system, options.ownNode ?? null);
     const context = this.#spawn();
     this.#leaderTracker = new LeaderTracker({
       environment,
@@ -97,6 +100,8 @@ export class ClientActor implements StateMachineClient {
       knownCluster: this.#knownCluster,
       openSinceMs: () => this.#requests.openSinceMs,
       onConnected: (leader) => {
+        if (isSuccessor(leader.clusterId, this.#clusterId)) this.leases.loseAll();
+        this.#clusterId = leader.clusterId;
         const { session } = this.#commands;
         if (session !== null) leader.node.tell({ type: "keep-session", ...session });
         this.#requests.handleLeaderChange(leader);

@@ -16,18 +16,11 @@ const OTHER_CLUSTER: LinkRejection = {
 export class KnownCluster {
   readonly #system: Pick<ActorSystem, "replaceLinks">;
   readonly #ownNode: string | null;
-  readonly #onSuccessor: () => void;
   #id: string | null = null;
-  /** The last id for which `#onSuccessor` was called. */
-  #successor: string | null = null;
   #hadLeader = false;
 
-  /**
-   * @param ownNode the URL of the node in this process, if there is one
-   * @param onSuccessor called before the first link to a later generation opens
-   */
-  constructor(system: Pick<ActorSystem, "replaceLinks">, ownNode: string | null, onSuccessor: () => void) {
-    this.#onSuccessor = onSuccessor;
+  /** @param ownNode the URL of the node in this process, if there is one */
+  constructor(system: Pick<ActorSystem, "replaceLinks">, ownNode: string | null) {
     this.#system = system;
     this.#ownNode = ownNode === null ? null : normalUrl(ownNode);
   }
@@ -42,11 +35,6 @@ export class KnownCluster {
   verify(hello: Hello, dialedUrl: string | null): LinkRejection | null {
     // In its first start, a node may leave one cluster for another.
     if (!this.#hadLeader && dialedUrl !== null && dialedUrl === this.#ownNode) this.#setId(hello.clusterId);
-    const { clusterId } = hello;
-    if (clusterId !== null && clusterId !== this.#successor && isSuccessor(clusterId, this.#id ?? "")) {
-      this.#successor = clusterId;
-      this.#onSuccessor();
-    }
     return this.isForeign(hello) ? OTHER_CLUSTER : null;
   }
 

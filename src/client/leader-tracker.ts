@@ -37,6 +37,7 @@ export type NodeRef = ActorRef<NodeMessage, NodeAnswer>;
 /** A leader with a link to it. Each term and each link has another object. */
 export interface ConnectedLeader extends LeaderInfo {
   readonly node: NodeRef;
+  readonly clusterId: string;
 }
 
 export interface LeaderTrackerOptions {
@@ -233,10 +234,13 @@ export class LeaderTracker {
       case "fetch-members":
         this.#fetchMembers();
         break;
-      case "connected":
-        this.#leader = { ...effect.leader, node: this.node(effect.leader.url) };
+      case "connected": {
+        const { url } = effect.leader;
+        const clusterId = this.#links.get(url)?.peer?.hello.clusterId ?? "";
+        this.#leader = { ...effect.leader, node: this.node(url), clusterId };
         onConnected(this.#leader);
         break;
+      }
       case "lost":
         this.#leader = null;
         onLost();

@@ -163,6 +163,22 @@ test(
 );
 
 test(
+  "a lease that the old cluster grants while the new one starts is lost when its client moves",
+  withHosts(async (hosts) => {
+    const { backup } = await prepare(hosts, ["a"]);
+    const [disk, peers] = [diskWith(backup), peersOf("b", "c")];
+    await bootstrap({ id: "b", peers, dataDir: "/data", restore: FILE, environment: { ...realEnvironment, disk } });
+    await hosts.replaceDisk("b", disk, { peers });
+    const client = await hosts.client("a", "b");
+    await sleep(1_000);
+    const lease = await client.lease({ ttlMs: 600_000 });
+    await hosts.stop("a");
+    await hosts.found(["c"], { peers });
+    assert.equal([await valueAt(client), lease.signal.reason?.code], ["saved", "LOST"]);
+  }),
+);
+
+test(
   "a running process loads its actors from the backup, and registers again although the backup has an earlier one",
   withHosts(async (hosts) => {
     const counter = actor({ name: "counter", state: () => ({ sum: 0 }), methods: { add: ({ state }) => ++state.sum } });
