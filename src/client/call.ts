@@ -63,7 +63,7 @@ export abstract class OpenCall<T> {
 }
 
 export interface CallsOptions {
-  readonly environment: Pick<ClientEnvironment, "clock">;
+  readonly environment: Pick<ClientEnvironment, "clock" | "closed">;
   /** For calls without a timeout of their own. */
   readonly timeoutMs: number;
   readonly callsMax: number;
@@ -78,7 +78,7 @@ export interface OpenOptions<C> {
   readonly onOpen?: (call: C) => void;
 }
 
-/** The open calls of one kind. One timer serves all their deadlines. */
+/** The open calls of one kind. One timer serves all their deadlines. They end when the client is closed. */
 export class Calls {
   readonly #options: CallsOptions;
   readonly #open = new List<Call>();
@@ -89,7 +89,10 @@ export class Calls {
 
   constructor(options: CallsOptions) {
     this.#options = options;
-    this.#alarm = new Alarm(options.environment.clock, () => this.#expire());
+    const { clock, closed } = options.environment;
+    this.#alarm = new Alarm(clock, () => this.#expire());
+    if (closed?.aborted === true) this.close();
+    else if (closed !== undefined) onAbort(closed, () => this.close());
   }
 
   /** @throws ConclaveError `CLOSED`, `BUSY`, `INVALID_ARGUMENT`, `ABORTED` */

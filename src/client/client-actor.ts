@@ -17,6 +17,7 @@ import { describeCall } from "../transport/protocol/target.ts";
 import { callListener } from "./call-listener.ts";
 import { type ClusterAdmin, createClusterAdmin } from "./cluster-admin.ts";
 import { Commands } from "./commands.ts";
+import { closedError } from "./errors.ts";
 import { KnownCluster } from "./known-cluster.ts";
 import { LastSeenIndex } from "./last-seen-index.ts";
 import { type LeaderInfo, LeaderTracker, type LinkFailure } from "./leader-tracker.ts";
@@ -63,7 +64,7 @@ export class ClientActor implements StateMachineClient {
   readonly #queries: Queries;
   readonly #watches: Watches;
   readonly #machineOptions: MachineClientOptions;
-  readonly #machines = new Map<object, ReturnType<typeof machineClient>>();
+  readonly #machines = new Map<object, unknown>();
   readonly #listeners: Listeners = { leader: new Set(), "link-failed": new Set() };
   readonly #closing = new AbortController();
   /** That of the last connected leader, which has granted the leases. */
@@ -186,18 +187,12 @@ export class ClientActor implements StateMachineClient {
   machine<State, Emitted, C, Q, A>(machine: Machine<State, Emitted, C, Q, A>): MachineClient<C, Q, A, Emitted> {
     const created = this.#machines.get(machine) ?? machineClient(machine as AnyMachine, this.#machineOptions);
     this.#machines.set(machine, created);
-    if (this.#closing.signal.aborted) created.close();
-    return created.methods as MachineClient<C, Q, A, Emitted>;
+    return created as MachineClient<C, Q, A, Emitted>;
   }
 
   async close(): Promise<void> {
-    this.#closing.abort();
-    this.#commands.close();
-    this.#queries.close();
+    this.#closing.abort(closedError());
     this.topics.close();
-    this.#watches.close();
-    for (const { close } of this.#machines.values()) close();
-    this.#requests.close();
     this.#leaderTracker.close();
     for (const listeners of Object.values(this.#listeners)) listeners.clear();
     await this.#system.close();

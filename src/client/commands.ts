@@ -149,10 +149,6 @@ export class Commands {
     settled.then(release, release);
   }
 
-  close(): void {
-    this.#calls.close();
-  }
-
   /** Numbers a command when it is first sent. A batch has consecutive numbers. */
   #admit(command: Command, last: Command | undefined): boolean {
     // The oldest command opens the session for all. The others wait until it is back in the queue.

@@ -43,9 +43,10 @@ const CHANGES_OPTIONS: OptionTypes<ChangesOptions> = { ...WATCH_OPTIONS, topic: 
 export type MachineClient<C, Q, A, Change> = MethodsOf<C, A, CommandOptions> &
   MethodsOf<Q, A, ReadOptions> & {
     /**
-     * Watches the changes that the machine emits. Each is delivered once and in order, as by `Client.watch`.
+     * Watches the changes that the machine emits. Each is delivered once and in order, as by `Client.watch`. It
+     * waits while the machine is not active.
      *
-     * @throws ConclaveError `COMPACTED`, `MACHINE_INACTIVE`
+     * @throws ConclaveError `COMPACTED`
      */
     readonly changes: (options?: ChangesOptions) => AsyncIterableIterator<Emission<Change>>;
   };
@@ -61,11 +62,8 @@ export interface MachineClientOptions {
   readonly callsMax: number;
 }
 
-/** @returns the object with the methods, and a function that cancels calls that still wait for the machine */
-export function machineClient(
-  machine: AnyMachine,
-  options: MachineClientOptions,
-): { readonly methods: unknown; readonly close: () => void } {
+/** Returns the object with the methods. */
+export function machineClient(machine: AnyMachine, options: MachineClientOptions): unknown {
   const { name } = machine;
   const { client } = options;
   const allChanges = changesOf(machine, null);
@@ -110,7 +108,7 @@ export function machineClient(
     const { topic, ...watchOptions } = given;
     return client.watch(topic === undefined ? allChanges : changesOf(machine, topic), watchOptions);
   });
-  return { methods: Object.freeze(Object.fromEntries(methods)), close: () => gate.close() };
+  return Object.freeze(Object.fromEntries(methods));
 }
 
 /** Returns the machines that the cluster runs. */

@@ -75,10 +75,6 @@ export class MachineGate {
       .then(() => run({ ...options, timeoutMs: Math.max(0, deadlineMs - clock.nowMs()) }));
   }
 
-  close(): void {
-    this.#calls.close();
-  }
-
   /** Fetches the active version until no call waits. */
   async #poll(): Promise<void> {
     const { environment, fetchInterface } = this.#options;

@@ -47,10 +47,6 @@ export class Queries {
     return this.#calls.open(options, (start: CallStart<Uint8Array>) => queue.add(new Query(start, bytes)));
   }
 
-  close(): void {
-    this.#calls.close();
-  }
-
   #queueFor({ consistency = "linearizable", node }: ReadOptions): RequestQueue<Query> {
     const key = node === undefined ? consistency : `${consistency} ${node}`;
     const known = this.#queues.get(key);

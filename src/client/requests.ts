@@ -80,8 +80,4 @@ export class Requests {
   handleLeaderChange(leader: ConnectedLeader | null): void {
     for (const queue of [...this.#context.active]) queue.handleLeaderChange(leader);
   }
-
-  close(): void {
-    this.#calls.close();
-  }
 }

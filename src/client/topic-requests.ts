@@ -80,10 +80,6 @@ export class TopicRequests {
     if (leader !== null) this.#actorAt(leader.url).tell({ type, topic, id, value: NO_VALUE });
   }
 
-  close(): void {
-    this.#calls.close();
-  }
-
   #actorAt(url: string): ActorRef<TopicRequest, number> {
     if (this.#actor?.url !== url) {
       this.#actor = { url, ref: this.#options.context.ref(`${url}/${TOPICS_ACTOR}`, topicsProtocol) };

@@ -142,7 +142,6 @@ export class Topics {
     this.#restoring.abort();
     this.#listeners.clear();
     this.#memberLists.close();
-    this.#requests.close();
   }
 
   /** Subscribes again at the present leader, or at the next one. */

@@ -11,7 +11,7 @@ import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { ChangesPage } from "../transport/protocol/changes-page.ts";
 import { closableIterator } from "./closable-iterator.ts";
 import type { Commands } from "./commands.ts";
-import { closedError, compactedError, decodeResponse, endReason } from "./errors.ts";
+import { compactedError, decodeResponse, endReason } from "./errors.ts";
 import type { ConnectedLeader, LeaderTracker } from "./leader-tracker.ts";
 import type { WatchOptions } from "./options.ts";
 import type { Queries } from "./queries.ts";
@@ -64,9 +64,7 @@ interface Watch<Change> {
 
 export class Watches {
   readonly #options: WatchesOptions;
-  readonly #open = new Set<AbortController>();
   #lastId = 0;
-  #isClosed = false;
 
   constructor(options: WatchesOptions) {
     this.#options = options;
@@ -86,20 +84,14 @@ export class Watches {
     });
   }
 
-  close(): void {
-    this.#isClosed = true;
-    for (const controller of this.#open) controller.abort(closedError());
-  }
-
   async *#changes<Change>(
     watch: Watch<Change>,
     start: Promise<number>,
     controller: AbortController,
   ): AsyncGenerator<WithRevision<Change>, void, undefined> {
     const { signal } = watch;
-    this.#open.add(controller);
+    linkAbort(controller, this.#options.environment.closed);
     try {
-      if (this.#isClosed) throw closedError();
       signal.throwIfAborted();
       let from = await start;
       for (;;) {
@@ -112,8 +104,6 @@ export class Watches {
       }
     } catch (error) {
       throw endReason(error, signal);
-    } finally {
-      this.#open.delete(controller);
     }
   }
 
@@ -126,13 +116,11 @@ export class Watches {
       const answer = await queries.query(source.newestQuery, { signal, timeoutMs: START_TIMEOUT_MS });
       return decodeResponse("BAD_MESSAGE", () => source.newest(answer)) + 1;
     };
-    this.#open.add(controller);
     try {
       return await retryUntilAvailable(environment, read, signal);
     } catch (error) {
       throw endReason(error, signal);
     } finally {
-      this.#open.delete(controller);
       controller.abort();
     }
   }
