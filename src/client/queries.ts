@@ -56,8 +56,8 @@ export class Queries {
       to,
       batchMax: QUERIES_MAX,
       windowMax: CLIENT_READS_MAX,
-      // The nodes are behind the last seen index. It may come from the log of an older cluster, if a new cluster was
-      // forced: a linearizable read corrects it.
+      // The nodes are behind the last seen index. They never reach it if all their disks were rolled back: a
+      // linearizable read corrects it.
       send: (attempt, batch) =>
         this.#send(attempt, batch, queue.lastErrors.some(isBehind) ? "linearizable" : consistency, to !== "leader"),
     });
