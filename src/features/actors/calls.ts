@@ -70,7 +70,7 @@ class Call extends OpenCall<unknown> {
   token: number | null = null;
   /** When the call is sent again. */
   repeatMs = Number.POSITIVE_INFINITY;
-  /** Delays the attempts while the owner does not run the actor. Each owner starts with a new one. */
+  /** Delays the attempts while the owner does not run the actor. Each owner and leader starts with a new one. */
   backoff: Backoff | null = null;
   /** The topic on which no process has received the last attempt; otherwise null. */
   deadTopic: string | null = null;
@@ -261,7 +261,7 @@ export class ActorCalls implements CallOwner {
   async #subscribe(type: string, signal: AbortSignal): Promise<void> {
     const receive = (message: AnswerMessage): void => this.#receive(message);
     const onGap = (): void => {
-      for (const call of [...this.#open.values()]) if (call.token !== null) this.#send(call);
+      for (const call of [...this.#open.values()]) if (call.token !== null) this.#restart(call);
     };
     const pending = new AbortController();
     const removeListener = onAbort(signal, () => pending.abort());
@@ -339,10 +339,13 @@ export class ActorCalls implements CallOwner {
     for (const [topic, probe] of this.#probes) if (probe.hasEnded) this.#probes.delete(topic);
     for (const call of [...this.#open.values()]) {
       const present = this.#options.placement.find(call.fields.name);
-      if (present === null || present.owner === null || present.token === call.token) continue;
-      call.backoff = null;
-      this.#send(call);
+      if (present !== null && present.owner !== null && present.token !== call.token) this.#restart(call);
     }
+  }
+
+  #restart(call: Call): void {
+    call.backoff = null;
+    this.#send(call);
   }
 
   #repeatSoon(call: Call, attempt: number): void {

@@ -88,22 +88,36 @@ test("of the calls that a host does not receive, only one is repeated soon, and 
   await host.actor(owner, "0").token();
   let isReachable = false;
   let published = 0;
+  let reportGap: (() => void) | undefined;
   const caller = new Actors({
     environment: await createClientEnvironment({}),
     messenger: {
       publish: async (topic, message) => (++published && isReachable ? client.publish(topic, message) : 0),
-      subscribe: (topic, onMessage, options) => client.subscribe(topic, onMessage, options),
+      subscribe: (topic, onMessage, options) => {
+        reportGap = options?.onGap;
+        return client.subscribe(topic, onMessage, options);
+      },
     },
     definitions: [],
     zone: null,
     leases: client.leases,
     machine: () => client.machine(actors),
   });
-  const calls = Promise.all(Array.from({ length: 50 }, (_, i) => caller.get(owner, `${i}`, {}).token()));
+  const callAll = () => Promise.all(Array.from({ length: 50 }, (_, i) => caller.get(owner, `${i}`, {}).token()));
+  const calls = callAll();
   await sleep(3_500);
   assert.ok(published < 200, `${published} messages`);
   isReachable = true;
   assert.ok((await measure(() => calls)) < 1_500, "all calls follow the first one that arrives");
+  for (let round = 0; round < 3; round++) {
+    isReachable = false;
+    const later = callAll();
+    await sleep(3_500);
+    reportGap?.(); // The caller reaches a new leader just before the host does.
+    await sleep(10);
+    isReachable = true;
+    assert.ok((await measure(() => later)) < 200, "a new leader ends the back-off");
+  }
   await caller.close();
 });
 
