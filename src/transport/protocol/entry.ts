@@ -63,14 +63,14 @@ const PayloadKind = {
   commands: 1,
   openSession: 2,
   expireSessions: 3,
+  setQuota: 4,
   tick: 5,
   activate: 6,
   compare: 7,
+  renewLeases: 8,
   revokeKey: 9,
   /** Like `commands`, with the `traceparent` before each command. */
   tracedCommands: 10,
-  renewLeases: 11,
-  setQuota: 20,
 } as const;
 
 /** The times follow the kind in every payload, so that the leader can write them into the bytes that it received. */

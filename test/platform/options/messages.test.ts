@@ -51,7 +51,7 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
   [(client) => client.on(wrong("leaders"), () => {}), 'A client has no event "leaders". Did you mean "leader"?'],
   [(client) => rateLimitStore(client, wrong({ name: "a" })), '"name" of rateLimitStore must have the type string'],
   [(client) => rateLimitClient(client, wrong({ name: "a" })), '"name" of rateLimitClient must have the type string'],
-  [() => bootstrap(wrong({ ...node, forceNewCluster: "a" })), "bootstrap starts an empty cluster."],
+  [() => bootstrap(wrong({ ...node, forceNewCluster: "a" })), "bootstrap needs a node without data."],
   [() => bootstrap(wrong({ ...node, joinUrls: [url] })), 'bootstrap starts a new cluster, and "joinUrls" names'],
   [() => connect(wrong(url)), "The options of connect must be an object { nodes, directories,"],
   [() => connect(wrong(undefined)), "The options of connect must be an object"],

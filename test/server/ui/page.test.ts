@@ -85,7 +85,7 @@ function adversarialAnswers(value: unknown): Readonly<Record<string, object>> {
       keys: part({ key: MARKUP, value: MARKUP, revision: 1 }),
       locks: part({ name: `${MARKUP}:election`, held: 1, holders: [{ token: 1, value: MARKUP }], waiting: 0 }),
       queues: part({ name: MARKUP, ready: 0, taken: 0, delayed: 0, dead: 1, deadJobs }),
-      leased: part({ key: `key:${MARKUP}`, value: MARKUP, token: 1 }),
+      instances: part({ service: MARKUP, id: MARKUP, address: MARKUP, meta: MARKUP }),
       machines: part({ name: MARKUP, version: 1, queries: [MARKUP] }),
       actors: part({ id: MARKUP, zone: MARKUP, types: [MARKUP], awake: 1, busiest }),
     },
@@ -119,7 +119,7 @@ inBrowser("names and values from a cluster or a recording never become elements,
     await page.getByRole("link", { name: "Members" }).click();
     await seeText("member-rows");
     await page.getByRole("link", { name: "Data" }).click();
-    await seeText("key-rows", "locks", "queues", "leased", "machines", "query", "actors");
+    await seeText("key-rows", "locks", "queues", "instances", "machines", "query", "actors");
     for (const forged of FORGED) {
       answers = adversarialAnswers(forged);
       await page.reload();
