@@ -26,6 +26,9 @@ import type { Requests } from "./requests.ts";
 
 type CommandTrace = TraceContexts["conclave.command"];
 
+/** A batch is one entry, which each node applies without a break: heartbeats and renewals wait for that. */
+const BATCH_MAX = 128;
+
 const COMMAND: RequestKind = { isRepeatable: true, isWrite: true };
 
 class Command extends Request {
@@ -114,7 +117,7 @@ export class Commands {
     this.#calls = new Calls(options);
     this.#queue = options.requests.createQueue({
       to: "leader",
-      batchMax: CLIENT_WINDOW_MAX,
+      batchMax: BATCH_MAX,
       admit: (command, last) => this.#admit(command, last),
       send: (attempt, batch) =>
         this.#session === null ? this.#openSession(attempt) : this.#send(attempt, this.#session, batch),
