@@ -46,4 +46,4 @@ export const machineOf = ({
   machines = [],
   checkDeterminism = !isProduction(),
 }: ProgramOptions): StateMachine =>
-  new Machines(machine ?? new KeyValueMachine(), [...BUILT_IN_MACHINES, ...machines], { checkDeterminism });
+  new Machines(machine ?? new KeyValueMachine(), [...BUILT_IN_MACHINES, ...machines], { checkDeterminism, trusted: BUILT_IN_MACHINES });

@@ -54,13 +54,18 @@ export interface BuiltInMachine {
   create(): NamedMachine;
 }
 
+interface MachinesOptions extends TypedMachineOptions {
+  /** Machines whose determinism is not checked, because that takes a quarter of the time of their commands. */
+  readonly trusted?: readonly unknown[];
+}
+
 /** Combines a state machine without a name and several machines made with `machine()`, so that they share one log. */
 export class Machines implements StateMachine {
   readonly readsTargets = true;
   readonly #root: StateMachine;
   readonly #definitions: ReadonlyMap<string, AnyMachine>;
   readonly #builtIn: ReadonlyMap<string, BuiltInMachine>;
-  readonly #options: TypedMachineOptions;
+  readonly #options: MachinesOptions;
   /** The active machines by name, in alphabetical order. */
   #active: ReadonlyMap<string, NamedMachine> = new Map();
   /** See `skipNumbers`. A machine that is activated later may have been active in the entries that were lost. */
@@ -73,7 +78,7 @@ export class Machines implements StateMachine {
    * @param root the machine without a name
    * @throws ConclaveError `INVALID_ARGUMENT` if two definitions have the same name
    */
-  constructor(root: StateMachine, machines: readonly (AnyMachine | BuiltInMachine)[], options: TypedMachineOptions) {
+  constructor(root: StateMachine, machines: readonly (AnyMachine | BuiltInMachine)[], options: MachinesOptions) {
     this.#root = root;
     this.#definitions = new Map(machines.flatMap((one) => ("create" in one ? [] : [[one.name, one]])));
     this.#builtIn = new Map(machines.flatMap((one) => ("create" in one ? [[one.name, one]] : [])));
@@ -232,7 +237,10 @@ export class Machines implements StateMachine {
   #create(name: string, version: number): NamedMachine {
     const onChange: ChangeListener = (topic) => this.#listener(topic === null ? null : name + COLON + topic);
     const definition = this.#definitions.get(name);
-    if (definition !== undefined) return new TypedMachine(definition, version, this.#options, onChange);
+    if (definition !== undefined) {
+      const checkDeterminism = this.#options.checkDeterminism && this.#options.trusted?.includes(definition) !== true;
+      return new TypedMachine(definition, version, { checkDeterminism }, onChange);
+    }
     const builtIn = this.#builtIn.get(name)?.create();
     builtIn?.onChange?.(onChange);
     if (builtIn?.version === version) return builtIn;
