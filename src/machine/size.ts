@@ -22,7 +22,7 @@ const ENTRY_BYTES = 48;
 export const BINARY_BYTES = 224;
 /** Objects share the keys that a program names. Keys from data, such as ids, are many or look different. */
 const SHARED_KEYS_MAX = 16;
-const SHARED_KEY = /^[A-Za-z_]{1,32}$/;
+const SHARED_KEY_LENGTH_MAX = 32;
 /** A key that is not shared, in a hash table, or with a hidden class of its own. */
 const DICTIONARY_KEY_BYTES = 96;
 const OWN_KEY_BYTES = 160;
@@ -79,9 +79,19 @@ export function shallowSizeOf(value: unknown): number {
   let size = OBJECT_BYTES;
   for (const key of keys) {
     if (keys.length > SHARED_KEYS_MAX) size += DICTIONARY_KEY_BYTES + sizeOfText(key);
-    else size += SHARED_KEY.test(key) ? PROPERTY_BYTES : OWN_KEY_BYTES + sizeOfText(key);
+    else size += isSharedKey(key) ? PROPERTY_BYTES : OWN_KEY_BYTES + sizeOfText(key);
   }
   return size;
+}
+
+/** Whether a key has only letters and underscores. A loop is faster than a regular expression here. */
+function isSharedKey(key: string): boolean {
+  if (key.length === 0 || key.length > SHARED_KEY_LENGTH_MAX) return false;
+  for (let i = 0; i < key.length; i++) {
+    const code = key.charCodeAt(i);
+    if (!((code >= 0x61 && code <= 0x7a) || (code >= 0x41 && code <= 0x5a) || code === 0x5f)) return false;
+  }
+  return true;
 }
 
 function contentSizeOf(container: object): number {
@@ -93,13 +103,13 @@ function contentSizeOf(container: object): number {
 }
 
 /**
- * Records that a container has changed in place, or was replaced by a changed copy. The containers in it come first.
+ * Records that a container has changed in place, or one in it. Those in it come first. A changed copy has no known size.
  *
  * @param growth by how much its size has changed
  */
-export function updateSize(before: object, after: object, growth: number): void {
-  const known = knownSizes.get(before);
-  if (known !== undefined) knownSizes.set(after, known + growth);
+export function updateSize(container: object, growth: number): void {
+  const known = knownSizes.get(container);
+  if (known !== undefined) knownSizes.set(container, known + growth);
   // While that takes little time: later it may have millions of entries.
-  else if ((after instanceof Map || after instanceof Set) && after.size >= STEPS_MAX) sizeOf(after);
+  else if ((container instanceof Map || container instanceof Set) && container.size >= STEPS_MAX) sizeOf(container);
 }

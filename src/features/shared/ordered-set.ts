@@ -33,6 +33,7 @@ export function remove(set: OrderedSet, position: number): void {
 
 /** Removes and returns the first name; null if the set is empty. */
 export function shift(set: OrderedSet): string | null {
+  if (set.first === set.next) return null;
   const name = set.at.get(set.first) ?? null;
   if (name !== null) remove(set, set.first);
   return name;

@@ -126,8 +126,9 @@ export class DraftMap extends Map<unknown, unknown> implements DraftNode {
 
   finalize(finalizer: Finalizer, parent: ValuePosition | null): Map<unknown, unknown> {
     const base = this.#base;
-    const at = enter(this, parent);
     const isCleared = this.#isCleared;
+    if (!isCleared && this.#overrides.size + this.#added.size === 0) return base;
+    const at = enter(this, parent);
     const deleted: unknown[] = [];
     const set: [unknown, unknown][] = [];
     for (const [key, newValue] of this.#overrides) {

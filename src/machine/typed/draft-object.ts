@@ -23,13 +23,10 @@ const isIndex = (key: string): boolean => Number(key) < ARRAY_LENGTH_MAX && Stri
 
 /** Returns the change of the size by added and deleted properties, without the values that were added or replaced. */
 function growthOfProperties(before: PlainObject, after: PlainObject): number {
-  let deleted: unknown[];
-  if (Array.isArray(before) && Array.isArray(after)) deleted = before.slice(after.length);
-  else {
-    const keys = Object.keys(before);
-    deleted = keys.filter((key) => !Object.hasOwn(after, key)).map((key) => before[key]);
-    if (deleted.length === 0 && Object.keys(after).length === keys.length) return 0;
-  }
+  const deleted =
+    Array.isArray(before) && Array.isArray(after)
+      ? before.slice(after.length)
+      : Object.keys(before).flatMap((key) => (Object.hasOwn(after, key) ? [] : [before[key]]));
   return deleted.reduce<number>((sum, value) => sum - sizeOf(value), shallowSizeOf(after) - shallowSizeOf(before));
 }
 
@@ -42,6 +39,8 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
   #copy: PlainObject | null = null;
   /** The drafts of nested values, as long as there is no copy. */
   #opened: Map<PropertyKey, unknown> | null = null;
+  /** False as long as the copy has the keys of the base. */
+  #hasOtherKeys = false;
 
   constructor(transaction: DraftTransaction, base: PlainObject, depth: number) {
     this.transaction = transaction;
@@ -87,6 +86,7 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
   deleteProperty(_: PlainObject, key: PropertyKey): boolean {
     this.transaction.checkWrite();
     if (!Object.hasOwn(this.#copy ?? this.#base, key)) return true;
+    this.#hasOtherKeys = true;
     return Reflect.deleteProperty(this.#writableCopy(), key);
   }
 
@@ -126,34 +126,37 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
     const at = enter(this.draft, parent);
     const latest = this.#copy ?? this.#base;
     let finalized = latest;
-    for (const [key, value] of this.#changedEntries(at)) {
+    for (const key of this.#changedKeys(at)) {
       at.key = key;
+      const value = this.#opened === null ? latest[key] : this.#opened.get(key);
       const result = finalizer.value(value, at, Object.hasOwn(this.#base, key) ? this.#base[key] : undefined);
       if (Object.is(result, latest[key])) continue;
       if (finalized === latest) finalized = copyOf(latest);
       setProperty(finalized, key, result);
     }
-    if (this.#copy !== null) finalizer.grow(growthOfProperties(this.#base, finalized));
+    if (this.#hasOtherKeys) finalizer.grow(growthOfProperties(this.#base, finalized));
     return finalized;
   }
 
-  /** Yields the keys and values that may have changed. */
-  *#changedEntries(at: ValuePosition): Iterable<[PropertyKey, unknown]> {
+  /** Returns the keys whose values may have changed. */
+  #changedKeys(at: ValuePosition): Iterable<PropertyKey> {
     const copy = this.#copy;
-    if (copy === null) yield* this.#opened ?? [];
-    else if (Array.isArray(copy)) {
+    if (copy === null) return this.#opened?.keys() ?? [];
+    const changed: PropertyKey[] = [];
+    if (Array.isArray(copy)) {
       for (let i = 0; i < copy.length; i++) {
         at.key = i;
-        const value = elementOf(copy, i, at);
-        if (!this.#isUnchanged(i, value)) yield [i, value];
+        if (!this.#isUnchanged(i, elementOf(copy, i, at))) changed.push(i);
       }
-    } else {
-      for (const key of Object.keys(copy)) {
-        at.key = key;
-        checkPrimitive(key, at);
-        if (!this.#isUnchanged(key, copy[key])) yield [key, copy[key]];
-      }
+      return changed;
     }
+    for (const key of Object.keys(copy)) {
+      if (this.#isUnchanged(key, copy[key])) continue;
+      at.key = key;
+      checkPrimitive(key, at);
+      changed.push(key);
+    }
+    return changed;
   }
 
   /** Whether the value is that of the base, and has no draft that user code could have changed. */
@@ -180,6 +183,7 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
     }
     const latest = this.#copy ?? this.#base;
     if (!isObject(value) && Object.is(value, latest[key]) && Object.hasOwn(latest, key)) return;
+    this.#hasOtherKeys ||= key === "length" || !Object.hasOwn(latest, key);
     setProperty(this.#writableCopy(), key, value);
   }
 

@@ -171,7 +171,7 @@ class Commit implements Finalizer {
     const before = this.growth;
     const container = node.finalize(this, at);
     const growth = this.growth - before;
-    if (growth !== 0 || container !== node.base) this.#resized.push([node.base, container, growth]);
+    if (growth !== 0) this.#resized.push([container, growth]);
     return container;
   }
 

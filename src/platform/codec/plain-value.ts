@@ -177,6 +177,7 @@ export const bytesOf = (value: ArrayBuffer | ArrayBufferView): Uint8Array =>
  * one.
  */
 export function copyOfLeaf(leaf: Leaf): Leaf {
+  if (leaf instanceof Uint8Array) return new Uint8Array(leaf);
   if (isDate(leaf)) return dateAt(leaf.getTime());
   const { buffer } = new Uint8Array(bytesOf(leaf));
   if (!ArrayBuffer.isView(leaf)) return buffer;
