@@ -73,7 +73,7 @@ export interface ElectOptions {
   readonly value?: unknown;
   /**
    * If this client fails, another leader is elected after this time. From 10 ms to 24 hours; default 5,000 ms,
-   * `runOnLeader` 800 ms.
+   * `runOnLeader` 2,000 ms.
    */
   readonly ttlMs?: number;
   /** Leaves the election, with `ABORTED`. */
@@ -97,8 +97,8 @@ export interface LeaderContext {
 }
 
 const ELECTION_TTL_MS = 5_000;
-/** Short, so that another process continues about a second after a crash. */
-const SINGLETON_TTL_MS = 800;
+/** Short, so that another process continues soon after a crash. It outlasts a pause of a second in a busy process. */
+const SINGLETON_TTL_MS = 2_000;
 
 type AcquireOptions = Pick<LockOptions, "ttlMs"> & { readonly signal?: AbortSignal | undefined };
 
