@@ -6,7 +6,7 @@
 import type { ChangesPage } from "../transport/protocol/changes-page.ts";
 
 export interface FeedChange {
-  /** What watches select the change by: a key of the store, or a topic. */
+  /** A key of the store, or a topic. Watches select changes by it. */
   readonly key: string;
   /** Each change has the next revision. */
   readonly revision: number;
@@ -26,7 +26,7 @@ export interface FeedOptions<Change> extends FeedBounds {
   readonly bytesOf: (change: Change) => number;
 }
 
-/** What a watch asks for. */
+/** The request of a watch. */
 export interface FeedQuery {
   /** Null for all changes. */
   readonly key: string | null;
@@ -38,7 +38,7 @@ export interface FeedQuery {
 /** A page ends at these limits, so that reading it does not block the node. */
 const PAGE_BYTES_MAX = 256 * 1024;
 const PAGE_SCANNED_MAX = 10_000;
-/** A watch that has no news is told to continue at a later revision after this many changes of other keys. */
+/** A watch that has no news continues at a later revision after this many changes of other keys. */
 const BEHIND_MAX = 1_000;
 /** The memory of a change beside its bytes and its key. */
 const CHANGE_BYTES = 256;

@@ -1,4 +1,4 @@
-/** What all requests share: they are repeated by the outcome of their errors, and end with their calls. */
+/** All requests are repeated by the outcome of their errors, and end with their calls. */
 
 import * as assert from "uvu/assert";
 import { actor, type Client, type ConnectOptions } from "../../src/client.ts";

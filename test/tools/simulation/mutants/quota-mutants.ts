@@ -33,7 +33,7 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "cache-never-evicts",
-    rule: "Caches give way to other data.",
+    rule: "Caches evict keys when other data needs the room.",
     profile: "calm",
     features: ["quota"],
     caughtBy: ["quota-respected"],
