@@ -42,7 +42,7 @@ export function machine<
   options: MachineOptions<State, Change, C, Q, A> & KnownSchemas<C, Q, A> & CompatibleUpgrade<NoInfer<C>, NoInfer<Q>>,
 ): Machine<State, Change, C, Q, A> {
   checkOptions<AnyMachine>("machine", options, MACHINE_OPTIONS);
-  const { name, version, commands, queries = {} as Q, timerCommands = [], keyless = [], args = {}, key } = options;
+  const { name, version, commands, queries = {} as Q, timerCommands = [], args = {}, key } = options;
   if (!MACHINE_NAME.test(name)) {
     throw invalid(name, 'needs a name that starts with a letter and has at most 63 letters, digits, "-" and "_"');
   }
@@ -62,10 +62,9 @@ export function machine<
       throw invalid(name, `has a schema in "args" for "${method}", but no such command or query`);
     }
   }
-  for (const method of [...timerCommands, ...keyless]) {
-    if (!Object.hasOwn(commands, method) && (timerCommands.includes(method) || !Object.hasOwn(queries, method))) {
-      throw invalid(name, `has "${method}" in "timerCommands" or "keyless", but no such command`);
-    }
+  for (const method of timerCommands) {
+    if (!Object.hasOwn(commands, method))
+      throw invalid(name, `has "${method}" in "timerCommands", but no such command`);
   }
   if (key === "" || key === "__proto__") throw invalid(name, `can't use "${key}" as its key`);
   if (options.upgrade !== undefined) checkUpgrade(options, options.upgrade);
@@ -127,11 +126,6 @@ export interface MachineOptions<State, Change, C, Q, A> {
    * the whole machine.
    */
   readonly key?: string;
-  /**
-   * The names of commands and queries that every caller with access to a part of the machine may call. They must check what
-   * the caller may do in another way, for example by a secret id.
-   */
-  readonly keyless?: readonly string[];
   /** A custom format of the state in snapshots. By default, it is encoded as plain values. */
   readonly snapshot?: SnapshotFormat<NoInfer<State>>;
   /**
@@ -384,7 +378,6 @@ export interface AnyMachine {
   readonly changes?: Changes<unknown>;
   readonly args?: Schemas;
   readonly key?: string;
-  readonly keyless?: readonly string[];
   readonly snapshot?: SnapshotFormat<unknown>;
   readonly upgrade?: Upgrade<unknown>;
   /** @internal */
@@ -403,7 +396,6 @@ export const MACHINE_OPTIONS: OptionTypes<AnyMachine> = {
   changes: { countMax: "number", bytesMax: "number", change: "unknown?" },
   args: "object?",
   key: "string?",
-  keyless: "string[]?",
   snapshot: { save: "function", load: "function" },
   upgrade: { from: "object", state: "function", removed: "string[]?" },
   metrics: "function?",

@@ -38,14 +38,13 @@ export interface MachineDescription {
 /** The parts of a machine's definition that its calls depend on. */
 export interface Callee {
   readonly name: string;
-  /** See `MachineOptions.key` and `keyless`. */
+  /** See `MachineOptions.key`. */
   readonly key?: string;
-  readonly keyless?: readonly string[];
 }
 
 /** @throws TypeError if the arguments can't be encoded */
 export function encodeCall(callee: Callee, call: MachineCall): Uint8Array {
-  const { name: machine, key: field, keyless = [] } = callee;
+  const { name: machine, key: field } = callee;
   const writer = new ByteWriter(128);
   const start = (name: string, key: string): ByteWriter =>
     writeTarget(writer, { type: call.type, machine, name, keys: [key] });
@@ -58,10 +57,6 @@ export function encodeCall(callee: Callee, call: MachineCall): Uint8Array {
       return writer.u53(fromRevision).u32(limit).finish();
     }
     default: {
-      if (keyless.includes(call.name)) {
-        writeValue(writeTarget(writer, { type: call.type, machine, name: call.name, keys: [] }), call.args);
-        return writer.finish();
-      }
       const { key, rest } = withoutKey(call.args, field);
       writeValue(start(call.name, key), rest);
       return writer.finish();
@@ -84,14 +79,8 @@ export function decodeCall(bytes: Uint8Array, callee: Omit<Callee, "name">): Mac
   return call;
 }
 
-function readCall(
-  reader: ByteReader,
-  { type, name, keys }: Target,
-  { key: field, keyless = [] }: Omit<Callee, "name">,
-): MachineCall {
-  // Without keys, a call is allowed to every caller with access to a part of the machine. Changes are only for those of a topic.
-  const isKeyless = keys.length === 0 && type !== "changes" && keyless.includes(name);
-  const [key] = isKeyless ? [""] : keys;
+function readCall(reader: ByteReader, { type, name, keys }: Target, { key: field }: Omit<Callee, "name">): MachineCall {
+  const [key] = keys;
   if (key === undefined || keys.length > 1) throw new RangeError(`a call of a machine has one key, not ${keys.length}`);
   switch (type) {
     case "command":

@@ -726,7 +726,6 @@ test("invalid definitions are rejected", () => {
   // @ts-expect-error: there is no such command
   assert.throws(() => machine({ ...base, commands: { a: () => 1 }, args: { b: v.number() } }), /"b"/);
   assert.throws(() => machine({ ...base, timerCommands: ["b"] }), /"b"/);
-  assert.throws(() => machine({ ...base, keyless: ["b"] }), /"b"/);
   assert.throws(() => machine({ ...base, upgrade: { from: bank, state: () => ({}) } }), /older version of itself/);
   assert.throws(() => new Fixture(bank, bank), /the same name/);
 });

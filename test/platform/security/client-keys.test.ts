@@ -188,13 +188,12 @@ test("the key-value store rejects a command whose rights were checked for anothe
   assert.not.equal([...store.snapshot()], empty);
 });
 
-test("a limited key can't request the changes of everything with the name of a command that needs no key", () =>
+test("a limited key can't request the changes of everything by a call without keys", () =>
   withKeyedCluster(1, async (cluster) => {
     const notes = machine({
       name: "notes",
       version: 1,
       state: () => ({}),
-      keyless: ["emit"],
       changes: changesOf<string>(),
       commands: { emit: (_state, text: string, context) => context.emit(text, "b/secret") },
     });

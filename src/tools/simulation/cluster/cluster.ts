@@ -155,11 +155,6 @@ export class SimulatedCluster {
     return [...this.clients.clients.values(), ...this.endState.nodes.flatMap((id) => this.#getHost(id).client ?? [])];
   }
 
-  /** Returns the name of a node with the number of its starts. */
-  getProcessName(id: string): string {
-    return `${id}/${this.#getHost(id).starts}`;
-  }
-
   get canAddHost(): boolean {
     return this.#hosts.size < this.#context.nodes + ADDED_HOSTS_MAX;
   }

@@ -34,7 +34,7 @@ export interface MachineReader {
 
 type ObserverListener = (event: ObservedMachineEvent, machine: MachineReader) => void;
 
-const findDefinition = (machine: string): Pick<AnyMachine, "name" | "key" | "keyless"> =>
+const findDefinition = (machine: string): Pick<AnyMachine, "name" | "key"> =>
   BUILT_IN_MACHINES.find(({ name }) => name === machine) ?? { name: machine };
 
 const CHANGES_MAX = 1_000;
