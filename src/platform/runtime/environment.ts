@@ -21,7 +21,7 @@ export interface Environment {
 
 /** The environment of a client, which has no disk: it may run in a browser. */
 export interface ClientEnvironment extends Omit<Environment, "disk" | "memoryBytes"> {
-  /** @internal Aborted when the client is closed. This ends its calls, and the waits between retries. */
+  /** Set by the client, and aborted when it is closed. This ends its calls, and the waits between retries. */
   readonly closed?: AbortSignal;
 }
 
