@@ -125,6 +125,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
     { begin: 'import Fastify from "fastify"', check: countVisits },
     { begin: 'import pino from "pino"', check: (_url, running) => running.text(/"msg":"leader-elected"/) },
     { begin: 'import { join } from "conclave";\n\nglobalThis.node' },
+    { begin: 'import { join } from "conclave";\n\nconst peers' },
   ],
   "src/adapters/etcd/README.md": [
     {
