@@ -52,3 +52,4 @@ const START: Readonly<Record<string, () => Promise<unknown>>> = {
   },
 };
 await START[packageName ?? ""]?.();
+console.log("started");

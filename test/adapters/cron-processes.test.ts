@@ -1,11 +1,12 @@
 /** Cron jobs in several processes with different clocks, which are killed and restarted. */
 
 import { type ChildProcess, spawn } from "node:child_process";
+import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { join } from "../../src/index.ts";
+import { type Change, join } from "../../src/index.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { suite } from "../support/suite.ts";
 
@@ -22,27 +23,32 @@ for (const packageName of ["croner", "node-cron", "@nestjs/schedule"]) {
       const [port] = await freePorts(1);
       const url = `ws://127.0.0.1:${port}`;
       const node = await join({ id: "a", peers: { a: url }, dataDir });
-      const runs = node.client.watch("runs/");
       const times: number[] = [];
-      const waitForRuns = async (count: number): Promise<void> => {
+      const waitForRuns = async (runs: AsyncIterator<Change>, count: number): Promise<void> => {
         for (let i = 0; i < count; i++) {
           const { key, value } = (await runs.next()).value;
           assert.is(value, "1", key);
           times.push(Number(key.slice("runs/".length)));
         }
       };
-      const start = (aheadMs: number): ChildProcess => {
+      const processes: ChildProcess[] = [];
+      const start = async (aheadMs: number): Promise<void> => {
         const args = "Deno" in globalThis ? ["run", "--allow-all", PROGRAM] : [PROGRAM];
-        return spawn(process.execPath, [...args, packageName, url, `${aheadMs}`], { stdio: "inherit" });
+        const child = spawn(process.execPath, [...args, packageName, url, `${aheadMs}`], {
+          stdio: ["ignore", "pipe", "inherit"],
+        });
+        processes.push(child);
+        await once(child.stdout, "data");
       };
-      const processes = [start(0), start(5 * SECOND_MS), start(-3 * SECOND_MS)];
       try {
-        await waitForRuns(3);
+        // If the process whose clock is late ran alone at first, the start of another one would skip runs.
+        await Promise.all([start(0), start(5 * SECOND_MS)]);
+        const runs = node.client.watch("runs/");
+        await Promise.all([start(-3 * SECOND_MS), waitForRuns(runs, 3)]);
         processes[0]?.kill("SIGKILL");
-        processes.push(start(0));
-        await waitForRuns(3);
+        await Promise.all([start(0), waitForRuns(runs, 3)]);
         processes[1]?.kill("SIGKILL");
-        await waitForRuns(4);
+        await waitForRuns(runs, 4);
         const missing = times.sort().filter((timeMs, i) => i > 0 && timeMs - (times[i - 1] ?? 0) !== SECOND_MS);
         // A process that is killed may have claimed a run that it has not counted.
         assert.ok(missing.length <= 2, `runs are missing before ${missing}`);

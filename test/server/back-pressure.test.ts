@@ -109,7 +109,8 @@ test.slow("a connection with as many bytes of commands as it may have does not b
       assert.is((await flood(other, otherSession, 30 * KiB, 1)).accepted, 1);
       for (const member of [n2, n3]) member.acceptsEntries = true;
     },
-    { linkProposalBytesMax: 100 * KiB },
+    // On a busy host, the node would otherwise reject commands because it is slow.
+    { linkProposalBytesMax: 100 * KiB, proposalWaitMsMax: 600_000 },
   ),
 );
 
