@@ -82,6 +82,13 @@ export function openDraft<S>(root: S, { readonly }: { readonly readonly: boolean
 export const plainCopy = <T>(value: T, name?: string): T =>
   PLAIN_COPIER.value(value, name === undefined ? null : rootPosition(name)) as T;
 
+/** Like `plainCopy`, for a value that is encoded next, which checks it. An object of primitives is not copied. */
+export function withoutDrafts(value: unknown): unknown {
+  const isFlat =
+    isObject(value) && isPlainObject(value) && nodeOf(value) === null && !Object.values(value).some(isObject);
+  return isFlat ? value : plainCopy(value);
+}
+
 /** Like `plainCopy`, for a new state: keys of Maps and members of Sets must be primitive there. */
 export const stateCopy = <S>(value: S): S => new Commit(null).value(value, null) as S;
 

@@ -20,7 +20,7 @@ import { sizeOf } from "../size.ts";
 import { CommandEffects, decodeDeferredCall } from "./command-effects.ts";
 import { type AnyMachine, Rejection } from "./definition.ts";
 import { runDeterministic } from "./determinism.ts";
-import { plainCopy } from "./draft.ts";
+import { plainCopy, withoutDrafts } from "./draft.ts";
 import { checkRoot, checkSynchronous, PlainState } from "./plain-state.ts";
 import {
   definitionOf,
@@ -280,7 +280,7 @@ export class TypedMachine implements StateMachine {
 /** @throws TypeError if the value is a promise */
 function encodeResult(value: unknown): Uint8Array {
   checkSynchronous(value, "a command or query");
-  return encodeCallResult({ type: "done", value: plainCopy(value) });
+  return encodeCallResult({ type: "done", value: withoutDrafts(value) });
 }
 
 const rejected = (code: string, message: string): Uint8Array =>
