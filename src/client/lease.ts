@@ -54,9 +54,15 @@ export interface LeaseContext {
 type Reason = (what: string) => unknown;
 
 const expired: Reason = (what) => new ConclaveError("LOST", `${what} has expired.`);
-export const released: Reason = (what) => new ConclaveError("RELEASED", `${what} was released.`);
-/** Shared, because a queue forgets a handle for each job, and an error costs more than the handle. */
-const FORGOTTEN = /* @__PURE__ */ released("The lease");
+
+/** The error has no stack, which would cost more than the rest of a handle. */
+export const released: Reason = (what) => {
+  const limit = Reflect.get(Error, "stackTraceLimit");
+  Reflect.set(Error, "stackTraceLimit", 0);
+  const error = new ConclaveError("RELEASED", `${what} was released.`);
+  Reflect.set(Error, "stackTraceLimit", limit);
+  return error;
+};
 
 export class SharedLease {
   readonly id: string;
@@ -272,7 +278,6 @@ export class LeaseHandle implements Lease {
   /** Releases the handle without a command. Only for a caller that knows that its machine has detached everything. */
   forget(): void {
     this.#isForgotten = true;
-    if (this.isHeld) this.abort(() => FORGOTTEN);
     void this.release();
   }
 
