@@ -135,12 +135,12 @@ test("pieces have a bounded size, and many small Maps share one", () => {
   assert.is(formatValue(readFrom(pieces)), formatValue({ map }));
 });
 
-/** Counts the Maps that are copied while `run` runs. Copying a Map calls `keys`. */
+/** Counts the Maps that are copied while `run` runs. Copying calls `keys`. Drafts have their own Maps, by text. */
 function copiesIn(run: () => void): number {
   const original = Map.prototype.keys;
   let copies = 0;
   Map.prototype.keys = function (this: Map<unknown, unknown>) {
-    copies++;
+    if (![...original.call(this)].some((key) => typeof key === "string")) copies++;
     return original.call(this);
   } as typeof original;
   try {

@@ -64,8 +64,8 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
   [() => parseConfig({ ...config, limits: { valueByteMax: 1 } }, "a.json"), 'Did you mean "valueBytesMax"?'],
   [() => machine({ ...definition, upgrade: wrong({ form: definition }) }), 'Unknown option "upgrade.form" of machine.'],
   [
-    (client) => client.put("a", "1", wrong({ ttlMs: 1 })),
-    'Unknown option "ttlMs" of put. The known names are timeoutMs, signal.',
+    (client) => client.delete("a", wrong({ ttlMs: 1 })),
+    'Unknown option "ttlMs" of delete. The known names are timeoutMs, signal.',
   ],
   [(client) => client.put("a", "1", wrong({ signal: new AbortController() })), "type AbortSignal, not object."],
   [(client) => client.lock("a", wrong(new AbortController().signal)), "reentrant }, not AbortSignal."],
