@@ -46,4 +46,7 @@ export const machineOf = ({
   machines = [],
   checkDeterminism = !isProduction(),
 }: ProgramOptions): StateMachine =>
-  new Machines(machine ?? new KeyValueMachine(), [...BUILT_IN_MACHINES, ...machines], { checkDeterminism, trusted: BUILT_IN_MACHINES });
+  new Machines(machine ?? new KeyValueMachine(), [...BUILT_IN_MACHINES, ...machines], {
+    checkDeterminism,
+    trusted: BUILT_IN_MACHINES,
+  });

@@ -11,7 +11,8 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
       {
         file: "machine/replica.ts",
         find: "  query(query: Uint8Array, ageMs = 0): Uint8Array {",
-        replace: "  forget(): void {\n    this.#sessions.clear();\n  }\n\n  query(query: Uint8Array, ageMs = 0): Uint8Array {",
+        replace:
+          "  forget(): void {\n    this.#sessions.clear();\n  }\n\n  query(query: Uint8Array, ageMs = 0): Uint8Array {",
       },
       {
         file: "server/start.ts",
