@@ -2,6 +2,7 @@
 
 import { RENEWALS_PER_TTL } from "../../../../client/lease.ts";
 import type { ElectedLeader, Lock, LockOptions } from "../../../../client.ts";
+import { lockKey } from "../../../../features/lock/client.ts";
 import { locks } from "../../../../features/lock/machine.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload, runInBackground } from "./feature.ts";
@@ -15,6 +16,7 @@ const PERMITS = 2;
 const ELECTION = "e";
 const SINGLETON = "r";
 const REENTRANT = "n";
+const TIMED = "t";
 const ORDERED_TTL_MS = 3_000;
 /** Some expire before a new leader is elected. */
 const TTLS_MS = [200, 400, 800];
@@ -88,6 +90,16 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     );
   };
 
+  /** A lock for a fixed time, as the redlock adapter takes it, lasts for that time. */
+  const holdForTime = async ({ client, name: clientName, process }: Worker, ttlMs: number): Promise<void> => {
+    const lock = { name: lockKey(TIMED), owner: process.environment.random.id(), ttlMs };
+    const getPassedMs = context.log.startStopwatch();
+    if ((await client.lockBackend.acquireFor(lock)) === null) return;
+    const isKept = (await client.lockBackend.extend(lock)) && (await client.lockBackend.release(lock));
+    if (isKept || getPassedMs() >= ttlMs) return;
+    context.report("mutual-exclusion", `${clientName} loses a lock for ${ttlMs} ms after ${getPassedMs()} ms`);
+  };
+
   /** Checks that an observer sees the states of the election in order. It may miss some. */
   const observe = async ({ client, name, process }: Worker): Promise<void> => {
     const lock = `${ELECTION}:election`;
@@ -117,6 +129,7 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     if (choice < 0.05) await checkOrder(worker, name);
     else if (choice < 0.15) await reenter(worker, options);
     else if (choice < 0.35) await hold(worker, `${name}:lock`, await client.lock(name, options));
+    else if (choice < 0.4) await holdForTime(worker, ttlMs);
     else if (choice < 0.5) await hold(worker, `${name}:lock`, await client.tryLock(name, options));
     else if (choice < 0.65) {
       const permit = await client.semaphore(SEMAPHORE, { ...options, permits: PERMITS });

@@ -2,6 +2,8 @@
 
 import { RateLimitStore } from "../../../../adapters/express-rate-limit.ts";
 import { rateLimitClient } from "../../../../adapters/rate-limiter-flexible.ts";
+import { RATE_LIMITS } from "../../../../features/key-value/spaces.ts";
+import { Windows } from "../../../../features/rate-limit/windows.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
@@ -85,6 +87,9 @@ export const createRateLimitWorkload: CreateFeatureWorkload = ({ log, report }) 
     if (isOver ? count !== undefined : count !== 1 && log.elapsedMs < startMs + WINDOW_MS) {
       report("rate-limit", `a window that ${isOver ? "has" : "has not"} ended has the count ${count}`);
     }
+    const leftMs = await new Windows(client.space(RATE_LIMITS), prefix).prolong(key, WINDOW_MS);
+    if (leftMs !== null && (isOver || leftMs < WINDOW_MS))
+      report("rate-limit", `a prolonged window has ${leftMs} ms left`);
     await (prng.chance(0.5) ? store.resetKey(key) : store.resetAll());
     if ((await store.get(key)) !== undefined) report("rate-limit", "a window has a count after it was reset");
   };
