@@ -69,11 +69,14 @@ export async function testRestore(path: string, index: number): Promise<boolean>
   const { disk } = realEnvironment;
   const machine = machineOf({ checkDeterminism: false });
   try {
-    await new Replica(machine, () => {}).restore(index, readBackup(disk, path));
+    await new Replica(machine).restore(index, readBackup(disk, path));
     return true;
   } catch (error) {
     if (hasCode(error, "MACHINE_MISSING")) return false;
-    throw toCorruptError(path, error);
+    if (!(error instanceof RangeError)) throw error;
+    // The checksums are right, but the content can't be decoded.
+    const message = `The content of ${path} is invalid, or was written by a later version: ${messageOf(error)}`;
+    throw new ConclaveError("DATA_CORRUPT", message, { cause: error });
   }
 }
 
@@ -87,13 +90,6 @@ async function writeBackup(file: DiskFile, parts: AsyncIterable<BackupPart>): Pr
   } finally {
     await file.close();
   }
-}
-
-/** The checksums are right, but the content can't be decoded. */
-function toCorruptError(path: string, error: unknown): unknown {
-  if (!(error instanceof RangeError)) return error;
-  const message = `The content of ${path} is invalid, or was written by a later version: ${messageOf(error)}`;
-  return new ConclaveError("DATA_CORRUPT", message, { cause: error });
 }
 
 async function removeIfExists(disk: Disk, path: string): Promise<void> {

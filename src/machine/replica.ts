@@ -100,7 +100,7 @@ export class Replica {
   #onChange: ChangeListener = () => {};
   #tracer: ReplicaTracer | null = null;
 
-  constructor(machine: StateMachine, onFailure: OnMachineFailure) {
+  constructor(machine: StateMachine, onFailure: OnMachineFailure = () => {}) {
     this.#machine = machine;
     this.#onFailure = onFailure;
   }

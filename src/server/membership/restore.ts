@@ -59,7 +59,7 @@ export async function restoreBackup(
   file: string,
 ): Promise<RestoredEvent> {
   const { disk } = options.environment;
-  const replica = new Replica(options.machine, () => {});
+  const replica = new Replica(options.machine);
   try {
     const { clusterId, timeMs, index: lastIndex } = await verifyBackup(disk, file);
     await replica.restore(lastIndex, readBackup(disk, file));

@@ -71,7 +71,7 @@ async function readContent(disk: MemoryDisk, index: number): Promise<Values> {
   const store = new KeyValueMachine();
   const program = createProgram(store, CELLS);
   const machine = overrideMachine(program, { restore: (parts) => program.restore(joinParts(parts)) });
-  await new Replica(machine, () => {}).restore(index, readBackup(disk, PATH));
+  await new Replica(machine).restore(index, readBackup(disk, PATH));
   const values = CELLS.map((definition) => {
     const result = decodeCallResult(program.query(encodeCall(definition, { type: "query", name: "get", args: null })));
     return result.type === "done" ? Number(result.value) : 0; // The machine may not have been active yet.
