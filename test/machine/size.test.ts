@@ -65,8 +65,9 @@ const FLOODS: Readonly<Record<string, (i: number) => Uint8Array>> = {
   "objects with keys of their own": (i) => thing(i, { [`user ${i}`]: 1, [`group ${i}`]: 2 }),
 };
 
-setFlagsFromString("--expose-gc");
-const collectGarbage: () => void = runInNewContext("gc");
+const hasV8 = !("Bun" in globalThis);
+if (hasV8) setFlagsFromString("--expose-gc");
+const collectGarbage: () => void = hasV8 ? runInNewContext("gc") : () => {};
 
 function getMemory(): number {
   collectGarbage();
@@ -83,7 +84,9 @@ function newReplica(): { readonly replica: Replica; getBytes(): number } {
   return { replica, getBytes: () => replica.stateBytes + machines.cacheBytes };
 }
 
-for (const [name, commandOf] of Object.entries(FLOODS)) {
+if (!hasV8) test.skip("values take about as much memory as estimated", "the estimates are those of V8");
+
+for (const [name, commandOf] of hasV8 ? Object.entries(FLOODS) : []) {
   test.slow(`${name} take about as much memory as estimated, also after a snapshot`, async () => {
     const [first, second] = [newReplica(), newReplica()];
     const { replica } = first;
