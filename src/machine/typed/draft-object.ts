@@ -21,6 +21,16 @@ const copyOf = (object: PlainObject): PlainObject =>
 
 const isIndex = (key: string): boolean => Number(key) < ARRAY_LENGTH_MAX && String(Number(key) >>> 0) === key;
 
+/** @throws TypeError if an array has a hole, or a key of an object can't be stored */
+function checkKeys(object: PlainObject, at: ValuePosition): void {
+  if (Array.isArray(object)) {
+    for (let i = 0; i < object.length; i++) {
+      at.key = i;
+      elementOf(object, i, at);
+    }
+  } else for (at.key of Object.keys(object)) checkPrimitive(at.key, at);
+}
+
 /** Returns the change of the size by added and deleted properties, without the values that were added or replaced. */
 function growthOfProperties(before: PlainObject, after: PlainObject): number {
   const deleted =
@@ -35,10 +45,10 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
   readonly draft: PlainObject;
   readonly depth: number;
   readonly #base: PlainObject;
-  /** The changed copy; null before the first change. It also contains the drafts of nested values. */
+  /** The base with the values that user code has written; null before the first change. */
   #copy: PlainObject | null = null;
-  /** The drafts of nested values, as long as there is no copy. */
-  #opened: Map<PropertyKey, unknown> | null = null;
+  /** Those values, and the drafts of nested values. Only these can have changed. Some keys may have been deleted. */
+  #touched: Map<PropertyKey, unknown> | null = null;
   /** False as long as the copy has the keys of the base. */
   #hasOtherKeys = false;
 
@@ -59,8 +69,7 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
     const latest = this.#copy ?? this.#base;
     const value = latest[key];
     if (!isObject(value) || !Object.hasOwn(latest, key)) return value;
-    if (this.#copy !== null && value !== this.#base[key]) return value;
-    return this.#opened?.get(key) ?? this.#open(key, value);
+    return this.#touched?.get(key) ?? this.#touch(key, this.transaction.open(value, this.depth + 1));
   }
 
   set(_: PlainObject, key: PropertyKey, value: unknown): boolean {
@@ -87,7 +96,8 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
     this.transaction.checkWrite();
     if (!Object.hasOwn(this.#copy ?? this.#base, key)) return true;
     this.#hasOtherKeys = true;
-    return Reflect.deleteProperty(this.#writableCopy(), key);
+    this.#copy ??= copyOf(this.#base);
+    return Reflect.deleteProperty(this.#copy, key);
   }
 
   has(_: PlainObject, key: PropertyKey): boolean {
@@ -118,87 +128,52 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
 
   current(): PlainObject {
     this.transaction.checkRead();
-    return this.#copy ?? (this.#opened === null ? this.#base : this.#withOpened());
+    const latest = this.#copy ?? this.#base;
+    if (this.#touched === null) return latest;
+    const current = copyOf(latest);
+    for (const [key, value] of this.#touched) if (Object.hasOwn(latest, key)) setProperty(current, key, value);
+    return current;
   }
 
   finalize(finalizer: Finalizer, parent: ValuePosition | null): PlainObject {
-    if (this.#copy === null && this.#opened === null) return this.#base;
+    const base = this.#base;
+    const latest = this.#copy ?? base;
+    if (latest === base && this.#touched === null) return base;
     const at = enter(this.draft, parent);
-    const latest = this.#copy ?? this.#base;
+    if (this.#hasOtherKeys) checkKeys(latest, at);
     let finalized = latest;
-    for (const key of this.#changedKeys(at)) {
+    for (const [key, value] of this.#touched ?? []) {
+      if (this.#hasOtherKeys && !Object.hasOwn(latest, key)) continue;
       at.key = key;
-      const value = this.#opened === null ? latest[key] : this.#opened.get(key);
-      const result = finalizer.value(value, at, Object.hasOwn(this.#base, key) ? this.#base[key] : undefined);
+      const result = finalizer.value(value, at, Object.hasOwn(base, key) ? base[key] : undefined);
       if (Object.is(result, latest[key])) continue;
+      // The draft may be used again at another position, so it must not change.
       if (finalized === latest) finalized = copyOf(latest);
       setProperty(finalized, key, result);
     }
-    if (this.#hasOtherKeys) finalizer.grow(growthOfProperties(this.#base, finalized));
+    if (this.#hasOtherKeys) finalizer.grow(growthOfProperties(base, finalized));
     return finalized;
-  }
-
-  /** Returns the keys whose values may have changed. */
-  #changedKeys(at: ValuePosition): Iterable<PropertyKey> {
-    const copy = this.#copy;
-    if (copy === null) return this.#opened?.keys() ?? [];
-    const changed: PropertyKey[] = [];
-    if (Array.isArray(copy)) {
-      for (let i = 0; i < copy.length; i++) {
-        at.key = i;
-        if (!this.#isUnchanged(i, elementOf(copy, i, at))) changed.push(i);
-      }
-      return changed;
-    }
-    for (const key of Object.keys(copy)) {
-      if (this.#isUnchanged(key, copy[key])) continue;
-      at.key = key;
-      checkPrimitive(key, at);
-      changed.push(key);
-    }
-    return changed;
-  }
-
-  /** Whether the value is that of the base, and has no draft that user code could have changed. */
-  #isUnchanged(key: PropertyKey, value: unknown): boolean {
-    return value === this.#base[key] && Object.hasOwn(this.#base, key);
-  }
-
-  /** Creates the draft of a nested value. */
-  #open(key: PropertyKey, value: object): object {
-    const opened = this.transaction.open(value, this.depth + 1);
-    if (this.#copy !== null) setProperty(this.#copy, key, opened);
-    else {
-      this.#opened ??= new Map();
-      this.#opened.set(key, opened);
-    }
-    return opened;
   }
 
   #write(key: PropertyKey, value: unknown): void {
     this.transaction.checkWrite();
     if (typeof key === "symbol") throw new TypeError(`a symbol as a key (${String(key)}) can't be stored`);
-    if (Array.isArray(this.#base) && key !== "length" && !isIndex(String(key))) {
+    const isLength = key === "length" && Array.isArray(this.#base);
+    if (Array.isArray(this.#base) && !isLength && !isIndex(String(key))) {
       throw new TypeError(`a property of an array (${key}) can't be stored`);
     }
     const latest = this.#copy ?? this.#base;
-    if (!isObject(value) && Object.is(value, latest[key]) && Object.hasOwn(latest, key)) return;
-    this.#hasOtherKeys ||= key === "length" || !Object.hasOwn(latest, key);
-    setProperty(this.#writableCopy(), key, value);
+    const isPresent = Object.hasOwn(latest, key);
+    if (isPresent && !isObject(value) && Object.is(value, latest[key])) return;
+    this.#hasOtherKeys ||= isLength || !isPresent;
+    this.#copy ??= copyOf(latest);
+    setProperty(this.#copy, key, value);
+    if (!isLength) this.#touch(key, value);
   }
 
-  /** Returns the copy, which may be changed. */
-  #writableCopy(): PlainObject {
-    if (this.#copy === null) {
-      this.#copy = this.#withOpened();
-      this.#opened = null;
-    }
-    return this.#copy;
-  }
-
-  #withOpened(): PlainObject {
-    const copy = copyOf(this.#base);
-    for (const [key, value] of this.#opened ?? []) setProperty(copy, key, value);
-    return copy;
+  #touch(key: PropertyKey, value: unknown): unknown {
+    this.#touched ??= new Map();
+    this.#touched.set(key, value);
+    return value;
   }
 }
