@@ -86,6 +86,7 @@ export const actors = machine({
   },
   timerCommands: ["callDue", "forgetCalls", "leave"],
   changes: changesOf<SlotChange | DueCall>({ countMax: 65_536 }),
+  sharesLeaves: true,
   commands: {
     /** Adds a host until the lease of the call ends, or changes its types. It gets its share of the slots. */
     join(state, { host, types, zone }: HostRequest, context): void {

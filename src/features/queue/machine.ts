@@ -97,6 +97,7 @@ export const queues = machine({
   changes: changesOf<QueueChange>({ countMax: 65_536 }),
   metrics: metricsOf,
   shareOf: ({ queues }, name) => ({ name, parts: [queues.get(name)] }),
+  sharesLeaves: true,
   commands: {
     /** Adds a job. False if a job with that id is in the queue, or was acknowledged recently. */
     push(state, { queue: name, id, item, delayMs, priority = 0, itemsMax, bytesMax }: PushRequest, context): boolean {

@@ -146,6 +146,12 @@ export interface MachineOptions<State, Change, C, Q, A> {
    * @internal
    */
   shareOf?(state: NoInfer<State>, key: string): StateShare;
+  /**
+   * Promises that commands never change binary data or dates in place. Then they get and store them without a copy.
+   *
+   * @internal
+   */
+  readonly sharesLeaves?: boolean;
 }
 
 /** @internal See `MachineOptions.shareOf`. */
@@ -384,6 +390,8 @@ export interface AnyMachine {
   metrics?(state: never): readonly Metric[];
   /** @internal */
   shareOf?(state: never, key: string): StateShare;
+  /** @internal */
+  readonly sharesLeaves?: boolean;
 }
 
 export const MACHINE_OPTIONS: OptionTypes<AnyMachine> = {
@@ -400,6 +408,7 @@ export const MACHINE_OPTIONS: OptionTypes<AnyMachine> = {
   upgrade: { from: "object", state: "function", removed: "string[]?" },
   metrics: "function?",
   shareOf: "function?",
+  sharesLeaves: "boolean?",
 };
 
 type CommandFunctions<State, Change> = Readonly<Record<string, CommandFunction<State, Change>>>;

@@ -49,16 +49,24 @@ export function nodeOf(value: object): DraftNode | null {
   return node?.draft === value ? node : null;
 }
 
-/** Returns the draft of a container, or a copy of any other object. */
+/** Returns the draft of a container, or a leaf that user code may have. */
 export type Opener = (transaction: DraftTransaction, value: object, depth: number) => object;
 
+export interface DraftOptions {
+  readonly readonly: boolean;
+  /** See `MachineOptions.sharesLeaves`. */
+  readonly sharesLeaves?: boolean | undefined;
+}
+
 export class DraftTransaction {
+  readonly sharesLeaves: boolean;
   readonly #isReadonly: boolean;
   readonly #opener: Opener;
   #hasEnded = false;
 
-  constructor(isReadonly: boolean, opener: Opener) {
-    this.#isReadonly = isReadonly;
+  constructor({ readonly, sharesLeaves = false }: DraftOptions, opener: Opener) {
+    this.sharesLeaves = sharesLeaves;
+    this.#isReadonly = readonly;
     this.#opener = opener;
   }
 

@@ -34,7 +34,7 @@ import {
 } from "../../platform/codec/plain-value.ts";
 import { shallowSizeOf, sizeOf, sizeOfKey, updateSize } from "../size.ts";
 import { DraftMap } from "./draft-map.ts";
-import { type CollectionChange, type DraftNode, DraftTransaction, type Finalizer, nodeOf } from "./draft-node.ts";
+import { type CollectionChange, type DraftNode, type DraftOptions, DraftTransaction, type Finalizer, nodeOf } from "./draft-node.ts";
 import { DraftObject } from "./draft-object.ts";
 import { DraftSet } from "./draft-set.ts";
 
@@ -54,8 +54,8 @@ export interface Draft<S> {
 }
 
 /** @param root the root of a state: an object, array, Map or Set that contains only plain values */
-export function openDraft<S>(root: S, { readonly }: { readonly readonly: boolean }): Draft<S> {
-  const transaction = new DraftTransaction(readonly, open);
+export function openDraft<S>(root: S, options: DraftOptions): Draft<S> {
+  const transaction = new DraftTransaction(options, open);
   const node = isObject(root) ? nodeOf(open(transaction, root, 1)) : null;
   if (node === null) throw new TypeError("a state is an object, an array, a Map or a Set");
   return {
@@ -95,7 +95,8 @@ export const stateCopy = <S>(value: S): S => new Commit(null).value(value, null)
 function open(transaction: DraftTransaction, value: object, depth: number): object {
   if (value instanceof Map) return new DraftMap(transaction, value, depth);
   if (value instanceof Set) return new DraftSet(transaction, value, depth);
-  return isLeaf(value) ? copyOfLeaf(value) : new DraftObject(transaction, value as PlainObject, depth).draft;
+  if (!isLeaf(value)) return new DraftObject(transaction, value as PlainObject, depth).draft;
+  return transaction.sharesLeaves ? value : copyOfLeaf(value);
 }
 
 /** Copies the parts of a container. */
@@ -192,7 +193,10 @@ class Commit implements Finalizer {
       if (node.base !== old) this.growth += sizeOf(node.base) - sizeOf(old);
       return this.finalize(node, at);
     }
-    if (isObject(old) && isLeaf(value) && isLeaf(old) && isSameLeaf(value, old)) return old;
+    if (node === null && isLeaf(value)) {
+      if (this.#transaction?.sharesLeaves === true) return this.#replace(old, value);
+      if (isObject(old) && isLeaf(old) && isSameLeaf(value, old)) return old;
+    }
     return this.#replace(old, copyOf(value, at, this));
   }
 

@@ -7,7 +7,13 @@ import { type Collection, isArray, isMap, isObject, isPlainObject, isSet } from 
 import { PIECE_BYTES_MAX } from "../pieces.ts";
 import { sizeOf } from "../size.ts";
 import { openDraft, plainCopy, stateCopy } from "./draft.ts";
+import type { DraftOptions } from "./draft-node.ts";
 import { type CollectionCopy, copyCollection, PlainSnapshot, takeDecodedRoot } from "./plain-snapshot.ts";
+
+interface ChangeOptions extends Pick<DraftOptions, "sharesLeaves"> {
+  /** Receives the growth of `bytes` before the changes take effect, and may throw to drop them. */
+  readonly admit?: (growth: number) => void;
+}
 
 export class PlainState<S> {
   #root: S;
@@ -44,14 +50,13 @@ export class PlainState<S> {
    * Runs a function that may change the state. All changes take effect when it returns. If it throws, nothing has
    * changed.
    *
-   * @param admit receives the growth of `bytes` before the changes take effect, and may throw to drop them
    * @returns a copy of the function's result
    * @throws TypeError if the function is asynchronous, or returns or stores a value that can't be stored; and any error
    * of the function
    */
-  change<T>(run: (draft: S) => T, admit?: (growth: number) => void): T {
+  change<T>(run: (draft: S) => T, { admit, sharesLeaves }: ChangeOptions = {}): T {
     this.#checkIdle();
-    const draft = openDraft(this.#root, { readonly: false });
+    const draft = openDraft(this.#root, { readonly: false, sharesLeaves });
     try {
       const result = this.#run("change", run, draft.root);
       this.#root = draft.commit(

@@ -220,19 +220,20 @@ export class TypedMachine implements StateMachine {
       return rejected("NO_SUCH_COMMAND", message);
     }
     const effects = new CommandEffects(definition, context, this.#state.serial, changes.lastRevision);
+    const admit = (growth: number): void =>
+      context.quota.admit(growth, userState.bytes, {
+        machine: definition.name,
+        share: () => this.#shareOf(args),
+        usesReserve: effects.usesReserve,
+        timers: Array.from(effects.timers, ([id, timer]) => [id, timer?.data ?? null]),
+        attachments: effects.attachments,
+      });
     const result = userState.change(
       (draft) =>
         encodeRejection(() =>
           encodeResult(this.#runUserCode(() => command(draft as never, args as never, effects as never))),
         ),
-      (growth) =>
-        context.quota.admit(growth, userState.bytes, {
-          machine: definition.name,
-          share: () => this.#shareOf(args),
-          usesReserve: effects.usesReserve,
-          timers: Array.from(effects.timers, ([id, timer]) => [id, timer?.data ?? null]),
-          attachments: effects.attachments,
-        }),
+      { admit, sharesLeaves: definition.sharesLeaves },
     );
     effects.end();
     this.#state = { ...this.#state, serial: effects.serial };
