@@ -9,7 +9,7 @@ import { checkTimer } from "../deadlines.ts";
 import type { ApplyContext, TimerOptions } from "../machine.ts";
 import type { Quota } from "../quota.ts";
 import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts";
-import { withoutDrafts } from "./draft.ts";
+import { WITH_DRAFTS } from "./draft.ts";
 import { seededRandom } from "./seeded-random.ts";
 
 const TIMER_OPTIONS: OptionTypes<TimerOptions> = { monotonic: "boolean?" };
@@ -74,7 +74,7 @@ export class CommandEffects implements CommandContext {
     const { changes, name } = this.#definition;
     if (changes === undefined) throw new TypeError(`"${name}" emits a change, but its definition has no "changes"`);
     if (typeof topic !== "string" || !topic.isWellFormed()) throw new TypeError("a topic must be a valid string");
-    this.emitted.push({ key: topic, bytes: encodeValue(withoutDrafts(change)) });
+    this.emitted.push({ key: topic, bytes: encodeValue(change, WITH_DRAFTS) });
   }
 
   setTimer(id: string, delayMs: number, command: string, args?: unknown, options: TimerOptions = {}): void {
@@ -117,7 +117,7 @@ export class CommandEffects implements CommandContext {
   #encodeDeferredCall(command: string, args: unknown): Uint8Array {
     this.#checkRunning();
     if (!Object.hasOwn(this.#definition.commands, command)) throw new TypeError(`there is no command "${command}"`);
-    return encodeValue([command, withoutDrafts(args)]);
+    return encodeValue([command, args], WITH_DRAFTS);
   }
 
   #checkRunning(): void {

@@ -82,12 +82,8 @@ export function openDraft<S>(root: S, options: DraftOptions): Draft<S> {
 export const plainCopy = <T>(value: T, name?: string): T =>
   PLAIN_COPIER.value(value, name === undefined ? null : rootPosition(name)) as T;
 
-/** Like `plainCopy`, for a value that is encoded next, which checks it. An object of primitives is not copied. */
-export function withoutDrafts(value: unknown): unknown {
-  const isFlat =
-    isObject(value) && isPlainObject(value) && nodeOf(value) === null && !Object.values(value).some(isObject);
-  return isFlat ? value : plainCopy(value);
-}
+/** The options with which a value that may contain drafts is encoded. */
+export const WITH_DRAFTS = { contentOf: (value: object): object => nodeOf(value)?.current() ?? value };
 
 /** Like `plainCopy`, for a new state: keys of Maps and members of Sets must be primitive there. */
 export const stateCopy = <S>(value: S): S => new Commit(null).value(value, null) as S;
@@ -115,7 +111,7 @@ const PLAIN_COPIER: Copier = {
 };
 
 function copyOf(value: object, parent: ValuePosition | null, copier: Copier): unknown {
-  const source = nodeOf(value)?.current() ?? value;
+  const source = WITH_DRAFTS.contentOf(value);
   if (isPlainObject(source)) {
     const at = enter(value, parent);
     const copy: PlainObject = {};

@@ -6,7 +6,7 @@
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { type Collection, isObject } from "../../platform/codec/plain-value.ts";
-import { readValue, writeValue } from "../../platform/codec/value-codec.ts";
+import { readValue, type WriteOptions, writeValue } from "../../platform/codec/value-codec.ts";
 
 /** The space for the last value of a piece, which may exceed its size. */
 const LAST_VALUE_BYTES = 8 * 1024;
@@ -84,8 +84,8 @@ export class PlainSnapshot implements IterableIterator<Uint8Array> {
   /** Yields functions that write one item each, so that a piece can end after any of them. */
   *#items(root: unknown): Generator<(piece: ByteWriter) => void, undefined> {
     const found: Collection[] = [];
-    const write = (piece: ByteWriter, value: unknown): void =>
-      writeValue(piece, value, (collection) => void found.push(collection));
+    const options: WriteOptions = { onDetached: (collection) => found.push(collection) };
+    const write = (piece: ByteWriter, value: unknown): void => writeValue(piece, value, options);
     yield (piece) => write(piece, root);
     for (const collection of found) {
       yield (piece) => piece.count(this.#copies.get(collection)?.keys.length ?? collection.size);

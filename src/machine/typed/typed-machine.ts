@@ -20,7 +20,7 @@ import { sizeOf } from "../size.ts";
 import { CommandEffects, decodeDeferredCall } from "./command-effects.ts";
 import { type AnyMachine, Rejection } from "./definition.ts";
 import { runDeterministic } from "./determinism.ts";
-import { plainCopy, withoutDrafts } from "./draft.ts";
+import { plainCopy, WITH_DRAFTS } from "./draft.ts";
 import { checkRoot, checkSynchronous, PlainState } from "./plain-state.ts";
 import {
   definitionOf,
@@ -281,7 +281,7 @@ export class TypedMachine implements StateMachine {
 /** @throws TypeError if the value is a promise */
 function encodeResult(value: unknown): Uint8Array {
   checkSynchronous(value, "a command or query");
-  return encodeCallResult({ type: "done", value: withoutDrafts(value) });
+  return encodeCallResult({ type: "done", value }, WITH_DRAFTS);
 }
 
 const rejected = (code: string, message: string): Uint8Array =>
@@ -306,7 +306,7 @@ function encodeRejection<T>(run: () => T): T {
   } catch (error) {
     if (!(error instanceof Rejection)) throw error;
     const { code, message, details } = error;
-    throw new EncodedRejection(encodeCallResult({ type: "rejected", code, message, details: plainCopy(details) }));
+    throw new EncodedRejection(encodeCallResult({ type: "rejected", code, message, details }, WITH_DRAFTS));
   }
 }
 

@@ -75,15 +75,22 @@ const Tag = {
 const SHORT_TEXT_END = Tag.smallInteger - Tag.shortText;
 const SMALL_INTEGER_END = 128;
 
-/**
- * Receives every Map and Set in a value, in their order. Their content is not written: the caller stores it separately.
- */
-export type OnDetached = (collection: Collection) => void;
+export interface WriteOptions {
+  /**
+   * Receives every Map and Set in a value, in their order. Their content is not written: the caller stores it
+   * separately. Only for values of a state, which are known to be plain.
+   */
+  readonly onDetached?: (collection: Collection) => void;
+  /** Returns what is written for an object, such as the content of a draft. */
+  readonly contentOf?: (value: object) => object;
+}
+
+const AS_IT_IS: WriteOptions = {};
 
 /** @throws TypeError if the value is not plain. The message contains the path of the part that can't be stored */
-export function encodeValue(value: unknown): Uint8Array {
+export function encodeValue(value: unknown, options?: WriteOptions): Uint8Array {
   const writer = new ByteWriter(64);
-  writeValue(writer, value);
+  writeValue(writer, value, options);
   return writer.finish();
 }
 
@@ -111,15 +118,12 @@ export function decodeUntrusted(bytes: Uint8Array): unknown {
   return value;
 }
 
-/**
- * @param onDetached only for values of a state, which are known to be plain
- * @throws TypeError if the value is not plain. The message contains the path of the part that can't be stored
- */
-export function writeValue(writer: ByteWriter, value: unknown, onDetached?: OnDetached): void {
-  write(writer, value, null, onDetached);
+/** @throws like `encodeValue` */
+export function writeValue(writer: ByteWriter, value: unknown, options = AS_IT_IS): void {
+  write(writer, value, null, options);
 }
 
-function write(writer: ByteWriter, value: unknown, at: ValuePosition | null, onDetached: OnDetached | undefined): void {
+function write(writer: ByteWriter, value: unknown, at: ValuePosition | null, options: WriteOptions): void {
   switch (typeof value) {
     case "undefined":
       writer.u8(Tag.undefined);
@@ -138,7 +142,7 @@ function write(writer: ByteWriter, value: unknown, at: ValuePosition | null, onD
       break;
     case "object":
       if (value === null) writer.u8(Tag.null);
-      else writeObject(writer, value, at, onDetached);
+      else writeObject(writer, value, at, options);
       break;
     default:
       checkPrimitive(value, at);
@@ -170,21 +174,17 @@ function writeBigint(writer: ByteWriter, value: bigint, at: ValuePosition | null
   }
 }
 
-function writeObject(
-  writer: ByteWriter,
-  value: object,
-  at: ValuePosition | null,
-  onDetached: OnDetached | undefined,
-): void {
-  if (isPlainObject(value)) writePlainObject(writer, value, enter(value, at), onDetached);
+function writeObject(writer: ByteWriter, object: object, at: ValuePosition | null, options: WriteOptions): void {
+  const value = options.contentOf?.(object) ?? object;
+  if (isPlainObject(value)) writePlainObject(writer, value, enter(object, at), options);
   else if (isArray(value)) {
-    const here = enter(value, at);
+    const here = enter(object, at);
     writer.u8(Tag.array).count(value.length);
     for (let i = 0; i < value.length; i++) {
       here.key = i;
-      write(writer, elementOf(value, i, here), here, onDetached);
+      write(writer, elementOf(value, i, here), here, options);
     }
-  } else if (isMap(value) || isSet(value)) writeCollection(writer, value, at, onDetached);
+  } else if (isMap(value) || isSet(value)) writeCollection(writer, value, enter(object, at), options);
   else if (isLeaf(value)) writeLeaf(writer, value);
   else throw notStorable(at, describeObject(value));
 }
@@ -193,35 +193,34 @@ function writePlainObject(
   writer: ByteWriter,
   object: PlainObject,
   here: ValuePosition,
-  onDetached: OnDetached | undefined,
+  options: WriteOptions,
 ): void {
-  const keys = onDetached === undefined ? keysOf(object, here) : Object.keys(object);
+  const keys = options.onDetached === undefined ? keysOf(object, here) : Object.keys(object);
   writer.u8(Tag.object).count(keys.length);
   for (const key of keys) {
     here.key = key;
     writer.shortText(key);
-    write(writer, object[key], here, onDetached);
+    write(writer, object[key], here, options);
   }
 }
 
 function writeCollection(
   writer: ByteWriter,
   collection: Collection,
-  at: ValuePosition | null,
-  onDetached: OnDetached | undefined,
+  here: ValuePosition,
+  options: WriteOptions,
 ): void {
   const hasValues = isMap(collection);
-  if (onDetached !== undefined) {
+  if (options.onDetached !== undefined) {
     writer.u8(hasValues ? Tag.detachedMap : Tag.detachedSet);
-    onDetached(collection);
+    options.onDetached(collection);
     return;
   }
-  const here = enter(collection, at);
   writer.u8(hasValues ? Tag.map : Tag.set).count(collection.size);
   for (const [key, value] of collection.entries()) {
     here.key = key;
-    write(writer, key, here, onDetached);
-    if (hasValues) write(writer, value, here, onDetached);
+    write(writer, key, here, options);
+    if (hasValues) write(writer, value, here, options);
   }
 }
 

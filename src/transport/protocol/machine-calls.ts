@@ -2,7 +2,7 @@
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { isObject, isPlainObject } from "../../platform/codec/plain-value.ts";
-import { readUntrusted, readValue, writeValue } from "../../platform/codec/value-codec.ts";
+import { readUntrusted, readValue, type WriteOptions, writeValue } from "../../platform/codec/value-codec.ts";
 import { type ChangesPage, decodeChangesPage, encodeChangesPage } from "./changes-page.ts";
 import { readTarget, type Target, writeTarget } from "./target.ts";
 
@@ -121,12 +121,12 @@ export type CallResult = { readonly type: "done"; readonly value: unknown } | Ca
 const Status = { done: 0, rejected: 1, inactive: 2 } as const;
 
 /** @throws TypeError if the value or the details can't be encoded */
-export function encodeCallResult(result: CallResult): Uint8Array {
+export function encodeCallResult(result: CallResult, options?: WriteOptions): Uint8Array {
   const writer = new ByteWriter(64).u8(Status[result.type]);
-  if (result.type === "done") writeValue(writer, result.value);
+  if (result.type === "done") writeValue(writer, result.value, options);
   else {
     writer.text(result.code).text(result.message);
-    writeValue(writer, result.details);
+    writeValue(writer, result.details, options);
   }
   return writer.finish();
 }

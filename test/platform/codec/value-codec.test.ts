@@ -265,7 +265,7 @@ test("detached Maps and Sets are encoded without their content, and decoded empt
   const set = new Set([1]);
   const written: unknown[] = [];
   const writer = new ByteWriter();
-  writeValue(writer, { map, list: [set, 5] }, (collection) => void written.push(collection));
+  writeValue(writer, { map, list: [set, 5] }, { onDetached: (collection) => written.push(collection) });
   assert.equal(written, [map, set]);
   const bytes = writer.finish();
   assertInvalid(decodeValue, bytes);
