@@ -8,6 +8,9 @@ export type Tree<Key, Value> = sortedBTree.default<Key, Value>;
 /** The default export of the package differs between runtimes. The class of its empty tree does not. */
 const BTree = EmptyBTree.constructor as typeof sortedBTree.default;
 
+/** The package's own function first tests for other types, which takes longer than the comparison. */
+const compareKeys = <Key>(a: Key, b: Key): number => (a < b ? -1 : a === b ? 0 : 1);
+
 /** @param compare needed unless the keys are numbers or strings */
-export const emptyTree = <Key, Value>(compare?: (a: Key, b: Key) => number): Tree<Key, Value> =>
+export const emptyTree = <Key, Value>(compare: (a: Key, b: Key) => number = compareKeys): Tree<Key, Value> =>
   new BTree(undefined, compare);
