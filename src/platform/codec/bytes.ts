@@ -62,7 +62,7 @@ export function encodeText(text: string): Uint8Array {
 }
 
 /** @throws TypeError if the bytes are not UTF-8 */
-export const decodeText = (bytes: Uint8Array): string => textAt(bytes, 0, bytes.byteLength);
+export const decodeText = (bytes: Uint8Array): string => textAt(bytes, 0, bytes.length);
 
 function textAt(bytes: Uint8Array, start: number, end: number): string {
   if (latin1Slice !== undefined && isShortAscii(bytes, start, end)) return latin1Slice.call(bytes, start, end);
@@ -81,6 +81,7 @@ const isLowSurrogate = (unit: number): boolean => unit >= 0xdc00 && unit < 0xe00
 /** Returns the length of text in UTF-8. A lone surrogate counts as the replacement character, as in `encodeText`. */
 export function textBytes(text: string): number {
   let bytes = text.length;
+  if (bytes > LOOP_LENGTH_MAX && !/[\u0080-\uffff]/.test(text)) return bytes;
   for (let i = 0; i < text.length; i++) {
     const unit = text.charCodeAt(i);
     if (unit <= ASCII_MAX) continue;
@@ -147,14 +148,14 @@ export class ByteWriter {
 
   /** Writes bytes without their length. */
   raw(bytes: Uint8Array): this {
-    const at = this.#advance(bytes.byteLength);
+    const at = this.#advance(bytes.length);
     this.#bytes.set(bytes, at);
     return this;
   }
 
   /** Writes bytes after their length, a u32. */
   bytes(bytes: Uint8Array): this {
-    return this.u32(bytes.byteLength).raw(bytes);
+    return this.u32(bytes.length).raw(bytes);
   }
 
   /** Writes text as UTF-8 after its length, a u32. */
@@ -199,9 +200,9 @@ export class ByteWriter {
   /** Returns what was written. The writer must not be used afterwards. */
   finish(): Uint8Array {
     const bytes = this.#bytes;
-    if (this.#length === bytes.byteLength) return bytes;
+    if (this.#length === bytes.length) return bytes;
     // A view of a small array costs much more than a smaller array.
-    return bytes.byteLength <= ON_HEAP_BYTES_MAX ? bytes.slice(0, this.#length) : bytes.subarray(0, this.#length);
+    return bytes.length <= ON_HEAP_BYTES_MAX ? bytes.slice(0, this.#length) : bytes.subarray(0, this.#length);
   }
 
   #advance(bytes: number): number {
@@ -214,8 +215,8 @@ export class ByteWriter {
   /** May replace `#bytes`: call it before accessing them. */
   #makeRoom(bytes: number): void {
     const needed = this.#length + bytes;
-    if (needed <= this.#bytes.byteLength) return;
-    const larger = allocate(Math.max(needed, this.#bytes.byteLength * 2));
+    if (needed <= this.#bytes.length) return;
+    const larger = allocate(Math.max(needed, this.#bytes.length * 2));
     larger.set(this.#bytes);
     this.#bytes = larger;
   }
@@ -223,8 +224,8 @@ export class ByteWriter {
 
 /** Returns a copy of bytes that are a small part of an array, so that keeping them does not keep the whole array in memory. */
 export function withoutRest(bytes: Uint8Array): Uint8Array {
-  if (bytes.buffer.byteLength <= 2 * bytes.byteLength) return bytes;
-  const copy = allocate(bytes.byteLength);
+  if (bytes.buffer.byteLength <= 2 * bytes.length) return bytes;
+  const copy = allocate(bytes.length);
   copy.set(bytes);
   return copy;
 }
@@ -265,7 +266,7 @@ export class ByteReader {
   }
 
   get remaining(): number {
-    return this.#bytes.byteLength - this.#at;
+    return this.#bytes.length - this.#at;
   }
 
   u8(): number {
