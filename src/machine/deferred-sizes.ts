@@ -13,7 +13,7 @@ export const sizeOfDeferred = (id: string, data?: Uint8Array): number =>
   ITEM_BYTES + sizeOfText(id) + (data === undefined || data.byteLength === 0 ? 0 : BINARY_BYTES + data.byteLength);
 
 /** The timers or attachments that a command is about to set, with the ids within its machine. Null clears one. */
-export type DeferredChanges = Iterable<readonly [id: string, data: Uint8Array | null]>;
+export type DeferredChanges = ReadonlyMap<string, { readonly data: Uint8Array } | null>;
 
 export class DeferredSizes {
   readonly #dataOf: (id: string) => Uint8Array | undefined;
@@ -34,13 +34,14 @@ export class DeferredSizes {
   }
 
   /** Returns by how much the changes would increase `bytes`. */
-  growthOf(machine: string, changes: DeferredChanges = []): number {
+  growthOf(machine: string, changes?: DeferredChanges): number {
+    if (changes === undefined || changes.size === 0) return 0;
     let growth = 0;
-    for (const [ownId, data] of changes) {
+    for (const [ownId, item] of changes) {
       const id = machine + COLON + ownId;
       const present = this.#dataOf(id);
-      growth +=
-        (data === null ? 0 : sizeOfDeferred(id, data)) - (present === undefined ? 0 : sizeOfDeferred(id, present));
+      if (item !== null) growth += sizeOfDeferred(id, item.data);
+      if (present !== undefined) growth -= sizeOfDeferred(id, present);
     }
     return growth;
   }

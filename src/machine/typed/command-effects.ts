@@ -35,7 +35,7 @@ export class CommandEffects implements CommandContext {
   /** The timers that the command has set, by id. Null clears the timer. */
   readonly timers = new Map<string, CommandTimer | null>();
   /** The calls that the command has attached to its lease, by id. Null detaches the id. */
-  readonly attachments = new Map<string, Uint8Array | null>();
+  readonly attachments = new Map<string, { readonly data: Uint8Array } | null>();
   usesReserve = false;
   /** The last number that was used for an id or a token. */
   serial: number;
@@ -96,11 +96,11 @@ export class CommandEffects implements CommandContext {
 
   attach(id: string, command: string, args?: unknown): void {
     checkTimer(id, 0);
-    const call = this.#encodeDeferredCall(command, args);
+    const data = this.#encodeDeferredCall(command, args);
     if (!this.#hasLease) {
       throw new Rejection("INVALID_ARGUMENT", undefined, "This command needs a lease. Pass one as the option `lease`.");
     }
-    this.attachments.set(id, call);
+    this.attachments.set(id, { data });
   }
 
   detach(id: string): void {

@@ -19,7 +19,7 @@ export interface TypedMachineState {
   readonly userState: PlainState<unknown>;
   readonly changes: ChangeFeed<Emitted>;
   /** The last number used for a token or an id. Each number is used only once. */
-  readonly serial: number;
+  serial: number;
 }
 
 /** A change that the machine has emitted. Its key is its topic. */

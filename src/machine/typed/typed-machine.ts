@@ -225,7 +225,7 @@ export class TypedMachine implements StateMachine {
         machine: definition.name,
         share: () => this.#shareOf(args),
         usesReserve: effects.usesReserve,
-        timers: Array.from(effects.timers, ([id, timer]) => [id, timer?.data ?? null]),
+        timers: effects.timers,
         attachments: effects.attachments,
       });
     const result = userState.change(
@@ -236,8 +236,8 @@ export class TypedMachine implements StateMachine {
       { admit, sharesLeaves: definition.sharesLeaves },
     );
     effects.end();
-    this.#state = { ...this.#state, serial: effects.serial };
-    for (const change of effects.emitted) changes.add({ ...change, revision: changes.lastRevision + 1 });
+    this.#state.serial = effects.serial;
+    for (const { key, bytes } of effects.emitted) changes.add({ key, bytes, revision: changes.lastRevision + 1 });
     this.#reportChanges(effects.emitted);
     for (const [id, timer] of effects.timers) {
       if (timer === null) context.timers.clear(id);
@@ -245,7 +245,7 @@ export class TypedMachine implements StateMachine {
     }
     for (const [id, call] of effects.attachments) {
       if (call === null) context.attachments.detach(id);
-      else context.attachments.attach(id, call);
+      else context.attachments.attach(id, call.data);
     }
     return result;
   }

@@ -1,7 +1,7 @@
 /** The encoding of calls of the machines made with `machine()`, of their results, and of the changes that they emit. */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
-import { isObject, isPlainObject } from "../../platform/codec/plain-value.ts";
+import { isObject, isPlainObject, setProperty } from "../../platform/codec/plain-value.ts";
 import { readUntrusted, readValue, type WriteOptions, writeValue } from "../../platform/codec/value-codec.ts";
 import { type ChangesPage, decodeChangesPage, encodeChangesPage } from "./changes-page.ts";
 import { readTarget, type Target, writeTarget } from "./target.ts";
@@ -104,7 +104,8 @@ function withKey(args: unknown, field: string | undefined, key: string): unknown
   if (field === undefined || !isObject(args) || !isPlainObject(args) || Object.hasOwn(args, field)) {
     throw new RangeError(`the key "${key}" does not fit the machine: does the caller have another definition of it?`);
   }
-  return { [field]: key, ...args };
+  setProperty(args, field, key);
+  return args;
 }
 
 /** Why a call was rejected: by the machine, or because the cluster does not use the machine. */

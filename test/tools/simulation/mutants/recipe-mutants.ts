@@ -153,7 +153,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/typed/typed-machine.ts",
-        find: "    for (const change of effects.emitted) changes.add({ ...change, revision: changes.lastRevision + 1 });",
+        find: "    for (const { key, bytes } of effects.emitted) changes.add({ key, bytes, revision: changes.lastRevision + 1 });",
         replace: "",
       },
       {
