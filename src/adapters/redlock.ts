@@ -14,7 +14,6 @@
  */
 
 import { EventEmitter } from "node:events";
-import { sleep } from "../client/sleep.ts";
 import type { Client } from "../client.ts";
 import type { LockBackend } from "../features/lock/backend.ts";
 import { lockKey } from "../features/lock/client.ts";
@@ -22,6 +21,7 @@ import type { LockOwner } from "../features/lock/machine.ts";
 import { ExpiringSignal } from "../features/shared/expiring-signal.ts";
 import { hasCode, invalidArgument, messageOf } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
+import { sleep } from "../platform/runtime/abort.ts";
 import { standardClock, standardRandom } from "../platform/runtime/clock.ts";
 import { TTL_MS_MAX, TTL_MS_MIN } from "../transport/protocol/leases.ts";
 
@@ -301,11 +301,9 @@ export class Redlock extends EventEmitter {
     const ended = new AbortController();
     const extend = async (): Promise<void> => {
       while (!expiring.hasExpired) {
-        await sleep(
-          environment,
-          Math.max(EXTEND_EVERY_MS_MIN, expiring.remainingMs - automaticExtensionThreshold),
-          ended.signal,
-        );
+        const delayMs = Math.max(EXTEND_EVERY_MS_MIN, expiring.remainingMs - automaticExtensionThreshold);
+        await sleep(environment.clock, delayMs, ended.signal);
+        ended.signal.throwIfAborted();
         await this.extend(lock, duration, { ...settings, retryCount: 0 }).then(
           () => expiring.extend(lock.expiresAtMs),
           ({ cause }) => {

@@ -1,7 +1,7 @@
 /** Retries: the table that says for each error code whether to try again, and the back-off that says when. */
 
 import { ConclaveError, type ErrorCode, retryAfterMs } from "./errors.ts";
-import { onAbort } from "./runtime/abort.ts";
+import { isAborted, sleep } from "./runtime/abort.ts";
 import type { ClientEnvironment } from "./runtime/environment.ts";
 
 /**
@@ -163,16 +163,9 @@ export class Backoff {
   wait(error: unknown, signal?: AbortSignal, deadlineMs = Number.POSITIVE_INFINITY): Promise<void> {
     const { clock, closed } = this.#environment;
     this.fail(error);
-    return new Promise((resolve) => {
-      const done = (): void => {
-        timer.cancel();
-        for (const removeListener of listeners) removeListener?.();
-        resolve();
-      };
-      const timer = clock.setTimer(Math.min(this.remainingMs, Math.max(0, deadlineMs - clock.nowMs())), done);
-      const listeners = [signal, closed].map((one) => one && onAbort(one, done));
-      if (signal?.aborted === true) done();
-    });
+    const delayMs = Math.min(this.remainingMs, Math.max(0, deadlineMs - clock.nowMs()));
+    // After the client has closed, the delay applies again: a loop that goes on must not block the event loop.
+    return sleep(clock, delayMs, signal, isAborted(closed) ? undefined : closed);
   }
 }
 

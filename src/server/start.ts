@@ -2,6 +2,7 @@
 
 import { Replica } from "../machine/index.ts";
 import { ConclaveError, hasCode } from "../platform/errors.ts";
+import { sleep } from "../platform/runtime/abort.ts";
 import type { Clock, Disk, FolderLock, Timer } from "../platform/runtime/environment.ts";
 import { createRaft, type RaftConfig } from "../raft/index.ts";
 import {
@@ -382,7 +383,7 @@ async function transferLeadership(node: NodeActor, clock: Clock, timeoutMs: numb
   const deadlineMs = clock.nowMs() + timeoutMs;
   const isPossible = (): boolean => node.canTransfer && clock.nowMs() < deadlineMs;
   if (isPossible()) node.transfer();
-  while (isPossible()) await new Promise<void>((resolve) => void clock.setTimer(TRANSFER_POLL_MS, resolve));
+  while (isPossible()) await sleep(clock, TRANSFER_POLL_MS);
 }
 
 function getRaftConfig(

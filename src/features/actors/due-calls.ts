@@ -1,8 +1,8 @@
 /** Runs the scheduled calls that the cluster reports as due for a host. See also `scheduled-calls.ts`. */
 
 import type { ClientOf } from "../../client/machine-client.ts";
-import { sleep } from "../../client/sleep.ts";
 import { Backoff } from "../../platform/retry.ts";
+import { sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { watchState } from "../shared/watch-state.ts";
 import { type AwakeActor, repeatDelayMs } from "./awake-actor.ts";
@@ -74,7 +74,7 @@ export class DueCalls {
     for (let failures = 0; !signal.aborted; failures++) {
       const actor = wake(call.name);
       if (actor === null || (await actor.handleDue(call))) break;
-      await sleep(environment, repeatDelayMs(failures), signal).catch(() => {});
+      await sleep(environment.clock, repeatDelayMs(failures), signal);
     }
     this.#running.delete(call.key);
   }

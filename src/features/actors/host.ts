@@ -3,10 +3,9 @@
 import type { LeaseHandle } from "../../client/lease.ts";
 import { type Leases, SHORT_TTL_MS } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
-import { sleep } from "../../client/sleep.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
-import { onAbort } from "../../platform/runtime/abort.ts";
+import { onAbort, sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import { translateRejections } from "../shared/rejections.ts";
@@ -346,17 +345,14 @@ class Membership {
     slot.isDrained = true;
     for (const actor of [...slot.actors.values()]) actor.stop();
     const ended = new AbortController();
-    await Promise.race([Promise.all(slot.replies), sleep(this.#options.environment, REPEAT_MS, ended.signal)]);
+    await Promise.race([Promise.all(slot.replies), sleep(this.#options.environment.clock, REPEAT_MS, ended.signal)]);
     ended.abort();
   }
 
   /** Waits for the present calls of actors, and for the calls that these make. */
   async #endCalls(actors: ReadonlyMap<string, AwakeActor>): Promise<void> {
     const ended = new AbortController();
-    const timeout = sleep(this.#options.environment, DRAIN_MS, ended.signal).then(
-      () => "timeout",
-      () => "ended",
-    );
+    const timeout = sleep(this.#options.environment.clock, DRAIN_MS, ended.signal).then(() => "timeout");
     while (actors.size > 0) {
       const calls = Promise.all([...actors.values()].map((actor) => actor.drain()));
       if ((await Promise.race([calls, timeout])) === "timeout") return;

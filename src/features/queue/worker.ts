@@ -2,11 +2,11 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { sleep } from "../../client/sleep.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
+import { sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { Job, QueueEvent, TakenJob } from "./job.ts";
 import { RESULT_BYTES_MAX } from "./machine.ts";
@@ -153,7 +153,8 @@ export class FunctionWorker<T> implements QueueWorker {
     const { signal } = job;
     try {
       for (;;) {
-        await sleep(environment, visibleMs / EXTENSIONS_PER_DEADLINE, signal);
+        await sleep(environment.clock, visibleMs / EXTENSIONS_PER_DEADLINE, signal);
+        signal.throwIfAborted();
         await retryUntilAvailable(environment, () => job.extend({ signal }), signal);
       }
     } catch {

@@ -7,6 +7,7 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import { hasCode } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
+import { sleep } from "../../platform/runtime/abort.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import type { Clock, Random } from "../../platform/runtime/environment.ts";
 import type { Lock } from "../lock/client.ts";
@@ -179,8 +180,7 @@ export class ScheduledJob {
         if (claim.type !== "early") return claim;
         if (this.#earlyCount >= EARLY_MAX) return { type: "done" };
         this.#earlyCount++;
-        const waitMs = Math.min(claim.leftMs, EARLY_WAIT_MS_MAX);
-        await new Promise<void>((resolve) => void this.#environment.clock.setTimer(waitMs, resolve));
+        await sleep(this.#environment.clock, Math.min(claim.leftMs, EARLY_WAIT_MS_MAX));
         this.#earlyCount--;
       } catch (error) {
         // The next run replaces this one.

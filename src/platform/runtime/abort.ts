@@ -1,4 +1,6 @@
-/** Listeners of abort signals, and signals that are linked to others. */
+/** Listeners of abort signals, signals that are linked to others, and waits that a signal ends. */
+
+import type { Clock } from "./environment.ts";
 
 interface SignalListeners {
   readonly listeners: Set<{ readonly listener: () => void }>;
@@ -75,4 +77,22 @@ export function checkBeforeRead(signal: AbortSignal, check: () => void): AbortSi
     },
   });
   return signal;
+}
+
+/** Resolves after a delay, or as soon as one of the signals is aborted. Never rejects. */
+export function sleep(
+  clock: Pick<Clock, "setTimer">,
+  delayMs: number,
+  ...signals: readonly (AbortSignal | undefined)[]
+): Promise<void> {
+  return new Promise((resolve) => {
+    const done = (): void => {
+      timer.cancel();
+      for (const removeListener of listeners) removeListener?.();
+      resolve();
+    };
+    const timer = clock.setTimer(delayMs, done);
+    const listeners = signals.map((signal) => signal && onAbort(signal, done));
+    if (signals.some(isAborted)) done();
+  });
 }

@@ -4,6 +4,7 @@
  */
 
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import { sleep } from "../../platform/runtime/abort.ts";
 import {
   encodeConfiguration,
   getCompactableIndex,
@@ -177,7 +178,7 @@ export class SnapshotWriter {
       check();
       yield piece;
       if (workedMs >= SLICE_MS_MAX) {
-        await new Promise<void>((resolve) => clock.setTimer(PAUSE_MS, resolve));
+        await sleep(clock, PAUSE_MS);
         workedMs = 0;
       }
       startMs = clock.nowMs();

@@ -1,10 +1,9 @@
 /** Reads what the members of a cluster record, and writes it to one file. */
 
 import { invalidResponse, toConclaveError } from "../../../client/errors.ts";
-import { sleep } from "../../../client/sleep.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import { Backoff } from "../../../platform/retry.ts";
-import { linkAbort } from "../../../platform/runtime/abort.ts";
+import { linkAbort, sleep } from "../../../platform/runtime/abort.ts";
 import type { Environment } from "../../../platform/runtime/environment.ts";
 import { IncidentWriter } from "../../../storage/index.ts";
 import { ActorSystem, normalUrl } from "../../../transport/mailbox/index.ts";
@@ -168,6 +167,6 @@ class IncidentRecorder {
 
   /** Ends early if the recorder stops. */
   #sleep(ms: number): Promise<void> {
-    return sleep(this.#options.environment, ms, this.#stopping.signal).catch(() => {});
+    return sleep(this.#options.environment.clock, ms, this.#stopping.signal);
   }
 }
