@@ -3,9 +3,10 @@
 import type { ClientOf } from "../../client/machine-client.ts";
 import { READ_OPTIONS, type ReadOptions } from "../../client/options.ts";
 import { checkOptions } from "../../platform/options.ts";
+import { sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { Actor } from "./definition.ts";
-import type { actors } from "./machine.ts";
+import type { actors, HostRequest } from "./machine.ts";
 import {
   type AwakeActorStatus,
   answerTopic,
@@ -64,38 +65,7 @@ export const actorsStatus = ({ environment, messenger, machine }: ActorsStatusOp
   status: async (options = {}) => {
     checkOptions("actors.status", options, READ_OPTIONS);
     const hosts = await machine().hosts(undefined, options);
-    const own = environment.random.id();
-    const answers: StatusAnswer[] = [];
-    let complete = (): void => {};
-    const completed = new Promise<void>((resolve) => {
-      complete = resolve;
-    });
-    const expected = hosts.reduce((sum, { types }) => sum + types.length, 0);
-    const receive = (answer: StatusAnswer): void => {
-      if (answers.push(answer) === expected) complete();
-    };
-    const names = new Set(hosts.flatMap(({ types }) => types.map(({ name }) => name)));
-    const subscribed = await Promise.allSettled(
-      [...names].map((name) => messenger.subscribe(answerTopic(name, own), receive)),
-    );
-    const close = (): Promise<unknown> =>
-      Promise.all(subscribed.map((one) => (one.status === "fulfilled" ? one.value.close() : null)));
-    for (const one of subscribed) {
-      if (one.status === "fulfilled") continue;
-      await close();
-      throw one.reason;
-    }
-    const timer = environment.clock.setTimer(ANSWER_MS_MAX, complete);
-    if (expected === 0) complete();
-    for (const { host, types } of hosts) {
-      for (const { name } of types) {
-        const request: StatusRequest = { replyTo: answerTopic(name, own) };
-        messenger.publish(callTopic(name, host), request).catch(() => {});
-      }
-    }
-    await completed;
-    timer.cancel();
-    await close();
+    const answers = await askHosts(environment, messenger, hosts);
     return hosts.map(({ host: id, zone, types }) => {
       const received = answers.filter(({ host }) => host === id);
       const awake = received.length === 0 ? null : received.reduce((sum, answer) => sum + answer.awake, 0);
@@ -104,3 +74,32 @@ export const actorsStatus = ({ environment, messenger, machine }: ActorsStatusOp
     });
   },
 });
+
+/** Returns the answers that arrive in time: each host sends one for each of its types. */
+async function askHosts(
+  { clock, random }: ClientEnvironment,
+  messenger: Messenger,
+  hosts: readonly HostRequest[],
+): Promise<StatusAnswer[]> {
+  const own = random.id();
+  const asked = hosts.flatMap(({ host, types }) => types.map(({ name: type }) => ({ host, type })));
+  const answers: StatusAnswer[] = [];
+  if (asked.length === 0) return answers;
+  const ended = new AbortController();
+  const { signal } = ended;
+  const receive = (answer: StatusAnswer): void => {
+    if (answers.push(answer) === asked.length) ended.abort();
+  };
+  try {
+    const topics = new Set(asked.map(({ type }) => answerTopic(type, own)));
+    await Promise.all([...topics].map((topic) => messenger.subscribe(topic, receive, { signal })));
+    for (const { host, type } of asked) {
+      const request: StatusRequest = { replyTo: answerTopic(type, own) };
+      messenger.publish(callTopic(type, host), request).catch(() => {});
+    }
+    await sleep(clock, ANSWER_MS_MAX, signal);
+    return answers;
+  } finally {
+    ended.abort();
+  }
+}
