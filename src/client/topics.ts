@@ -79,7 +79,7 @@ export class Topics {
   }
 
   /** See `Client.publish`. */
-  async publish(topic: string, message: unknown, options: OpenOptions<Request>): Promise<number> {
+  async publish(topic: string, message: unknown, options: OpenOptions<Request> = {}): Promise<number> {
     checkTopic(topic);
     const value = encodeMessage(message, this.#options.valueBytesMax);
     return this.#requests.ask({ type: "publish", topic, value }, options);
@@ -89,7 +89,7 @@ export class Topics {
   async subscribe(
     topic: string,
     onMessage: (message: never) => void,
-    options: SubscribeOptions,
+    options: SubscribeOptions = {},
   ): Promise<Subscription> {
     checkTopic(topic);
     const { signal, onGap = () => {} } = options;

@@ -74,10 +74,7 @@ export class Client extends BaseClient {
     this.#environment = environment;
     this.#actors = new Actors({
       environment,
-      messenger: {
-        publish: (topic, message, given = {}) => actor.topics.publish(topic, message, given),
-        subscribe: (topic, onMessage, given = {}) => actor.topics.subscribe(topic, onMessage, given),
-      },
+      messenger: actor.topics,
       definitions: options.actors ?? [],
       zone: options.zone ?? null,
       leases: actor.leases,
@@ -221,7 +218,7 @@ export class Client extends BaseClient {
    * ```
    */
   get actors(): ActorsStatus {
-    const { messenger } = this.#actors;
+    const messenger = this.#actor.topics;
     return actorsStatus({ environment: this.#environment, messenger, machine: () => this.machine(actors) });
   }
 

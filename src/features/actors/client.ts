@@ -28,7 +28,7 @@ export interface ActorsOptions extends Pick<ActorHostOptions, "leases" | "ttlMs"
 }
 
 export class Actors {
-  readonly messenger: Messenger;
+  readonly #messenger: Messenger;
   readonly #closing = new AbortController();
   readonly #placement: Placement;
   readonly #host: ActorHost | null;
@@ -37,7 +37,7 @@ export class Actors {
   constructor({ environment, messenger, definitions, zone, machine, leases, ttlMs }: ActorsOptions) {
     const placement = new Placement({ environment, machine, signal: this.#closing.signal });
     this.#placement = placement;
-    this.messenger = messenger;
+    this.#messenger = messenger;
     const shared = { environment, messenger, placement };
     this.#host =
       definitions.length === 0
@@ -86,7 +86,7 @@ export class Actors {
     checkOptions("actor.subscribe", options, SUBSCRIBE_OPTIONS);
     const [type, id] = splitName(name);
     const { onGap, signal } = options;
-    const subscription = await this.messenger.subscribe<unknown>(
+    const subscription = await this.#messenger.subscribe<unknown>(
       broadcastTopic(type, id),
       (message) => {
         let content: unknown;
