@@ -310,7 +310,7 @@ export class Client extends BaseClient {
    * await client.publish("rooms/7", { text: "hello" });
    * ```
    *
-   * @throws ConclaveError `BUSY` if there are too many subscriptions; `NOT_SUPPORTED` if the leader runs an older release; `ABORTED`
+   * @throws ConclaveError `BUSY` if there are too many subscriptions; `ABORTED`
    */
   subscribe<T = unknown>(
     topic: string,
@@ -332,7 +332,7 @@ export class Client extends BaseClient {
    * console.log(presence.members.map(({ value }) => value)); // [ { name: 'ann' } ]
    * ```
    *
-   * @throws ConclaveError `BUSY` if the topic has 1,000 members; `TOO_LARGE`, `NOT_SUPPORTED`, `ABORTED`
+   * @throws ConclaveError `BUSY` if the topic has 1,000 members; `TOO_LARGE`, `ABORTED`
    */
   presence(topic: string, options: PresenceOptions = {}): Promise<Presence> {
     return rejectInvalid("presence", options, PRESENCE_OPTIONS) ?? this.#actor.topics.presence(topic, options);
