@@ -3,7 +3,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { decodeUntrusted, encodeValue } from "../platform/codec/value-codec.ts";
-import { ConclaveError, invalidArgument, messageOf } from "../platform/errors.ts";
+import { ConclaveError, convertArgument, invalidArgument } from "../platform/errors.ts";
 import type { OptionTypes } from "../platform/options.ts";
 import { onAbort } from "../platform/runtime/abort.ts";
 import type { Timer } from "../platform/runtime/environment.ts";
@@ -194,12 +194,7 @@ function checkTopic(topic: unknown): void {
 
 /** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
 function encodeMessage(message: unknown, bytesMax: number): Uint8Array {
-  let bytes: Uint8Array;
-  try {
-    bytes = encodeValue(message);
-  } catch (cause) {
-    throw invalidArgument(`The message is not plain data: ${messageOf(cause)}.`, cause);
-  }
+  const bytes = convertArgument("The message is not plain data: ", () => encodeValue(message));
   if (bytes.byteLength <= bytesMax) return bytes;
   throw new ConclaveError("TOO_LARGE", `The message has ${bytes.byteLength} bytes. The limit is ${bytesMax}.`);
 }

@@ -138,6 +138,15 @@ export const QUOTA_REMEDY = "Delete data, give every node more memory, or raise 
 export const invalidArgument = (message: string, cause?: unknown): ConclaveError =>
   new ConclaveError("INVALID_ARGUMENT", message, { cause });
 
+/** Runs a function that converts an argument. @throws ConclaveError `INVALID_ARGUMENT`, with the prefix, if it throws */
+export function convertArgument<T>(prefix: string, run: () => T): T {
+  try {
+    return run();
+  } catch (cause) {
+    throw invalidArgument(prefix + messageOf(cause), cause);
+  }
+}
+
 /** Creates a `BUSY` error that asks the client to retry after a delay. */
 export const busy = (message: string, retryMs: number): ConclaveError =>
   new ConclaveError("BUSY", message, { details: { retryAfterMs: Math.ceil(retryMs) } });

@@ -7,7 +7,7 @@ import type { CallOptions } from "../../client/options.ts";
 import type { Request } from "../../client/request-queue.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, invalidArgument, isErrorCode, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, convertArgument, invalidArgument, isErrorCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable, outcomeOf, retryUntilAvailable } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
@@ -171,7 +171,7 @@ export class ActorCalls implements CallOwner {
         `The timeout of a call to an actor must be from 0 to ${TIMEOUT_MS_MAX} ms, not ${timeoutMs}.`,
       );
     }
-    const args = encodeArgs(`${name}.${method}`, given);
+    const args = convertArgument(`${name}.${method}: `, () => encodeValue(given));
     const create = (start: CallStart<unknown>): Call => {
       const { lane, number } = caller?.placeOf(name, method, args) ?? this.#lanes.take();
       const timer = caller?.timer ?? null;
@@ -367,15 +367,6 @@ export class ActorCalls implements CallOwner {
       if (call.repeatMs > nowMs) this.#repeatAt(call, call.repeatMs);
       else if (nowMs < call.deadlineMs) this.#send(call);
     }
-  }
-}
-
-/** @throws ConclaveError `INVALID_ARGUMENT` */
-function encodeArgs(method: string, args: readonly unknown[]): Uint8Array {
-  try {
-    return encodeValue(args);
-  } catch (cause) {
-    throw invalidArgument(`${method}: ${messageOf(cause)}`, cause);
   }
 }
 

@@ -5,7 +5,7 @@
 import { closableIterator } from "../../client/closable-iterator.ts";
 import { CALL_OPTIONS, type CallOptions, type Lease, type ReadOptions } from "../../client/options.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, convertArgument, hasCode } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
 import type { KeyValueEntry } from "../key-value/answers.ts";
@@ -211,13 +211,11 @@ class ActiveRegistration implements Registration {
 
   /** @throws ConclaveError `INVALID_ARGUMENT` */
   #encode(meta: unknown, token: number | null): Uint8Array {
-    try {
+    return convertArgument("", () => {
       const value = encodeValue({ address: this.address, meta, author: this.#author, token } satisfies Listing);
       decodeUntrusted(value); // Readers have limits of their own, and would not list the instance.
       return value;
-    } catch (cause) {
-      throw invalidArgument(messageOf(cause), cause);
-    }
+    });
   }
 }
 

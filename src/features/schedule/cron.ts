@@ -3,7 +3,7 @@
  * `croner`, so state machines must not compute them: a client does, and sends the result.
  */
 
-import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, convertArgument, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { toDate } from "../../platform/runtime/clock.ts";
 
 let croner: typeof import("croner") | null = null;
@@ -27,22 +27,15 @@ export async function loadCroner(): Promise<typeof import("croner")> {
  */
 export async function parseCron(expression: string, timeZone: string): Promise<(afterMs: number) => number> {
   const { Cron } = await loadCroner();
-  const invalid = (why: string, cause?: unknown): ConclaveError =>
-    invalidArgument(`The cron expression "${expression}" in the time zone "${timeZone}" is invalid: ${why}`, cause);
-  const translateErrors = <T>(run: () => T): T => {
-    try {
-      return run();
-    } catch (cause) {
-      throw invalid(messageOf(cause), cause);
-    }
-  };
+  const invalid = `The cron expression "${expression}" in the time zone "${timeZone}" is invalid: `;
   // Accepts steps such as "0/10", and treats "0 2,3 * * *" like "0 2 * * *" when the clocks change.
   const options = { mode: "5-or-6-parts", sloppyRanges: true, fixedTimeRule: "no-wildcard" } as const;
-  const cron = translateErrors(() => new Cron(expression, { ...options, timezone: timeZone }));
-  if (cron.getOnce() !== null) throw invalid("it is a date. Use `delayMs` of `push` for a single job.");
+  const cron = convertArgument(invalid, () => new Cron(expression, { ...options, timezone: timeZone }));
+  if (cron.getOnce() !== null)
+    throw invalidArgument(`${invalid}it is a date. Use \`delayMs\` of \`push\` for a single job.`);
   return (afterMs) => {
-    const next = translateErrors(() => cron.nextRun(toDate(afterMs)));
-    if (next === null) throw invalid("it never matches a date.");
+    const next = convertArgument(invalid, () => cron.nextRun(toDate(afterMs)));
+    if (next === null) throw invalidArgument(`${invalid}it never matches a date.`);
     return next.getTime();
   };
 }

@@ -8,7 +8,7 @@ import {
   type ReadOptions,
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
-import { invalidArgument, messageOf } from "../../platform/errors.ts";
+import { convertArgument, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { KeyValueStore } from "../key-value/client.ts";
@@ -90,12 +90,7 @@ function parse(value: Value): unknown {
 }
 
 function stringify(name: string, value: unknown): string {
-  let text: string | undefined;
-  try {
-    text = JSON.stringify(value);
-  } catch (cause) {
-    throw invalidArgument(`${name}: ${messageOf(cause)}`, cause);
-  }
+  const text: string | undefined = convertArgument(`${name}: `, () => JSON.stringify(value));
   if (text === undefined) throw invalidArgument(`${name}: a ${typeof value} can't be written as JSON.`);
   return text;
 }
