@@ -3,7 +3,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { decodeUntrusted, encodeValue } from "../platform/codec/value-codec.ts";
-import { ConclaveError, convertArgument, invalidArgument } from "../platform/errors.ts";
+import { checkSize, convertArgument, invalidArgument } from "../platform/errors.ts";
 import type { OptionTypes } from "../platform/options.ts";
 import { onAbort } from "../platform/runtime/abort.ts";
 import type { Timer } from "../platform/runtime/environment.ts";
@@ -195,8 +195,8 @@ function checkTopic(topic: unknown): void {
 /** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
 function encodeMessage(message: unknown, bytesMax: number): Uint8Array {
   const bytes = convertArgument("The message is not plain data: ", () => encodeValue(message));
-  if (bytes.byteLength <= bytesMax) return bytes;
-  throw new ConclaveError("TOO_LARGE", `The message has ${bytes.byteLength} bytes. The limit is ${bytesMax}.`);
+  checkSize("message", bytes.byteLength, bytesMax);
+  return bytes;
 }
 
 function reportGap(listeners: ReadonlySet<Listener>): void {

@@ -147,6 +147,12 @@ export function convertArgument<T>(prefix: string, run: () => T): T {
   }
 }
 
+/** @throws ConclaveError `TOO_LARGE` */
+export function checkSize(what: string, bytes: number, bytesMax: number): void {
+  if (bytes <= bytesMax) return;
+  throw new ConclaveError("TOO_LARGE", `The ${what} has ${bytes} bytes. The limit is ${bytesMax}.`);
+}
+
 /** Creates a `BUSY` error that asks the client to retry after a delay. */
 export const busy = (message: string, retryMs: number): ConclaveError =>
   new ConclaveError("BUSY", message, { details: { retryAfterMs: Math.ceil(retryMs) } });

@@ -9,13 +9,13 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeState, decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, checkSize, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment, Timer } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { translateRejection } from "../shared/rejections.ts";
-import { CallContext, type CallEffects, encode, tooLarge } from "./call-context.ts";
+import { CallContext, type CallEffects, encode } from "./call-context.ts";
 import { Caller } from "./caller.ts";
 import type { Actor, ActorClient, AnyActor } from "./definition.ts";
 import type { actors } from "./machine.ts";
@@ -261,9 +261,7 @@ export class AwakeActor {
       const state = effects.isDestroyed ? this.#options.definition.state() : changed;
       const bytes = this.#encodeState(state);
       const hasChanged = timer !== null || effects.hasTimers || effects.isDestroyed || !isSame(bytes, this.#bytes);
-      if (hasChanged && result.byteLength > RESULT_BYTES_MAX) {
-        throw tooLarge("result of a call that changes the state", result.byteLength, RESULT_BYTES_MAX);
-      }
+      if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, RESULT_BYTES_MAX);
       this.#state = effects.isDestroyed ? (decodeState(bytes) as object) : state;
       this.#bytes = bytes;
       this.#timers = effects.timers;

@@ -2,7 +2,7 @@
 
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import type { Actor, ActorClient, ActorContext } from "./definition.ts";
 import type { ActorTimer } from "./state.ts";
@@ -127,9 +127,6 @@ export class CallContext implements ActorContext<object> {
 /** @throws ConclaveError `TOO_LARGE` */
 export function encode(what: string, value: unknown, bytesMax: number): Uint8Array {
   const bytes = encodeValue(value);
-  if (bytes.byteLength <= bytesMax) return bytes;
-  throw tooLarge(what, bytes.byteLength, bytesMax);
+  checkSize(what, bytes.byteLength, bytesMax);
+  return bytes;
 }
-
-export const tooLarge = (what: string, bytes: number, bytesMax: number): ConclaveError =>
-  new ConclaveError("TOO_LARGE", `The ${what} has ${bytes} bytes. The limit is ${bytesMax}.`);

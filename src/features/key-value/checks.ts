@@ -2,7 +2,7 @@
 
 import type { ConnectOptions, Lease, ListOptions, WatchOptions } from "../../client/options.ts";
 import { ByteReader } from "../../platform/codec/bytes.ts";
-import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import { commandBytesMax, DEFAULT_LIMITS, type Limits } from "../../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import {
@@ -184,9 +184,3 @@ export function checkSizes(command: Uint8Array, settings: SizeLimits, space = ""
 
 const canAppend = (command: Command): boolean =>
   command.op !== "transaction" || [...command.success, ...command.failure].some(({ op }) => op === "append");
-
-/** @throws ConclaveError `TOO_LARGE` */
-function checkSize(what: string, bytes: number, bytesMax: number): void {
-  if (bytes <= bytesMax) return;
-  throw new ConclaveError("TOO_LARGE", `The ${what} has ${bytes} bytes. The limit is ${bytesMax}.`);
-}

@@ -3,7 +3,7 @@
  * leaves. It stores nothing, so all of this ends with its leadership: then clients subscribe again at the next leader.
  */
 
-import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
@@ -161,7 +161,7 @@ export class Topics {
     }
     switch (type) {
       case "publish": {
-        checkSize(value, this.#options.limits.valueBytesMax);
+        checkSize("value", value.byteLength, this.#options.limits.valueBytesMax);
         const topic = this.#messages.get(name);
         return topic === undefined ? 0 : yield* this.#broadcast(topic, encode("message", name, "", value));
       }
@@ -180,7 +180,7 @@ export class Topics {
         this.#unsubscribe(this.#presence, name, peer);
         return 0;
       case "join":
-        checkSize(value, MEMBER_BYTES_MAX);
+        checkSize("value", value.byteLength, MEMBER_BYTES_MAX);
         yield* this.#join(name, id, value, peer);
         return 0;
       case "leave": {
@@ -353,10 +353,4 @@ function getTopic(topics: Map<string, Topic>, key: string): Topic {
   const topic = topics.get(key) ?? { key, subscribers: new Set(), members: new Map() };
   topics.set(key, topic);
   return topic;
-}
-
-/** @throws ConclaveError `TOO_LARGE` */
-function checkSize({ byteLength }: Uint8Array, bytesMax: number): void {
-  if (byteLength <= bytesMax) return;
-  throw new ConclaveError("TOO_LARGE", `The value has ${byteLength} bytes, and at most ${bytesMax} are allowed.`);
 }
