@@ -6,7 +6,7 @@
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
-import { isUrl } from "../../transport/mailbox/index.ts";
+import { leaderUrlIn } from "../../transport/protocol/leader.ts";
 import { NODE_ACTOR, nodeProtocol } from "../../transport/protocol/node.ts";
 import type { Announcer } from "../announcer.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
@@ -68,7 +68,7 @@ export class Joiner {
       .ask({ type: "join", ...this.#membership.joinRequest }, { timeoutMs: TIMEOUT_MS })
       .catch((error: unknown) => {
         if (this.#stopped) return;
-        if (hasCode(error, "NOT_LEADER")) this.#redirect = getLeaderUrl(error.details);
+        if (hasCode(error, "NOT_LEADER")) this.#redirect = leaderUrlIn(error.details["view"]);
         else if (hasCode(error, "DATA_TOO_NEW")) this.#context.fail(error);
         else if (!isRetryable(error) || hasCode(error, "DISK_FULL")) {
           this.#report({ type: "join-rejected", by: url, reason: messageOf(error) });
@@ -119,13 +119,4 @@ export class Joiner {
     this.#reported.add(text);
     this.#context.onEvent(event);
   }
-}
-
-/** The URL of the leader in the details of `NOT_LEADER`, which come from another process. */
-function getLeaderUrl(details: Readonly<Record<string, unknown>>): string | null {
-  const view = details["view"];
-  if (typeof view !== "object" || view === null || !("leader" in view)) return null;
-  const { leader } = view;
-  if (typeof leader !== "object" || leader === null || !("url" in leader)) return null;
-  return typeof leader.url === "string" && isUrl(leader.url) ? leader.url : null;
 }

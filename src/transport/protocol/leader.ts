@@ -22,3 +22,7 @@ export const leaderViewSchema = v.object({
 export type LeaderView = v.InferOutput<typeof leaderViewSchema>;
 
 export const NO_LEADER: LeaderView = { term: 0, leader: null };
+
+/** Returns the URL of the leader in a view that another process has sent; null if it has none, or is not valid. */
+export const leaderUrlIn = (view: unknown): string | null =>
+  v.is(leaderViewSchema, view) ? (view.leader?.url ?? null) : null;
