@@ -15,10 +15,6 @@ export class Strangers {
     this.#countMax = countMax;
   }
 
-  get count(): number {
-    return this.#connections.size;
-  }
-
   add(connection: Socket): void {
     const address = addressOf(connection);
     this.#connections.set(address, connection);

@@ -5,15 +5,7 @@
  * Own code, because it takes a hundred lines: the libraries for this add 228 to 363 KB. Tests check the results with OpenSSL.
  */
 
-import {
-  createHash,
-  createPrivateKey,
-  generateKeyPairSync,
-  type KeyObject,
-  randomBytes,
-  sign,
-  X509Certificate,
-} from "node:crypto";
+import { createHash, createPrivateKey, generateKeyPairSync, type KeyObject, randomBytes, sign } from "node:crypto";
 import { CERTIFICATE_NAME, type ServerCertificate } from "./encryption.ts";
 
 // DER, the encoding of certificates (ITU-T X.690): a tag, the length of the content, the content.
@@ -157,6 +149,3 @@ export function createServerCertificate([
   );
   return { key: privateKey, cert: own + chain.join("") };
 }
-
-/** Returns the SHA-256 fingerprint of the first certificate in a PEM text. */
-export const fingerprintOf = (cert: string): string => new X509Certificate(cert).fingerprint256;
