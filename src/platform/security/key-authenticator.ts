@@ -62,37 +62,25 @@ export class KeyAuthenticator implements Authenticator, Verifier {
     const { certificate } = exchange;
     const key = privateKey === null ? null : authority?.id;
     const statement = JSON.stringify({ key, nonce: createNonce(), certificate });
-    const signature =
-      privateKey === null
-        ? ""
-        : sign("sha256", digestOf("acceptor", exchange, statement), { key: privateKey, ...SIGNATURE }).toString(
-            "base64url",
-          );
-    return encode({ statement, signature });
+    if (privateKey === null) return encode({ statement, signature: "" });
+    const signature = sign("sha256", digestOf("acceptor", exchange, statement), { key: privateKey, ...SIGNATURE });
+    return encode({ statement, signature: signature.toString("base64url") });
   }
 
-  prove(answer: Uint8Array, exchange: Exchange): Promise<Uint8Array> {
-    return new Promise((resolve) => resolve(this.#prove(answer, exchange)));
-  }
-
-  #prove(answer: Uint8Array, exchange: Exchange): Uint8Array {
+  async prove(answer: Uint8Array, exchange: Exchange): Promise<Uint8Array> {
     const signed = decode(answerSchema, answer);
     if (signed === null) {
       if (this.#options.allowsNoKey) return new Uint8Array(0);
       throw new ConclaveError("WRONG_KEY", "it has no key. Start it with the key of the cluster");
     }
-    const { key: id, certificate } = readStatement(signed.statement);
+    const statement = decode(statementSchema, Buffer.from(signed.statement));
+    if (statement === null) throw new ConclaveError("WRONG_KEY", "its answer is not valid");
+    const { key: id, certificate } = statement;
     const key = this.#options.keys.find(({ authority }) => authority.id === id);
     if (key === undefined) throw new ConclaveError("WRONG_KEY", "it has the key of another cluster");
     const signature = Buffer.from(signed.signature, "base64url");
-    if (
-      !verify(
-        "sha256",
-        digestOf("acceptor", exchange, signed.statement),
-        { key: key.authority.publicKey, ...SIGNATURE },
-        signature,
-      )
-    ) {
+    const digest = digestOf("acceptor", exchange, signed.statement);
+    if (!verify("sha256", digest, { key: key.authority.publicKey, ...SIGNATURE }, signature)) {
       throw new ConclaveError("WRONG_KEY", "it can't prove that it is a node of the cluster");
     }
     if (certificate !== null && certificate !== exchange.certificate) {
@@ -151,12 +139,6 @@ function tryParseKey(token: string): Key | null {
   } catch {
     return null;
   }
-}
-
-function readStatement(text: string): v.InferOutput<typeof statementSchema> {
-  const statement = decode(statementSchema, Buffer.from(text));
-  if (statement === null) throw new ConclaveError("WRONG_KEY", "its answer is not valid");
-  return statement;
 }
 
 /** A digest of everything that was exchanged. The purpose keeps one side's proof from being used as the other's. */
