@@ -194,8 +194,7 @@ export class MemberLists {
     this.#load(list, list.participants, (request) => this.#requests.restore(request, signal)).then(
       () => {
         onLoaded();
-        const isUsed = this.#lists.get(list.topic) === list;
-        if (isUsed && list.rejoinUntilMs < Number.POSITIVE_INFINITY) list.alarm.setFor(list.rejoinUntilMs);
+        if (this.#lists.get(list.topic) === list) list.alarm.setFor(list.rejoinUntilMs);
       },
       () => {}, // The client was closed, or the leader has changed again.
     );

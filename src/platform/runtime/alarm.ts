@@ -13,7 +13,7 @@ export class Alarm {
     this.#onTime = onTime;
   }
 
-  /** Calls `onTime` no later than at `atMs`. Has no effect if the alarm is set for an earlier time. */
+  /** Calls `onTime` no later than at `atMs`. Has no effect if that is infinite, or the alarm is set earlier. */
   setFor(atMs: number): void {
     if (atMs === Number.POSITIVE_INFINITY) return;
     if (this.#set !== null && this.#set.atMs <= atMs) return;

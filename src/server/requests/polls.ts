@@ -200,7 +200,7 @@ export class Polls {
         }
       }
     }
-    if (nextMs !== Number.POSITIVE_INFINITY) this.#setAlarm(nextMs);
+    this.#setAlarm(nextMs);
     if (this.#due.size > 0) this.#context.wake();
   }
 }

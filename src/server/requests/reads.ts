@@ -224,7 +224,7 @@ export class Reads {
     this.#pending = this.#pending.filter(({ deadlineMs }) => deadlineMs > nowMs);
     for (const { read, index } of due) this.#fail(read, behind(index, replica.appliedIndex));
     const nextMs = this.#pending.reduce((next, { deadlineMs }) => Math.min(next, deadlineMs), Number.POSITIVE_INFINITY);
-    if (nextMs !== Number.POSITIVE_INFINITY) this.#setAlarm(nextMs);
+    this.#setAlarm(nextMs);
   }
 
   /** Answers the next query of a read. Returns false once the read is finished. */
