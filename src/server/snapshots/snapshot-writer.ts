@@ -24,9 +24,9 @@ const ENTRIES_MAX = 10_000;
 const GROWTH_FACTOR = 4;
 /** Checks, and attempts after a failure, follow when the log has grown by this share of its limit. */
 const CHECK_SHARE = 1 / 16;
-/** A snapshot is written in slices of this length, with pauses between them, so that commands are not delayed. */
-const SLICE_MS_MAX = 2;
-const PAUSE_MS = 6;
+/** A snapshot is encoded in slices of this length, with pauses between them, so that commands are not delayed. */
+export const SLICE_MS_MAX = 2;
+export const PAUSE_MS = 6;
 
 interface Request {
   resolve(info: SnapshotInfo): void;
@@ -164,7 +164,7 @@ export class SnapshotWriter {
       for (const { reject } of requests) reject(error);
       this.#nextBytes = wal.bytes + limits.logBytesMax * CHECK_SHARE;
       if (!this.#stopped) onEvent({ type: "snapshot-failed", reason: messageOf(error) });
-      close(pieces);
+      closePieces(pieces);
     }
   }
 
@@ -186,8 +186,8 @@ export class SnapshotWriter {
   }
 }
 
-/** Ends an unfinished snapshot. An error of the state machine has no effect: the failure was reported already. */
-function close(pieces: IterableIterator<Uint8Array> | null): void {
+/** Ends an unfinished snapshot. An error of the state machine has no effect on the node. */
+export function closePieces(pieces: Iterator<Uint8Array> | null): void {
   try {
     pieces?.return?.();
   } catch {

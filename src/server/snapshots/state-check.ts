@@ -18,6 +18,7 @@ import {
 import type { Peer } from "../../transport/mailbox/index.ts";
 import type { NodeMessage, NodeStatus } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
+import { closePieces, PAUSE_MS, SLICE_MS_MAX } from "./snapshot-writer.ts";
 import type { StateRepair } from "./state-repair.ts";
 
 export type StateDigest = Extract<NodeMessage, { type: "state-digest" }>;
@@ -28,9 +29,7 @@ const LOG_SHARE = 0.75;
 const INTERVAL_MS_MAX = 3_600_000;
 /** The most digests that are kept of each node. */
 const DIGESTS_MAX = 4;
-/** A digest is computed in slices of this length, with pauses between them. */
-const SLICE_MS_MAX = 2;
-const PAUSE_MS = 6;
+
 const BUSY_RETRY_MS = 250;
 
 interface Computation {
@@ -214,11 +213,7 @@ export class StateCheck {
     const { timer, pieces } = this.#computation ?? {};
     this.#computation = null;
     timer?.cancel();
-    try {
-      pieces?.return?.();
-    } catch {
-      // An error of the state machine while it closes its snapshot has no effect on the node.
-    }
+    closePieces(pieces ?? null);
   }
 
   /**
