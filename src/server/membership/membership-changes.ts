@@ -41,13 +41,13 @@ type ChangesContext = Pick<NodeContext, "raft" | "replica" | "peers" | "identity
 
 export class MembershipChanges {
   readonly #context: ChangesContext;
-  readonly #admission: Pick<Admission, "checkLeadership" | "checkDisks">;
+  readonly #admission: Admission;
   /** By ticket, until the core has decided. */
   readonly #submitted = new Map<number, Answer<NodeAnswer> | null>();
   #appended: AppendedChange[] = [];
   #lastTicket = 0;
 
-  constructor(context: ChangesContext, admission: Pick<Admission, "checkLeadership" | "checkDisks">) {
+  constructor(context: ChangesContext, admission: Admission) {
     this.#context = context;
     this.#admission = admission;
   }

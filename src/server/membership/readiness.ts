@@ -25,7 +25,7 @@ type ReadinessContext = Pick<NodeContext, "clock" | "raft" | "peers" | "health">
 
 export class Readiness {
   readonly #context: ReadinessContext;
-  readonly #admission: Pick<Admission, "isDiskFull" | "canCommit">;
+  readonly #admission: Admission;
   readonly #applier: Pick<Applier, "appliedIndex">;
   /** The last commit index that a leader has sent. Over a new link, it starts with an AppendEntries or a snapshot. */
   #sent: { readonly peer: Peer; readonly term: number; commitIndex: number } | null = null;
@@ -40,11 +40,7 @@ export class Readiness {
   #lacksLink = false;
   #isAskingLeader = false;
 
-  constructor(
-    context: ReadinessContext,
-    admission: Pick<Admission, "isDiskFull" | "canCommit">,
-    applier: Pick<Applier, "appliedIndex">,
-  ) {
+  constructor(context: ReadinessContext, admission: Admission, applier: Pick<Applier, "appliedIndex">) {
     this.#context = context;
     this.#admission = admission;
     this.#applier = applier;

@@ -27,10 +27,7 @@ interface Capture {
   unreadBytes: number;
 }
 
-type CapturesContext = Pick<NodeContext, "clock" | "raft"> & {
-  readonly actor: Pick<NodeContext["actor"], "watch">;
-  readonly recorder: Pick<NodeContext["recorder"], "startedMs">;
-};
+type CapturesContext = Pick<NodeContext, "clock" | "raft" | "actor" | "recorder">;
 
 export class Captures {
   readonly #context: CapturesContext;

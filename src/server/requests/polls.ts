@@ -40,7 +40,7 @@ type PollsContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | 
 
 export class Polls {
   readonly #context: PollsContext;
-  readonly #admission: Pick<Admission, "checkRead" | "polls">;
+  readonly #admission: Admission;
   /** To be tried in this turn: new ones, expired ones, and those whose topic has changed. */
   readonly #due = new Set<Poll>();
   /** Polls without a topic, which any entry may answer. The ones that were tried last are at the end. */
@@ -52,7 +52,7 @@ export class Polls {
   readonly #alarm: Alarm;
   #leaderLostMs: number | null = null;
 
-  constructor(context: PollsContext, admission: Pick<Admission, "checkRead" | "polls">) {
+  constructor(context: PollsContext, admission: Admission) {
     this.#context = context;
     this.#admission = admission;
     this.#alarm = new Alarm(context.clock, () => this.#expire());

@@ -56,7 +56,7 @@ export type ReadRequest = Omit<Extract<NodeMessage, { type: "queries" }>, "type"
 
 export class Reads {
   readonly #context: ReadsContext;
-  readonly #admission: Pick<Admission, "checkRead" | "checkLeadership" | "pendingReads" | "readyReads" | "canCommit">;
+  readonly #admission: Admission;
   readonly #leaderClocks: Pick<LeaderClocks, "appliedAgeMs">;
   /** Reads that wait for the core, by ticket. */
   readonly #submitted = new ShortLivedMap<number, Read>();
@@ -67,11 +67,7 @@ export class Reads {
   #lastTicket = 0;
   readonly #alarm: Alarm;
 
-  constructor(
-    context: ReadsContext,
-    admission: Pick<Admission, "checkRead" | "checkLeadership" | "pendingReads" | "readyReads" | "canCommit">,
-    leaderClocks: Pick<LeaderClocks, "appliedAgeMs">,
-  ) {
+  constructor(context: ReadsContext, admission: Admission, leaderClocks: Pick<LeaderClocks, "appliedAgeMs">) {
     this.#leaderClocks = leaderClocks;
     this.#context = context;
     this.#admission = admission;

@@ -28,7 +28,7 @@ type RenewalsContext = Pick<NodeContext, "clock" | "raft" | "replica">;
 
 export class Renewals {
   readonly #context: RenewalsContext;
-  readonly #admission: Pick<Admission, "checkRenewal" | "renewals">;
+  readonly #admission: Admission;
   readonly #proposals: Pick<Proposals, "propose">;
   readonly #alarm: Alarm;
   #waiting: Renewal[] = [];
@@ -36,11 +36,7 @@ export class Renewals {
   /** The leases whose last renewal is answered and not applied yet, with its time by this node's clock. */
   readonly #renewedMs = new Map<string, number>();
 
-  constructor(
-    context: RenewalsContext,
-    admission: Pick<Admission, "checkRenewal" | "renewals">,
-    proposals: Pick<Proposals, "propose">,
-  ) {
+  constructor(context: RenewalsContext, admission: Admission, proposals: Pick<Proposals, "propose">) {
     this.#context = context;
     this.#admission = admission;
     this.#proposals = proposals;

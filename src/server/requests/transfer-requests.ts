@@ -12,10 +12,10 @@ const RETRY_MS = 100;
 
 export class TransferRequests {
   readonly #context: Pick<NodeContext, "raft" | "submit">;
-  readonly #admission: Pick<Admission, "checkLeadership">;
+  readonly #admission: Admission;
   #waiting: Answer<NodeAnswer>[] = [];
 
-  constructor(context: Pick<NodeContext, "raft" | "submit">, admission: Pick<Admission, "checkLeadership">) {
+  constructor(context: Pick<NodeContext, "raft" | "submit">, admission: Admission) {
     this.#context = context;
     this.#admission = admission;
   }

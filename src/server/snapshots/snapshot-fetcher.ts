@@ -5,7 +5,7 @@
 
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 import type { Snapshot, SnapshotSource } from "../../raft/index.ts";
-import type { SnapshotReceiver, SnapshotStore } from "../../storage/index.ts";
+import type { SnapshotReceiver } from "../../storage/index.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import { toSnapshot } from "../recovery.ts";
@@ -23,9 +23,7 @@ const ATTEMPTS_MAX = 3;
 const DISK_FULL_RETRY_MS_MIN = 1_000;
 const DISK_FULL_RETRY_MS_MAX = 16_000;
 
-type FetcherContext = Pick<NodeContext, "clock" | "peers" | "submit" | "onEvent"> & {
-  readonly store: Pick<SnapshotStore, "receive">;
-};
+type FetcherContext = Pick<NodeContext, "clock" | "peers" | "submit" | "store" | "onEvent">;
 
 export class SnapshotFetcher {
   readonly #context: FetcherContext;

@@ -13,7 +13,7 @@ import {
   type LogIndex,
   logIndex,
 } from "../../raft/index.ts";
-import type { SnapshotInfo, SnapshotStore, Wal } from "../../storage/index.ts";
+import type { SnapshotInfo } from "../../storage/index.ts";
 import { isStateRight, type NodeContext } from "../context.ts";
 import { stateDiverged } from "../requests/admission.ts";
 
@@ -35,11 +35,8 @@ interface Request {
 
 type SnapshotWriterContext = Pick<
   NodeContext,
-  "clock" | "limits" | "raft" | "replica" | "health" | "submit" | "wake" | "onEvent"
-> & {
-  readonly wal: Pick<Wal, "bytes" | "bytesAfter" | "compact">;
-  readonly store: Pick<SnapshotStore, "latest" | "write" | "keepOnly">;
-};
+  "clock" | "limits" | "raft" | "replica" | "health" | "submit" | "wake" | "wal" | "store" | "onEvent"
+>;
 
 export class SnapshotWriter {
   readonly #context: SnapshotWriterContext;

@@ -7,7 +7,6 @@
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import { getConfiguration, getLeader, logIndex } from "../../raft/index.ts";
-import type { SnapshotStore } from "../../storage/index.ts";
 import type { NodeContext } from "../context.ts";
 import type { Snapshots } from "./snapshots.ts";
 
@@ -23,9 +22,10 @@ const COMMIT_POLL_MS = 20;
 /** A leader retries to transfer its leadership after this many election timeouts. */
 const TRANSFER_RETRY_TIMEOUTS = 4;
 
-type StateRepairContext = Pick<NodeContext, "clock" | "raft" | "peers" | "health" | "submit" | "wake" | "onEvent"> & {
-  readonly store: Pick<SnapshotStore, "suspectSince" | "markSuspect" | "clearSuspect">;
-};
+type StateRepairContext = Pick<
+  NodeContext,
+  "clock" | "raft" | "peers" | "health" | "submit" | "wake" | "store" | "onEvent"
+>;
 
 export class StateRepair {
   readonly #context: StateRepairContext;
