@@ -3,6 +3,7 @@
  * again. If the node fails, another one takes over with a snapshot of its own.
  */
 
+import { ByteWriter } from "../platform/codec/bytes.ts";
 import { hasCode } from "../platform/errors.ts";
 import { Backoff, isNodeFault, isRetryable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
@@ -110,9 +111,10 @@ async function* readParts(
     source ??= chunks.source;
     if (chunks.source !== source || !isNextPart(chunks, offset, total)) throw invalidResponse();
     const file = { total: origin.byteLength + total, index, url };
-    if (offset === 0) yield { ...file, bytes: concat(origin, chunks.bytes), offset };
-    else yield { ...file, bytes: chunks.bytes, offset: origin.byteLength + offset };
-    offset += chunks.bytes.byteLength;
+    const { bytes } = chunks;
+    if (offset === 0) yield { ...file, bytes: new ByteWriter(0).raw(origin).raw(bytes).finish(), offset };
+    else yield { ...file, bytes, offset: origin.byteLength + offset };
+    offset += bytes.byteLength;
   }
 }
 
@@ -120,11 +122,4 @@ async function* readParts(
 function isNextPart({ bytes, next, total }: Chunks, offset: number, announced: number): boolean {
   const end = offset + bytes.byteLength;
   return total === announced && bytes.byteLength > 0 && end === (next ?? total) && end <= total;
-}
-
-function concat(first: Uint8Array, second: Uint8Array): Uint8Array {
-  const whole = new Uint8Array(first.byteLength + second.byteLength);
-  whole.set(first);
-  whole.set(second, first.byteLength);
-  return whole;
 }
