@@ -62,11 +62,7 @@ export function settings<T>(store: KeyValueStore, environment: ClientEnvironment
     },
     watch: (options = {}) => {
       checkOptions("settings.watch", options, SIGNAL_OPTIONS);
-      return closableIterator(options.signal, async function* (ended): AsyncGenerator<
-        SettingsChange<T>,
-        void,
-        undefined
-      > {
+      return closableIterator<SettingsChange<T>>(options.signal, async function* (ended) {
         for await (const update of watchPrefix(environment, store, prefix, ended)) {
           if (update.type === "current") yield { type: "current", values: toValues(update.entries) };
           else {
