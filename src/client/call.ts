@@ -7,10 +7,14 @@ import { List, type ListNode } from "../platform/runtime/collections.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import { abortedError, closedError } from "./errors.ts";
 
+const DEFAULT_TIMEOUT_MS = 5_000;
+
 export interface CallStart<T> {
   readonly startMs: number;
   readonly deadlineMs: number;
   readonly timeoutMs: number;
+  /** Neither the caller nor its client has set a timeout. Then `Calls.postpone` restarts the default one. */
+  readonly isPatient: boolean;
   readonly resolve: (value: T) => void;
   readonly reject: (error: Error) => void;
   /** Called once, when the call ends. */
@@ -22,6 +26,7 @@ export abstract class OpenCall<T> {
   readonly startMs: number;
   readonly deadlineMs: number;
   readonly timeoutMs: number;
+  readonly isPatient: boolean;
   /** The entry in the list of open calls. */
   openEntry: ListNode<OpenCall<never>> | null = null;
   readonly #start: CallStart<T>;
@@ -31,6 +36,7 @@ export abstract class OpenCall<T> {
     this.startMs = start.startMs;
     this.deadlineMs = start.deadlineMs;
     this.timeoutMs = start.timeoutMs;
+    this.isPatient = start.isPatient;
     this.#start = start;
   }
 
@@ -65,7 +71,7 @@ export abstract class OpenCall<T> {
 export interface CallsOptions {
   readonly environment: Pick<ClientEnvironment, "clock" | "closed">;
   /** For calls without a timeout of their own. */
-  readonly timeoutMs: number;
+  readonly timeoutMs: number | undefined;
   readonly callsMax: number;
 }
 
@@ -85,6 +91,8 @@ export class Calls {
   /** Functions that remove the listeners from callers' signals. */
   readonly #unlisten = new Map<Call, () => void>();
   readonly #alarm: Alarm;
+  /** No patient call ends before this time. */
+  #postponedToMs = 0;
   #isClosed = false;
 
   constructor(options: CallsOptions) {
@@ -99,7 +107,8 @@ export class Calls {
   open<T, C extends Call>(options: OpenOptions<C>, create: (start: CallStart<T>) => C): Promise<T> {
     const { environment, callsMax } = this.#options;
     const { signal } = options;
-    const timeoutMs = options.timeoutMs ?? this.#options.timeoutMs;
+    const chosenMs = options.timeoutMs ?? this.#options.timeoutMs;
+    const timeoutMs = chosenMs ?? DEFAULT_TIMEOUT_MS;
     if (this.#isClosed) return Promise.reject(closedError());
     if (this.#open.size >= callsMax) {
       return Promise.reject(new ConclaveError("BUSY", `This client has ${callsMax} open calls, which is its limit.`));
@@ -111,12 +120,18 @@ export class Calls {
     return new Promise((resolve, reject) => {
       const startMs = environment.clock.nowMs();
       const deadlineMs = startMs + timeoutMs;
-      const call = create({ startMs, deadlineMs, timeoutMs, resolve, reject, onEnd: this.#onEnd });
+      const isPatient = chosenMs === undefined;
+      const call = create({ startMs, deadlineMs, timeoutMs, isPatient, resolve, reject, onEnd: this.#onEnd });
       call.openEntry = this.#open.add(call);
       if (signal !== undefined) this.#listen(call, signal);
       this.#alarm.setFor(deadlineMs);
       options.onOpen?.(call);
     });
+  }
+
+  /** Restarts the default timeout of all open calls, because the cluster has answered calls that they wait for. */
+  postpone(): void {
+    this.#postponedToMs = this.#options.environment.clock.nowMs() + DEFAULT_TIMEOUT_MS;
   }
 
   readonly #onEnd = (call: Call): void => {
@@ -143,8 +158,9 @@ export class Calls {
     const nowMs = this.#options.environment.clock.nowMs();
     let nextMs = Number.POSITIVE_INFINITY;
     for (const call of [...this.#open]) {
-      if (call.deadlineMs <= nowMs) call.cancel("expired");
-      else nextMs = Math.min(nextMs, call.deadlineMs);
+      const deadlineMs = call.isPatient ? Math.max(call.deadlineMs, this.#postponedToMs) : call.deadlineMs;
+      if (deadlineMs <= nowMs) call.cancel("expired");
+      else nextMs = Math.min(nextMs, deadlineMs);
     }
     this.#alarm.setFor(nextMs);
   }

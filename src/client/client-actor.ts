@@ -40,7 +40,6 @@ export interface ClientEvents {
 type CommandTrace = TraceContexts["conclave.command"];
 type Listeners = { readonly [Name in keyof ClientEvents]: Set<(value: ClientEvents[Name]) => void> };
 
-const DEFAULT_TIMEOUT_MS = 5_000;
 const DEFAULT_CALLS_MAX = 100_000;
 /**
  * A link is closed if nothing was received for this long. Shorter than the timeout of calls: the address of a node that
@@ -115,7 +114,7 @@ export class ClientActor implements StateMachineClient {
       onChange: (leader) => this.#emit("leader", leader),
       onLinkFailed: (failure) => this.#emit("link-failed", failure),
     });
-    const { timeoutMs = DEFAULT_TIMEOUT_MS, callsMax = DEFAULT_CALLS_MAX } = options;
+    const { timeoutMs, callsMax = DEFAULT_CALLS_MAX } = options;
     const base = { environment, leaderTracker: this.#leaderTracker, timeoutMs, callsMax };
     this.#requests = new Requests(base);
     const shared = { ...base, requests: this.#requests, lastSeen: new LastSeenIndex() };

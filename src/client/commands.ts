@@ -190,6 +190,8 @@ export class Commands {
       if (outcomes.length !== batch.length) throw invalidResponse();
       for (const { trace } of batch) if (trace !== null) trace.index = answer.index;
       lastSeen.advanceFromLeader(answer.index, seenBefore);
+      // In a burst, most commands wait for earlier ones. They would end as unknown, although the cluster works.
+      if (outcomes[0]?.type !== "gap") this.#calls.postpone();
       for (const [i, outcome] of outcomes.entries()) batch[i]?.settle(outcome);
     } catch (error) {
       if (!hasCode(error, "SESSION_EXPIRED")) throw error;

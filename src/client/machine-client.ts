@@ -58,7 +58,7 @@ export type ClientOf<M> =
 export interface MachineClientOptions {
   readonly client: StateMachineClient;
   readonly environment: ClientEnvironment;
-  readonly timeoutMs: number;
+  readonly timeoutMs: number | undefined;
   readonly callsMax: number;
 }
 

@@ -54,7 +54,7 @@ export class MachineGate {
     this.#calls = new Calls(options);
   }
 
-  /** Runs a call as soon as the cluster can run the method, with the time that is left. */
+  /** Runs a call as soon as the cluster can run the method, with what is left of a timeout that was set. */
   pass<T, Options extends CallOptions>(
     method: string,
     options: Options,
@@ -62,17 +62,19 @@ export class MachineGate {
   ): Promise<T> {
     if (this.#canRun(method)) return run(options);
     const { clock } = this.#options.environment;
-    let deadlineMs = 0;
+    let deadlineMs: number | null = null;
     const wait = (start: CallStart<void>): WaitingCall => {
       const call = new WaitingCall(start, method, () => this.#remove(call));
-      deadlineMs = call.deadlineMs;
+      if (!call.isPatient) deadlineMs = call.deadlineMs;
       this.#waiting.add(call);
       if (this.#polling === null) void this.#poll();
       return call;
     };
     return this.#calls
       .open(options, wait)
-      .then(() => run({ ...options, timeoutMs: Math.max(0, deadlineMs - clock.nowMs()) }));
+      .then(() =>
+        run(deadlineMs === null ? options : { ...options, timeoutMs: Math.max(0, deadlineMs - clock.nowMs()) }),
+      );
   }
 
   /** Fetches the active version until no call waits. */

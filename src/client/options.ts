@@ -27,7 +27,10 @@ export interface ConnectOptions {
   readonly insecure?: boolean;
   /** The name of the cluster. Links to other clusters are rejected. Default: any. */
   readonly cluster?: string;
-  /** The timeout of calls that set none. Default 5,000 ms. */
+  /**
+   * The timeout of calls that set none. Without it, a call fails when the cluster has not answered for 5,000 ms: a write
+   * in a large burst waits as long as the earlier ones are answered.
+   */
   readonly timeoutMs?: number;
   /** Longer keys are rejected with `TOO_LARGE`. Must not exceed the limit of the nodes. Default 1 KiB. */
   readonly keyBytesMax?: number;

@@ -1,10 +1,11 @@
 /** Commands: each takes effect once and in order, and the caller learns whether it did. */
 
 import * as assert from "uvu/assert";
-import { type Client, ConclaveError, hasCode } from "../../src/client.ts";
+import { type CallOptions, type Client, ConclaveError, hasCode } from "../../src/client.ts";
 import { realEnvironment } from "../../src/index.ts";
 import { codeOf, eventually, turns } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { type Fakes, failing, once, scriptedError, silent, times, withFakes } from "./fakes.ts";
 
 const numbers = (fakes: Pick<Fakes, "n1">): number[][] =>
@@ -76,6 +77,26 @@ test("a client has at most as many unanswered commands as nodes accept for one s
     for (const apply of held) apply();
     await all;
   }));
+
+/** Writes in a burst of which the leader answers one message each second, and then no more. Counts the failures. */
+async function failuresInBurst(fakes: Fakes, connectOptions: CallOptions, options: CallOptions): Promise<number> {
+  const client = await connectWithSession(fakes, connectOptions);
+  const held: (() => void)[] = [];
+  fakes.n1.commandScript = [(batch, answer) => held.push(() => fakes.n1.apply(batch, answer)) > 0];
+  const value = "x".repeat(400_000); // One for each message.
+  const results = Promise.allSettled(Array.from({ length: 12 }, () => client.put("k", value, options)));
+  for (let left = 10; left > 0; left--) await sleep(1_000).then(() => held.shift()?.());
+  return (await results).filter(({ status }) => status === "rejected").length;
+}
+
+test("without a timeout, writes wait for earlier ones as long as the cluster answers those", () =>
+  withFakes(async (fakes) => assert.is(await failuresInBurst(fakes, {}, {}), 2)));
+
+test("a timeout of the client includes the wait for earlier writes", () =>
+  withFakes(async (fakes) => assert.is(await failuresInBurst(fakes, { timeoutMs: 4_500 }, {}), 8)));
+
+test("a timeout of a call includes the wait for earlier writes", () =>
+  withFakes(async (fakes) => assert.is(await failuresInBurst(fakes, {}, { timeoutMs: 4_500 }), 8)));
 
 for (const code of ["NOT_LEADER", "DIVERGED", "BUSY", "UNKNOWN_OUTCOME", "ACTOR_FAILED"] as const) {
   test(`after ${code} the same commands are sent again, with the same session and numbers`, () =>
