@@ -16,6 +16,7 @@ import {
   isTraceparent,
   type Outcome,
 } from "../transport/protocol/entry.ts";
+import { isForRootMachine } from "../transport/protocol/target.ts";
 import { type CallStart, Calls, type CallsOptions } from "./call.ts";
 import { invalidResponse, quotaExceeded, toConclaveError, unknownOutcome } from "./errors.ts";
 import type { LastSeenIndex } from "./last-seen-index.ts";
@@ -27,7 +28,9 @@ import type { Requests } from "./requests.ts";
 type CommandTrace = TraceContexts["conclave.command"];
 
 /** A batch is one entry, which each node applies without a break: heartbeats and renewals wait for that. */
-const BATCH_MAX = 128;
+const BATCH_MAX = 1_024;
+/** Commands of machines with a name take about ten times as long as those of the store. */
+const NAMED_BATCH_MAX = 128;
 
 const COMMAND: RequestKind = { isRepeatable: true, isWrite: true };
 
@@ -118,7 +121,7 @@ export class Commands {
     this.#queue = options.requests.createQueue({
       to: "leader",
       batchMax: BATCH_MAX,
-      admit: (command, last) => this.#admit(command, last),
+      admit: (command, batch) => this.#admit(command, batch),
       send: (attempt, batch) =>
         this.#session === null ? this.#openSession(attempt) : this.#send(attempt, this.#session, batch),
     });
@@ -153,10 +156,12 @@ export class Commands {
   }
 
   /** Numbers a command when it is first sent. A batch has consecutive numbers. */
-  #admit(command: Command, last: Command | undefined): boolean {
+  #admit(command: Command, batch: readonly Command[]): boolean {
     // The oldest command opens the session for all. The others wait until it is back in the queue.
     const { first } = this.#queue.requests;
     if (this.#session === null || first?.attempt?.hasEffect === false) return command === first;
+    if (batch.length >= NAMED_BATCH_MAX && !isForRootMachine(command.bytes)) return false;
+    const last = batch.at(-1);
     if (last !== undefined && last.number + 1 !== (command.number || this.#nextNumber)) return false;
     if (command.number !== 0) return true;
     for (const { from } of this.#holds) if (command.position >= from) return false;

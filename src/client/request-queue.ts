@@ -124,8 +124,8 @@ export interface QueueOptions<R> extends RouteOptions {
   readonly batchMax?: number;
   /** The most unanswered attempts. */
   readonly windowMax?: number;
-  /** Returns false if a request has to wait, or can't follow `last` in a batch. Otherwise it is sent. */
-  admit?(request: R, last: R | undefined): boolean;
+  /** Returns false if a request has to wait, or can't join the batch. Otherwise it is sent. */
+  admit?(request: R, batch: readonly R[]): boolean;
   /** Sends a batch, and ends its requests with their results. Those that stay open are sent again. */
   send(attempt: Attempt, batch: readonly R[]): Promise<void>;
 }
@@ -304,7 +304,7 @@ export class RequestQueue<R extends Request> {
       }
       bytes += request.byteLength;
       if (batch.length >= batchMax || (batch.length > 0 && bytes > CLIENT_BATCH_BYTES_MAX)) break;
-      if (admit?.(request, batch.at(-1)) === false) break;
+      if (admit?.(request, batch) === false) break;
       batch.push(request);
     }
     return batch;
