@@ -107,10 +107,8 @@ export class SharedLease {
     const { backend, repeat } = this.context;
     if (this.endReason !== null) return;
     this.handles.delete(handle);
-    const isLast = this.handles.size === 0;
-    // Without attachments there is no hurry: the next handle may use the lease, and otherwise `#renew` ends it.
-    if (backend.release === undefined || (isLast && (hasAttachments || this.#opened === null)))
-      return this.end(released);
+    // An open lease stays for the next handle. If none comes, `#renew` ends it.
+    if (backend.release === undefined || (this.handles.size === 0 && this.#opened === null)) return this.end(released);
     if (!hasAttachments) return;
     try {
       await repeat(async () => this.#endReason !== null || (await backend.release?.(this.id, handle.number)) === true);
