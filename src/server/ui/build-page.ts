@@ -18,6 +18,8 @@ const OPTIONS = {
 /** Uses a process of its own, so that a node that runs from the sources does not keep a bundler in its memory. */
 export async function buildPage(): Promise<string> {
   const program = `await Bun.write(Bun.stdout, (await Bun.build(${JSON.stringify(OPTIONS)})).outputs[0])`;
-  const { stdout } = await promisify(execFile)(BUN, ["--eval", program], { maxBuffer: 2 ** 24 });
+  // Otherwise Bun chooses the development builds of dependencies.
+  const env = { ...process.env, NODE_ENV: "production" };
+  const { stdout } = await promisify(execFile)(BUN, ["--eval", program], { env, maxBuffer: 2 ** 24 });
   return stdout;
 }

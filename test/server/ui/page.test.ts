@@ -19,6 +19,10 @@ test("the page is one small document that loads nothing else", async () => {
   assert.is(page.match(/<\/script/g)?.length, 1);
 });
 
+test("the page contains the production build of lit-html", async () => {
+  assert.not((await buildPage()).includes("Lit is in dev mode"));
+});
+
 const inBrowser = (name: string, body: () => Promise<void>): void =>
   NO_BROWSER === null ? test(name, body) : test.skip(name, NO_BROWSER);
 
