@@ -106,6 +106,13 @@ test("a mistake is reported on one line, with exit code 1", () => {
   });
 });
 
+test("a short option is not taken for the value of the option before it", () =>
+  inFolder((folder) => {
+    const { errors } = runScript("conclave.ts", ["init", "docker", "--out", "-h"], folder);
+    assert.is(errors, "INVALID_ARGUMENT Option '--out <dir>' argument missing. See --help.\n");
+    assert.equal(readdirSync(folder), []);
+  }));
+
 for (const [args, message] of [
   [["help", "nod"], "Unknown command 'nod'. Did you mean node?"],
   [["destroy"], "Unknown command 'destroy'. See --help."],

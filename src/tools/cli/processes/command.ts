@@ -32,7 +32,7 @@ function mistakeText(text: string): string {
 function rejectOptionAsValue(command: CommandUnknownOpts): void {
   for (const option of command.options) {
     const values = [command.getOptionValue(option.attributeName())].flat();
-    if (values.some((value) => typeof value === "string" && value.startsWith("--") && process.argv.includes(value))) {
+    if (values.some((value) => typeof value === "string" && /^-./.test(value) && process.argv.includes(value))) {
       command.error(`error: option '${option.flags}' argument missing`);
     }
   }
