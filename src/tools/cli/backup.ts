@@ -13,7 +13,7 @@ import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import type { VerifiedBackup } from "../../storage/index.ts";
 import { CONFIG_OPTION, connectByOptions, URL_OPTION } from "./processes/cluster.ts";
 import { exitCodeOf, integer, onStop } from "./processes/command.ts";
-import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger, logOptions } from "./processes/server.ts";
+import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger } from "./processes/server.ts";
 
 export const define = (command: Command) =>
   command
@@ -56,7 +56,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   const { to, exec, keep = Infinity, every: everyMs = null } = values;
   if ((to === undefined) === (exec === undefined)) throw invalidArgument("Use either --to or --exec.");
   if (to === undefined && values.keep !== undefined) throw invalidArgument("--keep needs --to.");
-  const onEvent = logger("backup", logOptions(values));
+  const onEvent = logger("backup", values);
   const folder = to ?? mkdtempSync(path.join(os.tmpdir(), "conclave-backup-"));
   if (to === undefined) process.on("exit", () => rmSync(folder, { recursive: true }));
   onStop((reason) => process.exit(exitCodeOf(reason)));

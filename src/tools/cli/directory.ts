@@ -6,7 +6,7 @@ import { invalidArgument } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { startDirectory } from "../../server/directory/index.ts";
 import { CONFIG_FILE, CONFIG_OPTION, directoryName } from "./processes/cluster.ts";
-import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger, logOptions, serve } from "./processes/server.ts";
+import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger, serve } from "./processes/server.ts";
 
 export const define = (command: Command) =>
   command
@@ -18,7 +18,6 @@ export const define = (command: Command) =>
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = { config: CONFIG_FILE, ...command.opts() };
-  const log = logOptions(values);
   const config = await readConfig(values.config);
   const directory = config.directories.find(({ url, node }) =>
     values.url === undefined ? node === undefined : url === values.url,
@@ -33,7 +32,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
     );
   }
   const { url } = directory;
-  const onEvent = logger(directoryName(config, url), log);
+  const onEvent = logger(directoryName(config, url), values);
   await serve(onEvent, () =>
     startDirectory({
       environment: realEnvironment,

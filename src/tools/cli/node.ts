@@ -19,7 +19,7 @@ import {
   RESTORE_OPTION,
 } from "./processes/cluster.ts";
 import { fail, repeated } from "./processes/command.ts";
-import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger, logOptions, serve } from "./processes/server.ts";
+import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger, serve } from "./processes/server.ts";
 
 export const define = (command: Command) =>
   command
@@ -55,7 +55,6 @@ export const define = (command: Command) =>
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();
-  const log = logOptions(values);
   const config = await configOf(values.config);
   const invited = configOfInvitation()?.nodes.map(({ url }) => url) ?? [];
   const { id, join = invited, forceNewCluster } = values;
@@ -66,7 +65,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   }
   const invalidUrl = [...(values.url === undefined ? [] : [values.url]), ...join].find((url) => !isUrl(url));
   if (invalidUrl !== undefined) throw invalidArgument(`"${invalidUrl}" is not a URL such as ws://10.0.0.5:7101.`);
-  const onEvent = logger(id, log);
+  const onEvent = logger(id, values);
   const { network } = realEnvironment;
   await serve(onEvent, () =>
     startConfiguredNode({
@@ -84,7 +83,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
         process.env[SUPERVISED] === undefined ? network : withPartition(network, config.nodes, process.stdin),
       machine: machineOf({ checkDeterminism: false }),
       onEvent,
-      getDirectoryListener: (url) => logger(directoryName(config, url), log),
+      getDirectoryListener: (url) => logger(directoryName(config, url), values),
       onFatal: (error) => {
         onEvent({ type: "failed", code: error.code, error: error.message });
         fail(error);

@@ -12,7 +12,7 @@ import { serveLivePage } from "./page/server.ts";
 import { DEMO_CONFIG, prepareDataDirs, writeDemoConfig } from "./prepare.ts";
 import { CONFIG_FILE, CONFIG_OPTION, connectToCluster, DATA_DIR_OPTION, directoryName } from "./processes/cluster.ts";
 import { fail, onStop } from "./processes/command.ts";
-import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logOptions } from "./processes/server.ts";
+import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION } from "./processes/server.ts";
 import { Supervisor } from "./processes/supervisor.ts";
 
 export const define = (command: Command) =>
@@ -27,7 +27,6 @@ export const define = (command: Command) =>
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();
-  const log = logOptions(values);
   const hasPrompt = process.stdin.isTTY === true && process.stdout.isTTY === true && values.prompt;
   let repl: Repl | null = null;
   let client: Client | null = null;
@@ -37,7 +36,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
     else process.stdout.write(`${text}\n`);
   };
   const onLog = (entry: LogEntry): void => {
-    const line = formatLog(log, entry);
+    const line = formatLog(values, entry);
     if (line !== null) show(line);
   };
   const supervisor = new Supervisor(onLog);
@@ -74,7 +73,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
     fail(error);
   }
   if (isStopping) return;
-  if (log.format === "json" && !hasPrompt) return;
+  if (values.logFormat === "json" && !hasPrompt) return;
   client = await connectToCluster(config);
   const urls = config.nodes.map(({ url }) => url);
   page = await serveLivePage({ client, urls, supervisor });

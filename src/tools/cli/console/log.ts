@@ -5,7 +5,6 @@ import { describeEvent, LOG_LEVELS, type LogLevel, type LogMessage, type Process
 import { colourOf, colours } from "./text.ts";
 
 export const LOG_FORMATS = ["pretty", "json"] as const;
-export type LogFormat = (typeof LOG_FORMATS)[number];
 
 export interface LogEntry {
   /** ISO 8601 with milliseconds, in UTC. */
@@ -15,10 +14,11 @@ export interface LogEntry {
   readonly event: ProcessEvent;
 }
 
+/** The values of `--log-format` and `--log-level`. */
 export interface LogOptions {
-  readonly format: LogFormat;
+  readonly logFormat: (typeof LOG_FORMATS)[number];
   /** Events below this level are left out. */
-  readonly level: LogLevel;
+  readonly logLevel: LogLevel;
 }
 
 export const logEntry = (process: string, event: ProcessEvent): LogEntry => ({
@@ -28,11 +28,11 @@ export const logEntry = (process: string, event: ProcessEvent): LogEntry => ({
 });
 
 /** A log line, or null if the event's level is too low. */
-export function formatLog({ format, level: lowest }: LogOptions, { time, process, event }: LogEntry): string | null {
+export function formatLog({ logFormat, logLevel }: LogOptions, { time, process, event }: LogEntry): string | null {
   const message = describeEvent(event);
   const { level } = message;
-  if (LOG_LEVELS.indexOf(level) < LOG_LEVELS.indexOf(lowest)) return null;
-  if (format === "json") return JSON.stringify({ time, level, process, ...event });
+  if (LOG_LEVELS.indexOf(level) < LOG_LEVELS.indexOf(logLevel)) return null;
+  if (logFormat === "json") return JSON.stringify({ time, level, process, ...event });
   return logLine(localTime(new Date(time)), process, messageText(message));
 }
 

@@ -2,15 +2,7 @@
 
 import { Option } from "commander";
 import { ConclaveError } from "../../../platform/errors.ts";
-import {
-  formatLog,
-  LOG_FORMATS,
-  LOG_LEVELS,
-  type LogLevel,
-  type LogOptions,
-  logEntry,
-  type ProcessEvent,
-} from "../console/index.ts";
+import { formatLog, LOG_FORMATS, LOG_LEVELS, type LogOptions, logEntry, type ProcessEvent } from "../console/index.ts";
 import { SUPERVISED } from "./child.ts";
 import { exitCodeOf, fail, onStop } from "./command.ts";
 
@@ -20,11 +12,6 @@ export const LOG_FORMAT_OPTION = new Option("--log-format <format>", "the format
 export const LOG_LEVEL_OPTION = new Option("--log-level <level>", "the lowest level to log")
   .choices(LOG_LEVELS)
   .default("info" as const);
-
-export const logOptions = (values: { logFormat: LogOptions["format"]; logLevel: LogLevel }): LogOptions => ({
-  format: values.logFormat,
-  level: values.logLevel,
-});
 
 /** Returns a function that writes the events of a process to standard output. */
 export const logger =

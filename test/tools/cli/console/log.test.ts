@@ -11,7 +11,7 @@ const TIME = "2026-01-02T03:04:05.678Z";
 
 test("a line for people has the time, the process, and the level if it needs attention", () => {
   const lineOf = (event: Parameters<typeof describeEvent>[0]): string | null => {
-    const line = formatLog({ format: "pretty", level: "debug" }, { time: TIME, process: "n1", event });
+    const line = formatLog({ logFormat: "pretty", logLevel: "debug" }, { time: TIME, process: "n1", event });
     return line && stripVTControlCharacters(line);
   };
   assert.match(lineOf({ type: "stopping" }) ?? "", /^\d\d:\d4:05\.678 n1 {8}stopping$/);
@@ -21,7 +21,7 @@ test("a line for people has the time, the process, and the level if it needs att
 
 for (const event of SAMPLE_EVENTS) {
   test(`"${event.type}" is one line of JSON with its level and fields, and can be parsed again`, () => {
-    const line = formatLog({ format: "json", level: "debug" }, { time: TIME, process: "n1", event }) ?? "";
+    const line = formatLog({ logFormat: "json", logLevel: "debug" }, { time: TIME, process: "n1", event }) ?? "";
     assert.not.match(line, "\n");
     assert.equal(JSON.parse(line), { time: TIME, level: describeEvent(event).level, process: "n1", ...event });
     assert.equal(parseLog(line), { time: TIME, process: "n1", event });
@@ -30,10 +30,11 @@ for (const event of SAMPLE_EVENTS) {
 
 test("events below the chosen level are left out", () => {
   const count = (level: "debug" | "info" | "warn" | "error"): number =>
-    SAMPLE_EVENTS.filter((event) => formatLog({ format: "pretty", level }, logEntry("n1", event)) !== null).length;
+    SAMPLE_EVENTS.filter((event) => formatLog({ logFormat: "pretty", logLevel: level }, logEntry("n1", event)) !== null)
+      .length;
   assert.is(count("debug"), SAMPLE_EVENTS.length);
   assert.ok(count("debug") > count("info") && count("info") > count("warn") && count("warn") > count("error"));
-  assert.is(formatLog({ format: "json", level: "info" }, logEntry("n1", { type: "link-up", peer: "n2" })), null);
+  assert.is(formatLog({ logFormat: "json", logLevel: "info" }, logEntry("n1", { type: "link-up", peer: "n2" })), null);
 });
 
 test("no event has a field with the name of a common field", () => {
