@@ -1,11 +1,23 @@
-/** Starts the directories that a node runs in its own process, as the configuration says. */
+/** Starts directories as a configuration describes them. */
 
 import { type Config, hostOf, portOf } from "../platform/config/index.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
 import { type DirectoryOptions, type RunningDirectory, startDirectory } from "../server/directory/index.ts";
 
+/** @throws ConclaveError as `startDirectory` */
+export function startConfiguredDirectory(
+  { cluster, nodes, allowedOrigins, limits }: Config,
+  directory: Config["directories"][number],
+  environment: Environment,
+  onEvent: DirectoryOptions["onEvent"],
+): Promise<RunningDirectory> {
+  const { url } = directory;
+  const address = { url, host: hostOf(directory), port: portOf(url) };
+  return startDirectory({ ...address, environment, cluster, members: nodes, allowedOrigins, limits, onEvent });
+}
+
 /**
- * Starts all of them. If one fails, closes the others.
+ * Starts all directories of a node. If one fails, closes the others.
  *
  * @param listenerOf returns the `onEvent` of the directory at a URL
  * @throws ConclaveError as `startDirectory`
@@ -17,19 +29,7 @@ export async function startDirectories(
   listenerOf: (url: string) => DirectoryOptions["onEvent"],
 ): Promise<RunningDirectory[]> {
   const own = config.directories.filter(({ node }) => node === id);
-  const starting = own.map((directory) =>
-    startDirectory({
-      environment,
-      cluster: config.cluster,
-      url: directory.url,
-      host: hostOf(directory),
-      port: portOf(directory.url),
-      members: config.nodes,
-      allowedOrigins: config.allowedOrigins,
-      limits: config.limits,
-      onEvent: listenerOf(directory.url),
-    }),
-  );
+  const starting = own.map((one) => startConfiguredDirectory(config, one, environment, listenerOf(one.url)));
   const results = await Promise.allSettled(starting);
   const started = results.flatMap((result) => (result.status === "fulfilled" ? [result.value] : []));
   const failed = results.find((result) => result.status === "rejected");

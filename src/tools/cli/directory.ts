@@ -1,10 +1,10 @@
 /** `conclave directory`: starts one directory of a cluster. */
 
 import type { Command } from "commander";
-import { hostOf, portOf, readConfig } from "../../platform/config/index.ts";
+import { startConfiguredDirectory } from "../../join/directories.ts";
+import { readConfig } from "../../platform/config/index.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { startDirectory } from "../../server/directory/index.ts";
 import { CONFIG_FILE, CONFIG_OPTION, directoryName } from "./processes/cluster.ts";
 import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger, serve } from "./processes/server.ts";
 
@@ -31,19 +31,6 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
         : `${values.config} has no directory ${values.url}, only ${known}.`,
     );
   }
-  const { url } = directory;
-  const onEvent = logger(directoryName(config, url), values);
-  await serve(onEvent, () =>
-    startDirectory({
-      environment: realEnvironment,
-      cluster: config.cluster,
-      url,
-      host: hostOf(directory),
-      port: portOf(url),
-      members: config.nodes,
-      allowedOrigins: config.allowedOrigins,
-      limits: config.limits,
-      onEvent,
-    }),
-  );
+  const onEvent = logger(directoryName(config, directory.url), values);
+  await serve(onEvent, () => startConfiguredDirectory(config, directory, realEnvironment, onEvent));
 }
