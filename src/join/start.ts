@@ -41,41 +41,34 @@ export const resolveBackup = (file: string | undefined): string | undefined =>
 
 /** @throws ConclaveError as `startNode` and `startDirectory` */
 export async function startConfiguredNode(options: ConfiguredNodeOptions): Promise<ConfiguredNode> {
-  const { config, id, environment, forceNewCluster } = options;
+  const { config, host, createNetwork, getDirectoryListener, ...nodeOptions } = options;
+  const { id, environment, forceNewCluster } = options;
   const { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs } = config;
   const dataDir = path.resolve(options.dataDir, id); // The program may change its working directory later.
   const { disk } = environment;
   const { url, joinUrls } = await resolveAddress({ ...options, disk, dataDir, members: config.nodes });
   const configuredHost = options.url === undefined ? config.nodes.find((node) => node.id === id)?.host : undefined;
-  const network = options.createNetwork(url);
-  const directories = await startDirectories(config, id, environment, options.getDirectoryListener);
+  const network = createNetwork(url);
+  const directories = await startDirectories(config, id, environment, getDirectoryListener);
   try {
     const node = await startNode({
+      ...nodeOptions,
       environment: { ...environment, network },
       cluster: config.cluster,
-      id,
       members: config.nodes,
       url,
       joinUrls: forceNewCluster === undefined ? joinUrls : [],
-      forceNewCluster,
       restore: resolveBackup(options.restore),
-      clockOffsetMs: options.clockOffsetMs,
       directories: config.directories.map((directory) => directory.url),
-      host: hostOf({ url, host: options.host ?? configuredHost }),
+      host: hostOf({ url, host: host ?? configuredHost }),
       port: portOf(url),
       allowedOrigins: config.allowedOrigins,
       dataDir,
-      machine: options.machine,
       timing: { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs },
       clockDriftMax: config.clockDriftMax,
       removeAbsentMs: config.removeAbsentMs,
       quotaBytes: config.quotaBytes,
       limits: config.limits,
-      onEvent: options.onEvent,
-      onFatal: options.onFatal,
-      onStart: options.onStart,
-      hasGracePeriod: options.hasGracePeriod,
-      recorder: options.recorder,
     });
     const close = async (): Promise<void> => {
       await node.close();
