@@ -116,9 +116,8 @@ async function startAll(
 /** Commands for experiments with failures. */
 function processCommands(supervisor: Supervisor): ConsoleCommand[] {
   const processCommand = (
-    name: string,
+    name: "kill" | "restart" | "pause" | "resume" | "isolate" | "reconnect",
     help: string,
-    act: (process: string) => void | Promise<void>,
     done: (process: string) => string,
   ): ConsoleCommand => ({
     name,
@@ -128,7 +127,7 @@ function processCommands(supervisor: Supervisor): ConsoleCommand[] {
     run: async ({ words: [target = ""] }, { client, print, signal }) => {
       if (target === "leader" && client.leader === null) await client.cluster.members({ signal }); // Waits for a leader.
       const process = target === "leader" ? (client.leader?.id ?? "") : target;
-      await act(process);
+      await supervisor[name](process);
       print(done(process));
       return { process };
     },
@@ -137,38 +136,20 @@ function processCommands(supervisor: Supervisor): ConsoleCommand[] {
     processCommand(
       "kill",
       'kill a process as a crash would; NODE can also be "leader" or "directory"',
-      (name) => supervisor.kill(name),
       (name) => `killed ${name}; "restart ${name}" starts it again`,
     ),
-    processCommand(
-      "restart",
-      "start a killed process again",
-      (name) => supervisor.restart(name),
-      (name) => `restarted ${name}`,
-    ),
+    processCommand("restart", "start a killed process again", (name) => `restarted ${name}`),
     processCommand(
       "pause",
       "stop a process for a while, as an overloaded computer would",
-      (name) => supervisor.pause(name),
       (name) => `paused ${name}; "resume ${name}" continues it`,
     ),
-    processCommand(
-      "resume",
-      "continue a paused process",
-      (name) => supervisor.resume(name),
-      (name) => `resumed ${name}`,
-    ),
+    processCommand("resume", "continue a paused process", (name) => `resumed ${name}`),
     processCommand(
       "isolate",
       "break the links between a node and all others; clients still reach it",
-      (name) => supervisor.isolate(name),
       (name) => `isolated ${name}; "reconnect ${name}" ends that`,
     ),
-    processCommand(
-      "reconnect",
-      "connect an isolated node with the others again",
-      (name) => supervisor.reconnect(name),
-      (name) => `reconnected ${name}`,
-    ),
+    processCommand("reconnect", "connect an isolated node with the others again", (name) => `reconnected ${name}`),
   ];
 }
