@@ -42,22 +42,14 @@ function serverArguments(): readonly string[] {
 /** One malloc arena instead of one per thread, which would keep memory that other threads need. */
 const SERVER_ENVIRONMENT = { MALLOC_ARENA_MAX: "1" } as const;
 
-interface ChildOptions {
-  readonly cwd?: string;
-  readonly env?: Readonly<Record<string, string>>;
-  /** Uses settings that save memory in long-running processes. */
-  readonly isServer?: boolean;
-}
-
-export const spawnProgram = (file: string, args: readonly string[], options: ChildOptions = {}): Child => {
-  const { cwd, env, isServer = false } = options;
+/** @param options.isServer uses settings that save memory in long-running processes */
+export function spawnProgram(file: string, args: readonly string[], { isServer = false } = {}): Child {
   const runtime = isServer ? serverArguments() : runtimeArguments;
   return spawn(process.execPath, [...runtime, file, ...args], {
-    ...(cwd === undefined ? {} : { cwd }),
     stdio: ["pipe", "pipe", "pipe"],
-    env: { ...(isServer ? SERVER_ENVIRONMENT : {}), ...process.env, ...env, [SUPERVISED]: "1" },
+    env: { ...(isServer ? SERVER_ENVIRONMENT : {}), ...process.env, [SUPERVISED]: "1" },
   });
-};
+}
 
 /** Sends a signal, if the process still runs. Not by `child.kill`: on Deno no further signal would reach it. */
 export function sendSignal({ pid, exitCode, signalCode }: Child, signal: NodeJS.Signals): void {
