@@ -1,5 +1,6 @@
 /** Commands about the cluster: its leader, its members, and backups. */
 
+import { once } from "node:events";
 import type { MembershipChange, MemberView, NodeReport } from "../../../client.ts";
 import { WARNING_SHARE } from "../../../machine/index.ts";
 import type { NodeStatus } from "../../../transport/protocol/node.ts";
@@ -36,10 +37,7 @@ async function watchLeader({ client, signal, print, emit }: ConsoleContext): Pro
     print(leaderText(found));
     emit?.(found);
   });
-  await new Promise<void>((resolve) => {
-    if (signal.aborted) resolve();
-    else signal.addEventListener("abort", () => resolve());
-  });
+  if (!signal.aborted) await once(signal, "abort");
   stopListening();
 }
 

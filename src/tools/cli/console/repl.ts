@@ -1,6 +1,6 @@
 /** The interactive prompt. Log lines appear above it and never break a line that is being typed. */
 
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as readline from "node:readline";
@@ -141,7 +141,7 @@ const historyFile = (): string => process.env["CONCLAVE_HISTORY"] ?? path.join(o
 /** The history is a convenience: errors are ignored. */
 function readHistory(): readonly string[] {
   try {
-    return existsSync(historyFile()) ? readFileSync(historyFile(), "utf8").split("\n").filter(Boolean) : [];
+    return readFileSync(historyFile(), "utf8").split("\n").filter(Boolean);
   } catch {
     return [];
   }
