@@ -2,9 +2,11 @@
 
 import { abortedError, closedError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
+import { sleep } from "../../client/sleep.ts";
 import { ConclaveError, type ErrorCode, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { Backoff } from "../../platform/retry.ts";
-import { isAborted, onAbort } from "../../platform/runtime/abort.ts";
+import { isAborted, linkAbort, onAbort } from "../../platform/runtime/abort.ts";
+import { Alarm } from "../../platform/runtime/alarm.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type HttpClient, HttpFailure, type HttpRequest } from "../../platform/runtime/http.ts";
 
@@ -154,8 +156,8 @@ export class Gateway {
    */
   async *stream<Message>(path: string, request: object, signal: AbortSignal): AsyncGenerator<Message, void, undefined> {
     const controller = new AbortController();
-    const removeListeners = [signal, this.#closing.signal].map((one) => onAbort(one, () => controller.abort()));
-    const stopChecks = this.#checkMember(controller);
+    linkAbort(controller, signal, this.#closing.signal);
+    void this.#checkMember(controller);
     const member = this.#current;
     try {
       if (this.#closing.signal.aborted) throw closedError();
@@ -177,37 +179,27 @@ export class Gateway {
       this.#leaveMember(member);
       throw error;
     } finally {
-      stopChecks();
       controller.abort();
-      for (const remove of removeListeners) remove();
     }
   }
 
-  /** Aborts a stream when its member no longer answers other requests: its process may be paused. Returns a function that ends this. */
-  #checkMember(stream: AbortController): () => void {
-    const { environment, urls } = this.#options;
-    const url = urls[this.#current];
-    let hasEnded = false;
-    let late = new AbortController();
-    let timer = environment.clock.setTimer(CHECK_MS, () => void check());
-    const check = async (): Promise<void> => {
-      late = new AbortController();
-      timer = environment.clock.setTimer(CHECK_TIMEOUT_MS, () => late.abort());
-      try {
+  /** Aborts a stream when its member no longer answers other requests: its process may be paused. Ends with the stream. */
+  async #checkMember(stream: AbortController): Promise<void> {
+    const { signal } = stream;
+    const url = this.#options.urls[this.#current];
+    const timeout = new Alarm(this.environment.clock, () => stream.abort());
+    try {
+      for (;;) {
+        await sleep(this.environment, CHECK_MS, signal);
+        timeout.setFor(this.environment.clock.nowMs() + CHECK_TIMEOUT_MS);
         // Any answer will do, also an error.
-        const response = await this.#post("kv/range", "{}", null, { signal: late.signal, isStream: true }, url);
-        for await (const _ of response);
-      } catch {
-        stream.abort();
+        for await (const _ of await this.#post("kv/range", "{}", null, { signal, isStream: true }, url));
+        timeout.cancel();
       }
-      timer.cancel();
-      if (!hasEnded && !stream.signal.aborted) timer = environment.clock.setTimer(CHECK_MS, () => void check());
-    };
-    return () => {
-      hasEnded = true;
-      timer.cancel();
-      late.abort();
-    };
+    } catch {
+      timeout.cancel();
+      stream.abort();
+    }
   }
 
   close(): void {
