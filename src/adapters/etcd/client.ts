@@ -17,7 +17,7 @@ import { EtcdKeyValue } from "./key-value.ts";
 import { EtcdLeases } from "./leases.ts";
 import { etcdLocks } from "./locks.ts";
 import { OwnedRecords } from "./owned-records.ts";
-import { RECORD_MARK, Records } from "./records.ts";
+import { RECORD_MARK } from "./records.ts";
 
 /** Options of `connect` for etcd. */
 export interface EtcdOptions extends Pick<ConnectOptions, "timeoutMs" | "keyBytesMax" | "valueBytesMax" | "callsMax"> {
@@ -69,7 +69,7 @@ export class EtcdClient extends BaseClient {
     const gateway = new Gateway({ environment: base, http: new HttpClient(tls), urls, user, timeoutMs, callsMax });
     const { environment } = gateway;
     const owned = (kind: string): OwnedRecords =>
-      new OwnedRecords(gateway, new Records(gateway, environment, `${prefix}${RECORD_MARK}${kind}/`));
+      new OwnedRecords(gateway, environment, `${prefix}${RECORD_MARK}${kind}/`);
     const leaseBackend = new EtcdLeases(gateway, owned("leases"));
     const leases = new Leases(environment, leaseBackend);
     const store = { ...options, environment, gateway, prefix, timeoutMs, leases };

@@ -41,7 +41,7 @@ import {
   RECORD_MARK,
   type Record,
   Records,
-  type ResponseHeader,
+  revisionOf,
   type TransactionResponse,
 } from "./records.ts";
 
@@ -206,7 +206,7 @@ export class EtcdKeyValue implements KeyValueStore {
   ): Promise<{ readonly entries: Map<string, StoredEntry>; readonly revision: number }> {
     const requests = keys.map((key) => ({ key: this.#records.encodeKey(key) }));
     const { entries, revision } = await this.#records.readTogether(requests, options);
-    this.#seen({ revision: `${revision}` });
+    this.#seen(revision);
     return { entries: new Map(entries.map((record) => [record.key, toStored(record)])), revision };
   }
 
@@ -214,12 +214,12 @@ export class EtcdKeyValue implements KeyValueStore {
     rejectNode(options);
     const seenBefore = this.#lastRevision;
     const serializable = options.consistency === "stale";
-    const { kvs = [], more = false, header } = await this.#records.read({ ...request, serializable }, options);
-    const revision = this.#seen(header);
+    const { entries, more, revision } = await this.#records.read({ ...request, serializable }, options);
+    this.#seen(revision);
     // A stale read may be older than the cluster, but not older than what this client has seen.
     if (serializable && revision < seenBefore) return this.#read(request, { ...options, consistency: "linearizable" });
     const nowMs = this.#options.environment.clock.timeMs();
-    return { entries: kvs.map((raw) => toEntry(toStored(this.#records.decode(raw)), nowMs)), more, revision };
+    return { entries: entries.map((record) => toEntry(toStored(record), nowMs)), more, revision };
   }
 
   /** Makes changes in one step, if the comparisons hold. */
@@ -257,7 +257,7 @@ export class EtcdKeyValue implements KeyValueStore {
     // New watches include this write, so their first revisions must be known.
     const rest = this.#starting.size > 0 ? await this.#waitFor(Promise.all(this.#starting), options) : options;
     const response = await this.#options.gateway.call<WriteResponse>(path, request, { ...rest, isRepeatable: false });
-    return { ...response, revision: this.#seen(response.header) };
+    return { ...response, revision: this.#seen(revisionOf(response)) };
   }
 
   /** Waits for a promise that never rejects, within the deadline of a call. Returns the options for the rest of the call. */
@@ -325,9 +325,9 @@ export class EtcdKeyValue implements KeyValueStore {
   }
 
   /** Returns the revision of an answer, and remembers the latest. */
-  #seen({ revision = "0" }: ResponseHeader = {}): number {
-    this.#lastRevision = Math.max(this.#lastRevision, Number(revision));
-    return Number(revision);
+  #seen(revision: number): number {
+    this.#lastRevision = Math.max(this.#lastRevision, revision);
+    return revision;
   }
 
   #checkKeys(...keys: readonly string[]): void {

@@ -40,9 +40,7 @@ interface Position {
 const prefixOf = (name: string): string => `${encodeURIComponent(name)}/`;
 const keyOf = ({ name, owner }: LockOwner): string => prefixOf(name) + owner;
 
-export function etcdLocks(owned: OwnedRecords, leases: EtcdLeases, environment: ClientEnvironment): LockBackend {
-  const { records } = owned;
-
+export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment: ClientEnvironment): LockBackend {
   /** Returns the position of a record. Records before it can only disappear, so a holder remains one. */
   const positionOf = async (record: Record, options: CallOptions): Promise<Position> => {
     const { permits } = decodePlain(record) as LockValue;
@@ -53,10 +51,9 @@ export function etcdLocks(owned: OwnedRecords, leases: EtcdLeases, environment: 
       sort_order: "DESCEND",
       limit: permits,
     };
-    const { kvs = [], header } = await records.read(request, options);
-    const ahead = kvs.map((raw) => records.decode(raw));
+    const { entries: ahead, revision } = await records.read(request, options);
     const token = ahead.length < permits ? record.created : null;
-    return { record, token, ahead, revision: Number(header?.revision ?? 0) };
+    return { record, token, ahead, revision };
   };
 
   /** A request for the oldest record of a lock, whose owner is a holder. */
@@ -84,7 +81,7 @@ export function etcdLocks(owned: OwnedRecords, leases: EtcdLeases, environment: 
     // Without `wait`, the record is only created if the lock is free: it would delay others otherwise.
     const condition = wait ? [] : [{ ...records.range(prefixOf(name)), target: "CREATE", create_revision: "0" }];
     const record = { owner, key: keyOf({ name, owner }), value: { permits, value } };
-    const [own, oldest] = await owned.create(record, options, { condition, also: oldestOf(name) });
+    const [own, oldest] = await records.create(record, options, { condition, also: oldestOf(name) });
     if (own === undefined || oldest === undefined || own.key !== record.key) return null;
     const { permits: others } = decodePlain(oldest) as LockValue;
     if (others !== permits) {
@@ -151,7 +148,7 @@ export function etcdLocks(owned: OwnedRecords, leases: EtcdLeases, environment: 
       if (position === null || position.token === null) return false;
       const { permits } = decodePlain(position.record) as LockValue;
       const next = { owner: owner.owner, value: { permits, value } };
-      return owned.replace(position.record, next, options);
+      return records.replace(position.record, next, options);
     },
 
     async *watchHolder(name, signal) {

@@ -6,8 +6,7 @@ import { areEqual } from "../../features/key-value/plan.ts";
 import { encodeText } from "../../platform/codec/bytes.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { invalidArgument, messageOf } from "../../platform/errors.ts";
-import type { Gateway } from "./gateway.ts";
-import { encodeStored, type Record, type Records, type TransactionResponse } from "./records.ts";
+import { encodeStored, type Record, Records } from "./records.ts";
 
 /**
  * Returns the id of an owner's lease, from 2^62 to 2^63 - 1. It is computed (by the hash FNV-1a), so that a request that is sent again
@@ -25,15 +24,7 @@ interface NewRecord {
   readonly value: unknown;
 }
 
-export class OwnedRecords {
-  readonly #gateway: Gateway;
-  readonly records: Records;
-
-  constructor(gateway: Gateway, records: Records) {
-    this.#gateway = gateway;
-    this.records = records;
-  }
-
+export class OwnedRecords extends Records {
   /**
    * Creates a record, unless the owner has it already. Returns the record, followed by those in the range `also`.
    *
@@ -45,7 +36,7 @@ export class OwnedRecords {
     options: CallOptions,
     { condition = [], also }: { readonly condition?: readonly object[]; readonly also?: object } = {},
   ): Promise<readonly Record[]> {
-    const encoded = this.records.encodeKey(key);
+    const encoded = this.encodeKey(key);
     const put = { key: encoded, value: encodeStored(encodePlain(value)), lease: leaseIdOf(owner) };
     const reads = [{ request_range: { key: encoded } }, ...(also === undefined ? [] : [{ request_range: also }])];
     const transaction = {
@@ -53,24 +44,16 @@ export class OwnedRecords {
       success: [{ request_put: put }, ...reads],
       failure: reads,
     };
-    const { responses = [] } = await this.#gateway.call<TransactionResponse>("kv/txn", transaction, {
-      ...options,
-      isRepeatable: true,
-    });
-    return responses.flatMap(({ response_range }) => response_range?.kvs ?? []).map((raw) => this.records.decode(raw));
+    return (await this.transact(transaction, { ...options, isRepeatable: true })).entries;
   }
 
   /** Replaces the value of a record. Returns false if it has changed since it was read. */
   async replace(before: Record, { owner, value }: Omit<NewRecord, "key">, options: CallOptions): Promise<boolean> {
-    const key = this.records.encodeKey(before.key);
+    const key = this.encodeKey(before.key);
     const compare = [{ key, target: "MOD", mod_revision: `${before.revision}` }];
     const put = { key, value: encodeStored(encodePlain(value)), lease: leaseIdOf(owner) };
-    const { succeeded = false } = await this.#gateway.call<{ readonly succeeded?: boolean }>(
-      "kv/txn",
-      { compare, success: [{ request_put: put }] },
-      { ...options, isRepeatable: false },
-    );
-    return succeeded;
+    const transaction = { compare, success: [{ request_put: put }] };
+    return (await this.transact(transaction, { ...options, isRepeatable: false })).succeeded;
   }
 }
 

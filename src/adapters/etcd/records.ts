@@ -13,7 +13,7 @@ import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { decodeBase64, encodeBase64 } from "../../platform/runtime/http.ts";
-import type { Gateway } from "./gateway.ts";
+import type { Gateway, GatewayCallOptions } from "./gateway.ts";
 
 /** The first character of the keys of locks and leases. */
 export const RECORD_MARK = "\x01";
@@ -34,20 +34,28 @@ interface RawEntry {
   readonly lease?: string;
 }
 
-export interface ResponseHeader {
-  readonly revision?: string;
+interface WithHeader {
+  readonly header?: { readonly revision?: string };
 }
 
-export interface RangeResponse {
-  readonly header?: ResponseHeader;
+/** Returns the revision of the store at the time of a response. */
+export const revisionOf = ({ header }: WithHeader): number => Number(header?.revision ?? 0);
+
+interface RangeResponse extends WithHeader {
   readonly kvs?: readonly RawEntry[];
   readonly more?: boolean;
 }
 
-export interface TransactionResponse {
-  readonly header?: ResponseHeader;
+export interface TransactionResponse extends WithHeader {
   readonly succeeded?: boolean;
   readonly responses?: readonly { readonly response_range?: RangeResponse }[];
+}
+
+interface TransactionAnswer {
+  readonly succeeded: boolean;
+  /** The records of all its reads. */
+  readonly entries: readonly Record[];
+  readonly revision: number;
 }
 
 export interface KeyRange {
@@ -55,8 +63,7 @@ export interface KeyRange {
   readonly range_end: Encoded;
 }
 
-interface WatchResponse {
-  readonly header?: ResponseHeader;
+interface WatchResponse extends WithHeader {
   readonly created?: boolean;
   readonly canceled?: boolean;
   readonly cancel_reason?: string;
@@ -109,7 +116,7 @@ export class Records {
     return encodeBase64(encodeText(this.#base + key));
   }
 
-  decode({ key, value = "", create_revision = "0", mod_revision = "0", lease = "0" }: RawEntry): Record {
+  #decode({ key, value = "", create_revision = "0", mod_revision = "0", lease = "0" }: RawEntry): Record {
     return {
       key: decodeText(decodeBase64(key)).slice(this.#base.length),
       value: decodeStored(decodeBase64(value)),
@@ -134,38 +141,32 @@ export class Records {
   }
 
   async get(key: string, options: CallOptions): Promise<Record | null> {
-    const { kvs = [] } = await this.read({ key: this.encodeKey(key) }, options);
-    return kvs[0] === undefined ? null : this.decode(kvs[0]);
+    const { entries } = await this.read({ key: this.encodeKey(key) }, options);
+    return entries[0] ?? null;
   }
 
   /** Returns records with a prefix after `after`, in order. */
-  async page(prefix: string, after: string, options: CallOptions): Promise<EntryPage<Record>> {
-    const {
-      kvs = [],
-      more = false,
-      header,
-    } = await this.read({ ...this.range(prefix, after), limit: PAGE_MAX }, options);
-    return { entries: kvs.map((raw) => this.decode(raw)), more, revision: Number(header?.revision ?? 0) };
+  page(prefix: string, after: string, options: CallOptions): Promise<EntryPage<Record>> {
+    return this.read({ ...this.range(prefix, after), limit: PAGE_MAX }, options);
+  }
+
+  async read(request: object, options: CallOptions): Promise<EntryPage<Record>> {
+    const response = await this.#gateway.call<RangeResponse>("kv/range", request, { ...options, isRepeatable: true });
+    const { kvs = [], more = false } = response;
+    return { entries: kvs.map((raw) => this.#decode(raw)), more, revision: revisionOf(response) };
   }
 
   /** Reads several keys or ranges at the same revision. */
-  async readTogether(
-    requests: readonly object[],
-    options: CallOptions,
-  ): Promise<{ readonly entries: readonly Record[]; readonly revision: number }> {
+  readTogether(requests: readonly object[], options: CallOptions): Promise<TransactionAnswer> {
     const success = requests.map((request) => ({ request_range: request }));
-    const callOptions = { ...options, isRepeatable: true };
-    const { responses = [], header } = await this.#gateway.call<TransactionResponse>(
-      "kv/txn",
-      { success },
-      callOptions,
-    );
-    const found = responses.flatMap(({ response_range }) => response_range?.kvs ?? []);
-    return { entries: found.map((raw) => this.decode(raw)), revision: Number(header?.revision ?? 0) };
+    return this.transact({ success }, { ...options, isRepeatable: true });
   }
 
-  read(request: object, options: CallOptions): Promise<RangeResponse> {
-    return this.#gateway.call<RangeResponse>("kv/range", request, { ...options, isRepeatable: true });
+  protected async transact(transaction: object, options: GatewayCallOptions): Promise<TransactionAnswer> {
+    const response = await this.#gateway.call<TransactionResponse>("kv/txn", transaction, options);
+    const { responses = [], succeeded = false } = response;
+    const found = responses.flatMap(({ response_range }) => response_range?.kvs ?? []);
+    return { entries: found.map((raw) => this.#decode(raw)), succeeded, revision: revisionOf(response) };
   }
 
   /**
@@ -191,17 +192,16 @@ export class Records {
       const create_request = { ...this.range(prefix), start_revision: `${next}`, ...WATCH_OPTIONS };
       try {
         for await (const response of this.#gateway.stream<WatchResponse>("watch", { create_request }, signal)) {
-          const { events = [], fragment = false, header } = response;
+          const { events = [], fragment = false } = response;
           if (response.canceled === true) throw watchError(response, next);
           for (const { type, kv } of events) {
-            const record = this.decode(kv);
+            const record = this.#decode(kv);
             if (together[0] !== undefined && together[0].record.revision !== record.revision) yield* complete();
             together.push({ type: type === "DELETE" ? "delete" : "put", key: record.key, record });
           }
           if (!fragment) yield* complete();
           // Reports from time to time that there were no changes up to this revision.
-          if (events.length === 0 && response.created !== true)
-            next = Math.max(next, Number(header?.revision ?? 0) + 1);
+          if (events.length === 0 && response.created !== true) next = Math.max(next, revisionOf(response) + 1);
         }
       } catch (error) {
         if ((error instanceof ConclaveError && !isRetryable(error)) || signal.aborted) throw error;
