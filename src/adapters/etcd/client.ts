@@ -68,8 +68,7 @@ export class EtcdClient extends BaseClient {
     checkSecurity(urls, user, tls);
     const gateway = new Gateway({ environment: base, http: new HttpClient(tls), urls, user, timeoutMs, callsMax });
     const { environment } = gateway;
-    const owned = (kind: string): OwnedRecords =>
-      new OwnedRecords(gateway, environment, `${prefix}${RECORD_MARK}${kind}/`);
+    const owned = (kind: string): OwnedRecords => new OwnedRecords(gateway, `${prefix}${RECORD_MARK}${kind}/`);
     const leaseBackend = new EtcdLeases(gateway, owned("leases"));
     const leases = new Leases(environment, leaseBackend);
     const store = { ...options, environment, gateway, prefix, timeoutMs, leases };

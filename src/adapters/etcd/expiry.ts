@@ -6,7 +6,6 @@
 import type { CallOptions } from "../../client/options.ts";
 import type { StoredEntry, Write } from "../../features/key-value/plan.ts";
 import { ConclaveError } from "../../platform/errors.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type Gateway, isFailedPrecondition } from "./gateway.ts";
 import { leaseIdOf } from "./owned-records.ts";
 import { isLeaseMissing } from "./records.ts";
@@ -25,15 +24,13 @@ export function dueOf(lease: string): StoredEntry["due"] {
 /** The leases of the keys in one request. */
 export class ExpiryLeases {
   readonly #gateway: Gateway;
-  readonly #environment: ClientEnvironment;
   readonly #owner: string;
   /** The ids of the granted leases, by their time to live in seconds. */
   readonly #granted = new Map<number, string>();
 
   /** @param owner the client's id of the lease with which the request is sent; "" without one */
-  constructor(gateway: Gateway, environment: ClientEnvironment, owner: string) {
+  constructor(gateway: Gateway, owner: string) {
     this.#gateway = gateway;
-    this.#environment = environment;
     this.#owner = owner;
   }
 
@@ -66,7 +63,7 @@ export class ExpiryLeases {
   }
 
   async #grant(seconds: number, options: CallOptions): Promise<string> {
-    const { clock, random } = this.#environment;
+    const { clock, random } = this.#gateway.environment;
     for (;;) {
       const end = Math.floor(clock.timeMs() / SECOND_MS) + seconds;
       const ID = `${end * IDS_PER_SECOND + Math.floor(random.next() * IDS_PER_SECOND)}`;

@@ -75,12 +75,10 @@ export class EtcdKeyValue implements KeyValueStore {
   #lastRevision = 0;
 
   constructor(options: EtcdKeyValueOptions) {
-    const { gateway, environment, prefix, space = "" } = options;
+    const { gateway, prefix, space = "" } = options;
     this.#options = options;
     this.#records =
-      space === ""
-        ? new Records(gateway, environment, prefix, KEY_START)
-        : new Records(gateway, environment, `${prefix}${RECORD_MARK}${space}/`);
+      space === "" ? new Records(gateway, prefix, KEY_START) : new Records(gateway, `${prefix}${RECORD_MARK}${space}/`);
     this.#checks = new Checks(options, space);
   }
 
@@ -232,7 +230,7 @@ export class EtcdKeyValue implements KeyValueStore {
     const deadlineMs = environment.clock.nowMs() + (options.timeoutMs ?? timeoutMs);
     const rest = (): CallOptions => ({ ...options, timeoutMs: Math.max(0, deadlineMs - environment.clock.nowMs()) });
     const send = async (owner: string): Promise<WriteResponse & { readonly revision: number }> => {
-      const expiries = new ExpiryLeases(gateway, environment, owner);
+      const expiries = new ExpiryLeases(gateway, owner);
       const success: object[] = [];
       for (const { key, value, expiry } of writes) {
         const target = { key: this.#records.encodeKey(key) };

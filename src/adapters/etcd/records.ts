@@ -11,7 +11,6 @@ import type { EntryPage } from "../../features/shared/watch-state.ts";
 import { decodeText, encodeText } from "../../platform/codec/bytes.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { decodeBase64, encodeBase64 } from "../../platform/runtime/http.ts";
 import type { Gateway, GatewayCallOptions } from "./gateway.ts";
 
@@ -97,7 +96,6 @@ const PAGE_MAX = 1_000;
 
 export class Records {
   readonly #gateway: Gateway;
-  readonly #environment: ClientEnvironment;
   readonly #base: string;
   readonly #start: string;
 
@@ -105,9 +103,8 @@ export class Records {
    * @param base the first characters of all keys, which the methods of this class leave out
    * @param start the first characters after `base` that keys can have
    */
-  constructor(gateway: Gateway, environment: ClientEnvironment, base: string, start = "") {
+  constructor(gateway: Gateway, base: string, start = "") {
     this.#gateway = gateway;
-    this.#environment = environment;
     this.#base = base;
     this.#start = start;
   }
@@ -179,7 +176,7 @@ export class Records {
     fromRevision: number,
     signal: AbortSignal,
   ): AsyncGenerator<RecordChange, void, undefined> {
-    const backoff = new Backoff(this.#environment);
+    const backoff = new Backoff(this.#gateway.environment);
     for (let next = fromRevision; ; ) {
       /** Changes with the same revision. They are complete when a later one follows, or the response ends. */
       let together: Omit<RecordChange, "more">[] = [];
