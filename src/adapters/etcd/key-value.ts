@@ -60,6 +60,8 @@ interface WriteResponse extends TransactionResponse {
   readonly deleted?: string;
 }
 
+type Written = WriteResponse & { readonly revision: number };
+
 /** The longest random wait after another client has changed a key between its read and its write. */
 const CONFLICT_DELAY_MS_MAX = 100;
 
@@ -175,12 +177,10 @@ export class EtcdKeyValue implements KeyValueStore {
     lease: Lease | undefined,
     options: CallOptions,
   ): Promise<TransactionOutcome> {
-    const { environment, timeoutMs } = this.#options;
-    const { clock, random } = environment;
-    const deadlineMs = clock.nowMs() + (options.timeoutMs ?? timeoutMs);
+    const { clock, random } = this.#options.environment;
+    const rest = this.#startDeadline(options);
     const keys = [...new Set(keysOf(command))];
     for (let delayMs = 1; ; delayMs = Math.min(2 * delayMs, CONFLICT_DELAY_MS_MAX)) {
-      const rest = (): CallOptions => ({ ...options, timeoutMs: Math.max(0, deadlineMs - clock.nowMs()) });
       const before = await this.#readAll(keys, rest());
       const plan = new TransactionPlan(command, { ...before, nowMs: clock.timeMs(), work: new Work(0) });
       const outcome = plan.run();
@@ -225,11 +225,10 @@ export class EtcdKeyValue implements KeyValueStore {
     compare: readonly object[],
     writes: readonly Write[],
     { lease, ttlMs: _, ...options }: PutOptions,
-  ): Promise<WriteResponse & { readonly revision: number }> {
-    const { gateway, environment, leases, timeoutMs } = this.#options;
-    const deadlineMs = environment.clock.nowMs() + (options.timeoutMs ?? timeoutMs);
-    const rest = (): CallOptions => ({ ...options, timeoutMs: Math.max(0, deadlineMs - environment.clock.nowMs()) });
-    const send = async (owner: string): Promise<WriteResponse & { readonly revision: number }> => {
+  ): Promise<Written> {
+    const { gateway, leases } = this.#options;
+    const rest = this.#startDeadline(options);
+    const send = async (owner: string): Promise<Written> => {
       const expiries = new ExpiryLeases(gateway, owner);
       const success: object[] = [];
       for (const { key, value, expiry } of writes) {
@@ -247,24 +246,25 @@ export class EtcdKeyValue implements KeyValueStore {
     return lease === undefined ? send("") : leases.handleOf(lease).use(send);
   }
 
-  async #write(
-    path: string,
-    request: object,
-    options: CallOptions,
-  ): Promise<WriteResponse & { readonly revision: number }> {
+  async #write(path: string, request: object, options: CallOptions): Promise<Written> {
     // New watches include this write, so their first revisions must be known.
     const rest = this.#starting.size > 0 ? await this.#waitFor(Promise.all(this.#starting), options) : options;
     const response = await this.#options.gateway.call<WriteResponse>(path, request, { ...rest, isRepeatable: false });
     return { ...response, revision: this.#seen(revisionOf(response)) };
   }
 
-  /** Waits for a promise that never rejects, within the deadline of a call. Returns the options for the rest of the call. */
-  async #waitFor(
-    promise: Promise<unknown>,
-    { timeoutMs = this.#options.timeoutMs, signal }: CallOptions,
-  ): Promise<CallOptions> {
+  /** Returns a function that gives each step of a call its options, with the time that is left. */
+  #startDeadline(options: CallOptions): () => CallOptions {
     const { clock } = this.#options.environment;
-    const startMs = clock.nowMs();
+    const deadlineMs = clock.nowMs() + (options.timeoutMs ?? this.#options.timeoutMs);
+    return () => ({ ...options, timeoutMs: Math.max(0, deadlineMs - clock.nowMs()) });
+  }
+
+  /** Waits for a promise that never rejects, within the deadline of a call. Returns the options for the rest of the call. */
+  async #waitFor(promise: Promise<unknown>, options: CallOptions): Promise<CallOptions> {
+    const { timeoutMs = this.#options.timeoutMs, signal } = options;
+    const { clock } = this.#options.environment;
+    const rest = this.#startDeadline(options);
     await new Promise<void>((resolve, reject) => {
       const timer = clock.setTimer(timeoutMs, () => reject(timeoutError(timeoutMs)));
       const removeListener = signal === undefined ? () => {} : onAbort(signal, () => reject(abortedError(signal)));
@@ -274,8 +274,7 @@ export class EtcdKeyValue implements KeyValueStore {
         resolve();
       });
     });
-    const rest = { timeoutMs: Math.max(0, timeoutMs - (clock.nowMs() - startMs)) };
-    return signal === undefined ? rest : { ...rest, signal };
+    return rest();
   }
 
   /** Runs the transactions of this client that begin with the same key one after the other: they would only repeat each other. */
@@ -298,11 +297,8 @@ export class EtcdKeyValue implements KeyValueStore {
   async #nextRevision(signal: AbortSignal | undefined): Promise<number> {
     const options = signal === undefined ? {} : { signal };
     const request = { key: this.#records.encodeKey(KEY_START) };
-    const { revision } = await retryUntilAvailable(
-      this.#options.environment,
-      () => this.#read(request, options),
-      signal,
-    );
+    const { environment } = this.#options;
+    const { revision } = await retryUntilAvailable(environment, () => this.#read(request, options), signal);
     return revision + 1;
   }
 
