@@ -223,22 +223,20 @@ export class Redlock extends EventEmitter {
       // Each attempt has its own ids, because the release of the last one may arrive late.
       const owners = [...new Set(resources)].map((name) => ({ name: lockKey(name), owner: environment.random.id() }));
       const startMs = environment.clock.nowMs();
+      /** The locks that this attempt may hold. */
+      const acquired = new Set(owners);
       const requests = owners.map(async (owner) => {
         const token = await lockBackend.acquireFor({ ...owner, ttlMs });
-        if (token === null) throw new ResourceLockedError(`Another process holds the lock "${owner.name}".`);
-        return token;
+        if (token !== null) return token;
+        acquired.delete(owner);
+        throw new ResourceLockedError(`Another process holds the lock "${owner.name}".`);
       });
       try {
         const lock = new Lock(this, resources, owners, Math.max(0, ...(await Promise.all(requests))));
         return this.#restart(lock, startMs, ttlMs, settings);
       } catch (error) {
-        const results = await Promise.allSettled(requests);
-        const isLocked = (i: number): boolean => {
-          const result = results[i];
-          return result?.status === "rejected" && result.reason instanceof ResourceLockedError;
-        };
-        const acquired = owners.filter((_, i) => !isLocked(i));
-        const released = Promise.allSettled(acquired.map((owner) => lockBackend.release(owner)));
+        await Promise.allSettled(requests);
+        const released = Promise.allSettled([...acquired].map((owner) => lockBackend.release(owner)));
         if (error instanceof ResourceLockedError) await released; // Otherwise the cluster does not answer.
         throw error;
       }
@@ -253,7 +251,7 @@ export class Redlock extends EventEmitter {
     lock.expiresAtMs = 0;
     const release = async (): Promise<void> => {
       const released = await Promise.all(lock.owners.map((owner) => this.#client.lockBackend.release(owner)));
-      if (released.includes(false)) throw new LostError("The lock has expired.");
+      if (released.includes(false)) throw new LostError();
     };
     await this.#attempt(settings, release, expiresAtMs);
   }
@@ -263,12 +261,12 @@ export class Redlock extends EventEmitter {
     const ttlMs = ttlOf(duration);
     return this.#attempt(settings, async () => {
       const startMs = environment.clock.nowMs();
-      if (startMs >= lock.expiresAtMs) throw new LostError("The lock has expired.");
+      if (startMs >= lock.expiresAtMs) throw new LostError();
       // The cluster may shorten the time, and fail to answer.
       if (startMs + ttlMs < lock.expiresAtMs) this.#restart(lock, startMs, ttlMs, settings);
       const { lockBackend } = this.#client;
       const extended = await Promise.all(lock.owners.map((owner) => lockBackend.extend({ ...owner, ttlMs })));
-      if (extended.includes(false)) throw new LostError("The lock has expired.");
+      if (extended.includes(false)) throw new LostError();
       return this.#restart(lock, startMs, ttlMs, settings);
     });
   }
@@ -293,11 +291,7 @@ export class Redlock extends EventEmitter {
       throw new RangeError("The duration must be at least 100 ms longer than `automaticExtensionThreshold`.");
     }
     const lock = await this.acquire(resources, duration, settings);
-    const expiring = new ExpiringSignal(
-      environment.clock,
-      lock.expiresAtMs,
-      () => new LostError("The lock has expired."),
-    );
+    const expiring = new ExpiringSignal(environment.clock, lock.expiresAtMs, () => new LostError());
     const ended = new AbortController();
     const extend = async (): Promise<void> => {
       while (!expiring.hasExpired) {
@@ -377,7 +371,11 @@ export class Redlock extends EventEmitter {
 type Routine<T> = (signal: RedlockAbortSignal, context: { readonly lock: Lock }) => Promise<T>;
 
 /** The lock has expired, so that further attempts are useless. */
-class LostError extends ResourceLockedError {}
+class LostError extends ResourceLockedError {
+  constructor() {
+    super("The lock has expired.");
+  }
+}
 
 /** Overrides settings with those that are defined. @throws ConclaveError `INVALID_ARGUMENT` */
 function merge(settings: Settings, others: Partial<Settings>): Settings {
