@@ -1,6 +1,6 @@
 /** Finds when an entry was written to each disk, and when it was committed. */
 
-import { type History, lastBefore, type NodeHistory, type StateAt } from "./history.ts";
+import { firstWhere, type History, lastBefore, type NodeHistory, type StateAt } from "./history.ts";
 import type { Moment } from "./moment.ts";
 
 export interface EntryTimes {
@@ -94,13 +94,6 @@ export function timesOf(history: History, index: number): EntryTimes | null {
 
 /** Returns when a condition became true that stays true, or null if it was always true or never. */
 function firstTime({ states }: NodeHistory, isTrue: (state: StateAt) => boolean): number | null {
-  let low = 0;
-  let high = states.length;
-  while (low < high) {
-    const middle = (low + high) >> 1;
-    const state = states[middle];
-    if (state !== undefined && isTrue(state)) high = middle;
-    else low = middle + 1;
-  }
-  return low === 0 ? null : (states[low]?.atMs ?? null);
+  const first = firstWhere(states, isTrue);
+  return first === 0 ? null : (states[first]?.atMs ?? null);
 }

@@ -3,8 +3,8 @@
 import type { Election } from "./elections.ts";
 import { timesOf } from "./entry.ts";
 import type { History } from "./history.ts";
-import { isUp, type Moment, momentAt, type NodeView, roleOf, votesFor } from "./moment.ts";
-import { duration, list, verb } from "./text.ts";
+import { isUp, type Moment, momentAt, namesOf, roleOf, votesFor } from "./moment.ts";
+import { duration, verb } from "./text.ts";
 
 export interface Explanation {
   readonly steps: readonly string[];
@@ -19,8 +19,6 @@ const FIRST_STEPS: Readonly<Record<Election["cause"], string>> = {
   first: "No leader",
   timeout: "Silence",
 };
-
-const namesOf = (nodes: readonly NodeView[]): string => list(nodes.map(({ id }) => id));
 
 export function explain(history: History, moment: Moment, election: Election | null): Explanation {
   if (election !== null) return explainElection(history, moment, election);

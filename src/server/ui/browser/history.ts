@@ -71,17 +71,21 @@ export class NodeHistory {
   }
 }
 
-/** Returns the position of the last item at or before `atMs`, or -1. */
-export function lastBefore(items: readonly Timed[], atMs: number): number {
+/** Returns the position of the first item for which a condition is true that stays true, or the length. A binary search. */
+export function firstWhere<T>(items: readonly T[], isTrue: (item: T) => boolean): number {
   let low = 0;
   let high = items.length;
   while (low < high) {
     const middle = (low + high) >> 1;
-    if ((items[middle]?.atMs ?? 0) <= atMs) low = middle + 1;
-    else high = middle;
+    if (isTrue(items[middle] as T)) high = middle;
+    else low = middle + 1;
   }
-  return low - 1;
+  return low;
 }
+
+/** Returns the position of the last item at or before `atMs`, or -1. */
+export const lastBefore = (items: readonly Timed[], atMs: number): number =>
+  firstWhere(items, (item) => item.atMs > atMs) - 1;
 
 /** Inserts an item by its time. Most are newer than all others. */
 function insert<T extends Timed>(items: T[], item: T): void {

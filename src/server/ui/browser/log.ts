@@ -3,13 +3,12 @@
 import { html, nothing, render } from "lit-html";
 import { colourOfTerm, element, setText } from "./dom.ts";
 import type { History } from "./history.ts";
-import { commitsPerSecond, isUp, type Moment, type NodeView, roleOf, termOfEntry } from "./moment.ts";
+import { commitsPerSecond, isUp, type Moment, type NodeView, roleText, termOfEntry } from "./moment.ts";
 
 /** Above this rate, one cell stands for 10, 100 or more entries. */
 const CELLS_PER_SECOND_MAX = 20;
 const DIGIT_WIDTH = 9;
 const COLUMNS = ["last", "commit", "applied"];
-const CONTACTS = { up: "", down: "down", silent: "no answer", unknown: "" } as const;
 
 /** The cells that are visible. They move only when the newest entry would leave them. */
 let firstCell = 0;
@@ -47,7 +46,7 @@ export function drawLog(history: History, moment: Moment, selected: string | nul
     return html`<div class="row ${id === selected ? "selected" : ""}" role="row" data-node="${id}">
       <span class="node" role="rowheader">
         <button type="button" aria-pressed="${id === selected}">${id}</button>
-        <span>${roleOf(node) ?? CONTACTS[node.contact]}</span>
+        <span>${node.contact === "unknown" ? "" : roleText(node)}</span>
       </span>
       <span class="cells" role="cell">${drawCells(history, moment, node, count, scale)}</span>
       <span class="numbers ${look}">${indexes.map((index) => html`<span role="cell">${index ?? "–"}</span>`)}</span>

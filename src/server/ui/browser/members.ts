@@ -5,11 +5,9 @@ import type { Access } from "../../../transport/protocol/live-data.ts";
 import { LABELS, processActions, whyReadOnly } from "./actions.ts";
 import { element, setText } from "./dom.ts";
 import type { History } from "./history.ts";
-import { isUp, type Moment, roleOf } from "./moment.ts";
+import { isUp, type Moment, roleText } from "./moment.ts";
 import type { Sentence } from "./sentences.ts";
 import { clock, duration, shellWord, verb } from "./text.ts";
-
-const CONTACTS = { up: "", down: "down", silent: "no answer", unknown: "not recorded" } as const;
 
 export interface MembersOptions {
   readonly changes: readonly Sentence[];
@@ -32,7 +30,7 @@ export function drawMembers(history: History, moment: Moment, { changes, access,
     const flushMs = history.nodes
       .get(node.id)
       ?.durations.findLast((each) => each.atMs <= atMs && each.flushMs !== null)?.flushMs;
-    const now = node.state?.isDiskFull === true ? "disk full" : (roleOf(node) ?? CONTACTS[node.contact]);
+    const now = node.state?.isDiskFull === true ? "disk full" : roleText(node);
     const canLead = node.isVoter && isUp(node) && node.id !== leader?.id;
     const buttons = [
       drawButton("transfer", node.id, reason !== null || !canLead),

@@ -10,6 +10,7 @@ import {
   type StateAt,
 } from "./history.ts";
 import { type Leadership, leadershipAt, outagesOf } from "./leaders.ts";
+import { list } from "./text.ts";
 
 /** `up`: it takes part. `silent`: its host does not answer. `unknown`: the page has no records of it at this moment. */
 export type Contact = "up" | "down" | "silent" | "unknown";
@@ -49,6 +50,13 @@ export const isUp = ({ contact }: NodeView): boolean => contact === "up";
 export const isLost = ({ contact }: NodeView): boolean => contact === "down" || contact === "silent";
 export const roleOf = ({ contact, state }: NodeView): string | null =>
   contact === "up" ? (state?.role ?? null) : null;
+
+const CONTACT_TEXTS = { up: "", down: "down", silent: "no answer", unknown: "not recorded" } as const;
+
+/** Returns the role of a node, or why it is not known. */
+export const roleText = (node: NodeView): string => roleOf(node) ?? CONTACT_TEXTS[node.contact];
+
+export const namesOf = (nodes: readonly NodeView[]): string => list(nodes.map(({ id }) => id));
 
 /** Returns the members at a moment. */
 export function membersAt(history: History, atMs: number): readonly Member[] {

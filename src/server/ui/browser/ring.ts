@@ -3,7 +3,7 @@
 import { nothing, render, svg, type TemplateResult } from "lit-html";
 import { colourOfTerm, element, setText } from "./dom.ts";
 import { type History, lastBefore, type MessageAt } from "./history.ts";
-import { isUp, type Moment, type NodeView, roleOf, votesFor } from "./moment.ts";
+import { isUp, type Moment, type NodeView, roleOf, roleText, votesFor } from "./moment.ts";
 
 const CENTRE = { x: 210, y: 158 };
 const RADIUS = 126;
@@ -14,8 +14,6 @@ interface Point {
   readonly x: number;
   readonly y: number;
 }
-
-const CONTACTS = { up: "", down: "down", silent: "no answer", unknown: "not recorded" } as const;
 
 const placeOf = (position: number, count: number): Point => {
   const angle = -Math.PI / 2 + (position * 2 * Math.PI) / count;
@@ -36,7 +34,7 @@ export function drawRing(
   render(nodes, element("nodes"));
   render(drawHub(history, moment), element("hub"));
   render(drawMessages(history, moment, places, rate, isStill), element("messages"));
-  const roles = moment.nodes.map((node) => `${node.id}: ${roleOf(node) ?? CONTACTS[node.contact]}`).join(", ");
+  const roles = moment.nodes.map((node) => `${node.id}: ${roleText(node)}`).join(", ");
   const leader = moment.leader === null ? "No leader." : `${moment.leader.id} leads term ${moment.term}.`;
   setText("ring-title", `${leader} ${roles}.`);
 }
@@ -90,7 +88,7 @@ function drawNode(
   return svg`<g data-node="${id}">
     ${circle}${id === selected ? svg`<circle cx="${x}" cy="${y}" r="${radius + 5}" class="selected"/>` : nothing}
     <text x="${x}" y="${y + 5}" class="name ${isLeader ? "leader" : isUp(node) ? "" : "lost"}">${label}</text>
-    <text x="${textX}" y="${y - 1}" text-anchor="${anchor}" class="${look}">${role ?? CONTACTS[node.contact]}</text>
+    <text x="${textX}" y="${y - 1}" text-anchor="${anchor}" class="${look}">${roleText(node)}</text>
     <text x="${textX}" y="${y + 14}" text-anchor="${anchor}" class="${isFull ? "warn" : "minor"}">${second}</text>
     <title>${id}</title>
   </g>`;

@@ -1,7 +1,7 @@
 /** The sentence at the top: how the cluster is, and what to do. */
 
-import { isLost, isUp, type Moment, type NodeView } from "./moment.ts";
-import { duration, list, shellWord, verb } from "./text.ts";
+import { isLost, isUp, type Moment, type NodeView, namesOf } from "./moment.ts";
+import { duration, shellWord, verb } from "./text.ts";
 
 export interface Verdict {
   readonly level: "ok" | "warn" | "bad";
@@ -15,8 +15,6 @@ export interface Verdict {
 const NEW_LEADER_MS = 1_000;
 /** An election that takes longer does not succeed by itself. */
 const ELECTION_MS_MAX = 5_000;
-
-const namesOf = (nodes: readonly NodeView[]): string => list(nodes.map(({ id }) => id));
 
 export function verdictOf(moment: Moment): Verdict {
   const { voters, majority, leader } = moment;
