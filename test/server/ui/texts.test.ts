@@ -192,7 +192,7 @@ test("the other nodes know when a node went down that never answered the page", 
 
 test("live playback slows down for an election, and then catches up", () => {
   const elections = findElections(clusterWithElection());
-  const playback = new Playback(true);
+  const playback = new Playback();
   playback.follow(START_MS + 1_900);
   playback.advance(500, START_MS + 2_400, elections);
   assert.is(playback.atMs, START_MS + 1_980, "it does not skip the start of the election");

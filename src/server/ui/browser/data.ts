@@ -21,6 +21,7 @@ export function connectData(server: Server, isActive: () => boolean): void {
   const changes = new KeyChanges();
   const prefix = element<HTMLInputElement>("prefix");
   let after = "";
+  let lastKey = "";
   let requests = 0;
 
   const load = async (): Promise<void> => {
@@ -29,6 +30,7 @@ export function connectData(server: Server, isActive: () => boolean): void {
       const data = await server.readData(prefix.value, after);
       // The prefix has changed since.
       if (request !== requests) return;
+      lastKey = data.keys.items?.at(-1)?.key ?? "";
       changes.add(data.keys, Date.now());
       drawData(data, changes, after !== "");
       setText("data-failure", "");
@@ -43,9 +45,7 @@ export function connectData(server: Server, isActive: () => boolean): void {
   };
   prefix.addEventListener("input", () => showPage(""));
   element("first-keys").addEventListener("click", () => showPage(""));
-  element("next-keys").addEventListener("click", ({ currentTarget }) => {
-    showPage((currentTarget as HTMLElement).dataset["after"] ?? "");
-  });
+  element("next-keys").addEventListener("click", () => showPage(lastKey));
   element("query-form").addEventListener("submit", async (event) => {
     event.preventDefault();
     const [machine = "", query = ""] = element<HTMLSelectElement>("query").value.split(".");
@@ -87,7 +87,6 @@ function drawData(data: LiveData, changes: KeyChanges, isLater: boolean): void {
   render(rows.length > 0 ? rows : empty, element("key-rows"));
   element("first-keys").hidden = !isLater;
   element("next-keys").hidden = keys.more !== true;
-  element("next-keys").dataset["after"] = keys.items?.at(-1)?.key ?? "";
   drawPart("locks", locks, "No locks and elections.", drawLock);
   drawPart("queues", queues, "No queues.", drawQueue);
   drawPart("instances", instances, "No registered instances.", drawInstance);

@@ -38,7 +38,7 @@ const pageUrl = location.href.replace(/\/?([?#].*)?$/, "/");
 const recordings = new Recordings(pageUrl);
 const server = new Server(pageUrl);
 const { history } = recordings;
-const playback = new Playback(true);
+const playback = new Playback();
 const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
 
 const address = parseAddress(location.hash);
@@ -166,10 +166,15 @@ function drawText(moment: Moment, newestMs: number): void {
 }
 
 function drawCluster(moment: Moment, isAtNewest: boolean): void {
-  const { steps, step, text } = explain(history, moment, electionAt(elections, moment.atMs));
+  const election = electionAt(elections, moment.atMs);
+  const { steps, step, text } = explain(history, moment, election);
+  const showStep = (i: number): void => {
+    const atMs = election === null ? null : timeOfStep(history, election, i);
+    if (atMs !== null) playback.show(atMs);
+  };
   const items = steps.map((name, i) => {
     const look = i < step ? "done" : i === step ? "current" : "";
-    const button = html`<button type="button" data-step="${i}">${name}</button>`;
+    const button = html`<button type="button" @click="${() => showStep(i)}">${name}</button>`;
     return html`<li class="${look}" aria-current="${i === step ? "step" : nothing}">${button}</li>`;
   });
   render(items, element("steps"));
@@ -218,12 +223,6 @@ element("watch-election").addEventListener("click", () => {
   playback.slowsElections = true;
   element<HTMLInputElement>("slow").checked = true;
   playback.playFrom(last.slowFromMs);
-});
-element("steps").addEventListener("click", ({ target }) => {
-  const election = electionAt(elections, playback.atMs);
-  const step = Number((target as HTMLElement).dataset["step"] ?? -1);
-  const atMs = election === null ? null : timeOfStep(history, election, step);
-  if (atMs !== null) playback.show(atMs);
 });
 element("range").addEventListener("change", ({ target }) => {
   rangeMs = Number((target as HTMLSelectElement).value);

@@ -13,13 +13,9 @@ export class Playback {
   isPlaying = true;
   /** Whether it follows the newest moment, apart from slow elections. */
   isLive = true;
-  slowsElections: boolean;
+  slowsElections = true;
   /** The time that passes per second of real time. */
   rate = 1;
-
-  constructor(slowsElections: boolean) {
-    this.slowsElections = slowsElections;
-  }
 
   /** Continues by a time of the browser, in milliseconds. */
   advance(elapsedMs: number, newestMs: number, elections: readonly Election[]): void {

@@ -20,9 +20,7 @@ const SENTENCES_MAX = 200;
 /** Shorter delays of the event loop are common on a busy host. */
 const STALL_MS_MIN = 500;
 const STEP_DOWN_REASONS: Readonly<Record<string, string>> = {
-  "higher-term": "A newer term has begun.",
   "quorum-lost": "It had no contact with a majority.",
-  transferred: "Leadership was transferred.",
   removed: "It was removed from the cluster.",
 };
 
