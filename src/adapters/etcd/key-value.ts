@@ -31,7 +31,7 @@ import {
 } from "../../features/key-value/transactions.ts";
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
-import { onAbort } from "../../platform/runtime/abort.ts";
+import { isAborted, onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { dueOf, ExpiryLeases } from "./expiry.ts";
 import type { Gateway } from "./gateway.ts";
@@ -263,6 +263,7 @@ export class EtcdKeyValue implements KeyValueStore {
   /** Waits for a promise that never rejects, within the deadline of a call. Returns the options for the rest of the call. */
   async #waitFor(promise: Promise<unknown>, options: CallOptions): Promise<CallOptions> {
     const { timeoutMs = this.#options.timeoutMs, signal } = options;
+    if (isAborted(signal)) throw abortedError(signal);
     const { clock } = this.#options.environment;
     const rest = this.#startDeadline(options);
     await new Promise<void>((resolve, reject) => {

@@ -83,6 +83,16 @@ test("a write is uncertain if another server answers in place of etcd, such as a
     },
   ));
 
+test("a transaction with an aborted signal does not wait for the one before it", () =>
+  withServer(
+    ({ path }) => (path === "auth/authenticate" ? '{"token":"t"}' : null),
+    async (client) => {
+      const before = codeOf(client.increment("k", 1, { timeoutMs: 20_000 }));
+      assert.is(await codeOf(client.increment("k", 1, { signal: AbortSignal.abort() })), "ABORTED");
+      await before;
+    },
+  ));
+
 test("an error of a proxy in JSON is neither a result nor final", async () => {
   const errors = ['{"message":"no upstream"}', '{"code":503}', '{"error":{"code":502}}', '{"error":null}', "null"];
   const learner = '{"code":9,"message":"etcdserver: rpc not supported for learner"}';
