@@ -34,7 +34,14 @@ import {
 } from "../../platform/codec/plain-value.ts";
 import { shallowSizeOf, sizeOf, sizeOfKey, updateSize } from "../size.ts";
 import { DraftMap } from "./draft-map.ts";
-import { type CollectionChange, type DraftNode, type DraftOptions, DraftTransaction, type Finalizer, nodeOf } from "./draft-node.ts";
+import {
+  type CollectionChange,
+  type DraftNode,
+  type DraftOptions,
+  DraftTransaction,
+  type Finalizer,
+  nodeOf,
+} from "./draft-node.ts";
 import { DraftObject } from "./draft-object.ts";
 import { DraftSet } from "./draft-set.ts";
 

@@ -189,12 +189,7 @@ function writeObject(writer: ByteWriter, object: object, at: ValuePosition | nul
   else throw notStorable(at, describeObject(value));
 }
 
-function writePlainObject(
-  writer: ByteWriter,
-  object: PlainObject,
-  here: ValuePosition,
-  options: WriteOptions,
-): void {
+function writePlainObject(writer: ByteWriter, object: PlainObject, here: ValuePosition, options: WriteOptions): void {
   const keys = options.onDetached === undefined ? keysOf(object, here) : Object.keys(object);
   writer.u8(Tag.object).count(keys.length);
   for (const key of keys) {
@@ -204,12 +199,7 @@ function writePlainObject(
   }
 }
 
-function writeCollection(
-  writer: ByteWriter,
-  collection: Collection,
-  here: ValuePosition,
-  options: WriteOptions,
-): void {
+function writeCollection(writer: ByteWriter, collection: Collection, here: ValuePosition, options: WriteOptions): void {
   const hasValues = isMap(collection);
   if (options.onDetached !== undefined) {
     writer.u8(hasValues ? Tag.detachedMap : Tag.detachedSet);

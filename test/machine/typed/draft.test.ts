@@ -155,7 +155,7 @@ test("a method that only a newer runtime has throws, instead of reading the unde
     const { DraftSet } = (await importAgain(
       "draft-set.ts",
     )) as typeof import("../../../src/machine/typed/draft-set.ts");
-    const transaction = new DraftTransaction(false, (_, value) => value);
+    const transaction = new DraftTransaction({ readonly: false }, (_, value) => value);
     for (const draft of [new DraftMap(transaction, new Map(), 1), new DraftSet(transaction, new Set(), 1)]) {
       assert.throws(() => Reflect.get(draft, "later").call(draft), /\.prototype\.later is not supported/);
     }

@@ -55,7 +55,7 @@ test("a command that is not admitted changes neither the state nor its size", ()
     draft.names.add("d");
     draft.count++;
   };
-  assert.throws(() => state.change(add, reject), /no room/);
+  assert.throws(() => state.change(add, { admit: reject }), /no room/);
   assert.equal([state.bytes, sizeOf(state.root), state.root.names.size, state.root.count], [before, before, 65, 0]);
 });
 
