@@ -23,6 +23,7 @@ import {
 } from "../features/schedule/client.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
+import { sleep } from "../platform/runtime/abort.ts";
 import { standardClock, toDate } from "../platform/runtime/clock.ts";
 
 export type { OneProcessOptions, ScheduledRun } from "../features/schedule/client.ts";
@@ -187,7 +188,7 @@ class OneProcessScheduler {
   ): Promise<void> {
     // The option `runOnInit` calls this before the job is registered.
     const hasStarted = this.#registry.doesExist("cron", name);
-    if (!hasStarted) await new Promise<void>((resolve) => void standardClock.setTimer(initialDelay, resolve));
+    if (!hasStarted) await sleep(standardClock, initialDelay);
     const job = this.#registry.getCronJob(name);
     const next = nextOf(job);
     const scheduled =

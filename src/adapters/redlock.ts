@@ -362,7 +362,7 @@ export class Redlock extends EventEmitter {
         }
       }
       const jitterMs = (environment.random.next() * 2 - 1) * retryJitter;
-      await new Promise<void>((resolve) => void environment.clock.setTimer(retryDelay + jitterMs, resolve));
+      await sleep(environment.clock, retryDelay + jitterMs);
     }
   }
 }

@@ -3,6 +3,7 @@
  * operation that needs one has had no effect, so it can be repeated.
  */
 
+import { sleep } from "../platform/runtime/abort.ts";
 import type { Clock, Disk } from "../platform/runtime/environment.ts";
 import { isNoDescriptorError } from "./files.ts";
 
@@ -25,7 +26,7 @@ export function waitForDescriptors(disk: Disk, { clock, canWait, onWaiting }: De
     if (waiting++ === 0) onWaiting(true);
     try {
       for (;;) {
-        await new Promise<void>((resolve) => void clock.setTimer(RETRY_MS, resolve));
+        await sleep(clock, RETRY_MS);
         try {
           return await operation();
         } catch (error) {

@@ -2,10 +2,9 @@
 
 import { abortedError, closedError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
-import { sleep } from "../../client/sleep.ts";
 import { ConclaveError, type ErrorCode, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { Backoff } from "../../platform/retry.ts";
-import { isAborted, linkAbort, onAbort } from "../../platform/runtime/abort.ts";
+import { isAborted, linkAbort, onAbort, sleep } from "../../platform/runtime/abort.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type HttpClient, HttpFailure, type HttpRequest } from "../../platform/runtime/http.ts";
@@ -190,7 +189,8 @@ export class Gateway {
     const timeout = new Alarm(this.environment.clock, () => stream.abort());
     try {
       for (;;) {
-        await sleep(this.environment, CHECK_MS, signal);
+        await sleep(this.environment.clock, CHECK_MS, signal);
+        signal.throwIfAborted();
         timeout.setFor(this.environment.clock.nowMs() + CHECK_TIMEOUT_MS);
         // Any answer will do, also an error.
         for await (const _ of await this.#post("kv/range", "{}", null, { signal, isStream: true }, url));

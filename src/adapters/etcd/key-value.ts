@@ -31,7 +31,7 @@ import {
 } from "../../features/key-value/transactions.ts";
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
-import { isAborted, onAbort } from "../../platform/runtime/abort.ts";
+import { isAborted, onAbort, sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { dueOf, ExpiryLeases } from "./expiry.ts";
 import type { Gateway } from "./gateway.ts";
@@ -193,7 +193,7 @@ export class EtcdKeyValue implements KeyValueStore {
       }));
       const { succeeded, revision } = await this.#writeIf(compare, plan.writes, { ...rest(), lease });
       if (succeeded === true) return withRevision(outcome, before.revision, revision);
-      await new Promise<void>((resolve) => void clock.setTimer(delayMs * random.next(), resolve));
+      await sleep(clock, delayMs * random.next());
     }
   }
 

@@ -9,6 +9,7 @@ import * as path from "node:path";
 import { type Command, InvalidArgumentError } from "commander";
 import { saveBackup, testRestore } from "../../backup.ts";
 import { invalidArgument, messageOf } from "../../platform/errors.ts";
+import { sleep } from "../../platform/runtime/abort.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import type { VerifiedBackup } from "../../storage/index.ts";
 import { CONFIG_OPTION, connectByOptions, URL_OPTION } from "./processes/cluster.ts";
@@ -79,7 +80,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
     const isSaved = await backUp();
     if (everyMs === null) process.exit(isSaved ? 0 : 1);
     const delayMs = isSaved ? everyMs : Math.min(everyMs, RETRY_MS);
-    await new Promise<void>((resolve) => void clock.setTimer(delayMs, resolve));
+    await sleep(clock, delayMs);
   }
 }
 
