@@ -72,6 +72,33 @@ test("acquiring and releasing cost one entry each, and a client that holds nothi
   assert.is(await countEntries(cluster, () => sleep(3_000)), 0);
 });
 
+test("callers that acquire and release in a loop share their entries, and keep one lease", async () => {
+  await using cluster = await createCluster();
+  const { client } = cluster;
+  await (await join(client, "first", 10_000)).release();
+  const ids = new Set<string>();
+  const loop = async (name: string): Promise<void> => {
+    for (let round = 0; round < 3; round++) {
+      const lease = await join(client, name, 10_000);
+      ids.add(lease.id);
+      await lease.release();
+    }
+  };
+  assert.is(await countEntries(cluster, () => Promise.all(["ann", "bob", "eve"].map(loop))), 6);
+  assert.is(ids.size, 1);
+});
+
+test("an entry has up to 1,024 commands of the store, and up to 128 of another machine", async () => {
+  await using cluster = await createCluster();
+  const { client } = cluster;
+  const work = () => client.machine(club).work({ ms: 0, padding: new Uint8Array() });
+  const entriesOf = (count: number, call: () => Promise<unknown>): Promise<number> =>
+    countEntries(cluster, () => Promise.all(Array.from({ length: count }, call)));
+  await work();
+  assert.is(await entriesOf(2_000, () => client.put("k", "1")), 2);
+  assert.is(await entriesOf(500, work), 4);
+});
+
 test("a thousand handles cost as many entries as one, and many clients share entries", async () => {
   await using cluster = await createCluster();
   const { client } = cluster;
