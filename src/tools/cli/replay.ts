@@ -1,6 +1,6 @@
 /** `conclave replay`: repeats what `conclave record` has recorded, and compares the states with those of the nodes. */
 
-import type { Command } from "commander";
+import { type Command, Option } from "commander";
 import { hasCode, invalidArgument } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { captureRaft, type Raft } from "../../raft/index.ts";
@@ -21,7 +21,12 @@ export const define = (command: Command) =>
     )
     .argument("<file>", 'a file that "conclave record" has written')
     .option("--json", "print the summary as JSON")
-    .option("--ui", "show the recording in the browser, with its elections and messages")
+    .addOption(
+      new Option("--ui", "show the recording in the browser, with its elections and messages").conflicts([
+        "json",
+        "node",
+      ]),
+    )
     .option("--node <id>", "print the state of this node as JSON, at the end of the recording or at a time")
     .option("--at <time>", "the time, such as 2026-12-23T17:30:00.250Z");
 
