@@ -46,6 +46,8 @@ export interface LeaseContext {
   readonly backend: LeaseBackend;
   /** Repeats a call until it returns true, also after errors that may pass. @throws the other errors */
   repeat(call: () => Promise<boolean>): Promise<void>;
+  /** The lease has no handles left, and stays open for the next one. */
+  onIdle(lease: SharedLease): void;
   /** The lease takes no more handles. The promise resolves when the cluster has confirmed its end. */
   onEnd(lease: SharedLease, confirmed: Promise<void>): void;
 }
@@ -109,6 +111,7 @@ export class SharedLease {
     this.handles.delete(handle);
     // An open lease stays for the next handle. If none comes, `#renew` ends it.
     if (backend.release === undefined || (this.handles.size === 0 && this.#opened === null)) return this.end(released);
+    if (this.handles.size === 0) this.context.onIdle(this);
     if (!hasAttachments) return;
     try {
       await repeat(async () => this.#endReason !== null || (await backend.release?.(this.id, handle.number)) === true);

@@ -45,8 +45,8 @@ export class Leases {
   readonly #open = new Set<SharedLease>();
   /** The leases that take more handles, by time to live. */
   readonly #shared = new Map<number, SharedLease>();
-  /** The lease of the last handle. */
-  #latest: SharedLease | null = null;
+  /** The only lease that may be without handles. A program that computes its times to live would collect them. */
+  #idle: SharedLease | null = null;
   /** The ends that the cluster has not confirmed yet. */
   readonly #ending = new Set<Promise<void>>();
   #isClosing = false;
@@ -57,6 +57,10 @@ export class Leases {
       environment,
       backend,
       repeat: (call) => this.#repeat(call),
+      onIdle: (lease) => {
+        if (this.#idle !== lease && this.#idle?.handles.size === 0) void this.#idle.end(released);
+        this.#idle = lease;
+      },
       onEnd: (lease, confirmed) => {
         this.#open.delete(lease);
         this.#shared.delete(lease.ttlMs);
@@ -82,9 +86,6 @@ export class Leases {
     const lease = shared?.endReason === null ? shared : new SharedLease(this.#context, ttlMs);
     this.#open.add(lease);
     if (backend.release !== undefined) this.#shared.set(ttlMs, lease);
-    // A program that computes its times to live would otherwise collect empty leases.
-    if (lease !== shared && this.#latest?.handles.size === 0) void this.#latest.end(released);
-    this.#latest = lease;
     return lease.createHandle(what);
   }
 

@@ -88,6 +88,20 @@ test("callers that acquire and release in a loop share their entries, and keep o
   assert.is(ids.size, 1);
 });
 
+test("a program that computes its times to live does not collect empty leases", async () => {
+  await using cluster = await createCluster();
+  const { client } = cluster;
+  let held = await join(client, "0", 60_000);
+  for (let i = 1; i <= 20; i++) {
+    const next = await join(client, `${i}`, 60_000 + 500 * i);
+    await held.release();
+    held = next;
+  }
+  await held.release();
+  // Each empty lease is ended at its first renewal, by an entry of its own.
+  assert.is(await countEntries(cluster, () => sleep(25_000)), 1);
+});
+
 test("an entry has up to 1,024 commands of the store, and up to 128 of another machine", async () => {
   await using cluster = await createCluster();
   const { client } = cluster;
