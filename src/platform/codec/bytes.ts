@@ -148,14 +148,14 @@ export class ByteWriter {
 
   /** Writes bytes without their length. */
   raw(bytes: Uint8Array): this {
-    const at = this.#advance(bytes.length);
+    const at = this.#advance(bytes.byteLength);
     this.#bytes.set(bytes, at);
     return this;
   }
 
   /** Writes bytes after their length, a u32. */
   bytes(bytes: Uint8Array): this {
-    return this.u32(bytes.length).raw(bytes);
+    return this.u32(bytes.byteLength).raw(bytes);
   }
 
   /** Writes text as UTF-8 after its length, a u32. */
