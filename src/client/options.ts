@@ -28,8 +28,8 @@ export interface ConnectOptions {
   /** The name of the cluster. Links to other clusters are rejected. Default: any. */
   readonly cluster?: string;
   /**
-   * The timeout of calls that set none. Without it, a call fails when the cluster has not answered for 5,000 ms: a write
-   * in a large burst waits as long as the earlier ones are answered.
+   * The timeout of calls that set none. Default 5,000 ms, which for a write start again whenever the cluster answers
+   * an earlier write of this client. A timeout that is set counts from the start of the call.
    */
   readonly timeoutMs?: number;
   /** Longer keys are rejected with `TOO_LARGE`. Must not exceed the limit of the nodes. Default 1 KiB. */

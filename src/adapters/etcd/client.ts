@@ -20,11 +20,13 @@ import { OwnedRecords } from "./owned-records.ts";
 import { RECORD_MARK } from "./records.ts";
 
 /** Options of `connect` for etcd. */
-export interface EtcdOptions extends Pick<ConnectOptions, "timeoutMs" | "keyBytesMax" | "valueBytesMax" | "callsMax"> {
+export interface EtcdOptions extends Pick<ConnectOptions, "keyBytesMax" | "valueBytesMax" | "callsMax"> {
   /** The URLs of the members of the etcd cluster, `http://host:2379` or `https://host:2379`. One that answers is enough. */
   readonly nodes: readonly string[];
   /** The first characters of all keys in etcd. Clients with different prefixes have separate keys, locks and leases. Default: "". */
   readonly prefix?: string;
+  /** The timeout of calls that set none. Default 5,000 ms. */
+  readonly timeoutMs?: number;
   /** The name and password of a user, if etcd has users. */
   readonly user?: { readonly name: string; readonly password: string };
   /** The paths of PEM files: the authority of etcd's certificates, and for mutual TLS the certificate of this client with its key. */
