@@ -14,7 +14,7 @@ export interface CallStart<T> {
   readonly deadlineMs: number;
   readonly timeoutMs: number;
   /** Neither the caller nor its client has set a timeout. Then `Calls.postpone` restarts the default one. */
-  readonly isPatient: boolean;
+  readonly hasDefaultTimeout: boolean;
   readonly resolve: (value: T) => void;
   readonly reject: (error: Error) => void;
   /** Called once, when the call ends. */
@@ -26,7 +26,7 @@ export abstract class OpenCall<T> {
   readonly startMs: number;
   readonly deadlineMs: number;
   readonly timeoutMs: number;
-  readonly isPatient: boolean;
+  readonly hasDefaultTimeout: boolean;
   /** The entry in the list of open calls. */
   openEntry: ListNode<OpenCall<never>> | null = null;
   readonly #start: CallStart<T>;
@@ -36,7 +36,7 @@ export abstract class OpenCall<T> {
     this.startMs = start.startMs;
     this.deadlineMs = start.deadlineMs;
     this.timeoutMs = start.timeoutMs;
-    this.isPatient = start.isPatient;
+    this.hasDefaultTimeout = start.hasDefaultTimeout;
     this.#start = start;
   }
 
@@ -91,7 +91,7 @@ export class Calls {
   /** Functions that remove the listeners from callers' signals. */
   readonly #unlisten = new Map<Call, () => void>();
   readonly #alarm: Alarm;
-  /** No patient call ends before this time. */
+  /** No call with the default timeout ends before this time. */
   #postponedToMs = 0;
   #isClosed = false;
 
@@ -120,8 +120,8 @@ export class Calls {
     return new Promise((resolve, reject) => {
       const startMs = environment.clock.nowMs();
       const deadlineMs = startMs + timeoutMs;
-      const isPatient = chosenMs === undefined;
-      const call = create({ startMs, deadlineMs, timeoutMs, isPatient, resolve, reject, onEnd: this.#onEnd });
+      const hasDefaultTimeout = chosenMs === undefined;
+      const call = create({ startMs, deadlineMs, timeoutMs, hasDefaultTimeout, resolve, reject, onEnd: this.#onEnd });
       call.openEntry = this.#open.add(call);
       if (signal !== undefined) this.#listen(call, signal);
       this.#alarm.setFor(deadlineMs);
@@ -158,7 +158,7 @@ export class Calls {
     const nowMs = this.#options.environment.clock.nowMs();
     let nextMs = Number.POSITIVE_INFINITY;
     for (const call of [...this.#open]) {
-      const deadlineMs = call.isPatient ? Math.max(call.deadlineMs, this.#postponedToMs) : call.deadlineMs;
+      const deadlineMs = call.hasDefaultTimeout ? Math.max(call.deadlineMs, this.#postponedToMs) : call.deadlineMs;
       if (deadlineMs <= nowMs) call.cancel("expired");
       else nextMs = Math.min(nextMs, deadlineMs);
     }

@@ -65,7 +65,7 @@ export class MachineGate {
     let deadlineMs: number | null = null;
     const wait = (start: CallStart<void>): WaitingCall => {
       const call = new WaitingCall(start, method, () => this.#remove(call));
-      if (!call.isPatient) deadlineMs = call.deadlineMs;
+      if (!call.hasDefaultTimeout) deadlineMs = call.deadlineMs;
       this.#waiting.add(call);
       if (this.#polling === null) void this.#poll();
       return call;

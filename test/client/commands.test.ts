@@ -78,7 +78,7 @@ test("a client has at most as many unanswered commands as nodes accept for one s
     await all;
   }));
 
-/** Writes in a burst of which the leader answers one message each second, and then no more. Counts the failures. */
+/** Writes in a burst of which the leader answers one message a second for ten seconds. Counts the failures. */
 async function failuresInBurst(fakes: Fakes, connectOptions: CallOptions, options: CallOptions): Promise<number> {
   const client = await connectWithSession(fakes, connectOptions);
   const held: (() => void)[] = [];

@@ -47,7 +47,7 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
   readonly #base: PlainObject;
   /** The base with the values that user code has written; null before the first change. */
   #copy: PlainObject | null = null;
-  /** Those values, and the drafts of nested values. Only these can have changed. Some keys may have been deleted. */
+  /** The written values and the drafts of nested ones: only these can have changed. Their keys may be deleted. */
   #touched: Map<PropertyKey, unknown> | null = null;
   /** False as long as the copy has the keys of the base. */
   #hasOtherKeys = false;
