@@ -119,10 +119,11 @@ export class ReplicaChecker {
       this.#report("applied-in-order", `${id} applies entry ${index} ${limits}`);
       return;
     }
-    if (index > progress.index) this.#checkCommandCounts(id, progress, index);
     const position = index === progress.index ? (progress.commands ?? 0) : 0;
     this.#progress.set(id, { index, commands: position + 1 });
-    if (!this.isDiverged(id)) this.#checkResult(id, index, position, { command, result });
+    if (this.isDiverged(id)) return; // It also fires other timers, and drops changes at other entries.
+    if (index > progress.index) this.#checkCommandCounts(id, progress, index);
+    this.#checkResult(id, index, position, { command, result });
   }
 
   /** Every replica has to apply the same number of commands from each entry that it has passed. */
