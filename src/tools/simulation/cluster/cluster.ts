@@ -313,7 +313,8 @@ export class SimulatedCluster {
 
   #stopProcess(host: Host, isHostUp: boolean): boolean {
     if (host.process === null) return false;
-    const hasFailedToStart = host.node === null;
+    // In its first start, a node also stops if it has no room to register the others.
+    const hasFailedToStart = host.node === null || (host.fillers.size > 0 && host.raft?.term === 0);
     host.process.kill(isHostUp);
     this.#stopClient(host);
     host.process = null;
