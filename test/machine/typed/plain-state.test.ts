@@ -31,6 +31,20 @@ test("a command changes the state when it has returned, and queries see the new 
   );
 });
 
+test("a command gets and stores copies of binary data, unless its machine shares leaves", () => {
+  for (const sharesLeaves of [false, true]) {
+    const state = new PlainState({ old: Uint8Array.of(1), added: new Map<string, Uint8Array>() });
+    const added = Uint8Array.of(2);
+    const run = (draft: typeof state.root): boolean => {
+      draft.added.set("a", added);
+      return draft.old === state.root.old;
+    };
+    assert.is(state.change(run, { sharesLeaves }), sharesLeaves);
+    assert.is(state.root.added.get("a") === added, sharesLeaves);
+    assert.is(state.bytes, new PlainState(state.root).bytes);
+  }
+});
+
 test("a command that throws changes nothing, and does not affect the next one", () => {
   const state = new PlainState(new Map([["a", { n: 1 }]]));
   const failure = new Error("boom");
