@@ -47,7 +47,7 @@ export type { QueueWorker, WorkOptions } from "./features/queue/worker.ts";
 export type { RateLimiter } from "./features/rate-limit/client.ts";
 export type { RateLimit, RateLimitResult } from "./features/rate-limit/machine.ts";
 export type { TraceContexts } from "./platform/runtime/tracing.ts";
-export type { Grant } from "./platform/security/rights.ts";
+export type { Access, Grant } from "./platform/security/rights.ts";
 export type { MembershipChange, MemberView, NodeStatus } from "./transport/protocol/node.ts";
 
 /**

@@ -5,7 +5,7 @@ import { CLIENT_WINDOW_MAX } from "../platform/limits.ts";
 import { retryUntilAvailable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { ActorContext, ActorRef } from "../transport/mailbox/index.ts";
-import { NO_VALUE, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../transport/protocol/topics.ts";
+import { isSending, NO_VALUE, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../transport/protocol/topics.ts";
 import { type CallStart, Calls, type CallsOptions, type OpenOptions } from "./call.ts";
 import type { LeaderTracker } from "./leader-tracker.ts";
 import { type Attempt, Request, type RequestKind, type RequestQueue } from "./request-queue.ts";
@@ -32,7 +32,7 @@ class OpenRequest extends Request<number> {
   readonly message: TopicRequest;
 
   constructor(start: CallStart<number>, message: TopicRequest) {
-    super(start, message.type === "publish" ? PUBLISH : SUBSCRIBE, message.value.byteLength);
+    super(start, isSending(message.type) ? PUBLISH : SUBSCRIBE, message.value.byteLength);
     this.message = message;
   }
 }

@@ -2,7 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { decodeUntrusted, encodeValue } from "../platform/codec/value-codec.ts";
+import { decodeFromUser, decodeUntrusted, encodeValue, USER_NUMERIC_KEYS_MAX } from "../platform/codec/value-codec.ts";
 import { checkSize, convertArgument, invalidArgument } from "../platform/errors.ts";
 import type { OptionTypes } from "../platform/options.ts";
 import { onAbort } from "../platform/runtime/abort.ts";
@@ -10,6 +10,8 @@ import type { Timer } from "../platform/runtime/environment.ts";
 import type { ActorSystem, Peer } from "../transport/mailbox/index.ts";
 import {
   MEMBER_BYTES_MAX,
+  type MessageKind,
+  SUBSCRIPTIONS,
   subscriberProtocol,
   TOPIC_LENGTH_MAX,
   TOPICS_ACTOR,
@@ -21,7 +23,7 @@ import { abortedError } from "./errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "./options.ts";
 import { MemberLists, type Presence, type PresenceOptions } from "./presence.ts";
 import type { Request } from "./request-queue.ts";
-import { TopicRequests, type TopicRequestsOptions } from "./topic-requests.ts";
+import { type RequestFields, TopicRequests, type TopicRequestsOptions } from "./topic-requests.ts";
 
 /** The options of `subscribe`. */
 export interface SubscribeOptions extends CallOptions {
@@ -51,6 +53,21 @@ interface Listener {
   isActive: boolean;
 }
 
+/** The messages of one kind and topic. */
+export interface Channel {
+  readonly kind: MessageKind;
+  readonly topic: string;
+}
+
+interface Listeners extends Channel {
+  readonly all: Set<Listener>;
+}
+
+const idOf = ({ kind, topic }: Channel): string => `${kind} ${topic}`;
+
+/** The receiver of a message. */
+export type Route = Omit<RequestFields, "value">;
+
 export interface TopicsOptions extends TopicRequestsOptions {
   readonly system: ActorSystem;
   readonly valueBytesMax: number;
@@ -59,7 +76,7 @@ export interface TopicsOptions extends TopicRequestsOptions {
 export class Topics {
   readonly #options: TopicsOptions;
   readonly #requests: TopicRequests;
-  readonly #listeners = new Map<string, Set<Listener>>();
+  readonly #listeners = new Map<string, Listeners>();
   readonly #memberLists: MemberLists;
   /** Cancels the requests that restore subscriptions at a leader. */
   #restoring = new AbortController();
@@ -79,32 +96,46 @@ export class Topics {
   }
 
   /** See `Client.publish`. */
-  async publish(topic: string, message: unknown, options: OpenOptions<Request> = {}): Promise<number> {
-    checkTopic(topic);
-    const value = encodeMessage(message, this.#options.valueBytesMax);
-    return this.#requests.ask({ type: "publish", topic, value }, options);
+  publish(topic: string, message: unknown, options: OpenOptions<Request> = {}): Promise<number> {
+    return this.send({ type: "publish", topic }, message, options);
   }
 
   /** See `Client.subscribe`. */
-  async subscribe(
-    topic: string,
+  subscribe(topic: string, onMessage: (message: never) => void, options?: SubscribeOptions): Promise<Subscription> {
+    return this.listen({ kind: "message", topic }, onMessage, options);
+  }
+
+  /** Like `publish`, for any kind of message. */
+  async send(route: Route, message: unknown, options: OpenOptions<Request> = {}): Promise<number> {
+    checkTopic(route.topic);
+    const value = encodeMessage(message, this.#options.valueBytesMax);
+    // Subscribers would drop a message that is beyond their limits.
+    const isLarge = route.type === "publish" && value.byteLength > USER_NUMERIC_KEYS_MAX;
+    if (isLarge) convertArgument("", () => decodeFromUser(value));
+    return this.#requests.ask({ ...route, value }, options);
+  }
+
+  /** Like `subscribe`, for any kind of message. */
+  async listen(
+    channel: Channel,
     onMessage: (message: never) => void,
     options: SubscribeOptions = {},
   ): Promise<Subscription> {
+    const { kind, topic } = channel;
     checkTopic(topic);
     const { signal, onGap = () => {} } = options;
     const listener: Listener = { onMessage, onGap, isActive: false };
-    const listeners = this.#listeners.get(topic) ?? new Set();
-    this.#listeners.set(topic, listeners.add(listener));
+    const listeners = this.#listeners.get(idOf(channel))?.all ?? new Set();
+    this.#listeners.set(idOf(channel), { kind, topic, all: listeners.add(listener) });
     const close = async (): Promise<void> => {
       removeListener?.();
       if (!listeners.delete(listener) || listeners.size > 0) return;
-      this.#listeners.delete(topic);
-      this.#requests.tell("unsubscribe", topic);
+      this.#listeners.delete(idOf(channel));
+      this.#requests.tell("unsubscribe", topic, kind);
     };
     let removeListener: (() => void) | undefined;
     try {
-      await this.#requests.ask({ type: "subscribe", topic }, options);
+      await this.#requests.ask({ type: SUBSCRIPTIONS[kind], topic }, options);
       if (signal?.aborted === true) throw abortedError(signal);
     } catch (error) {
       await close();
@@ -151,9 +182,9 @@ export class Topics {
     this.#restoring.abort();
     this.#restoring = new AbortController();
     const { signal } = this.#restoring;
-    for (const [topic, listeners] of this.#listeners) {
-      this.#requests.restore({ type: "subscribe", topic }, signal).then(
-        () => reportGap(listeners),
+    for (const { kind, topic, all } of this.#listeners.values()) {
+      this.#requests.restore({ type: SUBSCRIPTIONS[kind], topic }, signal).then(
+        () => reportGap(all),
         () => {}, // The client was closed, or the leader has changed again.
       );
     }
@@ -166,14 +197,18 @@ export class Topics {
     // An earlier leader may not have noticed yet that this client has left it.
     if (leader === null || peer?.url !== leader.url) return;
     switch (type) {
-      case "message": {
-        const listeners = this.#listeners.get(topic);
-        if (listeners === undefined) this.#requests.tell("unsubscribe", topic);
-        for (const { onMessage } of [...(listeners ?? [])]) deliver(onMessage, value);
+      case "message":
+      case "call":
+      case "answer":
+      case "broadcast": {
+        const listeners = this.#listeners.get(idOf({ kind: type, topic }))?.all;
+        if (listeners === undefined) this.#requests.tell("unsubscribe", topic, type);
+        const decode = type === "message" ? decodeFromUser : decodeUntrusted;
+        for (const { onMessage } of [...(listeners ?? [])]) deliver(onMessage, () => decode(value));
         return;
       }
       case "messages-dropped":
-        for (const listeners of this.#listeners.values()) reportGap(listeners);
+        for (const { all } of this.#listeners.values()) reportGap(all);
         this.#memberLists.reload(this.#restoring.signal);
         return;
       case "stepped-down":
@@ -204,10 +239,10 @@ function reportGap(listeners: ReadonlySet<Listener>): void {
 }
 
 /** Each listener gets an object of its own, which it may change. */
-function deliver(onMessage: (message: never) => void, value: Uint8Array): void {
+function deliver(onMessage: (message: never) => void, decode: () => unknown): void {
   let message: unknown;
   try {
-    message = decodeUntrusted(value);
+    message = decode();
   } catch {
     return; // The leader does not decode messages, so a client can publish anything.
   }

@@ -19,6 +19,7 @@ import { encodeBytesCall } from "../transport/protocol/target.ts";
 import { Actors } from "./actors/client.ts";
 import type { Actor, ActorClient } from "./actors/definition.ts";
 import { actors } from "./actors/machine.ts";
+import type { Messenger } from "./actors/messages.ts";
 import { type ActorsStatus, actorsStatus } from "./actors/status.ts";
 import { type BarrierClientOptions, type BarrierOptions, barrier } from "./barrier/client.ts";
 import { barriers } from "./barrier/machine.ts";
@@ -104,8 +105,8 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Returns a token with which a browser, or another program, can connect: as the option `key` of `connect`. It has at most the
-   * rights of this client's own key.
+   * Returns a token with which a browser, or another program, can connect: as the option `key` of `connect`. It allows
+   * what `allow` names, as far as this client's own key does, and nothing without that.
    *
    * @example
    * ```ts
@@ -114,7 +115,8 @@ export class Client extends BaseClient {
    *   client.token({ subject: user, right: "read", allow: { keys: ["news/"] }, expiresInMs: 600_000 });
    * ```
    *
-   * @throws ConclaveError `KEY_REQUIRED` if the client has no key; `INVALID_ARGUMENT`
+   * @throws ConclaveError `KEY_REQUIRED` if the client has no key; `INVALID_ARGUMENT`, also if its own key has another
+   * subject, or is limited and does not allow this one
    */
   token(options: TokenOptions): string {
     checkOptions("token", options, TOKEN_OPTIONS);
@@ -218,7 +220,7 @@ export class Client extends BaseClient {
    * ```
    */
   get actors(): ActorsStatus {
-    const messenger = this.#actor.topics;
+    const { messenger } = this;
     return actorsStatus({ environment: this.#environment, messenger, machine: () => this.machine(actors) });
   }
 
@@ -234,6 +236,11 @@ export class Client extends BaseClient {
   /** @internal */
   queryMachine(machine: MachineDescription, name: string, args: unknown, options: ReadOptions = {}): Promise<unknown> {
     return queryMachine(this.#actor, machine, { name, args }, options);
+  }
+
+  /** @internal Sends and receives the messages of actors. */
+  get messenger(): Messenger {
+    return this.#actor.topics;
   }
 
   /** @internal Returns the key space of a feature, see `key-value/spaces.ts`. */

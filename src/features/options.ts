@@ -45,5 +45,5 @@ export const TOKEN_OPTIONS: OptionTypes<TokenOptions> = {
   right: ["read", "write", "admin"],
   id: "string?",
   subject: "string?",
-  allow: "object?",
+  allow: "string or object?",
 };

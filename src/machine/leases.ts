@@ -10,16 +10,20 @@
 import { type ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import { LEASES_MAX } from "../platform/limits.ts";
 import { emptyTree, type Tree } from "../platform/runtime/tree.ts";
+import { type Principal, UNRESTRICTED } from "../platform/security/rights.ts";
+import { Shares } from "../platform/security/shares.ts";
+import { isAnonymous, readPrincipal, writePrincipal } from "../transport/protocol/entry.ts";
 import { encodeLeaseResult, type LeaseCommand } from "../transport/protocol/leases.ts";
 import { checkTimer, type Deadlines } from "./deadlines.ts";
 import { DeferredSizes, sizeOfDeferred } from "./deferred-sizes.ts";
 import type { Attachments } from "./machine.ts";
 import { packPieces } from "./pieces.ts";
 import { countMaxOf } from "./quota.ts";
+import { sizeOfPrincipal } from "./session.ts";
 
 /** Bounds the work of an entry. Beyond this number, each command or deadline fires only one attachment. */
 export const FIRED_PER_ENTRY_MAX = 500;
-const Item = { lease: 0, attachment: 1 } as const;
+const Item = { lease: 0, attachment: 1, holder: 2 } as const;
 /** The time to live of a lease that has ended, and exists only until its attachments have fired. */
 const ENDED = 0;
 /** The time to live of a lease of an earlier generation, which ends only by its deadline. */
@@ -58,6 +62,10 @@ export class Leases {
   readonly #deadlines: Pick<Deadlines, "set" | "clear" | "dueInMs">;
   /** The time to live by the id of the lease. */
   readonly #leases: Tree<string, number> = emptyTree();
+  /** The client that has used a lease last, if it has a derived key. */
+  readonly #holders: Tree<string, Principal> = emptyTree();
+  #holderBytes = 0;
+  readonly #shares = new Shares();
   /** By key. */
   readonly #attached: Tree<string, Attachment> = emptyTree();
   readonly #byId = new Map<string, Attachment>();
@@ -79,7 +87,7 @@ export class Leases {
 
   /** The memory of the leases and their attachments. */
   get bytes(): number {
-    return this.#leases.size * LEASE_BYTES + this.sizes.bytes;
+    return this.#leases.size * LEASE_BYTES + this.#holderBytes + this.sizes.bytes;
   }
 
   /** Returns null if the lease has ended. */
@@ -94,7 +102,7 @@ export class Leases {
   }
 
   /** Returns the result of a command. @throws any error of `apply` */
-  apply(command: LeaseCommand, apply: Apply, fire: Fire): Uint8Array {
+  apply(command: LeaseCommand, apply: Apply, fire: Fire, principal: Principal = UNRESTRICTED): Uint8Array {
     const { id } = command;
     if (this.#leases.get(id) === REVOKED) {
       return encodeLeaseResult(command.type === "end" || command.type === "release" ? "empty" : "ended");
@@ -102,14 +110,17 @@ export class Leases {
     switch (command.type) {
       case "open":
         if (this.#leases.has(id)) return encodeLeaseResult("ended");
-        if (this.#leases.size >= this.#leasesMax) return encodeLeaseResult("full");
+        if (!this.#hasRoomFor(principal)) return encodeLeaseResult("full");
         if (this.#isTooEarlyFor(command.ttlMs)) return encodeLeaseResult("early");
         this.#leases.set(id, command.ttlMs);
+        this.#setHolder(id, principal);
         this.#longestTtlMs = Math.max(this.#longestTtlMs, command.ttlMs);
         this.renew(id);
         return encodeLeaseResult("empty");
       case "call":
         if (this.ttlMsOf(id) === null) return encodeLeaseResult("ended");
+        // The client may have a new token. Another account would have to have room for the lease.
+        if (this.#holders.get(id)?.account === principal.account) this.#setHolder(id, principal);
         return this.#call(`${id} ${command.handle} `, command.call, apply);
       case "release":
         return encodeLeaseResult(this.#fire(`${id} ${command.handle} `, fire) ? "empty" : "attached");
@@ -131,12 +142,18 @@ export class Leases {
   end(id: string, fire: Fire): boolean {
     if (this.#fire(`${id} `, fire)) {
       this.#leases.delete(id);
+      this.#setHolder(id, UNRESTRICTED);
       this.#deadlines.clear("lease", id);
       return true;
     }
     this.#leases.set(id, ENDED);
     this.#deadlines.set("lease", id, 0);
     return false;
+  }
+
+  /** Ends the leases of a key that is revoked, and of those that are derived from it. */
+  endAllOf(keyId: string, fire: Fire): void {
+    for (const [id, { keyIds }] of this.#holders.toArray()) if (keyIds.includes(keyId)) this.end(id, fire);
   }
 
   /**
@@ -158,7 +175,7 @@ export class Leases {
   /** Returns the leases in pieces that start with `tag`. Later changes do not affect them. */
   snapshot(tag: number): Iterable<Uint8Array> {
     const head = new ByteWriter().u8(tag).u53(this.#lastToken).u32(this.#longestTtlMs).finish();
-    return piecesOf(head, this.#leases.clone(), this.#attached.clone());
+    return piecesOf(head, this.#leases.clone(), this.#holders.clone(), this.#attached.clone());
   }
 
   /** Adds a piece of a snapshot, after its tag. @throws RangeError if it is invalid */
@@ -168,9 +185,23 @@ export class Leases {
     while (reader.remaining > 0) {
       const item = reader.u8();
       if (item === Item.lease) this.#leases.set(reader.shortText(), reader.u32());
+      else if (item === Item.holder) this.#setHolder(reader.shortText(), readPrincipal(reader));
       else if (item === Item.attachment) this.#add(reader.shortText(), reader.text(), reader.bytes());
       else throw new RangeError(`unknown item ${item} among the leases`);
     }
+  }
+
+  #hasRoomFor({ account }: Principal): boolean {
+    return this.#leases.size < this.#leasesMax && this.#shares.roomOf(account, this.#leasesMax) > 0;
+  }
+
+  #setHolder(id: string, holder: Principal): void {
+    const before = this.#holders.get(id) ?? UNRESTRICTED;
+    if (isAnonymous(holder)) this.#holders.delete(id);
+    else this.#holders.set(id, holder);
+    this.#holderBytes += sizeOfPrincipal(holder) - sizeOfPrincipal(before);
+    this.#shares.add(before.account, -1);
+    this.#shares.add(holder.account, 1);
   }
 
   #isTooEarlyFor(ttlMs: number): boolean {
@@ -221,13 +252,19 @@ export class Leases {
   }
 }
 
-/** Each piece has the head, and then leases or attachments. */
+/** Each piece has the head, and then leases, their holders, or attachments. */
 function* piecesOf(
   head: Uint8Array,
   leases: Tree<string, number>,
+  holders: Tree<string, Principal>,
   attached: Tree<string, Attachment>,
 ): Generator<Uint8Array> {
   yield* packPieces(head, leases.entries(), (piece, [id, ttlMs]) => piece.u8(Item.lease).shortText(id).u32(ttlMs));
+  if (holders.size > 0) {
+    yield* packPieces(head, holders.entries(), (piece, [id, holder]) =>
+      writePrincipal(piece.u8(Item.holder).shortText(id), holder),
+    );
+  }
   yield* packPieces(head, attached.entries(), (piece, [key, { id, data }]) => {
     const handle = key.slice(0, key.length - id.length);
     piece.u8(Item.attachment).shortText(handle).text(id).bytes(data);

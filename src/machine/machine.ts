@@ -2,7 +2,8 @@
 
 import type { Metric } from "../platform/codec/prometheus.ts";
 import type { Limits } from "../platform/limits.ts";
-import { decodeBytesCall } from "../transport/protocol/target.ts";
+import { KEY_VALUE_STORE, type Principal, type Scope, scopeOf } from "../platform/security/rights.ts";
+import { decodeBytesCall, type Target } from "../transport/protocol/target.ts";
 import type { Quota, Room } from "./quota.ts";
 
 /**
@@ -61,13 +62,19 @@ export interface StateMachine {
    * @throws ConclaveError if the command is rejected, for example `TOO_LARGE`
    */
   checkCommand?(command: Uint8Array, limits: Limits): void;
+  /**
+   * Returns what a command or query touches, for callers with limited keys. Default: all of the machine.
+   *
+   * @internal
+   */
+  scopesOf?(target: Target): Iterable<Scope>;
   /** Answers a query without changing the state. */
-  query(query: Uint8Array, time?: QueryTime): Uint8Array;
+  query(query: Uint8Array, time?: QueryTime, sender?: Sender): Uint8Array;
   /**
    * Answers a query that may have to wait for a change, such as that of a watch. Returns null to wait: the query is
    * then repeated after further entries were applied. Without this method, such queries fail with `BAD_MESSAGE`.
    */
-  poll?(query: Uint8Array): Uint8Array | null;
+  poll?(query: Uint8Array, sender?: Sender): Uint8Array | null;
   /**
    * Returns the topic that a query to `poll` waits for. The query is then repeated only when `onChange` reports that
    * topic. With null, the default, it is repeated after every entry.
@@ -131,8 +138,19 @@ export interface QueryTime {
   readonly nowMs: number;
 }
 
+/** The sender of a command or query, as the node has verified it. */
+export interface Sender {
+  /**
+   * The subject of the sender's key; for a limited key without one, its id. Null for other keys, and for the commands of
+   * timers and leases.
+   */
+  readonly caller: string | null;
+  /** @internal See `Principal.account`. */
+  readonly account: Principal["account"];
+}
+
 /** Passed to `apply` with each command. It is the same on every replica. */
-export interface ApplyContext {
+export interface ApplyContext extends Sender {
   /** The index of the command's log entry. */
   readonly index: number;
   /** The position of the command in its entry, from 0 on. */
@@ -214,6 +232,14 @@ export interface SupportedMachine {
   /** The version that is active in the cluster, or null before the first activation. */
   readonly active: number | null;
 }
+
+/** Returns the scope of a call that its machine has not declared: it may read or change all of that. */
+export const undeclaredScope = ({ type, machine }: Target): Scope =>
+  scopeOf(
+    machine || KEY_VALUE_STORE,
+    { verb: type === "command" || type === "bytes" ? "write" : "read", touches: "everything" },
+    "",
+  );
 
 /**
  * Returns the part of a call that the machine reads. @throws RangeError, TypeError if the call is for another machine

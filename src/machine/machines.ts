@@ -8,7 +8,7 @@ import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import type { Metric } from "../platform/codec/prometheus.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
-import { KEY_VALUE_STORE } from "../platform/security/rights.ts";
+import { KEY_VALUE_STORE, type Scope, scopeOf, WHOLE_CLUSTER } from "../platform/security/rights.ts";
 import { type CallRejection, encodeCallResult, encodeInactive, inactive } from "../transport/protocol/machine-calls.ts";
 import {
   isForRootMachine,
@@ -24,11 +24,14 @@ import {
   callFor,
   type MachineVersion,
   type QueryTime,
+  type Sender,
   type StateMachine,
   type SupportedMachine,
+  undeclaredScope,
 } from "./machine.ts";
 import type { Room } from "./quota.ts";
 import { closeSourcesAfter, takeFirstPiece } from "./snapshot-iterator.ts";
+import { scopesOfCall } from "./typed/access.ts";
 import type { AnyMachine } from "./typed/definition.ts";
 import { type SnapshotLoader, TypedMachine, type TypedMachineOptions } from "./typed/typed-machine.ts";
 
@@ -42,7 +45,7 @@ const Piece = { names: 1, named: 2, root: 3 } as const;
 export interface NamedMachine extends StateMachine {
   readonly version: number;
   readonly bytes: number;
-  poll(query: Uint8Array): Uint8Array | null;
+  poll(query: Uint8Array, sender?: Sender): Uint8Array | null;
   topicOf(query: Uint8Array): string | null;
   skipNumbers(lastUsed: number): void;
   loadSnapshot(): SnapshotLoader;
@@ -71,7 +74,7 @@ export class Machines implements StateMachine {
   /** See `skipNumbers`. A machine that is activated later may have been active in the entries that were lost. */
   #lastUsed = 0;
   /** By machine, so that commands need no closures of their own. */
-  readonly #scopes = new Map<string, Scope>();
+  readonly #namespaces = new Map<string, Namespace>();
   #listener: ChangeListener = () => {};
 
   /**
@@ -118,22 +121,31 @@ export class Machines implements StateMachine {
     else this.#active.get(machineNameOf(command))?.checkCommand?.(command, limits);
   }
 
-  query(query: Uint8Array, time?: QueryTime): Uint8Array {
+  scopesOf(target: Target): Iterable<Scope> {
+    const { type, machine: name } = target;
+    if (type === "interface") return [name === "" ? WHOLE_CLUSTER : scopeOf(name, { verb: [], touches: "any" }, "")];
+    const active = name === "" ? this.#root : this.#active.get(name);
+    const newest = this.#definitions.get(name);
+    if (newest === undefined) return active?.scopesOf?.(target) ?? [undeclaredScope(target)];
+    return scopesOfCall(newest, active instanceof TypedMachine ? active.version : 0, target);
+  }
+
+  query(query: Uint8Array, time?: QueryTime, sender?: Sender): Uint8Array {
     if (isForRootMachine(query)) {
-      return isInterfaceQuery(query) ? this.#describeAll() : this.#root.query(callFor(this.#root, query), time);
+      return isInterfaceQuery(query) ? this.#describeAll() : this.#root.query(callFor(this.#root, query), time, sender);
     }
     const { type, machine: name } = targetIn(query);
-    return this.#active.get(name)?.query(query, time) ?? encodeInactive(type, notActive(name));
+    return this.#active.get(name)?.query(query, time, sender) ?? encodeInactive(type, notActive(name));
   }
 
   /** @throws ConclaveError `BAD_MESSAGE` if the query is for the root machine, and that has no method `poll` */
-  poll(query: Uint8Array): Uint8Array | null {
+  poll(query: Uint8Array, sender?: Sender): Uint8Array | null {
     const { type, machine: name } = targetIn(query);
     if (name !== "") {
       const machine = this.#active.get(name);
-      return machine === undefined ? encodeInactive(type, notActive(name)) : machine.poll(query);
+      return machine === undefined ? encodeInactive(type, notActive(name)) : machine.poll(query, sender);
     }
-    if (this.#root.poll !== undefined) return this.#root.poll(callFor(this.#root, query));
+    if (this.#root.poll !== undefined) return this.#root.poll(callFor(this.#root, query), sender);
     throw new ConclaveError("BAD_MESSAGE", "This state machine does not support queries that wait for changes.");
   }
 
@@ -165,7 +177,7 @@ export class Machines implements StateMachine {
     await this.#root.restore(rootPieces(pieces, reader));
     this.#active = reader.finish();
     this.#lastUsed = reader.lastUsed;
-    this.#scopes.clear(); // They would keep the replaced timers in memory.
+    this.#namespaces.clear(); // They would keep the replaced timers in memory.
   }
 
   skipNumbers(lastUsed: number): void {
@@ -219,13 +231,14 @@ export class Machines implements StateMachine {
   }
 
   #contextFor(name: string, context: ApplyContext): ApplyContext {
-    let scope = this.#scopes.get(name);
-    if (scope?.outer.timers !== context.timers || scope.outer.attachments !== context.attachments) {
-      scope = scopeOf(name, context);
-      this.#scopes.set(name, scope);
+    let own = this.#namespaces.get(name);
+    if (own?.outer.timers !== context.timers || own.outer.attachments !== context.attachments) {
+      own = namespaceOf(name, context);
+      this.#namespaces.set(name, own);
     }
-    const { index, position, timeMs, elapsedMs, quota } = context;
-    return { index, position, timeMs, elapsedMs, timers: scope.timers, attachments: scope.attachments, quota };
+    const { index, position, timeMs, elapsedMs, caller, account, quota } = context;
+    const { timers, attachments } = own;
+    return { index, position, timeMs, elapsedMs, caller, account, timers, attachments, quota };
   }
 
   #describeAll(): Uint8Array {
@@ -270,12 +283,12 @@ const notActive = (name: string): CallRejection =>
   inactive(name, `Machine "${name}" is not active yet: each member of the cluster has to run a program that has it.`);
 
 /** The timers and attachments of one machine: their ids start with its name, which may be empty. */
-interface Scope extends Pick<ApplyContext, "timers" | "attachments"> {
+interface Namespace extends Pick<ApplyContext, "timers" | "attachments"> {
   /** The context whose timers and attachments they pass their calls to. */
   readonly outer: ApplyContext;
 }
 
-const scopeOf = (name: string, outer: ApplyContext): Scope => ({
+const namespaceOf = (name: string, outer: ApplyContext): Namespace => ({
   outer,
   timers: {
     set: (id, delayMs, options) => outer.timers.set(name + COLON + id, delayMs, options),

@@ -5,11 +5,13 @@
  * One rule divides it, the dynamic threshold of shared buffers (Choudhury and Hahne, 1998): a part may grow to a
  * multiple of the room that is still free. A name that floods, such as one queue, is stopped at four fifths of what the
  * others leave. The others can still grow, and nothing has to be set aside for names that do not exist yet.
+ * The holders of limited keys have shares of their own, too: `holdings.ts`.
  */
 
 import type { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
-import type { QuotaOwner } from "../transport/protocol/entry.ts";
+import { ACCOUNTS, type QuotaOwner } from "../transport/protocol/entry.ts";
 import type { DeferredChanges, DeferredSizes } from "./deferred-sizes.ts";
+import type { Holdings } from "./holdings.ts";
 
 /** The memory that all replicas may use for their state. */
 export interface Quota {
@@ -40,6 +42,8 @@ export interface Quota {
   admit(growth: number, ownBytes: number): void;
   /** @internal */
   admit(growth: number, ownBytes: number, claim: Claim): void;
+  /** @internal See `Holdings.record`. */
+  record: Holdings["record"];
 }
 
 /** The owner of the data that is about to grow. */
@@ -48,6 +52,10 @@ export interface Claim {
   readonly machine: string;
   /** Returns the name that grows, such as that of a queue, with its size before. Default: the whole machine. */
   readonly share?: () => Share | null;
+  /** The account for which the growth counts. */
+  readonly account?: string | null;
+  /** The data is evicted if there is no room, so only the share of the account limits it. */
+  readonly isCache?: boolean;
   /** Lets the command pass without room, within the reserve of the machine. See `CommandContext.useReserve`. */
   readonly usesReserve?: boolean;
   /** The timers and attachments that the command changes, if its growth does not include them. */
@@ -89,6 +97,10 @@ const RESERVE_SHARE = 1 / 32;
 const HISTORY_SHARE = 1 / 8;
 /** The share for sessions, and again for their results, and for leases. Clients need them also if nothing is free. */
 export const CLIENTS_SHARE = 1 / 8;
+/** The limit that `Shares` divides among accounts, of what the others leave. Together they then get half of that. */
+const ACCOUNTS_SHARE = 2 / 3;
+/** An account can exceed its share by this much with commands that use the reserve. */
+const ACCOUNT_RESERVE_BYTES = 64 * 1024;
 /** Nodes warn from this share of the quota on. The rule above rejects nothing up to four fifths. */
 export const WARNING_SHARE = 0.7;
 
@@ -101,6 +113,7 @@ export const UNLIMITED: Quota = {
   bytes: Number.POSITIVE_INFINITY,
   room: { historyBytes: Number.POSITIVE_INFINITY, cacheBytes: Number.POSITIVE_INFINITY },
   admit: () => {},
+  record: () => {},
 };
 
 /** How much of its reserve a machine has used. Whatever it deletes afterwards refills the reserve. */
@@ -127,6 +140,7 @@ export interface Usage {
   usedBytes(): number;
   timers(): DeferredSizes;
   attachments(): DeferredSizes;
+  holdings(): Holdings;
 }
 
 export class ReplicaQuota implements Quota {
@@ -163,12 +177,12 @@ export class ReplicaQuota implements Quota {
   get forTimer(): Quota {
     const admit = (growth: number, ownBytes: number, claim: Claim = ROOT): void =>
       this.admit(growth, ownBytes, { ...claim, usesReserve: true });
-    return { bytes: this.#bytes, room: this.room, admit };
+    return { bytes: this.#bytes, room: this.room, admit, record: this.record };
   }
 
   /** The quota for the command of a lease that has ended, which is never rejected. */
   get forAttachment(): Quota {
-    return { ...UNLIMITED, bytes: this.#bytes, room: this.room };
+    return { ...UNLIMITED, bytes: this.#bytes, room: this.room, record: this.record };
   }
 
   /** All caches together are treated like one name, which evicts instead of being rejected. */
@@ -180,24 +194,41 @@ export class ReplicaQuota implements Quota {
     };
   }
 
+  readonly record: Quota["record"] = (machine, key, account, growth) =>
+    this.#usage.holdings().record(machine, key, account, growth);
+
   /** @throws OverQuota */
   admit(growth: number, ownBytes: number, claim: Claim = ROOT): void {
-    const { machine, share, usesReserve } = claim;
+    const { machine, share, account = null, usesReserve = false } = claim;
     const timers = this.#usage.timers();
     const attachments = this.#usage.attachments();
     const bytes = growth + timers.growthOf(machine, claim.timers) + attachments.growthOf(machine, claim.attachments);
     if (bytes <= 0) return;
+    if (account !== null && !this.#hasRoom(account, bytes, usesReserve)) {
+      throw new OverQuota({ machine: ACCOUNTS, name: account });
+    }
+    if (claim.isCache === true) return;
     const machineBytes = ownBytes + timers.bytesOf(machine) + attachments.bytesOf(machine);
     const rejectedName = this.#findNameWithoutRoom(bytes, machineBytes, share);
     const reserve = this.#usedReserves.get(machine);
     if (rejectedName === null && reserve === undefined) return;
     const deletedBytes = Math.max(0, (reserve?.machineBytes ?? 0) - machineBytes);
     const usedBytes = Math.max(0, (reserve?.bytes ?? 0) - deletedBytes) + (rejectedName === null ? 0 : bytes);
-    if (rejectedName !== null && (usesReserve !== true || usedBytes > this.#bytes * RESERVE_SHARE)) {
+    if (rejectedName !== null && (!usesReserve || usedBytes > this.#bytes * RESERVE_SHARE)) {
       throw new OverQuota({ machine, name: rejectedName });
     }
     if (usedBytes === 0) this.#usedReserves.delete(machine);
     else this.#usedReserves.set(machine, { bytes: usedBytes, machineBytes: machineBytes + bytes });
+  }
+
+  #hasRoom(account: string, bytes: number, usesReserve: boolean): boolean {
+    const { shares } = this.#usage.holdings();
+    const leftBytes = Math.min(this.#bytes, this.#bytes - this.#usage.usedBytes() + shares.total);
+    const roomBytes = shares.roomOf(account, leftBytes * ACCOUNTS_SHARE);
+    if (!usesReserve) return bytes <= roomBytes;
+    // Its share may have shrunk since it has filled it, and it still has to be able to delete.
+    const shareBytes = Math.max(0, roomBytes + shares.usedBy(account));
+    return bytes <= roomBytes + shareBytes + ACCOUNT_RESERVE_BYTES;
   }
 
   /** Returns the name that would take more than its share, or "" for the whole machine; null if there is room. */

@@ -7,6 +7,7 @@
  *     quota             the quota, once it is set
  *     deadlines         the time of the cluster, and its deadlines
  *     leases            the leases, and their attachments
+ *     holdings          the bytes of accounts, if there are any
  *     headEnd           number of the pieces before it
  *     machine           the pieces of `StateMachine.snapshot`
  *     end               number of these pieces, index
@@ -18,8 +19,9 @@ import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import { ConclaveError } from "../platform/errors.ts";
 import { emptyTree } from "../platform/runtime/tree.ts";
 import { PROTOCOL_VERSIONS } from "../transport/link/index.ts";
-import { type Outcome, readOutcome, writeOutcome } from "../transport/protocol/entry.ts";
+import { type Outcome, readOutcome, readPrincipal, writeOutcome, writePrincipal } from "../transport/protocol/entry.ts";
 import { Deadlines } from "./deadlines.ts";
+import { Holdings } from "./holdings.ts";
 import { Leases } from "./leases.ts";
 import { packPieces } from "./pieces.ts";
 import { NO_QUOTA, type QuotaState, readQuota, writeQuota } from "./quota.ts";
@@ -34,6 +36,7 @@ const Tag = {
   leases: 6,
   revokedKeys: 7,
   protocolVersion: 8,
+  holdings: 9,
   quota: 20,
 } as const;
 const Item = { session: 1, outcome: 2 } as const;
@@ -46,6 +49,7 @@ export interface ReplicaState {
   readonly protocolVersion: number;
   readonly deadlines: Iterable<Uint8Array>;
   readonly leases: Iterable<Uint8Array>;
+  readonly holdings: Iterable<Uint8Array>;
   readonly sessions: SessionTree;
   readonly revokedKeys: readonly string[];
   readonly quota: QuotaState;
@@ -54,6 +58,7 @@ export interface ReplicaState {
 
 export const deadlinePieces = (deadlines: Deadlines): Iterable<Uint8Array> => deadlines.snapshot(Tag.deadlines);
 export const leasePieces = (leases: Leases): Iterable<Uint8Array> => leases.snapshot(Tag.leases);
+export const holdingPieces = (holdings: Holdings): Iterable<Uint8Array> => holdings.snapshot(Tag.holdings);
 
 export function* snapshotPieces(index: number, state: ReplicaState): Generator<Uint8Array> {
   let count = 0;
@@ -84,6 +89,7 @@ function* headPieces(state: ReplicaState): Generator<Uint8Array> {
   if (Number.isFinite(quota.bytes)) yield writeQuota(new ByteWriter(64).u8(Tag.quota), quota).finish();
   yield* deadlines;
   yield* leases;
+  yield* state.holdings;
 }
 
 const tagged = (tag: number, bytes: Uint8Array): Uint8Array =>
@@ -92,8 +98,8 @@ const tagged = (tag: number, bytes: Uint8Array): Uint8Array =>
 /** Yields functions that write one item each, so that a session with many outcomes can be split between pieces. */
 function* itemsOf(sessions: SessionTree): Generator<(writer: ByteWriter) => void> {
   for (const [id, session] of sessions.entries()) {
-    const { secret, next, outcomes } = session;
-    yield (writer) => writer.u8(Item.session).u53(id).shortText(secret).u53(next);
+    const { secret, principal, next, outcomes } = session;
+    yield (writer) => writePrincipal(writer.u8(Item.session).u53(id).shortText(secret), principal).u53(next);
     let number = firstStoredNumber(session);
     for (const outcome of outcomes) {
       yield (writer) => writeOutcome(writer.u8(Item.outcome).u53(number++), outcome);
@@ -102,9 +108,10 @@ function* itemsOf(sessions: SessionTree): Generator<(writer: ByteWriter) => void
 }
 
 /** The parts of a snapshot before the pieces of the machine. */
-interface SnapshotHead extends Omit<ReplicaState, "deadlines" | "leases" | "machine"> {
+interface SnapshotHead extends Omit<ReplicaState, "deadlines" | "leases" | "holdings" | "machine"> {
   readonly deadlines: Deadlines;
   readonly leases: Leases;
+  readonly holdings: Holdings;
 }
 
 /** @throws RangeError if the pieces are not a snapshot; as `checkProtocolVersion` */
@@ -115,16 +122,18 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<Snaps
   const deadlines = new Deadlines();
   let quota = NO_QUOTA;
   const leases = new Leases(deadlines);
+  const holdings = new Holdings();
   for (let count = 0; ; count++) {
     const reader = await nextPiece(pieces);
     const tag = reader.u8();
     if (tag === Tag.headEnd) {
       checkCount("pieces before those of the machine", reader.u53(), count);
-      return { protocolVersion, deadlines, leases, sessions: sessions.finish(), revokedKeys, quota };
+      return { protocolVersion, deadlines, leases, holdings, sessions: sessions.finish(), revokedKeys, quota };
     }
     if (tag === Tag.sessions) sessions.read(reader);
     else if (tag === Tag.deadlines) deadlines.read(reader);
     else if (tag === Tag.leases) leases.read(reader);
+    else if (tag === Tag.holdings) holdings.read(reader);
     else if (tag === Tag.protocolVersion) protocolVersion = checkProtocolVersion(reader.u32());
     else if (tag === Tag.quota) quota = readQuota(reader);
     else if (tag === Tag.revokedKeys) while (reader.remaining > 0) revokedKeys.push(reader.text());
@@ -165,7 +174,7 @@ class SessionsReader {
       const number = reader.u53();
       if (item === Item.session) {
         this.#endSession();
-        this.#session = { ...newSession(0, reader.shortText()), next: reader.u53() };
+        this.#session = { ...newSession(0, reader.shortText(), readPrincipal(reader)), next: reader.u53() };
         this.#sessions.set(number, this.#session);
       } else if (item === Item.outcome && this.#session !== null) {
         const { outcomes } = this.#session;

@@ -9,7 +9,7 @@ import type { Metric } from "../platform/codec/prometheus.ts";
 import { ConclaveError, messageOf } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import { tracing } from "../platform/runtime/tracing.ts";
-import { emptyTree } from "../platform/runtime/tree.ts";
+import { type Principal, type Scope, UNRESTRICTED } from "../platform/security/rights.ts";
 import {
   type Applied,
   type CommandBatch,
@@ -20,39 +20,33 @@ import {
   timesOf,
 } from "../transport/protocol/entry.ts";
 import { callsAmong, decodeLeaseCommand, isLeaseCommand } from "../transport/protocol/leases.ts";
-import { describeCall } from "../transport/protocol/target.ts";
+import { describeCall, type Target } from "../transport/protocol/target.ts";
+import { ClientSessions } from "./client-sessions.ts";
 import { advanceTime, type ClusterTime } from "./cluster-time.ts";
 import { type Deadline, Deadlines } from "./deadlines.ts";
+import { Holdings } from "./holdings.ts";
 import { Leases } from "./leases.ts";
 import {
   type ApplyContext,
   type ChangeListener,
   callFor,
   type MachineVersion,
+  type Sender,
   type StateMachine,
   type SupportedMachine,
+  undeclaredScope,
 } from "./machine.ts";
 import { OverQuota, type Quota, ReplicaQuota } from "./quota.ts";
 import {
   checkProtocolVersion,
   deadlinePieces,
   FIRST_PROTOCOL_VERSION,
+  holdingPieces,
   leasePieces,
   readHead,
   readMachine,
   snapshotPieces,
 } from "./replica-snapshot.ts";
-import {
-  bytesOf,
-  dropBefore,
-  firstStoredNumber,
-  newSession,
-  SESSION_BYTES,
-  type Session,
-  type SessionTree,
-  storedShare,
-  storeOutcome,
-} from "./session.ts";
 import { closeSourcesAfter, takeFirstPiece } from "./snapshot-iterator.ts";
 
 /** The replicated state after the entry at `index`. */
@@ -80,17 +74,15 @@ export class Replica {
   readonly #machine: StateMachine;
   readonly #onFailure: OnMachineFailure;
   #protocolVersion = FIRST_PROTOCOL_VERSION;
-  #sessions: SessionTree = emptyTree();
-  /** The size of the stored results of all sessions. */
-  #storedBytes = 0;
+  #sessions = new ClientSessions();
+  #holdings = new Holdings();
   #revokedKeys: ReadonlySet<string> = new Set();
   readonly #quota = new ReplicaQuota({
     usedBytes: () => this.stateBytes,
     timers: () => this.#deadlines.sizes,
     attachments: () => this.#leases.sizes,
+    holdings: () => this.#holdings,
   });
-  /** The number of snapshots taken so far. */
-  #snapshotCount = 0;
   #appliedIndex = 0;
   /** The number of commands, timers and attachments that the machine has got from the last entry. */
   #position = 0;
@@ -166,8 +158,8 @@ export class Replica {
   /** The estimated memory of the state, without caches. */
   get stateBytes(): number {
     const { bytes = 0, cacheBytes = 0 } = this.#machine;
-    const sessionBytes = this.#sessions.size * SESSION_BYTES + this.#storedBytes;
-    return bytes - cacheBytes + sessionBytes + this.#deadlines.sizes.bytes + this.#leases.bytes;
+    const clientBytes = this.#sessions.bytes + this.#leases.bytes + this.#holdings.bytes;
+    return bytes - cacheBytes + clientBytes + this.#deadlines.sizes.bytes;
   }
 
   /** The limit of `stateBytes`. Infinity until a leader has set it. */
@@ -185,7 +177,12 @@ export class Replica {
   }
 
   hasSession(id: number): boolean {
-    return this.#sessions.has(id);
+    return this.#sessions.get(id) !== undefined;
+  }
+
+  /** Returns how many more sessions an account may open. */
+  sessionRoomOf(account: string | null, sessionsMax: number): number {
+    return this.#sessions.roomOf(account, sessionsMax);
   }
 
   /** False if the session has ended, or belongs to another client. One above the applied index may still be opened. */
@@ -223,14 +220,11 @@ export class Replica {
       case "commands":
         return this.#applyBatch(decoded);
       case "open-session":
-        this.#sessions.set(index, newSession(this.#snapshotCount, decoded.secret ?? ""));
+        this.#sessions.open(index, decoded.secret ?? "", decoded.principal ?? UNRESTRICTED);
         return { type: "session-opened", session: index };
       case "expire-sessions": {
         const idle = decoded.sessions.filter(({ id, next }) => this.#sessions.get(id)?.next === next);
-        for (const { id } of idle) {
-          this.#storedBytes -= this.#sessions.get(id)?.outcomeBytes ?? 0;
-          this.#sessions.delete(id);
-        }
+        for (const { id } of idle) this.#sessions.end(id);
         return { type: "sessions-expired", count: idle.length };
       }
       case "tick":
@@ -250,6 +244,8 @@ export class Replica {
         return { type: "quota-set", hasChanged: this.#quota.set(decoded) };
       case "revoke-key":
         this.#revokedKeys = new Set([...this.#revokedKeys, decoded.id]);
+        this.#sessions.endAllOf(decoded.id);
+        this.#leases.endAllOf(decoded.id, this.#fire);
         return { type: "key-revoked", id: decoded.id };
       case "compare":
         return { type: "comparing" };
@@ -263,15 +259,20 @@ export class Replica {
     for (const command of callsAmong(commandsIn(batch))) machine.checkCommand(callFor(machine, command), limits);
   }
 
+  /** See `StateMachine.scopesOf`. */
+  scopesOf(target: Target): Iterable<Scope> {
+    return this.#machine.scopesOf?.(target) ?? [undeclaredScope(target)];
+  }
+
   /** @param ageMs the time since the last applied entry */
-  query(query: Uint8Array, ageMs = 0): Uint8Array {
+  query(query: Uint8Array, ageMs = 0, sender?: Sender): Uint8Array {
     const { elapsedMs } = this.time;
-    return this.#machine.query(callFor(this.#machine, query), { elapsedMs, nowMs: elapsedMs + ageMs });
+    return this.#machine.query(callFor(this.#machine, query), { elapsedMs, nowMs: elapsedMs + ageMs }, sender);
   }
 
   /** Returns null if the query has to wait. @throws ConclaveError `BAD_MESSAGE` if the machine has no method `poll` */
-  poll(query: Uint8Array): Uint8Array | null {
-    if (this.#machine.poll !== undefined) return this.#machine.poll(callFor(this.#machine, query));
+  poll(query: Uint8Array, sender?: Sender): Uint8Array | null {
+    if (this.#machine.poll !== undefined) return this.#machine.poll(callFor(this.#machine, query), sender);
     throw new ConclaveError("BAD_MESSAGE", "This state machine does not support queries that wait for changes.");
   }
 
@@ -293,8 +294,7 @@ export class Replica {
     }
     this.#machine.skipNumbers?.(index);
     this.#leases.revokeAll(index, hasGracePeriod);
-    this.#sessions = emptyTree();
-    this.#storedBytes = 0;
+    this.#sessions = new ClientSessions();
     this.#appliedIndex = index;
   }
 
@@ -304,14 +304,14 @@ export class Replica {
    */
   snapshot(): ReplicaSnapshot {
     this.#checkNotRestoring();
-    this.#snapshotCount++;
     const index = this.#appliedIndex;
     const machine = takeFirstPiece(this.#machine.snapshot());
     const parts = {
       protocolVersion: this.#protocolVersion,
       deadlines: deadlinePieces(this.#deadlines),
       leases: leasePieces(this.#leases),
-      sessions: this.#sessions.clone(),
+      holdings: holdingPieces(this.#holdings),
+      sessions: this.#sessions.snapshot(),
       revokedKeys: [...this.#revokedKeys],
       quota: this.#quota.state,
       machine,
@@ -337,11 +337,11 @@ export class Replica {
     const iterator = pieces[Symbol.asyncIterator]();
     try {
       const head = await readHead(iterator);
-      const { protocolVersion, deadlines, leases, sessions, revokedKeys, quota } = head;
+      const { protocolVersion, deadlines, leases, holdings, sessions, revokedKeys, quota } = head;
       await this.#machine.restore(readMachine(iterator, index));
       this.#protocolVersion = protocolVersion;
-      this.#sessions = sessions;
-      this.#storedBytes = [...sessions.entries()].reduce((sum, [, { outcomeBytes }]) => sum + outcomeBytes, 0);
+      this.#sessions = new ClientSessions(sessions);
+      this.#holdings = holdings;
       this.#revokedKeys = new Set(revokedKeys);
       this.#quota.state = quota;
       this.#appliedIndex = index;
@@ -370,43 +370,20 @@ export class Replica {
   }
 
   #applyBatch(batch: CommandBatch): Applied {
-    const session = this.canUseSession(batch.session, batch.secret) ? this.#writableSession(batch.session) : undefined;
-    if (session === undefined) return { type: "session-unknown" };
-    this.#storedBytes -= session.outcomeBytes;
-    dropBefore(session, batch.floor);
-    const shareBytes = storedShare(this.#storedBytes + session.outcomeBytes, this.#quota.bytes);
-    let resultBytes = session.outcomeBytes;
-    let number = batch.first;
-    const outcomes: Outcome[] = [];
-    for (const [position, command] of batch.commands.entries()) {
-      let outcome = outcomeOf(session, number);
-      if (number === session.next && resultBytes < shareBytes) {
-        session.next++;
-        outcome = this.#applyCommand(command, batch.traceparents?.[position] ?? "");
-        resultBytes += bytesOf(outcome);
-        storeOutcome(session, bytesOf(outcome) > shareBytes ? { type: "forgotten" } : outcome);
-      }
-      outcomes.push(outcome);
-      number++;
-    }
-    this.#storedBytes += session.outcomeBytes;
-    return { type: "outcomes", outcomes };
+    const { commands, traceparents, principal = UNRESTRICTED } = batch;
+    const apply = (position: number): Outcome =>
+      this.#applyCommand(commands[position] as Uint8Array, traceparents?.[position] ?? "", principal);
+    const isOwn = this.canUseSession(batch.session, batch.secret);
+    const outcomes = isOwn ? this.#sessions.applyBatch(batch, this.#quota.bytes, apply) : null;
+    return outcomes === null ? { type: "session-unknown" } : { type: "outcomes", outcomes };
   }
 
-  /** Returns the session, after copying it if a snapshot may share it. */
-  #writableSession(id: number): Session | undefined {
-    const session = this.#sessions.get(id);
-    if (session === undefined || session.snapshotCount === this.#snapshotCount) return session;
-    const copy = { ...session, outcomes: [...session.outcomes], snapshotCount: this.#snapshotCount };
-    this.#sessions.set(id, copy);
-    return copy;
-  }
-
-  #nextContext(quota: Quota = this.#quota): ApplyContext {
+  #nextContext(quota: Quota = this.#quota, { caller, account }: Sender = UNRESTRICTED): ApplyContext {
     const { time, timers } = this.#deadlines;
     const { timeMs, elapsedMs } = time;
     const { attachments } = this.#leases;
-    return { index: this.#appliedIndex, position: this.#position++, timeMs, elapsedMs, timers, attachments, quota };
+    const [index, position] = [this.#appliedIndex, this.#position++];
+    return { index, position, timeMs, elapsedMs, caller, account, timers, attachments, quota };
   }
 
   /** Unlike an attachment, a timer can set itself again, and so grow without end. */
@@ -425,13 +402,14 @@ export class Replica {
     return true;
   };
 
-  #applyCommand(command: Uint8Array, traceparent: string): Outcome {
+  #applyCommand(command: Uint8Array, traceparent: string, principal: Principal): Outcome {
     try {
-      if (!isLeaseCommand(command)) return { type: "applied", result: this.#trace(command, traceparent) };
+      if (!isLeaseCommand(command)) return { type: "applied", result: this.#trace(command, traceparent, principal) };
       const result = this.#leases.apply(
         decodeLeaseCommand(command),
-        (call) => this.#trace(call, traceparent),
+        (call) => this.#trace(call, traceparent, principal),
         this.#fire,
+        principal,
       );
       return { type: "applied", result };
     } catch (error) {
@@ -441,24 +419,18 @@ export class Replica {
     }
   }
 
-  #trace(command: Uint8Array, traceparent: string): Uint8Array {
+  #trace(command: Uint8Array, traceparent: string, sender: Sender): Uint8Array {
     const tracer = this.#tracer;
     const index = this.#appliedIndex;
     const isTraced = traceparent !== "" && tracer !== null && index > tracer.afterIndex;
-    if (!isTraced || !tracing.apply.hasSubscribers) return this.#run(command);
+    if (!isTraced || !tracing.apply.hasSubscribers) return this.#run(command, sender);
     const trace = { ...describeCall(command), node: tracer.node, index, traceparent };
-    return tracing.apply.traceSync(trace, () => this.#run(command));
+    return tracing.apply.traceSync(trace, () => this.#run(command, sender));
   }
 
-  #run(command: Uint8Array): Uint8Array {
-    const result = this.#machine.apply(callFor(this.#machine, command), this.#nextContext());
+  #run(command: Uint8Array, sender: Sender): Uint8Array {
+    const result = this.#machine.apply(callFor(this.#machine, command), this.#nextContext(this.#quota, sender));
     if (!(result instanceof Uint8Array)) throw new TypeError("the machine's result is not a Uint8Array");
     return result;
   }
-}
-
-/** Returns the outcome of a command, which may have been applied earlier. */
-function outcomeOf(session: Session, number: number): Outcome {
-  if (number >= session.next) return { type: "gap" };
-  return session.outcomes[number - firstStoredNumber(session)] ?? { type: "forgotten" };
 }

@@ -1,6 +1,7 @@
 /** The session of one client: it makes a retried command take effect only once (thesis, 6.3). */
 
 import type { Tree } from "../platform/runtime/tree.ts";
+import type { Principal } from "../platform/security/rights.ts";
 import type { Outcome } from "../transport/protocol/entry.ts";
 import { CLIENTS_SHARE, countMaxOf } from "./quota.ts";
 import { BINARY_BYTES, sizeOfText } from "./size.ts";
@@ -8,6 +9,8 @@ import { BINARY_BYTES, sizeOfText } from "./size.ts";
 export interface Session {
   /** Proves that a command comes from the client that opened the session. */
   readonly secret: string;
+  /** The client that has opened it. */
+  readonly principal: Principal;
   /** The number of the next command to apply. */
   next: number;
   /** The outcomes of the last commands before `next`, as far back as the client may still retry them. */
@@ -27,8 +30,9 @@ export type SessionTree = Tree<number, Session>;
 /** The number of the first command whose outcome is stored. */
 export const firstStoredNumber = ({ next, outcomes }: Session): number => next - outcomes.length;
 
-export const newSession = (snapshotCount: number, secret: string): Session => ({
+export const newSession = (snapshotCount: number, secret: string, principal: Principal): Session => ({
   secret,
+  principal,
   next: 1,
   outcomes: [],
   outcomeBytes: 0,
@@ -45,6 +49,8 @@ export const sessionsMaxOf = (quotaBytes: number): number => countMaxOf(quotaByt
 const STORED_BYTES_MAX = 64 * 1024 * 1024;
 const SHARE_BYTES_MAX = 4 * 1024 * 1024;
 const SHARE_BYTES_MIN = 32 * 1024;
+/** An account has many sessions. */
+const ACCOUNT_SHARE_BYTES_MIN = 1024;
 
 /**
  * Returns how many bytes of results one session may store. If it has more, no further commands are applied until the client
@@ -52,11 +58,17 @@ const SHARE_BYTES_MIN = 32 * 1024;
  * sent, but not stored.
  *
  * @param storedBytes the size of the stored results of all sessions
+ * @param getRoom returns how much of a limit the other sessions of its account leave
  */
-export function storedShare(storedBytes: number, quotaBytes: number): number {
-  const freeBytes = Math.min(STORED_BYTES_MAX, quotaBytes * CLIENTS_SHARE) - storedBytes;
-  return Math.max(SHARE_BYTES_MIN, Math.min(SHARE_BYTES_MAX, freeBytes / 4));
+export function storedShare(storedBytes: number, quotaBytes: number, getRoom: (limit: number) => number): number {
+  const limit = Math.min(STORED_BYTES_MAX, quotaBytes * CLIENTS_SHARE);
+  const share = Math.max(SHARE_BYTES_MIN, Math.min(SHARE_BYTES_MAX, (limit - storedBytes) / 4));
+  return Math.min(share, Math.max(ACCOUNT_SHARE_BYTES_MIN, getRoom(limit)));
 }
+
+/** Returns the memory that a session or a lease needs for its client. */
+export const sizeOfPrincipal = ({ caller, keyIds }: Principal): number =>
+  keyIds.reduce((sum, id) => sum + sizeOfText(id), caller === null ? 0 : sizeOfText(caller));
 
 /** Stores the outcome of the next command, in case the client retries it. */
 export function storeOutcome(session: Session, outcome: Outcome): void {

@@ -12,6 +12,8 @@ export interface AppliedEntry {
   readonly entry: Entry;
   /** Null if the entry is not a command. */
   readonly applied: Applied | null;
+  /** How long it took. */
+  readonly workMs: number;
 }
 
 type ApplierContext = Pick<NodeContext, "clock" | "raft" | "replica" | "readLog" | "wake">;
@@ -68,7 +70,9 @@ export class Applier {
       if (entries.length === 0) throw new RangeError(`entry ${this.appliedIndex + 1} is committed and not in the log`);
       for (const entry of entries) {
         const payload = entry.kind === EntryKind.command ? entry.payload : null;
-        yield { entry, applied: replica.apply(entry.index, payload, entry.term) };
+        const startMs = clock.nowMs();
+        const applied = replica.apply(entry.index, payload, entry.term);
+        yield { entry, applied, workMs: clock.nowMs() - startMs };
         if (clock.nowMs() < endMs) continue;
         if (!this.isCurrent) wake();
         return;

@@ -20,7 +20,7 @@ import {
   step,
 } from "../raft/index.ts";
 import { CloseCode, type Hello, type LinkRejection } from "../transport/link/index.ts";
-import type { ActorContext, Behaviour } from "../transport/mailbox/index.ts";
+import { type ActorContext, type Behaviour, reasonFor } from "../transport/mailbox/index.ts";
 import type { NodeAnswer, NodeMessage, NodeStatus } from "../transport/protocol/node.ts";
 import type { AppliedEntry } from "./applier.ts";
 import type { NodeContext, NodeResources } from "./context.ts";
@@ -314,9 +314,9 @@ export class NodeActor {
     for (const entry of this.#parts.applier.run()) this.#handleApplied(entry);
   }
 
-  #handleApplied({ entry, applied }: AppliedEntry): void {
+  #handleApplied({ entry, applied, workMs }: AppliedEntry): void {
     const { proposals, stateCheck, machineActivation } = this.#parts;
-    proposals.handleApplied(entry, applied);
+    proposals.handleApplied(entry, applied, workMs);
     this.#parts.quota.handleApplied(applied);
     if (applied?.type === "quota-set") this.#maintenance.request();
     stateCheck.handleApplied(entry, applied?.type === "comparing");
@@ -386,11 +386,12 @@ export class NodeActor {
   /** After a failure the process may continue to run. Callers learn why this node does not answer. */
   #rejectAll(batch: readonly NodeDelivery[]): void {
     if (this.#failure === null) return;
-    const reason = `${this.#context.raft.config.id} has stopped: ${this.#failure.message}`;
+    const stopped = `${this.#context.raft.config.id} has stopped`;
     for (const delivery of batch) {
       if (delivery.type !== "message") continue;
-      if (delivery.message.type === "status") delivery.answer?.ok({ type: "status", status: this.status() });
-      else delivery.answer?.fail(new ConclaveError("UNREACHABLE", reason));
+      const { message, sender, answer } = delivery;
+      if (message.type === "status") answer?.ok({ type: "status", status: this.status() });
+      else answer?.fail(new ConclaveError("UNREACHABLE", `${stopped}: ${reasonFor(sender.peer, this.#failure)}`));
     }
   }
 }

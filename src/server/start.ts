@@ -18,7 +18,7 @@ import {
 import { CloseCode } from "../transport/link/index.ts";
 import { ActorSystem, harmless, normalUrl } from "../transport/mailbox/index.ts";
 import { createClusterId } from "../transport/protocol/cluster-id.ts";
-import { NODE_ACTOR, type NodeStatus, nodeProtocol } from "../transport/protocol/node.ts";
+import { NODE_ACTOR, type NodeStatus, nodeProtocolWith } from "../transport/protocol/node.ts";
 import { TOPICS_ACTOR, topicsProtocol } from "../transport/protocol/topics.ts";
 import { isFounder, type NodeSystem } from "./context.ts";
 import type { NodeEvent } from "./events.ts";
@@ -345,7 +345,8 @@ async function startActor(
     rejectKeys: (ids: ReadonlySet<string>) => system.rejectKeys(ids),
   };
   system.rejectKeys(new Set([...replica.revokedKeys, ...recovery.revokedKeys]));
-  system.spawn(NODE_ACTOR, nodeProtocol, (context) => {
+  const protocol = nodeProtocolWith((target) => replica.scopesOf(target));
+  system.spawn(NODE_ACTOR, protocol, (context) => {
     holder.node = new NodeActor(context, resources, onFatal);
     return holder.node.behaviour;
   });

@@ -120,6 +120,8 @@ export class TestMachine<C extends Functions, Q extends Functions> {
       clear: (id) => void this.#timers.delete(id),
     };
     return {
+      caller: null,
+      account: null,
       index: ++this.#index,
       position: 0,
       timeMs: this.timeMs,

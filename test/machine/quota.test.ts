@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { DeferredSizes } from "../../src/machine/deferred-sizes.ts";
+import { Holdings } from "../../src/machine/holdings.ts";
 import { OverQuota, ReplicaQuota, readQuota, writeQuota } from "../../src/machine/quota.ts";
 import { ByteReader, ByteWriter } from "../../src/platform/codec/bytes.ts";
 import { suite } from "../support/suite.ts";
@@ -14,8 +15,14 @@ const NONE = new DeferredSizes(() => undefined);
 
 /** A state that consists of the sizes of its names, such as "queues/mail". */
 class Fixture {
+  readonly holdings = new Holdings();
   readonly sizes = new Map<string, number>();
-  readonly quota = new ReplicaQuota({ usedBytes: () => this.#sum(""), timers: () => NONE, attachments: () => NONE });
+  readonly quota = new ReplicaQuota({
+    usedBytes: () => this.#sum(""),
+    timers: () => NONE,
+    attachments: () => NONE,
+    holdings: () => this.holdings,
+  });
 
   constructor() {
     this.quota.set({ bytes: QUOTA_BYTES, canRaise: true });

@@ -200,6 +200,7 @@ export function createPeer(name: string, options: PeerOptions = {}): TestPeer {
     hello: helloOf(name, { process, incarnation, url }),
     url,
     identity: UNRESTRICTED,
+    account: null,
     remoteAddress: null,
     bufferedBytes: 0,
     send: () => true,

@@ -32,7 +32,8 @@ import { Kind } from "./systems.ts";
 import { choosePorts, virtualHost } from "./virtual-time.ts";
 
 export const KEY = createKey();
-export const keyFor = (grant: Grant): string => deriveKey(parseKey(KEY), grant);
+/** Returns a key for a program: without `allow`, it is not limited. */
+export const keyFor = (grant: Grant): string => deriveKey(parseKey(KEY), { allow: "all", ...grant });
 
 export interface KeyedCluster {
   /** The data directories of all nodes are in it. */

@@ -135,6 +135,7 @@ const UNSUPPORTED: { readonly [_ in Exclude<keyof Client, keyof EtcdClient>]: st
   barrier: "barriers",
   actor: "actors",
   actors: "actors",
+  messenger: "actors",
   publish: "messages that are not stored",
   subscribe: "messages that are not stored",
   presence: "members of topics",

@@ -8,7 +8,7 @@
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
-import { decodeState, decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
+import { decodeState, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment, Timer } from "../../platform/runtime/environment.ts";
@@ -16,7 +16,8 @@ import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { translateRejection } from "../shared/rejections.ts";
 import { CallContext, type CallEffects, encode } from "./call-context.ts";
-import { Caller } from "./caller.ts";
+import { CallingMethod } from "./calling-method.ts";
+import { checkCall } from "./check-call.ts";
 import type { Actor, ActorClient, AnyActor } from "./definition.ts";
 import type { actors } from "./machine.ts";
 import { type ActorAnswer, type ActorCall, type AwakeActorStatus, attemptOf, failed, idOf, MOVED } from "./messages.ts";
@@ -36,7 +37,12 @@ export interface AwakeActorOptions {
   /** Sends an encoded message to the subscribers. */
   broadcast(message: Uint8Array): void;
   /** Returns another actor for a method of this one. */
-  getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions, caller: Caller): ActorClient<M>;
+  getActor<State, M>(
+    definition: Actor<State, M>,
+    id: string,
+    options: CallOptions,
+    from: CallingMethod,
+  ): ActorClient<M>;
   /** The actor has stopped: it was idle, or is lost. */
   onStopped(): void;
 }
@@ -61,6 +67,8 @@ const RESULT_BYTES_MAX = 256 * 1024;
 /** While more bytes of results wait for a save, the actor handles no other calls. */
 const UNSAVED_BYTES_MAX = 256 * 1024;
 const WAITING_MAX = 10_000;
+/** The text of an error may quote the arguments. A status has those of many actors. */
+const ERROR_LENGTH_MAX = 1_000;
 const IDLE_AFTER_MS = 60_000;
 const IDLE_CHECK_MS_MIN = 10;
 /** A scheduled call that fails is repeated after 1 s. The delay doubles each time, up to an hour. */
@@ -81,6 +89,8 @@ export class AwakeActor {
   /** The state as it was saved last, for methods that interleave. */
   #savedBytes: Uint8Array = new Uint8Array();
   #hasChanged = false;
+  /** The account of the calls that are not saved yet. Each save has one, so that it fails only for its own share. */
+  #account: string | null = null;
   #isDestroyed = false;
   #pendingAnswers: PendingAnswer[] = [];
   #unsavedBytes = 0;
@@ -231,7 +241,14 @@ export class AwakeActor {
       this.stop();
       return;
     }
-    for (let next = this.#waiting.shift(); next !== undefined; next = this.#waiting.shift()) {
+    for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
+      const account = "call" in next ? next.call.account : null;
+      if (account !== this.#account && this.#saving !== null) {
+        await this.#saving;
+        continue;
+      }
+      this.#account = account;
+      this.#waiting.shift();
       const { resolve } = next;
       if ("due" in next) await this.#runDue(next.due, resolve);
       else if (clock.nowMs() < next.deadlineMs) await this.#run(next.call, next.deadlineMs, null, resolve);
@@ -250,13 +267,14 @@ export class AwakeActor {
     this.#calls++;
     this.#running = call;
     const context = this.#contextOf(
-      new Caller(call, deadlineMs, sent?.sinceMs ?? null, () => this.#getSignal()),
+      call,
+      new CallingMethod(call, deadlineMs, sent?.sinceMs ?? null, () => this.#getSignal()),
       this.#state,
       this.#timers.filter((other) => other !== timer),
     );
     let ended: PendingAnswer;
     try {
-      const { result, state: changed, effects } = await this.#callMethod(call, context);
+      const { result, state: changed, effects } = await this.#callMethod(call, context, timer !== null);
       if (this.#isLost) return resolve(MOVED);
       const state = effects.isDestroyed ? this.#options.definition.state() : changed;
       const bytes = this.#encodeState(state);
@@ -272,7 +290,7 @@ export class AwakeActor {
       ended = { call: sent, answer, broadcasts: effects.broadcasts, resolve };
     } catch (error) {
       if (this.#isLost) return resolve(MOVED);
-      this.#lastError = `${call.method}: ${messageOf(error)}`;
+      this.#lastError = `${call.method}: ${messageOf(error)}`.slice(0, ERROR_LENGTH_MAX).toWellFormed();
       this.#state = decodeState(this.#bytes) as object;
       if (timer !== null) this.#repeatLater(timer);
       ended = { call: sent, answer: failed(error, `${this.#options.name}.${call.method}`), broadcasts: [], resolve };
@@ -291,30 +309,36 @@ export class AwakeActor {
     });
   }
 
-  #contextOf(caller: Caller, state: object, timers: readonly ActorTimer[] | null): CallContext {
+  #contextOf(
+    { caller }: ActorCall,
+    from: CallingMethod,
+    state: object,
+    timers: readonly ActorTimer[] | null,
+  ): CallContext {
     const { id, token, definition, environment, getActor } = this.#options;
     return new CallContext({
       id,
+      caller,
       token,
       state,
       timers,
       methods: definition.methods,
-      getSignal: caller.getSignal,
+      getSignal: from.getSignal,
       createId: () => environment.random.id(),
-      getActor: (other, otherId, options) => getActor(other, otherId, options, caller),
+      getActor: (other, otherId, options) => getActor(other, otherId, options, from),
     });
   }
 
   async #callMethod(
-    { name, method, args, traceparent }: ActorCall,
+    call: ActorCall,
     context: CallContext,
+    isScheduled = false,
   ): Promise<{ readonly result: Uint8Array; readonly state: object; readonly effects: CallEffects }> {
-    const { name: type, methods } = this.#options.definition;
-    if (!Object.hasOwn(methods, method)) {
-      throw invalidArgument(`The type of actors "${type}" has no method "${method}".`);
-    }
-    const body = methods[method] as (context: unknown, ...args: readonly unknown[]) => unknown;
-    const run = async (): Promise<unknown> => body(context, ...(decodeUntrusted(args) as readonly unknown[]));
+    const { definition } = this.#options;
+    const { name, method, traceparent } = call;
+    const args = checkCall(definition, call, isScheduled);
+    const body = definition.methods[method] as (context: unknown, ...args: readonly unknown[]) => unknown;
+    const run = async (): Promise<unknown> => body(context, ...args);
     const trace: TraceContexts["conclave.actor"] = { phase: "run", name, method, traceparent };
     try {
       const value = await tracing.actor.trace(trace, () => trace.around?.(run) ?? run());
@@ -326,12 +350,12 @@ export class AwakeActor {
 
   /** Runs a method that can't change the state, beside others. */
   async #interleave(call: ActorCall): Promise<ActorAnswer> {
-    const caller = new Caller(call, this.#usedMs + call.timeoutMs, call.sinceMs, () => this.#getSignal());
+    const from = new CallingMethod(call, this.#usedMs + call.timeoutMs, call.sinceMs, () => this.#getSignal());
     this.#busy++;
     try {
       await this.#loading;
       const saved = this.#savedBytes;
-      const context = this.#contextOf(caller, decodeState(saved) as object, null);
+      const context = this.#contextOf(call, from, decodeState(saved) as object, null);
       const { result, state, effects } = await this.#callMethod(call, context);
       if (this.#isLost) return MOVED;
       if (!isSame(encodeValue(state), saved)) {
@@ -391,6 +415,7 @@ export class AwakeActor {
       saveId,
       actor,
       results,
+      account: this.#account,
       timeMs: environment.clock.timeMs(),
     };
     const backoff = new Backoff(environment);
@@ -424,7 +449,7 @@ export class AwakeActor {
     const { name, token, definition } = this.#options;
     // It may have run before, in a process that has crashed.
     const attempt = { lane: id, number: 0, attempt: 2, sinceMs: 0, timer: { name, id, failures } };
-    const call = { ...attempt, method, args, timeoutMs: 0, chain: [], traceparent: null };
+    const call = { ...attempt, method, args, timeoutMs: 0, chain: [], traceparent: null, caller: null, account: null };
     const deadlineMs = Number.POSITIVE_INFINITY;
     await this.#run({ ...call, name, version: definition.version ?? 1, token }, deadlineMs, timer, resolve);
   }

@@ -9,6 +9,7 @@ import type { ActorTimer } from "./state.ts";
 
 export interface CallContextOptions {
   readonly id: string;
+  readonly caller: string | null;
   readonly token: number;
   readonly state: object;
   /** Null if the method can't schedule calls. */
@@ -39,6 +40,7 @@ const TIME_MS_MAX = 8_640_000_000_000_000;
 /** Its methods are properties, so that programs can take them out of the object. */
 export class CallContext implements ActorContext<object> {
   readonly id: string;
+  readonly caller: string | null;
   readonly token: number;
   state: object;
   readonly #options: CallContextOptions;
@@ -51,6 +53,7 @@ export class CallContext implements ActorContext<object> {
   constructor(options: CallContextOptions) {
     this.#options = options;
     this.id = options.id;
+    this.caller = options.caller;
     this.token = options.token;
     this.state = options.state;
     this.#timers = options.timers ?? [];

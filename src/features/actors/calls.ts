@@ -13,7 +13,8 @@ import { onAbort } from "../../platform/runtime/abort.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
-import type { Caller } from "./caller.ts";
+import { ANSWERS } from "../../transport/protocol/topics.ts";
+import type { CallingMethod } from "./calling-method.ts";
 import type { ActorHost } from "./host.ts";
 import { Lanes } from "./lanes.ts";
 import type { actors } from "./machine.ts";
@@ -21,11 +22,10 @@ import {
   type ActorAnswer,
   type ActorCall,
   type AnswerMessage,
-  answerTopic,
   type CallMessage,
-  callTopic,
   type FailedCall,
   idOf,
+  isAnswerMessage,
   type Messenger,
   REPEAT_MS,
 } from "./messages.ts";
@@ -44,11 +44,11 @@ export interface ActorCallsOptions {
 
 interface Method extends Pick<ActorCall, "name" | "version" | "method"> {
   /** The method that makes the call; null if none does. */
-  readonly caller: Caller | null;
+  readonly from: CallingMethod | null;
 }
 
 /** The fields that all attempts of a call share. */
-type CallFields = Omit<ActorCall, "attempt" | "sinceMs" | "token" | "timeoutMs">;
+type CallFields = Omit<ActorCall, "caller" | "account" | "attempt" | "sinceMs" | "token" | "timeoutMs">;
 
 interface CallOwner {
   /** The error of a call that has not reached an actor before its deadline. */
@@ -72,8 +72,8 @@ class Call extends OpenCall<unknown> {
   repeatMs = Number.POSITIVE_INFINITY;
   /** Delays the attempts while the owner does not run the actor. Each owner and leader starts with a new one. */
   backoff: Backoff | null = null;
-  /** The topic on which no process has received the last attempt; otherwise null. */
-  deadTopic: string | null = null;
+  /** The host that has not received the last attempt; otherwise null. */
+  deadHost: string | null = null;
   /** The number of attempts that may have reached an actor. */
   sent = 0;
   /** Ends the publication of the last attempt, if that is still open. */
@@ -83,7 +83,7 @@ class Call extends OpenCall<unknown> {
     start: CallStart<unknown>,
     owner: CallOwner,
     fields: CallFields,
-    caller: Caller | null,
+    from: CallingMethod | null,
     signal: AbortSignal | undefined,
   ) {
     super(start);
@@ -91,9 +91,9 @@ class Call extends OpenCall<unknown> {
     this.fields = fields;
     this.#owner = owner;
     // If the calling method runs again, the cluster may know the result.
-    this.attempt = (caller?.attempt ?? 1) - 1;
-    this.sinceMs = caller?.sinceMs ?? null;
-    const ended = caller?.getSignal();
+    this.attempt = (from?.attempt ?? 1) - 1;
+    this.sinceMs = from?.sinceMs ?? null;
+    const ended = from?.getSignal();
     this.signals = [signal, ended].filter((one) => one !== undefined);
     this.#removeListener = ended && onAbort(ended, () => this.cancel(abortedError(ended)));
   }
@@ -133,12 +133,10 @@ export class ActorCalls implements CallOwner {
   readonly #open = new Map<string, Call>();
   readonly #alarm: Alarm;
   readonly #lanes: Lanes;
-  readonly #id: string;
-  /** The types of actors whose answers this client has subscribed to. */
-  readonly #subscribed = new Set<string>();
+  #isSubscribed = false;
   /** The requests that calls wait for, by their purpose. They are aborted when the last call has ended. */
   readonly #preparations = new Map<string, AbortController>();
-  /** For each topic without a receiver, the one call that is repeated soon. The others follow when it arrives. */
+  /** For each host that receives nothing, the one call that is repeated soon. The others follow when it arrives. */
   readonly #probes = new Map<string, Call>();
 
   constructor(options: ActorCallsOptions) {
@@ -146,7 +144,6 @@ export class ActorCalls implements CallOwner {
     this.#options = options;
     this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, callsMax: CALLS_MAX });
     this.#alarm = new Alarm(environment.clock, () => this.#repeatDue());
-    this.#id = environment.random.id();
     this.#lanes = new Lanes(environment, machine);
     placement.onChange(() => this.#ownersChanged());
   }
@@ -159,13 +156,13 @@ export class ActorCalls implements CallOwner {
   }
 
   async #call(
-    { name, version, method, caller, traceparent }: Method & Pick<ActorCall, "traceparent">,
+    { name, version, method, from, traceparent }: Method & Pick<ActorCall, "traceparent">,
     given: readonly unknown[],
     { timeoutMs: requestedMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
   ): Promise<unknown> {
     const nowMs = this.#options.environment.clock.nowMs();
-    const timeoutMs = Math.min(requestedMs, Math.max(0, (caller?.deadlineMs ?? Number.POSITIVE_INFINITY) - nowMs));
-    if (caller?.getSignal().aborted === true) throw abortedError(caller.getSignal());
+    const timeoutMs = Math.min(requestedMs, Math.max(0, (from?.deadlineMs ?? Number.POSITIVE_INFINITY) - nowMs));
+    if (from?.getSignal().aborted === true) throw abortedError(from.getSignal());
     if (!(timeoutMs >= 0 && timeoutMs <= TIMEOUT_MS_MAX)) {
       throw invalidArgument(
         `The timeout of a call to an actor must be from 0 to ${TIMEOUT_MS_MAX} ms, not ${timeoutMs}.`,
@@ -173,10 +170,10 @@ export class ActorCalls implements CallOwner {
     }
     const args = convertArgument(`${name}.${method}: `, () => encodeValue(given));
     const create = (start: CallStart<unknown>): Call => {
-      const { lane, number } = caller?.placeOf(name, method, args) ?? this.#lanes.take();
-      const timer = caller?.timer ?? null;
-      const fields = { lane, number, timer, name, version, method, args, chain: caller?.chain ?? [], traceparent };
-      const call = new Call(start, this, fields, caller, signal);
+      const { lane, number } = from?.placeOf(name, method, args) ?? this.#lanes.take();
+      const timer = from?.timer ?? null;
+      const fields = { lane, number, timer, name, version, method, args, chain: from?.chain ?? [], traceparent };
+      const call = new Call(start, this, fields, from, signal);
       this.#open.get(call.id)?.rejectAsUnknown("the method that has made the call runs again");
       this.#open.set(call.id, call);
       return call;
@@ -212,11 +209,10 @@ export class ActorCalls implements CallOwner {
   #send(call: Call): void {
     const { environment, placement, host } = this.#options;
     const { id, fields } = call;
-    const [type] = splitName(fields.name);
     const { owner, token } = placement.find(fields.name) ?? { owner: null, token: 0 };
     call.withdraw?.();
     call.token = null;
-    call.deadTopic = null;
+    call.deadHost = null;
     call.repeatMs = Number.POSITIVE_INFINITY;
     // After a pause the event of a signal is late, and another process may have made this call minutes ago.
     if (owner === null || call.signals.some(({ aborted }) => aborted) || call.hasEnded) return;
@@ -226,19 +222,21 @@ export class ActorCalls implements CallOwner {
       void this.#prepare("generation", call, (signal) => this.#lanes.readGeneration(fields.name, signal));
       return;
     }
-    if (!isLocal && !this.#subscribed.has(type)) {
-      void this.#prepare(`answers of ${type}`, call, (signal) => this.#subscribe(type, signal));
+    if (!isLocal && !this.#isSubscribed) {
+      void this.#prepare("answers", call, (signal) => this.#subscribe(signal));
       return;
     }
     const nowMs = environment.clock.nowMs();
     const attempt = ++call.attempt;
     call.token = token;
     this.#repeatAt(call, nowMs + REPEAT_MS * attempt);
-    const request = { ...fields, attempt, sinceMs: call.sinceMs, token, timeoutMs: call.deadlineMs - nowMs };
+    const { name, ...stated } = fields;
+    const message = { ...stated, attempt, sinceMs: call.sinceMs, token, timeoutMs: call.deadlineMs - nowMs };
     if (isLocal) {
       call.sent++;
+      const request = { ...message, name, caller: environment.security?.caller ?? null, account: null };
       void host.handle(request).then((answer) => this.#receive({ call: id, attempt, answer }));
-    } else void this.#publish(call, callTopic(type, owner), { ...request, replyTo: answerTopic(type, this.#id) });
+    } else void this.#sendToHost(call, owner, message);
   }
 
   /** Runs a request that calls wait for, and then sends them. A final error ends only the call that has started it. */
@@ -257,20 +255,22 @@ export class ActorCalls implements CallOwner {
     for (const waiting of [...this.#open.values()]) if (waiting.token === null) this.#send(waiting);
   }
 
-  /** Subscribes to the answers of all actors of a type. Once that is done, the signal has no effect. */
-  async #subscribe(type: string, signal: AbortSignal): Promise<void> {
-    const receive = (message: AnswerMessage): void => this.#receive(message);
+  /** Subscribes to the answers. Once that is done, the signal has no effect. */
+  async #subscribe(signal: AbortSignal): Promise<void> {
+    const receive = (message: unknown): void => {
+      if (isAnswerMessage(message)) this.#receive(message);
+    };
     const onGap = (): void => {
       for (const call of [...this.#open.values()]) if (call.token !== null) this.#restart(call);
     };
     const pending = new AbortController();
     const removeListener = onAbort(signal, () => pending.abort());
     const options = { onGap, signal: pending.signal };
-    await this.#options.messenger.subscribe(answerTopic(type, this.#id), receive, options).finally(removeListener);
-    if (!pending.signal.aborted) this.#subscribed.add(type);
+    await this.#options.messenger.listen({ kind: "answer", topic: ANSWERS }, receive, options).finally(removeListener);
+    if (!pending.signal.aborted) this.#isSubscribed = true;
   }
 
-  async #publish(call: Call, topic: string, message: CallMessage): Promise<void> {
+  async #sendToHost(call: Call, host: string, message: CallMessage): Promise<void> {
     let isSent = true;
     call.sent++;
     const markUnsent = (): void => {
@@ -285,9 +285,10 @@ export class ActorCalls implements CallOwner {
     };
     try {
       const options = { timeoutMs: Number.POSITIVE_INFINITY, onOpen };
-      if ((await this.#options.messenger.publish(topic, message, options)) > 0) return this.#received(topic);
+      const route = { type: "call", topic: call.fields.name, id: host } as const;
+      if ((await this.#options.messenger.send(route, message, options)) > 0) return this.#received(host);
       markUnsent();
-      if (call.attempt === message.attempt) this.#notReceived(call, topic);
+      if (call.attempt === message.attempt) this.#notReceived(call, host);
     } catch (error) {
       if (outcomeOf(error) !== "unknown") markUnsent();
       if (error === WITHDRAWN || call.attempt !== message.attempt) return;
@@ -296,25 +297,23 @@ export class ActorCalls implements CallOwner {
     }
   }
 
-  #received(topic: string): void {
-    if (!this.#probes.delete(topic)) return;
-    for (const call of [...this.#open.values()]) if (call.deadTopic === topic) this.#send(call);
+  #received(host: string): void {
+    if (!this.#probes.delete(host)) return;
+    for (const call of [...this.#open.values()]) if (call.deadHost === host) this.#send(call);
   }
 
   /** The owner connects again, or has crashed. Then its actors have no other one until its lease has expired. */
-  #notReceived(call: Call, topic: string): void {
-    call.deadTopic = topic;
-    const probe = this.#probes.get(topic) ?? call;
+  #notReceived(call: Call, host: string): void {
+    call.deadHost = host;
+    const probe = this.#probes.get(host) ?? call;
     if (probe !== call && !probe.hasEnded) return;
-    this.#probes.set(topic, call);
+    this.#probes.set(host, call);
     this.#repeatSoon(call, call.attempt);
   }
 
-  /** @param message can be anything: others can publish to the topic */
-  #receive(message: Partial<AnswerMessage> | null): void {
-    const { call: id = "", attempt, answer } = message ?? {};
+  #receive({ call: id, attempt, answer }: AnswerMessage): void {
     const call = this.#open.get(id);
-    if (call === undefined || answer === undefined) return;
+    if (call === undefined) return;
     // After a later attempt was sent, only a saved result is final: the later attempt gets the same one.
     const isSaved = answer.type === "done" && answer.isSaved;
     if (!isSaved && attempt !== call.attempt) return;
@@ -336,7 +335,7 @@ export class ActorCalls implements CallOwner {
 
   /** Sends the calls again whose actors have new owners. */
   #ownersChanged(): void {
-    for (const [topic, probe] of this.#probes) if (probe.hasEnded) this.#probes.delete(topic);
+    for (const [host, probe] of this.#probes) if (probe.hasEnded) this.#probes.delete(host);
     for (const call of [...this.#open.values()]) {
       const present = this.#options.placement.find(call.fields.name);
       if (present !== null && present.owner !== null && present.token !== call.token) this.#restart(call);

@@ -9,14 +9,13 @@ import { checkOptions } from "../../platform/options.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { TOPIC_LENGTH_MAX } from "../../transport/protocol/topics.ts";
-import type { Caller } from "./caller.ts";
+import type { CallingMethod } from "./calling-method.ts";
 import { ActorCalls } from "./calls.ts";
 import type { Actor, ActorClient, AnyActor } from "./definition.ts";
 import { ActorHost, type ActorHostOptions } from "./host.ts";
 import type { actors } from "./machine.ts";
-import { broadcastTopic, GAP, type Messenger } from "./messages.ts";
+import { GAP, type Messenger } from "./messages.ts";
 import { Placement } from "./placement.ts";
-import { splitName } from "./state.ts";
 
 export interface ActorsOptions extends Pick<ActorHostOptions, "leases" | "ttlMs"> {
   readonly environment: ClientEnvironment;
@@ -49,19 +48,19 @@ export class Actors {
             leases,
             ttlMs,
             machine,
-            getActor: (definition, id, options, caller) => this.get(definition, id, options, caller),
+            getActor: (definition, id, options, from) => this.get(definition, id, options, from),
           });
     this.#calls = new ActorCalls({ ...shared, machine, host: this.#host });
   }
 
-  /** @param caller the method that makes calls through this object; null if none does */
+  /** @param from the method that makes calls through this object; null if none does */
   get<State, M>(
     { name: type, version = 1, methods }: Actor<State, M>,
     id: string,
     options: CallOptions,
-    caller: Caller | null = null,
+    from: CallingMethod | null = null,
   ): ActorClient<M> {
-    const idLengthMax = TOPIC_LENGTH_MAX - broadcastTopic(type, "").length;
+    const idLengthMax = TOPIC_LENGTH_MAX - `${type}/`.length;
     if (typeof id !== "string" || id === "" || id.length > idLengthMax || !id.isWellFormed()) {
       throw invalidArgument(`The id of an actor must be a valid string with 1 to ${idLengthMax} characters.`);
     }
@@ -72,7 +71,7 @@ export class Actors {
     };
     for (const method of Object.keys(methods as object)) {
       client[method] = (...args: readonly unknown[]) =>
-        this.#calls.call({ name, version, method, caller }, args, options);
+        this.#calls.call({ name, version, method, from }, args, options);
     }
     return client as ActorClient<M>;
   }
@@ -84,18 +83,17 @@ export class Actors {
     options: SubscribeOptions = {},
   ): Promise<Subscription> {
     checkOptions("actor.subscribe", options, SUBSCRIBE_OPTIONS);
-    const [type, id] = splitName(name);
     const { onGap, signal } = options;
-    const subscription = await this.#messenger.subscribe<unknown>(
-      broadcastTopic(type, id),
-      (message) => {
+    const subscription = await this.#messenger.listen(
+      { kind: "broadcast", topic: name },
+      (message: unknown) => {
         let content: unknown;
         if (message === GAP) onGap?.();
         if (!(message instanceof Uint8Array)) return;
         try {
           content = decodeUntrusted(message);
         } catch {
-          return; // Not from an actor: others can publish to the topic.
+          return; // A host can send anything.
         }
         onMessage(content);
       },

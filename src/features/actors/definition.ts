@@ -2,6 +2,7 @@
 
 import type { CallOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
+import type { StandardSchema } from "../../machine/typed/definition.ts";
 import { type ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 
@@ -33,7 +34,7 @@ export function actor<State extends object, M extends ActorMethods<State>>(
   options: ActorOptions<State, M>,
 ): Actor<State, M> {
   checkOptions<AnyActor>("actor", options, ACTOR_OPTIONS);
-  const { name, version = 1, methods, interleave = [], idleAfterMs = 1 } = options;
+  const { name, version = 1, methods, interleave = [], args = {}, idleAfterMs = 1 } = options;
   const invalid = (why: string): ConclaveError => invalidArgument(`The type of actors "${name}" ${why}.`);
   if (!ACTOR_NAME.test(name)) {
     throw invalid('needs a name that starts with a letter and has at most 63 letters, digits, "-" and "_"');
@@ -45,8 +46,13 @@ export function actor<State extends object, M extends ActorMethods<State>>(
   for (const method of Object.keys(methods)) {
     if (RESERVED_NAMES.includes(method)) throw invalid(`can't have a method named "${method}"`);
   }
-  for (const method of interleave) {
-    if (!Object.hasOwn(methods, method)) throw invalid(`has "${method}" in "interleave", but no such method`);
+  for (const [option, names] of Object.entries({
+    interleave,
+    private: options.private ?? [],
+    args: Object.keys(args),
+  })) {
+    const unknown = names.find((method) => !Object.hasOwn(methods, method));
+    if (unknown !== undefined) throw invalid(`has "${unknown}" in "${option}", but no such method`);
   }
   return options;
 }
@@ -79,6 +85,13 @@ export interface ActorOptions<State, M> {
    * change it.
    */
   readonly interleave?: readonly (keyof NoInfer<M> & string)[];
+  /** Methods that only `schedule` and other actors can call. Clients get `FORBIDDEN`. */
+  readonly private?: readonly (keyof NoInfer<M> & string)[];
+  /**
+   * Schemas for the lists of arguments, by the name of the method, such as `{ say: v.tuple([v.string()]) }`. The process
+   * that runs the actor checks each call that is not scheduled, and passes the output of the schema to the method.
+   */
+  readonly args?: { readonly [_ in keyof NoInfer<M>]?: StandardSchema<unknown, readonly unknown[]> };
   /** An actor without calls for this time leaves the memory, until the next call or timer. Default 60,000 ms. */
   readonly idleAfterMs?: number;
   /** The `zone` of the processes that run these actors, as long as there are any. */
@@ -89,6 +102,11 @@ export interface ActorOptions<State, M> {
 export interface ActorContext<State = unknown> {
   /** The id of this actor, such as `lobby`. */
   readonly id: string;
+  /**
+   * The subject of the caller's key, which the cluster has verified; for a limited key without one, its id. Null for
+   * other keys, and for scheduled calls. If another actor calls, it is that of the process which runs that actor.
+   */
+  readonly caller: string | null;
   /** Saved when the method returns, if it has changed. If the method throws, its changes are undone. */
   state: State;
   /**
@@ -127,11 +145,12 @@ export interface Actor<State, M> extends ActorOptions<State, M> {
 /** Any type of actors. */
 export type AnyActor = Omit<
   Actor<never, Readonly<Record<string, unknown>>>,
-  "state" | "upgrade" | "stateType" | "interleave"
+  "state" | "upgrade" | "stateType" | "interleave" | "private"
 > & {
   readonly state: () => object;
   readonly upgrade?: (old: never, version: number) => object;
   readonly interleave?: readonly string[];
+  readonly private?: readonly string[];
 };
 
 export const ACTOR_OPTIONS: OptionTypes<AnyActor> = {
@@ -141,6 +160,8 @@ export const ACTOR_OPTIONS: OptionTypes<AnyActor> = {
   upgrade: "function?",
   methods: "object",
   interleave: "string[]?",
+  private: "string[]?",
+  args: "object?",
   idleAfterMs: "number?",
   prefer: "string?",
 };

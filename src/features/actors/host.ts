@@ -8,6 +8,7 @@ import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.
 import { onAbort, sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
+import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { Attempts } from "./attempts.ts";
 import { AwakeActor, type AwakeActorOptions } from "./awake-actor.ts";
@@ -18,13 +19,9 @@ import {
   type ActorAnswer,
   type ActorCall,
   type AnswerMessage,
-  broadcastTopic,
-  type CallMessage,
-  callTopic,
+  BUSIEST_MAX,
   GAP,
   idOf,
-  isCallMessage,
-  isStatusRequest,
   type Messenger,
   MOVED,
   REPEAT_MS,
@@ -32,6 +29,7 @@ import {
   sortByWork,
 } from "./messages.ts";
 import type { Placement } from "./placement.ts";
+import { RemoteCalls, readCall } from "./remote-calls.ts";
 import { type OwnedSlot, slotOf, splitName } from "./state.ts";
 
 export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor"> {
@@ -59,8 +57,6 @@ interface RunningSlot extends OwnedSlot {
 
 /** An actor that moves has this time to end its present call. Then its signal is aborted, and the call runs again elsewhere. */
 const DRAIN_MS = 10_000;
-/** The most actors in a status. */
-const STATUS_MAX = 100;
 
 /** Runs the actors of this process. Joins the hosts again whenever it has lost its lease. */
 export class ActorHost {
@@ -116,8 +112,9 @@ class Membership {
   readonly #definitions: ReadonlyMap<string, AnyActor>;
   readonly #slots = new Map<string, RunningSlot>();
   readonly #attempts: Attempts;
+  readonly #remoteCalls: RemoteCalls;
   readonly #dueCalls: DueCalls;
-  /** The topics whose subscribers will soon get `GAP`. */
+  /** The actors whose subscribers will soon get `GAP`. */
   readonly #gaps = new Set<string>();
   #isLeaving = false;
 
@@ -127,6 +124,7 @@ class Membership {
     this.id = options.environment.random.id();
     const { environment, machine } = options;
     this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call) });
+    this.#remoteCalls = new RemoteCalls(environment.clock, (call) => this.#attempts.handle(call));
     const wake = (name: string): AwakeActor | null => {
       const slot = this.#findSlot(name);
       return slot && this.#wake(name, slot);
@@ -135,23 +133,19 @@ class Membership {
     this.#definitions = new Map(options.definitions.map((definition) => [definition.name, definition]));
   }
 
-  #statusOf(type: string): StatusAnswer {
-    const slots = [...this.#slots.values()].filter((slot) => slot.type === type);
-    const all = slots.flatMap(({ actors }) => [...actors.values()].map(({ status }) => status));
-    return { host: this.id, type, awake: all.length, busiest: sortByWork(all).slice(0, STATUS_MAX) };
+  get #status(): StatusAnswer {
+    const all = [...this.#slots.values()].flatMap(({ actors }) => [...actors.values()].map(({ status }) => status));
+    return { host: this.id, awake: all.length, busiest: sortByWork(all).slice(0, BUSIEST_MAX) };
   }
 
   /** Joins the hosts, and runs actors until the lease ends. @throws the reason if the cluster rejects this process */
   async run(): Promise<void> {
     const { environment, definitions, messenger, placement } = this.#options;
     const { signal } = this.#lease;
-    const subscribe = ({ name }: AnyActor): Promise<unknown> => {
-      const receive = (message: unknown): void => void this.#receive(message, name);
-      const topic = callTopic(name, this.id);
-      return retryUntilAvailable(environment, () => messenger.subscribe(topic, receive, { signal }), signal);
-    };
+    const receive = (forwarded: Forwarded): void => void this.#receive(forwarded);
+    const subscribe = () => messenger.listen({ kind: "call", topic: this.id }, receive, { signal });
     try {
-      await Promise.all(definitions.map(subscribe));
+      await retryUntilAvailable(environment, subscribe, signal);
       await this.#join(definitions);
       const stopWatching = placement.onChange(() => this.#updateSlots());
       this.#updateSlots();
@@ -212,24 +206,20 @@ class Membership {
     return this.#wake(call.name, slot).handle(call);
   }
 
-  /** @param type the type of the topic to which the message was published */
-  async #receive(message: unknown, type: string): Promise<void> {
-    if (isStatusRequest(message, type)) {
-      await this.#options.messenger.publish(message.replyTo, this.#statusOf(type)).catch(() => {});
-      return;
-    }
-    if (isCallMessage(message, type)) await this.#keepSlotUntil(this.#answer(message), message);
+  async #receive(forwarded: Forwarded): Promise<void> {
+    const { name, caller, account, replyTo } = forwarded;
+    const send = (message: AnswerMessage | StatusAnswer): Promise<number> =>
+      this.#options.messenger.send({ type: "answer", topic: replyTo }, message);
+    if (name === null) return void send(this.#status).catch(() => {});
+    const message = readCall(forwarded);
+    if (message === null) return;
+    const call = { ...message, name, caller, account };
+    const reply = (answer: ActorAnswer) => send({ call: idOf(call), attempt: call.attempt, answer });
+    await this.#keepSlotUntil(this.#answer(call, reply), call);
   }
 
-  async #answer(message: CallMessage): Promise<void> {
-    const { attempt, replyTo } = message;
-    const answer = await this.#attempts.handle(message);
-    const reply = (content: ActorAnswer): Promise<number> =>
-      this.#options.messenger.publish(replyTo, {
-        call: idOf(message),
-        attempt,
-        answer: content,
-      } satisfies AnswerMessage);
+  async #answer(call: ActorCall, reply: (answer: ActorAnswer) => Promise<unknown>): Promise<void> {
+    const answer = await this.#remoteCalls.handle(call);
     try {
       await reply(answer);
     } catch (error) {
@@ -237,7 +227,7 @@ class Membership {
       if (!hasCode(error, "TOO_LARGE")) return;
       // Any other error would tell the caller that the call has changed nothing.
       const code = answer.type === "done" && answer.isSaved ? "UNKNOWN_OUTCOME" : error.code;
-      const failure = { isRejection: false, code, message: messageOf(error), details: {} };
+      const failure = { isRejection: false, isPublic: true, code, message: messageOf(error), details: {} };
       await reply({ type: "failed", error: failure }).catch(() => {});
     }
   }
@@ -273,7 +263,7 @@ class Membership {
       token,
       lease: this.#lease.signal,
       machine,
-      broadcast: (message) => void this.#broadcast(broadcastTopic(type, id), message),
+      broadcast: (message) => void this.#broadcast(name, message),
       getActor,
       onStopped: () => actors.delete(id),
     });
@@ -281,18 +271,18 @@ class Membership {
     return actor;
   }
 
-  /** Publishes a message of an actor. If it may be lost, subscribers get `GAP` as soon as the cluster answers. */
-  async #broadcast(topic: string, message: Uint8Array | typeof GAP, earlier?: Backoff): Promise<void> {
+  /** Sends a message of an actor. If it may be lost, subscribers get `GAP` as soon as the cluster answers. */
+  async #broadcast(name: string, message: Uint8Array | typeof GAP, earlier?: Backoff): Promise<void> {
     const { environment, messenger } = this.#options;
     try {
-      await messenger.publish(topic, message);
+      await messenger.send({ type: "broadcast", topic: name }, message);
     } catch (error) {
-      if (!isRetryable(error) || this.#gaps.has(topic)) return;
-      this.#gaps.add(topic);
+      if (!isRetryable(error) || this.#gaps.has(name)) return;
+      this.#gaps.add(name);
       const backoff = earlier ?? new Backoff(environment);
       await backoff.wait(error);
-      this.#gaps.delete(topic);
-      void this.#broadcast(topic, GAP, backoff);
+      this.#gaps.delete(name);
+      void this.#broadcast(name, GAP, backoff);
     }
   }
 

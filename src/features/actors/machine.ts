@@ -8,6 +8,8 @@
 
 import { type CommandContext, changesOf, machine, Rejection } from "../../machine/typed/definition.ts";
 import type { Metric } from "../../platform/codec/prometheus.ts";
+import type { Access } from "../../platform/security/rights.ts";
+import { ACTORS, HOSTING } from "../../transport/protocol/topics.ts";
 import { checkInteger, checkNames, full, invalid } from "../shared/checks.ts";
 import {
   type CallAttempt,
@@ -54,6 +56,8 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   readonly actor: Pick<SavedActor, "version" | "state" | "timers"> | null;
   /** The time of day at the host, from which the times of new timers are measured. */
   readonly timeMs: number;
+  /** The account of the limited key whose calls have made the changes, if any. Their growth counts for it. */
+  readonly account: string | null;
   /** The calls that have made the changes, with their encoded results. */
   readonly results: readonly (readonly [call: CallAttempt, result: Uint8Array])[];
 }
@@ -67,9 +71,13 @@ const TYPES_MAX = 100;
 const PAGE_MAX = 1_000;
 const VERSION_MAX = 2 ** 31;
 
+/** A client that may use any actor of a type, named `room/`, may know which processes run the type. */
+const placementAccess = (name: string): Access =>
+  /^[^/]+\/$/.test(name) ? { verb: ["read", "write", "host"], touches: "any" } : HOSTING;
+
 /** The state machine of `client.actor`. */
 export const actors = machine({
-  name: "actors",
+  name: ACTORS,
   version: 1,
   state: (): State => ({
     hosts: new Map(),
@@ -80,6 +88,21 @@ export const actors = machine({
     dueCalls: new Map(),
   }),
   key: "name",
+  access: {
+    join: HOSTING,
+    release: HOSTING,
+    save: HOSTING,
+    closeCall: HOSTING,
+    load: HOSTING,
+    status: HOSTING,
+    dueCalls: HOSTING,
+    hosts: HOSTING,
+    generation: { verb: ["write", "host"] },
+    list: { verb: "read", touches: "prefix" },
+    placement: placementAccess,
+    changes: placementAccess,
+  },
+  partOf: findActor,
   shareOf({ types, young, old }, actor) {
     const [name] = splitName(actor);
     return { name, parts: [types, young.calls, young.deleted, old.calls, old.deleted].map((map) => map.get(name)) };
@@ -141,6 +164,7 @@ export const actors = machine({
       if (slot === undefined || owners?.get(number) === null || tokens?.get(number) !== token) {
         throw new Rejection("LOST", undefined, `Another process runs "${name}".`);
       }
+      context.chargeTo(request.account);
       makeRoomForCalls(state, context);
       const before = slot.actors.get(id);
       // Without a last save any revision fits: a destroyed actor can stay awake until its deletion is forgotten.

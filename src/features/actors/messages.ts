@@ -1,24 +1,24 @@
-/** The messages between callers and the processes that run actors. They are published to topics, and may be lost. */
+/** The messages between callers and the processes that run actors. The leader passes them on, and they may be lost. */
 
-import type { OpenOptions } from "../../client/call.ts";
-import type { Request } from "../../client/request-queue.ts";
-import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
+import * as v from "valibot";
+import type { Topics } from "../../client/topics.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
-import { TOPIC_LENGTH_MAX } from "../../transport/protocol/topics.ts";
-import { type CallAttempt, isCallAttempt } from "./saved-calls.ts";
+import type { Forwarded } from "../../transport/protocol/topics.ts";
+import type { CallAttempt } from "./saved-calls.ts";
 
-/** Publish/subscribe, as clients have it. */
-export interface Messenger {
-  publish(topic: string, message: unknown, options?: OpenOptions<Request>): Promise<number>;
-  subscribe<T>(topic: string, onMessage: (message: T) => void, options?: SubscribeOptions): Promise<Subscription>;
-}
+export type Messenger = Pick<Topics, "send" | "listen">;
 
-export interface ActorCall extends CallAttempt {
+/** A call as its host runs it. */
+export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "account"> {
   /** The actor, such as `room/lobby`. */
   readonly name: string;
+}
+
+/** The parts of a call that its caller states. */
+export interface CallMessage extends CallAttempt {
   /** The version of the caller's definition. */
   readonly version: number;
   readonly method: string;
@@ -46,11 +46,6 @@ export const attemptOf = ({ lane, number, attempt, sinceMs, timer }: CallAttempt
   timer: timer && { name: timer.name, id: timer.id, failures: timer.failures },
 });
 
-export interface CallMessage extends ActorCall {
-  /** The topic for the answer. */
-  readonly replyTo: string;
-}
-
 export type ActorAnswer =
   /** `result` is encoded. If `isSaved`, the cluster remembers it, so that a repeated call gets it again. */
   | { readonly type: "done"; readonly result: Uint8Array; readonly isSaved: boolean }
@@ -67,10 +62,15 @@ export const MOVED: ActorAnswer = { type: "moved" };
 export interface FailedCall {
   /** It is a `Rejection`, not a `ConclaveError`. */
   readonly isRejection: boolean;
+  /** Its text is meant for the caller. Otherwise callers with limited keys get only the code. */
+  readonly isPublic: boolean;
   readonly code: string;
   readonly message: string;
   readonly details: unknown;
 }
+
+/** An error of the call itself, whose text every caller gets. */
+export class InvalidCall extends ConclaveError {}
 
 /** Returns the answer for an error. Other errors than ours become `ACTOR_FAILED`, and this process warns of them. */
 export function failed(error: unknown, where = ""): ActorAnswer {
@@ -81,10 +81,12 @@ export function failed(error: unknown, where = ""): ActorAnswer {
     warnOnce(`${where} has failed: ${message}`, error instanceof Error ? error.stack : undefined);
     return {
       type: "failed",
-      error: { isRejection, code: "ACTOR_FAILED", message: `${where}: ${message}`, details: {} },
+      error: { isRejection, isPublic: false, code: "ACTOR_FAILED", message: `${where}: ${message}`, details: {} },
     };
   }
-  return { type: "failed", error: { isRejection, code: error.code, message, details: plainOrNull(error.details) } };
+  const isPublic = isRejection || error instanceof InvalidCall;
+  const details = plainOrNull(error.details);
+  return { type: "failed", error: { isRejection, isPublic, code: error.code, message, details } };
 }
 
 /** Returns a value that can be sent, or null. */
@@ -114,19 +116,13 @@ export interface AwakeActorStatus {
   readonly lastError: string | null;
 }
 
-/** Asks a host what its actors do. It is published to the topic for calls. */
-export interface StatusRequest {
-  readonly replyTo: string;
-}
-
 /** Sorts actors by their waiting calls, and then by all of their calls. */
 export const sortByWork = (all: readonly AwakeActorStatus[]): AwakeActorStatus[] =>
   [...all].sort((a, b) => b.waiting - a.waiting || b.calls - a.calls);
 
+/** The answer to `ask-host`. */
 export interface StatusAnswer {
   readonly host: string;
-  /** The answer is about the actors of this type. */
-  readonly type: string;
   readonly awake: number;
   readonly busiest: readonly AwakeActorStatus[];
 }
@@ -134,42 +130,42 @@ export interface StatusAnswer {
 /** Messages may be lost, so a call without an answer is sent again after this time. */
 export const REPEAT_MS = 1_000;
 
-/** The most calls that wait for one call. */
-const CHAIN_MAX = 1_000;
-
-/** Published in place of broadcasts that may be lost. */
+/** Broadcast in place of messages that may be lost. */
 export const GAP = null;
 
-/** Access to a type of actors can be limited to topics with this prefix. */
-export const callTopic = (type: string, host: string): string => `actors/${type}/calls/${host}`;
-export const broadcastTopic = (type: string, id: string): string => `actors/${type}/broadcasts/${id}`;
-export const answerTopic = (type: string, caller: string): string => `actors/${type}/answers/${caller}`;
+/** The most actors in a status. */
+export const BUSIEST_MAX = 100;
 
-const isText = (text: unknown): boolean => typeof text === "string" && text.length <= TOPIC_LENGTH_MAX;
+const bytes = v.instance(Uint8Array);
+const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
 
-/** Checks a message from a client that may send anything: it concerns an actor of the type that the client has access to. */
-export function isCallMessage(message: unknown, type: string): message is CallMessage {
-  const { name, version, method, args, token, timeoutMs, chain, traceparent, replyTo } = (message ?? {}) as Partial<
-    Record<keyof CallMessage, unknown>
-  >;
-  return (
-    isCallAttempt(message) &&
-    [name, method, replyTo, message.timer?.name ?? ""].every(isText) &&
-    [version, token, timeoutMs].every((number) => typeof number === "number") &&
-    Array.isArray(chain) &&
-    chain.length <= CHAIN_MAX &&
-    chain.every(isText) &&
-    args instanceof Uint8Array &&
-    (traceparent === null || typeof traceparent === "string") &&
-    String(name).startsWith(`${type}/`) &&
-    isAnswerTopic(replyTo, type)
-  );
-}
+/** Hosts are other processes, so their answers are checked like all input. */
+const answerSchema = v.object({
+  call: v.string(),
+  attempt: count,
+  answer: v.variant("type", [
+    v.object({ type: v.literal("done"), result: bytes, isSaved: v.boolean() }),
+    v.object({ type: v.literal("moved") }),
+    v.object({
+      type: v.literal("failed"),
+      error: v.object({
+        isRejection: v.boolean(),
+        isPublic: v.boolean(),
+        code: v.string(),
+        message: v.string(),
+        details: v.unknown(),
+      }),
+    }),
+  ]),
+});
 
-export const isStatusRequest = (message: unknown, type: string): message is StatusRequest =>
-  Object.keys((message ?? {}) as object).join() === "replyTo" &&
-  isAnswerTopic((message as StatusRequest).replyTo, type);
+const text = v.nullable(v.string());
+const actorStatusSchema = v.object({ name: v.string(), running: text, waiting: count, calls: count, lastError: text });
+const statusSchema = v.object({
+  host: v.string(),
+  awake: count,
+  busiest: v.pipe(v.array(actorStatusSchema), v.maxLength(BUSIEST_MAX)),
+});
 
-/** A host publishes its answers to no other topics: the client may not have access to them. */
-const isAnswerTopic = (topic: unknown, type: string): boolean =>
-  typeof topic === "string" && topic.startsWith(answerTopic(type, ""));
+export const isAnswerMessage = (message: unknown): message is AnswerMessage => v.is(answerSchema, message);
+export const isStatusAnswer = (message: unknown): message is StatusAnswer => v.is(statusSchema, message);

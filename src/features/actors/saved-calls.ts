@@ -44,8 +44,8 @@ export type CallStatus =
 
 /** The time after which a new generation begins. */
 export const GENERATION_MS = 120_000;
-/** The longest lane, and the longest id of a timer, in UTF-16 units. */
-const ID_LENGTH_MAX = 64;
+/** The longest lane, and the longest id of a timer, in UTF-16 units. A lane may begin with an account. */
+const ID_LENGTH_MAX = 300;
 
 /** Checks a value from a client that may send anything. */
 export function isCallAttempt(value: unknown): value is CallAttempt {

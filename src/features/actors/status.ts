@@ -5,17 +5,10 @@ import { READ_OPTIONS, type ReadOptions } from "../../client/options.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { ANSWERS } from "../../transport/protocol/topics.ts";
 import type { Actor } from "./definition.ts";
 import type { actors, HostRequest } from "./machine.ts";
-import {
-  type AwakeActorStatus,
-  answerTopic,
-  callTopic,
-  type Messenger,
-  type StatusAnswer,
-  type StatusRequest,
-  sortByWork,
-} from "./messages.ts";
+import { type AwakeActorStatus, isStatusAnswer, type Messenger, type StatusAnswer } from "./messages.ts";
 import { SLOTS } from "./state.ts";
 
 /** A process that runs actors, as `client.actors.status` returns it. */
@@ -35,7 +28,7 @@ export interface ActorProcess {
 export interface ActorsStatus {
   /** Yields the ids of all actors of a type that have saved their state, in no particular order. */
   list<State, M>(definition: Actor<State, M>, options?: ReadOptions): AsyncGenerator<string, void, undefined>;
-  /** Returns the processes that run actors, with the actors that are awake. */
+  /** Returns the processes that run actors, with the actors that are awake. A limited key needs the verb `host`. */
   status(options?: ReadOptions): Promise<readonly ActorProcess[]>;
 }
 
@@ -47,7 +40,6 @@ export interface ActorsStatusOptions {
 
 /** Processes that answer later count as unreachable. */
 const ANSWER_MS_MAX = 1_000;
-const BUSIEST_MAX = 100;
 
 export const actorsStatus = ({ environment, messenger, machine }: ActorsStatusOptions): ActorsStatus => ({
   async *list({ name }, options = {}) {
@@ -67,36 +59,29 @@ export const actorsStatus = ({ environment, messenger, machine }: ActorsStatusOp
     const hosts = await machine().hosts(undefined, options);
     const answers = await askHosts(environment, messenger, hosts);
     return hosts.map(({ host: id, zone, types }) => {
-      const received = answers.filter(({ host }) => host === id);
-      const awake = received.length === 0 ? null : received.reduce((sum, answer) => sum + answer.awake, 0);
-      const busiest = sortByWork(received.flatMap((answer) => answer.busiest)).slice(0, BUSIEST_MAX);
+      const { awake = null, busiest = [] } = answers.get(id) ?? {};
       return { id, zone, types: types.map(({ name }) => name), awake, busiest };
     });
   },
 });
 
-/** Returns the answers that arrive in time: each host sends one for each of its types. */
+/** Returns the answers that arrive in time, by host. */
 async function askHosts(
-  { clock, random }: ClientEnvironment,
+  { clock }: ClientEnvironment,
   messenger: Messenger,
   hosts: readonly HostRequest[],
-): Promise<StatusAnswer[]> {
-  const own = random.id();
-  const asked = hosts.flatMap(({ host, types }) => types.map(({ name: type }) => ({ host, type })));
-  const answers: StatusAnswer[] = [];
-  if (asked.length === 0) return answers;
+): Promise<ReadonlyMap<string, StatusAnswer>> {
+  const answers = new Map<string, StatusAnswer>();
+  if (hosts.length === 0) return answers;
   const ended = new AbortController();
   const { signal } = ended;
-  const receive = (answer: StatusAnswer): void => {
-    if (answers.push(answer) === asked.length) ended.abort();
+  const receive = (answer: unknown): void => {
+    if (isStatusAnswer(answer)) answers.set(answer.host, answer);
+    if (hosts.every(({ host }) => answers.has(host))) ended.abort();
   };
   try {
-    const topics = new Set(asked.map(({ type }) => answerTopic(type, own)));
-    await Promise.all([...topics].map((topic) => messenger.subscribe(topic, receive, { signal })));
-    for (const { host, type } of asked) {
-      const request: StatusRequest = { replyTo: answerTopic(type, own) };
-      messenger.publish(callTopic(type, host), request).catch(() => {});
-    }
+    await messenger.listen({ kind: "answer", topic: ANSWERS }, receive, { signal });
+    for (const { host } of hosts) messenger.send({ type: "ask-host", topic: host, id: host }, null).catch(() => {});
     await sleep(clock, ANSWER_MS_MAX, signal);
     return answers;
   } finally {

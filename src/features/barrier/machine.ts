@@ -4,7 +4,7 @@
  */
 
 import { type CommandContext, changesOf, machine, Rejection } from "../../machine/typed/definition.ts";
-import { checkInteger, checkNames, invalid, joinNames } from "../shared/checks.ts";
+import { checkInteger, checkNames, invalid, joinNames, nameOf } from "../shared/checks.ts";
 import { newRecentTokens, type RecentTokens, rememberToken } from "../shared/recent-results.ts";
 
 /** Notifies a client, on its own topic, that the barrier has opened. */
@@ -52,7 +52,13 @@ export const barriers = machine({
   version: 1,
   state: (): State => ({ barriers: new Map(), departed: newRecentTokens() }),
   key: "name",
-  shareOf: ({ barriers }, name) => ({ name, parts: [barriers.get(name)] }),
+  access: {
+    enter: "write",
+    withdraw: "write",
+    inspect: { verb: ["read", "write"] },
+    changes: (topic) => ({ verb: "write", name: nameOf(topic) }),
+  },
+  partOf: ({ barriers }, name) => barriers.get(name),
   timerCommands: ["leave"],
   changes: changesOf<BarrierChange>({ countMax: 65_536 }),
   commands: {

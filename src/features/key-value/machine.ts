@@ -5,9 +5,10 @@ import type { ApplyContext, ChangeListener, QueryTime } from "../../machine/mach
 import type { NamedMachine } from "../../machine/machines.ts";
 import type { Room } from "../../machine/quota.ts";
 import type { SnapshotLoader } from "../../machine/typed/typed-machine.ts";
-import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
+import { decodeFromUser, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
+import { scopesOf } from "./access.ts";
 import {
   type Change,
   encodeChanges,
@@ -86,6 +87,7 @@ export interface Space extends SpaceKind {
 export class KeyValueMachine implements NamedMachine {
   readonly readsTargets = true;
   readonly version = 1;
+  readonly scopesOf = scopesOf;
   readonly #feedBounds: FeedBounds;
   readonly #space: Space;
   #state: KeyValueState;
@@ -294,13 +296,13 @@ export class KeyValueMachine implements NamedMachine {
   }
 
   /** Small names may use the reserve. One that floods would keep taking what the expiring keys of the others refill. */
-  #admit(growth: number, key: string, { quota }: ApplyContext): void {
-    const { name: machine, isCache } = this.#space;
-    if (growth <= 0 || isCache === true) return;
+  #admit(growth: number, key: string, { quota, account }: ApplyContext): void {
+    const { name: machine, isCache = false } = this.#space;
+    if (growth <= 0) return;
     const { usage } = this.#state;
     const share = usage.shareOf(key);
     const usesReserve = share !== null && share.bytes <= SMALL_NAME_BYTES;
-    quota.admit(growth, usage.bytes, { machine, share: () => share, usesReserve });
+    quota.admit(growth, usage.bytes, { machine, share: () => share, usesReserve, account, isCache });
   }
 
   /** @param more true if the next change is part of the same transaction */
@@ -312,6 +314,7 @@ export class KeyValueMachine implements NamedMachine {
     if (after === undefined) this.#entries.delete(key);
     else this.#entries.set(key, after);
     this.#state.usage.record(replacement);
+    context.quota.record(this.#space.name, key, context.account, replacement.growth);
     this.#record(after === undefined ? { type: "delete", key, revision: this.#revision + 1 } : toPut(after), more);
   }
 
@@ -354,7 +357,7 @@ export class KeyValueMachine implements NamedMachine {
     const present = this.#find(key, context);
     let outcome: ReturnType<Update>;
     try {
-      outcome = update(present, decodeUntrusted(args), context.elapsedMs);
+      outcome = update(present, decodeFromUser(args), context.elapsedMs);
     } catch (error) {
       return encodeRejected({ code: "INVALID_ARGUMENT", message: messageOf(error) });
     }

@@ -7,7 +7,7 @@
 import type { Leases } from "../../client/leases.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { checkNames } from "../shared/checks.ts";
+import { checkNames, SEPARATOR } from "../shared/checks.ts";
 import { translateRejection } from "../shared/rejections.ts";
 import type { KeyValueStore } from "./client.ts";
 
@@ -23,12 +23,9 @@ export interface SpaceClientOptions {
   readonly store: KeyValueStore;
 }
 
-/** Ends the name at the start of a key. */
-export const SEPARATOR = "\0";
-
 /**
  * Returns the prefix of the keys of a cache, job, rate limiter or service. It starts with the name, so that the rights
- * to names with a prefix apply to it.
+ * to the name apply to it.
  *
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
@@ -41,9 +38,6 @@ export function prefixOf(name: string): string {
   if (name.isWellFormed() && !name.includes(SEPARATOR)) return name + SEPARATOR;
   throw invalidArgument("A name must not contain the character 0, or lone surrogates.");
 }
-
-/** Returns the name of the cache, job, rate limiter or service that a key belongs to. */
-export const nameOf = (key: string): string => key.split(SEPARATOR, 1)[0] ?? key;
 
 /**
  * Returns the prefixes of a key that end with its first and its second separator, such as those of a service and of an

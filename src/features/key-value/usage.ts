@@ -4,8 +4,8 @@ import { COLON, sizeOfDeferred } from "../../machine/deferred-sizes.ts";
 import type { Share } from "../../machine/quota.ts";
 import { BINARY_BYTES, sizeOfText } from "../../machine/size.ts";
 import { emptyTree, type Tree } from "../../platform/runtime/tree.ts";
+import { nameOf } from "../shared/checks.ts";
 import { hasTwoByteText, type StoredEntry } from "./plan.ts";
-import { nameOf } from "./spaces.ts";
 
 /** The object of an entry, and its place in the tree. */
 const ENTRY_BYTES = 96;

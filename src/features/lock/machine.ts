@@ -5,7 +5,8 @@
  */
 
 import { type CommandContext, changesOf, machine } from "../../machine/typed/definition.ts";
-import { checkInteger, checkNames, checkTtl, full, invalid, joinNames } from "../shared/checks.ts";
+import type { AccessRule } from "../../platform/security/rights.ts";
+import { checkInteger, checkNames, checkTtl, full, invalid, joinNames, nameOf } from "../shared/checks.ts";
 import { type PageRequest, pageOf } from "../shared/named-page.ts";
 
 export type LockChange =
@@ -64,6 +65,11 @@ const FULL_RETRY_MS = 2_000;
 /** The most holders of each lock in a list of locks. */
 const HOLDERS_SHOWN_MAX = 10;
 
+/** The rights to a name include its lock, its semaphore and its election. */
+const ofLock =
+  (...verb: readonly string[]): AccessRule =>
+  (key) => ({ verb, name: nameOf(key).replace(/:(lock|semaphore|election)$/, "") });
+
 /** The state machine of `client.lock`, `client.semaphore` and `client.elect`. */
 export const locks = machine({
   name: "locks",
@@ -71,7 +77,17 @@ export const locks = machine({
   state: (): State => ({ locks: new Map() }),
   key: "name",
   timerCommands: ["leave"],
-  shareOf: ({ locks }, name) => ({ name, parts: [locks.get(name)] }),
+  access: {
+    acquire: ofLock("write"),
+    acquireFor: ofLock("write"),
+    extend: ofLock("write"),
+    release: ofLock("write"),
+    update: ofLock("write"),
+    inspect: ofLock("read", "write"),
+    changes: ofLock("read", "write"),
+    list: { verb: ["read", "write"], touches: "prefix" },
+  },
+  partOf: ({ locks }, name) => locks.get(name),
   changes: changesOf<LockChange>({ countMax: 65_536 }),
   commands: {
     /**

@@ -6,7 +6,7 @@
 
 import { changesOf, machine } from "../../machine/typed/definition.ts";
 import type { Metric } from "../../platform/codec/prometheus.ts";
-import { checkInteger, checkNames, checkNumber, checkTtl, full, invalid, joinNames } from "../shared/checks.ts";
+import { checkInteger, checkNames, checkNumber, checkTtl, full, invalid, joinNames, nameOf } from "../shared/checks.ts";
 import { type PageRequest, pageOf } from "../shared/named-page.ts";
 import { append, prepend } from "../shared/ordered-set.ts";
 import { rememberToken } from "../shared/recent-results.ts";
@@ -96,7 +96,28 @@ export const queues = machine({
   timerCommands: ["delayElapsed", "jobExpired", "scheduleDue"],
   changes: changesOf<QueueChange>({ countMax: 65_536 }),
   metrics: metricsOf,
-  shareOf: ({ queues }, name) => ({ name, parts: [queues.get(name)] }),
+  access: {
+    push: "write",
+    awaitResult: "write",
+    take: "take",
+    extend: "take",
+    leave: "take",
+    ack: "take",
+    nack: "take",
+    continueSchedule: "take",
+    revive: "manage",
+    discard: "manage",
+    setPaused: "manage",
+    schedule: "manage",
+    unschedule: "manage",
+    status: { verb: ["read", "manage"] },
+    list: { verb: ["read", "manage"], touches: "prefix" },
+    schedules: "manage",
+    dead: "manage",
+    // They only say that a job is assigned or has ended, on topics with secret ids.
+    changes: (topic) => ({ verb: ["write", "take"], name: nameOf(topic) }),
+  },
+  partOf: ({ queues }, name) => queues.get(name),
   sharesLeaves: true,
   commands: {
     /** Adds a job. False if a job with that id is in the queue, or was acknowledged recently. */

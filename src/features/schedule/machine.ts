@@ -31,6 +31,10 @@ export const schedules = machine({
   version: 1,
   state: newLastRuns,
   key: "name",
+  access: { claim: "write", finish: "write", list: { verb: ["read", "write"], touches: "prefix" } },
+  // The state is a record of recent runs, which has a bound of its own.
+  partOf: () => undefined,
+  shareOf: (state) => ({ name: "", parts: [state] }),
   commands: {
     /** Returns whether a run is due, and gives it to the owner. */
     claim(state, { name, timeMs, owner, mayBeFirst }: ClaimRequest, context): Claim {

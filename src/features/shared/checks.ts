@@ -38,8 +38,11 @@ export function checkNames(...names: readonly unknown[]): void {
 /** @throws Rejection `INVALID_ARGUMENT` */
 export const checkTtl = (ttlMs: unknown, name = "ttlMs"): void => checkNumber(name, ttlMs, TTL_MS_MIN, TTL_MS_MAX);
 
-/**
- * A key for a name within the scope of another name. No other pair of names has the same key. It starts with the outer name, so
- * that access rights to names that start with a prefix apply to it.
- */
-export const joinNames = (outer: string, inner: string): string => `${outer} ${inner} ${outer.length}`;
+/** Ends the name at the start of a key or topic. No name contains it. */
+export const SEPARATOR = "\0";
+
+/** Returns a key or topic for something within a name. The rights to the name apply to it. */
+export const joinNames = (outer: string, inner: string): string => outer + SEPARATOR + inner;
+
+/** Returns the name at the start of a key or topic. */
+export const nameOf = (key: string): string => key.split(SEPARATOR, 1)[0] ?? key;

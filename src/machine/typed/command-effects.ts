@@ -25,6 +25,9 @@ export function decodeDeferredCall(data: Uint8Array): { readonly command: string
 }
 
 export class CommandEffects implements CommandContext {
+  readonly caller: string | null;
+  /** The account for which the growth of the state counts. */
+  account: string | null;
   readonly index: number;
   readonly timeMs: number;
   readonly elapsedMs: number;
@@ -48,6 +51,8 @@ export class CommandEffects implements CommandContext {
     this.#definition = definition;
     this.#quota = context.quota;
     this.#hasLease = context.attachments.hasLease();
+    this.caller = context.caller;
+    this.account = context.account;
     this.index = context.index;
     this.timeMs = context.timeMs;
     this.elapsedMs = context.elapsedMs;
@@ -92,6 +97,10 @@ export class CommandEffects implements CommandContext {
 
   useReserve(): void {
     this.usesReserve = true;
+  }
+
+  chargeTo(account: string | null): void {
+    this.account = account;
   }
 
   attach(id: string, command: string, args?: unknown): void {

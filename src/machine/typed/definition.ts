@@ -6,7 +6,14 @@
 import type { Metric } from "../../platform/codec/prometheus.ts";
 import { type ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
-import { KEY_VALUE_STORE, TOPICS } from "../../platform/security/rights.ts";
+import {
+  type Access,
+  type AccessRule,
+  KEY_VALUE_STORE,
+  METRICS,
+  SUBJECTS,
+  TOPICS,
+} from "../../platform/security/rights.ts";
 import type { TimerOptions } from "../machine.ts";
 
 /**
@@ -46,8 +53,9 @@ export function machine<
   if (!MACHINE_NAME.test(name)) {
     throw invalid(name, 'needs a name that starts with a letter and has at most 63 letters, digits, "-" and "_"');
   }
-  if (name === KEY_VALUE_STORE) throw invalid(name, "needs another name: this one stands for the key-value store");
-  if (name === TOPICS) throw invalid(name, "needs another name: this one stands for publish/subscribe");
+  if ([KEY_VALUE_STORE, TOPICS, METRICS, SUBJECTS].includes(name)) {
+    throw invalid(name, "needs another name: this one has another meaning in the rights of keys");
+  }
   if (!Number.isInteger(version) || version < 1 || version > 2 ** 31) {
     throw invalid(name, "needs a whole number from 1 on as its version");
   }
@@ -67,6 +75,7 @@ export function machine<
       throw invalid(name, `has "${method}" in "timerCommands", but no such command`);
   }
   if (key === "" || key === "__proto__") throw invalid(name, `can't use "${key}" as its key`);
+  checkAccess(options);
   if (options.upgrade !== undefined) checkUpgrade(options, options.upgrade);
   return { ...options, queries };
 }
@@ -74,6 +83,25 @@ export function machine<
 const MACHINE_NAME = /^[A-Za-z][A-Za-z0-9_-]{0,62}$/;
 /** Names that a command or query can't have, because they mean something else on the client's object. */
 const RESERVED_NAMES = ["changes", "then", "constructor", "__proto__"];
+
+const ACCESS_OPTIONS: OptionTypes<Omit<Access, "verb"> & { readonly verb: readonly string[] }> = {
+  verb: "string[]",
+  touches: ["key", "prefix", "everything", "any"],
+  name: "string?",
+};
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+function checkAccess({ name, commands, queries = {}, access = {} }: AnyMachine): void {
+  for (const [method, rule] of Object.entries(access)) {
+    if (method !== "changes" && !Object.hasOwn(commands, method) && !Object.hasOwn(queries, method)) {
+      throw invalid(name, `has "${method}" in "access", but no such command or query`);
+    }
+    if (typeof rule === "string" || typeof rule === "function") continue;
+    const verb = [rule?.verb ?? []].flat();
+    checkOptions(`access.${method}`, { ...rule, verb }, ACCESS_OPTIONS);
+    if (verb.length === 0) throw invalid(name, `needs a verb for "${method}" in "access"`);
+  }
+}
 
 /** @throws ConclaveError `INVALID_ARGUMENT` if programs of the previous version could no longer call the machine */
 function checkUpgrade({ name, version, key, commands, queries = {} }: AnyMachine, upgrade: Upgrade<unknown>): void {
@@ -120,12 +148,14 @@ export interface MachineOptions<State, Change, C, Q, A> {
    * has to check them itself.
    */
   readonly args?: A;
-  /**
-   * The name of the argument that access rights depend on, such as `"room"`. A caller can then be restricted to rooms
-   * whose names start with a given prefix. Calls in which this argument is missing or not a string require access to
-   * the whole machine.
-   */
+  /** The name of the argument that `access` refers to, such as `"room"`. */
   readonly key?: string;
+  /**
+   * Opens commands and queries to keys that are limited to some names. `{ say: "write" }` declares that `say` requires
+   * the verb `write`, and touches nothing but the data of its `key`. `changes` declares the same for the changes whose
+   * topic is that name. Every other call requires `write` or `read` for the whole machine.
+   */
+  readonly access?: { readonly [_ in keyof NoInfer<C> | keyof NoInfer<Q> | "changes"]?: AccessRule };
   /** A custom format of the state in snapshots. By default, it is encoded as plain values. */
   readonly snapshot?: SnapshotFormat<NoInfer<State>>;
   /**
@@ -140,8 +170,14 @@ export interface MachineOptions<State, Change, C, Q, A> {
    */
   metrics?(state: NoInfer<State>): readonly Metric[];
   /**
-   * Returns the name to which the `key` of a command belongs, and its parts of the state, which is not a draft. Each
-   * name then has a share of the quota. By default, the machine has one share.
+   * Returns the part of the state, which is not a draft, that belongs to a `key`. Each key then has a share of the quota,
+   * and only the growth of that part counts for a limited caller. By default, the machine has one share.
+   *
+   * @internal
+   */
+  partOf?(state: NoInfer<State>, key: string): unknown;
+  /**
+   * Returns the name to which a `key` belongs, and its parts of the state, if several keys have one share of the quota.
    *
    * @internal
    */
@@ -169,7 +205,7 @@ export type QueryFunction<State> = (state: State, args: never, context: QueryCon
  * The third argument of every command: time, random numbers, ids, changes, timers and leases. It is the same on every
  * replica.
  */
-export interface CommandContext<Change = unknown> {
+export interface CommandContext<Change = unknown> extends Pick<QueryContext, "caller"> {
   /** The index of the command's log entry. */
   readonly index: number;
   /**
@@ -225,6 +261,8 @@ export interface CommandContext<Change = unknown> {
    * ```
    */
   useReserve(): void;
+  /** @internal Counts the growth of this command for another account than that of its caller. */
+  chargeTo(account: string | null): void;
   /** @internal The memory that a record of recent events in the state may take. It is less than the reserve. */
   readonly historyBytes: number;
   /**
@@ -240,6 +278,11 @@ export interface CommandContext<Change = unknown> {
 
 /** The third argument of every query. */
 export interface QueryContext {
+  /**
+   * The subject of the caller's key, which the cluster has verified; for a limited key without one, its id. Null for
+   * other keys, and for the commands of timers and leases.
+   */
+  readonly caller: string | null;
   /** The revision of the last change. Subscribe from `revision + 1` to receive all later ones. */
   readonly revision: number;
 }
@@ -384,10 +427,13 @@ export interface AnyMachine {
   readonly changes?: Changes<unknown>;
   readonly args?: Schemas;
   readonly key?: string;
+  readonly access?: Readonly<Record<string, AccessRule | undefined>>;
   readonly snapshot?: SnapshotFormat<unknown>;
   readonly upgrade?: Upgrade<unknown>;
   /** @internal */
   metrics?(state: never): readonly Metric[];
+  /** @internal */
+  partOf?(state: never, key: string): unknown;
   /** @internal */
   shareOf?(state: never, key: string): StateShare;
   /** @internal */
@@ -404,9 +450,11 @@ export const MACHINE_OPTIONS: OptionTypes<AnyMachine> = {
   changes: { countMax: "number", bytesMax: "number", change: "unknown?" },
   args: "object?",
   key: "string?",
+  access: "object?",
   snapshot: { save: "function", load: "function" },
   upgrade: { from: "object", state: "function", removed: "string[]?" },
   metrics: "function?",
+  partOf: "function?",
   shareOf: "function?",
   sharesLeaves: "boolean?",
 };
@@ -463,7 +511,11 @@ export type MethodsOf<F, A, Options> = {
  * @returns the output of the schema
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
-export function validateArgs({ name, args: schemas }: AnyMachine, method: string, args: unknown): unknown {
+export function validateArgs(
+  { name, args: schemas }: Pick<AnyMachine, "name" | "args">,
+  method: string,
+  args: unknown,
+): unknown {
   const schema = schemas !== undefined && Object.hasOwn(schemas, method) ? schemas[method] : undefined;
   if (schema === undefined) return args;
   const result = schema["~standard"].validate(args);

@@ -5,6 +5,7 @@
 
 import type { Metric } from "../../platform/codec/prometheus.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { UNRESTRICTED } from "../../platform/security/rights.ts";
 import {
   decodeCall,
   encodeCallResult,
@@ -14,7 +15,8 @@ import {
   type MachineInterface,
   type TypedChangesPage,
 } from "../../transport/protocol/machine-calls.ts";
-import type { ApplyContext, ChangeListener, StateMachine } from "../machine.ts";
+import { isChangesQuery } from "../../transport/protocol/target.ts";
+import type { ApplyContext, ChangeListener, QueryTime, Sender, StateMachine } from "../machine.ts";
 import type { Room, Share } from "../quota.ts";
 import { sizeOf } from "../size.ts";
 import { CommandEffects, decodeDeferredCall } from "./command-effects.ts";
@@ -84,7 +86,7 @@ export class TypedMachine implements StateMachine {
   }
 
   apply(bytes: Uint8Array, context: ApplyContext): Uint8Array {
-    const call = this.#decode(bytes);
+    const call = this.#decode(bytes, context);
     if (call.type === "invalid") return rejected("BAD_CALL", call.reason);
     if (call.type !== "command") return rejected("BAD_CALL", "This is not a command.");
     if (this.#state.definition.timerCommands?.includes(call.name)) {
@@ -93,8 +95,8 @@ export class TypedMachine implements StateMachine {
     return catchRejection(() => this.#run(call.name, call.args, context));
   }
 
-  query(bytes: Uint8Array): Uint8Array {
-    const call = this.#decode(bytes);
+  query(bytes: Uint8Array, _time?: QueryTime, sender: Sender = UNRESTRICTED): Uint8Array {
+    const call = this.#decode(bytes, sender);
     if (call.type === "invalid") return rejected("BAD_CALL", call.reason);
     if (call.type === "changes") return encodeTypedChanges(this.#changesPage(call));
     if (call.type === "interface") return encodeCallResult({ type: "done", value: this.#interface() });
@@ -105,7 +107,7 @@ export class TypedMachine implements StateMachine {
     if (query === undefined) {
       return rejected("NO_SUCH_QUERY", `Version ${version} of "${name}" has no query "${call.name}".`);
     }
-    const context = { revision: changes.lastRevision };
+    const context = { caller: sender.caller, revision: changes.lastRevision };
     return catchRejection(() =>
       userState.read((state) =>
         encodeRejection(() => encodeResult(query(state as never, call.args as never, context as never))),
@@ -114,16 +116,15 @@ export class TypedMachine implements StateMachine {
   }
 
   /** Returns null if there are no new changes yet. All other queries are answered immediately. */
-  poll(bytes: Uint8Array): Uint8Array | null {
-    const call = this.#decode(bytes);
-    if (call.type !== "changes" || call.fromRevision === 0) return this.query(bytes);
+  poll(bytes: Uint8Array, sender?: Sender): Uint8Array | null {
+    const call = this.#decodeChanges(bytes);
+    if (call === null || call.fromRevision === 0) return this.query(bytes, undefined, sender);
     const page = this.#state.changes.poll({ ...call, key: call.topic });
     return page === null ? null : encodeTypedChanges(page);
   }
 
   topicOf(bytes: Uint8Array): string | null {
-    const call = this.#decode(bytes);
-    return call.type === "changes" ? call.topic : null;
+    return this.#decodeChanges(bytes)?.topic ?? null;
   }
 
   metrics(): readonly Metric[] {
@@ -198,9 +199,15 @@ export class TypedMachine implements StateMachine {
     this.#state = { ...this.#state, changes: skipped, serial: Math.max(serial, lastUsed) };
   }
 
-  #decode(bytes: Uint8Array): MachineCall | { readonly type: "invalid"; readonly reason: string } {
+  /** Returns null for other calls, whose arguments it does not decode. */
+  #decodeChanges(bytes: Uint8Array): (MachineCall & { readonly type: "changes" }) | null {
+    const call = isChangesQuery(bytes) ? this.#decode(bytes, UNRESTRICTED) : null;
+    return call?.type === "changes" ? call : null;
+  }
+
+  #decode(bytes: Uint8Array, { account }: Sender): MachineCall | { readonly type: "invalid"; readonly reason: string } {
     try {
-      return decodeCall(bytes, this.#state.definition);
+      return decodeCall(bytes, this.#state.definition, account !== null);
     } catch (error) {
       return { type: "invalid", reason: `The call is invalid: ${messageOf(error)}.` };
     }
@@ -220,10 +227,13 @@ export class TypedMachine implements StateMachine {
       return rejected("NO_SUCH_COMMAND", message);
     }
     const effects = new CommandEffects(definition, context, this.#state.serial, changes.lastRevision);
+    const key = keyOf(definition, args);
+    const bytesBefore = this.#bytesOf(key);
     const admit = (growth: number): void =>
       context.quota.admit(growth, userState.bytes, {
         machine: definition.name,
-        share: () => this.#shareOf(args),
+        share: () => this.#shareOf(key),
+        account: effects.account,
         usesReserve: effects.usesReserve,
         timers: effects.timers,
         attachments: effects.attachments,
@@ -236,6 +246,7 @@ export class TypedMachine implements StateMachine {
       { admit, sharesLeaves: definition.sharesLeaves },
     );
     effects.end();
+    context.quota.record(definition.name, key, effects.account, this.#bytesOf(key) - bytesBefore);
     this.#state.serial = effects.serial;
     for (const { key, bytes } of effects.emitted) changes.add({ key, bytes, revision: changes.lastRevision + 1 });
     this.#reportChanges(effects.emitted);
@@ -250,11 +261,17 @@ export class TypedMachine implements StateMachine {
     return result;
   }
 
-  #shareOf(args: unknown): Share | null {
+  /** Returns the size of the part that belongs to a key; that of the whole state if the machine has no parts. */
+  #bytesOf(key: string): number {
     const { definition, userState } = this.#state;
-    const key: unknown = definition.key === undefined ? null : Reflect.get(Object(args), definition.key);
-    const share = typeof key === "string" ? definition.shareOf?.(userState.root as never, key) : undefined;
-    if (share === undefined) return null;
+    return definition.partOf === undefined ? userState.bytes : sizeOf(definition.partOf(userState.root as never, key));
+  }
+
+  #shareOf(key: string): Share | null {
+    const { definition, userState } = this.#state;
+    if (key === "" || definition.partOf === undefined) return null;
+    const share = definition.shareOf?.(userState.root as never, key);
+    if (share === undefined) return { name: key, bytes: this.#bytesOf(key) };
     return { name: share.name, bytes: share.parts.reduce<number>((sum, part) => sum + sizeOf(part), 0) };
   }
 
@@ -276,6 +293,12 @@ export class TypedMachine implements StateMachine {
     if (fromRevision === 0) return { type: "changes", changes: [], nextRevision: changes.lastRevision + 1 };
     return changes.read({ key: topic, fromRevision, limit });
   }
+}
+
+/** Returns the `key` argument of a command; "" if it has none. */
+function keyOf({ key: field }: AnyMachine, args: unknown): string {
+  const key: unknown = field === undefined ? null : Reflect.get(Object(args), field);
+  return typeof key === "string" ? key : "";
 }
 
 /** @throws TypeError if the value is a promise */

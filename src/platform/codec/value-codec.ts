@@ -118,6 +118,14 @@ export function decodeUntrusted(bytes: Uint8Array): unknown {
   return value;
 }
 
+/** Like `decodeUntrusted`, for what the holder of a limited key may have sent: no value takes long for its size. */
+export function decodeFromUser(bytes: Uint8Array): unknown {
+  const reader = new ByteReader(bytes);
+  const value = readUntrusted(reader, true);
+  reader.end();
+  return value;
+}
+
 /** @throws like `encodeValue` */
 export function writeValue(writer: ByteWriter, value: unknown, options = AS_IT_IS): void {
   write(writer, value, null, options);
@@ -246,6 +254,8 @@ const BYTES_PER_OBJECT = 16;
  * takes quadratic time: about a second for this many. Hashes of text are seeded.
  */
 const NUMERIC_KEYS_MAX = 16_384;
+/** A few milliseconds. */
+export const USER_NUMERIC_KEYS_MAX = 1_024;
 /** Colliding bigints take several times as long. */
 const KEYS_PER_BIGINT = 16;
 
@@ -266,8 +276,10 @@ export function readValue(reader: ByteReader, onDetached?: OnDetachedRead, depth
 }
 
 /** Like `readValue`, for untrusted input: also limits numeric keys. @throws RangeError, TypeError like `readValue` */
-export const readUntrusted = (reader: ByteReader): unknown =>
-  read(reader, { onDetached: undefined, objects: objectsMax(reader), numericKeys: NUMERIC_KEYS_MAX }, 0);
+export function readUntrusted(reader: ByteReader, isFromUser = false): unknown {
+  const numericKeys = isFromUser ? USER_NUMERIC_KEYS_MAX : NUMERIC_KEYS_MAX;
+  return read(reader, { onDetached: undefined, objects: objectsMax(reader), numericKeys }, 0);
+}
 
 const objectsMax = ({ remaining }: ByteReader): number => OBJECTS_MIN + Math.floor(remaining / BYTES_PER_OBJECT);
 
@@ -307,9 +319,9 @@ function checkKey(key: unknown, state: DecodingState): unknown {
   if (typeof key === "number") state.numericKeys--;
   else if (typeof key === "bigint") state.numericKeys -= KEYS_PER_BIGINT;
   if (state.numericKeys >= 0) return key;
-  const [numbers, bigints] = [NUMERIC_KEYS_MAX, NUMERIC_KEYS_MAX / KEYS_PER_BIGINT];
+  const limits = `${NUMERIC_KEYS_MAX} numbers as keys, or ${USER_NUMERIC_KEYS_MAX} with a limited key or in a topic`;
   throw new RangeError(
-    `Maps and Sets in a message can have at most ${numbers} numbers or ${bigints} bigints as keys: use text as keys, or an array`,
+    `Maps and Sets in a message can have at most ${limits}, and a bigint counts as ${KEYS_PER_BIGINT}: use text as keys, or an array`,
   );
 }
 

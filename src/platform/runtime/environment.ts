@@ -134,8 +134,12 @@ export interface AcceptedSocket extends Socket {
   /** Determines whether the other side may speak, and whether it needs a key. */
   readonly channel: Channel;
   handle(handlers: Omit<SocketHandlers, "onOpen">): void;
-  /** Lifts `handshakeBytesMax`, because the other side is known now. */
-  endHandshake(): void;
+  /**
+   * Lifts `handshakeBytesMax`, because the other side is known now.
+   *
+   * @param addIncomplete gets each change of the bytes that are buffered for a message. False breaks the connection
+   */
+  endHandshake(addIncomplete?: (bytes: number) => boolean): void;
 }
 
 export interface SocketHandlers {

@@ -63,8 +63,9 @@ function acceptor(
     server.handleUpgrade(request, stream, head, (socket) => {
       const handle = (handlers: Omit<SocketHandlers, "onOpen">): void => attach(socket, handlers);
       const liftLimit = limitHandshake(stream, socket, options.handshakeBytesMax);
-      const endHandshake = (): void => {
+      const endHandshake: AcceptedSocket["endHandshake"] = (addIncomplete) => {
         liftLimit();
+        if (addIncomplete !== undefined) countIncomplete(stream, socket, addIncomplete);
         strangers.remove(request.socket);
         acceptedCount++;
         socket.once("close", () => acceptedCount--);
@@ -107,6 +108,21 @@ function limitHandshake(stream: Duplex, socket: WebSocket, bytesMax = Number.POS
   };
   stream.on("data", count);
   return () => void stream.off("data", count);
+}
+
+/** See `AcceptedSocket.endHandshake`. Has no effect on Bun, like `limitHandshake`. */
+function countIncomplete(stream: Duplex, socket: WebSocket, add: (bytes: number) => boolean): void {
+  let bytes = 0;
+  const release = (): void => {
+    add(-bytes);
+    bytes = 0;
+  };
+  // Before `ws` reads the chunk, which may complete a message.
+  stream.prependListener("data", (chunk: Uint8Array) => {
+    bytes += chunk.byteLength;
+    if (!add(chunk.byteLength)) socket.terminate();
+  });
+  socket.on("message", release).once("close", release);
 }
 
 /** Returns the fingerprint of the certificate with which this side has accepted a connection. Only Node knows it. */

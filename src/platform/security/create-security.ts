@@ -7,6 +7,7 @@ import { WITHOUT_KEYS } from "./authenticator.ts";
 import { authorityCertificate, type CertificateAuthority, createServerCertificate } from "./certificate.ts";
 import { CertificateFiles } from "./certificate-files.ts";
 import type { Encryption, TlsFiles } from "./encryption.ts";
+import { identityOf, parseGrant } from "./grant.ts";
 import { deriveKey, parseKey } from "./key.ts";
 import { KeyAuthenticator } from "./key-authenticator.ts";
 import { NO_KEY, readKeys, splitKeys } from "./key-variables.ts";
@@ -76,6 +77,7 @@ export function createSecurity(options: SecurityOptions): Security | undefined {
     isInsecure,
     revokedKeys,
     proxies: proxies.map(normalAddress),
+    caller: identityOf(newest.grants.map(parseGrant)).caller,
     deriveKey: (grant) => deriveKey(newest, grant),
     encryption: encryptionWith(tls, authorities, allowsNoKey || isInsecure),
   };

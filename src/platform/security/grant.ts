@@ -2,15 +2,28 @@
 
 import * as v from "valibot";
 import { invalidArgument } from "../errors.ts";
-import { type Grant, type Identity, RIGHTS } from "./rights.ts";
+import { findMissingScope, type Grant, type Identity, RIGHTS, SUBJECTS, scopeOf, UNRESTRICTED } from "./rights.ts";
 
-const text = v.pipe(v.string(), v.minLength(1), v.maxLength(200));
+const text = v.pipe(
+  v.string(),
+  v.minLength(1),
+  v.maxLength(200),
+  v.check((given) => given.isWellFormed(), "It must not contain lone surrogates"),
+);
+const names = v.array(v.string());
+/** To valibot, an array is a record, too. */
+const recordOf = <Value extends v.GenericSchema>(value: Value) =>
+  v.pipe(
+    v.custom<object>((given) => !Array.isArray(given), "Expected an object, and not a list"),
+    v.record(text, value),
+  );
+const allowed = v.lazy((given) => (Array.isArray(given) ? names : recordOf(names)));
 
 const grantSchema = v.strictObject({
   right: v.picklist(["read", "write", "admin"]),
   id: v.optional(text),
   subject: v.optional(text),
-  allow: v.optional(v.record(text, v.array(v.string()))),
+  allow: v.optional(v.lazy((given) => (typeof given === "string" ? v.literal("all") : recordOf(allowed)))),
   expiresMs: v.optional(v.number()),
 });
 
@@ -25,8 +38,31 @@ export function checkGrant(grant: unknown): Grant {
 /** @throws ConclaveError `INVALID_ARGUMENT`, SyntaxError */
 export const parseGrant = (json: string): Grant => checkGrant(JSON.parse(json));
 
-/** Returns what the holder of a key with these grants may do: the least that any of them allows. */
+/**
+ * Returns what the holder of a key with these grants may do: the least that any of them allows. The holder of a limited
+ * key can add grants, so its name comes from those that it has got.
+ */
 export function identityOf(grants: readonly Grant[]): Identity {
-  const right = RIGHTS.find((one) => grants.some((grant) => grant.right === one)) ?? "none";
-  return { right, grants };
+  if (grants.length === 0) return UNRESTRICTED;
+  const limited = grants.filter(({ allow }) => allow !== "all");
+  const rights = grants.map(({ right, allow = {} }) => {
+    if (allow === "all") return right;
+    return Object.keys(allow).length === 0 ? "none" : right === "admin" ? "write" : right;
+  });
+  const right = RIGHTS.find((one) => rights.some((other) => other === one)) ?? "none";
+  const subject = grants.find((grant) => grant.subject !== undefined)?.subject ?? null;
+  const account = limited[0] === undefined ? null : (subject ?? limited[0].id ?? "anonymous");
+  return { right, grants, caller: account ?? subject, account, keyIds: grants.flatMap(({ id }) => id ?? []) };
+}
+
+/** Returns why a grant may not name its subject, or null if all may. */
+export function findForgedSubject(grants: readonly Grant[]): string | null {
+  const first = grants.findIndex(({ subject }) => subject !== undefined);
+  const subject = grants[first]?.subject;
+  if (subject === undefined) return null;
+  if (grants.some((grant) => (grant.subject ?? subject) !== subject)) {
+    return "a key with a subject can't be used to derive one with another subject";
+  }
+  const mayName = findMissingScope({ grants: grants.slice(0, first) }, [scopeOf(SUBJECTS, "write", subject)]) === null;
+  return mayName ? null : `a limited key can only name the subjects that it allows in "${SUBJECTS}"`;
 }

@@ -2,11 +2,12 @@
 
 import { createHash, createHmac, randomBytes, sign, timingSafeEqual, verify } from "node:crypto";
 import * as v from "valibot";
-import { ConclaveError } from "../errors.ts";
+import { ConclaveError, messageOf } from "../errors.ts";
+import { warnOnce } from "../runtime/warning.ts";
 import type { Authenticator, Exchange, Verifier } from "./authenticator.ts";
-import { checkGrant, identityOf, parseGrant } from "./grant.ts";
+import { checkGrant, findForgedSubject, identityOf, parseGrant } from "./grant.ts";
 import { GRANTS_MAX, isAccessKey, type Key, parseKey, secretOf } from "./key.ts";
-import { type Grant, type Identity, UNRESTRICTED } from "./rights.ts";
+import type { Grant, Identity } from "./rights.ts";
 
 export interface KeyAuthenticatorOptions {
   /** The newest first: those after it are accepted while they are being replaced. */
@@ -101,7 +102,9 @@ export class KeyAuthenticator implements Authenticator, Verifier {
       if (id !== undefined && this.#options.revokedKeys?.has(id))
         throw new ConclaveError("KEY_EXPIRED", "the key was revoked");
     }
-    return grants.length === 0 ? UNRESTRICTED : identityOf(grants);
+    const forged = findForgedSubject(grants);
+    if (forged !== null) throw new ConclaveError("WRONG_KEY", forged);
+    return identityOf(grants);
   }
 
   #provenGrants(
@@ -117,7 +120,7 @@ export class KeyAuthenticator implements Authenticator, Verifier {
   }
 
   async #grantsOfToken(token: string): Promise<readonly Grant[]> {
-    const { keys, authenticate } = this.#options;
+    const { keys } = this.#options;
     if (isAccessKey(token)) {
       const key = tryParseKey(token);
       const isOwn = keys.some(
@@ -125,10 +128,21 @@ export class KeyAuthenticator implements Authenticator, Verifier {
       );
       if (key !== null && isOwn) return key.grants.map(parseGrant);
     } else {
-      const grant = (await authenticate?.(token)) ?? null;
-      if (grant !== null) return [checkGrant(grant)];
+      const grant = await this.#authenticate(token);
+      if (grant !== null) return [grant];
     }
     throw new ConclaveError("WRONG_KEY", "the token is not valid");
+  }
+
+  /** The sender of the token does not get the text of an error of the program. */
+  async #authenticate(token: string): Promise<Grant | null> {
+    try {
+      const grant = (await this.#options.authenticate?.(token)) ?? null;
+      return grant === null ? null : checkGrant(grant);
+    } catch (cause) {
+      warnOnce(`\`authenticate\` has failed: ${messageOf(cause)}`);
+      throw new Error("the token can't be checked", { cause });
+    }
   }
 }
 

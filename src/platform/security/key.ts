@@ -13,7 +13,7 @@ import { ConclaveError, invalidArgument } from "../errors.ts";
 import { checkNoOptions } from "../options.ts";
 import { KEY_LENGTH_MAX } from "./authenticator.ts";
 import { derivePrivateKey } from "./certificate.ts";
-import { parseGrant } from "./grant.ts";
+import { findForgedSubject, parseGrant } from "./grant.ts";
 import type { Grant } from "./rights.ts";
 
 const SECRET_BYTES = 32;
@@ -132,6 +132,8 @@ export function deriveKey({ authority, grants, parent }: Key, grant: Grant): str
   }
   const id = grant.id ?? randomBytes(6).toString("base64url");
   const text = JSON.stringify({ ...parseGrant(JSON.stringify(grant)), id });
+  const forged = findForgedSubject([...grants, text].map(parseGrant));
+  if (forged !== null) throw invalidArgument(`subject: ${forged}.`);
   const json: AccessKeyText = {
     authority: authority.publicKey.export({ format: "der", type: "spki" }).toString("base64url"),
     grants: [...grants, text],

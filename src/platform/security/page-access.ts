@@ -2,7 +2,7 @@
 
 import { ConclaveError } from "../errors.ts";
 import type { Exchange, Verifier } from "./authenticator.ts";
-import { findMissingRight, type Right } from "./rights.ts";
+import { findMissingRight, findMissingScope, METRICS_SCOPE, type Right } from "./rights.ts";
 import { proofOfToken } from "./token-authenticator.ts";
 
 export interface PageDenial {
@@ -14,10 +14,10 @@ export interface PageDenial {
 const NOTHING = new Uint8Array(0);
 /** A request is not part of a handshake. Its key is sent as it is, like the token of a browser. */
 const NO_EXCHANGE: Exchange = { dialerHello: NOTHING, acceptorHello: NOTHING, certificate: null };
-const PROTOCOL = { rightOf: (right: Right) => right };
 
 /**
- * Returns why a request is denied, or null if it is allowed.
+ * Returns why a request is denied, or null if it is allowed. Pages show all of a process, so a limited key has to allow
+ * `metrics`.
  *
  * @param authorization the header `Authorization`, with an access key or token: `Bearer conclave-access-…`
  */
@@ -31,7 +31,7 @@ export async function findPageDenial(
   try {
     const proof = token === undefined ? NOTHING : proofOfToken(token);
     const identity = await verifier.identify(proof, NOTHING, NO_EXCHANGE);
-    const reason = findMissingRight(identity, PROTOCOL, required);
+    const reason = findMissingRight(identity, required) ?? findMissingScope(identity, [METRICS_SCOPE]);
     return reason === null ? null : { status: 403, reason };
   } catch (error) {
     return { status: 401, reason: error instanceof ConclaveError ? error.message : "the token can't be checked" };

@@ -6,7 +6,7 @@
  * - `none`: for any process that can connect, for example to find the leader
  * - `read`: queries of the state
  * - `write`: commands
- * - `admin`: membership changes and backups
+ * - `admin`: membership changes, backups and recordings
  * - `node`: messages between the nodes of a cluster
  */
 export const RIGHTS = ["none", "read", "write", "admin", "node"] as const;
@@ -21,78 +21,147 @@ export type Rights<Message extends Typed> = Readonly<Record<Message["type"], Rig
 
 /** The rights of the holder of a key. */
 export interface Grant {
-  /** `read`: queries and watches. `write`: also commands, locks and everything else that changes state. `admin`: also members and backups. */
+  /**
+   * `read`: queries and watches. `write`: also commands, locks and everything else that changes state. `admin`: also
+   * members, backups and recordings, if `allow` is `"all"`.
+   */
   readonly right: "read" | "write" | "admin";
   /** Identifies the key in logs, and revokes it. Default: a random id. */
   readonly id?: string;
-  /** The program or user that gets the key, for logs. */
+  /** The user or program that gets the key. Commands and methods get it as `caller`. Derived keys keep it. */
   readonly subject?: string;
   /**
-   * Limits the key to parts of the state: for each machine the keys, or the prefixes of keys. `keys` stands for the key-value
-   * store, and `topics` for publish/subscribe; `locks` and `queues` are machines, too. Default: everything.
+   * The names that the key may use, by machine and verb: `{ queues: { write: ["mail"], take: ["reports/"] } }`. A list
+   * in place of the verbs stands for `read` and `write`. A name that ends with "/" stands for all that begin with it,
+   * and "" for all. `keys` is the key-value store. Default: nothing.
    */
-  readonly allow?: Readonly<Record<string, readonly string[]>>;
+  readonly allow?: "all" | Readonly<Record<string, readonly string[] | Readonly<Record<string, readonly string[]>>>>;
   /** The time of day, in milliseconds since 1970, at which the key expires. Default: never. */
   readonly expiresMs?: number;
 }
 
+/** The sender of a command or call, as the node has verified it. */
+export interface Principal {
+  /** The subject of its key. A limited key without one has its id here; any other key null. */
+  readonly caller: string | null;
+  /** The same if the key is limited, and otherwise null. All keys of an account have one share, see `shares.ts`. */
+  readonly account: string | null;
+  /** The ids of its key and of those from which that is derived. Each of them can be revoked. */
+  readonly keyIds: readonly string[];
+}
+
 /** The process at the other end of a link. */
-export interface Identity {
+export interface Identity extends Principal {
   readonly right: Right;
   /** Each of them must allow what the process does. None if it has the cluster's key, or if the cluster has no keys. */
   readonly grants: readonly Grant[];
 }
 
-/** Every process, if the cluster has no keys. */
-export const UNRESTRICTED: Identity = { right: "node", grants: [] };
+/** A node, and every process if the cluster has no keys. */
+export const UNRESTRICTED: Identity = { right: "node", grants: [], caller: null, account: null, keyIds: [] };
 
-/** A part of the state that a command or query concerns. Each key stands for all keys that begin with it. */
+/** The names in `allow` that are not those of machines. No machine can have them. */
+export const KEY_VALUE_STORE = "keys";
+export const TOPICS = "topics";
+export const METRICS = "metrics";
+export const SUBJECTS = "subjects";
+
+/** A part of the state that a message reads or changes. */
 export interface Scope {
-  /** "" for the key-value store, null for all machines together: only keys without limits allow that. */
+  /** A name in `allow`; null for the whole cluster, which no limited key allows. */
   readonly machine: string | null;
-  readonly keys: readonly string[];
+  /** A key has to allow one of them; any verb if there are none. */
+  readonly verbs: readonly string[];
+  /** `name`: this name alone. `prefix`: all that begin with it. `any`: a key has to allow at least one of those. */
+  readonly touches: "name" | "prefix" | "any";
+  readonly name: string;
 }
 
-/** The type of a protocol's messages, as far as it decides who may send them. */
-interface GuardedProtocol<Message> {
-  rightOf(message: Message): Right;
-  scopesOf?(message: Message): Iterable<Scope>;
+/** The verb with which a key may use a message, command or query, and what that touches. */
+export interface Access {
+  /** With several, a key needs one of them. */
+  readonly verb: string | readonly string[];
+  /**
+   * `key`, the default: nothing but the data of its key. `prefix`: that of all keys that begin with it. `everything`:
+   * the whole machine. `any`: nothing secret, so a key needs only one name that begins with the key.
+   */
+  readonly touches?: "key" | "prefix" | "everything" | "any";
+  /** The name that a key has to allow. Default: the key of the call. */
+  readonly name?: string;
 }
 
-/** Returns why a process may not send this message, or null if it may. */
-export function findMissingRight<Message>(
-  { right, grants }: Identity,
-  protocol: GuardedProtocol<Message>,
-  message: Message,
-): string | null {
-  const required = protocol.rightOf(message);
-  if (RIGHTS.indexOf(right) < RIGHTS.indexOf(required)) {
-    return `This requires the right "${required}", and the key has "${right}".`;
-  }
-  if (protocol.scopesOf === undefined || grants.every(({ allow }) => allow === undefined)) return null;
-  for (const scope of protocol.scopesOf(message)) {
-    const denied = grants.map((grant) => findDenied(grant, scope)).find((key) => key !== undefined);
-    if (denied === undefined) continue;
-    const machine = scope.machine === "" ? "the key-value store" : (scope.machine ?? "all machines");
-    return `The key does not allow "${denied}" of ${machine}.`;
+/** A verb alone is short for `{ verb }`. A function gets the key of the call. */
+export type AccessRule = string | Access | ((key: string) => Access);
+
+export const WHOLE_CLUSTER: Scope = { machine: null, verbs: [], touches: "prefix", name: "" };
+export const METRICS_SCOPE: Scope = { machine: METRICS, verbs: ["read"], touches: "prefix", name: "" };
+
+/** Returns the scope of a call with this key. */
+export function scopeOf(machine: string, rule: AccessRule, key: string): Scope {
+  const access = typeof rule === "function" ? rule(key) : typeof rule === "string" ? { verb: rule } : rule;
+  const { verb, touches = "key", name = key } = access as Access;
+  const verbs = typeof verb === "string" ? [verb] : verb;
+  if (touches === "everything") return { machine, verbs, touches: "prefix", name: "" };
+  return { machine, verbs, touches: touches === "key" ? "name" : touches, name };
+}
+
+export const hasRight = ({ right }: Pick<Identity, "right">, required: Right): boolean =>
+  RIGHTS.indexOf(right) >= RIGHTS.indexOf(required);
+
+/** Returns why a process lacks a right, or null if it has it. */
+export function findMissingRight(identity: Identity, required: Right): string | null {
+  if (hasRight(identity, required)) return null;
+  const { right, account } = identity;
+  if (account === null) return `This requires the right "${required}", and the key has "${right}".`;
+  if (right === "none") return "The key allows nothing. Name what it may use in `allow`.";
+  return `This requires the right "${required}", and the key is limited, with the right "${right}".`;
+}
+
+/** The most characters of a name that an error or a log repeats. */
+const QUOTED_LENGTH_MAX = 100;
+
+const shorten = (text: string): string =>
+  text.length > QUOTED_LENGTH_MAX ? `${text.slice(0, QUOTED_LENGTH_MAX).toWellFormed()}…` : text;
+
+/** Returns why a process may not touch one of the scopes, or null if it may touch all. */
+export function findMissingScope({ grants }: Pick<Identity, "grants">, scopes: Iterable<Scope>): string | null {
+  for (const scope of scopes) {
+    if (grants.every((grant) => allows(grant, scope))) continue;
+    const { machine, verbs, touches, name } = scope;
+    if (machine === null) return "This concerns the whole cluster, and the key is limited.";
+    const quoted = JSON.stringify(shorten(name));
+    const all = name === "" ? "all names" : `all names that begin with ${quoted}`;
+    const names = { name: quoted, prefix: all, any: name === "" ? "any name" : `any name in ${quoted}` }[touches];
+    const verb = verbs[0] === undefined ? "a verb" : `the verb "${verbs[0]}"`;
+    return `The key does not have ${verb} for ${names} of ${JSON.stringify(shorten(machine))}.`;
   }
   return null;
 }
 
-/** Stands for the key-value store in `allow`. No machine can have this name. */
-export const KEY_VALUE_STORE = "keys";
-/** Stands for publish/subscribe and presence in `allow`. No machine can have this name. */
-export const TOPICS = "topics";
-
-/** Returns a key that the grant does not allow, if there is one. A call without keys requires access to any part of the machine. */
-function findDenied({ allow }: Grant, { machine, keys }: Scope): string | undefined {
-  if (allow === undefined) return undefined;
-  const name = machine === "" ? KEY_VALUE_STORE : machine;
-  const prefixes = name !== null && Object.hasOwn(allow, name) ? (allow[name] ?? []) : [];
-  if (prefixes.length === 0) return keys[0] ?? "";
-  return keys.find((key) => !prefixes.some((prefix) => key.startsWith(prefix)));
+function allows({ allow }: Grant, { machine, verbs, touches, name }: Scope): boolean {
+  if (allow === "all") return true;
+  if (machine === null) return false;
+  return patternsOf(allow, machine, verbs).some((pattern) => {
+    if (isPrefix(pattern) && name.startsWith(pattern)) return true;
+    return touches === "any" ? pattern.startsWith(name) : touches === "name" && pattern === name;
+  });
 }
 
+/** Whether a name in `allow` stands for all names that begin with it. */
+export const isPrefix = (pattern: string): boolean => pattern === "" || pattern.endsWith("/");
+
+/** Returns the names in `allow` for one of the verbs; for any verb if there are none. */
+export function patternsOf(
+  allow: Exclude<Grant["allow"], "all">,
+  machine: string,
+  verbs: readonly string[],
+): readonly string[] {
+  const allowed = (allow !== undefined && Object.hasOwn(allow, machine) ? allow[machine] : undefined) ?? [];
+  const byVerb = isList(allowed) ? { read: allowed, write: allowed } : allowed;
+  return Object.entries(byVerb).flatMap(([verb, names]) => (verbs.length === 0 || verbs.includes(verb) ? names : []));
+}
+
+const isList = (value: unknown): value is readonly string[] => Array.isArray(value);
+
 /** Returns the name of the process in logs: its subject, or the id of its key. */
-export const nameOf = ({ right, grants }: Identity): string =>
-  grants.map(({ subject, id }) => subject ?? id).findLast((name) => name !== undefined) ?? right;
+export const nameOf = ({ caller, keyIds, right }: Identity): string => caller ?? keyIds.at(-1) ?? right;

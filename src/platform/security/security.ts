@@ -27,6 +27,8 @@ export interface Security {
   readonly proxies?: readonly string[] | undefined;
   /** The ids of derived keys that are no longer accepted. */
   readonly revokedKeys?: Set<string> | undefined;
+  /** The `Principal.caller` of this process. Missing if it connects with a token that it does not read. */
+  readonly caller?: string | null | undefined;
   /** Derives a key with fewer rights from that of the process. Missing if it has none, and in browsers. */
   readonly deriveKey?: ((grant: Grant) => string) | undefined;
 }

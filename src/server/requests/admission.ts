@@ -4,13 +4,13 @@
  */
 
 import { busy, ConclaveError } from "../../platform/errors.ts";
-import { clientBatchBytesMax, LEASES_MAX } from "../../platform/limits.ts";
+import { clientBatchBytesMax, commandBytesMax, LEASES_MAX } from "../../platform/limits.ts";
 import { type Entry, entryBytes, getConfiguration, hasQuorum } from "../../raft/index.ts";
-import { type BatchHead, headOf } from "../../transport/protocol/entry.ts";
+import { type BatchHead, headOf, principalBytes } from "../../transport/protocol/entry.ts";
 import type { LeaderView } from "../../transport/protocol/leader.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
 import { getRole } from "../role.ts";
-import { Backlog, type BacklogItem } from "./backlog.ts";
+import { Backlog, type BacklogItem, type Origin } from "./backlog.ts";
 
 /** A generous bound for what AppendEntries, envelope and frame add to the payload of an entry. */
 export const APPEND_HEADROOM_BYTES = 1_024;
@@ -23,6 +23,8 @@ const JOINING_RETRY_MS = 250;
 const DISK_RETRY_MS = 500;
 /** A renewal of an unknown lease has an entry of its own, which takes room among the commands of all clients. */
 const LINK_RENEWALS_MAX = 1_000;
+/** An account pays for an entry when that is applied, so it must not have many before. */
+const ACCOUNT_ENTRIES_MAX = 32;
 
 type AdmissionContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "peers" | "url" | "health">;
 
@@ -63,6 +65,7 @@ export class Admission {
       bytesMax: limits.proposalBytesMax,
       linkCountMax: limits.linkProposalsMax,
       linkBytesMax: limits.linkProposalBytesMax,
+      accountCountMax: ACCOUNT_ENTRIES_MAX,
       waitMsMax: limits.proposalWaitMsMax,
     });
     this.renewals = new Backlog({
@@ -71,6 +74,7 @@ export class Admission {
       countMax: LEASES_MAX,
       bytesMax: Number.POSITIVE_INFINITY,
       linkCountMax: LINK_RENEWALS_MAX,
+      accountCountMax: LINK_RENEWALS_MAX,
     });
     this.pendingReads = new Backlog({ clock, name: "reads", ...reads });
     this.readyReads = new Backlog({ clock, name: "reads", ...reads });
@@ -79,7 +83,7 @@ export class Admission {
   }
 
   /** @throws ConclaveError `NOT_LEADER`, `DIVERGED`, `DISK_FULL`, `BUSY` */
-  checkCommand(link: object | null): void {
+  checkCommand(link: Origin): void {
     this.checkLeadership();
     this.#checkState();
     this.checkDisks();
@@ -87,7 +91,7 @@ export class Admission {
   }
 
   /** Like `checkCommand`, but neither waiting commands nor a slow disk count. */
-  checkRenewal(link: object | null): void {
+  checkRenewal(link: Origin): void {
     this.checkLeadership();
     this.#checkState();
     if (!this.canCommit) throw this.diskFullError();
@@ -100,7 +104,7 @@ export class Admission {
    * @returns the session of the batch
    * @throws ConclaveError `BAD_MESSAGE`, `SESSION_EXPIRED`, `BUSY`, `TOO_LARGE`; RangeError if the batch is incomplete
    */
-  checkBatch(bytes: Uint8Array): number {
+  checkBatch(bytes: Uint8Array, link: Origin = null): number {
     const { replica, limits } = this.#context;
     const batch = headOf(bytes);
     if (batch === null || batch.count === 0) {
@@ -113,9 +117,10 @@ export class Admission {
       throw busy(`More than ${limits.sessionWindowMax} commands of one session are unanswered.`, WINDOW_RETRY_MS);
     }
     // An entry that cannot be sent to a follower would block replication forever.
-    const messageBytesMax = limits.messageBytesMax - APPEND_HEADROOM_BYTES;
+    const messageBytesMax = limits.messageBytesMax - APPEND_HEADROOM_BYTES - principalBytes(link?.identity);
     // Applying an entry blocks the event loop of each node.
-    const bytesMax = batch.count === 1 ? messageBytesMax : Math.min(messageBytesMax, clientBatchBytesMax(batch.count));
+    const singleBytesMax = link?.account == null ? messageBytesMax : commandBytesMax(limits) + APPEND_HEADROOM_BYTES;
+    const bytesMax = Math.min(messageBytesMax, batch.count === 1 ? singleBytesMax : clientBatchBytesMax(batch.count));
     if (bytes.byteLength > bytesMax) {
       throw new ConclaveError("TOO_LARGE", `The batch has ${bytes.byteLength} bytes, of at most ${bytesMax}.`);
     }

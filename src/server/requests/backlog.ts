@@ -1,8 +1,10 @@
-/** A limit on requests that wait: on their number, size and waiting time, in total and for each connection. */
+/** A limit on requests that wait: on their number, size and waiting time, in total, and for each connection or account. */
 
 import { busy, type ConclaveError } from "../../platform/errors.ts";
 import { List, type ListNode, ShortLivedMap } from "../../platform/runtime/collections.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
+import { Shares } from "../../platform/security/shares.ts";
+import type { Peer } from "../../transport/mailbox/index.ts";
 import { DrainRate } from "./drain-rate.ts";
 
 /** A limit that is left out does not apply. */
@@ -14,13 +16,17 @@ export interface BacklogOptions {
   readonly bytesMax: number;
   readonly linkCountMax?: number;
   readonly linkBytesMax?: number;
+  /** The most requests of one account, however much is free. */
+  readonly accountCountMax?: number;
   /** A request is rejected if it would probably wait for longer than this. */
   readonly waitMsMax?: number;
 }
 
+/** The connection on which a request came; null if it is the node's own. */
+export type Origin = Pick<Peer, "account" | "identity"> | null;
+
 interface Request {
-  /** The connection on which it came; null if it is the node's own. */
-  readonly link: object | null;
+  readonly link: Origin;
   readonly bytes: number;
   readonly sinceMs: number;
 }
@@ -47,11 +53,13 @@ export class Backlog {
   readonly #requests = new List<Request>();
   #bytes = 0;
   readonly #usageByLink = new ShortLivedMap<object, Usage>();
+  readonly #countShares = new Shares();
+  readonly #byteShares = new Shares();
 
   constructor(options: BacklogOptions) {
     const unlimited = Number.POSITIVE_INFINITY;
     const defaults = { countMax: unlimited, linkCountMax: unlimited, linkBytesMax: unlimited, waitMsMax: unlimited };
-    this.#options = { ...defaults, ...options };
+    this.#options = { ...defaults, accountCountMax: unlimited, ...options };
     this.#drainRate = new DrainRate(this.#options.waitMsMax);
   }
 
@@ -71,7 +79,7 @@ export class Backlog {
    *
    * @throws ConclaveError `BUSY` with the time after which to retry
    */
-  check(link: object | null): void {
+  check(link: Origin): void {
     const { clock, name, countMax, bytesMax, linkCountMax, linkBytesMax, waitMsMax } = this.#options;
     if (this.isFull) throw this.#busy(`Too many ${name} wait on this node.`);
     const freeCount = countMax - this.#requests.size;
@@ -81,6 +89,9 @@ export class Backlog {
     if (count >= Math.min(linkCountMax, freeCount) || bytes >= Math.min(linkBytesMax, freeBytes)) {
       throw this.#busy(`Too many ${name} of this connection wait.`);
     }
+    if (link?.account != null && !this.#hasRoomFor(link.account.name)) {
+      throw this.#busy(`Too many ${name} of this key wait.`);
+    }
     if (waitMsMax === Number.POSITIVE_INFINITY) return;
     const nowMs = clock.nowMs();
     if (this.#oldestMs(nowMs) >= waitMsMax || bytes >= this.#drainRate.roomBytes(nowMs)) {
@@ -88,13 +99,14 @@ export class Backlog {
     }
   }
 
-  add(link: object | null, bytes: number): BacklogItem {
+  add(link: Origin, bytes: number): BacklogItem {
     const nowMs = this.#options.clock.nowMs();
     this.#bytes += bytes;
     this.#drainRate.add(bytes, nowMs);
     if (link !== null) {
       const usage = this.#usageOf(link);
       this.#usageByLink.set(link, { count: usage.count + 1, bytes: usage.bytes + bytes });
+      this.#addToShares(link, 1, bytes);
     }
     return this.#requests.add({ link, bytes, sinceMs: nowMs });
   }
@@ -114,13 +126,25 @@ export class Backlog {
     const { link, bytes } = item.item;
     this.#bytes -= bytes;
     if (link === null) return true;
+    this.#addToShares(link, -1, -bytes);
     const usage = this.#usageOf(link);
     if (usage.count === 1) this.#usageByLink.delete(link);
     else this.#usageByLink.set(link, { count: usage.count - 1, bytes: usage.bytes - bytes });
     return true;
   }
 
-  #usageOf(link: object | null): Usage {
+  #hasRoomFor(account: string): boolean {
+    const { countMax, bytesMax, accountCountMax } = this.#options;
+    const hasRoom = this.#countShares.roomOf(account, countMax) > 0 && this.#byteShares.roomOf(account, bytesMax) > 0;
+    return hasRoom && this.#countShares.usedBy(account) < accountCountMax;
+  }
+
+  #addToShares(link: Origin, count: number, bytes: number): void {
+    this.#countShares.add(link?.account?.name ?? null, count);
+    this.#byteShares.add(link?.account?.name ?? null, bytes);
+  }
+
+  #usageOf(link: Origin): Usage {
     return (link === null ? undefined : this.#usageByLink.get(link)) ?? NONE;
   }
 

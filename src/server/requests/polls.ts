@@ -3,7 +3,7 @@
  * that may answer it, a slice at a time.
  */
 
-import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { ConclaveError } from "../../platform/errors.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import { getLeader } from "../../raft/index.ts";
 import type { Answer, Peer } from "../../transport/mailbox/index.ts";
@@ -12,7 +12,7 @@ import { TURN_MS_MAX } from "../applier.ts";
 import type { NodeContext } from "../context.ts";
 import { type Admission, ANSWER_HEADROOM_BYTES } from "./admission.ts";
 import type { BacklogItem } from "./backlog.ts";
-import { answerTooLarge } from "./reads.ts";
+import { answerTooLarge, queryFailed } from "./reads.ts";
 
 /** A poll is answered after this time at the latest, if necessary with "nothing yet". */
 export const POLL_WAIT_MS_MAX = 60_000;
@@ -101,7 +101,7 @@ export class Polls {
     if (getLeader(raft) !== null) this.#leaderLostMs = null;
     else this.#leaderLostMs ??= startMs;
     for (const poll of this.#selectDue()) {
-      this.#try(poll);
+      this.#tryWithinShare(poll);
       if (clock.nowMs() < startMs + TURN_MS_MAX) continue;
       wake();
       return;
@@ -132,6 +132,17 @@ export class Polls {
     }
   }
 
+  #tryWithinShare(poll: Poll): void {
+    const account = poll.peer?.account ?? null;
+    if (account === null) this.#try(poll);
+    else if (account.waitMs > 0) this.#fail(poll, account.busyError());
+    else {
+      const startMs = this.#context.clock.nowMs();
+      this.#try(poll);
+      account.charge(this.#context.clock.nowMs() - startMs);
+    }
+  }
+
   #try(poll: Poll): void {
     const { clock, replica, limits } = this.#context;
     if (this.#isCutOff) {
@@ -140,10 +151,9 @@ export class Polls {
     }
     let result: Uint8Array | null;
     try {
-      result = replica.poll(poll.query);
+      result = replica.poll(poll.query, poll.peer?.identity);
     } catch (error) {
-      const message = `The state machine failed on a query: ${messageOf(error)}`;
-      this.#fail(poll, error instanceof ConclaveError ? error : new ConclaveError("MACHINE_FAILED", message));
+      this.#fail(poll, error instanceof ConclaveError ? error : queryFailed(poll.peer, error));
       return;
     }
     if (result === null && clock.nowMs() < poll.deadlineMs) this.#wait(poll);

@@ -14,7 +14,7 @@ import {
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
 import { type Admission, notLeader, sessionExpired } from "./admission.ts";
-import type { BacklogItem } from "./backlog.ts";
+import type { BacklogItem, Origin } from "./backlog.ts";
 
 /** A transfer succeeds sooner than this, or fails after an election timeout. */
 const TRANSFER_RETRY_MS = 50;
@@ -62,7 +62,7 @@ export class Proposals {
   propose(
     payload: Payload | Uint8Array,
     answer: Answer<NodeAnswer> | null = null,
-    link: object | null = null,
+    link: Origin = null,
     onCommit?: () => void,
   ): void {
     const { clock, submit } = this.#context;
@@ -101,7 +101,7 @@ export class Proposals {
   }
 
   /** Answers the proposal at the index of the entry. If the entry has another term, it replaced the proposed one. */
-  handleApplied({ index, term }: Entry, applied: Applied | null): void {
+  handleApplied({ index, term }: Entry, applied: Applied | null, workMs = 0): void {
     const proposal = this.#appended.get(index);
     if (proposal === undefined) return;
     this.#appended.delete(index);
@@ -111,6 +111,7 @@ export class Proposals {
       proposal.answer?.fail(leadershipLost());
       return;
     }
+    proposal.item.item.link?.account?.charge(workMs);
     this.#context.recorder.observeCommit(proposal.item.item.sinceMs);
     if (proposal.answer !== null) answerWith(proposal.answer, index, applied);
   }

@@ -4,18 +4,18 @@
  * large one does not delay heartbeats.
  */
 
-import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { ConclaveError } from "../../platform/errors.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import { List, type ListNode, ShortLivedMap } from "../../platform/runtime/collections.ts";
 import { logIndex, type ReadOutcome } from "../../raft/index.ts";
-import type { Answer } from "../../transport/mailbox/index.ts";
+import { type Answer, reasonFor } from "../../transport/mailbox/index.ts";
 import { decodeList, encodeList } from "../../transport/protocol/entry.ts";
 import { type NodeAnswer, type NodeMessage, QUERIES_MAX } from "../../transport/protocol/node.ts";
 import { TURN_MS_MAX } from "../applier.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
 import type { LeaderClocks } from "../leader-clocks.ts";
 import { type Admission, ANSWER_HEADROOM_BYTES, notLeader } from "./admission.ts";
-import type { Backlog, BacklogItem } from "./backlog.ts";
+import type { Backlog, BacklogItem, Origin } from "./backlog.ts";
 
 /** The length of an item in an encoded list. */
 const LENGTH_BYTES = 4;
@@ -64,6 +64,8 @@ export class Reads {
   #pending: PendingRead[] = [];
   /** Oldest first. */
   readonly #ready = new List<Read>();
+  /** Ready reads whose accounts have used up their share of the node. */
+  #paused: Read[] = [];
   #lastTicket = 0;
   readonly #alarm: Alarm;
 
@@ -75,7 +77,7 @@ export class Reads {
   }
 
   /** @throws ConclaveError `DIVERGED`, `BUSY`, `NOT_LEADER`; RangeError if the queries cannot be decoded */
-  add(request: ReadRequest, answer: Answer<NodeAnswer>, link: object | null): void {
+  add(request: ReadRequest, answer: Answer<NodeAnswer>, link: Origin): void {
     const { consistency, anywhere, minIndex } = request;
     this.#admission.checkRead();
     const queries = decodeList(request.queries, QUERIES_MAX);
@@ -91,7 +93,7 @@ export class Reads {
    *
    * @throws ConclaveError `DIVERGED`, `BUSY`, `NOT_LEADER`
    */
-  async catchUp(link: object | null): Promise<void> {
+  async catchUp(link: Origin): Promise<void> {
     this.#admission.checkRead();
     await new Promise<void>((resolve, reject) => {
       this.#submit([], false, { ok: () => resolve(), fail: reject }, link);
@@ -112,8 +114,14 @@ export class Reads {
   }
 
   rejectAll(error: ConclaveError): void {
-    const all = [...this.#submitted.values(), ...this.#pending.map(({ read }) => read), ...this.#ready];
+    const all = [
+      ...this.#submitted.values(),
+      ...this.#pending.map(({ read }) => read),
+      ...this.#ready,
+      ...this.#paused,
+    ];
     this.#submitted.clear();
+    this.#paused = [];
     this.#pending = [];
     for (const read of all) this.#fail(read, error);
   }
@@ -125,7 +133,7 @@ export class Reads {
     const endMs = clock.nowMs() + TURN_MS_MAX;
     for (let read = this.#ready.first; read !== undefined; read = this.#ready.first) {
       for (let isOpen = true; isOpen; ) {
-        isOpen = this.#answerNext(read);
+        isOpen = this.#answerWithinShare(read);
         if (clock.nowMs() < endMs) continue;
         if (this.#ready.size > 0) wake();
         return;
@@ -137,7 +145,7 @@ export class Reads {
     this.#alarm.cancel();
   }
 
-  #submit(queries: readonly Uint8Array[], canUseLease: boolean, answer: Answer<NodeAnswer>, link: object | null): void {
+  #submit(queries: readonly Uint8Array[], canUseLease: boolean, answer: Answer<NodeAnswer>, link: Origin): void {
     this.#admission.readyReads.check(link); // The read moves there later.
     const read = createRead(this.#admission.pendingReads, queries, answer, link);
     const ticket = ++this.#lastTicket;
@@ -145,7 +153,7 @@ export class Reads {
     this.#context.submit({ type: "read", ticket, canUseLease });
   }
 
-  #addStale(queries: readonly Uint8Array[], minIndex: number, answer: Answer<NodeAnswer>, link: object | null): void {
+  #addStale(queries: readonly Uint8Array[], minIndex: number, answer: Answer<NodeAnswer>, link: Origin): void {
     const { clock, replica } = this.#context;
     const { pendingReads, readyReads } = this.#admission;
     if (minIndex <= replica.appliedIndex) {
@@ -212,10 +220,12 @@ export class Reads {
     this.#alarm.setFor(Math.max(deadlineMs, this.#context.clock.nowMs() + EXPIRY_INTERVAL_MS));
   }
 
-  /** Rejects stale reads for which this node is too far behind. Another node may be further. */
+  /** Continues paused reads. Rejects stale reads for which this node is too far behind: another one may be further. */
   #expire(): void {
     const { clock, replica } = this.#context;
     const nowMs = clock.nowMs();
+    if (this.#paused.length > 0) this.#context.wake();
+    for (const read of this.#paused.splice(0)) this.#makeReady(read);
     const due = this.#pending.filter(({ deadlineMs }) => deadlineMs <= nowMs);
     this.#pending = this.#pending.filter(({ deadlineMs }) => deadlineMs > nowMs);
     for (const { read, index } of due) this.#fail(read, behind(index, replica.appliedIndex));
@@ -223,10 +233,30 @@ export class Reads {
     this.#setAlarm(nextMs);
   }
 
+  /** Like `#answerNext`, but pauses the read if its account has to wait. */
+  #answerWithinShare(read: Read): boolean {
+    const { clock } = this.#context;
+    const account = read.item.item.link?.account ?? null;
+    if (account === null) return this.#answerNext(read);
+    const startMs = clock.nowMs();
+    const { waitMs } = account;
+    if (waitMs <= 0) {
+      const isOpen = this.#answerNext(read);
+      account.charge(clock.nowMs() - startMs);
+      return isOpen;
+    }
+    if (read.ready !== null) this.#ready.remove(read.ready);
+    read.ready = null;
+    this.#paused.push(read);
+    this.#setAlarm(startMs + waitMs);
+    return false;
+  }
+
   /** Answers the next query of a read. Returns false once the read is finished. */
   #answerNext(read: Read): boolean {
     const { replica, limits } = this.#context;
     const query = read.queries[read.results.length];
+    const { link } = read.item.item;
     if (query === undefined) {
       // The state may have changed between the queries. No result shows more than this index.
       const index = replica.appliedIndex;
@@ -235,11 +265,11 @@ export class Reads {
       return false;
     }
     try {
-      const result = replica.query(query, this.#leaderClocks.appliedAgeMs);
+      const result = replica.query(query, this.#leaderClocks.appliedAgeMs, link?.identity);
       read.resultBytes += result.byteLength + LENGTH_BYTES;
       read.results.push(result);
     } catch (error) {
-      this.#fail(read, new ConclaveError("MACHINE_FAILED", `The state machine failed on a query: ${messageOf(error)}`));
+      this.#fail(read, queryFailed(link, error));
       return false;
     }
     if (read.resultBytes <= limits.messageBytesMax - ANSWER_HEADROOM_BYTES) return true;
@@ -258,6 +288,9 @@ export class Reads {
   }
 }
 
+export const queryFailed = (link: Origin, error: unknown): ConclaveError =>
+  new ConclaveError("MACHINE_FAILED", `The state machine failed on a query: ${reasonFor(link, error)}`);
+
 export const answerTooLarge = (): ConclaveError =>
   new ConclaveError("ANSWER_TOO_LARGE", "The answer does not fit into one message. Ask for less at a time.");
 
@@ -268,12 +301,7 @@ const behind = (index: number, appliedIndex: number): ConclaveError =>
   });
 
 /** @throws ConclaveError `BUSY` */
-function createRead(
-  backlog: Backlog,
-  queries: readonly Uint8Array[],
-  answer: Answer<NodeAnswer>,
-  link: object | null,
-): Read {
+function createRead(backlog: Backlog, queries: readonly Uint8Array[], answer: Answer<NodeAnswer>, link: Origin): Read {
   backlog.check(link);
   const bytes = queries.reduce((sum, query) => sum + query.byteLength + LENGTH_BYTES, LENGTH_BYTES);
   return { queries, answer, backlog, item: backlog.add(link, bytes), ready: null, results: [], resultBytes: 0 };

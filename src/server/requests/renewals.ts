@@ -10,7 +10,7 @@ import type { Answer } from "../../transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { Admission } from "./admission.ts";
-import type { BacklogItem } from "./backlog.ts";
+import type { BacklogItem, Origin } from "./backlog.ts";
 import type { Proposals } from "./proposals.ts";
 
 const RENEWALS_PER_ENTRY_MAX = 1_000;
@@ -44,7 +44,7 @@ export class Renewals {
   }
 
   /** The answer fails with `LOST` if the lease has ended. @throws as `Admission.checkRenewal` */
-  add(id: string, link: object | null, answer: Answer<NodeAnswer>): void {
+  add(id: string, link: Origin, answer: Answer<NodeAnswer>): void {
     const { clock, replica } = this.#context;
     this.#admission.checkRenewal(link);
     this.#waiting.push({ id, answer, item: this.#admission.renewals.add(link, id.length) });

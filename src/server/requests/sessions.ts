@@ -5,6 +5,7 @@
 
 import { sessionsMaxOf } from "../../machine/index.ts";
 import { busy, type ConclaveError } from "../../platform/errors.ts";
+import { UNRESTRICTED } from "../../platform/security/rights.ts";
 import type { Answer, Peer } from "../../transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
@@ -51,6 +52,10 @@ export class Sessions {
     if (replica.sessionCount + this.#opening.size >= sessionsMax) {
       throw busy(`${replica.sessionCount} sessions are open, of at most ${sessionsMax}.`, RETRY_MS);
     }
+    const principal = peer?.identity ?? UNRESTRICTED;
+    if (replica.sessionRoomOf(principal.account, sessionsMax) <= 0) {
+      throw busy("This key has used up its share of the sessions.", RETRY_MS);
+    }
     if (peer !== null && (this.#opened.get(peer)?.size ?? 0) >= SESSIONS_PER_LINK_MAX) {
       throw busy("Too many sessions of this connection are open.", RETRY_MS);
     }
@@ -66,7 +71,7 @@ export class Sessions {
       },
     };
     this.#opening.add(opening);
-    this.#proposals.propose({ type: "open-session", secret }, opening, peer);
+    this.#proposals.propose({ type: "open-session", secret, principal }, opening, peer);
   }
 
   get isOpening(): boolean {

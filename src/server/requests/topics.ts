@@ -1,12 +1,16 @@
 /**
- * Publish/subscribe and presence: the leader sends each message to the present subscribers of its topic, and reports who joins and
- * leaves. It stores nothing, so all of this ends with its leadership: then clients subscribe again at the next leader.
+ * Publish/subscribe, presence, and the messages of virtual actors: the leader sends each message to the present
+ * subscribers of its topic, each call to its host, and each answer to its caller. It stores nothing, so all of this ends
+ * with its leadership: then clients subscribe again at the next leader.
  */
 
-import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
+import { encodeValue } from "../../platform/codec/value-codec.ts";
+import { busy, ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
+import { findMissingScope, scopeOf } from "../../platform/security/rights.ts";
+import { Shares } from "../../platform/security/shares.ts";
 import {
   type ActorContext,
   type Answer,
@@ -15,7 +19,13 @@ import {
   type Peer,
 } from "../../transport/mailbox/index.ts";
 import {
+  ACTORS,
+  ANSWERS,
+  type Forwarded,
+  HOSTING,
+  isSending,
   MEMBER_BYTES_MAX,
+  type MessageKind,
   NO_VALUE,
   subscriberProtocol,
   TOPIC_LENGTH_MAX,
@@ -30,24 +40,37 @@ const CLIENT_ENTRIES_MAX = 10_000;
 const ENTRIES_MAX = 100_000;
 /** The most members of one topic: each change is sent to all of them. */
 const MEMBERS_MAX = 1_000;
+/** One account may have this share of the places that are free in a topic. */
+const MEMBERS_SHARE = 1 / 8;
 const ID_LENGTH_MAX = 64;
+/** The type of an actor, and its id. */
+const ACTOR_NAME = /^[A-Za-z][\w-]{0,62}\/./s;
+const HOSTING_SCOPE = scopeOf(ACTORS, HOSTING, "");
 /** The most links to which one turn sends: each costs a write to a socket. More would delay heartbeats. */
 const LINKS_PER_TURN_MAX = 200;
 /** A client that has more than this share of `sendBufferBytesMax` unread gets no messages until it has read half of that. */
 const BUFFER_SHARE = 1 / 8;
 const BUFFER_CHECK_MS = 50;
+/** About the time that it takes to send a message to one client. */
+const SEND_MS = 0.005;
 
 /** A client with subscriptions or members. */
 interface Subscriber {
   readonly peer: Peer;
+  /** Hosts send the answers to its calls there. No other link gets the same one, also at other leaders. */
+  readonly address: string;
   readonly topics: Set<Topic>;
   readonly members: Set<Member>;
   /** The last turn in which something was sent to it. */
   turn: number;
 }
 
+/** Topics of different kinds have nothing in common, also if their names are equal. */
+type Kind = MessageKind | "members";
+
 /** The subscribers of messages, or of the members. */
 interface Topic {
+  readonly kind: Kind;
   readonly key: string;
   readonly subscribers: Set<Subscriber>;
   readonly members: Map<string, Member>;
@@ -80,6 +103,8 @@ type Internal = { readonly type: "role-changed" };
 const encode = (type: TopicNotification["type"], topic = "", id = "", value = NO_VALUE): Uint8Array =>
   encodeTell(TOPICS_ACTOR, subscriberProtocol, { type, topic, id, value });
 
+const idOf = (kind: string, name: string): string => `${kind} ${name}`;
+
 export class Topics {
   /** How many messages were sent to subscribers, and how many were not, because these read too slowly. */
   readonly counts = { sent: 0, dropped: 0 };
@@ -87,11 +112,13 @@ export class Topics {
   readonly #context: Pick<ActorContext<Internal>, "watch" | "post">;
   readonly #bufferedBytesMax: number;
   #subscribers = new Map<Peer, Subscriber>();
-  /** Topics with subscribers of messages, and those with members or subscribers of these, by name. */
-  #messages = new Map<string, Topic>();
-  #presence = new Map<string, Topic>();
+  #byAddress = new Map<string, Subscriber>();
+  #lastAddress = 0;
+  /** The topics with subscribers or members, by `idOf`. */
+  #topics = new Map<string, Topic>();
   /** Subscriptions and members. */
   #entries = 0;
+  #shares = new Shares();
   #term: number | null = null;
   /** Clients that read too slowly. Nothing is sent to them. */
   readonly #slow = new Set<Subscriber>();
@@ -139,6 +166,8 @@ export class Topics {
       if (term !== this.#term) yield* this.#reset(term);
       if (delivery.type === "link" && !delivery.up) yield* this.#removeSubscriber(delivery.peer);
       if (delivery.type !== "message" || delivery.sender.peer === null) continue;
+      // A sender that does not wait for an answer can't be slowed down.
+      if (delivery.answer === null && isSending(delivery.message.type)) continue;
       yield* this.#handle(delivery.message, delivery.sender.peer, delivery.answer);
     }
   }
@@ -146,7 +175,10 @@ export class Topics {
   *#handle(request: TopicRequest, peer: Peer, answer: Answer<number> | null): Work {
     try {
       if (this.#term === null) throw new ConclaveError("NOT_LEADER", "Only the leader has subscriptions.");
+      if (answer !== null && peer.account !== null && peer.account.waitMs > 0) throw peer.account.busyError();
+      const sentBefore = this.counts.sent;
       const count = yield* this.#carryOut(request, peer);
+      peer.account?.charge((this.counts.sent - sentBefore) * SEND_MS);
       answer?.ok(count);
     } catch (error) {
       if (!(error instanceof ConclaveError)) throw error;
@@ -159,59 +191,102 @@ export class Topics {
     if (name === "" || name.length > TOPIC_LENGTH_MAX) {
       throw invalidArgument(`A topic has 1 to ${TOPIC_LENGTH_MAX} characters.`);
     }
+    if (isSending(type)) checkSize("value", value.byteLength, this.#options.limits.valueBytesMax);
     switch (type) {
-      case "publish": {
-        checkSize("value", value.byteLength, this.#options.limits.valueBytesMax);
-        const topic = this.#messages.get(name);
-        return topic === undefined ? 0 : yield* this.#broadcast(topic, encode("message", name, "", value));
+      case "publish":
+        return yield* this.#publish("message", name, value);
+      case "broadcast":
+        return yield* this.#publish("broadcast", name, value);
+      case "call":
+        if (!ACTOR_NAME.test(name)) throw invalidArgument("The name of an actor is its type, a slash, and its id.");
+        return yield* this.#forward(id, name, value, peer);
+      case "ask-host":
+        return yield* this.#forward(id, null, NO_VALUE, peer);
+      case "answer": {
+        const caller = this.#byAddress.get(name);
+        return Number(caller !== undefined && this.#send(caller, encode("answer", ANSWERS, "", value)));
       }
       case "subscribe":
-        this.#subscribe(this.#messages, name, peer);
+        return this.#subscribe("message", name, peer);
+      case "subscribe-calls":
+        return this.#subscribe("call", name, peer);
+      case "subscribe-broadcasts":
+        return this.#subscribe("broadcast", name, peer);
+      case "subscribe-answers":
+        this.#subscriberOf(peer);
         return this.#subscribers.size;
       case "unsubscribe":
-        this.#unsubscribe(this.#messages, name, peer);
+        this.#unsubscribe(id, name, peer);
         return 0;
       case "watch-members": {
-        const subscriber = this.#subscribe(this.#presence, name, peer);
-        for (const { joined } of this.#presence.get(name)?.members.values() ?? []) this.#send(subscriber, joined);
-        return this.#subscribers.size;
+        const count = this.#subscribe("members", name, peer);
+        const subscriber = this.#subscriberOf(peer);
+        for (const { joined } of this.#getTopic("members", name).members.values()) this.#send(subscriber, joined);
+        return count;
       }
       case "unwatch-members":
-        this.#unsubscribe(this.#presence, name, peer);
+        this.#unsubscribe("members", name, peer);
         return 0;
       case "join":
         checkSize("value", value.byteLength, MEMBER_BYTES_MAX);
         yield* this.#join(name, id, value, peer);
         return 0;
       case "leave": {
-        const member = this.#presence.get(name)?.members.get(id);
+        const member = this.#topics.get(idOf("members", name))?.members.get(id);
         if (member?.owner.peer === peer) yield* this.#leave(member);
         return 0;
       }
     }
   }
 
-  #subscribe(topics: Map<string, Topic>, name: string, peer: Peer): Subscriber {
-    const subscriber = this.#subscriberOf(peer);
-    if (topics.get(name)?.subscribers.has(subscriber)) return subscriber;
-    this.#checkRoom(subscriber);
-    const topic = getTopic(topics, name);
-    topic.subscribers.add(subscriber);
-    subscriber.topics.add(topic);
-    this.#entries++;
-    return subscriber;
+  *#publish(kind: MessageKind, name: string, value: Uint8Array): Work<number> {
+    const topic = this.#topics.get(idOf(kind, name));
+    return topic === undefined ? 0 : yield* this.#broadcast(topic, encode(kind, name, "", value));
   }
 
-  #unsubscribe(topics: Map<string, Topic>, name: string, peer: Peer): void {
+  /** Sends a call to a host, with all that the host must not take from the caller. @throws ConclaveError `BUSY` */
+  *#forward(host: string, name: string | null, body: Uint8Array, peer: Peer): Work<number> {
+    const { identity } = peer;
+    const isLimited = identity.account !== null && findMissingScope(identity, [HOSTING_SCOPE]) !== null;
+    const [receiver] = this.#topics.get(idOf("call", host))?.subscribers ?? [];
+    // Otherwise the host would count as slow, and get no calls of others either.
+    if (isLimited && receiver !== undefined && unsentBytesOf(receiver) > this.#bufferedBytesMax / 2) {
+      throw busy("Too many calls wait for the process that runs the actor.", BUFFER_CHECK_MS);
+    }
+    const { address: replyTo } = this.#subscriberOf(peer);
+    const call: Forwarded = {
+      name,
+      replyTo,
+      caller: identity.caller,
+      account: isLimited ? identity.account : null,
+      body,
+    };
+    return yield* this.#publish("call", host, encodeValue(call));
+  }
+
+  /** Returns the number of clients with subscriptions. */
+  #subscribe(kind: Kind, name: string, peer: Peer): number {
+    const subscriber = this.#subscriberOf(peer);
+    if (this.#topics.get(idOf(kind, name))?.subscribers.has(subscriber) !== true) {
+      this.#checkRoom(subscriber);
+      const topic = this.#getTopic(kind, name);
+      topic.subscribers.add(subscriber);
+      subscriber.topics.add(topic);
+      this.#count(subscriber, 1);
+    }
+    return this.#subscribers.size;
+  }
+
+  #unsubscribe(kind: string, name: string, peer: Peer): void {
     const subscriber = this.#subscribers.get(peer);
-    const topic = topics.get(name);
+    const topic = this.#topics.get(idOf(kind, name));
     if (subscriber !== undefined && topic?.subscribers.has(subscriber)) this.#removeSubscription(subscriber, topic);
   }
 
   #removeSubscription(subscriber: Subscriber, topic: Topic): void {
     topic.subscribers.delete(subscriber);
     subscriber.topics.delete(topic);
-    this.#entries--;
+    this.#count(subscriber, -1);
     this.#removeIfEmpty(topic);
   }
 
@@ -220,22 +295,24 @@ export class Topics {
       throw invalidArgument(`The id of a member has 1 to ${ID_LENGTH_MAX} characters.`);
     }
     const owner = this.#subscriberOf(peer);
-    const members = this.#presence.get(name)?.members;
+    const members = this.#topics.get(idOf("members", name))?.members;
     const existing = members?.get(id);
     // The client may have connected again before this node has noticed the loss of its last link.
-    if (existing !== undefined && existing.owner.peer.hello.process !== peer.hello.process) {
+    if (existing !== undefined && !isSameClient(existing.owner.peer, peer)) {
       throw new ConclaveError("FORBIDDEN", "Another client has a member with this id.");
     }
     if (existing !== undefined) this.#removeMember(existing);
     else if (members !== undefined && members.size >= MEMBERS_MAX) {
       throw new ConclaveError("BUSY", `The topic has ${MEMBERS_MAX} members, which is the limit.`);
+    } else if (members !== undefined && !hasPlaceFor(peer, members)) {
+      throw new ConclaveError("BUSY", "This key has used up its share of the members of the topic.");
     }
     this.#checkRoom(owner);
-    const topic = getTopic(this.#presence, name);
+    const topic = this.#getTopic("members", name);
     const member: Member = { id, topic, owner, joined: encode("joined", name, id, value) };
     topic.members.set(id, member);
     owner.members.add(member);
-    this.#entries++;
+    this.#count(owner, 1);
     yield* this.#broadcast(topic, member.joined);
   }
 
@@ -248,40 +325,56 @@ export class Topics {
     const { id, topic, owner } = member;
     topic.members.delete(id);
     owner.members.delete(member);
-    this.#entries--;
+    this.#count(owner, -1);
     this.#removeIfEmpty(topic);
   }
 
   #removeIfEmpty(topic: Topic): void {
     if (topic.subscribers.size + topic.members.size > 0) return;
-    for (const topics of [this.#messages, this.#presence]) {
-      if (topics.get(topic.key) === topic) topics.delete(topic.key);
-    }
+    const id = idOf(topic.kind, topic.key);
+    if (this.#topics.get(id) === topic) this.#topics.delete(id);
+  }
+
+  #getTopic(kind: Kind, key: string): Topic {
+    const topic = this.#topics.get(idOf(kind, key)) ?? { kind, key, subscribers: new Set(), members: new Map() };
+    this.#topics.set(idOf(kind, key), topic);
+    return topic;
   }
 
   #subscriberOf(peer: Peer): Subscriber {
     const known = this.#subscribers.get(peer);
     if (known !== undefined) return known;
-    const subscriber: Subscriber = { peer, topics: new Set(), members: new Set(), turn: 0 };
+    const address = `${this.#term}.${++this.#lastAddress}`;
+    const subscriber: Subscriber = { peer, address, topics: new Set(), members: new Set(), turn: 0 };
     this.#subscribers.set(peer, subscriber);
+    this.#byAddress.set(address, subscriber);
     this.#context.watch(peer);
     return subscriber;
   }
 
   /** @throws ConclaveError `BUSY` */
-  #checkRoom({ topics, members }: Subscriber): void {
+  #checkRoom({ peer, topics, members }: Subscriber): void {
     if (topics.size + members.size >= CLIENT_ENTRIES_MAX) {
       throw new ConclaveError("BUSY", `A client can have ${CLIENT_ENTRIES_MAX} subscriptions.`);
     }
     if (this.#entries >= ENTRIES_MAX) {
       throw new ConclaveError("BUSY", `The cluster has ${ENTRIES_MAX} subscriptions, which is the limit.`);
     }
+    if (this.#shares.roomOf(peer.identity.account, ENTRIES_MAX) <= 0) {
+      throw new ConclaveError("BUSY", "This key has used up its share of the subscriptions.");
+    }
+  }
+
+  #count({ peer }: Subscriber, change: 1 | -1): void {
+    this.#entries += change;
+    this.#shares.add(peer.identity.account, change);
   }
 
   *#removeSubscriber(peer: Peer): Work {
     const subscriber = this.#subscribers.get(peer);
     if (subscriber === undefined) return;
     this.#subscribers.delete(peer);
+    this.#byAddress.delete(subscriber.address);
     this.#slow.delete(subscriber);
     for (const topic of subscriber.topics) this.#removeSubscription(subscriber, topic);
     for (const member of subscriber.members) yield* this.#leave(member);
@@ -292,9 +385,10 @@ export class Topics {
     const subscribers = this.#subscribers;
     this.#term = term;
     this.#subscribers = new Map();
-    this.#messages = new Map();
-    this.#presence = new Map();
+    this.#byAddress = new Map();
+    this.#topics = new Map();
     this.#entries = 0;
+    this.#shares = new Shares();
     this.#slow.clear();
     const steppedDown = encode("stepped-down");
     for (const subscriber of subscribers.values()) {
@@ -315,7 +409,7 @@ export class Topics {
 
   #send(subscriber: Subscriber, encoded: Uint8Array): boolean {
     if (!this.#slow.has(subscriber)) {
-      if (subscriber.peer.bufferedBytes <= this.#bufferedBytesMax) return this.#sendNow(subscriber, encoded);
+      if (unsentBytesOf(subscriber) <= this.#bufferedBytesMax) return this.#sendNow(subscriber, encoded);
       this.#slow.add(subscriber);
       this.#slowAlarm.setFor(this.#options.clock.nowMs() + BUFFER_CHECK_MS);
     }
@@ -333,7 +427,7 @@ export class Topics {
   /** Sends messages again to those clients that have read most of the last ones. */
   #checkSlow(): void {
     for (const subscriber of this.#slow) {
-      if (subscriber.peer.bufferedBytes > this.#bufferedBytesMax / 2) continue;
+      if (unsentBytesOf(subscriber) > this.#bufferedBytesMax / 2) continue;
       this.#slow.delete(subscriber);
       this.#sendNow(subscriber, encode("messages-dropped"));
     }
@@ -349,8 +443,14 @@ export class Topics {
   }
 }
 
-function getTopic(topics: Map<string, Topic>, key: string): Topic {
-  const topic = topics.get(key) ?? { key, subscribers: new Set(), members: new Map() };
-  topics.set(key, topic);
-  return topic;
+/** The links of an account count together, so that more of them can't hold more memory. */
+const unsentBytesOf = ({ peer }: Subscriber): number => Math.max(peer.bufferedBytes, peer.account?.bufferedBytes ?? 0);
+
+/** A process can state any id, so only that of the same account counts. */
+const isSameClient = (a: Peer, b: Peer): boolean => a.hello.process === b.hello.process && a.account === b.account;
+
+function hasPlaceFor({ account }: Peer, members: ReadonlyMap<string, Member>): boolean {
+  if (account === null) return true;
+  const own = [...members.values()].filter(({ owner }) => owner.peer.account === account);
+  return own.length < (MEMBERS_MAX - members.size) * MEMBERS_SHARE;
 }

@@ -21,11 +21,11 @@ export const define = (command: Command) =>
     .addOption(new Option("--client", "may read and write").conflicts(["read", "admin"]))
     .addOption(new Option("--read", "may only read").conflicts("admin"))
     .option("--admin", "may also change the members, and save backups")
-    .option("--subject <name>", "the user of the key, for logs")
+    .option("--subject <name>", "the user of the key, for logs and as `caller`; its tokens can't have another one")
     .option(
-      "--allow <machine:prefix>",
-      'only allows the keys that begin with PREFIX: "keys:flags/" for the key-value store, "locks:mail" for ' +
-        'locks, "queues:" for all queues, or the name of a state machine; can be repeated',
+      "--allow <machine[.verb]:name>",
+      'only allows these names: "keys:flags/" for all keys that begin with flags/, "locks:mail" for one lock, ' +
+        '"queues.take:" to take the jobs of all queues; without a verb, to read and write; can be repeated',
       repeated,
     )
     .option("--days <n>", "the key expires after N days; by default never", integer(1, DAYS_MAX));
@@ -46,7 +46,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   const grant: Grant = {
     right,
     ...(subject === undefined ? {} : { subject }),
-    ...(allow === undefined ? {} : { allow: parseAllow(allow) }),
+    allow: allow === undefined ? "all" : parseAllow(allow),
     ...(days === undefined ? {} : { expiresMs: Date.now() + DAY_MS * days }),
   };
   const derived = deriveKey(parseKey(key), grant);
@@ -55,14 +55,17 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   console.error(`To revoke this key later: conclave client revoke-key ${id}`);
 }
 
-function parseAllow(texts: readonly string[]): Record<string, string[]> {
-  const allow: Record<string, string[]> = {};
+function parseAllow(texts: readonly string[]): NonNullable<Grant["allow"]> {
+  const allow = new Map<string, Map<string, readonly string[]>>();
   for (const text of texts) {
-    const [, machine, prefix] = /^([^:]+):(.*)$/.exec(text) ?? [];
-    if (machine === undefined || prefix === undefined) {
-      throw invalidArgument(`--allow has to look like keys:flags/, not "${text}".`);
+    const [, machine, verb, name] = /^([^:.]+)(?:\.([^:]+))?:(.*)$/.exec(text) ?? [];
+    if (machine === undefined || name === undefined) {
+      throw invalidArgument(`--allow has to look like keys:flags/ or queues.take:mail, not "${text}".`);
     }
-    allow[machine] = [...(allow[machine] ?? []), prefix];
+    const byVerb = allow.get(machine) ?? new Map();
+    for (const one of verb === undefined ? ["read", "write"] : [verb])
+      byVerb.set(one, [...(byVerb.get(one) ?? []), name]);
+    allow.set(machine, byVerb);
   }
-  return allow;
+  return Object.fromEntries([...allow].map(([machine, byVerb]) => [machine, Object.fromEntries(byVerb)]));
 }

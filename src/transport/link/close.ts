@@ -14,6 +14,8 @@ export const CloseCode = {
   abnormal: 1006,
   tooBig: 1009,
   internalError: 1011,
+  /** The process has no connection for this key now. */
+  tryAgainLater: 1013,
 
   /** The two sides have no protocol version in common. */
   wrongProtocol: 4001,

@@ -77,6 +77,13 @@ export const DEFAULT_LINK_LIMITS: LinkLimits = {
   silenceMaxMs: 8_000,
 };
 
+/** Counts the buffers of links with limited keys. */
+export interface LinkAccount {
+  handleSent(link: Link): void;
+  /** See `AcceptedSocket.endHandshake`. */
+  addIncomplete(bytes: number): boolean;
+}
+
 export interface LinkOwner {
   readonly clock: Clock;
   readonly limits: LinkLimits;
@@ -84,6 +91,8 @@ export interface LinkOwner {
   readonly security?: Security | undefined;
   /** Decides whether to talk to a process of the same cluster. The link opens only if both sides return `null`. */
   verify(remote: Hello): Promise<LinkRejection | null>;
+  /** Decides last whether there is room for an accepted link. If so, that opens at once. */
+  admit?(link: Link, identity: Identity): LinkRejection | LinkAccount | null;
   onOpen(link: Link): void;
   onFrames(link: Link, frames: readonly Frame[]): void;
   /** Called exactly once, last. `link.remote` is null if the handshake did not finish. */
@@ -120,6 +129,7 @@ export class Link {
   /** The authentication data in the acceptor's hello. */
   #answer: Uint8Array = NOTHING;
   #identity: Identity = UNRESTRICTED;
+  #account: LinkAccount | null = null;
   #hasOpened = false;
   /** Frames that leave at the end of this turn of the event loop. */
   #outbox: Uint8Array[] = [];
@@ -218,6 +228,7 @@ export class Link {
     if (traffic === TrafficClass.raft) this.#post(frame);
     else if (traffic === TrafficClass.call) this.#calls.push(frame);
     else for (const part of splitFrame(frame, JOINED_BYTES_MAX)) this.#bulk.push(part);
+    this.#account?.handleSent(this);
     if (this.bufferedBytes > sendBufferBytesMax)
       this.#shut(CloseCode.sendBufferFull, "the other side reads too slowly");
     return this.isOpen;
@@ -334,6 +345,9 @@ export class Link {
       const rejection = await this.#owner.verify(claimed);
       if (rejection !== null || this.#state !== "verifying") return rejection;
       this.#claimed = claimed;
+      const admitted = this.#owner.admit?.(this, identity) ?? null;
+      if (admitted !== null && "code" in admitted) return admitted;
+      this.#account = admitted;
       this.#identity = identity;
       this.#socket.send(linkFrame(LinkKind.accepted));
       this.#open();
@@ -360,7 +374,7 @@ export class Link {
     this.#timer.cancel();
     this.#hasOpened = true;
     this.#state = "open";
-    this.#accepted?.endHandshake();
+    this.#accepted?.endHandshake(this.#account?.addIncomplete.bind(this.#account));
     this.#checkSilence();
     this.#checkExpiry();
     this.#owner.onOpen(this);
@@ -415,6 +429,7 @@ export class Link {
   #assemble(frame: Frame): Frame | null {
     const isPart = frame.traffic === TrafficClass.bulkPart;
     if (!isPart && (frame.traffic !== TrafficClass.bulk || this.#parts === null)) return frame;
+    if (this.#account !== null) throw new MalformedFrame("a client has sent a frame in parts");
     this.#parts ??= new ByteWriter();
     if (this.#parts.length + frame.body.byteLength > this.#owner.limits.messageBytesMax)
       throw new MalformedFrame("a frame in parts is too large");

@@ -3,6 +3,7 @@
 import type { ConclaveError } from "../../platform/errors.ts";
 import type { Identity } from "../../platform/security/rights.ts";
 import type { Hello } from "../link/index.ts";
+import type { Account } from "./accounts.ts";
 import type { Protocol } from "./protocol.ts";
 
 /** Sends messages to an actor, in this process or in another one. */
@@ -32,6 +33,8 @@ export interface Peer {
   readonly url: string | null;
   /** The rights of the process. */
   readonly identity: Identity;
+  /** Its share of this process, if its key is limited. */
+  readonly account: Account | null;
   /** The IP address from which the process has connected; null if this side has connected. */
   readonly remoteAddress: string | null;
   /** How many bytes wait in this process to be sent over the link. It grows if the other side reads slowly. */

@@ -1,6 +1,7 @@
 /** Actors: named mailboxes that are reached the same way in this process and in others. */
 
+export type { Account } from "./accounts.ts";
 export type * from "./actor.ts";
 export type { ListenAt } from "./links.ts";
-export { type Codec, isUrl, NO_ANSWER, normalUrl, type Protocol, packed } from "./protocol.ts";
-export { type ActorEvent, ActorSystem, encodeTell, harmless, type SystemOptions } from "./system.ts";
+export { type Codec, isUrl, NO_ANSWER, normalUrl, type Protocol, packed, variants } from "./protocol.ts";
+export { type ActorEvent, ActorSystem, encodeTell, harmless, reasonFor, type SystemOptions } from "./system.ts";

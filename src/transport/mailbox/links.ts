@@ -2,6 +2,7 @@
 
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import type { AcceptedSocket, ClientEnvironment, Listener } from "../../platform/runtime/environment.ts";
+import type { Identity } from "../../platform/security/rights.ts";
 import {
   CloseCode,
   type Closing,
@@ -14,6 +15,7 @@ import {
   type LinkRejection,
   type RedialDelays,
 } from "../link/index.ts";
+import { type Account, Accounts } from "./accounts.ts";
 import type { Peer } from "./actor.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
 import { createPages, type PageSources } from "./pages.ts";
@@ -34,7 +36,7 @@ export interface LinksOptions {
   /** Decides whether to talk to a process. `dialedUrl` is null if the process has connected to this one. */
   verify(remote: Hello, dialedUrl: string | null): Promise<LinkRejection | null>;
   /** @param url the one that was dialed, otherwise the one that the process states */
-  peerOf(link: Link, url: string | null): Peer;
+  peerOf(link: Link, url: string | null, account: Account | null): Peer;
   onFrames(link: Link, peer: Peer, frames: readonly Frame[]): void;
   /** Questions that were sent over `carrier`, a link or an endpoint, will not be answered. */
   onLost(carrier: object, reason: string): void;
@@ -67,7 +69,7 @@ const DEFAULT_CONNECTIONS_MAX = 20_000;
 const CLOSE_TIMEOUT_MS = 1_000;
 /** How many rejections are remembered, so that each is reported only once. */
 const REJECTIONS_MAX = 256;
-/** How many failed handshakes of unknown processes are reported per minute, so that these can't fill the log. */
+/** How many failures of unknown processes and limited keys are reported per minute, so that they can't fill the log. */
 const STRANGERS_REPORTED_MAX = 100;
 const MINUTE_MS = 60_000;
 const STOPPING = "the process is stopping";
@@ -80,6 +82,10 @@ export class Links {
   readonly #links = new Map<Link, Peer | null>();
   readonly #openLinks = new Map<Link, OpenLink>();
   readonly #byPeer = new Map<Peer, OpenLink>();
+  readonly #accounts: Accounts;
+  /** The accepted links that count for `#connectionsMax`, with their accounts. */
+  readonly #admitted = new Map<Link, Account | null>();
+  #connectionsMax = DEFAULT_CONNECTIONS_MAX;
   /** The reason of the last rejection, by URL or name. */
   readonly #rejections = new Map<string, string>();
   /** The reports about unknown processes in the minute that began at `sinceMs`. */
@@ -90,6 +96,7 @@ export class Links {
 
   constructor(options: LinksOptions) {
     this.#options = options;
+    this.#accounts = new Accounts(options.environment.clock, options.link.limits);
     this.#acceptingOwner = this.#owner(null, (link) => {
       const url = link.remote?.url ?? null;
       return url === null ? null : this.#endpoint(url);
@@ -99,11 +106,12 @@ export class Links {
   /** Accepts links. Returns the port. @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
   async listen(at: ListenAt): Promise<number> {
     const { environment, link } = this.#options;
+    this.#connectionsMax = at.connectionsMax ?? DEFAULT_CONNECTIONS_MAX;
     const options = {
       host: at.host,
       port: at.port,
       allowedOrigins: at.allowedOrigins ?? [],
-      connectionsMax: at.connectionsMax ?? DEFAULT_CONNECTIONS_MAX,
+      connectionsMax: this.#connectionsMax,
       messageBytesMax: link.limits.messageBytesMax,
       // Before the link opens, the dialer sends a hello and a proof.
       handshakeBytesMax: 2 * HANDSHAKE_MESSAGE_BYTES_MAX + WEBSOCKET_BYTES,
@@ -227,6 +235,7 @@ export class Links {
       hello: link.hello,
       verify: async (remote) =>
         (await verify(remote, dialedUrl)) ?? (dialedUrl === null ? this.#checkDuplicate(remote) : null),
+      admit: (accepted, identity) => this.#admit(accepted, identity),
       onOpen: (opened) => this.#opened(opened, endpointOf(opened)),
       onFrames: (from, frames) => {
         const peer = this.#links.get(from);
@@ -236,12 +245,20 @@ export class Links {
     };
   }
 
+  #admit(link: Link, identity: Identity): LinkRejection | Account | null {
+    const reason = this.#accounts.findShortage(identity, this.#connectionsMax);
+    if (reason !== null) return { code: CloseCode.tryAgainLater, reason };
+    const account = this.#accounts.add(identity);
+    this.#admitted.set(link, account);
+    return account;
+  }
+
   #opened(link: Link, endpoint: Endpoint | null): void {
     if (this.#isClosed) {
       link.close(CloseCode.goingAway, STOPPING);
       return;
     }
-    const peer = this.#options.peerOf(link, endpoint?.url ?? null);
+    const peer = this.#options.peerOf(link, endpoint?.url ?? null, this.#admitted.get(link) ?? null);
     this.#links.set(link, peer);
     const existing = endpoint?.link ?? null;
     if (existing !== null && this.#isPreferred(existing, link)) {
@@ -279,6 +296,8 @@ export class Links {
 
   #lost(link: Link, closing: Closing, dialedFor: Endpoint | null): void {
     this.#links.delete(link);
+    this.#admitted.get(link)?.handleClosed(link);
+    if (this.#admitted.delete(link)) this.#accounts.remove(link.identity);
     const endpoint = this.#openLinks.get(link)?.endpoint ?? null;
     const peer = link.claimed?.name ?? dialedFor?.url ?? "an unknown process";
     const { code } = closing;
@@ -300,14 +319,15 @@ export class Links {
   }
 
   #reportLoss(link: Link, { code, reason, byUs }: Closing, peer: string, endpoint: Endpoint | null): void {
-    const isStranger = !link.isDialer && link.remote === null;
+    const isStranger = !link.isDialer && (link.remote === null || link.identity.account !== null);
     const onEvent = (event: LinkEvent): void => {
       if (!isStranger || this.#canReportStranger()) this.#options.onEvent(event);
     };
     if (byUs && (code === CloseCode.protocolError || code === CloseCode.unsupportedData || code === CloseCode.tooBig)) {
       onEvent({ type: "protocol-error", peer, code, reason });
     }
-    if (isRejection({ code }) || (code === CloseCode.internalError && link.remote === null)) {
+    const hasFailed = code === CloseCode.internalError || code === CloseCode.tryAgainLater;
+    if (isRejection({ code }) || (hasFailed && link.remote === null)) {
       const { remoteAddress } = link;
       const name = remoteAddress === null || link.claimed?.url != null ? peer : `${peer} at ${remoteAddress}`;
       const key = endpoint?.url ?? link.claimed?.url ?? name;

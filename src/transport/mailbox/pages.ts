@@ -62,7 +62,7 @@ const createUiPages = ({ getPage, getRecording, isMemberOrigin }: UiSources) =>
         ),
     },
     "/ui/recording": {
-      right: "read",
+      right: "admin",
       answer: ({ query, origin }) => {
         const after = Number(query.get("after") ?? 0);
         if (!Number.isSafeInteger(after)) return { status: 400, body: '"after" must be a whole number.\n' };

@@ -1,10 +1,11 @@
 /** Addresses of actors, and the encoding of their messages. */
 
 import * as v from "valibot";
-import type { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
-import { decodeUntrusted, encodeValue, writeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, invalidArgument, isErrorCode, messageOf } from "../../platform/errors.ts";
-import type { Right, Scope } from "../../platform/security/rights.ts";
+import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
+import { isObject, isPlainObject } from "../../platform/codec/plain-value.ts";
+import { decodeFromUser, decodeUntrusted, encodeValue, writeValue } from "../../platform/codec/value-codec.ts";
+import { ConclaveError, checkSize, invalidArgument, isErrorCode, messageOf } from "../../platform/errors.ts";
+import type { Right, Rights, Scope } from "../../platform/security/rights.ts";
 import type { TrafficClass } from "../link/index.ts";
 
 /** Turns a value into bytes and back. `decode` gets a view of the received message, and throws if the bytes are not valid. */
@@ -19,10 +20,10 @@ export interface Protocol<M, A> {
   readonly answer: Codec<A>;
   /** The traffic class of answers. By default, it depends on their size. */
   readonly answerTraffic?: TrafficClass;
-  /** The right that the sender of a message must have. The actor does not receive other messages. */
-  rightOf(message: M): Right;
-  /** The parts of the state that a message concerns, for senders that are limited to some. */
-  scopesOf?(message: M): Iterable<Scope>;
+  /** Returns the right that the sender of a message must have. It reads only the type: other messages are not decoded. */
+  rightOf(encoded: Uint8Array): Right;
+  /** Returns all that a message touches. A limited key has to allow each. */
+  scopesOf(message: M): Iterable<Scope>;
   /** The traffic class of a message; `call` if not given. */
   trafficOf?(message: M): TrafficClass;
 }
@@ -35,6 +36,33 @@ export function packed<T>(schema: v.GenericSchema<unknown, T>): Codec<T> {
   return {
     write: writeValue,
     decode: (bytes) => v.parse(schema, decodeUntrusted(bytes), FIRST_ISSUE_ONLY),
+  };
+}
+
+/** Decoding this many bytes can take tens of milliseconds. */
+const VARIANT_BYTES_MAX = 1024 * 1024;
+
+/** A codec for small messages that begin with their type, so that their right is known before the rest is decoded. */
+export function variants<M extends { readonly type: string }>(
+  schema: v.GenericSchema<unknown, M>,
+  rights: Rights<M>,
+): Codec<M> & Pick<Protocol<M, never>, "rightOf"> {
+  const readType = (reader: ByteReader): M["type"] => {
+    checkSize("message", reader.remaining, VARIANT_BYTES_MAX);
+    const type = reader.knownText();
+    if (!Object.hasOwn(rights, type)) throw new RangeError("the type of the message is unknown");
+    return type;
+  };
+  return {
+    write: (writer, { type, ...fields }) => writeValue(writer.shortText(type), fields),
+    rightOf: (bytes) => rights[readType(new ByteReader(bytes))],
+    decode: (bytes) => {
+      const reader = new ByteReader(bytes);
+      const type = readType(reader);
+      const fields = decodeFromUser(reader.raw(reader.remaining));
+      if (!isObject(fields) || !isPlainObject(fields)) throw new RangeError("the message has no fields");
+      return v.parse(schema, { ...fields, type }, FIRST_ISSUE_ONLY);
+    },
   };
 }
 
@@ -126,31 +154,24 @@ function decodeName(path: string): string {
   }
 }
 
-/** Stands before the payload of each tell and ask. Without a caller, that field takes one byte. */
+/** Stands before the payload of each tell and ask. */
 export interface Envelope {
   /** The name of the receiving actor. */
   readonly to: string;
   /** The name of the sending actor; "" if the message was not sent by an actor. */
   readonly from: string;
-  /**
-   * The identity of the client for which a node forwards the message. Only nodes may set it; a receiver must ignore it on a link
-   * that is not a node's, and take the identity of the link instead.
-   */
-  readonly caller?: string | undefined;
 }
 
-export function writeEnvelope(writer: ByteWriter, { to, from, caller }: Envelope): void {
-  writer.u8(caller === undefined ? 0 : 1);
+const ACTOR_NAME_LENGTH_MAX = 255;
+
+export function writeEnvelope(writer: ByteWriter, { to, from }: Envelope): void {
   writer.shortText(to).shortText(from);
-  if (caller !== undefined) writer.shortText(caller);
 }
 
 /** Reads an envelope; the payload follows. @throws RangeError, TypeError if the bytes are not valid */
 export function readEnvelope(reader: ByteReader): Envelope {
-  const hasCaller = reader.u8() !== 0;
-  return {
-    to: reader.knownText(),
-    from: reader.knownText(),
-    caller: hasCaller ? reader.knownText() : undefined,
-  };
+  const to = reader.knownText();
+  const from = reader.knownText();
+  if (Math.max(to.length, from.length) > ACTOR_NAME_LENGTH_MAX) throw new RangeError("a name is too long");
+  return { to, from };
 }

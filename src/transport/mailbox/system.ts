@@ -3,7 +3,7 @@
 import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
 import { busy, ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { findMissingRight, nameOf } from "../../platform/security/rights.ts";
+import { findMissingRight, findMissingScope, nameOf } from "../../platform/security/rights.ts";
 import {
   beginFrame,
   CloseCode,
@@ -23,6 +23,7 @@ import {
   type RedialDelays,
   TrafficClass,
 } from "../link/index.ts";
+import { type Account, FLOODING } from "./accounts.ts";
 import type { ActorContext, ActorRef, Answer, Behaviour, Delivery, Peer, Sender } from "./actor.ts";
 import { Asks, unreachable } from "./asks.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
@@ -54,7 +55,7 @@ export type ActorEvent =
       readonly key: string;
       readonly remoteAddress: string | null;
       readonly reason: string;
-      /** The number of messages that were rejected on this link. */
+      /** The number of messages that were rejected on this link, or on all of a limited key. */
       readonly count: number;
     }
   /** `rejected` is how many messages to this actor have been rejected so far. */
@@ -90,6 +91,8 @@ const DEFAULT_MAILBOX_MAX = 65_536;
 const MAILBOX_RETRY_MS = 50;
 /** Reports a full mailbox once in this many rejections. */
 const REJECTIONS_PER_EVENT = 1_024;
+/** The reason why a message is invalid may quote it. */
+const REASON_LENGTH_MAX = 300;
 /** Longer answers are sent as bulk data. */
 const CALL_BYTES_MAX = 64 * 1024;
 
@@ -103,7 +106,7 @@ const Kind = {
 /** Delivers to an actor, whatever its protocol. */
 interface Inbox extends LinkWatcher {
   /** Decodes and delivers a message from another process. */
-  remote(payload: Uint8Array, sender: Sender, reply: Reply | null): void;
+  remote(payload: Uint8Array, sender: Sender & { readonly peer: Peer }, reply: Reply | null): void;
   /** Delivers a message from this process. */
   local(message: unknown, sender: Sender, answer: Answer<unknown> | null): boolean;
   close(): void;
@@ -127,8 +130,8 @@ export class ActorSystem {
   /** How often the handler of each actor has thrown. */
   readonly #failures = new Map<string, number>();
   readonly #linkLimits: LinkLimits;
-  /** How many messages of each peer were rejected because of missing rights. */
-  readonly #denials = new WeakMap<Peer, number>();
+  /** How many messages of each peer or account were rejected because of missing rights. */
+  readonly #denials = new WeakMap<Peer | Account, number>();
   #closing: Promise<void> | null = null;
 
   /** @throws ConclaveError `INVALID_ARGUMENT` if a name or the URL is not valid */
@@ -167,7 +170,7 @@ export class ActorSystem {
         hello,
       },
       verify: options.verify ?? (() => Promise.resolve(null)),
-      peerOf: (link, url) => this.#peerOf(link, url),
+      peerOf: (link, url, account) => this.#peerOf(link, url, account),
       onFrames: (link, peer, frames) => this.#received(link, peer, frames),
       onLost: (carrier, reason) => this.#asks.lost(carrier, reason, !(carrier instanceof Endpoint)),
       onConnectFailed: options.onConnectFailed ?? (() => {}),
@@ -247,7 +250,7 @@ export class ActorSystem {
     const { revokedKeys } = this.#options.environment.security ?? {};
     if (revokedKeys === undefined || ids.size === 0) return;
     for (const id of ids) revokedKeys.add(id);
-    this.#links.closeRevoked(({ identity }) => identity.grants.some(({ id }) => id !== undefined && ids.has(id)));
+    this.#links.closeRevoked(({ identity }) => identity.keyIds.some((id) => ids.has(id)));
   }
 
   /** Stops all actors and closes all links. Open questions fail with `CLOSED`. */
@@ -269,7 +272,7 @@ export class ActorSystem {
   #inbox<M, A, I>(name: string, protocol: Protocol<M, A>, mailbox: Mailbox<Delivery<M, A, I>>): Inbox {
     let rejected = 0;
     const put = (message: M, sender: Sender, answer: Answer<A> | null): boolean => {
-      if (mailbox.put({ type: "message", message, sender, answer }, sender.peer)) return true;
+      if (mailbox.put({ type: "message", message, sender, answer }, sender.peer?.account ?? sender.peer)) return true;
       if (rejected++ % REJECTIONS_PER_EVENT === 0) this.#emit({ type: "mailbox-full", actor: name, rejected });
       answer?.fail(busy(`The mailbox of "${name}" is full.`, MAILBOX_RETRY_MS));
       return false;
@@ -277,17 +280,14 @@ export class ActorSystem {
     return {
       remote: (payload, sender, reply) => {
         const answer = reply === null ? null : answerOver(reply, protocol);
-        let message: M;
-        let denied: string | null;
         try {
-          message = protocol.message.decode(payload);
-          denied = sender.peer === null ? null : findMissingRight(sender.peer.identity, protocol, message);
+          const checked = decodeIfAllowed(protocol, payload, sender.peer);
+          if ("denied" in checked) this.#deny(name, sender.peer, checked.denied, answer);
+          else put(checked.message, sender, answer);
         } catch (error) {
-          answer?.fail(new ConclaveError("BAD_MESSAGE", `"${name}" can't decode the message: ${messageOf(error)}`));
-          return;
+          const reason = messageOf(error).slice(0, REASON_LENGTH_MAX);
+          answer?.fail(new ConclaveError("BAD_MESSAGE", `"${name}" can't decode the message: ${reason}`));
         }
-        if (denied === null) put(message, sender, answer);
-        else this.#deny(name, sender, denied, answer);
       },
       local: (message, sender, answer) => put(message as M, sender, answer),
       link: (up, url, peer) => mailbox.putOwn({ type: "link", up, url, peer }),
@@ -295,12 +295,11 @@ export class ActorSystem {
     };
   }
 
-  #deny(actor: string, { peer }: Sender, reason: string, answer: Answer<never> | null): void {
+  #deny(actor: string, peer: Peer, reason: string, answer: Answer<never> | null): void {
     answer?.fail(new ConclaveError("FORBIDDEN", reason));
-    if (peer === null) return;
-    const count = (this.#denials.get(peer) ?? 0) + 1;
-    this.#denials.set(peer, count);
-    // At the 1st, 2nd, 4th, 8th, … message of a link.
+    const count = (this.#denials.get(peer.account ?? peer) ?? 0) + 1;
+    this.#denials.set(peer.account ?? peer, count);
+    // At the 1st, 2nd, 4th, 8th, … message.
     if ((count & (count - 1)) !== 0) return;
     const { hello, identity, remoteAddress } = peer;
     this.#emit({ type: "access-denied", actor, peer: hello.name, key: nameOf(identity), remoteAddress, reason, count });
@@ -313,7 +312,8 @@ export class ActorSystem {
       this.#emit({ type: "handler-failed", actor: name, error: messageOf(error), count });
       for (const delivery of batch) {
         if (delivery.type !== "message") continue;
-        delivery.answer?.fail(new ConclaveError("ACTOR_FAILED", `"${name}" failed: ${messageOf(error)}`));
+        const reason = reasonFor(delivery.sender.peer, error);
+        delivery.answer?.fail(new ConclaveError("ACTOR_FAILED", `"${name}" failed: ${reason}`));
       }
     };
     try {
@@ -374,13 +374,14 @@ export class ActorSystem {
     };
   }
 
-  #peerOf(link: Link, url: string | null): Peer {
+  #peerOf(link: Link, url: string | null, account: Account | null): Peer {
     const hello = link.remote;
     if (hello === null) throw new Error("the link has not opened");
     return {
       hello,
       url,
       identity: link.identity,
+      account,
       remoteAddress: link.remoteAddress,
       get bufferedBytes() {
         return link.bufferedBytes;
@@ -395,7 +396,7 @@ export class ActorSystem {
       switch (frame.kind) {
         case Kind.tell:
         case Kind.ask:
-          if (!this.#deliver(link, peer, frame)) return;
+          if (!this.#deliverWithinShare(link, peer, frame)) return;
           break;
         case Kind.answer:
           this.#asks.answered(frame.correlation, link, frame.body);
@@ -408,6 +409,22 @@ export class ActorSystem {
           return;
       }
     }
+  }
+
+  /** Rejects a question of an account that has used up its share, before it is read. Returns like `#deliver`. */
+  #deliverWithinShare(link: Link, peer: Peer, frame: Frame): boolean {
+    const { account } = peer;
+    if (account === null) return this.#deliver(link, peer, frame);
+    if (account.isFlooding) {
+      link.close(CloseCode.tryAgainLater, FLOODING);
+      return false;
+    }
+    const receivedMs = this.#options.environment.clock.nowMs();
+    const isRejected = frame.kind === Kind.ask && account.waitMs > 0;
+    if (isRejected) replyOver(link, frame)(Kind.error, (writer) => writer.raw(encodeError(account.busyError())));
+    const isOpen = isRejected || this.#deliver(link, peer, frame);
+    account.chargeMessage(frame.body.byteLength, receivedMs);
+    return isOpen;
   }
 
   /** Returns false if the frame was malformed, and the link is closed. */
@@ -427,6 +444,23 @@ export class ActorSystem {
     return true;
   }
 }
+
+/** Returns a message, or why its sender may not send it. @throws if the message is not valid */
+function decodeIfAllowed<M>(
+  protocol: Protocol<M, unknown>,
+  payload: Uint8Array,
+  { identity }: Peer,
+): { readonly message: M } | { readonly denied: string } {
+  const missingRight = findMissingRight(identity, protocol.rightOf(payload));
+  if (missingRight !== null) return { denied: missingRight };
+  const message = protocol.message.decode(payload);
+  const denied = identity.account === null ? null : findMissingScope(identity, protocol.scopesOf(message));
+  return denied === null ? { message } : { denied };
+}
+
+/** Returns the text of an internal error, unless the key of its receiver is limited. */
+export const reasonFor = (peer: Pick<Peer, "account"> | null, error: unknown): string =>
+  peer?.account == null ? messageOf(error) : "only keys without limits get the reason.";
 
 function encodeMessage<M>(
   frame: ByteWriter,

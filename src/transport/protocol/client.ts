@@ -1,8 +1,8 @@
 /** The message of nodes and directories to a client: the current leader. */
 
 import * as v from "valibot";
-import type { Rights } from "../../platform/security/rights.ts";
-import { NO_ANSWER, type Protocol, packed } from "../mailbox/index.ts";
+import { type Rights, WHOLE_CLUSTER } from "../../platform/security/rights.ts";
+import { NO_ANSWER, type Protocol, variants } from "../mailbox/index.ts";
 import { leaderViewSchema } from "./leader.ts";
 
 const messageSchema = v.object({ type: v.literal("leader"), view: leaderViewSchema });
@@ -12,9 +12,12 @@ export type ClientMessage = v.InferOutput<typeof messageSchema>;
 /** The right that each message to a client requires. Only a node may name the leader, because the client connects to it. */
 export const CLIENT_RIGHTS: Rights<ClientMessage> = { leader: "node" };
 
+const message = variants(messageSchema, CLIENT_RIGHTS);
+
 export const CLIENT_ACTOR = "client";
 export const clientProtocol: Protocol<ClientMessage, never> = {
-  message: packed(messageSchema),
-  rightOf: ({ type }) => CLIENT_RIGHTS[type],
+  message,
+  rightOf: message.rightOf,
+  scopesOf: () => [WHOLE_CLUSTER],
   answer: NO_ANSWER,
 };

@@ -1,8 +1,8 @@
 /** The messages and answers of the directory actor. */
 
 import * as v from "valibot";
-import type { Rights } from "../../platform/security/rights.ts";
-import { type Protocol, packed } from "../mailbox/index.ts";
+import { type Rights, WHOLE_CLUSTER } from "../../platform/security/rights.ts";
+import { type Protocol, packed, variants } from "../mailbox/index.ts";
 import { address, leaderViewSchema } from "./leader.ts";
 
 export const DIRECTORY_ACTOR = "directory";
@@ -52,8 +52,11 @@ export const DIRECTORY_RIGHTS: Rights<DirectoryMessage> = {
   resign: "node",
 };
 
+const message = variants(messageSchema, DIRECTORY_RIGHTS);
+
 export const directoryProtocol: Protocol<DirectoryMessage, DirectoryAnswer> = {
-  message: packed(messageSchema),
-  rightOf: ({ type }) => DIRECTORY_RIGHTS[type],
+  message,
+  rightOf: message.rightOf,
+  scopesOf: ({ type }) => (DIRECTORY_RIGHTS[type] === "none" ? [] : [WHOLE_CLUSTER]),
   answer: packed(answerSchema),
 };

@@ -1,6 +1,7 @@
 /** The encoding of the payloads of log entries, and of the outcomes of their commands. Raft does not read them. */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+import { type Principal, UNRESTRICTED } from "../../platform/security/rights.ts";
 
 /** Commands of one client, in their order. */
 export interface CommandBatch {
@@ -16,12 +17,14 @@ export interface CommandBatch {
   readonly commands: readonly Uint8Array[];
   /** The W3C `traceparent` of each command, "" for none. Missing if no command has one. For tracing only: the state ignores it. */
   readonly traceparents?: readonly string[];
+  /** Added by the leader if the client has a derived key, see `withPrincipal`. */
+  readonly principal?: Principal;
 }
 
 export type Payload =
   | CommandBatch
   /** Opens a session; its id is the index of this entry. Only its client knows the secret, so no other can use the session. */
-  | { readonly type: "open-session"; readonly secret?: string }
+  | { readonly type: "open-session"; readonly secret?: string; readonly principal?: Principal }
   /** Ends idle sessions. `next` is the number of the session's next command: if it has changed, the session continues. */
   | { readonly type: "expire-sessions"; readonly sessions: readonly { readonly id: number; readonly next: number }[] }
   /**
@@ -99,11 +102,11 @@ export function encodeBatch(batch: CommandBatch): Uint8Array {
 export function encodePayload(payload: Payload): Uint8Array {
   switch (payload.type) {
     case "commands":
-      return encodeBatch(payload);
-    case "open-session":
-      return startPayload(PayloadKind.openSession)
-        .shortText(payload.secret ?? "")
-        .finish();
+      return withPrincipal(encodeBatch(payload), payload.principal);
+    case "open-session": {
+      const writer = startPayload(PayloadKind.openSession).shortText(payload.secret ?? "");
+      return withPrincipal(writer.finish(), payload.principal);
+    }
     case "expire-sessions": {
       const writer = startPayload(PayloadKind.expireSessions).u32(payload.sessions.length);
       for (const { id, next } of payload.sessions) writer.u53(id).u53(next);
@@ -130,6 +133,44 @@ export function encodePayload(payload: Payload): Uint8Array {
   }
 }
 
+/** Appends the sender to a payload. A client can't do that itself: `headOf` rejects a batch with more bytes. */
+export const withPrincipal = (payload: Uint8Array, principal: Principal = UNRESTRICTED): Uint8Array =>
+  isAnonymous(principal)
+    ? payload
+    : writePrincipal(new ByteWriter(payload.byteLength + 64).raw(payload), principal).finish();
+
+/** Returns by how many bytes `withPrincipal` makes a payload longer. */
+export const principalBytes = (principal?: Principal): number => withPrincipal(NO_BYTES, principal).byteLength;
+
+const NO_BYTES = new Uint8Array(0);
+
+/** Whether there is nothing to know about a sender, because it has the key of the cluster, or that has none. */
+export const isAnonymous = ({ caller, keyIds }: Principal): boolean => caller === null && keyIds.length === 0;
+
+export function writePrincipal(writer: ByteWriter, { caller, account, keyIds }: Principal): ByteWriter {
+  writer
+    .shortText(caller ?? "")
+    .u8(account === null ? 0 : 1)
+    .u8(keyIds.length);
+  for (const id of keyIds) writer.shortText(id);
+  return writer;
+}
+
+/** @throws RangeError, TypeError if the bytes are not those of `writePrincipal` */
+export function readPrincipal(reader: ByteReader): Principal {
+  const caller = reader.knownText() || null;
+  const account = reader.u8() === 1 ? caller : null;
+  const principal = { caller, account, keyIds: Array.from({ length: reader.u8() }, () => reader.knownText()) };
+  return isAnonymous(principal) ? UNRESTRICTED : principal;
+}
+
+/** Reads the end of a payload that may have a principal. */
+function readEnd(reader: ByteReader): Pick<CommandBatch, "principal"> {
+  const end = reader.remaining === 0 ? {} : { principal: readPrincipal(reader) };
+  reader.end();
+  return end;
+}
+
 /** Returns the id of the key that a payload revokes; null for all other payloads, which are not decoded. */
 export function revokedKeyOf(bytes: Uint8Array): string | null {
   const payload = bytes[0] === PayloadKind.revokeKey ? decodePayload(bytes) : null;
@@ -146,9 +187,7 @@ export function decodePayload(bytes: Uint8Array): Payload {
     return { type: "compare" };
   }
   if (kind === PayloadKind.openSession) {
-    const secret = reader.shortText();
-    reader.end();
-    return { type: "open-session", secret };
+    return { type: "open-session", secret: reader.shortText(), ...readEnd(reader) };
   }
   if (kind === PayloadKind.expireSessions) {
     const sessions = Array.from({ length: countOf(reader, 16) }, () => ({ id: reader.u53(), next: reader.u53() }));
@@ -189,12 +228,11 @@ export function decodePayload(bytes: Uint8Array): Payload {
   const commands: Uint8Array[] = [];
   const traceparents: string[] = [];
   const isTraced = kind === PayloadKind.tracedCommands;
-  for (let left = countOf(reader, 4); left > 0; left--) {
+  for (let left = commandCountOf(reader); left > 0; left--) {
     if (isTraced) traceparents.push(readTraceparent(reader));
     commands.push(reader.bytes());
   }
-  reader.end();
-  const batch = { type: "commands", session, secret, floor, first, commands } as const;
+  const batch = { type: "commands", session, secret, floor, first, commands, ...readEnd(reader) } as const;
   return isTraced ? { ...batch, traceparents } : batch;
 }
 
@@ -238,7 +276,7 @@ export const isBatch = ({ 0: kind }: Uint8Array): boolean =>
   kind === PayloadKind.commands || kind === PayloadKind.tracedCommands;
 
 /** The fields of a batch, with the number of its commands instead of the commands. */
-export interface BatchHead extends Omit<CommandBatch, "commands" | "traceparents" | "type"> {
+export interface BatchHead extends Omit<CommandBatch, "commands" | "traceparents" | "principal" | "type"> {
   readonly count: number;
 }
 
@@ -256,7 +294,7 @@ export function headOf(bytes: Uint8Array): BatchHead | null {
   const secret = reader.knownText();
   const floor = reader.u53();
   const first = reader.u53();
-  const count = countOf(reader, 4);
+  const count = commandCountOf(reader);
   for (let left = count; left > 0; left--) {
     if (bytes[0] === PayloadKind.tracedCommands) readTraceparent(reader);
     reader.skip(reader.u32());
@@ -267,14 +305,18 @@ export function headOf(bytes: Uint8Array): BatchHead | null {
 
 /** The part of the state that has used up its share of the quota. */
 export interface QuotaOwner {
-  /** "" for the machine without a name. */
+  /** "" for the machine without a name; `ACCOUNTS` if `name` is the account of a limited key. */
   readonly machine: string;
   /** A name in the machine, such as that of a queue; "" for the whole machine. */
   readonly name: string;
 }
 
+/** No machine can have this name. */
+export const ACCOUNTS = "(accounts)";
+
 /** Returns, for example, `"mail" in machine "queues"`. */
 export function describeOwner({ machine, name }: QuotaOwner): string {
+  if (machine === ACCOUNTS) return `the limited keys of ${JSON.stringify(name)}`;
   const whole = machine === "" ? "the store" : `machine "${machine}"`;
   return name === "" ? whole : `${JSON.stringify(name)} in ${whole}`;
 }
@@ -356,6 +398,15 @@ export function decodeList(bytes: Uint8Array, countMax: number): Uint8Array[] {
   for (let left = count; left > 0; left--) items.push(reader.bytes());
   reader.end();
   return items;
+}
+
+/** Far more than a session may have unanswered. A message has room for millions, which would take seconds to read. */
+const COMMANDS_MAX = 100_000;
+
+function commandCountOf(reader: ByteReader): number {
+  const count = countOf(reader, 4);
+  if (count > COMMANDS_MAX) throw new RangeError(`a batch can't have ${count} commands`);
+  return count;
 }
 
 /** Reads a count. Rejects one that exceeds the remaining bytes, before memory is allocated for the items. */

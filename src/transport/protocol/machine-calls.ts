@@ -71,21 +71,29 @@ function withoutKey(args: unknown, field: string | undefined): { readonly key: s
   return typeof key === "string" && key !== "" ? { key, rest } : { key: "", rest: args };
 }
 
-/** @throws RangeError, TypeError if the bytes are not a valid call of this machine */
-export function decodeCall(bytes: Uint8Array, callee: Omit<Callee, "name">): MachineCall {
+/**
+ * @param isFromUser see `decodeFromUser`
+ * @throws RangeError, TypeError if the bytes are not a valid call of this machine
+ */
+export function decodeCall(bytes: Uint8Array, callee: Omit<Callee, "name">, isFromUser = false): MachineCall {
   const reader = new ByteReader(bytes);
-  const call = readCall(reader, readTarget(reader), callee);
+  const call = readCall(reader, readTarget(reader), callee.key, isFromUser);
   reader.end();
   return call;
 }
 
-function readCall(reader: ByteReader, { type, name, keys }: Target, { key: field }: Omit<Callee, "name">): MachineCall {
+function readCall(
+  reader: ByteReader,
+  { type, name, keys }: Target,
+  field: string | undefined,
+  isFromUser: boolean,
+): MachineCall {
   const [key] = keys;
   if (key === undefined || keys.length > 1) throw new RangeError(`a call of a machine has one key, not ${keys.length}`);
   switch (type) {
     case "command":
     case "query":
-      return { type, name, args: withKey(readUntrusted(reader), field, key) };
+      return { type, name, args: withKey(readUntrusted(reader, isFromUser), field, key) };
     case "changes": {
       const topic = reader.u8() === 1 ? key : null;
       if (topic === null && key !== "") throw new RangeError(`changes of every topic have no key "${key}"`);

@@ -2,13 +2,13 @@
 
 import * as v from "valibot";
 import { ByteReader, type ByteWriter, withoutRest } from "../../platform/codec/bytes.ts";
-import type { Rights, Scope } from "../../platform/security/rights.ts";
+import { METRICS_SCOPE, type Right, type Rights, type Scope, WHOLE_CLUSTER } from "../../platform/security/rights.ts";
 import { TrafficClass } from "../link/index.ts";
-import { type Protocol, packed } from "../mailbox/index.ts";
+import { type Protocol, packed, variants } from "../mailbox/index.ts";
 import { commandsIn, decodeList, isBatch, READINGS_MAX } from "./entry.ts";
 import { address, leaderViewSchema } from "./leader.ts";
 import { callsAmong, LEASE_ID } from "./leases.ts";
-import { targetOf } from "./target.ts";
+import { type Target, targetOf } from "./target.ts";
 
 export const NODE_ACTOR = "node";
 
@@ -350,7 +350,6 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   subscribe: "none",
   members: "none",
   status: "read",
-  recording: "read",
   queries: "read",
   poll: "read",
   "end-poll": "read",
@@ -358,6 +357,7 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   "keep-session": "write",
   "renew-lease": "write",
   commands: "write",
+  recording: "admin",
   change: "admin",
   transfer: "admin",
   compare: "admin",
@@ -390,7 +390,7 @@ const AnswerKind = { control: 0, outcomes: 1, results: 2 } as const;
 const CONSISTENCIES = ["linearizable", "lease", "stale"] as const satisfies readonly Consistency[];
 const ANYWHERE = 0x80;
 
-const control = packed(controlSchema);
+const control = variants(controlSchema, NODE_RIGHTS);
 const controlAnswer = packed(controlAnswerSchema);
 
 function writeMessage(writer: ByteWriter, message: NodeMessage): void {
@@ -469,35 +469,50 @@ function decodeAnswer(bytes: Uint8Array): NodeAnswer {
   }
 }
 
-/** Backups concern the whole state. */
-const EVERYTHING: Scope = { machine: null, keys: [""] };
-
-function scopesOf(message: NodeMessage): readonly Scope[] {
-  switch (message.type) {
-    case "commands":
-      return callsAmong(commandsIn(message.batch)).flatMap(scopeOf);
-    case "queries":
-      return decodeList(message.queries, QUERIES_MAX).flatMap(scopeOf);
-    case "poll":
-      return scopeOf(message.query);
-    case "take-snapshot":
-    case "read-snapshot":
-      return [EVERYTHING];
-    default:
-      return [];
-  }
+function rightOf(bytes: Uint8Array): Right {
+  const [kind = -1] = bytes;
+  if (isBatch(bytes)) return NODE_RIGHTS.commands;
+  if (kind === Kind.queries) return NODE_RIGHTS.queries;
+  return kind === Kind.control ? control.rightOf(bytes.subarray(1)) : NODE_RIGHTS.raft;
 }
 
-/** The interface of a machine is not a part of its state. */
-function scopeOf(call: Uint8Array): Scope[] {
-  const target = targetOf(call);
-  return target.type === "interface" ? [] : [target];
+/** Returns what a command or query touches. See `StateMachine.scopesOf`. */
+type ScopesOfCall = (target: Target) => Iterable<Scope>;
+
+/** A generator, so that no call is read after one that is denied. */
+function* scopesOf(message: NodeMessage, scopesOfCall: ScopesOfCall): Iterable<Scope> {
+  for (const call of callsIn(message)) yield* scopesOfCall(targetOf(call));
+  if (message.type === "status") yield METRICS_SCOPE;
+  else if (!WITHOUT_OWN_SCOPE.includes(message.type)) yield WHOLE_CLUSTER;
 }
 
-export const nodeProtocol: Protocol<NodeMessage, NodeAnswer> = {
+/** These only carry calls, find the leader, or concern the sender's own sessions, leases and polls. */
+const WITHOUT_OWN_SCOPE: readonly NodeMessage["type"][] = [
+  "commands",
+  "queries",
+  "poll",
+  "subscribe",
+  "members",
+  "open-session",
+  "keep-session",
+  "renew-lease",
+  "end-poll",
+];
+
+function callsIn(message: NodeMessage): readonly Uint8Array[] {
+  if (message.type === "commands") return callsAmong(commandsIn(message.batch));
+  if (message.type === "queries") return decodeList(message.queries, QUERIES_MAX);
+  return message.type === "poll" ? [message.query] : [];
+}
+
+/** Returns the protocol for the actor of a node, whose machines declare what their calls touch. */
+export const nodeProtocolWith = (scopesOfCall: ScopesOfCall): Protocol<NodeMessage, NodeAnswer> => ({
   message: { write: writeMessage, decode: decodeMessage },
-  rightOf: ({ type }) => NODE_RIGHTS[type],
-  scopesOf,
+  rightOf,
+  scopesOf: (message) => scopesOf(message, scopesOfCall),
   answer: { write: writeAnswer, decode: decodeAnswer },
   trafficOf: ({ type }) => (type === "raft" || type === "renew-lease" ? TrafficClass.raft : TrafficClass.call),
-};
+});
+
+/** For the senders of messages. */
+export const nodeProtocol = nodeProtocolWith(() => [WHOLE_CLUSTER]);

@@ -26,11 +26,13 @@ export interface Target {
   /** The name of the command or query; "" if the type has none. */
   readonly name: string;
   /**
-   * The keys that the call reads or changes. Each stands for all keys that begin with it, so "" stands for everything:
-   * a call is allowed if each of its keys begins with a prefix that the caller may use.
+   * The keys of the call; "" if it has none. Its machine declares what they stand for, see `StateMachine.scopesOf`.
    */
   readonly keys: readonly string[];
 }
+
+/** More than the longest transaction has. */
+const KEYS_MAX = 512;
 
 /** Without keys, a call concerns everything. */
 const EVERYTHING = [""] as const;
@@ -51,7 +53,7 @@ export function readTarget(reader: ByteReader): Target {
   const count = reader.count();
   // Most calls have one key.
   if (count === 1) return { type, machine, name, keys: [reader.shortText()] };
-  if (count > reader.remaining) throw new RangeError("the bytes end too early");
+  if (count > KEYS_MAX) throw new RangeError(`a call can't have ${count} keys`);
   const keys: string[] = [];
   for (let left = count; left > 0; left--) keys.push(reader.shortText());
   return { type, machine, name, keys };
@@ -79,6 +81,8 @@ export function describeCall(call: Uint8Array): Pick<Target, "machine" | "name" 
 
 /** Returns true if a call is for the root machine, which has no name. Faster than `targetOf`, which that machine calls later. */
 export const isForRootMachine = ({ 1: machineLength }: Uint8Array): boolean => machineLength === 0;
+
+export const isChangesQuery = ([kind]: Uint8Array): boolean => kind === KINDS.changes;
 
 export const isInterfaceQuery = ([kind]: Uint8Array): boolean => kind === KINDS.interface;
 

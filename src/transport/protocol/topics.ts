@@ -1,14 +1,22 @@
 /**
- * The messages of publish/subscribe and presence, between clients and the leader. All have the same fields:
+ * The messages that the leader passes on without storing them: those of publish/subscribe, of presence, and of virtual
+ * actors. All have the same fields:
  *
  *     u8         type
- *     short text topic
- *     short text id: of a member; "" if the type has none
+ *     short text topic: or the name of an actor, the id of a host, the address of a caller
+ *     short text id: of a member, or of the host that is called; "" if the type has none
  *     the rest   value: a message, or the value of a member. The leader does not decode it
  */
 
 import { ByteReader } from "../../platform/codec/bytes.ts";
-import { type Rights, TOPICS } from "../../platform/security/rights.ts";
+import {
+  type Access,
+  type Principal,
+  type Right,
+  scopeOf,
+  TOPICS,
+  WHOLE_CLUSTER,
+} from "../../platform/security/rights.ts";
 import { TrafficClass } from "../link/index.ts";
 import { type Codec, NO_ANSWER, type Protocol } from "../mailbox/index.ts";
 
@@ -27,38 +35,93 @@ export interface TopicMessage<Type extends string> {
   readonly value: Uint8Array;
 }
 
-/** The right that each message to the leader requires. */
-export const TOPIC_RIGHTS: Rights<{ readonly type: TopicRequestType }> = {
-  publish: "write",
-  subscribe: "read",
-  unsubscribe: "read",
+/** The name of the machine of virtual actors, which is also theirs in the rights of keys. */
+export const ACTORS = "actors";
+/** The right to run actors. It includes all actors, because these can call each other. */
+export const HOSTING: Access = { verb: "host", touches: "everything" };
+
+interface Declaration {
+  readonly right: Right;
+  /** Missing if the request concerns only the sender's own subscriptions. */
+  readonly scope?: readonly [machine: string, access: Access];
+}
+
+/** The requests to the leader, with what their senders must be allowed. The topic is the key of `Access`. */
+export const TOPIC_REQUESTS = {
+  publish: { right: "write", scope: [TOPICS, { verb: "write" }] },
+  subscribe: { right: "read", scope: [TOPICS, { verb: "read" }] },
+  /** Ends a subscription of the kind that `id` names, see `SUBSCRIPTIONS`. */
+  unsubscribe: { right: "read" },
   /** Requests the members of a topic, and all further changes. */
-  "watch-members": "read",
-  "unwatch-members": "read",
+  "watch-members": { right: "read", scope: [TOPICS, { verb: "read" }] },
+  "unwatch-members": { right: "read" },
   /** Adds a member, or replaces the one with that id, until the link is lost. */
-  join: "write",
-  leave: "write",
-};
-const REQUEST_TYPES = [
-  "publish",
-  "subscribe",
-  "unsubscribe",
-  "watch-members",
-  "unwatch-members",
-  "join",
-  "leave",
-] as const;
-export type TopicRequestType = (typeof REQUEST_TYPES)[number];
+  join: { right: "write", scope: [TOPICS, { verb: "write" }] },
+  leave: { right: "write" },
+  /** Sends a call of an actor to a host, as a `Forwarded`. */
+  call: { right: "write", scope: [ACTORS, { verb: ["write", "host"] }] },
+  /** Asks the host in `id` what its actors do. */
+  "ask-host": { right: "read", scope: [ACTORS, HOSTING] },
+  /** Sends the answer of a host to `Forwarded.replyTo`. */
+  answer: { right: "write", scope: [ACTORS, HOSTING] },
+  broadcast: { right: "write", scope: [ACTORS, HOSTING] },
+  "subscribe-calls": { right: "write", scope: [ACTORS, HOSTING] },
+  /** Callers get their answers anyway. This tells them when the leader steps down. */
+  "subscribe-answers": { right: "read" },
+  "subscribe-broadcasts": { right: "read", scope: [ACTORS, { verb: ["read", "host"] }] },
+} as const satisfies Record<string, Declaration>;
+
+export type TopicRequestType = keyof typeof TOPIC_REQUESTS;
 export type TopicRequest = TopicMessage<TopicRequestType>;
 
+const REQUEST_TYPES = Object.keys(TOPIC_REQUESTS) as TopicRequestType[];
+
+/** The request that subscribes to each kind of messages. */
+export const SUBSCRIPTIONS = {
+  message: "subscribe",
+  call: "subscribe-calls",
+  answer: "subscribe-answers",
+  broadcast: "subscribe-broadcasts",
+} as const satisfies Record<string, TopicRequestType>;
+
+export type MessageKind = keyof typeof SUBSCRIPTIONS;
+
+/** The topic of the answers that a client gets. */
+export const ANSWERS = "answers";
+
+/** The requests that send a message. The others can be repeated. */
+export const isSending = (type: TopicRequestType): boolean =>
+  type === "publish" || type === "call" || type === "ask-host" || type === "answer" || type === "broadcast";
+
+/** The value of a `call` as its host gets it. The leader has written all but `body`, so the host can rely on them. */
+export interface Forwarded extends Pick<Principal, "caller"> {
+  /** The actor, which the sender may call; null for `ask-host`. */
+  readonly name: string | null;
+  /** The address of the sender's link, for the answer. */
+  readonly replyTo: string;
+  /** The account of the sender; null if it may run actors itself. */
+  readonly account: string | null;
+  /** The value that the sender has sent. */
+  readonly body: Uint8Array;
+}
+
 /**
- * `message`: was published. `joined`, `left`: a member. `messages-dropped`: some were not sent, because the client reads too slowly.
- * `stepped-down`: the sender no longer leads, and has no subscriptions.
+ * After the kinds of messages: `joined`, `left`: a member. `messages-dropped`: some were not sent, because the client
+ * reads too slowly. `stepped-down`: the sender no longer leads, and has no subscriptions.
  */
-const NOTIFICATION_TYPES = ["message", "joined", "left", "messages-dropped", "stepped-down"] as const;
+const NOTIFICATION_TYPES = [
+  ...(Object.keys(SUBSCRIPTIONS) as MessageKind[]),
+  ...(["joined", "left", "messages-dropped", "stepped-down"] as const),
+];
 export type TopicNotification = TopicMessage<(typeof NOTIFICATION_TYPES)[number]>;
 
 export const NO_VALUE: Uint8Array = new Uint8Array(0);
+
+function typeOf<Type>(types: readonly Type[], kind: number): Type {
+  const type = types[kind];
+  if (type === undefined) throw new RangeError(`unknown kind of message: ${kind}`);
+  return type;
+}
 
 function codecOf<Type extends string>(types: readonly Type[]): Codec<TopicMessage<Type>> {
   return {
@@ -67,9 +130,7 @@ function codecOf<Type extends string>(types: readonly Type[]): Codec<TopicMessag
     },
     decode: (bytes) => {
       const reader = new ByteReader(bytes);
-      const kind = reader.u8();
-      const type = types[kind];
-      if (type === undefined) throw new RangeError(`unknown kind of message: ${kind}`);
+      const type = typeOf(types, reader.u8());
       return { type, topic: reader.knownText(), id: reader.shortText(), value: reader.raw(reader.remaining) };
     },
   };
@@ -86,8 +147,11 @@ export const topicsProtocol: Protocol<TopicRequest, number> = {
   message: codecOf(REQUEST_TYPES),
   answer,
   answerTraffic: TrafficClass.bulk,
-  rightOf: ({ type }) => TOPIC_RIGHTS[type],
-  scopesOf: ({ topic }) => [{ machine: TOPICS, keys: [topic] }],
+  rightOf: ([kind = -1]) => TOPIC_REQUESTS[typeOf(REQUEST_TYPES, kind)].right,
+  scopesOf: ({ type, topic }) => {
+    const { scope }: Declaration = TOPIC_REQUESTS[type];
+    return scope === undefined ? [] : [scopeOf(...scope, topic)];
+  },
 };
 
 /** For the actor on clients. Broadcasts are bulk data, so that answers to calls do not wait for them. */
@@ -95,5 +159,6 @@ export const subscriberProtocol: Protocol<TopicNotification, never> = {
   message: codecOf(NOTIFICATION_TYPES),
   answer: NO_ANSWER,
   rightOf: () => "node",
+  scopesOf: () => [WHOLE_CLUSTER],
   trafficOf: () => TrafficClass.bulk,
 };

@@ -6,12 +6,10 @@ import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { actors } from "../../../src/features/actors/machine.ts";
 import type { Messenger } from "../../../src/features/actors/messages.ts";
 import { actor, type Client } from "../../../src/index.ts";
-import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";
-import { keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { isolate } from "../clients.ts";
@@ -362,34 +360,6 @@ test("a new version of a type upgrades the state of each actor", async () => {
   });
 });
 
-test("a token can be limited to one type of actors", () =>
-  withKeyedCluster(1, async ({ start, connect }) => {
-    const node = await start("n1", { actors: [room, counter] });
-    const allow = { actors: ["room/"], topics: ["actors/room/"] };
-    const limited = await connect({ key: keyFor({ right: "write", allow }) });
-    assert.is(await limited.actor(room, "lobby").say("hello"), 1);
-    assert.is(await codeOf(limited.actor(counter, "a", { timeoutMs: 300 }).add(1)), "FORBIDDEN");
-    const [host] = await node.client.actors.status();
-    const call = {
-      number: 1,
-      sinceMs: 0,
-      timer: null,
-      traceparent: null,
-      name: "counter/a",
-      version: 1,
-      method: "add",
-      args: encodeValue([1]),
-      attempt: 1,
-      token: 0,
-    };
-    const message = { ...call, timeoutMs: 1_000, chain: [], replyTo: "actors/room/answers/x" };
-    const tokens = Array.from({ length: 1_000 }, (_, token) => token);
-    const topic = `actors/room/calls/${host?.id}`;
-    await Promise.all(tokens.map((token) => limited.publish(topic, { ...message, lane: `${token}`, token })));
-    await limited.publish(topic, null);
-    assert.is(await node.client.actor(counter, "a").add(1), 1);
-  }));
-
 test("without a process that runs the actors, a call times out and says so", () =>
   withNode({}, async (client) => {
     await client
@@ -544,16 +514,16 @@ test("a scheduled call that is repeated gets new answers from the actors that it
   });
 });
 
-/** Runs actors of one type in a process whose messages pass through `publish`. */
+/** Runs actors of one type in a process whose messages pass through `send`. */
 async function withHost(
   client: Client,
   definition: AnyActor,
-  publish: Messenger["publish"],
+  send: Messenger["send"],
   body: () => Promise<void>,
 ): Promise<void> {
   const host = new Actors({
     environment: await createClientEnvironment({}),
-    messenger: { publish, subscribe: (topic, onMessage, options) => client.subscribe(topic, onMessage, options) },
+    messenger: { send, listen: (channel, onMessage, options) => client.messenger.listen(channel, onMessage, options) },
     definitions: [definition],
     zone: null,
     leases: client.leases,
@@ -565,13 +535,13 @@ async function withHost(
 test("subscribers of an actor learn that messages may be missing after one could not be published", () =>
   withNode({}, async (client) => {
     const published: unknown[] = [];
-    const publish: Messenger["publish"] = async (topic, message) => {
-      if (topic === "actors/room/broadcasts/lobby" && published.push(message) < 3) {
+    const send: Messenger["send"] = async (route, message) => {
+      if (route.type === "broadcast" && published.push(message) < 3) {
         throw new ConclaveError("UNKNOWN_OUTCOME", "The link was lost.");
       }
-      return client.publish(topic, message);
+      return client.messenger.send(route, message);
     };
-    await withHost(client, room, publish, async () => {
+    await withHost(client, room, send, async () => {
       const lobby = client.actor(room, "lobby");
       const heard: string[] = [];
       const gap = new Promise<void>((onGap) => void lobby.subscribe<string>((line) => heard.push(line), { onGap }));
@@ -596,9 +566,9 @@ test("a call that changes nothing runs once, even if its answer is lost", () =>
       },
     });
     let answers = 0;
-    const publish: Messenger["publish"] = async (topic, message) =>
-      topic.startsWith("actors/mail/answers/") && ++answers === 1 ? 1 : client.publish(topic, message);
-    await withHost(client, mail, publish, () => client.actor(mail, "a").send());
+    const send: Messenger["send"] = async (route, message) =>
+      route.type === "answer" && ++answers === 1 ? 1 : client.messenger.send(route, message);
+    await withHost(client, mail, send, () => client.actor(mail, "a").send());
     assert.equal([runs, answers], [1, 2]);
   }));
 

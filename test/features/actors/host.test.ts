@@ -92,10 +92,10 @@ test("of the calls that a host does not receive, only one is repeated soon, and 
   const caller = new Actors({
     environment: await createClientEnvironment({}),
     messenger: {
-      publish: async (topic, message) => (++published && isReachable ? client.publish(topic, message) : 0),
-      subscribe: (topic, onMessage, options) => {
+      send: async (route, message) => (++published && isReachable ? client.messenger.send(route, message) : 0),
+      listen: (channel, onMessage, options) => {
         reportGap = options?.onGap;
-        return client.subscribe(topic, onMessage, options);
+        return client.messenger.listen(channel, onMessage, options);
       },
     },
     definitions: [],

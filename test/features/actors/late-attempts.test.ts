@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { SHORT_TTL_MS } from "../../../src/client/leases.ts";
+import type { Route } from "../../../src/client/topics.ts";
 import { Attempts, REPEATED_MAX } from "../../../src/features/actors/attempts.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { actors } from "../../../src/features/actors/machine.ts";
@@ -46,11 +47,11 @@ function createCounter(idleAfterMs = 60_000) {
   return { counter, seen };
 }
 
-/** Returns a caller whose messages pass through `publish`. */
-const createCaller = async (client: Client, publish: Messenger["publish"]): Promise<Actors> =>
+/** Returns a caller whose messages pass through `send`. */
+const createCaller = async (client: Client, send: Messenger["send"]): Promise<Actors> =>
   new Actors({
     environment: await createClientEnvironment({}),
-    messenger: { publish, subscribe: (topic, onMessage, options) => client.subscribe(topic, onMessage, options) },
+    messenger: { send, listen: (channel, onMessage, options) => client.messenger.listen(channel, onMessage, options) },
     definitions: [],
     zone: null,
     leases: client.leases,
@@ -59,15 +60,15 @@ const createCaller = async (client: Client, publish: Messenger["publish"]): Prom
 
 /** Returns a caller whose first message waits, as at a paused leader, until `deliver` is called. */
 async function createDelayedCaller(client: Client) {
-  let delayed: [string, unknown] | null = null;
-  const caller = await createCaller(client, async (topic, message) => {
-    if (delayed !== null) return client.publish(topic, message);
-    delayed = [topic, message];
+  let delayed: [Route, unknown] | null = null;
+  const caller = await createCaller(client, async (route, message) => {
+    if (delayed !== null) return client.messenger.send(route, message);
+    delayed = [route, message];
     return 1;
   });
   const deliver = async (): Promise<void> => {
     assert.ok(delayed);
-    assert.is(await client.publish(...delayed), 1);
+    assert.is(await client.messenger.send(...delayed), 1);
     await sleep(1_000);
   };
   return { caller, deliver };

@@ -44,6 +44,7 @@ const releaseMoving = (machine: Machine, host: string): number => {
 };
 const saveRequest = (machine: Machine, given: Partial<SaveRequest> = {}): SaveRequest => ({
   name: "room/lobby",
+  account: null,
   token: ownerOf(machine, "lobby").token,
   revision: 0,
   saveId: 1,

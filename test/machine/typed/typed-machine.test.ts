@@ -84,6 +84,8 @@ class Fixture {
       clear: (id) => void this.set.delete(id),
     };
     return {
+      caller: null,
+      account: null,
       index: ++this.index,
       position,
       timeMs: 1_000 * this.index,

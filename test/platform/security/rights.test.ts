@@ -1,112 +1,100 @@
-/** `src/platform/security/rights.md`, which lists the right of each message. `RIGHTS=write node test/platform/security/rights.test.ts` updates it. */
+/** The meaning of grants. `declarations.test.ts` checks them against all messages of a node. */
 
-import { readFileSync, writeFileSync } from "node:fs";
-import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { checkGrant } from "../../../src/platform/security/grant.ts";
-import { findMissingRight, type Grant, RIGHTS, type Right } from "../../../src/platform/security/rights.ts";
-import { createPages } from "../../../src/transport/mailbox/pages.ts";
-import { DIRECTORY_RIGHTS } from "../../../src/transport/protocol/directory.ts";
-import { NODE_RIGHTS } from "../../../src/transport/protocol/node.ts";
-import { TOPIC_RIGHTS } from "../../../src/transport/protocol/topics.ts";
+import { checkGrant, findForgedSubject, identityOf } from "../../../src/platform/security/grant.ts";
+import {
+  findMissingRight,
+  findMissingScope,
+  type Grant,
+  RIGHTS,
+  type Scope,
+  UNRESTRICTED,
+} from "../../../src/platform/security/rights.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: rights");
 
-const FILE = path.join(import.meta.dirname, "..", "..", "..", "src", "platform", "security", "rights.md");
+type Allow = NonNullable<Grant["allow"]>;
 
-const withRight = (rights: Readonly<Record<string, Right>>, right: Right): string =>
-  Object.entries(rights)
-    .filter(([, required]) => required === right)
-    .map(([type]) => `\`${type}\``)
-    .sort()
-    .join(", ");
+const limited = (allow: Allow, more: Partial<Grant> = {}): Grant => ({ right: "write", allow, ...more });
 
-const ui = { getPage: async () => "", getRecording: () => "", isMemberOrigin: () => false };
-const PAGE_RIGHTS = Object.fromEntries(Object.entries(createPages({ ui })).map(([path, { right }]) => [path, right]));
-
-const table = (): string =>
-  [
-    "# The right of each message and page",
-    "",
-    "Each right includes those above it. `ActorSystem` checks it before a message reaches its actor. `npx conclave key` creates keys with the",
-    "rights `read`, `write` (`--client`) and `admin`; the key of the cluster has the right `node`.",
-    "",
-    "HTTP pages check the access key in the header `Authorization: Bearer KEY`.",
-    "",
-    "| right | messages to nodes | about topics | messages to directories | HTTP pages |",
-    "| --- | --- | --- | --- | --- |",
-    ...RIGHTS.map((right) => {
-      const lists = [NODE_RIGHTS, TOPIC_RIGHTS, DIRECTORY_RIGHTS, PAGE_RIGHTS].map((rights) =>
-        withRight(rights, right),
-      );
-      return `| ${[right, ...lists].join(" | ")} |`;
-    }),
-    "",
-  ].join("\n");
-
-test("rights.md lists the right of every message and page", () => {
-  if (process.env["RIGHTS"] === "write") writeFileSync(FILE, table());
-  assert.ok(
-    readFileSync(FILE, "utf8") === table(),
-    "out of date: run RIGHTS=write node test/platform/security/rights.test.ts",
-  );
-});
-
-interface Call {
-  readonly right: Right;
-  readonly machine: string | null;
-  readonly key: string;
-}
-
-const PROTOCOL = {
-  rightOf: ({ right }: Call) => right,
-  scopesOf: ({ machine, key }: Call) => [{ machine, keys: [key] }],
-};
-
-const isAllowed = (grants: readonly Grant[], call: Partial<Call>): boolean =>
-  findMissingRight({ right: "write", grants }, PROTOCOL, { right: "read", machine: "", key: "", ...call }) === null;
+const isAllowed = (allows: readonly Allow[], scope: Partial<Scope>): boolean =>
+  findMissingScope({ grants: allows.map((allow) => limited(allow)) }, [
+    { machine: "keys", verbs: ["read"], touches: "name", name: "", ...scope },
+  ]) === null;
 
 test("a right includes all lower ones, and no higher one", () => {
-  for (const [i, own] of RIGHTS.entries()) {
+  for (const [i, right] of RIGHTS.entries()) {
     for (const [j, required] of RIGHTS.entries()) {
-      const reason = findMissingRight({ right: own, grants: [] }, PROTOCOL, { right: required, machine: "", key: "" });
-      assert.is(reason === null, i >= j, `${own} for ${required}`);
+      assert.is(findMissingRight({ ...UNRESTRICTED, right }, required) === null, i >= j, `${right} for ${required}`);
     }
   }
 });
 
-test("a limited key allows only keys that begin with one of its prefixes, in the machines that it names", () => {
-  const grants: Grant[] = [{ right: "write", allow: { keys: ["a/", "b"], locks: [""] } }];
-  assert.ok(isAllowed(grants, { key: "a/1" }));
-  assert.ok(isAllowed(grants, { key: "b" }));
-  assert.ok(isAllowed(grants, { machine: "locks", key: "any" }));
-  assert.not(isAllowed(grants, { key: "a" }), "this stands for all keys that begin with it");
-  assert.not(isAllowed(grants, { key: "" }));
-  assert.not(isAllowed(grants, { machine: "queues", key: "a/1" }));
+test("a name in a grant allows only itself, unless it ends with a slash", () => {
+  const allow = { keys: ["user/1", "news/"] };
+  for (const name of ["user/1", "news/", "news/a/b"]) assert.ok(isAllowed([allow], { name }), name);
+  for (const name of ["user/10", "user/1/a", "user/", "news", ""]) assert.not(isAllowed([allow], { name }), name);
+  assert.ok(isAllowed([allow], { touches: "prefix", name: "news/a" }));
+  assert.not(isAllowed([allow], { touches: "prefix", name: "user/1" }));
+});
+
+test("a list of names allows the verbs read and write, and no others", () => {
+  const isAllowedTo = (allow: Allow, verb: string) => isAllowed([allow], { machine: "queues", verbs: [verb] });
+  const verbs = ["read", "write", "take", "constructor"];
+  assert.equal(
+    verbs.filter((verb) => isAllowedTo({ queues: [""] }, verb)),
+    ["read", "write"],
+  );
+  assert.equal(
+    verbs.filter((verb) => isAllowedTo({ queues: { take: [""] } }, verb)),
+    ["take"],
+  );
 });
 
 test("a limited key allows nothing of a machine that has the name of a property of all objects", () => {
-  const allow = JSON.parse('{"keys": ["a/"], "__proto__": [""]}');
+  const { allow = {} } = checkGrant(limited(JSON.parse('{"keys": ["a/"], "__proto__": [""]}')));
+  assert.ok(isAllowed([allow], { name: "a/1" }));
   for (const machine of ["constructor", "toString", "__proto__"]) {
-    assert.not(isAllowed([{ right: "write", allow: {} }], { machine, key: "a/1" }), machine);
-    assert.not(isAllowed([checkGrant({ right: "write", allow })], { machine, key: "a/1" }), machine);
+    assert.not(isAllowed([allow], { machine, name: "a/1" }), machine);
   }
 });
 
-test("a limited key does not allow what concerns all machines, such as backups", () => {
-  assert.not(isAllowed([{ right: "write", allow: { keys: [""] } }], { machine: null }));
-  assert.ok(isAllowed([{ right: "write" }], { machine: null }));
+test("of several grants, each must allow a call", () => {
+  const allows: Allow[] = [{ keys: ["a/"] }, "all", { keys: ["a/b/", "c/"] }];
+  assert.ok(isAllowed(allows, { name: "a/b/1" }));
+  assert.not(isAllowed(allows, { name: "a/1" }));
+  assert.not(isAllowed(allows, { name: "c/1" }));
 });
 
-test("of several grants, each must allow a call", () => {
-  const grants: Grant[] = [
-    { right: "write", allow: { keys: ["a/"] } },
-    { right: "write", allow: { keys: ["a/b/", "c/"] } },
-  ];
-  assert.ok(isAllowed(grants, { key: "a/b/1" }));
-  assert.not(isAllowed(grants, { key: "a/1" }));
-  assert.not(isAllowed(grants, { key: "c/1" }));
+test("a grant without `allow` has no right, and a limited one is no administrator", () => {
+  assert.is(identityOf([{ right: "admin", allow: "all" }]).right, "admin");
+  assert.is(identityOf([{ right: "admin", allow: { keys: [""] } }]).right, "write");
+  assert.is(identityOf([{ right: "admin" }]).right, "none");
+});
+
+test("the holder of a limited key gets no other account or name by deriving keys from it", () => {
+  const issuer = limited("all", { id: "web" });
+  const derived = limited({ keys: [""] }, { id: "chosen" });
+  const namesOf = (...grants: Grant[]) => [identityOf(grants).caller, identityOf(grants).account];
+  assert.equal(namesOf(issuer, limited({ keys: [""] }, { id: "t1", subject: "ann" }), derived), ["ann", "ann"]);
+  assert.equal(namesOf(issuer, limited({ keys: [""] }, { id: "t1" }), derived), ["t1", "t1"]);
+  assert.equal(namesOf(issuer), [null, null]);
+});
+
+test("a subject can be named once, and only by a key that allows it", () => {
+  const isValid = (...grants: Grant[]): boolean => findForgedSubject(grants) === null;
+  const ann = limited({ keys: [""] }, { subject: "user/ann" });
+  assert.ok(isValid(limited("all"), ann, ann, limited({})));
+  assert.ok(isValid(limited({ subjects: ["user/"] }), ann));
+  assert.not(isValid(limited({ subjects: ["guest/"] }), ann));
+  assert.not(isValid(limited({ keys: [""] }), ann));
+  assert.not(isValid(limited("all", { subject: "user/bob" }), ann));
+});
+
+test("the reason for a denial is short, however long the name is", () => {
+  const scope: Scope = { machine: "m".repeat(1e6), verbs: ["read"], touches: "name", name: "x".repeat(1e6) };
+  assert.match(findMissingScope({ grants: [limited({})] }, [scope]) ?? "", /^.{100,300}$/);
 });
 
 test.run();

@@ -46,10 +46,10 @@ test("a node whose state has diverged accepts neither commands nor reads", () =>
 
 test("the renewals of one connection can't fill the backlog of commands, although each may need an entry", () => {
   const { admission, limits } = bench();
-  const link = {};
+  const link = createPeer("a");
   while (codeOf(() => admission.checkRenewal(link)) === "accepted") admission.renewals.add(link, 21);
   assert.ok(admission.renewals.size <= limits.linkProposalsMax);
-  admission.checkRenewal({});
+  admission.checkRenewal(createPeer("b"));
 });
 
 test("commands are rejected while no quorum has space on its disks", () => {

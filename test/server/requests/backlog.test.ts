@@ -2,9 +2,10 @@
 
 import * as assert from "uvu/assert";
 import { ConclaveError, retryAfterMs } from "../../../src/platform/errors.ts";
-import { Backlog, type BacklogItem, type BacklogOptions } from "../../../src/server/requests/backlog.ts";
+import { Backlog, type BacklogItem, type BacklogOptions, type Origin } from "../../../src/server/requests/backlog.ts";
 import { ManualClock } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
+import { createPeer } from "../context.ts";
 
 function bench(options: Partial<BacklogOptions> = {}) {
   const clock = new ManualClock();
@@ -22,7 +23,7 @@ function bench(options: Partial<BacklogOptions> = {}) {
 }
 
 /** The error with which one more request is rejected; null if it is accepted. */
-function rejection(backlog: Backlog, link: object | null = null): ConclaveError | null {
+function rejection(backlog: Backlog, link: Origin = null): ConclaveError | null {
   try {
     backlog.check(link);
     return null;
@@ -37,7 +38,7 @@ function rejection(backlog: Backlog, link: object | null = null): ConclaveError 
 const retryMs = (backlog: Backlog): number => retryAfterMs(rejection(backlog)) ?? Number.NaN;
 
 /** Adds requests until one is rejected. */
-function fill(backlog: Backlog, link: object | null, bytes = 1): BacklogItem[] {
+function fill(backlog: Backlog, link: Origin, bytes = 1): BacklogItem[] {
   const items: BacklogItem[] = [];
   while (rejection(backlog, link) === null) items.push(backlog.add(link, bytes));
   return items;
@@ -66,7 +67,7 @@ test("the size of waiting requests is limited, and the last one may exceed the l
 
 test("a connection that has reached its limit of requests or bytes does not affect others", () => {
   const { backlog } = bench();
-  const [first, second, third] = [{}, {}, {}];
+  const [first, second, third] = [createPeer("a"), createPeer("b"), createPeer("c")];
   assert.is(fill(backlog, first).length, 4);
   assert.match(rejection(backlog, first)?.message ?? "", /of this connection/);
   assert.is(fill(backlog, second, 150).length, 3, "450 bytes");
@@ -76,17 +77,17 @@ test("a connection that has reached its limit of requests or bytes does not affe
 
 test("no connection may use more than is still free, so that a few cannot take everything", () => {
   const { backlog } = bench({ countMax: 100, linkCountMax: 50, bytesMax: 1e9, linkBytesMax: 1e9 });
-  const [first, second, third] = [{}, {}, {}];
+  const [first, second, third] = [createPeer("a"), createPeer("b"), createPeer("c")];
   const items = fill(backlog, first);
   assert.equal([items.length, fill(backlog, second).length, fill(backlog, third).length], [50, 25, 13]);
-  assert.is(rejection(backlog, {}), null);
+  assert.is(rejection(backlog, createPeer("d")), null);
   for (const item of items) backlog.complete(item);
   assert.is(fill(backlog, first).length, 31, "completed requests show how much may wait");
 });
 
 test("completing a request twice counts once", () => {
   const { backlog } = bench();
-  const link = {};
+  const link = createPeer("a");
   for (let round = 0; round < 10; round++) {
     const items = fill(backlog, link);
     assert.is(items.length, 4);

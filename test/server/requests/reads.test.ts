@@ -4,13 +4,14 @@ import * as assert from "uvu/assert";
 import { ConclaveError, retryAfterMs } from "../../../src/platform/errors.ts";
 import { logIndex } from "../../../src/raft/index.ts";
 import { Admission } from "../../../src/server/requests/admission.ts";
+import type { Origin } from "../../../src/server/requests/backlog.ts";
 import { BEHIND_MS_MAX, Reads } from "../../../src/server/requests/reads.ts";
 import type { Answer } from "../../../src/transport/mailbox/index.ts";
 import { decodeList, encodeList } from "../../../src/transport/protocol/entry.ts";
 import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
 import { ManualClock } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
-import { createContext } from "../context.ts";
+import { createContext, createPeer } from "../context.ts";
 
 const KiB = 1024;
 const query = (bytes: number): Uint8Array => new Uint8Array(bytes);
@@ -48,12 +49,7 @@ function bench(limits: object = {}) {
     },
     /** The majority has confirmed that the read may be answered once this index is applied. */
     confirm: (ticket: number, index: number): void => reads.handleOutcomes([{ ticket, index: logIndex(index) }]),
-    addStale: (
-      queries: readonly Uint8Array[],
-      answer: Answer<NodeAnswer>,
-      minIndex = 0,
-      link: object | null = null,
-    ): void =>
+    addStale: (queries: readonly Uint8Array[], answer: Answer<NodeAnswer>, minIndex = 0, link: Origin = null): void =>
       reads.add({ consistency: "stale", anywhere: true, minIndex, queries: encodeList(queries) }, answer, link),
     applyTo: (index: number): void => {
       while (replica.appliedIndex < index) replica.apply(replica.appliedIndex + 1, null);
@@ -157,7 +153,7 @@ test("a query that the machine throws at fails its own message, and the next one
 });
 
 /** Adds a stale read of a client that has seen `minIndex`, and records the index of the answer, or the code of the error. */
-function readStale({ addStale }: ReturnType<typeof bench>, minIndex: number, link: object | null = null) {
+function readStale({ addStale }: ReturnType<typeof bench>, minIndex: number, link: Origin = null) {
   const answers: (number | string)[] = [];
   const errors: ConclaveError[] = [];
   const answer: Answer<NodeAnswer> = {
@@ -245,8 +241,8 @@ test("a node that does not catch up in time rejects the stale read, so that the 
 
 test("stale reads that wait for a node to catch up are limited, per connection and in total, and do not block others", () => {
   const node = bench({ readsMax: 8, linkReadsMax: 2 });
-  const links = Array.from({ length: 6 }, () => ({}));
-  const [greedy = {}] = links;
+  const links = Array.from({ length: 6 }, (_, i) => createPeer(`c${i}`));
+  const [greedy = null] = links;
   for (let i = 0; i < 2; i++) readStale(node, 1, greedy);
   assert.throws(() => readStale(node, 1, greedy), /of this connection/);
   const ready = readStale(node, 0, greedy);

@@ -45,6 +45,8 @@ const compacted = (firstRevision: number): ConclaveError =>
   new ConclaveError("COMPACTED", "gone", { details: { firstRevision } });
 
 const createContext = (index: number): ApplyContext => ({
+  caller: null,
+  account: null,
   index,
   position: 0,
   timeMs: 0,

@@ -40,12 +40,8 @@ test("an envelope that was written can be read, and the payload follows it", () 
   );
 });
 
-test("the caller of an envelope takes one byte if it is absent", () => {
-  assert.is(encodeEnvelope({ to: "node", from: "" }).byteLength, 1 + "node".length + 1 + 1);
-});
-
 test("an envelope that is cut off anywhere can't be read", () => {
-  const bytes = encodeEnvelope({ to: "directory", from: "client", caller: "ann" });
+  const bytes = encodeEnvelope({ to: "directory", from: "client" });
   for (let length = 0; length < bytes.byteLength; length++) {
     assert.throws(
       () => readEnvelope(new ByteReader(bytes.subarray(0, length))),
@@ -67,10 +63,11 @@ test("reading random bytes as an envelope throws nothing but RangeError and Type
   );
 });
 
-test("an envelope holds names of any length and language", () => {
-  const envelope = { to: "ü".repeat(300), from: "n1" };
+test("an envelope holds names in any language, of up to 255 characters", () => {
+  const envelope = { to: "ü".repeat(255), from: "n1" };
   const { to, from } = readEnvelope(new ByteReader(encodeEnvelope(envelope)));
   assert.equal({ to, from }, envelope);
+  assert.throws(() => readEnvelope(new ByteReader(encodeEnvelope({ to: "n1", from: "x".repeat(256) }))), /too long/);
 });
 
 test("a packed codec accepts what its schema accepts, and throws on everything else", () => {

@@ -196,7 +196,12 @@ test("a question to an unknown actor fails with UNKNOWN_ACTOR, in this process a
 test("a message that the actor can't decode is answered with BAD_MESSAGE, and the actor continues", () =>
   remotely(async ({ home, caller, actor, ref }) => {
     const message = packed(v.object({ eat: v.string() }));
-    const wrong: Protocol<{ eat: string }, never> = { message, rightOf: () => "none", answer: NO_ANSWER };
+    const wrong: Protocol<{ eat: string }, never> = {
+      message,
+      rightOf: () => "none",
+      scopesOf: () => [],
+      answer: NO_ANSWER,
+    };
     const other = caller.system.ref(`${home.url}/actor`, wrong);
     assert.is(await codeOf(other.ask({ eat: "this" }, ASK)), "BAD_MESSAGE");
     assert.is(other.tell({ eat: "that" }), true);
@@ -226,6 +231,7 @@ test("an answer larger than the largest message fails with ANSWER_TOO_LARGE, and
 const blob: Protocol<string, number> = {
   message: packed(v.string()),
   rightOf: () => "none",
+  scopesOf: () => [],
   answer: packed(v.number()),
 };
 

@@ -3,7 +3,8 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import * as v from "valibot";
-import type { Right, Rights } from "../../../src/platform/security/rights.ts";
+import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
+import type { Rights } from "../../../src/platform/security/rights.ts";
 import type { Codec } from "../../../src/transport/mailbox/index.ts";
 import { packed } from "../../../src/transport/mailbox/index.ts";
 import { clientProtocol } from "../../../src/transport/protocol/client.ts";
@@ -210,7 +211,8 @@ testCodec("answers of a directory", directoryProtocol.answer, anyOf(DIRECTORY_AN
 testCodec("messages to a client", clientProtocol.message, fc.record({ type: literal("leader"), view }));
 
 const anything = packed(v.unknown());
-const control = (value: unknown): Uint8Array => Uint8Array.of(0, ...encode(anything, value));
+const control = ({ type = "", ...fields }: { type?: string; [field: string]: unknown }): Uint8Array =>
+  new ByteWriter().u8(0).shortText(type).raw(encode(anything, fields)).finish();
 
 for (const [what, message] of [
   ["a session that is not a number", { type: "keep-session", session: "1" }],
@@ -218,7 +220,6 @@ for (const [what, message] of [
   ["a message without a type", {}],
   ["a batch that is encoded like other messages", { type: "commands", batch: new Uint8Array(0) }],
   ["a query that is not bytes", { type: "poll", id: 1, waitMs: 1, query: "k" }],
-  ["a number", 7],
 ] as const) {
   test(`a node rejects ${what}`, () => assert.throws(() => nodeProtocol.message.decode(control(message))));
 }
@@ -240,7 +241,7 @@ test("a client rejects a leader with an invalid address", () => {
 
 test("commands require the right to write, and membership changes require that of an administrator", () => {
   const batch = encodePayload({ type: "commands", session: 1, floor: 1, first: 1, commands: [] });
-  const rightOf = (bytes: Uint8Array): Right => nodeProtocol.rightOf(nodeProtocol.message.decode(bytes));
+  const { rightOf } = nodeProtocol;
   assert.is(rightOf(batch), "write");
   assert.is(rightOf(control({ type: "change", changes: [] })), "admin");
   assert.is(rightOf(control({ type: "status" })), "read");

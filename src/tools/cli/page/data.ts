@@ -3,14 +3,15 @@
 import { inspect } from "node:util";
 import type { Client } from "../../../client.ts";
 import { actors } from "../../../features/actors/machine.ts";
-import { nameOf, SERVICES } from "../../../features/key-value/spaces.ts";
+import { SERVICES } from "../../../features/key-value/spaces.ts";
 import { locks } from "../../../features/lock/machine.ts";
 import { BUILT_IN_MACHINES } from "../../../features/machines.ts";
 import { queues } from "../../../features/queue/machine.ts";
 import { decodeInstance } from "../../../features/registry/client.ts";
+import { nameOf } from "../../../features/shared/checks.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../../platform/errors.ts";
-import { type Identity, KEY_VALUE_STORE } from "../../../platform/security/rights.ts";
+import { findMissingScope, type Identity, KEY_VALUE_STORE, scopeOf } from "../../../platform/security/rights.ts";
 import type { ActorProcessView, LiveData, Part, QueueView } from "../../../transport/protocol/live-data.ts";
 import { readablePrefixes } from "./identity.ts";
 
@@ -49,7 +50,8 @@ export async function readData(client: Client, identity: Identity, request: Data
     readPart(prefixesOf(queues.name), OTHERS_MAX, async (queue, limit) => {
       const { items, more } = await client.machine(queues).list({ queue, after: "", limit }, TIMEOUT);
       const withDeadJobs = items.map(async (queue) => {
-        return { ...queue, deadJobs: queue.dead === 0 ? [] : await readDeadJobs(client, queue.name) };
+        const mayRead = findMissingScope(identity, [scopeOf(queues.name, "manage", queue.name)]) === null;
+        return { ...queue, deadJobs: queue.dead > 0 && mayRead ? await readDeadJobs(client, queue.name) : [] };
       });
       return { items: await Promise.all(withDeadJobs), more };
     }),
@@ -68,7 +70,7 @@ export async function readData(client: Client, identity: Identity, request: Data
       return { items: all.filter(({ name }) => !BUILT_IN_MACHINES.some((own) => own.name === name)), more: false };
     }),
     readPart(
-      readablePrefixes(identity, actors.name, "").includes("") ? [prefix] : [],
+      readablePrefixes(identity, actors.name, "", ["host"]).includes("") ? [prefix] : [],
       BUSIEST_MAX,
       async (prefix, limit) => {
         const processes = await client.actors.status(TIMEOUT);

@@ -3,20 +3,24 @@
 import { identityOf, parseGrant } from "../../../platform/security/grant.ts";
 import { parseKey } from "../../../platform/security/key.ts";
 import { readOwnKey } from "../../../platform/security/key-variables.ts";
-import { type Identity, UNRESTRICTED } from "../../../platform/security/rights.ts";
+import { type Identity, isPrefix, patternsOf } from "../../../platform/security/rights.ts";
 
 export function ownIdentity(): Identity {
   const key = readOwnKey();
-  const grants = key === undefined ? [] : parseKey(key).grants.map(parseGrant);
-  return grants.length === 0 ? UNRESTRICTED : identityOf(grants);
+  return identityOf(key === undefined ? [] : parseKey(key).grants.map(parseGrant));
 }
 
-/** Returns the prefixes of all names that start with `prefix` and that a key may read. They do not overlap. */
-export function readablePrefixes({ grants }: Identity, machine: string, prefix: string): readonly string[] {
+/** Returns the prefixes of all names that start with `prefix` and that a key may list. They do not overlap. */
+export function readablePrefixes(
+  { grants }: Identity,
+  machine: string,
+  prefix: string,
+  verbs: readonly string[] = ["read"],
+): readonly string[] {
   let readable = [prefix];
   for (const { allow } of grants) {
-    if (allow === undefined) continue;
-    const allowed = allow[machine] ?? [];
+    if (allow === "all") continue;
+    const allowed = patternsOf(allow, machine, verbs).filter(isPrefix);
     readable = readable.flatMap((one) =>
       allowed.some((each) => one.startsWith(each)) ? [one] : allowed.filter((each) => each.startsWith(one)),
     );

@@ -19,4 +19,6 @@ export function createClientSecurity(text: string): Security {
   return { authenticator: new KeyAuthenticator({ keys: [key] }), deriveKey: (grant) => deriveKey(key, grant) };
 }
 
-export const CLIENT_SECURITY: Security = createClientSecurity(deriveKey(KEY, { right: "admin", id: "clients" }));
+export const CLIENT_SECURITY: Security = createClientSecurity(
+  deriveKey(KEY, { right: "admin", id: "clients", allow: "all" }),
+);

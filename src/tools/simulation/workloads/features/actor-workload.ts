@@ -4,7 +4,7 @@ import { SHORT_TTL_MS } from "../../../../client/leases.ts";
 import { Actors } from "../../../../features/actors/client.ts";
 import type { ActorClient } from "../../../../features/actors/definition.ts";
 import { actors } from "../../../../features/actors/machine.ts";
-import { GAP, type Messenger } from "../../../../features/actors/messages.ts";
+import type { Messenger } from "../../../../features/actors/messages.ts";
 import { Rejection } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import { isUnavailable } from "../../expected-errors.ts";
@@ -339,14 +339,14 @@ class ActorWorkload implements FeatureWorkload {
 /** Returns a messenger that delays some messages, so that later ones overtake them. */
 function createLateMessenger({ client, prng, sleep }: Worker, lateShare: number): Messenger {
   return {
-    subscribe: (topic, onMessage, options) => client.subscribe(topic, onMessage, options),
-    publish: async (topic, message) => {
+    listen: (channel, onMessage, options) => client.messenger.listen(channel, onMessage, options),
+    send: async (route, message) => {
       if (prng.chance(lateShare)) {
         // Followers have to receive each broadcast before the run ends.
-        const isVeryLate = !(message instanceof Uint8Array) && message !== GAP && prng.chance(VERY_LATE_SHARE);
+        const isVeryLate = route.type !== "broadcast" && prng.chance(VERY_LATE_SHARE);
         await sleep(prng.between(0, isVeryLate ? VERY_LATE_MS_MAX : LATE_MS_MAX));
       }
-      return client.publish(topic, message);
+      return client.messenger.send(route, message);
     },
   };
 }

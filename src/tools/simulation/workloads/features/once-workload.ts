@@ -1,8 +1,9 @@
 /** Clients that compete for jobs of `once`, one name after the other. */
 
 import type { LeaderContext } from "../../../../client.ts";
-import { nameOf, ONCE } from "../../../../features/key-value/spaces.ts";
+import { ONCE } from "../../../../features/key-value/spaces.ts";
 import { CLAIM, MARK } from "../../../../features/once/client.ts";
+import { nameOf } from "../../../../features/shared/checks.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";

@@ -9,7 +9,7 @@ import type { CallAttempt, CallingTimer } from "./saved-calls.ts";
  * A method that runs and can call other actors. It may run again, for example because its process has crashed before the save. If it
  * then makes the same calls, they have the same ids, so that each of them takes effect once.
  */
-export class Caller {
+export class CallingMethod {
   /** The ids of the calls that wait for those of this method, and its own. */
   readonly chain: readonly string[];
   /** The attempts that were made to run this method. */

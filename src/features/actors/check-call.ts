@@ -1,0 +1,38 @@
+/** Checks a call against the definition of its actor, before the method runs. */
+
+import { validateArgs } from "../../machine/typed/definition.ts";
+import { decodeFromUser, decodeUntrusted } from "../../platform/codec/value-codec.ts";
+import { hasCode, messageOf } from "../../platform/errors.ts";
+import type { AnyActor } from "./definition.ts";
+import { type ActorCall, InvalidCall } from "./messages.ts";
+
+/** A function can't be called with many more. */
+const ARGS_MAX = 1_000;
+
+/** Returns the arguments for the method. @throws InvalidCall `INVALID_ARGUMENT`, `FORBIDDEN` */
+export function checkCall(definition: AnyActor, call: ActorCall, isScheduled: boolean): readonly unknown[] {
+  const { name: type, methods, private: hidden = [] } = definition;
+  const { method, chain } = call;
+  if (!Object.hasOwn(methods, method)) {
+    throw new InvalidCall("INVALID_ARGUMENT", `The type of actors "${type}" has no method "${method}".`);
+  }
+  if (hidden.includes(method) && !isScheduled && chain.length === 0) {
+    throw new InvalidCall("FORBIDDEN", `${type}.${method} is private: only \`schedule\` and other actors can call it.`);
+  }
+  const args = decodeArgs(call);
+  try {
+    return isScheduled ? args : (validateArgs(definition, method, args) as readonly unknown[]);
+  } catch (error) {
+    throw hasCode(error, "INVALID_ARGUMENT") ? new InvalidCall(error.code, error.message) : error;
+  }
+}
+
+function decodeArgs({ name, method, args, account }: ActorCall): readonly unknown[] {
+  try {
+    const decoded = account === null ? decodeUntrusted(args) : decodeFromUser(args);
+    if (Array.isArray(decoded) && decoded.length <= ARGS_MAX) return decoded;
+    throw new TypeError(`the arguments must be a list of at most ${ARGS_MAX} values`);
+  } catch (error) {
+    throw new InvalidCall("INVALID_ARGUMENT", `${name}.${method}: ${messageOf(error)}`);
+  }
+}

@@ -1,0 +1,121 @@
+/**
+ * The calls that a host gets from other processes. It relies only on what the leader has added. A caller with a limited
+ * key has lanes of its own and a share of the host, and gets no internal error texts.
+ */
+
+import * as v from "valibot";
+import { decodeFromUser } from "../../platform/codec/value-codec.ts";
+import { ERROR_CODES, isErrorCode } from "../../platform/errors.ts";
+import type { Clock } from "../../platform/runtime/environment.ts";
+import { isTraceparent } from "../../transport/protocol/entry.ts";
+import type { Forwarded } from "../../transport/protocol/topics.ts";
+import { type ActorAnswer, type ActorCall, type CallMessage, MOVED } from "./messages.ts";
+import { GENERATION_MS } from "./saved-calls.ts";
+
+/** The most calls that wait for one call. */
+const CHAIN_MAX = 1_000;
+/** The most calls of one account that run or wait on a host, and their bytes. */
+const OPEN_CALLS_MAX = 256;
+const OPEN_BYTES_MAX = 8 * 1024 * 1024;
+/** The most memory that the calls of one account can occupy in `WINDOW_MS`: with their results, and by waking actors. */
+const KEPT_BYTES_MAX = 16 * 1024 * 1024;
+const WINDOW_MS = GENERATION_MS / 2;
+const LANE_BYTES = 1_024;
+const ACTOR_BYTES = 2_048;
+
+const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
+const id = v.pipe(v.string(), v.maxLength(64));
+const text = v.pipe(v.string(), v.maxLength(512));
+
+const callSchema = v.object({
+  lane: id,
+  number: count,
+  attempt: count,
+  sinceMs: count,
+  timer: v.nullable(v.object({ name: text, id, failures: count })),
+  version: count,
+  method: text,
+  args: v.instance(Uint8Array),
+  token: count,
+  timeoutMs: v.pipe(v.number(), v.maxValue(GENERATION_MS)),
+  chain: v.pipe(v.array(text), v.maxLength(CHAIN_MAX)),
+  traceparent: v.fallback(v.nullable(v.pipe(v.string(), v.check(isTraceparent))), null),
+});
+
+/** Returns null if the body is not a valid call. */
+export function readCall({ body }: Forwarded): CallMessage | null {
+  try {
+    return v.parse(callSchema, decodeFromUser(body), { abortEarly: true });
+  } catch {
+    return null;
+  }
+}
+
+/** What the calls of one account have left behind in the present window. */
+interface Kept {
+  bytes: number;
+  /** The size of the last result of each lane. */
+  readonly lanes: Map<string, number>;
+  readonly actors: Set<string>;
+}
+
+export class RemoteCalls {
+  readonly #clock: Clock;
+  readonly #run: (call: ActorCall) => Promise<ActorAnswer>;
+  readonly #open = new Map<string, { count: number; bytes: number }>();
+  readonly #kept = new Map<string, Kept>();
+  #windowStartMs = 0;
+
+  /** @param run never rejects */
+  constructor(clock: Clock, run: (call: ActorCall) => Promise<ActorAnswer>) {
+    this.#clock = clock;
+    this.#run = run;
+  }
+
+  /** Never rejects. */
+  async handle(call: ActorCall): Promise<ActorAnswer> {
+    const { account, name, args } = call;
+    if (account === null) return this.#run(call);
+    // Lanes of other callers never begin with a digit and a colon. Only methods have a chain or a timer.
+    const lane = `${account.length}:${account}${call.lane}`;
+    const open = this.#open.get(account) ?? { count: 0, bytes: 0 };
+    const kept = this.#keptBy(account);
+    const isNew = !kept.lanes.has(lane) || !kept.actors.has(name);
+    // The caller tries again. An error would tell it that its earlier attempts have changed nothing.
+    if (open.count >= OPEN_CALLS_MAX || open.bytes >= OPEN_BYTES_MAX) return MOVED;
+    if (isNew && kept.bytes >= KEPT_BYTES_MAX) return MOVED;
+    if (!kept.actors.has(name)) kept.bytes += ACTOR_BYTES;
+    kept.actors.add(name);
+    this.#addOpen(account, 1, args.byteLength);
+    const answer = await this.#run({ ...call, lane, chain: [], timer: null });
+    this.#addOpen(account, -1, -args.byteLength);
+    const bytes = LANE_BYTES + (answer.type === "done" && answer.isSaved ? answer.result.byteLength : 0);
+    kept.bytes += bytes - (kept.lanes.get(lane) ?? 0);
+    kept.lanes.set(lane, bytes);
+    return withoutInternals(answer, call);
+  }
+
+  #addOpen(account: string, count: number, bytes: number): void {
+    const open = this.#open.get(account) ?? { count: 0, bytes: 0 };
+    if (open.count + count === 0) this.#open.delete(account);
+    else this.#open.set(account, { count: open.count + count, bytes: open.bytes + bytes });
+  }
+
+  #keptBy(account: string): Kept {
+    const nowMs = this.#clock.nowMs();
+    if (nowMs - this.#windowStartMs >= WINDOW_MS) {
+      this.#windowStartMs = nowMs;
+      this.#kept.clear();
+    }
+    const kept = this.#kept.get(account) ?? { bytes: 0, lanes: new Map(), actors: new Set() };
+    this.#kept.set(account, kept);
+    return kept;
+  }
+}
+
+function withoutInternals(answer: ActorAnswer, { name, method }: ActorCall): ActorAnswer {
+  if (answer.type !== "failed" || answer.error.isPublic) return answer;
+  const code = isErrorCode(answer.error.code) ? answer.error.code : "ACTOR_FAILED";
+  const message = `${name}.${method}: ${ERROR_CODES[code]}`;
+  return { type: "failed", error: { ...answer.error, code, message, details: {} } };
+}

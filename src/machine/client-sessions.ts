@@ -1,0 +1,132 @@
+/** The sessions of all clients, which are a part of the replicated state. See `session.ts` for one of them. */
+
+import { emptyTree } from "../platform/runtime/tree.ts";
+import type { Principal } from "../platform/security/rights.ts";
+import { Shares } from "../platform/security/shares.ts";
+import type { CommandBatch, Outcome } from "../transport/protocol/entry.ts";
+import {
+  bytesOf,
+  dropBefore,
+  firstStoredNumber,
+  newSession,
+  SESSION_BYTES,
+  type Session,
+  type SessionTree,
+  sizeOfPrincipal,
+  storedShare,
+  storeOutcome,
+} from "./session.ts";
+
+export class ClientSessions {
+  readonly #sessions: SessionTree;
+  /** The number of snapshots taken so far. */
+  #snapshotCount = 0;
+  /** The size of the sessions without their stored results, and the size of these. */
+  #ownBytes = 0;
+  #storedBytes = 0;
+  readonly #countShares = new Shares();
+  readonly #storedShares = new Shares();
+
+  constructor(sessions: SessionTree = emptyTree()) {
+    this.#sessions = sessions;
+    for (const session of sessions.values()) this.#count(session, 1);
+  }
+
+  get size(): number {
+    return this.#sessions.size;
+  }
+
+  /** The estimated memory. */
+  get bytes(): number {
+    return this.#ownBytes + this.#storedBytes;
+  }
+
+  get(id: number): Readonly<Session> | undefined {
+    return this.#sessions.get(id);
+  }
+
+  entries(): Iterable<readonly [id: number, session: Readonly<Session>]> {
+    return this.#sessions.entries();
+  }
+
+  /** See `Shares.roomOf`. */
+  roomOf(account: string | null, sessionsMax: number): number {
+    return this.#countShares.roomOf(account, sessionsMax);
+  }
+
+  open(id: number, secret: string, principal: Principal): void {
+    const session = newSession(this.#snapshotCount, secret, principal);
+    this.#sessions.set(id, session);
+    this.#count(session, 1);
+  }
+
+  end(id: number): void {
+    const session = this.#sessions.get(id);
+    if (session !== undefined) this.#count(session, -1);
+    this.#sessions.delete(id);
+  }
+
+  /** Ends the sessions of a key that is revoked, and of those that are derived from it. */
+  endAllOf(keyId: string): void {
+    for (const [id, { principal }] of this.#sessions.toArray()) if (principal.keyIds.includes(keyId)) this.end(id);
+  }
+
+  /**
+   * Applies those commands of a batch that are next in its session. Returns the outcomes of all; null without the
+   * session.
+   */
+  applyBatch(batch: CommandBatch, quotaBytes: number, apply: (position: number) => Outcome): Outcome[] | null {
+    const session = this.#getWritable(batch.session);
+    if (session === undefined) return null;
+    this.#countStored(session, -1);
+    dropBefore(session, batch.floor);
+    const getRoom = (limit: number): number => this.#storedShares.roomOf(session.principal.account, limit);
+    const shareBytes = storedShare(this.#storedBytes + session.outcomeBytes, quotaBytes, getRoom);
+    let resultBytes = session.outcomeBytes;
+    const outcomes: Outcome[] = [];
+    for (let position = 0, number = batch.first; position < batch.commands.length; position++, number++) {
+      let outcome = outcomeOf(session, number);
+      if (number === session.next && resultBytes < shareBytes) {
+        session.next++;
+        outcome = apply(position);
+        resultBytes += bytesOf(outcome);
+        storeOutcome(session, bytesOf(outcome) > shareBytes ? { type: "forgotten" } : outcome);
+      }
+      outcomes.push(outcome);
+    }
+    this.#countStored(session, 1);
+    return outcomes;
+  }
+
+  /** Returns the sessions as they are now. Later changes do not affect them. */
+  snapshot(): SessionTree {
+    this.#snapshotCount++;
+    return this.#sessions.clone();
+  }
+
+  /** Returns the session, after copying it if a snapshot may share it. */
+  #getWritable(id: number): Session | undefined {
+    const session = this.#sessions.get(id);
+    if (session === undefined || session.snapshotCount === this.#snapshotCount) return session;
+    const copy = { ...session, outcomes: [...session.outcomes], snapshotCount: this.#snapshotCount };
+    this.#sessions.set(id, copy);
+    return copy;
+  }
+
+  #count(session: Session, sign: 1 | -1): void {
+    this.#ownBytes += sign * (SESSION_BYTES + sizeOfPrincipal(session.principal));
+    this.#countShares.add(session.principal.account, sign);
+    this.#countStored(session, sign);
+  }
+
+  #countStored({ principal, outcomeBytes }: Session, sign: 1 | -1): void {
+    this.#storedBytes += sign * outcomeBytes;
+    this.#storedShares.add(principal.account, sign * outcomeBytes);
+  }
+}
+
+/** Returns the outcome of a command, which may have been applied earlier. */
+function outcomeOf(session: Session, number: number): Outcome {
+  if (number >= session.next) return { type: "gap" };
+  return session.outcomes[number - firstStoredNumber(session)] ?? { type: "forgotten" };
+}

@@ -1,0 +1,114 @@
+/**
+ * The bytes that each account has added to the state, so that it can't take the room of others (`shares.ts`).
+ *
+ * They are kept by the key of the command, such as a key of the store or the name of a queue. When the data of a key
+ * shrinks, that counts first for the caller, then for unlimited keys, and then for the accounts with the fewest bytes
+ * there. So a producer gets its room back when a worker deletes its jobs, and not by the traffic of others.
+ */
+
+import type { ByteReader } from "../platform/codec/bytes.ts";
+import { emptyTree, type Tree } from "../platform/runtime/tree.ts";
+import { Shares } from "../platform/security/shares.ts";
+import { packPieces } from "./pieces.ts";
+import { sizeOfText } from "./size.ts";
+
+interface Holding {
+  readonly machine: string;
+  /** "" for commands without a key. What these free counts for all keys of the machine. */
+  readonly key: string;
+  /** `UNLIMITED` for what unlimited keys have added beside the data of accounts. */
+  readonly account: string;
+  readonly bytes: number;
+}
+
+const UNLIMITED = "";
+/** A holding with its places in the tree and the Map. */
+const HOLDING_BYTES = 192;
+
+const compareTexts = (a: string, b: string): number => (a < b ? -1 : Number(a > b));
+
+/** Those of one key are in the order in which they shrink. */
+const compare = (a: Holding, b: Holding): number =>
+  compareTexts(a.machine, b.machine) ||
+  compareTexts(a.key, b.key) ||
+  Number(a.account !== UNLIMITED) - Number(b.account !== UNLIMITED) ||
+  a.bytes - b.bytes ||
+  compareTexts(a.account, b.account);
+
+const idOf = ({ machine, key, account }: Holding): string => `${machine} ${account.length} ${account}${key}`;
+
+const sizeOfHolding = ({ key, account }: Holding): number =>
+  HOLDING_BYTES + 2 * (sizeOfText(key) + sizeOfText(account));
+
+export class Holdings {
+  /** The bytes of each account, with the memory of its holdings. */
+  readonly shares = new Shares();
+  readonly #ordered: Tree<Holding, undefined> = emptyTree(compare);
+  readonly #byId = new Map<string, Holding>();
+  #bytes = 0;
+
+  /** The memory of the holdings themselves. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  /** Records that a command has changed the size of the data of a key. */
+  record(machine: string, key: string, account: string | null, growth: number): void {
+    if (growth === 0 || (account === null && this.#byId.size === 0)) return;
+    const own = { machine, key, account: account ?? UNLIMITED, bytes: 0 };
+    if (growth > 0) {
+      if (account !== null || this.#first(machine, key) !== undefined) this.#add(own, growth);
+      return;
+    }
+    for (let left = -growth - this.#free(this.#byId.get(idOf(own)), -growth); left > 0; ) {
+      const next = this.#first(machine, key);
+      if (next === undefined) return;
+      left -= this.#free(next, left);
+    }
+  }
+
+  /** Returns the holdings in pieces that start with `tag`. Later changes do not affect them. */
+  snapshot(tag: number): Iterable<Uint8Array> {
+    if (this.#byId.size === 0) return [];
+    return packPieces(Uint8Array.of(tag), this.#ordered.clone().keys(), (piece, { machine, key, account, bytes }) =>
+      piece.shortText(machine).shortText(key).shortText(account).u53(bytes),
+    );
+  }
+
+  /** Adds a piece of a snapshot, after its tag. @throws RangeError if it is invalid */
+  read(reader: ByteReader): void {
+    while (reader.remaining > 0) {
+      const [machine, key, account] = [reader.knownText(), reader.shortText(), reader.knownText()];
+      this.#add({ machine, key, account, bytes: 0 }, reader.u53());
+    }
+  }
+
+  #first(machine: string, key: string): Holding | undefined {
+    const [next] = this.#ordered.getPairOrNextHigher({ machine, key, account: UNLIMITED, bytes: 0 }) ?? [];
+    const isWholeMachine = key === "" && machine !== "";
+    return next?.machine === machine && (isWholeMachine || next.key === key) ? next : undefined;
+  }
+
+  /** Returns how many of the bytes the holding had. */
+  #free(holding: Holding | undefined, bytes: number): number {
+    if (holding === undefined) return 0;
+    const freed = Math.min(bytes, holding.bytes);
+    this.#add(holding, -freed);
+    return freed;
+  }
+
+  #add(holding: Holding, growth: number): void {
+    const id = idOf(holding);
+    const before = this.#byId.get(id);
+    const after = { ...holding, bytes: (before?.bytes ?? 0) + growth };
+    if (before !== undefined) this.#ordered.delete(before);
+    if (after.bytes === 0) this.#byId.delete(id);
+    else {
+      this.#byId.set(id, after);
+      this.#ordered.set(after, undefined);
+    }
+    const ownBytes = (Number(after.bytes > 0) - Number(before !== undefined)) * sizeOfHolding(holding);
+    this.#bytes += ownBytes;
+    this.shares.add(holding.account === UNLIMITED ? null : holding.account, growth + ownBytes);
+  }
+}
