@@ -1,6 +1,7 @@
-/** Builds the live page: one HTML document that contains its styles and its script. */
+/** Builds the live page: one HTML document that contains its styles, its script and its Content Security Policy. */
 
 import { execFile } from "node:child_process";
+import { createHash } from "node:crypto";
 import * as path from "node:path";
 import { promisify } from "node:util";
 
@@ -21,5 +22,21 @@ export async function buildPage(): Promise<string> {
   // Otherwise Bun chooses the development builds of dependencies.
   const env = { ...process.env, NODE_ENV: "production" };
   const { stdout } = await promisify(execFile)(BUN, ["--eval", program], { env, maxBuffer: 2 ** 24 });
-  return stdout;
+  return stdout.replace("<title>", `<meta http-equiv="content-security-policy" content="${policyOf(stdout)}">$&`);
+}
+
+/**
+ * Allows only the script and the styles that the document has now. The page loads nothing but the recordings of nodes,
+ * and only its template library may turn strings into HTML.
+ */
+function policyOf(html: string): string {
+  const hashOf = (tag: string): string => {
+    const content = new RegExp(`<${tag}[^>]*>(.*?)</${tag}>`, "s").exec(html)?.[1];
+    if (content === undefined) throw new Error(`The live page has no <${tag}>.`);
+    return `'sha256-${createHash("sha256").update(content).digest("base64")}'`;
+  };
+  return (
+    `default-src 'none'; script-src ${hashOf("script")}; style-src ${hashOf("style")}; img-src data:; connect-src *; ` +
+    "base-uri 'none'; form-action 'none'; require-trusted-types-for 'script'; trusted-types lit-html"
+  );
 }

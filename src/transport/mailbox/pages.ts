@@ -39,16 +39,18 @@ export const createPages = ({ whyNotReady = () => null, getMetrics = () => "", u
   }) satisfies Record<string, Page>;
 
 /**
- * The page loads nothing but the recordings of nodes, and no other page may embed it. Only its template library may
- * turn strings into HTML.
+ * Returns the headers of the live page. They repeat the policy in its document, and add that no other page may embed
+ * it, which only a header can say.
  */
-export const UI_HEADERS = {
-  "content-type": "text/html; charset=utf-8",
-  "content-security-policy":
-    "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; img-src data:; connect-src *; " +
-    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; " +
-    "require-trusted-types-for 'script'; trusted-types lit-html",
-};
+export function getUiHeaders(html: string) {
+  const policy = /"content-security-policy" content="([^"]+)"/.exec(html)?.[1] ?? "default-src 'none'";
+  return {
+    "content-type": "text/html; charset=utf-8",
+    "content-security-policy": `${policy}; frame-ancestors 'none'`,
+    // The address can contain a secret.
+    "referrer-policy": "strict-origin",
+  };
+}
 
 const createUiPages = ({ getPage, getRecording, isMemberOrigin }: UiSources) =>
   ({
@@ -56,7 +58,7 @@ const createUiPages = ({ getPage, getRecording, isMemberOrigin }: UiSources) =>
       right: "none",
       answer: () =>
         getPage().then(
-          (body) => ({ headers: UI_HEADERS, body }),
+          (body) => ({ headers: getUiHeaders(body), body }),
           // The package on JSR has only sources.
           () => ({ status: 404, body: 'This installation does not contain the page. "npx conclave ui" shows it.\n' }),
         ),

@@ -3,7 +3,7 @@
 import { gzipSync } from "node:zlib";
 import * as assert from "uvu/assert";
 import { buildPage } from "../../../src/server/ui/build-page.ts";
-import { UI_HEADERS } from "../../../src/transport/mailbox/pages.ts";
+import { getUiHeaders } from "../../../src/transport/mailbox/pages.ts";
 import { NO_BROWSER, withBrowser } from "../../support/browser.ts";
 import { suite } from "../../support/suite.ts";
 import { event, membersWith, recording, START_MS, state } from "./recordings.ts";
@@ -32,10 +32,14 @@ inBrowser("the page shows the cluster without the node that is down, and its pas
     const page = await browser.newPage();
     const errors: string[] = [];
     page.on("pageerror", ({ message }) => errors.push(message));
+    page.on(
+      "console",
+      (message) => void (/Content Security Policy/.test(message.text()) && errors.push(message.text())),
+    );
     const openedMs = Date.now();
     await page.route("**/*", async (route) => {
       const url = new URL(route.request().url());
-      if (url.pathname === "/ui") return route.fulfill({ headers: UI_HEADERS, body: html });
+      if (url.pathname === "/ui") return route.fulfill({ headers: getUiHeaders(html), body: html });
       const id = url.pathname === "/ui/recording" ? "n2" : url.hostname;
       if (id === "n1") return route.abort("connectionrefused");
       const term = { term: 2, leader: "n2", lastTerm: 2 };
@@ -104,7 +108,7 @@ inBrowser("names and values from a cluster or a recording never become elements,
     let answers = adversarialAnswers(MARKUP);
     await page.route("**/*", (route) => {
       const { pathname, href } = new URL(route.request().url());
-      if (pathname === "/ui") return route.fulfill({ headers: UI_HEADERS, body: html });
+      if (pathname === "/ui") return route.fulfill({ headers: getUiHeaders(html), body: html });
       if (!(pathname in answers)) unexpected.push(href);
       return route.fulfill({ json: answers[pathname] });
     });
@@ -131,6 +135,35 @@ inBrowser("names and values from a cluster or a recording never become elements,
     }
     const write = page.evaluate(`document.body.innerHTML = "<b></b>"`);
     assert.match(await write.then(String, String), "TrustedHTML", "the browser rejects HTML from a string");
+  }),
+);
+
+const INJECTED = `<script>ran.push("script")</script><svg onload="ran.push('handler')"></svg>
+  <style>#sheet { display: none }</style><p id="sheet">a</p><p id="attribute" style="display: none">b</p>`;
+
+inBrowser("the policy in the header, and that in a saved page, each block injected scripts and styles", () =>
+  withBrowser(async (browser) => {
+    const html = await buildPage();
+    const withoutPolicy = html.replace(/<meta http-equiv[^>]*>/, "");
+    const effectsOf = async (document: string, headers: Record<string, string>): Promise<string[]> => {
+      const page = await browser.newPage();
+      await page.addInitScript("globalThis.ran = []");
+      const body = document.replace("</header>", `$&${INJECTED}`);
+      await page.route("**/*", (route) =>
+        route.request().url() === PAGE_URL ? route.fulfill({ contentType: "text/html", headers, body }) : route.abort(),
+      );
+      await page.goto(PAGE_URL);
+      await page.locator("nav [aria-current=page]").waitFor({ state: "attached" }); // The page's own script runs.
+      const effects = await page.evaluate<string[]>("ran");
+      for (const id of ["sheet", "attribute"]) {
+        if (await page.evaluate(`getComputedStyle(document.getElementById("${id}")).display === "none"`))
+          effects.push(id);
+      }
+      return effects;
+    };
+    assert.equal(await effectsOf(withoutPolicy, {}), ["script", "handler", "sheet", "attribute"]);
+    assert.equal(await effectsOf(withoutPolicy, getUiHeaders(html)), []);
+    assert.equal(await effectsOf(html, {}), []);
   }),
 );
 

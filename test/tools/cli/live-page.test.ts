@@ -157,6 +157,12 @@ withPage("no other web site can load an answer as a script", async (url) => {
   }
 });
 
+withPage("the page may run only its own script, and send requests only to its own server", async (url) => {
+  const policy = (await fetch(url)).headers.get("content-security-policy") ?? "";
+  assert.match(policy, /script-src 'sha256-[^' ]+';.*frame-ancestors 'none', connect-src 'self'$/);
+  assert.not.match(policy, "unsafe");
+});
+
 withPage(
   "an open page continues after `conclave ui` was restarted",
   async (_, { client }) => {

@@ -1,6 +1,7 @@
 /**
  * Access to the elements of the page. Their contents are plain text, or templates of lit-html, which never parses an
- * inserted value as HTML. The page's Content Security Policy forbids every other way from a string to HTML.
+ * inserted value as HTML. The page's Content Security Policy forbids every other way from a string to HTML. It also
+ * forbids the attribute `style`, so templates set the property: `.style="…"`.
  */
 
 export function element<T extends Element = HTMLElement>(id: string): T {

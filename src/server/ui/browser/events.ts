@@ -22,7 +22,7 @@ export function drawEvents(sentences: readonly Sentence[], atMs: number, isLive:
     return html`<li class="${place}">
       <button type="button" class="event ${kind}" data-at="${election?.slowFromMs ?? sentenceMs}"
         data-plays="${election !== null}" aria-current="${i === current ? "true" : nothing}">
-        <svg width="10" height="10" viewBox="0 0 10 10" aria-hidden="true" style="${colour}">${SIGNS[kind]}</svg>
+        <svg width="10" height="10" viewBox="0 0 10 10" aria-hidden="true" .style="${colour}">${SIGNS[kind]}</svg>
         <span>${text}${details === "" ? nothing : html`<small>${details}</small>`}</span>
         <time>${clock(sentenceMs)}${election === null ? "" : ", watch it slowly"}</time>
       </button>

@@ -31,7 +31,7 @@ export function drawLog(history: History, moment: Moment, selected: string | nul
   const width = 100 / count;
   const numbers = Array.from({ length: count }, (_, i) => {
     const isShown = i < count - 1 && (firstCell + i) % (scale > 1 ? 4 : isWide ? 3 : 2) === 0;
-    return isShown && html`<em style="left: ${i * width}%; width: ${width}%">${(firstCell + i) * scale + 1}</em>`;
+    return isShown && html`<em .style="left: ${i * width}%; width: ${width}%">${(firstCell + i) * scale + 1}</em>`;
   }).filter((each) => each !== false);
   const header = html`<div class="row header" role="row">
     <span role="columnheader">Entry</span>
@@ -55,7 +55,7 @@ export function drawLog(history: History, moment: Moment, selected: string | nul
   const position = Math.min(count, Math.max(0, moment.commitIndex / scale - firstCell));
   const isLeft = position < count * 0.7;
   const line = html`<div class="commit-area" aria-hidden="true">
-    <div class="commit-line" style="left: ${position * width}%">
+    <div class="commit-line" .style="left: ${position * width}%">
       <b class="${isLeft ? "" : "right"}">committed up to ${moment.commitIndex}</b>
     </div>
   </div>`;
@@ -78,12 +78,12 @@ function drawCells(history: History, moment: Moment, node: NodeView, count: numb
     const last = first + scale - 1;
     if (first > moment.lastIndex) return nothing;
     if (first > written)
-      return html`<i class="missing" style="left: ${(i + 0.3) * width}%; width: ${width * 0.4}%"></i>`;
+      return html`<i class="missing" .style="left: ${(i + 0.3) * width}%; width: ${width * 0.4}%"></i>`;
     const term = termOfEntry(history, Math.min(last, written), state.lastTerm);
     const part = Math.min(1, (written - first + 1) / scale);
     const isCommitted = state.commitIndex >= Math.min(last, written);
     const place = `left: ${(i * width).toFixed(2)}%; width: calc(${(part * width).toFixed(2)}% - 3px)`;
     const style = `${place}; --colour: ${colourOfTerm(term)}`;
-    return html`<i class="${isCommitted ? "committed" : "written"}" style="${style}">${part > 0.5 ? term : ""}</i>`;
+    return html`<i class="${isCommitted ? "committed" : "written"}" .style="${style}">${part > 0.5 ? term : ""}</i>`;
   });
 }

@@ -131,12 +131,12 @@ export function drawTimeline(history: History, moment: Moment, range: Range, new
   const nodeLabels = ids.map((id, i) => {
     const isLeader = id === moment.leader?.id;
     const top = i * rowHeight + (rowHeight - 16) / 2;
-    return html`<div style="top: ${top}px" class="${isLeader ? "leader" : ""}"><span>${id}</span></div>`;
+    return html`<div .style="top: ${top}px" class="${isLeader ? "leader" : ""}"><span>${id}</span></div>`;
   });
   const seriesLabels = series.map(({ name, valueAt, format }, i) => {
     const value = valueAt(moment.atMs);
     const top = seriesTop + i * SERIES_HEIGHT + 8;
-    return html`<div style="top: ${top}px"><span>${name}</span><b>${value === null ? "–" : format(value)}</b></div>`;
+    return html`<div .style="top: ${top}px"><span>${name}</span><b>${value === null ? "–" : format(value)}</b></div>`;
   });
   render([nodeLabels, seriesLabels], element("labels"));
 }

@@ -6,7 +6,7 @@ import { network } from "../../../platform/runtime/network.ts";
 import { LOOPBACK } from "../../../platform/security/admission.ts";
 import { readKeys } from "../../../platform/security/key-variables.ts";
 import { getPage } from "../../../server/ui/page.ts";
-import { UI_HEADERS } from "../../../transport/mailbox/pages.ts";
+import { getUiHeaders } from "../../../transport/mailbox/pages.ts";
 import type { RecordedMember } from "../../../transport/protocol/recording.ts";
 
 const HOST = "127.0.0.1";
@@ -29,12 +29,22 @@ export async function servePage(
   port: number,
   pages: Readonly<Record<string, Omit<Page, "right">>>,
 ): Promise<LocalServer> {
-  const document = { answer: async () => ({ headers: UI_HEADERS, body: await getPage() }) };
   const start = readKeys().length === 0 ? "" : `/${standardRandom.id()}`;
-  const local = Object.entries({ "/ui": document, ...pages }).map(([path, page]) => [start + path, onlyLocal(page)]);
+  const local = Object.entries({ "/ui": { answer: getDocument }, ...pages }).map(([path, page]) => [
+    start + path,
+    onlyLocal(page),
+  ]);
   const options = { host: HOST, port, ...NO_SOCKETS, pages: Object.fromEntries(local) };
   const listener = await network.listen(options, (socket) => socket.terminate());
   return { url: `http://${HOST}:${listener.port}${start}/ui`, close: listener.close };
+}
+
+/** This page has all data of the cluster, so a second policy limits its requests to this server. */
+async function getDocument(): Promise<PageContent> {
+  const body = await getPage();
+  const headers = getUiHeaders(body);
+  headers["content-security-policy"] += ", connect-src 'self'";
+  return { headers, body };
 }
 
 export const json = (value: object): PageContent => ({
