@@ -75,9 +75,12 @@ const FORGED: readonly unknown[] = [
   [{ text: MARKUP }],
   { _$litType$: 1, strings: [MARKUP], values: [] },
   { _$litType$: { h: [MARKUP], parts: [] }, values: [] },
+  { _$litDirective$: 1, values: [] },
+  { nodeType: 1 },
+  { toString: 1 },
 ];
 
-/** Returns the answers of a server in which every name is markup, and every other text is `value`. */
+/** Returns the answers of a server in which every name is markup, and every value is `value`. */
 function adversarialAnswers(value: unknown): Readonly<Record<string, object>> {
   const part = (item: object) => ({ items: [item], more: false });
   const members = membersWith([])
@@ -90,10 +93,10 @@ function adversarialAnswers(value: unknown): Readonly<Record<string, object>> {
     "/ui/recording": recording(MARKUP, records, { cluster: MARKUP, members, endMs: START_MS + 2_300 }),
     "/ui/access": { right: "admin", processes: null },
     "/ui/data": {
-      keys: part({ key: MARKUP, value: MARKUP, revision: 1 }),
-      locks: part({ name: `${MARKUP}:election`, held: 1, holders: [{ token: 1, value: MARKUP }], waiting: 0 }),
+      keys: part({ key: MARKUP, value, revision: 1 }),
+      locks: part({ name: `${MARKUP}:election`, held: 1, holders: [{ token: 1, value }], waiting: 0 }),
       queues: part({ name: MARKUP, ready: 0, taken: 0, delayed: 0, dead: 1, deadJobs }),
-      instances: part({ service: MARKUP, id: MARKUP, address: MARKUP, meta: MARKUP }),
+      instances: part({ service: MARKUP, id: MARKUP, address: MARKUP, meta: value }),
       machines: part({ name: MARKUP, version: 1, queries: [MARKUP] }),
       actors: part({ id: MARKUP, zone: MARKUP, types: [MARKUP], awake: 1, busiest }),
     },
@@ -105,6 +108,7 @@ inBrowser("names and values from a cluster or a recording never become elements,
     const html = await buildPage();
     const page = await browser.newPage();
     const unexpected: string[] = [];
+    page.on("pageerror", ({ message }) => unexpected.push(message));
     let answers = adversarialAnswers(MARKUP);
     await page.route("**/*", (route) => {
       const { pathname, href } = new URL(route.request().url());
@@ -131,7 +135,11 @@ inBrowser("names and values from a cluster or a recording never become elements,
     for (const forged of FORGED) {
       answers = adversarialAnswers(forged);
       await page.reload();
-      await seeText("key-rows");
+      await seeText("key-rows", "machines");
+      const text = JSON.stringify(Array.isArray(forged) ? forged[0] : forged);
+      for (const id of ["key-rows", "locks", "instances", "actors"]) {
+        assert.match((await page.locator(`#${id}`).textContent()) ?? "", text, id);
+      }
     }
     const write = page.evaluate(`document.body.innerHTML = "<b></b>"`);
     assert.match(await write.then(String, String), "TrustedHTML", "the browser rejects HTML from a string");

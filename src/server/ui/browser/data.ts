@@ -1,6 +1,5 @@
 /** Draws the data of the cluster: keys, locks, elections, queues, services, machines and virtual actors. */
 
-import { html, nothing, render, type TemplateResult } from "lit-html";
 import type {
   ActorProcessView,
   InstanceView,
@@ -12,6 +11,7 @@ import type {
 import { element, setText } from "./dom.ts";
 import { KeyChanges } from "./key-changes.ts";
 import type { Server } from "./server.ts";
+import { html, nothing, render, type TemplateResult } from "./template.ts";
 import { clock, duration, verb } from "./text.ts";
 
 const POLL_MS = 1_000;

@@ -1,10 +1,10 @@
 /** Draws what is below the log: an entry's way to the disks, or the selected node. */
 
-import { html, nothing, render, svg, type TemplateResult } from "lit-html";
 import { colourOfTerm, element } from "./dom.ts";
 import { entryToShow, progressOf, timesOf } from "./entry.ts";
 import type { History } from "./history.ts";
 import { commitsPerSecond, isUp, type Moment, type NodeView, roleOf, slowest, termOfEntry } from "./moment.ts";
+import { html, nothing, render, svg, type TemplateResult } from "./template.ts";
 import { duration } from "./text.ts";
 
 const ROW = 16;

@@ -1,8 +1,8 @@
 /** Shows "What happened": a list of sentences, each of which leads to its moment. */
 
-import { html, nothing, render, svg, type TemplateResult } from "lit-html";
 import { colourOfTerm, element } from "./dom.ts";
 import type { Sentence } from "./sentences.ts";
+import { html, nothing, render, svg, type TemplateResult } from "./template.ts";
 import { clock } from "./text.ts";
 
 const SIGNS: Readonly<Record<Sentence["kind"], TemplateResult>> = {

@@ -1,9 +1,9 @@
 /** Draws the log table: which node has which entries, and up to where they are committed. */
 
-import { html, nothing, render } from "lit-html";
 import { colourOfTerm, element, setText } from "./dom.ts";
 import type { History } from "./history.ts";
 import { commitsPerSecond, isUp, type Moment, type NodeView, roleText, termOfEntry } from "./moment.ts";
+import { html, nothing, render } from "./template.ts";
 
 /** Above this rate, one cell stands for 10, 100 or more entries. */
 const CELLS_PER_SECOND_MAX = 20;

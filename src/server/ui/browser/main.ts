@@ -1,6 +1,5 @@
 /** Connects the recordings with the views, and draws them. */
 
-import { html, nothing, render } from "lit-html";
 import { whyReadOnly } from "./actions.ts";
 import { connectControls, parseAddress, VIEWS, type View } from "./controls.ts";
 import { connectData } from "./data.ts";
@@ -20,6 +19,7 @@ import { drawRing } from "./ring.ts";
 import { describe } from "./sentences.ts";
 import { Server } from "./server.ts";
 import { connectionVerdict, drawVerdict } from "./status.ts";
+import { html, nothing, render } from "./template.ts";
 import { clock, duration, milliseconds } from "./text.ts";
 import { connectTheme } from "./theme.ts";
 import { drawTimeline, type Range } from "./timeline.ts";

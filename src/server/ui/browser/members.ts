@@ -1,12 +1,12 @@
 /** Draws the members, and the buttons that change them. */
 
-import { html, render, type TemplateResult } from "lit-html";
 import type { Access } from "../../../transport/protocol/live-data.ts";
 import { LABELS, processActions, whyReadOnly } from "./actions.ts";
 import { element, setText } from "./dom.ts";
 import type { History } from "./history.ts";
 import { isUp, type Moment, roleText } from "./moment.ts";
 import type { Sentence } from "./sentences.ts";
+import { html, render, type TemplateResult } from "./template.ts";
 import { clock, duration, shellWord, verb } from "./text.ts";
 
 export interface MembersOptions {

@@ -1,9 +1,9 @@
 /** Draws the nodes in a ring, their votes, and the messages between them. */
 
-import { nothing, render, svg, type TemplateResult } from "lit-html";
 import { colourOfTerm, element, setText } from "./dom.ts";
 import { type History, lastBefore, type MessageAt } from "./history.ts";
 import { isUp, type Moment, type NodeView, roleOf, roleText, votesFor } from "./moment.ts";
+import { nothing, render, svg, type TemplateResult } from "./template.ts";
 
 const CENTRE = { x: 210, y: 158 };
 const RADIUS = 126;

@@ -1,8 +1,8 @@
 /** Draws the sentence at the top, and what is wrong if the page cannot see the cluster. */
 
-import { html, nothing, render, svg, type TemplateResult } from "lit-html";
 import { element, setText } from "./dom.ts";
 import type { Connection } from "./recordings.ts";
+import { html, nothing, render, svg, type TemplateResult } from "./template.ts";
 import { clock, duration } from "./text.ts";
 import type { Verdict } from "./verdict.ts";
 

@@ -1,10 +1,10 @@
 /** Draws the time axis: leaders, terms and outages of all nodes, and below them the rates and durations. */
 
-import { html, render } from "lit-html";
 import { colourOfTerm, element } from "./dom.ts";
 import type { History, NodeHistory, Outage } from "./history.ts";
 import { type Leadership, leadershipsOf, outagesOf } from "./leaders.ts";
 import { commitsPerSecond, type Moment, removedMs, slowest } from "./moment.ts";
+import { html, render } from "./template.ts";
 import { clock, duration } from "./text.ts";
 
 export interface Range {

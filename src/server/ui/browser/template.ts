@@ -1,0 +1,26 @@
+/**
+ * The templates of lit-html, for values of any type. lit-html takes an object with certain properties for a template or
+ * an element, and throws if it is none. Here, every object that is not a template of this page is shown as JSON.
+ */
+
+import { html as litHtml, svg as litSvg, type TemplateResult } from "lit-html";
+
+export { nothing, render, type TemplateResult } from "lit-html";
+
+const templates = new WeakSet<object>();
+
+function toDrawable(value: unknown): unknown {
+  if (typeof value !== "object" || value === null || templates.has(value)) return value;
+  return Array.isArray(value) ? value.map(toDrawable) : JSON.stringify(value);
+}
+
+const createTag =
+  (tag: typeof litHtml | typeof litSvg) =>
+  (strings: TemplateStringsArray, ...values: readonly unknown[]): TemplateResult => {
+    const template = tag(strings, ...values.map(toDrawable));
+    templates.add(template);
+    return template;
+  };
+
+export const html = createTag(litHtml);
+export const svg = createTag(litSvg);
