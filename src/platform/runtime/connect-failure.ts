@@ -53,6 +53,10 @@ const NO_TLS =
   "it does not use TLS. Start it with the key of the cluster. If it shares an HTTP server, use HTTPS, or `insecure` " +
   "on both sides";
 
+const REJECTED_HOST =
+  "the server rejects this host (HTTP status 403). A node without a key only accepts its own, and only by an IP " +
+  "address, localhost, or the name in its URL";
+
 const textOf = (error: Error): string => `${"code" in error ? error.code : ""} ${error.message}`;
 
 function reasonOf(error: Error, url: string): string {
@@ -63,8 +67,7 @@ function reasonOf(error: Error, url: string): string {
   const status = /^Unexpected server response: (\d+)/.exec(message)?.[1];
   if (status === "503") return "the server is stopping or has too many connections (HTTP status 503)";
   if (status === "502" || status === "504") return `a proxy can't reach the server (HTTP status ${status})`;
-  if (status === "403")
-    return "the server rejects this host (HTTP status 403). A node without a key only accepts its own";
+  if (status === "403") return REJECTED_HOST;
   if (status !== undefined) return `no WebSocket is served there (HTTP status ${status}). Check the port and the path`;
   if (isSecure && /wrong.version.number/i.test(message)) return "the server does not use TLS. Write ws:// for wss://";
   if (!isSecure && /^(ECONNRESET|HPE_)/.test(code)) {

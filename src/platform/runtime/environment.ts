@@ -67,6 +67,8 @@ export interface ListenOptions extends SocketOptions {
   readonly host: string;
   /** 0 lets the system choose. */
   readonly port: number;
+  /** The URL at which others reach the process. Without a key, it rejects requests for most other host names. */
+  readonly url?: string;
   /** Connections from web pages of other origins are rejected with HTTP 403. */
   readonly allowedOrigins: readonly string[];
   /** The most open WebSockets that have finished their handshake. Then new ones are rejected with HTTP 503. */
@@ -87,6 +89,8 @@ export interface Page {
   readonly method?: "GET" | "POST";
   /** The right that a request needs. Its key is the bearer token in the header `Authorization`. */
   readonly right: Right;
+  /** Does not check the header `Host`: load balancers send any name. Only for pages that reveal nothing. */
+  readonly allowsAnyHost?: boolean;
   /** An error is answered with HTTP 500. */
   readonly answer: (request: PageRequest) => PageContent | Promise<PageContent>;
 }

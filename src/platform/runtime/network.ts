@@ -12,6 +12,7 @@ import { admit } from "../security/admission.ts";
 import { connect } from "./connect.ts";
 import type { AcceptedSocket, Listener, ListenOptions, Network, SocketHandlers } from "./environment.ts";
 import { channelOf, findExposure, usesTls } from "./exposure.ts";
+import { findHostDenial } from "./host-header.ts";
 import { guardPages, REJECTION_STATUS } from "./pages.ts";
 import { Router, shareServer, type UpgradeListener } from "./router.ts";
 import { Strangers } from "./strangers.ts";
@@ -49,9 +50,12 @@ function acceptor(
     verifyClient: ({ req }, decide) => {
       const { origin } = req.headers;
       const admission = admit(options.security, channelOf(req));
+      // With `insecure`, programs connect by any name, such as that of a service. Browsers are known by their origin.
+      const hostDenial = options.security?.isInsecure && origin === undefined ? null : findHostDenial(req, options);
       if (origin !== undefined && !options.allowedOrigins.includes(origin)) decide(false, 403, "origin not allowed");
       else if (acceptedCount >= options.connectionsMax) decide(false, 503, "too many connections");
       else if (admission.type !== "admitted") decide(false, REJECTION_STATUS[admission.type], admission.reason);
+      else if (hostDenial !== null) decide(false, 403, hostDenial);
       else if (isClosing()) decide(false, 503, "the server is closing");
       else decide(true);
     },

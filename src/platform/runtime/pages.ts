@@ -4,9 +4,9 @@ import type { IncomingMessage } from "node:http";
 import { text } from "node:stream/consumers";
 import { admit } from "../security/admission.ts";
 import { findPageDenial } from "../security/page-access.ts";
-import type { Security } from "../security/security.ts";
 import type { ListenOptions, Page, PageContent } from "./environment.ts";
 import { channelOf } from "./exposure.ts";
+import { findHostDenial } from "./host-header.ts";
 
 /** The longest text that a page accepts. */
 const BODY_BYTES_MAX = 64 * 1024;
@@ -17,23 +17,25 @@ export const REJECTION_STATUS = { forbidden: 403, "plain-text": 426 } as const;
 export type PageHandler = (request: IncomingMessage) => Promise<PageContent>;
 
 /** Returns the pages of a listener, by path. Each checks the right of a request first. */
-export const guardPages = ({ pages = {}, security }: ListenOptions): Record<string, PageHandler> =>
+export const guardPages = (options: ListenOptions): Record<string, PageHandler> =>
   Object.fromEntries(
-    Object.entries(pages).map(([path, page]) => [path, (request) => respond(page, request, security)]),
+    Object.entries(options.pages ?? {}).map(([path, page]) => [path, (request) => respond(page, request, options)]),
   );
 
-async function respond(page: Page, request: IncomingMessage, security?: Security): Promise<PageContent> {
+async function respond(page: Page, request: IncomingMessage, options: ListenOptions): Promise<PageContent> {
   const { method = "GET", right, answer } = page;
   const allowed = method === "GET" ? ["GET", "HEAD"] : [method];
   if (!allowed.includes(request.method ?? "")) {
     return { status: 405, headers: { allow: allowed.join(", ") }, body: `Use ${method}.\n` };
   }
-  const admission = admit(security, channelOf(request));
+  const admission = admit(options.security, channelOf(request));
   const isAdmitted = admission.type === "admitted";
   // A request for a page that requires no right contains no key, so it may be plain text.
   if (!isAdmitted && (admission.type === "forbidden" || right !== "none")) {
     return { status: REJECTION_STATUS[admission.type], body: `Access denied: ${admission.reason}.\n` };
   }
+  const hostDenial = page.allowsAnyHost ? null : findHostDenial(request, options);
+  if (hostDenial !== null) return { status: 403, body: `Access denied: ${hostDenial}.\n` };
   const denial = isAdmitted ? await findPageDenial(admission.verifier, right, request.headers.authorization) : null;
   if (denial === null) {
     const { url = "/", headers } = request;

@@ -45,7 +45,8 @@ export function admit(security: Security | undefined, channel: Channel): Admissi
   return { type: "plain-text", reason: "TLS required" };
 }
 
-const allowsNoKey = (security: Security | undefined): boolean =>
+/** Whether a connection without a key can get all rights. */
+export const allowsNoKey = (security: Security | undefined): boolean =>
   security === undefined || security.allowsNoKey === true;
 
 /** Whether nothing but the loopback interface keeps strangers out. */

@@ -23,9 +23,10 @@ export interface UiSources {
 /** The pages that Kubernetes uses require no right, so they reveal nothing else. */
 export const createPages = ({ whyNotReady = () => null, getMetrics = () => "", ui }: PageSources) =>
   ({
-    "/livez": { right: "none", answer: () => ({ body: "ok\n" }) },
+    "/livez": { right: "none", allowsAnyHost: true, answer: () => ({ body: "ok\n" }) },
     "/readyz": {
       right: "none",
+      allowsAnyHost: true,
       answer: () => {
         const reason = whyNotReady();
         return reason === null ? { body: "ok\n" } : { status: 503, body: `not ready: ${reason}\n` };

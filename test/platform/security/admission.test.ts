@@ -120,10 +120,15 @@ const UPGRADE = [
 ];
 
 /** Returns the HTTP status of a WebSocket, of a page that requires a right, and of one that requires none. */
-async function statusesAt(address: NetConnectOpts, headers: readonly string[] = []): Promise<number[]> {
+async function statusesAt(
+  address: NetConnectOpts,
+  headers: readonly string[] = [],
+  host = "localhost",
+  base = "/conclave",
+): Promise<number[]> {
   const statusOf = async (page: string, own: readonly string[] = []): Promise<number> => {
     const socket = connectTcp(address).on("error", () => {});
-    socket.write([`GET /conclave${page} HTTP/1.1`, "Host: localhost", ...own, ...headers, "", ""].join("\r\n"));
+    socket.write([`GET ${base + page || "/"} HTTP/1.1`, `Host: ${host}`, ...own, ...headers, "", ""].join("\r\n"));
     const [answer] = await once(socket, "data");
     socket.destroy();
     return Number(String(answer).split(" ")[1]);
@@ -184,5 +189,52 @@ test("a node without a key rejects a local proxy, and the Unix socket on which i
     const second = join({ id: "b", peers: { b: `ws://127.0.0.1:${port}/b` }, dataDir: folder, server });
     assert.is(await codeOf(second), "KEY_REQUIRED");
   }));
+
+const REBOUND = [403, 403, 200];
+const OPEN = [101, 200, 200];
+
+test("a node and a directory without a key answer only to names that no other web site controls", async () => {
+  const [port = 0, directoryPort = 0] = await freePorts(2);
+  const config = {
+    cluster: "demo",
+    nodes: [{ id: "a", url: `ws://a.test:${port}`, host: "127.0.0.1" }],
+    directories: [{ url: `ws://directory.test:${directoryPort}`, host: "127.0.0.1", node: "a" }],
+    allowedOrigins: ["https://app.test", "null"],
+  };
+  const { network } = realEnvironment;
+  const connect: Network["connect"] = (url, ...rest) => network.connect(url.replace(/\w+\.test/, "127.0.0.1"), ...rest);
+  const environment = { ...realEnvironment, network: { ...network, connect } };
+  await using _node = await join({ id: "a", config, dataDir: path.join(folder, "names"), environment });
+  for (const [at, own, other] of [
+    [port, "a.test", "directory.test"],
+    [directoryPort, "directory.test", "a.test"],
+  ] as const) {
+    const statusesFor = (host: string) => statusesAt({ host: "127.0.0.1", port: at }, [], host, "");
+    for (const host of [`${own}:${at}`, "LOCALHOST", "app.localhost:1", "127.0.0.1:1", "[::1]:1", "app.test"]) {
+      assert.equal(await statusesFor(host), OPEN, host);
+    }
+    for (const host of [other, `x.${own}`, "localhost.evil.test", "127.0.0.1.evil.test", "notlocalhost", "null", "["]) {
+      assert.equal(await statusesFor(host), REBOUND, host);
+    }
+  }
+});
+
+test("the name in a request matters only without a key, and not for the routes of the program", async () => {
+  for (const [options, statuses] of [
+    [{}, REBOUND],
+    [{ keys: [KEY, "none"] }, REBOUND],
+    [{ insecure: true }, [101, 403, 200]],
+    [{ keys: [KEY] }, [101, 401, 200]],
+  ] as const) {
+    await withServer(options, async (server, port) => {
+      server.on("request", (_, response) => response.writeHead(204).end());
+      await once(server.listen(port, "127.0.0.1"), "listening");
+      const address = { host: "127.0.0.1", port };
+      assert.equal(await statusesAt(address, [], "evil.test"), statuses);
+      assert.equal(await statusesAt(address, ["Origin: http://evil.test"], "evil.test"), [403, ...statuses.slice(1)]);
+      assert.equal((await statusesAt(address, [], "evil.test", "/program")).slice(1), [204, 204]);
+    });
+  }
+});
 
 test.run();

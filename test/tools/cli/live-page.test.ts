@@ -135,17 +135,21 @@ withPage(
   3,
 );
 
-withPage("a web site that gives its own name the address of this computer reads nothing", async (url) => {
+withPage("a web site that gives its own name the address of this computer reads and changes nothing", async (url) => {
   const { port } = new URL(url);
-  for (const path of ["/ui", "/ui/data", "/ui/access", "/ui/recording"]) {
-    const status = await new Promise((resolve, reject) => {
-      const sent = request({ port, host: "127.0.0.1", path, headers: { host: `evil.example:${port}` } }, (response) => {
+  const statusOf = (name: string, method: string, path: string) =>
+    new Promise((resolve, reject) => {
+      const headers = { host: `${name}:${port}`, origin: `http://${name}:${port}`, "content-length": 0 };
+      const sent = request({ port, host: "127.0.0.1", method, path, headers }, (response) => {
         response.resume();
         resolve(response.statusCode);
       });
       sent.on("error", reject).end();
     });
-    assert.is(status, 403, path);
+  for (const path of ["/ui", "/ui/data", "/ui/access", "/ui/recording", "/ui/actions"]) {
+    const method = path === "/ui/actions" ? "POST" : "GET";
+    assert.is(await statusOf("evil.example", method, path), 403, path);
+    assert.is.not(await statusOf("localhost", method, path), 403, path);
   }
 });
 

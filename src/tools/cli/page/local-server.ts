@@ -3,7 +3,6 @@
 import { standardRandom } from "../../../platform/runtime/clock.ts";
 import type { Page, PageContent } from "../../../platform/runtime/environment.ts";
 import { network } from "../../../platform/runtime/network.ts";
-import { LOOPBACK } from "../../../platform/security/admission.ts";
 import { readKeys } from "../../../platform/security/key-variables.ts";
 import { getPage } from "../../../server/ui/page.ts";
 import { getUiHeaders } from "../../../transport/mailbox/pages.ts";
@@ -34,6 +33,7 @@ export async function servePage(
     start + path,
     onlyLocal(page),
   ]);
+  // Without `security`, the listener accepts only this computer, and checks the header `Host`.
   const options = { host: HOST, port, ...NO_SOCKETS, pages: Object.fromEntries(local) };
   const listener = await network.listen(options, (socket) => socket.terminate());
   return { url: `http://${HOST}:${listener.port}${start}/ui`, close: listener.close };
@@ -63,9 +63,7 @@ const onlyLocal = ({ answer, ...page }: Omit<Page, "right">): Page => ({
   ...page,
   right: "none",
   answer: async (request) => {
-    // A web site could give its own name the address of this computer, and then read the page.
-    const isLocal = LOOPBACK.test(request.host.replace(/:\d+$/, ""));
-    const content = isLocal ? await answer(request) : { status: 403, body: "Use 127.0.0.1.\n" };
+    const content = await answer(request);
     return { ...content, headers: { ...content.headers, ...ONLY_THIS_SITE } };
   },
 });
