@@ -47,6 +47,11 @@ const COMMANDS: readonly ListedCommand[] = [
     load: () => import("./key.ts"),
   },
   {
+    name: "certificate",
+    summary: "print the certificate with which other programs verify the nodes",
+    load: () => import("./certificate.ts"),
+  },
+  {
     name: "invite",
     summary: "create an invitation for a new node",
     load: () => import("./invite.ts"),

@@ -42,7 +42,7 @@ test("everyone may read all pages of a cluster without keys", async () => {
   assert.is(await statusWith([], "read"), 200);
 });
 
-/** Without a check of the certificate, which Prometheus does not know. */
+/** Without a check of the certificate. */
 async function statusOf(url: string, headers: Record<string, string> = {}): Promise<number | undefined> {
   const request = get(url, { headers, rejectUnauthorized: false });
   const [response]: IncomingMessage[] = await once(request, "response");

@@ -1,0 +1,59 @@
+/** `conclave certificate`, with a TLS client that verifies nodes as Prometheus does. */
+
+import { execFile } from "node:child_process";
+import { connect } from "node:tls";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
+import * as assert from "uvu/assert";
+import { createKey } from "../../../src/index.ts";
+import { KEY, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { runtime } from "../../support/network.ts";
+import { suite } from "../../support/suite.ts";
+
+const test = suite("conclave certificate");
+
+const MAIN = fileURLToPath(new URL("../../../src/tools/cli/main.ts", import.meta.url));
+
+async function certificateOf(key: string): Promise<string> {
+  const args = [...(runtime === "deno" ? ["run", "--allow-all"] : []), MAIN, "certificate"];
+  return (await promisify(execFile)(process.execPath, args, { env: { ...process.env, CONCLAVE_KEY: key } })).stdout;
+}
+
+const isVerified = (url: string, ca: string): Promise<boolean> =>
+  new Promise((resolve) => {
+    const { hostname: host, port } = new URL(url);
+    const options = { host, port: Number(port), ca, servername: "node.conclave.internal", rejectUnauthorized: true };
+    const socket = connect(options, () => {
+      resolve(true);
+      socket.destroy();
+    });
+    socket.on("error", () => resolve(false));
+  });
+
+test("the certificate of a key verifies nodes that start later, and no others", async () => {
+  const next = createKey();
+  const [own = "", derived = "", both = ""] = await Promise.all(
+    [KEY, keyFor({ right: "read" }), `${KEY},${next},none`].map(certificateOf),
+  );
+  assert.not.match(own, "PRIVATE");
+  for (const [keys, expected] of [
+    [[KEY], [true, true, true]],
+    [
+      [next, KEY],
+      [true, true, true],
+    ],
+    [[next], [false, false, true]],
+  ] as const) {
+    await withKeyedCluster(1, async (cluster) => {
+      await cluster.start("n1", { keys });
+      const url = cluster.peers["n1"] ?? "";
+      assert.equal(await Promise.all([own, derived, both].map((ca) => isVerified(url, ca))), expected);
+    });
+  }
+});
+
+test("without a key, the command fails and names the variable", async () => {
+  assert.match(await certificateOf("none").catch(({ stderr }) => stderr), "Set CONCLAVE_KEY");
+});
+
+test.run();
