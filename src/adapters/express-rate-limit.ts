@@ -54,20 +54,20 @@ export class RateLimitStore {
     this.#windowMs = windowMs;
   }
 
-  async get(key: string): Promise<ClientRateLimitInfo | undefined> {
+  async get(key: unknown): Promise<ClientRateLimitInfo | undefined> {
     const window = await this.#windows.get(key);
     return window === null ? undefined : infoOf(window);
   }
 
-  async increment(key: string): Promise<ClientRateLimitInfo> {
+  async increment(key: unknown): Promise<ClientRateLimitInfo> {
     return infoOf(await this.#windows.add(key, 1, this.#windowMs));
   }
 
-  async decrement(key: string): Promise<void> {
+  async decrement(key: unknown): Promise<void> {
     await this.#windows.takeBack(key);
   }
 
-  async resetKey(key: string): Promise<void> {
+  async resetKey(key: unknown): Promise<void> {
     await this.#windows.delete(key);
   }
 

@@ -30,11 +30,11 @@ interface StoreOptions {
 
 /** The methods that the plugin calls. */
 interface Store {
-  incr(key: string, callback: Callback, timeWindow: number, max: number): void;
+  incr(key: unknown, callback: Callback, timeWindow: number, max: number): void;
   /** Reads a counter without counting a request. */
-  read(key: string, callback: Callback): void;
+  read(key: unknown, callback: Callback): void;
   /** Takes back one request. */
-  decr(key: string, callback: Callback): void;
+  decr(key: unknown, callback: Callback): void;
   /** Returns the store of a route with its own limit. */
   child(options: object): Store;
 }
@@ -61,40 +61,38 @@ export function rateLimitStore(client: Client, name = "fastify-rate-limit"): new
   const windows = new Windows(client.space(RATE_LIMITS), name);
   return class ClusterStore implements Store {
     readonly #options: StoreOptions;
+    /** Routes with limits of their own have counters of their own. */
+    readonly #windows: Windows;
 
     constructor(options: StoreOptions) {
       this.#options = options;
+      const { method = "", url = "" } = options.routeInfo ?? {};
+      this.#windows = windows.child(`${method}${url}`);
     }
 
-    incr(key: string, callback: Callback, timeWindow: number, max: number): void {
-      answer(callback, this.#add(this.#locate(key), timeWindow, max));
+    incr(key: unknown, callback: Callback, timeWindow: number, max: number): void {
+      answer(callback, this.#add(key, timeWindow, max));
     }
 
-    read(key: string, callback: Callback): void {
-      answer(callback, windows.get(this.#locate(key)));
+    read(key: unknown, callback: Callback): void {
+      answer(callback, this.#windows.get(key));
     }
 
-    decr(key: string, callback: Callback): void {
-      answer(callback, windows.takeBack(this.#locate(key)));
+    decr(key: unknown, callback: Callback): void {
+      answer(callback, this.#windows.takeBack(key));
     }
 
     child(options: object): Store {
       return new ClusterStore(options);
     }
 
-    async #add(key: string, windowMs: number, max: number): Promise<Window> {
+    async #add(key: unknown, windowMs: number, max: number): Promise<Window> {
       const { continueExceeding = false, exponentialBackoff = false } = this.#options;
-      const window = await windows.add(key, 1, windowMs);
+      const window = await this.#windows.add(key, 1, windowMs);
       const { count } = window;
       if (count <= max || !(continueExceeding || exponentialBackoff)) return window;
       const factor = continueExceeding ? 1 : 2 ** (count - max - 1);
-      return { count, leftMs: await windows.prolong(key, windowMs * factor) };
-    }
-
-    /** Routes with limits of their own have counters of their own. */
-    #locate(key: string): string {
-      const { method = "", url = "" } = this.#options.routeInfo ?? {};
-      return `${method}${url} ${key}`;
+      return { count, leftMs: await this.#windows.prolong(key, windowMs * factor) };
     }
   };
 }

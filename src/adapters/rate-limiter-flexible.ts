@@ -59,11 +59,14 @@ interface StoreClient {
 export function rateLimitClient(client: Client, name = "rate-limiter-flexible"): StoreClient {
   checkOptions("rateLimitClient", { name }, { name: "string" });
   const windows = new Windows(client.space(RATE_LIMITS), name);
+  // The package puts the `keyPrefix` of a limiter and a colon before each key.
+  const limiterOf = (key: unknown): Windows =>
+    typeof key === "string" && key.includes(":") ? windows.child(key.slice(0, key.indexOf(":"))) : windows;
   return {
     status: "ready",
     defineCommand: () => {},
-    rlflxIncr: async ([key = "", by, seconds]) => {
-      const { count, leftMs } = await windows.add(key, Number(by), Number(seconds) * 1_000);
+    rlflxIncr: async ([key, by, seconds]) => {
+      const { count, leftMs } = await limiterOf(key).add(key, Number(by), Number(seconds) * 1_000);
       return [count, leftMs ?? -1];
     },
     multi: () => {
@@ -74,9 +77,9 @@ export function rateLimitClient(client: Client, name = "rate-limiter-flexible"):
       };
       const transaction: Transaction = {
         set: (key, count, _unit, seconds) =>
-          use(() => windows.set(key, count, seconds === undefined ? null : seconds * 1_000)),
-        incrby: (key, by) => use(() => windows.add(key, by, null)),
-        get: (key) => use(() => windows.get(key)),
+          use(() => limiterOf(key).set(key, Number(count), seconds === undefined ? null : seconds * 1_000)),
+        incrby: (key, by) => use(() => limiterOf(key).add(key, by, null)),
+        get: (key) => use(() => limiterOf(key).get(key)),
         pttl: () => transaction,
         exec: async () => {
           const window = await run();
@@ -88,6 +91,6 @@ export function rateLimitClient(client: Client, name = "rate-limiter-flexible"):
       };
       return transaction;
     },
-    del: async (key) => Number(await windows.delete(key)),
+    del: async (key) => Number(await limiterOf(key).delete(key)),
   };
 }

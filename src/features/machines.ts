@@ -7,10 +7,10 @@ import { isProduction } from "../platform/runtime/real-environment.ts";
 import { actors } from "./actors/machine.ts";
 import { barriers } from "./barrier/machine.ts";
 import { KeyValueMachine, type Space } from "./key-value/machine.ts";
-import { CACHES, ONCE, RATE_LIMITS, SERVICES } from "./key-value/spaces.ts";
+import { CACHES, ONCE, SERVICES } from "./key-value/spaces.ts";
 import { locks } from "./lock/machine.ts";
 import { queues } from "./queue/machine.ts";
-import { updateRateLimit } from "./rate-limit/machine.ts";
+import { RATE_LIMIT_SPACE } from "./rate-limit/placement.ts";
 import { schedules } from "./schedule/machine.ts";
 
 /** The changes that a key space keeps. Clients that miss some read the keys again. */
@@ -30,7 +30,7 @@ export const BUILT_IN_MACHINES: readonly (AnyMachine | BuiltInMachine)[] = [
   schedules,
   keySpace(NOT_WATCHED, { name: CACHES, isCache: true }),
   keySpace(WATCHED, { name: ONCE }),
-  keySpace(NOT_WATCHED, { name: RATE_LIMITS, update: updateRateLimit }),
+  keySpace(NOT_WATCHED, RATE_LIMIT_SPACE),
   keySpace(WATCHED, { name: SERVICES }),
 ];
 

@@ -96,12 +96,11 @@ test.virtual(
 );
 
 type Add = (client: Client, id: string) => Promise<unknown>;
-const longKey = (id: string): string => id.padEnd(500, "€");
 const many = (count: number, call: (i: number) => Promise<unknown>): Promise<unknown> =>
   Promise.all(Array.from({ length: count }, (_, i) => call(i)));
 const limit = (name: string): Add => {
   const options = { limit: 1, perMs: 3_600_000 };
-  return (client, id) => many(20, (i) => client.rateLimiter(name, options).take(longKey(`${id}/${i}`)));
+  return (client, id) => many(20, (i) => client.rateLimiter(name, options).take(`${id}/${i}`));
 };
 
 /** By the machine and the name that an error has. */
@@ -113,10 +112,9 @@ const NAMES: Readonly<Record<string, Add>> = {
   "actors/page": (client, id) => client.actor(page, id).write(LARGE),
   "actors/draft": (client, id) => client.actor(draft, id).write(LARGE),
   "rate-limits/login": limit("login"),
-  "rate-limits/search": limit("search"),
 };
 
-for (const flooder of ["/", "notes/", "queues/mail", "actors/page", "rate-limits/login"]) {
+for (const flooder of ["/", "notes/", "queues/mail", "actors/page"]) {
   (flooder === "queues/mail" ? test.virtual : test.virtual.slow)(
     `while "${flooder}" floods, all other names can grow`,
     withHosts(async (hosts) => {
@@ -127,21 +125,6 @@ for (const flooder of ["/", "notes/", "queues/mail", "actors/page", "rate-limits
     }),
   );
 }
-
-test.virtual.slow(
-  "a limiter that floods does not gain the room that expired keys of another one leave",
-  withHosts(async (hosts) => {
-    const client = await startOne(hosts);
-    const getBytes = (): number => hosts.node("n1").status().stateBytes;
-    const other = client.rateLimiter("other", { limit: 1, perMs: 10 });
-    await flood((id) => limit("login")(client, id));
-    const before = getBytes();
-    await many(50, (i) => other.take(longKey(`${i}`)));
-    await new Promise((resolve) => setTimeout(resolve, 15_000));
-    await flood((id) => limit("login")(client, `later ${id}`));
-    assert.ok(getBytes() < before + 20_000, `${getBytes() - before}`);
-  }),
-);
 
 test.virtual(
   "with a state above its quota, jobs finish, and locks, leases, timers and actors that do not grow go on",

@@ -3,7 +3,7 @@
 import type { FeedBounds, FeedQuery } from "../../machine/change-feed.ts";
 import type { ApplyContext, ChangeListener, QueryTime } from "../../machine/machine.ts";
 import type { NamedMachine } from "../../machine/machines.ts";
-import type { Room } from "../../machine/quota.ts";
+import { OverQuota, type Quota, type Room } from "../../machine/quota.ts";
 import type { SnapshotLoader } from "../../machine/typed/typed-machine.ts";
 import { decodeFromUser, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
@@ -32,7 +32,6 @@ import {
   LIST_LIMIT_MAX,
   type TransactionCommand,
   type UpdateCommand,
-  type Value,
 } from "./payloads.ts";
 import {
   dueAfter,
@@ -51,7 +50,7 @@ import {
 } from "./plan.ts";
 import { topicsOf } from "./spaces.ts";
 import { copyValue, emptyState, type KeyValueState, newFeed, StateReader, writeSnapshot } from "./state.ts";
-import type { Replacement, SpaceKind } from "./usage.ts";
+import type { Group, Replacement, SpaceKind } from "./usage.ts";
 
 /** Finding and deleting a key takes as long as copying this many bytes. */
 const FOUND_KEY_BYTES = 128;
@@ -59,24 +58,31 @@ const FOUND_KEY_BYTES = 128;
 const PAGE_BYTES_MAX = 2 * 1024 * 1024;
 /** The most keys that caches evict after one entry of the log, unless it takes more to make up for what it has added. */
 const EVICTED_MAX = 10_000;
-/** A service or a rate limiter with about a hundred keys. */
+/** A service with about a hundred keys. */
 const SMALL_NAME_BYTES = 64 * 1024;
 /** How many changes the users' store keeps for watches. */
 export const FEED_BOUNDS: FeedBounds = { countMax: 65_536, bytesMax: 8 * 1024 * 1024 };
 
 /**
- * Reads and replaces one key in a single command, like a script in Redis. It must be deterministic.
+ * Reads and replaces keys of one group in a single command, like a script in Redis. It must be deterministic.
  *
  * @param args come from a client, and have to be checked
- * @param nowMs the elapsed time of the cluster
- * @returns the result for the client, and the new value with its time to live, unless the key stays as it is
- * @throws to reject the command with `INVALID_ARGUMENT`
+ * @returns the result for the client
+ * @throws before it writes, to reject the command with `INVALID_ARGUMENT`
  */
-export type Update = (
-  present: StoredEntry | undefined,
-  args: unknown,
-  nowMs: number,
-) => { readonly result: unknown; readonly next?: { readonly value: Value; readonly ttlMs: number } };
+export type Update = (key: string, args: unknown, context: UpdateContext) => unknown;
+
+/** The access of an update to its space. */
+export interface UpdateContext {
+  /** The elapsed time of the cluster. */
+  readonly nowMs: number;
+  readonly quota: Pick<Quota, "bytes" | "room">;
+  /** The group of the key. */
+  readonly group: Readonly<Group>;
+  find(key: string): StoredEntry | undefined;
+  /** Makes all changes, or none. @throws OverQuota */
+  write(writes: readonly Write[], usesReserve: boolean): void;
+}
 
 /** The space of a feature. */
 export interface Space extends SpaceKind {
@@ -262,10 +268,15 @@ export class KeyValueMachine implements NamedMachine {
   }
 
   /** Makes all changes of a transaction, or none. Their growth counts for the name of the key that grows most. */
-  #putAll(writes: readonly Write[], entries: PlanContext["entries"], context: ApplyContext): void {
+  #putAll(
+    writes: readonly Write[],
+    entries: PlanContext["entries"],
+    context: ApplyContext,
+    usesReserve?: boolean,
+  ): void {
     const replacements = writes.map((write, i) => this.#prepare(write, entries.get(write.key), context, i));
     const growth = replacements.reduce((sum, one) => sum + one.growth, 0);
-    this.#admit(growth, replacements.toSorted((a, b) => b.growth - a.growth)[0]?.key ?? "", context);
+    this.#admit(growth, replacements.toSorted((a, b) => b.growth - a.growth)[0]?.key ?? "", context, usesReserve);
     for (const [i, one] of replacements.entries())
       this.#replace(one, writes[i]?.expiry, context, i + 1 < writes.length);
   }
@@ -296,12 +307,12 @@ export class KeyValueMachine implements NamedMachine {
   }
 
   /** Small names may use the reserve. One that floods would keep taking what the expiring keys of the others refill. */
-  #admit(growth: number, key: string, { quota, account }: ApplyContext): void {
+  #admit(growth: number, key: string, { quota, account }: ApplyContext, mayUseReserve?: boolean): void {
     const { name: machine, isCache = false } = this.#space;
     if (growth <= 0) return;
     const { usage } = this.#state;
     const share = usage.shareOf(key);
-    const usesReserve = share !== null && share.bytes <= SMALL_NAME_BYTES;
+    const usesReserve = mayUseReserve ?? (share !== null && share.bytes <= SMALL_NAME_BYTES);
     quota.admit(growth, usage.bytes, { machine, share: () => share, usesReserve, account, isCache });
   }
 
@@ -354,15 +365,20 @@ export class KeyValueMachine implements NamedMachine {
   #update({ key, args }: UpdateCommand, context: ApplyContext): Uint8Array {
     const { update } = this.#space;
     if (update === undefined) return encodeRejected({ code: "INVALID_ARGUMENT", message: 'unknown command "update"' });
-    const present = this.#find(key, context);
-    let outcome: ReturnType<Update>;
+    const access: UpdateContext = {
+      nowMs: context.elapsedMs,
+      quota: context.quota,
+      group: this.#state.usage.getGroup(key),
+      find: (one) => this.#find(one, context),
+      write: (writes, usesReserve) => this.#putAll(writes, this.#entries, context, usesReserve),
+    };
+    let result: unknown;
     try {
-      outcome = update(present, decodeFromUser(args), context.elapsedMs);
+      result = update(key, decodeFromUser(args), access);
     } catch (error) {
+      if (error instanceof OverQuota) throw error;
       return encodeRejected({ code: "INVALID_ARGUMENT", message: messageOf(error) });
     }
-    const { result, next } = outcome;
-    if (next !== undefined) this.#put({ key, value: next.value, expiry: next.ttlMs }, present, context);
     return encodeUpdateResult(encodeValue(result));
   }
 

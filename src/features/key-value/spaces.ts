@@ -39,6 +39,9 @@ export function prefixOf(name: string): string {
   throw invalidArgument("A name must not contain the character 0, or lone surrogates.");
 }
 
+/** Returns a key up to its last separator, such as the prefix of one of the rate limiters with a name. */
+export const groupOf = (key: string): string => key.slice(0, key.lastIndexOf(SEPARATOR) + 1);
+
 /**
  * Returns the prefixes of a key that end with its first and its second separator, such as those of a service and of an
  * instance. A change wakes only the watches of these.

@@ -1,4 +1,4 @@
-/** The memory that the keys of a space take, for the quota, and the order in which a cache evicts them. */
+/** The memory that the keys of a space take, for the quota, and the order in which they are evicted. */
 
 import { COLON, sizeOfDeferred } from "../../machine/deferred-sizes.ts";
 import type { Share } from "../../machine/quota.ts";
@@ -6,6 +6,7 @@ import { BINARY_BYTES, sizeOfText } from "../../machine/size.ts";
 import { emptyTree, type Tree } from "../../platform/runtime/tree.ts";
 import { nameOf } from "../shared/checks.ts";
 import { hasTwoByteText, type StoredEntry } from "./plan.ts";
+import { groupOf } from "./spaces.ts";
 
 /** The object of an entry, and its place in the tree. */
 const ENTRY_BYTES = 96;
@@ -19,6 +20,16 @@ export interface SpaceKind {
   readonly name: string;
   /** Its keys are evicted when there is no room, instead of rejecting new ones. */
   readonly isCache?: boolean;
+  /** Set if the space bounds each group of keys by itself, see `groupOf`. */
+  readonly isEvictable?: (entry: StoredEntry) => boolean;
+}
+
+/** The keys that have the same prefix up to their last separator. */
+export interface Group {
+  bytes: number;
+  count: number;
+  /** The keys that may be evicted, by their revision. */
+  readonly evictable: Tree<number, string>;
 }
 
 /** The entries of a key before and after a change. */
@@ -45,6 +56,7 @@ export class SpaceUsage {
   readonly #names: Map<string, Name> | null;
   /** In a space of caches: the names, the largest last. */
   readonly #caches: Tree<Name, undefined> | null;
+  readonly #groups = new Map<string, Group>();
 
   constructor(space: SpaceKind) {
     this.#space = space;
@@ -72,7 +84,8 @@ export class SpaceUsage {
   measure(key: string, before: StoredEntry | undefined, after: StoredEntry | undefined): Replacement {
     const added = Number(after !== undefined) - Number(before !== undefined);
     const expiring = Number(after?.due !== undefined) - Number(before?.due !== undefined);
-    const keyBytes = added === 0 ? 0 : ENTRY_BYTES + (this.#caches === null ? 0 : CACHE_ENTRY_BYTES) + sizeOfText(key);
+    const isOrdered = this.#caches !== null || this.#space.isEvictable !== undefined;
+    const keyBytes = added === 0 ? 0 : ENTRY_BYTES + (isOrdered ? CACHE_ENTRY_BYTES : 0) + sizeOfText(key);
     const expiryGrowth = expiring === 0 ? 0 : expiring * sizeOfDeferred(this.#space.name + COLON + key);
     const growth = added * keyBytes + sizeOfValue(after) - sizeOfValue(before) + expiryGrowth;
     return { key, before, after, growth, expiryGrowth };
@@ -85,13 +98,32 @@ export class SpaceUsage {
     return this.#names.get(name) ?? { name, bytes: 0 };
   }
 
+  /** Returns the group of a key. It is empty unless the space has `isEvictable`. */
+  getGroup(key: string): Group {
+    return this.#groups.get(groupOf(key)) ?? { bytes: 0, count: 0, evictable: emptyTree() };
+  }
+
   /** Counts a change that was made. */
-  record({ key, before, after, growth, expiryGrowth }: Replacement): void {
+  record(replacement: Replacement): void {
+    const { key, before, after, growth, expiryGrowth } = replacement;
+    if (this.#space.isEvictable !== undefined) this.#recordInGroup(replacement);
     this.#bytes += growth - expiryGrowth;
     this.#expiryBytes += expiryGrowth;
     const entries = this.#names === null ? null : this.#resize(this.#names, nameOf(key), growth).entries;
     if (before !== undefined) entries?.delete(before.revision);
     if (after !== undefined) entries?.set(after.revision, after);
+  }
+
+  #recordInGroup({ key, before, after, growth }: Replacement): void {
+    const group = this.getGroup(key);
+    const countBefore = this.#groups.size;
+    group.bytes += growth;
+    group.count += Number(after !== undefined) - Number(before !== undefined);
+    if (before !== undefined) group.evictable.delete(before.revision);
+    if (after !== undefined && this.#space.isEvictable?.(after) === true) group.evictable.set(after.revision, key);
+    if (group.count === 0) this.#groups.delete(groupOf(key));
+    else this.#groups.set(groupOf(key), group);
+    this.#bytes += (this.#groups.size - countBefore) * (NAME_BYTES + CACHE_BYTES);
   }
 
   #resize(names: Map<string, Name>, text: string, growth: number): Name {

@@ -1,11 +1,10 @@
 /** Rate limits that all clients of a cluster share. */
 
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
-import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { KeyValueClient } from "../key-value/client.ts";
-import { prefixOf } from "../key-value/spaces.ts";
-import { NAME_LENGTH_MAX } from "../shared/checks.ts";
+import { prefixOf, SEPARATOR } from "../key-value/spaces.ts";
+import { hashKey } from "./keys.ts";
 import type { RateLimit, RateLimitRequest, RateLimitResult } from "./machine.ts";
 
 export const RATE_LIMIT_OPTIONS: OptionTypes<RateLimit> = { limit: "number", perMs: "number" };
@@ -15,22 +14,18 @@ export interface RateLimiter {
   /**
    * Checks whether a call is allowed. If so, counts it.
    *
-   * @param key has a limit of its own, for example the name of a user
+   * @param key has a limit of its own, for example the name of a user. It can be any value, or missing
    * @param cost an integer up to `limit`; with 0 the call is only checked. Default 1
-   * @throws ConclaveError `INVALID_ARGUMENT` if an argument is out of range; `QUOTA_EXCEEDED` for a new key, if
-   * this limiter has used up its share of the cluster's memory
+   * @throws ConclaveError `INVALID_ARGUMENT` if an argument is out of range
    */
-  take(key?: string, cost?: number, options?: CallOptions): Promise<RateLimitResult>;
+  take(key?: unknown, cost?: number, options?: CallOptions): Promise<RateLimitResult>;
 }
 
 export const rateLimiter = (store: KeyValueClient, name: string, { limit, perMs }: RateLimit): RateLimiter => ({
-  take: async (key = "", cost = 1, options = {}) => {
+  take: async (key, cost = 1, options = {}) => {
     checkOptions("rateLimiter.take", options, CALL_OPTIONS);
-    if (typeof key !== "string" || key.length > NAME_LENGTH_MAX) {
-      throw invalidArgument(`key must be a string with at most ${NAME_LENGTH_MAX} characters.`);
-    }
     // The same name with other numbers is another rate limit.
-    const bucket = `${prefixOf(name)}${limit}/${perMs} ${key.toWellFormed()}`;
+    const bucket = `${prefixOf(name)}${limit}/${perMs}${SEPARATOR}${hashKey(key)}`;
     const request: RateLimitRequest = { type: "take", limit, perMs, cost };
     return (await store.update(bucket, request, options)) as RateLimitResult;
   },

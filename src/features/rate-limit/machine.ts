@@ -1,11 +1,11 @@
 /**
  * The part of rate limits that runs in the cluster: an update of one key in their key space. Each bucket and each fixed
  * window is a key with a time to live, so only those that were used recently are kept.
+ * `placement.ts` bounds their number.
  */
 
-import type { Update } from "../key-value/machine.ts";
 import { KEY_TTL_MS_MAX } from "../key-value/payloads.ts";
-import type { StoredEntry } from "../key-value/plan.ts";
+import { type StoredEntry, toEntry } from "../key-value/plan.ts";
 import { checkInteger, invalid } from "../shared/checks.ts";
 
 /**
@@ -27,11 +27,36 @@ export interface RateLimitResult {
   readonly retryAfterMs: number;
 }
 
+/** The counter of a fixed window. */
+export interface Window {
+  readonly count: number;
+  /** The time until the counter starts again; null for never. */
+  readonly leftMs: number | null;
+}
+
 export type RateLimitRequest =
   /** Returns a `RateLimitResult`. */
   | ({ readonly type: "take"; readonly cost: number } & RateLimit)
   /** Lets a window last for at least this time from now on. Returns its time left, or null if it is gone. */
-  | { readonly type: "prolong"; readonly ttlMs: number };
+  | { readonly type: "prolong"; readonly ttlMs: number }
+  /** Adds to a counter, or sets it. Returns its `Window`. With a `ttlMs` of null, a new window does not end. */
+  | { readonly type: "add" | "set"; readonly count: number; readonly ttlMs: number | null }
+  /** Returns a `Window`, or null if there is none. "takeBack" first subtracts 1 from a positive count. */
+  | { readonly type: "read" | "takeBack" };
+
+/** The new value of an entry. Without `ttlMs`, it does not expire. */
+export interface Next {
+  readonly value: string;
+  readonly ttlMs: number | "keep" | undefined;
+}
+
+export interface Outcome {
+  readonly result: unknown;
+  /** Missing if the entry stays as it is. */
+  readonly next?: Next;
+  /** Set if the request is a call of its key, allowed or not, or if the program sets the window of the key. */
+  readonly call?: "counts" | "sets";
+}
 
 const LIMIT_MAX = 1_000_000_000;
 const PER_MS_MAX = 366 * 24 * 60 * 60 * 1_000;
@@ -39,16 +64,40 @@ const PER_MS_MAX = 366 * 24 * 60 * 60 * 1_000;
 const LEVEL_MAX = 2 ** 52;
 /** Empty buckets are deleted at multiples of this time: many share one log entry, and most calls set no timer. */
 const CLEANUP_MS = 10_000;
-/** All buckets have values of this length, so that a key that exists never needs more room in the quota. */
-const VALUE_LENGTH = 36;
+/** All values are padded to this length, so that a key that exists never needs more room in the quota. */
+export const VALUE_LENGTH = 36;
 
-export const updateRateLimit: Update = (present, args, nowMs) => {
+/** @param isShared true if other keys are counted in the entry too, so that no request may lower or shorten it */
+export function updateRateLimit(
+  present: StoredEntry | undefined,
+  args: unknown,
+  nowMs: number,
+  isShared = false,
+): Outcome {
   if (present !== undefined && present.value.length > VALUE_LENGTH) {
     throw invalid("The key has a value that is neither a bucket nor a window.");
   }
   const request = (args ?? {}) as RateLimitRequest; // Each field is checked before its use.
-  return request.type === "take" ? take(present, request, Math.floor(nowMs)) : prolong(present, request.ttlMs, nowMs);
-};
+  switch (request.type) {
+    case "take": {
+      const outcome = take(present, request, Math.floor(nowMs));
+      return request.cost === 0 ? outcome : { ...outcome, call: "counts" };
+    }
+    case "prolong":
+      return prolong(present, request.ttlMs, nowMs);
+    case "add":
+    case "set":
+      checkInteger("count", request.count, Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
+      if (request.ttlMs !== null) checkInteger("ttlMs", request.ttlMs, 1, KEY_TTL_MS_MAX);
+      return (request.type === "add" ? add : set)(toWindow(present, nowMs), request.count, request.ttlMs, isShared);
+    case "read":
+      return { result: toWindow(present, nowMs) };
+    case "takeBack":
+      return takeBack(toWindow(present, nowMs));
+    default:
+      throw invalid("The type of the request must be take, prolong, add, set, read or takeBack.");
+  }
+}
 
 /**
  * The leaky bucket algorithm: a call fills the bucket by its cost, unless it would overflow, and the bucket drains
@@ -58,13 +107,14 @@ function take(
   bucket: StoredEntry | undefined,
   { limit, perMs, cost }: RateLimit & { readonly cost: number },
   nowMs: number,
-): ReturnType<Update> & { readonly result: RateLimitResult } {
+): Outcome & { readonly result: RateLimitResult } {
   checkInteger("limit", limit, 1, LIMIT_MAX);
   checkInteger("perMs", perMs, 1, PER_MS_MAX);
   checkInteger("cost", cost, 0, limit);
   const capacity = limit * perMs;
   if (capacity > LEVEL_MAX) throw invalid(`limit * perMs must be at most ${LEVEL_MAX}.`);
-  const [, lastLevel = 0, lastMs = 0] = /^(\d{1,16}) at (\d{1,16}) *$/.exec(String(bucket?.value))?.map(Number) ?? [];
+  const [, lastLevel = 0, lastMs = 0] =
+    /^(\d{1,16}) at (\d{1,16})[ *]*$/.exec(String(bucket?.value))?.map(Number) ?? [];
   const level = Math.max(0, lastLevel - (nowMs - lastMs) * limit);
   const filled = level + cost * perMs;
   if (filled > capacity) {
@@ -74,12 +124,38 @@ function take(
   const result = { allowed: true, remaining: Math.floor((capacity - filled) / perMs), retryAfterMs: 0 };
   if (cost === 0) return { result };
   const cleanupMs = Math.ceil((nowMs + Math.ceil(filled / limit)) / CLEANUP_MS) * CLEANUP_MS;
-  return { result, next: { value: `${filled} at ${nowMs}`.padEnd(VALUE_LENGTH), ttlMs: cleanupMs - nowMs } };
+  return { result, next: { value: `${filled} at ${nowMs}`, ttlMs: cleanupMs - nowMs } };
 }
 
-function prolong(window: StoredEntry | undefined, ttlMs: number, nowMs: number): ReturnType<Update> {
+function prolong(window: StoredEntry | undefined, ttlMs: number, nowMs: number): Outcome {
   checkInteger("ttlMs", ttlMs, 1, KEY_TTL_MS_MAX);
   if (typeof window?.due !== "number") return { result: null };
   const leftMs = Math.max(ttlMs, window.due - nowMs);
-  return { result: leftMs, next: { value: window.value, ttlMs: leftMs } };
+  return { result: leftMs, next: { value: String(window.value), ttlMs: leftMs }, call: "sets" };
+}
+
+function add(window: Window | null, by: number, ttlMs: number | null, isShared: boolean): Outcome {
+  const sum = (window?.count ?? 0) + (isShared ? Math.max(0, by) : by);
+  const count = Math.max(Number.MIN_SAFE_INTEGER, Math.min(sum, Number.MAX_SAFE_INTEGER));
+  const leftMs = window?.leftMs ?? null;
+  const next: Next = { value: String(count), ttlMs: leftMs === null ? (ttlMs ?? undefined) : "keep" };
+  return { result: { count, leftMs: leftMs ?? ttlMs }, next, call: "counts" };
+}
+
+function set(window: Window | null, given: number, ttlMs: number | null, isShared: boolean): Outcome {
+  const least = isShared ? window : null;
+  const count = Math.max(given, least?.count ?? given);
+  const leftMs = ttlMs === null ? null : Math.max(ttlMs, least?.leftMs ?? 0);
+  return { result: { count, leftMs }, next: { value: String(count), ttlMs: leftMs ?? undefined }, call: "sets" };
+}
+
+function takeBack(window: Window | null): Outcome {
+  if (window === null || window.count <= 0) return { result: window };
+  const count = window.count - 1;
+  return { result: { ...window, count }, next: { value: String(count), ttlMs: "keep" } };
+}
+
+function toWindow(entry: StoredEntry | undefined, nowMs: number): Window | null {
+  if (entry === undefined) return null;
+  return { count: Number.parseInt(String(entry.value), 10) || 0, leftMs: toEntry(entry, nowMs).ttlMs ?? null };
 }

@@ -3,64 +3,61 @@
  * `client.rateLimiter` has a better algorithm. Each counter is a key, and its window is the key's time to live.
  */
 
+import { expiryOf } from "../key-value/checks.ts";
 import type { KeyValueClient } from "../key-value/client.ts";
-import { KEY_TTL_MS_MAX, type Value } from "../key-value/payloads.ts";
-import { prefixOf } from "../key-value/spaces.ts";
-import type { RateLimitRequest } from "./machine.ts";
+import { KEY_TTL_MS_MAX } from "../key-value/payloads.ts";
+import { prefixOf, SEPARATOR } from "../key-value/spaces.ts";
+import { hashKey } from "./keys.ts";
+import type { RateLimitRequest, Window } from "./machine.ts";
 
-export interface Window {
-  readonly count: number;
-  /** The time until the counter starts again; null for never. */
-  readonly leftMs: number | null;
-}
+export type { Window };
 
-/** The counters with a name. Their methods take the length of a window, or null for one that does not end. */
+/** The counters of one limiter. Their methods take the length of a window, or null for one that does not end. */
 export class Windows {
   readonly #store: KeyValueClient;
+  readonly #name: string;
   readonly #prefix: string;
 
   /** @throws ConclaveError `INVALID_ARGUMENT` */
-  constructor(store: KeyValueClient, name: string) {
+  constructor(store: KeyValueClient, name: string, limiter = "window") {
     this.#store = store;
-    this.#prefix = `${prefixOf(name)}window `;
+    this.#name = name;
+    this.#prefix = prefixOf(name) + limiter + SEPARATOR;
+  }
+
+  /** Returns another limiter with the same name, such as that of a route. It has counters and room of its own. */
+  child(id: string): Windows {
+    return new Windows(this.#store, this.#name, hashKey(id));
   }
 
   /** Adds an integer to a counter, and starts a window if there is none. */
-  async add(key: string, by: number, windowMs: number | null): Promise<Window> {
-    return toWindow(await this.#store.increment(this.#keyOf(key), by, { ttlMs: windowMs ?? undefined }));
+  async add(key: unknown, by: number, windowMs: number | null): Promise<Window> {
+    return this.#update(key, { type: "add", count: by, ttlMs: ttlOf(windowMs) });
   }
 
   /** Lets a window last for at least this time from now on. Returns the time that it has left; null if it has ended. */
-  async prolong(key: string, windowMs: number): Promise<number | null> {
-    const request: RateLimitRequest = { type: "prolong", ttlMs: Math.min(Math.ceil(windowMs), KEY_TTL_MS_MAX) };
-    return (await this.#store.update(this.#keyOf(key), request)) as number | null;
+  prolong(key: unknown, windowMs: number): Promise<number | null> {
+    return this.#update(key, { type: "prolong", ttlMs: Math.min(Math.ceil(windowMs), KEY_TTL_MS_MAX) });
   }
 
   /** Subtracts 1 from a counter, unless it is 0. Returns null if there is none. */
-  async takeBack(given: string): Promise<Window | null> {
-    const key = this.#keyOf(given);
-    const { results } = await this.#store.transaction({
-      if: [{ key, value: { greaterThan: "0" } }], // As text: negative numbers come before "0".
-      then: [{ increment: key, by: -1 }],
-      else: [{ get: key }],
-    });
-    return results[0] && toWindow(results[0]);
+  takeBack(key: unknown): Promise<Window | null> {
+    return this.#update(key, { type: "takeBack" });
   }
 
   /** Sets a counter, and starts its window. */
-  async set(key: string, count: number, windowMs: number | null): Promise<Window> {
-    await this.#store.put(this.#keyOf(key), String(count), { ttlMs: windowMs ?? undefined });
-    return { count, leftMs: windowMs };
+  async set(key: unknown, count: number, windowMs: number | null): Promise<Window> {
+    return this.#update(key, { type: "set", count, ttlMs: ttlOf(windowMs) });
   }
 
-  async get(key: string): Promise<Window | null> {
-    const entry = await this.#store.get(this.#keyOf(key));
-    return entry && toWindow(entry);
+  /** An update too, because only that finds a counter that several keys share. */
+  get(key: unknown): Promise<Window | null> {
+    return this.#update(key, { type: "read" });
   }
 
-  /** Deletes a counter. Returns false if there is none. */
-  async delete(key: string): Promise<boolean> {
-    return (await this.#store.delete(this.#keyOf(key))).existed;
+  /** Deletes a counter. Returns false if the key has none of its own. */
+  async delete(key: unknown): Promise<boolean> {
+    return (await this.#store.delete(this.#prefix + hashKey(key))).existed;
   }
 
   /** Deletes all counters. */
@@ -68,13 +65,11 @@ export class Windows {
     return this.#store.clear(this.#prefix);
   }
 
-  /** Keys come from requests, so they may be anything. */
-  #keyOf(key: string): string {
-    return this.#prefix + String(key).toWellFormed();
+  #update<Result>(key: unknown, request: RateLimitRequest): Promise<Result> {
+    return this.#store.update(this.#prefix + hashKey(key), request) as Promise<Result>;
   }
 }
 
-const toWindow = ({ value, ttlMs }: { readonly value: Value | number; readonly ttlMs?: number }): Window => ({
-  count: Number(value),
-  leftMs: ttlMs ?? null,
-});
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+const ttlOf = (windowMs: number | null): number | null =>
+  windowMs === null ? null : Number(expiryOf({ ttlMs: windowMs }));

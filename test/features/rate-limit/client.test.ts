@@ -31,7 +31,6 @@ test("all clients share one limit, also after a change of leader", () =>
     assert.is((await api.take()).remaining, 19);
     assert.ok((await a.rateLimiter("other", limit).take("ann")).allowed, "another name");
     assert.ok((await a.rateLimiter("api", { ...limit, limit: 21 }).take("ann", 21)).allowed, "other numbers");
-    assert.is(await codeOf(api.take("x".repeat(513))), "INVALID_ARGUMENT");
     assert.is(await codeOf(a.rateLimiter("", limit).take()), "INVALID_ARGUMENT");
     assert.is(await codeOf(api.take("bob", 21)), "INVALID_ARGUMENT");
     assert.is(await codeOf(a.rateLimiter("api", { limit: 0, perMs: 1 }).take()), "INVALID_ARGUMENT");

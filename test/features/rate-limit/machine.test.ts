@@ -21,7 +21,8 @@ function createMachine(limit: number, perMs: number) {
   };
   const take = (key = "", cost = 1): RateLimitResult => {
     const { result, next } = updateRateLimit(buckets.get(key), { type: "take", limit, perMs, cost }, machine.nowMs);
-    if (next !== undefined) buckets.set(key, { key, value: next.value, revision: 1, due: machine.nowMs + next.ttlMs });
+    if (next !== undefined)
+      buckets.set(key, { key, value: next.value, revision: 1, due: machine.nowMs + Number(next.ttlMs) });
     return result as RateLimitResult;
   };
   return { machine, take };
@@ -58,15 +59,6 @@ test("a value that is not a bucket counts as an empty one", () => {
     machine.buckets.set("", { key: "", value, revision: 1 });
     assert.equal(take(), { allowed: true, remaining: 1, retryAfterMs: 0 });
   }
-});
-
-test("the value of a bucket does not grow, so that its key goes on when the quota has no room", () => {
-  const { machine, take } = createMachine(1_000, 60_000);
-  take();
-  const length = machine.buckets.get("")?.value.length;
-  machine.advance(1e12);
-  take("", 1_000);
-  assert.is(machine.buckets.get("")?.value.length, length);
 });
 
 test("a large value is rejected, because reading it for each short command would block the nodes", () => {

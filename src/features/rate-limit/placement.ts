@@ -1,0 +1,104 @@
+/**
+ * Decides in which entry a call is counted, so that a flood of keys takes bounded memory, and no call fails. A limiter
+ * is a group of its key space. Without room for a new key, it does one of two things:
+ *
+ * - It evicts the oldest key that had only one call. So a flood of distinct keys does not lock out new ones.
+ * - If most keys had more calls, it counts the new one in an entry that several keys share. So no flood resets a key.
+ *
+ * An entry starts as a copy of the shared one that it replaces, because its keys may have been counted there.
+ */
+
+import { OverQuota } from "../../machine/quota.ts";
+import type { Space, UpdateContext } from "../key-value/machine.ts";
+import type { StoredEntry, Write } from "../key-value/plan.ts";
+import { groupOf, RATE_LIMITS } from "../key-value/spaces.ts";
+import { invalid } from "../shared/checks.ts";
+import { type Next, type Outcome, updateRateLimit, VALUE_LENGTH } from "./machine.ts";
+
+/** Replaces the last space in the value of a key that had only one call. */
+const FIRST_CALL = "*";
+/** A key is evicted only after at least this many newer ones. */
+const EVICTABLE_MIN = 16;
+/** A limiter has one shared entry for each such part of the quota. Together, they take about a 64th of it. */
+const QUOTA_BYTES_PER_SHARED = 32 * 1024;
+/** In a full cluster, the keys of a limiter may take this share of the quota: an eighth of the reserve. */
+const RESERVE_SHARE = 1 / 256;
+/** A shared window without an end would block other keys permanently. It ends after this time. */
+const SHARED_TTL_MS = 24 * 60 * 60 * 1_000;
+
+const isEvictable = ({ value }: StoredEntry): boolean => value[VALUE_LENGTH - 1] === FIRST_CALL;
+
+export const RATE_LIMIT_SPACE: Space = { name: RATE_LIMITS, isEvictable, update };
+
+function update(key: string, args: unknown, context: UpdateContext): unknown {
+  const group = groupOf(key);
+  if (group === "") throw invalid("The key must start with the name of a limiter.");
+  const own = context.find(key);
+  if (own !== undefined) {
+    const { result, next, call } = updateRateLimit(own, args, context.nowMs);
+    const isFirst = call === undefined && isEvictable(own);
+    const unchanged: Next = { value: String(own.value), ttlMs: "keep" };
+    if (next !== undefined || isFirst !== isEvictable(own)) {
+      context.write([toWrite(key, next ?? unchanged, isFirst)], true);
+    }
+    return result;
+  }
+
+  const sharedCount = Math.ceil(context.quota.bytes / QUOTA_BYTES_PER_SHARED);
+  const sharedKey = `${group}#${(Number.parseInt(key.slice(-8), 16) || 0) % sharedCount}`;
+  const lastKey = `${group}#`; // For all keys, if the quota has no room for their shared entry.
+  const shared = context.find(sharedKey) ?? context.find(lastKey);
+  const outcome = updateRateLimit(shared, args, context.nowMs);
+  if (outcome.next === undefined || outcome.call === undefined) return outcome.result;
+  if (tryAdd(key, outcome.next, outcome.call, shared, context)) return outcome.result;
+
+  const { result, next } = updateRateLimit(shared, args, context.nowMs, true);
+  if (next === undefined) return result;
+  const endlessMs = Math.max(SHARED_TTL_MS, typeof shared?.due === "number" ? shared.due - context.nowMs : 0);
+  const writeTo = (target: string): Write[] => {
+    const { value, ttlMs = endlessMs } = target === shared?.key ? next : inherit(next, shared, context.nowMs);
+    return [toWrite(target, { value, ttlMs }, false)];
+  };
+  if (!tryWrite(writeTo(sharedKey), false, context)) context.write(writeTo(lastKey), true);
+  return result;
+}
+
+/** Gives a key an entry of its own. Returns false if there is no room, and no key to evict. */
+function tryAdd(
+  key: string,
+  next: Next,
+  call: Outcome["call"],
+  shared: StoredEntry | undefined,
+  context: UpdateContext,
+): boolean {
+  const { quota, nowMs, group } = context;
+  const write = toWrite(key, inherit(next, shared, nowMs), call === "counts");
+  const usesReserve = group.bytes < quota.bytes * RESERVE_SHARE;
+  // A limiter has as much room as a history of changes.
+  if (group.bytes < quota.room.historyBytes && tryWrite([write], usesReserve, context)) return true;
+  const { evictable, count } = group;
+  if (evictable.size < Math.max(EVICTABLE_MIN, count / 2)) return false;
+  const oldest = evictable.get(evictable.minKey() ?? 0) ?? "";
+  return tryWrite([{ key: oldest, value: null }, write], false, context);
+}
+
+/** Returns false if the quota has no room. */
+function tryWrite(writes: readonly Write[], usesReserve: boolean, context: UpdateContext): boolean {
+  try {
+    context.write(writes, usesReserve);
+    return true;
+  } catch (error) {
+    if (error instanceof OverQuota) return false;
+    throw error;
+  }
+}
+
+/** Lets the copy of a shared window end with it. */
+const inherit = (next: Next, shared: StoredEntry | undefined, nowMs: number): Next =>
+  next.ttlMs === "keep" && typeof shared?.due === "number" ? { ...next, ttlMs: Math.max(1, shared.due - nowMs) } : next;
+
+const toWrite = (key: string, { value, ttlMs }: Next, isFirst: boolean): Write => ({
+  key,
+  value: value.slice(0, VALUE_LENGTH - 1).padEnd(VALUE_LENGTH - 1) + (isFirst ? FIRST_CALL : " "),
+  expiry: ttlMs,
+});
