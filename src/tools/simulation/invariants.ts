@@ -128,7 +128,7 @@ export const INVARIANTS = {
 
   // The cluster
   "quota-respected": "The state stays within the quota and its reserves, and a command without room changes nothing.",
-  "quota-shared": "While one name floods, others can grow, and deletions, locks, workers and caches go on.",
+  "quota-shared": "While one name floods, others can grow, and deletions, locks, workers, caches and limiters go on.",
   "directory-monotonic": "The directory never announces a leader of an older term than before.",
   "no-unexpected-error": "No process of the cluster throws an unexpected error, or stops without a reason.",
   convergence:

@@ -32,6 +32,20 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "flood-resets-rate-limit",
+    rule: "A flooded rate limiter keeps each key that had more than one call.",
+    profile: "calm",
+    features: ["quota"],
+    caughtBy: ["rate-limit"],
+    edits: [
+      {
+        file: "features/rate-limit/placement.ts",
+        find: "call === undefined && isEvictable(own)",
+        replace: "isEvictable(own)",
+      },
+    ],
+  },
+  {
     name: "cache-never-evicts",
     rule: "Caches evict keys when other data needs the room.",
     profile: "calm",

@@ -14,6 +14,9 @@ const VALUE = new Uint8Array(8);
 const CACHED = "x".repeat(250);
 const CACHED_BATCH = 10;
 const WAIT_MS = 500;
+/** No bucket drains during a run. */
+const RATE = { limit: 1, perMs: 365 * 24 * 60 * 60 * 1_000 };
+const LIMITED_BATCH = 20;
 
 /** Its items are large in memory, and small in snapshots. */
 const shelves = machine({
@@ -48,10 +51,13 @@ const NAMES: readonly Name[] = [
 
 export const createQuotaWorkload: CreateFeatureWorkload = ({ prng, report, count }) => {
   const flooder = prng.pick(NAMES.slice(0, -1));
+  /** In place of `flooder`. With both, the sessions of crashed clients could fill the rest of this small quota. */
+  const isLimiterFlooded = prng.chance(0.25);
   const quotas = new Map<string, number>();
   const added: string[] = [];
   const rejected: string[] = [];
   let created = 0;
+  let isGuesserDenied = false;
 
   const quotaOf = (node: string): number => {
     const bytes = quotas.get(node) ?? prng.pick(QUOTAS_BYTES);
@@ -69,6 +75,18 @@ export const createQuotaWorkload: CreateFeatureWorkload = ({ prng, report, count
       count("quotaRejections");
       rejected.push(id);
     }
+  };
+
+  /** A key that was denied stays denied, however many other keys follow. */
+  const guessAndFlood = async ({ client }: Worker): Promise<void> => {
+    const limiter = client.rateLimiter("logins", RATE);
+    const guess = async (): Promise<void> => {
+      const wasDenied = isGuesserDenied;
+      if (!(await limiter.take("guesser")).allowed) isGuesserDenied = true;
+      else if (wasDenied) report("rate-limit", "a flood has reset the limit of a key");
+    };
+    await Promise.all([guess(), guess()]);
+    await Promise.all(Array.from({ length: LIMITED_BATCH }, () => limiter.take(++created)));
   };
 
   /** None of these may be rejected for the quota. */
@@ -103,15 +121,16 @@ export const createQuotaWorkload: CreateFeatureWorkload = ({ prng, report, count
     machines: [shelves],
     quotaOf,
     work: async (worker) => {
-      if (worker.prng.chance(0.5)) {
+      const isFlooding = worker.prng.chance(0.5);
+      if (isFlooding && !isLimiterFlooded) {
         await Promise.all(Array.from({ length: FLOOD_BATCH }, () => flood(worker)));
         return;
       }
       try {
-        await worker.prng.pick(others)(worker);
+        await (isFlooding ? guessAndFlood : worker.prng.pick(others))(worker);
       } catch (error) {
         if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
-        report("quota-shared", `a call of ${worker.name} that does not flood fails: ${error.message}`);
+        report("quota-shared", `a call of ${worker.name} that must find room fails: ${error.message}`);
       }
     },
     findUnreleased: async ({ client }) => {
