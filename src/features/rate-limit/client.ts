@@ -3,7 +3,8 @@
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { KeyValueClient } from "../key-value/client.ts";
-import { prefixOf, SEPARATOR } from "../key-value/spaces.ts";
+import { prefixOf } from "../key-value/spaces.ts";
+import { SEPARATOR } from "../shared/checks.ts";
 import { hashKey } from "./keys.ts";
 import type { RateLimit, RateLimitRequest, RateLimitResult } from "./machine.ts";
 

@@ -6,7 +6,8 @@
 import { expiryOf } from "../key-value/checks.ts";
 import type { KeyValueClient } from "../key-value/client.ts";
 import { KEY_TTL_MS_MAX } from "../key-value/payloads.ts";
-import { prefixOf, SEPARATOR } from "../key-value/spaces.ts";
+import { prefixOf } from "../key-value/spaces.ts";
+import { SEPARATOR } from "../shared/checks.ts";
 import { hashKey } from "./keys.ts";
 import type { RateLimitRequest, Window } from "./machine.ts";
 
