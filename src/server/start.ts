@@ -30,7 +30,6 @@ import { getStartWatermark } from "./membership/watermarks.ts";
 import { Recorder } from "./monitoring/recorder.ts";
 import { NodeActor } from "./node.ts";
 import { getInitialMembers, type NodeOptions } from "./options.ts";
-import { withOwnUrl } from "./own-url.ts";
 import { getDefaultQuota } from "./quota-keeper.ts";
 import { getLatestSnapshot, Recovery } from "./recovery.ts";
 import { APPEND_HEADROOM_BYTES } from "./requests/admission.ts";
@@ -273,7 +272,7 @@ async function startActor(
   };
   const quotaBytes = options.quotaBytes ?? getDefaultQuota(environment.memoryBytes);
   const system = new ActorSystem({
-    environment: withOwnUrl(environment, url),
+    environment,
     cluster,
     name: id,
     incarnation: identity.incarnation,

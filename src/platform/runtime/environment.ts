@@ -68,7 +68,7 @@ export interface ListenOptions extends SocketOptions {
   /** 0 lets the system choose. */
   readonly port: number;
   /** The URL at which others reach the process. Without a key, it rejects requests for most other host names. */
-  readonly url?: string;
+  readonly url?: string | undefined;
   /** Connections from web pages of other origins are rejected with HTTP 403. */
   readonly allowedOrigins: readonly string[];
   /** The most open WebSockets that have finished their handshake. Then new ones are rejected with HTTP 503. */

@@ -6,7 +6,6 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type ActorEvent, ActorSystem, harmless, normalUrl } from "../../transport/mailbox/index.ts";
 import { DIRECTORY_ACTOR, directoryProtocol } from "../../transport/protocol/directory.ts";
 import type { Member } from "../../transport/protocol/node.ts";
-import { withOwnUrl } from "../own-url.ts";
 import { type DirectoryEvent, directoryActor } from "./directory.ts";
 
 /** The options of `startDirectory`. */
@@ -41,7 +40,7 @@ export async function startDirectory(options: DirectoryOptions): Promise<Running
   const onEvent = harmless(options.onEvent);
   const nodes = new Map(members.map(({ id, url: at }) => [id, { name: id, url: normalUrl(at) }]));
   const system = new ActorSystem({
-    environment: withOwnUrl(environment, url),
+    environment,
     cluster,
     name: DIRECTORY_ACTOR,
     url,

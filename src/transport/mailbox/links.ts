@@ -117,6 +117,7 @@ export class Links {
       handshakeBytesMax: 2 * HANDSHAKE_MESSAGE_BYTES_MAX + WEBSOCKET_BYTES,
       security: environment.security,
       isSecure: link.hello.url?.startsWith("wss:") === true,
+      url: link.hello.url ?? undefined,
       pages: createPages(at),
     };
     this.#listener = await environment.network.listen(options, (socket) => this.#accept(socket));
