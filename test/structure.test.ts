@@ -33,9 +33,10 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "server/ui/build-page.ts": ["node:*"],
   "server/ui/browser/template.ts": ["lit-html"],
   "features/schedule/cron.ts": ["croner"],
+  "features/": ["valibot"],
   "client.ts": ["#environment"],
   "join/": ["node:*"],
-  "adapters/": ["node:events"],
+  "adapters/": ["node:events", "valibot"],
   "tools/simulation/": ["node:zlib"],
   "tools/cli/": ["chalk", "commander", "valibot", "node:*"],
 };

@@ -172,3 +172,7 @@ export function messageOf(thrown: unknown): string {
     return "a value without a text was thrown";
   }
 }
+
+/** Cuts off a text that may come from a client. The result can always be sent. */
+export const shorten = (text: string, lengthMax: number): string =>
+  (text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text).toWellFormed();

@@ -100,6 +100,32 @@ async function eventsOf(socket: Socket): Promise<unknown[][]> {
   return events.slice(0, -1);
 }
 
+test("a server ignores messages and members of its topic that are not from a server", () =>
+  withServers(
+    1,
+    async ({ io, client }) => {
+      const next = new Promise((resolve) => io.on("valid", resolve));
+      io.on("connection", () => assert.unreachable("another client has forged a connection"));
+      await using _member = await client.presence("forged", { value: { toString: 1 } });
+      const envelopeOf = (fields: object) => ({
+        from: "other",
+        content: [JSON.stringify({ namespace: "/", id: "", ...fields })],
+      });
+      const invalid = [
+        { type: "broadcast" },
+        { type: "emit", args: ["error"] },
+        { type: "emit", args: ["connection"] },
+      ];
+      for (const message of [null, { from: "other", content: ["{"] }, ...invalid.map(envelopeOf)]) {
+        await client.publish("forged", message);
+      }
+      await client.publish("forged", envelopeOf({ type: "emit", args: ["valid", 1] }));
+      assert.is(await next, 1);
+      assert.is(await io.of("/").adapter.serverCount(), 1);
+    },
+    { adapter: { name: "forged" } },
+  ));
+
 test("broadcasts reach the clients of all servers once, with the same values", () =>
   withServers(3, async (a, b, c) => {
     const sockets = await Promise.all([a, b, c].map(({ connect }) => connect()));

@@ -164,11 +164,12 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
     }
 
     #handle(request: Request, { answer, ack }: Replies): void {
-      if ("args" in request) {
+      if (request.type === "emit" || request.type === "emit-with-ack") {
         const callback = request.type === "emit" ? [] : [(value: unknown) => answer([value])];
         this.nsp._onServerSideEmit([...request.args, ...callback]);
         return;
       }
+      if (!("target" in request)) return;
       const target = decodeTarget(request.target);
       switch (request.type) {
         case "broadcast":

@@ -1,5 +1,6 @@
 /** Messages between Socket.IO servers. They are JSON with binary data, so that all servers and browsers get the same values. */
 
+import * as v from "valibot";
 import { standardRandom } from "../../platform/runtime/clock.ts";
 
 export type Room = string;
@@ -85,7 +86,38 @@ function withoutBinary(value: unknown, replace: (bytes: Uint8Array) => string): 
   return Object.fromEntries(Object.entries(value).map(([key, member]) => [key, withoutBinary(member, replace)]));
 }
 
-export function decode([json, mark, ...binary]: Encoded): Message {
+const LIST = v.custom(Array.isArray);
+const TARGET = v.object({
+  rooms: LIST,
+  except: v.optional(LIST),
+  flags: v.optional(v.object({ timeout: v.nullish(v.number()) })),
+});
+/** Socket.IO does not send these events to other servers. Their listeners expect its own objects. */
+const RESERVED_EVENTS: readonly unknown[] = ["connect", "connection", "new_namespace"];
+const EVENT = v.custom((args) => Array.isArray(args) && !RESERVED_EVENTS.includes(String(args[0])));
+const SESSION = v.object({ namespace: v.string(), sid: v.string(), pid: v.string(), rooms: LIST });
+
+const messageOf = (types: readonly Message["type"][], entries: v.ObjectEntries) =>
+  v.object({ ...entries, type: v.picklist(types), namespace: v.string(), id: v.string() });
+
+const MESSAGE = v.variant("type", [
+  messageOf(["broadcast", "broadcast-with-ack"], { target: TARGET, data: LIST, number: v.optional(v.number()) }),
+  messageOf(["join", "leave"], { target: TARGET, rooms: LIST }),
+  messageOf(["disconnect", "fetch"], { target: TARGET }),
+  messageOf(["emit", "emit-with-ack"], { args: EVENT }),
+  messageOf(["session"], { pid: v.string(), session: v.optional(SESSION) }),
+  messageOf(["answer"], { values: LIST }),
+  messageOf(["ack"], {}),
+]);
+
+/** @throws if it is not a message of a server: other clients can publish anything */
+export function decode(encoded: Encoded): Message {
+  const message = parse(encoded);
+  if (!v.is(MESSAGE, message)) throw new TypeError("a message is invalid");
+  return message as Message;
+}
+
+function parse([json, mark, ...binary]: Encoded): unknown {
   if (mark === undefined) return JSON.parse(json);
   return JSON.parse(json, (_key, value) => {
     if (typeof value !== "string" || !value.startsWith(mark)) return value;

@@ -5,6 +5,7 @@ import { hasCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
+import { warnOnce } from "../../platform/runtime/warning.ts";
 import { History, type HistoryOptions, type RestoredSession } from "./history.ts";
 import {
   decode,
@@ -102,8 +103,8 @@ export class ServerGroup {
 
   /** The ids of the other servers. */
   get #others(): string[] {
-    const ids = this.#presence?.members.map(({ value }) => String(value)) ?? [];
-    return ids.filter((id) => id !== this.#id);
+    const ids = this.#presence?.members.map(({ value }) => value) ?? [];
+    return ids.filter((id): id is string => typeof id === "string" && id !== this.#id);
   }
 
   /** Sends a request that has no answers. */
@@ -164,9 +165,15 @@ export class ServerGroup {
 
   async #join(): Promise<void> {
     const { signal } = this.#closing;
-    const onMessage = ({ from, content }: Envelope): void => {
-      // This server also receives its own messages, which only the history needs.
-      if (from !== this.#id || this.#history !== null) this.#onMessage(from, decode(content));
+    const onMessage = (envelope: Envelope): void => {
+      try {
+        const { from, content } = envelope;
+        if (typeof from !== "string") throw new TypeError("a message has no sender");
+        // This server also receives its own messages, which only the history needs.
+        if (from !== this.#id || this.#history !== null) this.#onMessage(from, decode(content));
+      } catch (error) {
+        warnOnce("A message from another Socket.IO server could not be handled.", messageOf(error));
+      }
     };
     const onGap = (): void => {
       this.#history?.clear();
@@ -180,7 +187,8 @@ export class ServerGroup {
       ...options,
       value: this.#id,
       onChange: ({ type, value: id }) => {
-        if (type === "left") for (const request of this.#pending.keys()) this.#onAnswer(String(id), request, [], true);
+        if (type !== "left" || typeof id !== "string") return;
+        for (const request of this.#pending.keys()) this.#onAnswer(id, request, [], true);
       },
     });
   }

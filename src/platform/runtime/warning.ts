@@ -1,11 +1,15 @@
 /** Warnings about failures of the program's own code, for which there is no caller or no complete error. */
 
+import { shorten } from "../errors.ts";
+
 const WARNINGS_MAX = 100;
+const TEXT_LENGTH_MAX = 2_000;
 const warnings = new Set<string>();
 
 /** Emits a process warning, each text once. @param detail shown below it, such as a stack trace */
-export function warnOnce(text: string, detail = ""): void {
+export function warnOnce(fullText: string, detail = ""): void {
+  const text = shorten(fullText, TEXT_LENGTH_MAX);
   if (warnings.has(text) || warnings.size >= WARNINGS_MAX) return;
   warnings.add(text);
-  globalThis.process?.emitWarning?.(text, { type: "ConclaveWarning", detail });
+  globalThis.process?.emitWarning?.(text, { type: "ConclaveWarning", detail: shorten(detail, TEXT_LENGTH_MAX) });
 }
