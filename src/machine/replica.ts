@@ -25,6 +25,7 @@ import { ClientSessions } from "./client-sessions.ts";
 import { advanceTime, type ClusterTime } from "./cluster-time.ts";
 import { type Deadline, Deadlines } from "./deadlines.ts";
 import { Holdings } from "./holdings.ts";
+import { limitFailures, type OnMachineFailure } from "./failure-reports.ts";
 import { Leases } from "./leases.ts";
 import {
   type ApplyContext,
@@ -64,9 +65,6 @@ export interface ReplicaTracer {
   readonly afterIndex: number;
 }
 
-/** Called when the machine throws an error while it applies an entry. */
-type OnMachineFailure = (index: number, error: string) => void;
-
 /** A timer whose command finds no room in the quota fires again after this time. */
 const POSTPONED_MS = 5_000;
 
@@ -94,7 +92,7 @@ export class Replica {
 
   constructor(machine: StateMachine, onFailure: OnMachineFailure = () => {}) {
     this.#machine = machine;
-    this.#onFailure = onFailure;
+    this.#onFailure = limitFailures(onFailure, () => this.time.elapsedMs);
   }
 
   get appliedIndex(): number {

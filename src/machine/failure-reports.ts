@@ -1,0 +1,22 @@
+/** Limits the reports of a machine's errors: a client that has found a bug can cause any number, with texts of its own. */
+
+import { shorten } from "../platform/errors.ts";
+
+/** Called when the machine throws an error while it applies an entry. */
+export type OnMachineFailure = (index: number, error: string) => void;
+
+const PERIOD_MS = 10_000;
+const REPORTS_PER_PERIOD_MAX = 10;
+const ERROR_LENGTH_MAX = 1_000;
+
+/** Returns a function that passes on the first failures of each period, with shortened texts. */
+export function limitFailures(onFailure: OnMachineFailure, getElapsedMs: () => number): OnMachineFailure {
+  let period = 0;
+  let count = 0;
+  return (index, error) => {
+    const now = Math.floor(getElapsedMs() / PERIOD_MS);
+    count = now === period ? count + 1 : 1;
+    period = now;
+    if (count <= REPORTS_PER_PERIOD_MAX) onFailure(index, shorten(error, ERROR_LENGTH_MAX));
+  };
+}
