@@ -1,8 +1,9 @@
 /** Clients of typed machines: objects whose methods are the commands and queries of the machine. */
 
-import { type AnyMachine, type Machine, type MethodsOf, Rejection, validateArgs } from "../machine/typed/definition.ts";
+import { type AnyMachine, type Machine, type MethodsOf, Rejection } from "../machine/typed/definition.ts";
+import { hasForeignSchema, validateArgs } from "../machine/typed/validate-args.ts";
 import { decodeValue } from "../platform/codec/value-codec.ts";
-import { ConclaveError, invalidArgument, messageOf } from "../platform/errors.ts";
+import { ConclaveError, invalidArgument, isErrorCode, messageOf } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import {
@@ -74,8 +75,9 @@ export function machineClient(machine: AnyMachine, options: MachineClientOptions
     fetchInterface: async (readOptions) =>
       decodeResult(await client.query(interfaceQuery, readOptions)) as MachineInterface,
   });
-  const encode = (type: "command" | "query", method: string, given: unknown): Uint8Array => {
-    const args = validateArgs(machine, method, given);
+  const encode = (type: "command" | "query", method: string, args: unknown): Uint8Array => {
+    // Nodes validate, too, but do not send the messages of other libraries.
+    if (hasForeignSchema(machine, method)) validateArgs(machine, method, args);
     try {
       return encodeCall(machine, { type, name: method, args });
     } catch (cause) {
@@ -138,12 +140,13 @@ function rejectIfThrown<T>(run: () => Promise<T>): Promise<T> {
   }
 }
 
-/** @throws Rejection as the machine has thrown it; ConclaveError `MACHINE_INACTIVE` */
+/** @throws Rejection as the machine has thrown it; ConclaveError `INVALID_ARGUMENT`, `ANSWER_TOO_LARGE`, `MACHINE_INACTIVE` */
 function decodeResult(bytes: Uint8Array): unknown {
   const result = decodeCallResult(bytes);
   if (result.type === "done") return result.value;
   const { type, code, message, details } = result;
   if (type === "rejected") throw new Rejection(code, details, message);
+  if (type === "error") throw new ConclaveError(isErrorCode(code) ? code : "BAD_MESSAGE", message);
   throw new ConclaveError("MACHINE_INACTIVE", message, { details: { machine: code } });
 }
 

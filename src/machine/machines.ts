@@ -251,8 +251,9 @@ export class Machines implements StateMachine {
     const onChange: ChangeListener = (topic) => this.#listener(topic === null ? null : name + COLON + topic);
     const definition = this.#definitions.get(name);
     if (definition !== undefined) {
-      const checkDeterminism = this.#options.checkDeterminism && this.#options.trusted?.includes(definition) !== true;
-      return new TypedMachine(definition, version, { checkDeterminism }, onChange);
+      const isTrusted = this.#options.trusted?.includes(definition) === true;
+      const checkDeterminism = this.#options.checkDeterminism && !isTrusted;
+      return new TypedMachine(definition, version, { checkDeterminism, isTrusted }, onChange);
     }
     const builtIn = this.#builtIn.get(name)?.create();
     builtIn?.onChange?.(onChange);

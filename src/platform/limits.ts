@@ -66,6 +66,11 @@ export const CLIENT_BATCH_BYTES_MAX = 512 * KiB;
 export const CLIENT_WINDOW_BYTES_MAX = 4 * MiB;
 /** The most unanswered messages with queries of a client. */
 export const CLIENT_READS_MAX = 256;
+/**
+ * The largest encoded result of a machine or an actor. It fits into a message of the default size. It is not a setting,
+ * because all replicas must reject the same commands.
+ */
+export const ANSWER_BYTES_MAX = 8_000_000;
 /** The most leases of a cluster. A client has one for each time to live that it uses. */
 export const LEASES_MAX = 100_000;
 /** At least the bytes that a batch adds to a single command in it. */

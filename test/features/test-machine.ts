@@ -106,6 +106,12 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     return [...this.#machines.snapshot()].reduce((sum, piece) => sum + piece.byteLength, 0);
   }
 
+  /** The whole state with its timers and attachments, to compare it with an earlier one. */
+  get content(): string {
+    const pieces = [...this.#machines.snapshot()].map((piece) => Buffer.from(piece).toString("hex"));
+    return JSON.stringify([pieces, [...this.#timers.keys()], [...this.#attached.keys()]]);
+  }
+
   #context(lease: string | null = null): ApplyContext {
     const attachments: Attachments = {
       hasLease: () => lease !== null,
@@ -136,5 +142,5 @@ export class TestMachine<C extends Functions, Q extends Functions> {
 function resultIn(bytes: Uint8Array): unknown {
   const result: CallResult = decodeCallResult(bytes);
   if (result.type === "done") return result.value;
-  throw new Error(result.code);
+  throw new Error(result.code, { cause: result.message });
 }

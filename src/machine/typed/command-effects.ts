@@ -4,6 +4,7 @@
  */
 
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
+import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { checkTimer } from "../deadlines.ts";
 import type { ApplyContext, TimerOptions } from "../machine.ts";
@@ -45,6 +46,8 @@ export class CommandEffects implements CommandContext {
   readonly #definition: AnyMachine;
   readonly #quota: Quota;
   readonly #hasLease: boolean;
+  /** The room that is left for changes, timers and attachments. */
+  #bytesLeft = ANSWER_BYTES_MAX;
   #hasEnded = false;
 
   constructor(definition: AnyMachine, context: ApplyContext, serial: number, revision: number) {
@@ -79,7 +82,7 @@ export class CommandEffects implements CommandContext {
     const { changes, name } = this.#definition;
     if (changes === undefined) throw new TypeError(`"${name}" emits a change, but its definition has no "changes"`);
     if (typeof topic !== "string" || !topic.isWellFormed()) throw new TypeError("a topic must be a valid string");
-    this.emitted.push({ key: topic, bytes: encodeValue(change, WITH_DRAFTS) });
+    this.emitted.push({ key: topic, bytes: this.#encode(change) });
   }
 
   setTimer(id: string, delayMs: number, command: string, args?: unknown, options: TimerOptions = {}): void {
@@ -126,7 +129,14 @@ export class CommandEffects implements CommandContext {
   #encodeDeferredCall(command: string, args: unknown): Uint8Array {
     this.#checkRunning();
     if (!Object.hasOwn(this.#definition.commands, command)) throw new TypeError(`there is no command "${command}"`);
-    return encodeValue([command, args], WITH_DRAFTS);
+    return this.#encode([command, args]);
+  }
+
+  /** @throws TooManyBytes */
+  #encode(value: unknown): Uint8Array {
+    const bytes = encodeValue(value, { contentOf: WITH_DRAFTS.contentOf, bytesMax: this.#bytesLeft });
+    this.#bytesLeft -= bytes.byteLength;
+    return bytes;
   }
 
   #checkRunning(): void {

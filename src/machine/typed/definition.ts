@@ -143,9 +143,9 @@ export interface MachineOptions<State, Change, C, Q, A> {
   /** The changes that commands emit, see `changesOf`. */
   readonly changes?: Changes<Change>;
   /**
-   * Schemas for the arguments, by the name of the command or query. The client validates arguments before it sends
-   * them. Nodes do not, so a client with another definition can send invalid ones: a command that must not accept them
-   * has to check them itself.
+   * Schemas for the arguments, by the name of the command or query. The client validates the arguments, and sends them
+   * as they were passed. Nodes validate them again, and call the function with the output of the schema. So a schema must
+   * be synchronous and deterministic, and must keep the `key`. Calls by timers and leases are not validated.
    */
   readonly args?: A;
   /** The name of the argument that `access` refers to, such as `"room"`. */
@@ -403,7 +403,7 @@ type SchemaResult<Output> =
   | { readonly value: Output; readonly issues?: undefined }
   | { readonly issues: readonly SchemaIssue[] };
 
-interface SchemaIssue {
+export interface SchemaIssue {
   readonly message: string;
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
 }
@@ -504,29 +504,3 @@ type Method<Args, Options, Result> = [Args] extends [never]
 export type MethodsOf<F, A, Options> = {
   readonly [K in keyof OrEmpty<F>]: Method<CallerArgs<OrEmpty<F>[K], OrEmpty<A>, K>, Options, ResultOf<OrEmpty<F>[K]>>;
 };
-
-/**
- * Validates the arguments of a call with the schema in the machine's `args`, if there is one.
- *
- * @returns the output of the schema
- * @throws ConclaveError `INVALID_ARGUMENT`
- */
-export function validateArgs(
-  { name, args: schemas }: Pick<AnyMachine, "name" | "args">,
-  method: string,
-  args: unknown,
-): unknown {
-  const schema = schemas !== undefined && Object.hasOwn(schemas, method) ? schemas[method] : undefined;
-  if (schema === undefined) return args;
-  const result = schema["~standard"].validate(args);
-  const invalidArgs = (why: string): ConclaveError => invalidArgument(`${name}.${method}: ${why}`);
-  // Waiting for the result would let a later command overtake this one.
-  if (result instanceof Promise) throw invalidArgs('schemas in "args" must be synchronous');
-  if (result.issues === undefined) return result.value;
-  throw invalidArgs(result.issues.map(issueText).join("; "));
-}
-
-function issueText({ message, path = [] }: SchemaIssue): string {
-  const location = path.map((step) => String(typeof step === "object" ? step.key : step)).join(".");
-  return location === "" ? message : `${location}: ${message}`;
-}

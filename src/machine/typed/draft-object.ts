@@ -68,7 +68,8 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
     this.transaction.checkRead();
     const latest = this.#copy ?? this.#base;
     const value = latest[key];
-    if (!isObject(value) || !Object.hasOwn(latest, key)) return value;
+    if (!isObject(value)) return value;
+    if (!Object.hasOwn(latest, key)) return key === "__proto__" ? undefined : value;
     return this.#touched?.get(key) ?? this.#touch(key, this.transaction.open(value, this.depth + 1));
   }
 

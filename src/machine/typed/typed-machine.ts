@@ -4,7 +4,10 @@
  */
 
 import type { Metric } from "../../platform/codec/prometheus.ts";
-import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { TooManyBytes } from "../../platform/codec/value-codec.ts";
+import { ConclaveError, type ErrorCode, hasCode, messageOf, shorten } from "../../platform/errors.ts";
+import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
+import { keepBuiltIns, noteArguments } from "../../platform/runtime/built-ins.ts";
 import { UNRESTRICTED } from "../../platform/security/rights.ts";
 import {
   decodeCall,
@@ -33,10 +36,13 @@ import {
   type TypedMachineState,
   TypedMachineStateReader,
 } from "./typed-machine-snapshot.ts";
+import { keyOf, validateArgs } from "./validate-args.ts";
 
 export interface TypedMachineOptions {
   /** If true, clocks, random numbers and I/O throw while a command runs. For development. */
   readonly checkDeterminism: boolean;
+  /** If true, the functions are known not to write to built-in objects, so that is not checked. */
+  readonly isTrusted?: boolean;
 }
 
 /** Reads the pieces of a snapshot one by one. Both methods throw if the snapshot is invalid. */
@@ -92,7 +98,7 @@ export class TypedMachine implements StateMachine {
     if (this.#state.definition.timerCommands?.includes(call.name)) {
       return rejected("BAD_CALL", `Only timers and leases can call "${call.name}".`);
     }
-    return catchRejection(() => this.#run(call.name, call.args, context));
+    return this.#answer(call, (args) => this.#run(call.name, args, context));
   }
 
   query(bytes: Uint8Array, _time?: QueryTime, sender: Sender = UNRESTRICTED): Uint8Array {
@@ -105,12 +111,15 @@ export class TypedMachine implements StateMachine {
     const { name, version, queries = {} } = definition;
     const query = Object.hasOwn(queries, call.name) ? queries[call.name] : undefined;
     if (query === undefined) {
-      return rejected("NO_SUCH_QUERY", `Version ${version} of "${name}" has no query "${call.name}".`);
+      return rejected(
+        "NO_SUCH_QUERY",
+        `Version ${version} of "${name}" has no query "${shorten(call.name, NAME_SHOWN_MAX)}".`,
+      );
     }
     const context = { caller: sender.caller, revision: changes.lastRevision };
-    return catchRejection(() =>
+    return this.#answer(call, (args) =>
       userState.read((state) =>
-        encodeRejection(() => encodeResult(query(state as never, call.args as never, context as never))),
+        encodeRejection(() => encodeResult(this.#guard(() => query(state as never, args as never, context as never)))),
       ),
     );
   }
@@ -133,6 +142,7 @@ export class TypedMachine implements StateMachine {
   }
 
   fire(_id: string, data: Uint8Array, context: ApplyContext): void {
+    if (this.#options.isTrusted !== true) noteArguments(data);
     const { command, args } = decodeDeferredCall(data);
     catchRejection(() => this.#run(command, args, context));
   }
@@ -206,10 +216,11 @@ export class TypedMachine implements StateMachine {
   }
 
   #decode(bytes: Uint8Array, { account }: Sender): MachineCall | { readonly type: "invalid"; readonly reason: string } {
+    if (this.#options.isTrusted !== true) noteArguments(bytes);
     try {
       return decodeCall(bytes, this.#state.definition, account !== null);
     } catch (error) {
-      return { type: "invalid", reason: `The call is invalid: ${messageOf(error)}.` };
+      return { type: "invalid", reason: `The call is invalid: ${shorten(messageOf(error), 2 * NAME_SHOWN_MAX)}.` };
     }
   }
 
@@ -218,16 +229,35 @@ export class TypedMachine implements StateMachine {
     return { version, names: [...Object.keys(commands), ...Object.keys(queries)] };
   }
 
+  /** Validates the arguments of a client's call, and returns the encoded result of `run`, or why there is none. */
+  #answer(call: { readonly name: string; readonly args: unknown }, run: (args: unknown) => Uint8Array): Uint8Array {
+    const { definition } = this.#state;
+    let { args } = call;
+    try {
+      if (definition.args?.[call.name]) args = this.#runUserCode(() => validateArgs(definition, call.name, args, true));
+    } catch (error) {
+      if (hasCode(error, "INVALID_ARGUMENT")) return failed(error.code, error.message);
+      throw error;
+    }
+    try {
+      return catchRejection(() => run(args));
+    } catch (error) {
+      if (!(error instanceof TooManyBytes)) throw error;
+      const what = `The result of ${definition.name}.${call.name}, or its changes and timers,`;
+      return failed("ANSWER_TOO_LARGE", `${what} would exceed ${ANSWER_BYTES_MAX} bytes. Nothing was changed.`);
+    }
+  }
+
   /** Runs a command and returns its encoded result. If it throws, nothing has changed. */
   #run(name: string, args: unknown, context: ApplyContext): Uint8Array {
     const { definition, userState, changes } = this.#state;
     const command = Object.hasOwn(definition.commands, name) ? definition.commands[name] : undefined;
     if (command === undefined) {
-      const message = `Version ${definition.version} of "${definition.name}" has no command "${name}".`;
+      const message = `Version ${definition.version} of "${definition.name}" has no command "${shorten(name, NAME_SHOWN_MAX)}".`;
       return rejected("NO_SUCH_COMMAND", message);
     }
     const effects = new CommandEffects(definition, context, this.#state.serial, changes.lastRevision);
-    const key = keyOf(definition, args);
+    const key = keyOf(definition, args) ?? "";
     const bytesBefore = this.#bytesOf(key);
     const admit = (growth: number): void =>
       context.quota.admit(growth, userState.bytes, {
@@ -285,7 +315,11 @@ export class TypedMachine implements StateMachine {
 
   /** Runs a function of the user. */
   #runUserCode<T>(run: () => T): T {
-    return this.#options.checkDeterminism ? runDeterministic(run) : run();
+    return this.#options.checkDeterminism ? runDeterministic(() => this.#guard(run)) : this.#guard(run);
+  }
+
+  #guard<T>(run: () => T): T {
+    return this.#options.isTrusted === true ? run() : keepBuiltIns(run);
   }
 
   #changesPage({ topic, fromRevision, limit }: MachineCall & { readonly type: "changes" }): TypedChangesPage {
@@ -295,20 +329,20 @@ export class TypedMachine implements StateMachine {
   }
 }
 
-/** Returns the `key` argument of a command; "" if it has none. */
-function keyOf({ key: field }: AnyMachine, args: unknown): string {
-  const key: unknown = field === undefined ? null : Reflect.get(Object(args), field);
-  return typeof key === "string" ? key : "";
-}
+const NAME_SHOWN_MAX = 100;
+const AS_ANSWER = { ...WITH_DRAFTS, bytesMax: ANSWER_BYTES_MAX };
 
-/** @throws TypeError if the value is a promise */
+/** @throws TypeError if the value is a promise; TooManyBytes */
 function encodeResult(value: unknown): Uint8Array {
   checkSynchronous(value, "a command or query");
-  return encodeCallResult({ type: "done", value }, WITH_DRAFTS);
+  return encodeCallResult({ type: "done", value }, AS_ANSWER);
 }
 
 const rejected = (code: string, message: string): Uint8Array =>
   encodeCallResult({ type: "rejected", code, message, details: undefined });
+
+const failed = (code: ErrorCode, message: string): Uint8Array =>
+  encodeCallResult({ type: "error", code, message, details: undefined });
 
 /** Carries a rejection out of the function that changes the state, so that the changes are dropped. */
 class EncodedRejection extends Error {
@@ -329,7 +363,7 @@ function encodeRejection<T>(run: () => T): T {
   } catch (error) {
     if (!(error instanceof Rejection)) throw error;
     const { code, message, details } = error;
-    throw new EncodedRejection(encodeCallResult({ type: "rejected", code, message, details }, WITH_DRAFTS));
+    throw new EncodedRejection(encodeCallResult({ type: "rejected", code, message, details }, AS_ANSWER));
   }
 }
 

@@ -83,7 +83,12 @@ export interface WriteOptions {
   readonly onDetached?: (collection: Collection) => void;
   /** Returns what is written for an object, such as the content of a draft. */
   readonly contentOf?: (value: object) => object;
+  /** Writing stops with `TooManyBytes` after the first part with which the writer exceeds this length. */
+  readonly bytesMax?: number;
 }
+
+/** See `WriteOptions.bytesMax`. */
+export class TooManyBytes extends RangeError {}
 
 const AS_IT_IS: WriteOptions = {};
 
@@ -155,6 +160,8 @@ function write(writer: ByteWriter, value: unknown, at: ValuePosition | null, opt
     default:
       checkPrimitive(value, at);
   }
+  const { bytesMax } = options;
+  if (bytesMax !== undefined && writer.length > bytesMax) throw new TooManyBytes("the encoded value is too large");
 }
 
 function writeNumber(writer: ByteWriter, value: number): void {

@@ -116,10 +116,10 @@ function withKey(args: unknown, field: string | undefined, key: string): unknown
   return args;
 }
 
-/** Why a call was rejected: by the machine, or because the cluster does not use the machine. */
+/** Why a call was rejected: by the machine's code, by a check of the node, or because the cluster does not use the machine. */
 export interface CallRejection {
-  readonly type: "rejected" | "inactive";
-  /** For `rejected`, the code that the machine has chosen. For `inactive`, the name of the machine. */
+  readonly type: "rejected" | "error" | "inactive";
+  /** For `rejected`, the code that the machine has chosen. For `error`, an `ErrorCode`. For `inactive`, its name. */
   readonly code: string;
   readonly message: string;
   readonly details: unknown;
@@ -127,7 +127,7 @@ export interface CallRejection {
 
 export type CallResult = { readonly type: "done"; readonly value: unknown } | CallRejection;
 
-const Status = { done: 0, rejected: 1, inactive: 2 } as const;
+const Status = { done: 0, rejected: 1, inactive: 2, error: 3 } as const;
 
 /** @throws TypeError if the value or the details can't be encoded */
 export function encodeCallResult(result: CallResult, options?: WriteOptions): Uint8Array {
@@ -151,8 +151,8 @@ export function decodeCallResult(bytes: Uint8Array): CallResult {
 function readCallResult(reader: ByteReader): CallResult {
   const status = reader.u8();
   if (status === Status.done) return { type: "done", value: readValue(reader) };
-  const type = status === Status.rejected ? "rejected" : "inactive";
-  if (status > Status.inactive) throw new RangeError(`unknown status of a result: ${status}`);
+  const type = status === Status.rejected ? "rejected" : status === Status.error ? "error" : "inactive";
+  if (status > Status.error) throw new RangeError(`unknown status of a result: ${status}`);
   const code = reader.text();
   const message = reader.text();
   return { type, code, message, details: readValue(reader) };

@@ -80,7 +80,7 @@ test("drafts have the types, constructors and keys of the values in the state", 
   assert.is(Object.prototype.toString.call(root.accounts), "[object Map]");
   assert.is(root.accounts.constructor, Map);
   assert.is(Object.getPrototypeOf(root.settings), Object.prototype);
-  assert.is(Reflect.get(root.settings, "__proto__"), Reflect.get({}, "__proto__"));
+  assert.is(Reflect.get(root.settings, "__proto__"), undefined);
   assert.equal([...Reflect.ownKeys(root.accounts), ...Reflect.ownKeys(a?.tags ?? {})], []);
   assert.is(root.settings, root.settings);
   assert.is(root.list[1], root.list[1]);

@@ -8,7 +8,8 @@ import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import type { ApplyContext, Timers } from "../../../src/machine/index.ts";
 import { Machines } from "../../../src/machine/machines.ts";
 import { UNLIMITED } from "../../../src/machine/quota.ts";
-import { type AnyMachine, changesOf, machine, Rejection, validateArgs } from "../../../src/machine/typed/definition.ts";
+import { type AnyMachine, changesOf, machine, Rejection } from "../../../src/machine/typed/definition.ts";
+import { validateArgs } from "../../../src/machine/typed/validate-args.ts";
 import { decodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import {

@@ -1,0 +1,67 @@
+/** Validates the arguments of calls with the schemas in `args`. */
+
+import { type ConclaveError, invalidArgument, shorten } from "../../platform/errors.ts";
+import type { AnyMachine, SchemaIssue, StandardSchema } from "./definition.ts";
+
+/** The vendor of the features' own schemas. Their messages are the same in all processes. */
+export const OWN_VENDOR = "conclave";
+
+const ISSUES_SHOWN_MAX = 5;
+const TEXT_LENGTH_MAX = 200;
+
+/** The parts of a machine, or of a type of actors, that validation needs. */
+type Callee = Pick<AnyMachine, "name" | "args" | "key">;
+
+/** Returns true if the method has a schema of another library, and not one of `OWN_VENDOR`. */
+export function hasForeignSchema(callee: Callee, method: string): boolean {
+  const schema = schemaOf(callee, method);
+  return schema !== undefined && schema["~standard"].vendor !== OWN_VENDOR;
+}
+
+/**
+ * Validates the arguments of a call with the schema in `args`, if there is one. The text of the error is short.
+ *
+ * @param isReplicated leaves out the messages of other libraries: they may depend on the locale, the time zone or the runtime
+ * @returns the output of the schema
+ * @throws ConclaveError `INVALID_ARGUMENT`; any error of the schema
+ */
+export function validateArgs(callee: Callee, method: string, args: unknown, isReplicated = false): unknown {
+  const schema = schemaOf(callee, method);
+  if (schema === undefined) return args;
+  const key = keyOf(callee, args);
+  const result = schema["~standard"].validate(args);
+  if (result instanceof Promise) {
+    result.catch(() => {}); // An unhandled rejection would end the process.
+    // Waiting for the result would let a later command overtake this one.
+    throw invalid(callee, method, 'schemas in "args" must be synchronous');
+  }
+  if (result.issues !== undefined) {
+    const hidesMessages = isReplicated && hasForeignSchema(callee, method);
+    const why = result.issues.slice(0, ISSUES_SHOWN_MAX).map(issueText).join("; ");
+    throw invalid(callee, method, hidesMessages ? "the arguments do not match the schema of the cluster" : why);
+  }
+  // The rights of the caller were checked for the key that it has sent.
+  if (keyOf(callee, result.value) === key) return result.value;
+  throw invalid(callee, method, `the schema must not change or remove the key "${callee.key}"`);
+}
+
+const schemaOf = ({ args }: Callee, method: string): StandardSchema | undefined =>
+  args !== undefined && Object.hasOwn(args, method) ? args[method] : undefined;
+
+/** Returns the argument that `MachineOptions.key` names; null if it is missing or not a string. */
+export function keyOf({ key }: Callee, args: unknown): string | null {
+  const value: unknown = key === undefined ? null : (args as Readonly<Record<string, unknown>> | null)?.[key];
+  return typeof value === "string" ? value : null;
+}
+
+const invalid = ({ name }: Callee, method: string, why: string): ConclaveError =>
+  invalidArgument(`${name}.${method}: ${why}`);
+
+function issueText({ message, path = [] }: SchemaIssue): string {
+  const location = path.map((step) => stepText(typeof step === "object" ? step.key : step)).join(".");
+  const text = shorten(message, TEXT_LENGTH_MAX);
+  return location === "" ? text : `${shorten(location, TEXT_LENGTH_MAX)}: ${text}`;
+}
+
+/** The key of a Map may be any value. */
+const stepText = (key: unknown): string => (typeof key === "string" || typeof key === "number" ? `${key}` : "?");
