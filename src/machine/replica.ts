@@ -24,8 +24,8 @@ import { describeCall, type Target } from "../transport/protocol/target.ts";
 import { ClientSessions } from "./client-sessions.ts";
 import { advanceTime, type ClusterTime } from "./cluster-time.ts";
 import { type Deadline, Deadlines } from "./deadlines.ts";
-import { Holdings } from "./holdings.ts";
 import { limitFailures, type OnMachineFailure } from "./failure-reports.ts";
+import { Holdings } from "./holdings.ts";
 import { Leases } from "./leases.ts";
 import {
   type ApplyContext,

@@ -8,9 +8,11 @@
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
-import { decodeState, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, checkSize, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
+import { decodeState } from "../../platform/codec/value-codec.ts";
+import { ConclaveError, checkSize, hasCode, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
+import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
+import { keepBuiltIns, noteArguments, restoreBuiltIns } from "../../platform/runtime/built-ins.ts";
 import type { ClientEnvironment, Timer } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
@@ -209,7 +211,7 @@ export class AwakeActor {
     if (actor === null) this.#state = definition.state();
     else if (actor.version === version) this.#state = decodeState(actor.state) as object;
     else if (actor.version < version && upgrade !== undefined) {
-      this.#state = upgrade(decodeState(actor.state) as never, actor.version);
+      this.#state = keepBuiltIns(() => upgrade(decodeState(actor.state) as never, actor.version));
     } else {
       const versions = `has saved its state with version ${actor.version}, and this process has version ${version}`;
       throw new ConclaveError("MACHINE_MISSING", `"${name}" ${versions} without a matching \`upgrade\`.`);
@@ -290,7 +292,7 @@ export class AwakeActor {
       ended = { call: sent, answer, broadcasts: effects.broadcasts, resolve };
     } catch (error) {
       if (this.#isLost) return resolve(MOVED);
-      this.#lastError = `${call.method}: ${messageOf(error)}`.slice(0, ERROR_LENGTH_MAX).toWellFormed();
+      this.#lastError = shorten(`${call.method}: ${messageOf(error)}`, ERROR_LENGTH_MAX);
       this.#state = decodeState(this.#bytes) as object;
       if (timer !== null) this.#repeatLater(timer);
       ended = { call: sent, answer: failed(error, `${this.#options.name}.${call.method}`), broadcasts: [], resolve };
@@ -338,11 +340,12 @@ export class AwakeActor {
     const { name, method, traceparent } = call;
     const args = checkCall(definition, call, isScheduled);
     const body = definition.methods[method] as (context: unknown, ...args: readonly unknown[]) => unknown;
-    const run = async (): Promise<unknown> => body(context, ...args);
+    noteArguments(call.args);
+    const run = async (): Promise<unknown> => keepBuiltIns(() => body(context, ...args));
     const trace: TraceContexts["conclave.actor"] = { phase: "run", name, method, traceparent };
     try {
-      const value = await tracing.actor.trace(trace, () => trace.around?.(run) ?? run());
-      return { result: encodeValue(value), state: context.state, effects: context.effects };
+      const value = await tracing.actor.trace(trace, () => trace.around?.(run) ?? run()).finally(restoreBuiltIns);
+      return { result: encode("result", value, ANSWER_BYTES_MAX), state: context.state, effects: context.effects };
     } finally {
       context.end();
     }
@@ -358,7 +361,7 @@ export class AwakeActor {
       const context = this.#contextOf(call, from, decodeState(saved) as object, null);
       const { result, state, effects } = await this.#callMethod(call, context);
       if (this.#isLost) return MOVED;
-      if (!isSame(encodeValue(state), saved)) {
+      if (!isSame(this.#encodeState(state), saved)) {
         const why = "it interleaves, so it can't change the state. Call another method for that";
         throw invalidArgument(`${this.#options.name}.${call.method}: ${why}.`);
       }

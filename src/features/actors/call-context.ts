@@ -1,9 +1,11 @@
 /** The first argument of a method. Collects its effects, which happen only if the method returns. */
 
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
-import { encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
+import { encodeValue, TooManyBytes } from "../../platform/codec/value-codec.ts";
+import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
 import { checkOptions } from "../../platform/options.ts";
+import { TIME_MS_MAX, TIMERS_MAX } from "./arguments.ts";
 import type { Actor, ActorClient, ActorContext } from "./definition.ts";
 import type { ActorTimer } from "./state.ts";
 
@@ -29,13 +31,10 @@ export interface CallEffects {
   readonly broadcasts: readonly Uint8Array[];
 }
 
-/** The most scheduled calls of one actor. */
-const TIMERS_MAX = 100;
 /** The largest encoded arguments of a scheduled call. */
 const ARGS_BYTES_MAX = 32 * 1024;
 /** The largest encoded message to subscribers. */
 const MESSAGE_BYTES_MAX = 1_000_000;
-const TIME_MS_MAX = 8_640_000_000_000_000;
 
 /** Its methods are properties, so that programs can take them out of the object. */
 export class CallContext implements ActorContext<object> {
@@ -45,6 +44,8 @@ export class CallContext implements ActorContext<object> {
   state: object;
   readonly #options: CallContextOptions;
   readonly #broadcasts: Uint8Array[] = [];
+  /** The room that is left for the messages of this call. */
+  #bytesLeft = ANSWER_BYTES_MAX;
   #timers: readonly ActorTimer[];
   #hasTimers = false;
   #isDestroyed = false;
@@ -76,7 +77,9 @@ export class CallContext implements ActorContext<object> {
 
   readonly broadcast = (message: unknown): void => {
     this.#checkRunning();
-    this.#broadcasts.push(encode("message", message, MESSAGE_BYTES_MAX));
+    const bytes = encode("message", message, Math.min(MESSAGE_BYTES_MAX, this.#bytesLeft));
+    this.#bytesLeft -= bytes.byteLength;
+    this.#broadcasts.push(bytes);
   };
 
   readonly schedule = (at: { valueOf(): number }, method: string, ...args: readonly unknown[]): string => {
@@ -129,7 +132,10 @@ export class CallContext implements ActorContext<object> {
 
 /** @throws ConclaveError `TOO_LARGE` */
 export function encode(what: string, value: unknown, bytesMax: number): Uint8Array {
-  const bytes = encodeValue(value);
-  checkSize(what, bytes.byteLength, bytesMax);
-  return bytes;
+  try {
+    return encodeValue(value, { bytesMax });
+  } catch (error) {
+    if (!(error instanceof TooManyBytes)) throw error;
+    throw new ConclaveError("TOO_LARGE", `The ${what} exceeds the limit of ${bytesMax} bytes.`);
+  }
 }

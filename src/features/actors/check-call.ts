@@ -1,6 +1,6 @@
 /** Checks a call against the definition of its actor, before the method runs. */
 
-import { validateArgs } from "../../machine/typed/definition.ts";
+import { validateArgs } from "../../machine/typed/validate-args.ts";
 import { decodeFromUser, decodeUntrusted } from "../../platform/codec/value-codec.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import type { AnyActor } from "./definition.ts";

@@ -10,13 +10,13 @@ import { type CommandContext, changesOf, machine, Rejection } from "../../machin
 import type { Metric } from "../../platform/codec/prometheus.ts";
 import type { Access } from "../../platform/security/rights.ts";
 import { ACTORS, HOSTING } from "../../transport/protocol/topics.ts";
-import { checkInteger, checkNames, full, invalid } from "../shared/checks.ts";
+import { full } from "../shared/checks.ts";
+import { ACTOR_ARGS, TYPES_MAX } from "./arguments.ts";
 import {
   type CallAttempt,
   type CallStatus,
   forgetOldCalls,
   GENERATION_MS,
-  isCallAttempt,
   newGeneration,
   saveCall,
   setIn,
@@ -67,9 +67,7 @@ interface CallRequest extends Pick<SaveRequest, "name"> {
 }
 
 const HOSTS_MAX = 1_000;
-const TYPES_MAX = 100;
 const PAGE_MAX = 1_000;
-const VERSION_MAX = 2 ** 31;
 
 /** A client that may use any actor of a type, named `room/`, may know which processes run the type. */
 const placementAccess = (name: string): Access =>
@@ -110,10 +108,10 @@ export const actors = machine({
   timerCommands: ["callDue", "forgetCalls", "leave"],
   changes: changesOf<SlotChange | DueCall>({ countMax: 65_536 }),
   sharesLeaves: true,
+  args: ACTOR_ARGS,
   commands: {
     /** Adds a host until the lease of the call ends, or changes its types. It gets its share of the slots. */
     join(state, { host, types, zone }: HostRequest, context): void {
-      checkHost(host, { types, zone });
       context.useReserve();
       if (!state.hosts.has(host) && state.hosts.size >= HOSTS_MAX) throw full("hosts of actors", { hosts: HOSTS_MAX });
       for (const { name } of types) {
@@ -174,7 +172,6 @@ export const actors = machine({
         throw new Rejection("LOST", undefined, `"${name}" has revision ${last.revision}, not ${revision}.`);
       }
       for (const [call, result] of results) {
-        checkCall(call);
         const { type: status } = statusOf(state, name, call);
         if (status !== "new") throw new Rejection("REPEATED", undefined, `A call of "${name}" is ${status}.`);
         saveCall(state, name, call, result);
@@ -197,7 +194,6 @@ export const actors = machine({
      * be saved.
      */
     closeCall(state, { name, call }: CallRequest, context): CallStatus {
-      checkCall(call);
       context.useReserve();
       makeRoomForCalls(state, context);
       const status = statusOf(state, name, call);
@@ -235,8 +231,13 @@ export const actors = machine({
       state,
       { name, slot, skip }: Pick<SaveRequest, "name"> & { readonly slot: number; readonly skip: number },
     ): { readonly ids: readonly string[]; readonly more: boolean } {
-      const ids = [...(state.types.get(splitName(name)[0])?.slots.get(slot)?.actors.keys() ?? [])];
-      return { ids: ids.slice(skip, skip + PAGE_MAX), more: ids.length > skip + PAGE_MAX };
+      const ids: string[] = [];
+      let position = 0;
+      for (const id of state.types.get(splitName(name)[0])?.slots.get(slot)?.actors.keys() ?? []) {
+        if (ids.length === PAGE_MAX) return { ids, more: true };
+        if (position++ >= skip) ids.push(id);
+      }
+      return { ids, more: false };
     },
 
     /** Returns the hosts. */
@@ -260,21 +261,6 @@ export const actors = machine({
     },
   ],
 });
-
-function checkCall(call: CallAttempt): void {
-  if (!isCallAttempt(call)) throw invalid("The lane, number or attempt of a call is invalid.");
-}
-
-function checkHost(host: unknown, { types, zone }: Host): void {
-  checkNames(host);
-  if (zone !== null) checkNames(zone);
-  if (types.length > TYPES_MAX) throw invalid(`A process can run at most ${TYPES_MAX} types of actors.`);
-  for (const { name, version, prefer } of types) {
-    checkNames(name, ...(prefer === null ? [] : [prefer]));
-    if (name.includes("/")) throw invalid('The type of an actor must not contain "/".');
-    checkInteger("version", version, 1, VERSION_MAX);
-  }
-}
 
 const forgetCallsLater = (context: CommandContext<never>): void =>
   context.setTimer("forget calls", GENERATION_MS / 2, "forgetCalls");

@@ -5,8 +5,10 @@ import type { Topics } from "../../client/topics.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
+import { BYTES, COUNT } from "../shared/arguments.ts";
 import type { CallAttempt } from "./saved-calls.ts";
 
 export type Messenger = Pick<Topics, "send" | "listen">;
@@ -92,7 +94,7 @@ export function failed(error: unknown, where = ""): ActorAnswer {
 /** Returns a value that can be sent, or null. */
 function plainOrNull(value: unknown): unknown {
   try {
-    return decodeValue(encodeValue(value));
+    return decodeValue(encodeValue(value, { bytesMax: ANSWER_BYTES_MAX }));
   } catch {
     return null;
   }
@@ -136,15 +138,12 @@ export const GAP = null;
 /** The most actors in a status. */
 export const BUSIEST_MAX = 100;
 
-const bytes = v.instance(Uint8Array);
-const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
-
 /** Hosts are other processes, so their answers are checked like all input. */
 const answerSchema = v.object({
   call: v.string(),
-  attempt: count,
+  attempt: COUNT,
   answer: v.variant("type", [
-    v.object({ type: v.literal("done"), result: bytes, isSaved: v.boolean() }),
+    v.object({ type: v.literal("done"), result: BYTES, isSaved: v.boolean() }),
     v.object({ type: v.literal("moved") }),
     v.object({
       type: v.literal("failed"),
@@ -160,10 +159,10 @@ const answerSchema = v.object({
 });
 
 const text = v.nullable(v.string());
-const actorStatusSchema = v.object({ name: v.string(), running: text, waiting: count, calls: count, lastError: text });
+const actorStatusSchema = v.object({ name: v.string(), running: text, waiting: COUNT, calls: COUNT, lastError: text });
 const statusSchema = v.object({
   host: v.string(),
-  awake: count,
+  awake: COUNT,
   busiest: v.pipe(v.array(actorStatusSchema), v.maxLength(BUSIEST_MAX)),
 });
 

@@ -9,6 +9,8 @@ import { ERROR_CODES, isErrorCode } from "../../platform/errors.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import { isTraceparent } from "../../transport/protocol/entry.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
+import { BYTES, COUNT, list, number, text } from "../shared/arguments.ts";
+import { CALLING_TIMER } from "./arguments.ts";
 import { type ActorAnswer, type ActorCall, type CallMessage, MOVED } from "./messages.ts";
 import { GENERATION_MS } from "./saved-calls.ts";
 
@@ -23,22 +25,18 @@ const WINDOW_MS = GENERATION_MS / 2;
 const LANE_BYTES = 1_024;
 const ACTOR_BYTES = 2_048;
 
-const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
-const id = v.pipe(v.string(), v.maxLength(64));
-const text = v.pipe(v.string(), v.maxLength(512));
-
 const callSchema = v.object({
-  lane: id,
-  number: count,
-  attempt: count,
-  sinceMs: count,
-  timer: v.nullable(v.object({ name: text, id, failures: count })),
-  version: count,
-  method: text,
-  args: v.instance(Uint8Array),
-  token: count,
-  timeoutMs: v.pipe(v.number(), v.maxValue(GENERATION_MS)),
-  chain: v.pipe(v.array(text), v.maxLength(CHAIN_MAX)),
+  lane: text(64),
+  number: COUNT,
+  attempt: COUNT,
+  sinceMs: COUNT,
+  timer: CALLING_TIMER,
+  version: COUNT,
+  method: text(512),
+  args: BYTES,
+  token: COUNT,
+  timeoutMs: number(Number.NEGATIVE_INFINITY, GENERATION_MS),
+  chain: list(text(512), CHAIN_MAX),
   traceparent: v.fallback(v.nullable(v.pipe(v.string(), v.check(isTraceparent))), null),
 });
 

@@ -44,19 +44,6 @@ export type CallStatus =
 
 /** The time after which a new generation begins. */
 export const GENERATION_MS = 120_000;
-/** The longest lane, and the longest id of a timer, in UTF-16 units. A lane may begin with an account. */
-const ID_LENGTH_MAX = 300;
-
-/** Checks a value from a client that may send anything. */
-export function isCallAttempt(value: unknown): value is CallAttempt {
-  const { lane, number, attempt, sinceMs, timer } = (value ?? {}) as Partial<Record<keyof CallAttempt, unknown>>;
-  const { name, id, failures } = (timer ?? {}) as Partial<Record<keyof CallingTimer, unknown>>;
-  const isTimer = typeof name === "string" && isId(id) && isCount(failures);
-  return isId(lane) && isCount(number) && isCount(attempt) && isCount(sinceMs) && (timer === null || isTimer);
-}
-
-const isId = (id: unknown): boolean => typeof id === "string" && id.length <= ID_LENGTH_MAX;
-const isCount = (count: unknown): boolean => Number.isSafeInteger(count) && Number(count) >= 0;
 
 export const newGeneration = (sinceMs: number): Generation => ({ calls: new Map(), deleted: new Map(), sinceMs });
 

@@ -4,7 +4,8 @@
  */
 
 import { type CommandContext, changesOf, machine, Rejection } from "../../machine/typed/definition.ts";
-import { checkInteger, checkNames, invalid, joinNames, nameOf } from "../shared/checks.ts";
+import { args, COUNT, integer, NAME } from "../shared/arguments.ts";
+import { invalid, joinNames, nameOf } from "../shared/checks.ts";
 import { newRecentTokens, type RecentTokens, rememberToken } from "../shared/recent-results.ts";
 
 /** Notifies a client, on its own topic, that the barrier has opened. */
@@ -61,11 +62,14 @@ export const barriers = machine({
   partOf: ({ barriers }, name) => barriers.get(name),
   timerCommands: ["leave"],
   changes: changesOf<BarrierChange>({ countMax: 65_536 }),
+  args: {
+    enter: args({ name: NAME, owner: NAME, parties: integer(1, PARTIES_MAX) }),
+    withdraw: args({ name: NAME, owner: NAME, departures: COUNT }),
+    inspect: args({ name: NAME }),
+  },
   commands: {
     /** Arrives at the barrier. `token` is null while that is closed. */
     enter(state, { name, owner, parties }: Party & Pick<Barrier, "parties">, context) {
-      checkNames(name, owner);
-      checkInteger("parties", parties, 1, PARTIES_MAX);
       context.useReserve();
       const barrier = state.barriers.get(name) ?? newBarrier(state, name, parties);
       if (barrier.parties !== parties) {

@@ -35,8 +35,8 @@ export function prefixOf(name: string): string {
   } catch (error) {
     throw translateRejection(error);
   }
-  if (name.isWellFormed() && !name.includes(SEPARATOR)) return name + SEPARATOR;
-  throw invalidArgument("A name must not contain the character 0, or lone surrogates.");
+  if (name.isWellFormed()) return name + SEPARATOR;
+  throw invalidArgument("A name must not contain lone surrogates.");
 }
 
 /** Returns a key up to its last separator, such as the prefix of one of the rate limiters with a name. */

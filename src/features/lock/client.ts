@@ -69,7 +69,7 @@ export interface Lock {
 
 /** Options of `elect` and `runOnLeader`. */
 export interface ElectOptions {
-  /** A value for observers, such as the address of this process. */
+  /** A value for observers, such as the address of this process. At most 16 KiB, encoded. */
   readonly value?: unknown;
   /**
    * If this client fails, another leader is elected after this time. From 10 ms to 24 hours; default 5,000 ms,

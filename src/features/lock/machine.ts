@@ -5,9 +5,12 @@
  */
 
 import { type CommandContext, changesOf, machine } from "../../machine/typed/definition.ts";
+import { stateCopy } from "../../machine/typed/draft.ts";
+import { encodeValue } from "../../platform/codec/value-codec.ts";
 import type { AccessRule } from "../../platform/security/rights.ts";
-import { checkInteger, checkNames, checkTtl, full, invalid, joinNames, nameOf } from "../shared/checks.ts";
-import { type PageRequest, pageOf } from "../shared/named-page.ts";
+import { args, BOOLEAN, integer, matching, NAME, PREFIX, TTL } from "../shared/arguments.ts";
+import { full, invalid, joinNames, nameOf } from "../shared/checks.ts";
+import { PAGE, type PageRequest, pageOf } from "../shared/named-page.ts";
 
 export type LockChange =
   /** `updated`: the holder has changed its value. */
@@ -62,8 +65,13 @@ const PERMITS_MAX = 1_000_000;
 const WAITING_MAX = 10_000;
 /** Each request is written to the log, so thousands of clients must not repeat theirs at once. */
 const FULL_RETRY_MS = 2_000;
-/** The most holders of each lock in a list of locks. */
+/** The most holders of a lock in an answer. */
 const HOLDERS_SHOWN_MAX = 10;
+/** Observers can decode the values of `HOLDERS_SHOWN_MAX` holders, however many objects they consist of. */
+const VALUE_BYTES_MAX = 16 * 1024;
+
+const OWNER = { name: NAME, owner: NAME };
+const VALUE = matching<unknown>(isStorable, `plain data of at most ${VALUE_BYTES_MAX} bytes`);
 
 /** The rights to a name include its lock, its semaphore and its election. */
 const ofLock =
@@ -89,6 +97,15 @@ export const locks = machine({
   },
   partOf: ({ locks }, name) => locks.get(name),
   changes: changesOf<LockChange>({ countMax: 65_536 }),
+  args: {
+    acquire: args({ ...OWNER, permits: integer(1, PERMITS_MAX), value: VALUE, wait: BOOLEAN }),
+    acquireFor: args({ ...OWNER, ttlMs: TTL }),
+    extend: args({ ...OWNER, ttlMs: TTL }),
+    release: args(OWNER),
+    update: args({ ...OWNER, value: VALUE }),
+    inspect: args({ name: NAME }),
+    list: args({ name: PREFIX, ...PAGE }),
+  },
   commands: {
     /**
      * Grants the lock, or adds the owner to the queue: then `token` is null. An owner that asks again keeps its
@@ -136,25 +153,40 @@ export const locks = machine({
     },
   },
   queries: {
-    /** The holders and the length of the queue. Changes after `revision` follow this state. */
+    /** The first holders and the length of the queue. Changes after `revision` follow this state. */
     inspect(state, { name }: Pick<LockOwner, "name">, { revision }) {
       const lock = state.locks.get(name);
-      return { holders: [...(lock?.holders.values() ?? [])], waiting: lock?.waiting.size ?? 0, revision };
+      return { holders: firstHolders(lock), waiting: lock?.waiting.size ?? 0, revision };
     },
 
     /** The locks whose names start with `name`, with their first holders. */
     list: (state, { name: prefix, ...request }: Pick<LockOwner, "name"> & PageRequest) =>
-      pageOf(state.locks, prefix, request, (name, { permits, holders, waiting }) => {
-        const first = [...holders.values()].slice(0, HOLDERS_SHOWN_MAX);
-        return { name, permits, held: holders.size, holders: first, waiting: waiting.size };
+      pageOf(state.locks, prefix, request, (name, lock) => {
+        const { permits, holders, waiting } = lock;
+        return { name, permits, held: holders.size, holders: firstHolders(lock), waiting: waiting.size };
       }),
   },
 });
 
+function isStorable(value: unknown): boolean {
+  if (value === null) return true;
+  try {
+    encodeValue(value, { bytesMax: VALUE_BYTES_MAX });
+    stateCopy([[[[[[value]]]]]]); // The state and the answers nest it this deep.
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+function firstHolders(lock: LockState | undefined): Holder[] {
+  const first: Holder[] = [];
+  for (const holder of lock?.holders.values() ?? []) if (first.push(holder) === HOLDERS_SHOWN_MAX) break;
+  return first;
+}
+
 /** Returns the token of the owner; null if it does not hold the lock. */
 function acquire(state: State, { name, owner, permits, value, wait }: LockRequest, context: Context): number | null {
-  checkNames(name, owner);
-  checkInteger("permits", permits, 1, PERMITS_MAX);
   context.useReserve();
   const lock = state.locks.get(name) ?? newLock(state, name, permits);
   if (lock.permits !== permits) {
@@ -203,6 +235,5 @@ function grant(lock: LockState, { name, owner }: LockOwner, value: unknown, cont
 
 /** The holder relies on this time, so no clock that is set may shorten it. */
 function releaseLater({ name, owner, ttlMs }: TimedLock, context: Context): void {
-  checkTtl(ttlMs);
   context.setTimer(joinNames(name, owner), ttlMs, "leave", { name, owner }, { monotonic: true });
 }

@@ -25,6 +25,7 @@ import {
   decodeItem,
   encodePlain,
   eventTopic,
+  isQueueEvent,
   type Job,
   type QueueClientOptions,
   type QueueEvent,
@@ -230,7 +231,7 @@ export class WorkQueue<T> implements Queue<T> {
   subscribe(onEvent: (event: QueueEvent) => void, options: SubscribeOptions = {}): Promise<Subscription> {
     return (
       rejectInvalid("queue.subscribe", options, SUBSCRIBE_OPTIONS) ??
-      this.#client.subscribe(eventTopic(this.#name), onEvent, options)
+      this.#client.subscribe(eventTopic(this.#name), (event) => isQueueEvent(event) && onEvent(event), options)
     );
   }
 

@@ -2,12 +2,13 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import * as v from "valibot";
 import { safeTtlMs } from "../../client/lease.ts";
 import type { Leases } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
-import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
+import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
@@ -15,7 +16,8 @@ import { tracing } from "../../platform/runtime/tracing.ts";
 import { ExpiringSignal } from "../shared/expiring-signal.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { traceUntilAborted } from "../shared/trace.ts";
-import { type queues, REASON_LENGTH_MAX } from "./machine.ts";
+import { REASON_LENGTH_MAX } from "./arguments.ts";
+import type { queues } from "./machine.ts";
 import type { OpenJobs } from "./open-jobs.ts";
 import type { AssignedJob, OfTaker, PendingSchedule } from "./state.ts";
 
@@ -70,6 +72,15 @@ export type QueueEvent = {
   /** Published by `job.progress`. */
   | { readonly type: "progress"; readonly progress: unknown }
 );
+
+const OF_ATTEMPT = { id: v.string(), attempt: v.number() };
+const EVENT = v.variant("type", [
+  v.object({ ...OF_ATTEMPT, type: v.picklist(["done", "progress"]) }),
+  v.object({ ...OF_ATTEMPT, type: v.literal("failed"), reason: v.string(), isDead: v.boolean() }),
+]);
+
+/** Other clients can publish anything on the topic of a queue's events. */
+export const isQueueEvent = (message: unknown): message is QueueEvent => v.is(EVENT, message);
 
 /** The topic of a queue's events. Keys with limited access need `topics:` with the name of the queue. */
 export const eventTopic = (queue: string): string => `${queue}:events`;
@@ -187,7 +198,7 @@ export class TakenJob<T> implements Job<T> {
 /** @throws ConclaveError `BAD_MESSAGE` if the item was not encoded by this package */
 export function decodeItem<T>(id: string, bytes: Uint8Array): T {
   try {
-    return decodeValue(bytes) as T;
+    return decodeUntrusted(bytes) as T;
   } catch (cause) {
     throw new ConclaveError("BAD_MESSAGE", `The item of job "${id}" is invalid: ${messageOf(cause)}`, { cause });
   }
@@ -206,7 +217,7 @@ export function readItem<T>(id: string, bytes: Uint8Array): readonly [item: T, p
 export function encodePlain(name: string, value: unknown): Uint8Array {
   try {
     const bytes = encodeValue(value);
-    decodeValue(bytes); // Fails if it has too many objects.
+    decodeUntrusted(bytes); // Fails if it has too many objects or numeric keys.
     return bytes;
   } catch (cause) {
     throw invalidArgument(`The ${name} can't be stored: ${messageOf(cause)}`, cause);

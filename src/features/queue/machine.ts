@@ -6,10 +6,11 @@
 
 import { changesOf, machine } from "../../machine/typed/definition.ts";
 import type { Metric } from "../../platform/codec/prometheus.ts";
-import { checkInteger, checkNames, checkNumber, checkTtl, full, invalid, joinNames, nameOf } from "../shared/checks.ts";
+import { full, joinNames, nameOf } from "../shared/checks.ts";
 import { type PageRequest, pageOf } from "../shared/named-page.ts";
 import { append, prepend } from "../shared/ordered-set.ts";
 import { rememberToken } from "../shared/recent-results.ts";
+import { QUEUE_ARGS } from "./arguments.ts";
 import { scheduleCommands } from "./schedules.ts";
 import {
   type AssignedJob,
@@ -30,7 +31,6 @@ import {
   type OfJob,
   type OfTakenJob,
   type OfTaker,
-  PRIORITY_MAX,
   type QueueChange,
   type QueueState,
   queueWithTaken,
@@ -54,17 +54,12 @@ interface PushRequest extends OfJob {
   readonly bytesMax: number;
 }
 
-/** The longest text that says why an attempt has failed, in UTF-16 units. */
-export const REASON_LENGTH_MAX = 1_000;
 export const RESULT_BYTES_MAX = 64 * 1024;
-const ITEMS_MAX = 10_000_000;
-const BYTES_MAX = 4 * 1024 * 1024 * 1024;
-const ATTEMPTS_MAX = 1_000_000;
-const DELAY_MS_MAX = 366 * 24 * 60 * 60 * 1_000;
 /** The most waiting takers of one queue. */
 const WAITING_MAX = 10_000;
-const PAGE_MAX = 1_000;
 const PAGE_BYTES_MAX = 1024 * 1024;
+/** The most positions that a page of dead letters passes. Those of deleted letters are empty. */
+const PAGE_POSITIONS_MAX = 10_000;
 
 type JobOutcome =
   | { readonly type: "open"; readonly revision: number }
@@ -119,15 +114,11 @@ export const queues = machine({
   },
   partOf: ({ queues }, name) => queues.get(name),
   sharesLeaves: true,
+  args: QUEUE_ARGS,
   commands: {
     /** Adds a job. False if a job with that id is in the queue, or was acknowledged recently. */
     push(state, { queue: name, id, item, delayMs, priority = 0, itemsMax, bytesMax }: PushRequest, context): boolean {
-      checkNames(name, id);
       checkItem(item);
-      checkDelay(delayMs);
-      checkInteger("priority", priority, 0, PRIORITY_MAX);
-      checkInteger("itemsMax", itemsMax, 1, ITEMS_MAX);
-      checkInteger("bytesMax", bytesMax, 1, BYTES_MAX);
       const present = state.queues.get(name);
       const isDone = state.done.tokens.has(joinNames(name, id));
       if (present?.jobs.has(id) || present?.dead.has(id) || isDone) return false;
@@ -152,9 +143,6 @@ export const queues = machine({
       { queue: name, taker, wait, visibleMs, attemptsMax }: OfTaker & TakeOptions & { readonly wait: boolean },
       context,
     ): { readonly job: AssignedJob | null; readonly revision: number } {
-      checkNames(name, taker);
-      checkTtl(visibleMs, "visibleMs");
-      checkInteger("attemptsMax", attemptsMax, 1, ATTEMPTS_MAX);
       context.useReserve();
       const queue = getOrCreateQueue(state, name);
       const isKnown = queue.takers.has(taker);
@@ -232,8 +220,6 @@ export const queues = machine({
       { delayMs, reason = null, ...job }: OfTakenJob & { readonly delayMs: number; readonly reason?: string | null },
       context,
     ): boolean {
-      checkDelay(delayMs);
-      checkReason(reason);
       context.useReserve();
       const queue = queueWithTaken(state, job);
       if (queue !== null) failAttempt(queue, job.id, { delayMs, reason }, context);
@@ -263,7 +249,6 @@ export const queues = machine({
 
     /** Stops giving jobs to takers, or starts again. */
     setPaused(state, { queue: name, isPaused }: { readonly queue: string; readonly isPaused: boolean }, context): void {
-      checkNames(name);
       context.useReserve();
       const queue = getOrCreateQueue(state, name);
       queue.isPaused = isPaused;
@@ -311,18 +296,18 @@ export const queues = machine({
       state,
       { queue: name, from, limit }: { readonly queue: string; readonly from: number; readonly limit: number },
     ) {
-      checkInteger("limit", limit, 1, PAGE_MAX);
       const queue = state.queues.get(name);
       const letters: (Pick<DeadLetter, "item" | "attempts" | "reason"> & { readonly id: string })[] = [];
       const { first, next } = queue?.deadOrder ?? { first: 0, next: 0 };
       let position = Math.max(first, from);
-      for (let bytes = 0; position < next && letters.length < limit && bytes < PAGE_BYTES_MAX; position++) {
+      const end = Math.min(next, position + PAGE_POSITIONS_MAX);
+      for (let bytes = 0; position < end && letters.length < limit && bytes < PAGE_BYTES_MAX; position++) {
         const id = queue?.deadOrder.at.get(position);
         const letter = id === undefined ? undefined : queue?.dead.get(id);
         if (id === undefined || letter === undefined) continue;
         const { item, attempts, reason } = letter;
         letters.push({ id, item, attempts, reason });
-        bytes += item.byteLength;
+        bytes += bytesOf(id, item) + (reason?.length ?? 0);
       }
       return { letters, next: position < next ? position : null };
     },
@@ -374,10 +359,3 @@ function metricsOf({ queues }: State): Metric[] {
     },
   ];
 }
-
-function checkReason(reason: unknown): void {
-  if (reason === null || (typeof reason === "string" && reason.length <= REASON_LENGTH_MAX)) return;
-  throw invalid(`The reason must be a string with at most ${REASON_LENGTH_MAX} characters, or null.`);
-}
-
-const checkDelay = (delayMs: unknown): void => checkNumber("delayMs", delayMs, 0, DELAY_MS_MAX);

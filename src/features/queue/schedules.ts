@@ -4,8 +4,8 @@
  * So jobs do not accumulate while nothing takes them.
  */
 
-import { doneUntil, MISSED_RUNS, recordRun } from "../schedule/last-runs.ts";
-import { checkInteger, checkNames, full, invalid, joinNames } from "../shared/checks.ts";
+import { doneUntil, recordRun } from "../schedule/last-runs.ts";
+import { checkInteger, full, joinNames } from "../shared/checks.ts";
 import { append } from "../shared/ordered-set.ts";
 import {
   addJob,
@@ -17,7 +17,6 @@ import {
   jobIdOf,
   makeReady,
   type OfJob,
-  PRIORITY_MAX,
   type QueueState,
   removeJob,
   type ScheduleState,
@@ -40,11 +39,7 @@ export const scheduleCommands = {
    */
   schedule(state: State, { queue: name, id, ...request }: ScheduleRequest, context: Context): number | null {
     const { cron, timeZone, missed, item, priority, timeMs } = request;
-    checkNames(name, id, cron, timeZone);
     checkItem(item, ITEM_BYTES_MAX);
-    checkInteger("priority", priority, 0, PRIORITY_MAX);
-    checkInteger("timeMs", timeMs, 0, Number.MAX_SAFE_INTEGER);
-    if (!MISSED_RUNS.includes(missed)) throw invalid(`missed must be one of ${MISSED_RUNS.join(", ")}.`);
     const present = state.queues.get(name)?.schedules.get(id);
     // The clock of the client that has computed the present time may have been ahead.
     const isEarlier = present?.isAdded === false && timeMs < present.timeMs && timeMs > context.timeMs;

@@ -2,7 +2,7 @@
 
 import { type CommandContext, Rejection } from "../../machine/typed/definition.ts";
 import { type LastRuns, type MissedRuns, newLastRuns } from "../schedule/last-runs.ts";
-import { invalid, joinNames } from "../shared/checks.ts";
+import { joinNames } from "../shared/checks.ts";
 import { append, newOrderedSet, type OrderedSet, prepend, remove, shift } from "../shared/ordered-set.ts";
 import { newRecentTokens, type RecentTokens } from "../shared/recent-results.ts";
 
@@ -203,9 +203,7 @@ export function emitEnd(queue: QueueState, id: string, { isAwaited }: JobState, 
   if (isAwaited) context.emit({ type: "ended" }, resultTopic(queue.name, id));
 }
 
-export function checkItem(item: unknown, bytesMax = ITEM_BYTES_MAX): void {
-  if (!(item instanceof Uint8Array)) throw invalid("The item must be a Uint8Array.");
-  const { byteLength } = item;
+export function checkItem({ byteLength }: Uint8Array, bytesMax = ITEM_BYTES_MAX): void {
   if (byteLength <= bytesMax) return;
   throw new Rejection("TOO_LARGE", undefined, `The item has ${byteLength} bytes, and the limit is ${bytesMax}.`);
 }

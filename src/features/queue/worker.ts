@@ -2,13 +2,12 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import type { Job, QueueEvent, TakenJob } from "./job.ts";
+import { encodePlain, type Job, type QueueEvent, type TakenJob } from "./job.ts";
 import { RESULT_BYTES_MAX } from "./machine.ts";
 
 /** Options of `work`. */
@@ -55,7 +54,7 @@ export interface WorkerSource<T> {
 /** Returns a result if it can be stored: a job must not be repeated because its function returns something else. */
 function storable(result: unknown): unknown {
   try {
-    return encodeValue(result).byteLength <= RESULT_BYTES_MAX ? result : undefined;
+    return encodePlain("result", result).byteLength <= RESULT_BYTES_MAX ? result : undefined;
   } catch {
     return undefined;
   }

@@ -4,8 +4,11 @@
  * `placement.ts` bounds their number.
  */
 
+import * as v from "valibot";
+import { validateArgs } from "../../machine/typed/validate-args.ts";
 import { KEY_TTL_MS_MAX } from "../key-value/payloads.ts";
 import { type StoredEntry, toEntry } from "../key-value/plan.ts";
+import { COUNT, declare, fields, integer } from "../shared/arguments.ts";
 import { checkInteger, invalid } from "../shared/checks.ts";
 
 /**
@@ -67,6 +70,26 @@ const CLEANUP_MS = 10_000;
 /** All values are padded to this length, so that a key that exists never needs more room in the quota. */
 export const VALUE_LENGTH = 36;
 
+const TTL = integer(1, KEY_TTL_MS_MAX);
+const WINDOW = { count: integer(Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER), ttlMs: v.nullable(TTL) };
+const FIELDS: Readonly<Record<RateLimitRequest["type"], v.ObjectEntries>> = {
+  take: { limit: integer(1, LIMIT_MAX), perMs: integer(1, PER_MS_MAX), cost: COUNT },
+  prolong: { ttlMs: TTL },
+  add: WINDOW,
+  set: WINDOW,
+  read: {},
+  takeBack: {},
+};
+const SCHEMAS = Object.entries(FIELDS).map(([type, own]) => [type, declare(fields({ ...own, type: v.string() }))]);
+const REQUESTS = { name: "rateLimiter", args: Object.fromEntries(SCHEMAS) };
+
+/** @throws Rejection, ConclaveError `INVALID_ARGUMENT` */
+function checkRequest(args: unknown): RateLimitRequest {
+  const type: unknown = (args as Partial<RateLimitRequest> | null)?.type;
+  if (typeof type === "string" && Object.hasOwn(FIELDS, type)) return validateArgs(REQUESTS, type, args) as never;
+  throw invalid(`The type of the request must be one of ${Object.keys(FIELDS).join(", ")}.`);
+}
+
 /** @param isShared true if other keys are counted in the entry too, so that no request may lower or shorten it */
 export function updateRateLimit(
   present: StoredEntry | undefined,
@@ -77,7 +100,7 @@ export function updateRateLimit(
   if (present !== undefined && present.value.length > VALUE_LENGTH) {
     throw invalid("The key has a value that is neither a bucket nor a window.");
   }
-  const request = (args ?? {}) as RateLimitRequest; // Each field is checked before its use.
+  const request = checkRequest(args);
   switch (request.type) {
     case "take": {
       const outcome = take(present, request, Math.floor(nowMs));
@@ -87,15 +110,11 @@ export function updateRateLimit(
       return prolong(present, request.ttlMs, nowMs);
     case "add":
     case "set":
-      checkInteger("count", request.count, Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
-      if (request.ttlMs !== null) checkInteger("ttlMs", request.ttlMs, 1, KEY_TTL_MS_MAX);
       return (request.type === "add" ? add : set)(toWindow(present, nowMs), request.count, request.ttlMs, isShared);
     case "read":
       return { result: toWindow(present, nowMs) };
     case "takeBack":
       return takeBack(toWindow(present, nowMs));
-    default:
-      throw invalid("The type of the request must be take, prolong, add, set, read or takeBack.");
   }
 }
 
@@ -108,8 +127,6 @@ function take(
   { limit, perMs, cost }: RateLimit & { readonly cost: number },
   nowMs: number,
 ): Outcome & { readonly result: RateLimitResult } {
-  checkInteger("limit", limit, 1, LIMIT_MAX);
-  checkInteger("perMs", perMs, 1, PER_MS_MAX);
   checkInteger("cost", cost, 0, limit);
   const capacity = limit * perMs;
   if (capacity > LEVEL_MAX) throw invalid(`limit * perMs must be at most ${LEVEL_MAX}.`);
@@ -128,7 +145,6 @@ function take(
 }
 
 function prolong(window: StoredEntry | undefined, ttlMs: number, nowMs: number): Outcome {
-  checkInteger("ttlMs", ttlMs, 1, KEY_TTL_MS_MAX);
   if (typeof window?.due !== "number") return { result: null };
   const leftMs = Math.max(ttlMs, window.due - nowMs);
   return { result: leftMs, next: { value: String(window.value), ttlMs: leftMs }, call: "sets" };

@@ -1,8 +1,9 @@
 /** The state machine in which processes claim the runs of scheduled jobs. */
 
+import * as v from "valibot";
 import { machine } from "../../machine/typed/definition.ts";
-import { checkInteger, checkNames } from "../shared/checks.ts";
-import { type PageRequest, pageOf } from "../shared/named-page.ts";
+import { args, BOOLEAN, COUNT, NAME, PREFIX } from "../shared/arguments.ts";
+import { PAGE, type PageRequest, pageOf } from "../shared/named-page.ts";
 import { doneUntil, newLastRuns, recordRun } from "./last-runs.ts";
 
 export interface RunRequest {
@@ -35,11 +36,14 @@ export const schedules = machine({
   // The state is a record of recent runs, which has a bound of its own.
   partOf: () => undefined,
   shareOf: (state) => ({ name: "", parts: [state] }),
+  args: {
+    claim: args({ name: NAME, timeMs: COUNT, owner: v.nullable(NAME), mayBeFirst: BOOLEAN }),
+    finish: args({ name: NAME, timeMs: COUNT }),
+    list: args({ name: PREFIX, ...PAGE }),
+  },
   commands: {
     /** Returns whether a run is due, and gives it to the owner. */
     claim(state, { name, timeMs, owner, mayBeFirst }: ClaimRequest, context): Claim {
-      checkNames(name, ...(owner === null ? [] : [owner]));
-      checkInteger("timeMs", timeMs, 0, Number.MAX_SAFE_INTEGER);
       context.useReserve();
       // Otherwise a process whose clock is a year ahead would stop the job for a year.
       if (timeMs > context.timeMs) return { type: "early", leftMs: timeMs - context.timeMs };
@@ -55,8 +59,6 @@ export const schedules = machine({
 
     /** Records that a run is done, for a client that holds a lock while it runs the job. Returns the time up to which runs are done. */
     finish(state, { name, timeMs }: RunRequest, context): number {
-      checkNames(name);
-      checkInteger("timeMs", timeMs, 0, Number.MAX_SAFE_INTEGER);
       context.useReserve();
       const doneMs = Math.max(timeMs, state.jobs.get(name)?.doneMs ?? 0);
       recordRun(state, name, { doneMs, owner: null }, context);

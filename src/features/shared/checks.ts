@@ -4,7 +4,6 @@
  */
 
 import { Rejection } from "../../machine/typed/definition.ts";
-import { TTL_MS_MAX, TTL_MS_MIN } from "../../transport/protocol/leases.ts";
 
 /** The longest name of a lock, a queue and the like, in UTF-16 units. */
 export const NAME_LENGTH_MAX = 512;
@@ -16,27 +15,20 @@ export const full = (what: string, details: Readonly<Record<string, number>>): R
   new Rejection("BUSY", details, `There is no room for more ${what}.`);
 
 /** @throws Rejection `INVALID_ARGUMENT` */
-export function checkNumber(name: string, value: unknown, min: number, max: number): asserts value is number {
-  if (typeof value === "number" && value >= min && value <= max) return;
-  throw invalid(
-    `${name} must be a number from ${min} to ${max}, not ${typeof value === "number" ? value : typeof value}.`,
-  );
+export function checkInteger(name: string, value: number, min: number, max: number): void {
+  if (Number.isInteger(value) && value >= min && value <= max) return;
+  throw invalid(`${name} must be an integer from ${min} to ${max}.`);
 }
 
-/** @throws Rejection `INVALID_ARGUMENT` */
-export function checkInteger(name: string, value: unknown, min: number, max: number): asserts value is number {
-  if (Number.isInteger(value)) checkNumber(name, value, min, max);
-  else throw invalid(`${name} must be an integer, not ${typeof value === "number" ? value : typeof value}.`);
-}
+export const NAME_RULE = `a string with 1 to ${NAME_LENGTH_MAX} characters, without the character 0`;
+
+export const isName = (name: unknown, lengthMax = NAME_LENGTH_MAX): name is string =>
+  typeof name === "string" && name !== "" && name.length <= lengthMax && !name.includes("\0");
 
 /** @throws Rejection `INVALID_ARGUMENT` */
 export function checkNames(...names: readonly unknown[]): void {
-  const isName = (name: unknown): boolean => typeof name === "string" && name !== "" && name.length <= NAME_LENGTH_MAX;
-  if (!names.every(isName)) throw invalid(`A name must be a string with 1 to ${NAME_LENGTH_MAX} characters.`);
+  if (!names.every((name) => isName(name))) throw invalid(`A name must be ${NAME_RULE}.`);
 }
-
-/** @throws Rejection `INVALID_ARGUMENT` */
-export const checkTtl = (ttlMs: unknown, name = "ttlMs"): void => checkNumber(name, ttlMs, TTL_MS_MIN, TTL_MS_MAX);
 
 /** Ends the name at the start of a key or topic. No name contains it. */
 export const SEPARATOR = "\0";

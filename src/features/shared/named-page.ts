@@ -1,7 +1,8 @@
 /** Pages of the named things in a machine, such as its locks. */
 
+import { WITH_DRAFTS } from "../../machine/typed/draft.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
-import { checkInteger } from "./checks.ts";
+import { integer, PREFIX } from "./arguments.ts";
 
 const PAGE_MAX = 1_000;
 const PAGE_BYTES_MAX = 1024 * 1024;
@@ -12,6 +13,9 @@ export interface PageRequest {
   readonly limit: number;
 }
 
+/** The fields of a `PageRequest`. */
+export const PAGE = { after: PREFIX, limit: integer(1, PAGE_MAX) };
+
 /** Describes those whose names start with `prefix` and follow `after`, in order. */
 export function pageOf<State, Item>(
   all: ReadonlyMap<string, State>,
@@ -19,16 +23,27 @@ export function pageOf<State, Item>(
   { after, limit }: PageRequest,
   describe: (name: string, state: State) => Item,
 ): { readonly items: readonly Item[]; readonly more: boolean } {
-  checkInteger("limit", limit, 1, PAGE_MAX);
-  const found = [...all].filter(([name]) => name.startsWith(prefix) && name > after);
-  found.sort(([a], [b]) => (a < b ? -1 : 1));
+  const found = firstNames(all.keys(), prefix, after, limit + 1);
   const items: Item[] = [];
   let bytes = 0;
-  for (const [name, state] of found) {
+  for (const name of found) {
     if (items.length === limit || bytes > PAGE_BYTES_MAX) break;
-    const item = describe(name, state);
+    const item = describe(name, all.get(name) as State);
     items.push(item);
-    bytes += encodeValue(item).byteLength;
+    bytes += encodeValue(item, WITH_DRAFTS).byteLength;
   }
   return { items, more: items.length < found.length };
+}
+
+/** Returns the first `count` matching names, in order. Never keeps or sorts more than twice as many. */
+function firstNames(names: Iterable<string>, prefix: string, after: string, count: number): readonly string[] {
+  let found: string[] = [];
+  let last: string | undefined;
+  for (const name of names) {
+    if (!name.startsWith(prefix) || name <= after || (last !== undefined && name > last)) continue;
+    if (found.push(name) < 2 * count) continue;
+    found = found.sort().slice(0, count);
+    last = found.at(-1);
+  }
+  return found.sort().slice(0, count);
 }

@@ -1,5 +1,7 @@
 /** The rights that messages require, and the rights of the process at the other end of a link. */
 
+import { shorten } from "../errors.ts";
+
 /**
  * The rights, from the lowest to the highest. Each includes those before it:
  *
@@ -120,8 +122,7 @@ export function findMissingRight(identity: Identity, required: Right): string | 
 /** The most characters of a name that an error or a log repeats. */
 const QUOTED_LENGTH_MAX = 100;
 
-const shorten = (text: string): string =>
-  text.length > QUOTED_LENGTH_MAX ? `${text.slice(0, QUOTED_LENGTH_MAX).toWellFormed()}…` : text;
+const quote = (name: string): string => JSON.stringify(shorten(name, QUOTED_LENGTH_MAX));
 
 /** Returns why a process may not touch one of the scopes, or null if it may touch all. */
 export function findMissingScope({ grants }: Pick<Identity, "grants">, scopes: Iterable<Scope>): string | null {
@@ -129,11 +130,11 @@ export function findMissingScope({ grants }: Pick<Identity, "grants">, scopes: I
     if (grants.every((grant) => allows(grant, scope))) continue;
     const { machine, verbs, touches, name } = scope;
     if (machine === null) return "This concerns the whole cluster, and the key is limited.";
-    const quoted = JSON.stringify(shorten(name));
+    const quoted = quote(name);
     const all = name === "" ? "all names" : `all names that begin with ${quoted}`;
     const names = { name: quoted, prefix: all, any: name === "" ? "any name" : `any name in ${quoted}` }[touches];
     const verb = verbs[0] === undefined ? "a verb" : `the verb "${verbs[0]}"`;
-    return `The key does not have ${verb} for ${names} of ${JSON.stringify(shorten(machine))}.`;
+    return `The key does not have ${verb} for ${names} of ${quote(machine)}.`;
   }
   return null;
 }

@@ -312,7 +312,7 @@ test("the status lists the actors that exist, and what those in memory do", () =
     assert.equal(process?.busiest[0], lobby);
   }));
 
-test("a state that is too large is not saved, and the caller learns its size", async () => {
+test("a state that is too large is not saved, and the caller learns the limit", async () => {
   const file = actor({
     name: "file",
     state: () => ({ text: "" }),
@@ -329,7 +329,7 @@ test("a state that is too large is not saved, and the caller learns its size", a
       .actor(file, "a")
       .set(1_100_000)
       .then(fail, ({ code, message }) => {
-        assert.equal([code, message], ["TOO_LARGE", 'The state of "file/a" has 1100011 bytes. The limit is 1048576.']);
+        assert.equal([code, message], ["TOO_LARGE", 'The state of "file/a" exceeds the limit of 1048576 bytes.']);
       });
     assert.is(await client.actor(file, "a").size(), 1_000_000);
   });

@@ -152,7 +152,7 @@ test("the last call of a lane replaces the earlier ones, and they can't be saved
   assert.throws(() => save(machine, [callOf()]), /REPEATED/);
   assert.throws(() => save(machine, [callOf({ number: 3 }), callOf({ number: 3 })]), /REPEATED/);
   assert.is(machine.query("status", { name: "cart/1", call: callOf() }).type, "new", "other types have other lanes");
-  assert.throws(() => save(machine, [callOf({ lane: "x".repeat(65) })]), /INVALID_ARGUMENT/);
+  assert.throws(() => save(machine, [callOf({ lane: "x".repeat(301) })]), /INVALID_ARGUMENT/);
 });
 
 test("a call is kept for two generations, and can't be saved again after that", () => {

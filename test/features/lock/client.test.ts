@@ -139,11 +139,11 @@ test("aborting one of several reentrant requests does not affect the others, unt
     assert.ok((await next).token > second.token);
   }));
 
-test("invalid names of locks are rejected without a request, and with the same error as those of queues", () =>
+test("invalid names of locks are rejected without a request, and with the same code as those of queues", () =>
   withClients(async ([a], cluster) => {
     const expected = await errorOf(a.queue("").push(1));
     cluster.partition(["client"], cluster.ids);
-    for (const name of ["", 5 as unknown as string, "x".repeat(513)]) {
+    for (const name of ["", "a\0", 5 as unknown as string, "x".repeat(513)]) {
       const calls = [
         a.lock(name),
         a.lock(name, { reentrant: true }),
@@ -153,7 +153,8 @@ test("invalid names of locks are rejected without a request, and with the same e
         a.runOnLeader(name, () => {}),
         a.watchElection(name).next(),
       ];
-      for (const error of await Promise.all(calls.map(errorOf))) assert.equal(error, expected);
+      for (const error of await Promise.all(calls.map(errorOf)))
+        assert.is(Reflect.get(error, "code"), Reflect.get(expected, "code"));
     }
     cluster.heal();
   }));

@@ -1,7 +1,10 @@
 /** Workers of a queue: concurrency, retries, and an orderly end. */
 
 import * as assert from "uvu/assert";
+import { eventTopic } from "../../../src/features/queue/job.ts";
+import { queues } from "../../../src/features/queue/machine.ts";
 import type { Job, Queue, QueueEvent } from "../../../src/index.ts";
+import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -251,6 +254,31 @@ test("a worker ends quietly with its client, and reports why it can't take jobs"
     });
     assert.is(await codeOf(Promise.reject(error)), "INVALID_ARGUMENT");
     assert.throws(() => b.queue("work").work(() => {}, { concurrency: 0 }), /concurrency/);
+  }));
+
+test("a worker returns a job with too many numeric keys undecoded, and runs the next one", () =>
+  withClients(async ([a, b]) => {
+    const item = encodeValue(new Set(Array.from({ length: 20_000 }, (_, i) => i)));
+    await a.machine(queues).push({ queue: "work", id: "costly", item, delayMs: 0, itemsMax: 10, bytesMax: 1e6 });
+    await pushAll(a.queue<string>("work"), "next");
+    const calls = new Calls();
+    const worker = b.queue<string>("work").work(calls.run);
+    await calls.when(1);
+    assert.is(calls.jobs[0]?.id, "next");
+    calls.endAll();
+    await worker.close();
+  }));
+
+test("subscribers of a queue get only messages that are events", () =>
+  withClients(async ([a, b]) => {
+    const event = { type: "done", id: "1", attempt: 1 };
+    const first = await new Promise((resolve) => {
+      void b
+        .queue("work")
+        .subscribe(resolve)
+        .then(() => Promise.all([null, { type: "failed" }, event].map((one) => a.publish(eventTopic("work"), one))));
+    });
+    assert.equal(first, event);
   }));
 
 test.run();

@@ -73,7 +73,7 @@ test("invalid arguments are rejected", () => {
   const wrong = [{ limit: 0 }, { limit: 1.5 }, { perMs: 0 }, { limit: 1e9, perMs: 1e9 }, { type: "prolong" }];
   for (const more of [...wrong, ...[-1, 0.5, 2, Number.NaN].map((cost) => ({ cost }))]) {
     const request = { type: "take", limit: 1, perMs: 1_000, cost: 1, ...more };
-    assert.throws(() => updateRateLimit(undefined, request, 0), /must be/);
+    assert.throws(() => updateRateLimit(undefined, request, 0), /must be|is missing/);
   }
 });
 

@@ -266,9 +266,9 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["invalid-rejected"],
     edits: [
       {
-        file: "features/queue/machine.ts",
-        find: 'checkInteger("priority", priority, 0, PRIORITY_MAX);\n      checkInteger("itemsMax"',
-        replace: 'checkInteger("itemsMax"',
+        file: "features/queue/arguments.ts",
+        find: "priority: v.optional(PRIORITY),",
+        replace: "priority: v.optional(v.number()),",
       },
     ],
   },

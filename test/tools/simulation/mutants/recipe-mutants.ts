@@ -158,8 +158,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
       },
       {
         file: "machine/typed/command-effects.ts",
-        find: "    this.emitted.push({ key: topic, bytes: encodeValue(change, WITH_DRAFTS) });",
-        replace: "    this.addChange({ key: topic, bytes: encodeValue(change, WITH_DRAFTS) });",
+        find: "    this.emitted.push({ key: topic, bytes: this.#encode(change) });",
+        replace: "    this.addChange({ key: topic, bytes: this.#encode(change) });",
       },
       {
         file: "machine/typed/typed-machine.ts",

@@ -37,9 +37,8 @@ export const createAdministrationWorkload: CreateFeatureWorkload = ({ report, pr
   /** Reads what the machines hold, as the prompt does. */
   const listMachines = async ({ client }: Worker): Promise<void> => {
     for (const machine of await client.machines()) {
-      const name = machine.queries.find((query) => query === "list" || query === "inspect");
-      const args = { [machine.key ?? "name"]: "", prefix: "", after: "", limit: PAGE_MAX };
-      if (name !== undefined) await client.queryMachine(machine, name, args);
+      if (!["locks", "queues", "schedules"].includes(machine.name)) continue;
+      await client.queryMachine(machine, "list", { [machine.key ?? "name"]: "", after: "", limit: PAGE_MAX });
     }
   };
 

@@ -1,0 +1,75 @@
+/** The arguments of the commands and queries that clients can send to the machine of actors. */
+
+import * as v from "valibot";
+import {
+  args,
+  BYTES,
+  COUNT,
+  declare,
+  fields,
+  integer,
+  list,
+  matching,
+  NAME,
+  number,
+  text,
+} from "../shared/arguments.ts";
+import { isName } from "../shared/checks.ts";
+import { SLOTS } from "./state.ts";
+
+export const TYPES_MAX = 100;
+/** The most scheduled calls of one actor. */
+export const TIMERS_MAX = 100;
+export const TIME_MS_MAX = 8_640_000_000_000_000;
+const ACTOR_NAME_LENGTH_MAX = 1_024;
+const LANE_LENGTH_MAX = 300;
+
+const TYPE = matching<string>((type) => isName(type) && !type.includes("/"), 'a name without "/"');
+/** The type and the id of an actor, such as `room/lobby`, or only `room/`. */
+const ACTOR = matching<string>(
+  (name) => typeof name === "string" && name.length <= ACTOR_NAME_LENGTH_MAX && name.indexOf("/") > 0,
+  `a type, "/" and an id, with at most ${ACTOR_NAME_LENGTH_MAX} characters`,
+);
+const VERSION = integer(1, 2 ** 31);
+const SLOT = integer(0, SLOTS - 1);
+const TIME = number(0, TIME_MS_MAX);
+
+/** A host checks this before it runs a call, which would otherwise fail the save of other calls. */
+export const CALLING_TIMER = v.nullable(fields({ name: ACTOR, id: NAME, failures: COUNT }));
+
+const CALL = fields({
+  lane: text(LANE_LENGTH_MAX),
+  number: COUNT,
+  attempt: COUNT,
+  sinceMs: COUNT,
+  timer: CALLING_TIMER,
+});
+const TIMER = fields({ id: NAME, atMs: TIME, method: NAME, args: BYTES, failures: COUNT });
+const RESULT = v.strictTuple([CALL, BYTES], "must be a call and its result");
+
+export const ACTOR_ARGS = {
+  join: args({
+    host: NAME,
+    types: list(fields({ name: TYPE, version: VERSION, prefer: v.nullable(NAME) }), TYPES_MAX),
+    zone: v.nullable(NAME),
+  }),
+  release: args({ host: NAME, slots: list(fields({ type: TYPE, slot: SLOT, token: COUNT }), TYPES_MAX * SLOTS) }),
+  save: args({
+    name: ACTOR,
+    token: COUNT,
+    revision: integer(0, Number.MAX_SAFE_INTEGER - 1),
+    saveId: COUNT,
+    actor: v.nullable(fields({ version: VERSION, state: BYTES, timers: list(TIMER, TIMERS_MAX) })),
+    timeMs: TIME,
+    results: list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT),
+    account: v.nullable(text(LANE_LENGTH_MAX)),
+  }),
+  closeCall: args({ name: ACTOR, call: CALL }),
+  placement: args({ name: ACTOR }),
+  load: args({ name: ACTOR }),
+  generation: args({ name: ACTOR }),
+  status: args({ name: ACTOR, call: CALL }),
+  dueCalls: args({ host: NAME, after: text(16) }),
+  list: args({ name: ACTOR, slot: SLOT, skip: COUNT }),
+  hosts: declare(v.undefined("there must be no arguments")),
+};

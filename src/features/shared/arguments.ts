@@ -1,0 +1,68 @@
+/**
+ * The parts from which the machines of the features declare their arguments. Only nodes check these schemas. Their
+ * messages are part of results, so they never contain the value: its text may differ between replicas.
+ */
+
+import * as v from "valibot";
+import type { StandardSchema } from "../../machine/typed/definition.ts";
+import { OWN_VENDOR } from "../../machine/typed/validate-args.ts";
+import { TTL_MS_MAX, TTL_MS_MIN } from "../../transport/protocol/leases.ts";
+import { isName, NAME_LENGTH_MAX, NAME_RULE } from "./checks.ts";
+
+type Schema<T> = v.GenericSchema<T>;
+type Fields<Entries extends v.ObjectEntries> = v.InferInput<v.StrictObjectSchema<Entries, undefined>>;
+
+/** Each issue takes memory, and a message can have a million. */
+const FIRST_ISSUE_ONLY = { abortEarly: true };
+
+/** Returns a schema for `args` of a machine. */
+export const declare = <T>(schema: Schema<T>): StandardSchema<T> => ({
+  "~standard": {
+    version: 1,
+    vendor: OWN_VENDOR,
+    validate: (value) => toResult(v.safeParse(schema, value, FIRST_ISSUE_ONLY)),
+  },
+});
+
+const toResult = <T>({ output, issues }: v.SafeParseResult<Schema<T>>) =>
+  issues === undefined ? { value: output as T } : { issues: issues as readonly { readonly message: string }[] };
+
+/** Returns a schema for `args` of a machine: an object with these fields. */
+export const args = <Entries extends v.ObjectEntries>(entries: Entries): StandardSchema<Fields<Entries>> =>
+  declare(fields(entries));
+
+/** An object with these fields, and no others. */
+export const fields = <Entries extends v.ObjectEntries>(entries: Entries): Schema<Fields<Entries>> =>
+  v.strictObject(entries, ({ expected }) =>
+    expected === "Object" ? "must be an object" : expected === "never" ? "is unknown" : "is missing",
+  );
+
+export const list = <T>(item: Schema<T>, lengthMax = Number.POSITIVE_INFINITY): Schema<readonly T[]> =>
+  v.pipe(v.array(item, "must be an array"), v.maxLength(lengthMax, `must have at most ${lengthMax} elements`));
+
+/** A value that passes a test. @param rule completes "must be" */
+export const matching = <T>(test: (value: unknown) => boolean, rule: string): Schema<T> =>
+  v.custom<T>(test, `must be ${rule}`);
+
+export const number = (min: number, max: number): Schema<number> =>
+  matching((value) => typeof value === "number" && value >= min && value <= max, `a number from ${min} to ${max}`);
+
+export const integer = (min: number, max: number): Schema<number> =>
+  matching(
+    (value) => Number.isInteger(value) && (value as number) >= min && (value as number) <= max,
+    `an integer from ${min} to ${max}`,
+  );
+
+export const text = (lengthMax: number): Schema<string> =>
+  matching(
+    (value) => typeof value === "string" && value.length <= lengthMax,
+    `a string with at most ${lengthMax} characters`,
+  );
+
+export const NAME: Schema<string> = matching(isName, NAME_RULE);
+/** The start of names, or "" for all. */
+export const PREFIX: Schema<string> = text(NAME_LENGTH_MAX);
+export const COUNT: Schema<number> = integer(0, Number.MAX_SAFE_INTEGER);
+export const TTL: Schema<number> = number(TTL_MS_MIN, TTL_MS_MAX);
+export const BOOLEAN: Schema<boolean> = v.boolean("must be true or false");
+export const BYTES: Schema<Uint8Array> = matching((value) => value instanceof Uint8Array, "a Uint8Array");

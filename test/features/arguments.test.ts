@@ -1,0 +1,175 @@
+/** Every command and query of the built-in machines declares its arguments, and rejects all others. */
+
+import * as assert from "uvu/assert";
+import { slotOf } from "../../src/features/actors/state.ts";
+import { locks } from "../../src/features/lock/machine.ts";
+import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
+import { queues } from "../../src/features/queue/machine.ts";
+import { updateRateLimit } from "../../src/features/rate-limit/machine.ts";
+import { suite } from "../support/suite.ts";
+import { TestMachine } from "./test-machine.ts";
+
+const test = suite("features: arguments");
+
+const bytes = Uint8Array.of(1);
+const page = { after: "", limit: 10 };
+const owner = { name: "a", owner: "o" };
+const job = { queue: "q", id: "j" };
+const taken = { ...job, taker: "t", token: 1 };
+const actor = { name: "room/a" };
+const call = { lane: "l".repeat(300), number: 1, attempt: 1, sinceMs: 0, timer: { ...actor, id: "t", failures: 0 } };
+const timer = { id: "t", atMs: 5, method: "m", args: bytes, failures: 0 };
+
+/** Valid arguments with all optional fields, in an order in which the calls succeed. */
+const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
+  actors: {
+    join: { host: "h", types: [{ name: "room", version: 1, prefer: "z" }], zone: "z" },
+    save: {
+      ...actor,
+      token: slotOf("a") + 1,
+      revision: 0,
+      saveId: 1,
+      actor: { version: 1, state: bytes, timers: [timer] },
+      timeMs: 1,
+      results: [[call, bytes]],
+      account: "ann",
+    },
+    closeCall: { ...actor, call },
+    release: { host: "h", slots: [{ type: "room", slot: 0, token: 1 }] },
+    placement: actor,
+    load: actor,
+    generation: actor,
+    status: { ...actor, call },
+    dueCalls: { host: "h", after: "" },
+    list: { ...actor, slot: 0, skip: 0 },
+    hosts: undefined,
+  },
+  barriers: { enter: { ...owner, parties: 2 }, withdraw: { ...owner, departures: 0 }, inspect: { name: "a" } },
+  locks: {
+    acquire: { ...owner, permits: 1, value: "v", wait: true },
+    acquireFor: { ...owner, ttlMs: 100 },
+    extend: { ...owner, ttlMs: 100 },
+    update: { ...owner, value: new Map([["a", 1]]) },
+    inspect: { name: "a" },
+    list: { name: "", ...page },
+    release: owner,
+  },
+  queues: {
+    push: { ...job, item: bytes, delayMs: 0, priority: 1, itemsMax: 10, bytesMax: 100 },
+    take: { queue: "q", taker: "t", wait: true, visibleMs: 100, attemptsMax: 1 },
+    extend: taken,
+    awaitResult: job,
+    nack: { ...taken, delayMs: 0, reason: "why" },
+    dead: { queue: "q", from: 0, limit: 1 },
+    revive: job,
+    ack: { ...taken, result: bytes },
+    leave: { queue: "q", taker: "t" },
+    discard: job,
+    setPaused: { queue: "q", isPaused: true },
+    schedule: { ...job, cron: "* * * * *", timeZone: "UTC", missed: "all", item: bytes, priority: 0, timeMs: 1 },
+    continueSchedule: { ...job, lastMs: 1, nextMs: 2 },
+    schedules: { queue: "q" },
+    unschedule: job,
+    status: { queue: "q" },
+    list: { queue: "", ...page },
+  },
+  schedules: {
+    claim: { name: "a", timeMs: 1, owner: "o", mayBeFirst: true },
+    finish: { name: "a", timeMs: 1 },
+    list: { name: "", ...page },
+  },
+};
+
+const OPTIONAL = ["push.priority", "ack.result", "nack.reason", "save.account"];
+const HUGE = "x".repeat(20_000);
+const WRONG = [new Date(0), 1n, HUGE, Number.NaN, -1, new Map(), { toString: 1 }];
+/** The value of a lock may be any plain data that the state can hold, and that observers can decode. */
+const WRONG_VALUES = [HUGE, new Map([[{}, 1]]), Array.from({ length: 98 }).reduce((inner) => [inner], 1)];
+
+/** Yields copies of a valid value that are wrong in one position, with that position. */
+function* wrongCopies(valid: unknown, path: string): Generator<readonly [path: string, wrong: unknown]> {
+  for (const wrong of path.endsWith(".value") ? WRONG_VALUES : WRONG) yield [path, wrong];
+  if (typeof valid !== "object" || valid === null || valid instanceof Uint8Array || valid instanceof Map) return;
+  const isArray = Array.isArray(valid);
+  for (const [key, part] of Object.entries(valid)) {
+    for (const [at, wrong] of wrongCopies(part, `${path}.${key}`)) {
+      yield [at, isArray ? valid.with(Number(key), wrong) : { ...valid, [key]: wrong }];
+    }
+    if (isArray || OPTIONAL.includes(`${path}.${key}`)) continue;
+    yield [`${path} without ${key}`, Object.fromEntries(Object.entries(valid).filter(([other]) => other !== key))];
+  }
+  if (isArray) yield [`${path} with another element`, [...valid, 1]];
+  else
+    for (const key of ["extra", "__proto__", "constructor", HUGE]) yield [`${path} with more`, { ...valid, [key]: {} }];
+}
+
+const isCleanRejection = (error: Error): boolean =>
+  error.message === "INVALID_ARGUMENT" && String(error.cause).length < 500;
+
+for (const definition of BUILT_IN_MACHINES) {
+  if ("create" in definition) continue;
+  const { name, commands, queries = {}, timerCommands = [], args = {} } = definition;
+  const methods = Object.keys({ ...commands, ...queries }).filter((method) => !timerCommands.includes(method));
+
+  test(`${name}: each command and query for clients has a schema, and valid arguments in this test`, () => {
+    assert.equal(Object.keys(args).sort(), methods.sort());
+    assert.equal(Object.keys(VALID[name] ?? {}).sort(), methods.sort());
+  });
+
+  test(`${name}: a wrong value in any position is rejected with a short text, and changes nothing`, () => {
+    const machine = new TestMachine({ ...definition, queries });
+    for (const [method, valid] of Object.entries(VALID[name] ?? {})) {
+      const send = (given: unknown): unknown =>
+        method in commands ? machine.command(method, given as never, "lease") : machine.query(method, given as never);
+      const before = machine.content;
+      for (const [path, wrong] of wrongCopies(valid, method)) assert.throws(() => send(wrong), isCleanRejection, path);
+      assert.is(machine.content, before, method);
+      send(valid);
+    }
+  });
+}
+
+test("the update of a rate limit rejects a wrong value in any position", () => {
+  for (const valid of [
+    { type: "take", limit: 2, perMs: 10, cost: 1 },
+    { type: "prolong", ttlMs: 10 },
+  ]) {
+    for (const [path, wrong] of wrongCopies(valid, valid.type)) {
+      assert.throws(() => updateRateLimit(undefined, wrong, 0), /^rateLimiter.{1,300}$/, path);
+    }
+    updateRateLimit(undefined, valid, 0);
+  }
+});
+
+test("a name can't contain the character 0", () => {
+  const machine = new TestMachine(locks);
+  assert.throws(() => machine.command("acquireFor", { name: "a\0b", owner: "o", ttlMs: 10 }), isCleanRejection);
+  assert.is(machine.command("acquireFor", { name: "a b", owner: "o", ttlMs: 10 }), 1);
+});
+
+test("the job of a schedule with the longest id can be acknowledged", () => {
+  const machine = new TestMachine(queues);
+  const times = { cron: "* * * * *", timeZone: "UTC", missed: "all", timeMs: machine.timeMs } as const;
+  machine.command("schedule", { queue: "q", id: "s".repeat(512), item: bytes, priority: 0, ...times });
+  const { job } = machine.command("take", { queue: "q", taker: "t", wait: false, visibleMs: 100, attemptsMax: 1 });
+  assert.ok(machine.command("ack", { queue: "q", taker: "t", id: job?.id ?? "", token: job?.token ?? 0 }));
+});
+
+test("pages of locks have all names in order, and a lock shows only its first holders", () => {
+  const machine = new TestMachine(locks);
+  const names = Array.from({ length: 30 }, (_, i) => `lock ${(i * 7) % 30}`);
+  const acquire = (name: string, owner: string) =>
+    machine.command("acquire", { name, owner, permits: 99, value: null, wait: false }, "lease");
+  for (const name of names) acquire(name, "o");
+  const listed: string[] = [];
+  for (let more = true; more; ) {
+    const next = machine.query("list", { name: "", after: listed.at(-1) ?? "", limit: 4 });
+    listed.push(...next.items.map(({ name }) => name));
+    more = next.more;
+  }
+  assert.equal(listed, names.toSorted());
+  for (const name of names) acquire("many", name);
+  assert.is(machine.query("inspect", { name: "many" }).holders.length, 10);
+});
+
+test.run();
