@@ -77,5 +77,5 @@ export const machineLocks = (client: () => ClientOf<typeof locks>, environment: 
 
   acquireFor: (lock) => client().acquireFor(lock),
   extend: (lock) => client().extend(lock),
-  release: (owner) => client().release(owner),
+  release: ({ name, owner }) => client().release({ name, owner }),
 });

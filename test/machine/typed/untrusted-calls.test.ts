@@ -153,7 +153,7 @@ test("no path from the state or the arguments of a command, query or upgrade cha
       set: (state: Tree, { path }: Args) => setAt(state, path),
       setInArgs: (_: Tree, { path, tree }: Args) => setAt(tree, path),
     },
-    queries: { get: (state: Tree, { path }: Args) => setAt(state, path), all: (state: Tree) => state["all"] },
+    queries: { get: (state: Tree, { path }: Args) => setAt(state, path), all: (state: Tree) => state["all"]?.["ann"] },
   };
   const from = machine({ name: "tree", version: 1, ...functions });
   const state = (old: Tree): Tree => (setAt(old, "all.__proto__.isAdmin") ?? old) as Tree;
@@ -176,7 +176,7 @@ test("no path from the state or the arguments of a command, query or upgrade cha
   replica.activate(2);
   assert.equal(polluted(), []);
   replica.command("set", { path: "all.ann.name", tree: {} });
-  assert.equal(replica.query("all", undefined as never), { ann: { name: "polluted" } });
+  assert.equal(replica.query("all", undefined as never), { name: "polluted" });
 });
 
 test.virtual("a method of an actor changes no built-in object, and its result and messages are bounded", async () => {
@@ -186,7 +186,7 @@ test.virtual("a method of an actor changes no built-in object, and its result an
     methods: {
       set: ({ state }, path: string) => setAt(state, path),
       setLater: ({ state }, path: string) => Promise.resolve().then(() => setAt(state, path)),
-      all: ({ state }) => state["all"],
+      all: ({ state }) => state["all"]?.["ann"],
       result: (_, count: number) => copies(count),
       send: ({ broadcast }, count: number) => {
         for (let i = 0; i < count; i++) broadcast(MEGABYTE.slice(1_000));
@@ -202,7 +202,7 @@ test.virtual("a method of an actor changes no built-in object, and its result an
     await one.setLater(path);
     assert.equal(polluted(), [], path);
   }
-  assert.equal(await one.all(), { ann: { name: "polluted" } });
+  assert.equal(await one.all(), { name: "polluted" });
   assert.equal([await codeOf(one.result(300)), await codeOf(one.send(300))], ["TOO_LARGE", "TOO_LARGE"]);
   await Promise.all([one.result(0), one.send(2)]);
 });

@@ -112,7 +112,7 @@ const runSteps = (state: State, { steps }: Steps): string[] =>
 const stepsSchema: StandardSchema<Steps> = {
   "~standard": {
     version: 1,
-    vendor: "conclave",
+    vendor: "simulation",
     validate: (value) =>
       (value as Steps).steps.length > 0
         ? { value: value as Steps }
