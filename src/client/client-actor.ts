@@ -9,7 +9,8 @@ import { DEFAULT_LIMITS } from "../platform/limits.ts";
 import { suggestName } from "../platform/options.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../platform/runtime/tracing.ts";
-import { ANY_CLUSTER } from "../transport/link/index.ts";
+import { REVOKED } from "../platform/security/security.ts";
+import { ANY_CLUSTER, CloseCode } from "../transport/link/index.ts";
 import { type ActorContext, ActorSystem, type Behaviour } from "../transport/mailbox/index.ts";
 import { CLIENT_ACTOR, type ClientMessage, clientProtocol } from "../transport/protocol/client.ts";
 import { isSuccessor } from "../transport/protocol/cluster-id.ts";
@@ -81,7 +82,10 @@ export class ClientActor implements StateMachineClient {
       environment,
       cluster: options.cluster ?? ANY_CLUSTER,
       name: CLIENT_ACTOR,
-      onConnectFailed: (url, closing) => this.#leaderTracker.linkFailed(url, closing),
+      onConnectFailed: (url, closing) => {
+        if (closing.code === CloseCode.keyExpired && closing.reason === REVOKED) this.leases.loseAll(REVOKED);
+        this.#leaderTracker.linkFailed(url, closing);
+      },
       verify: async (remote, dialedUrl) => this.#knownCluster.verify(remote, dialedUrl),
       mailboxMax: MAILBOX_MAX,
       linkLimits: {
@@ -100,7 +104,7 @@ export class ClientActor implements StateMachineClient {
       knownCluster: this.#knownCluster,
       openSinceMs: () => this.#requests.openSinceMs,
       onConnected: (leader) => {
-        if (isSuccessor(leader.clusterId, this.#clusterId)) this.leases.loseAll();
+        if (isSuccessor(leader.clusterId, this.#clusterId)) this.leases.loseAll("the cluster was restored or forced");
         this.#clusterId = leader.clusterId;
         const { session } = this.#commands;
         if (session !== null) leader.node.tell({ type: "keep-session", ...session });

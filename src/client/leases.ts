@@ -151,9 +151,9 @@ export class Leases {
     throw invalidArgument("The option `lease` must be a result of `lease()` of the same client.");
   }
 
-  /** The cluster has a new generation. Nothing that rests on a lease may reach it, such as the state of an actor. */
-  loseAll(): void {
-    const lost = (what: string) => new ConclaveError("LOST", `${what} is lost: the cluster was restored or forced.`);
+  /** The cluster has ended all leases. Nothing that rests on one may reach it, such as the state of an actor. */
+  loseAll(reason: string): void {
+    const lost = (what: string) => new ConclaveError("LOST", `${what} is lost: ${reason}.`);
     for (const lease of [...this.#open]) void lease.end(lost);
   }
 

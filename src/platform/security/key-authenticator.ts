@@ -8,6 +8,7 @@ import type { Authenticator, Exchange, Verifier } from "./authenticator.ts";
 import { checkGrant, findForgedSubject, identityOf, parseGrant } from "./grant.ts";
 import { GRANTS_MAX, isAccessKey, type Key, parseKey, secretOf } from "./key.ts";
 import type { Grant, Identity } from "./rights.ts";
+import { REVOKED } from "./security.ts";
 
 export interface KeyAuthenticatorOptions {
   /** The newest first: those after it are accepted while they are being replaced. */
@@ -99,8 +100,7 @@ export class KeyAuthenticator implements Authenticator, Verifier {
       "token" in proven ? await this.#grantsOfToken(proven.token) : this.#provenGrants(proven, answer, exchange);
     for (const { id, expiresMs = Number.POSITIVE_INFINITY } of grants) {
       if (expiresMs <= timeMs()) throw new ConclaveError("KEY_EXPIRED", "the key has expired");
-      if (id !== undefined && this.#options.revokedKeys?.has(id))
-        throw new ConclaveError("KEY_EXPIRED", "the key was revoked");
+      if (id !== undefined && this.#options.revokedKeys?.has(id)) throw new ConclaveError("KEY_EXPIRED", REVOKED);
     }
     const forged = findForgedSubject(grants);
     if (forged !== null) throw new ConclaveError("WRONG_KEY", forged);

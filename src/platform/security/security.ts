@@ -9,6 +9,9 @@ import type { Grant } from "./rights.ts";
 export const REJECTION_CODES = { KEY_REQUIRED: 4008, WRONG_KEY: 4009, KEY_EXPIRED: 4010 } as const;
 export type RejectionCode = keyof typeof REJECTION_CODES;
 
+/** The reason with which a node closes the link of a key that was revoked. */
+export const REVOKED = "the key was revoked";
+
 export const isRejectionCode = (code: string): code is RejectionCode => Object.hasOwn(REJECTION_CODES, code);
 
 /** The keys and certificates of a process, as part of its environment. */

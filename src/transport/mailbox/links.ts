@@ -3,6 +3,7 @@
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import type { AcceptedSocket, ClientEnvironment, Listener } from "../../platform/runtime/environment.ts";
 import type { Identity } from "../../platform/security/rights.ts";
+import { REVOKED } from "../../platform/security/security.ts";
 import {
   CloseCode,
   type Closing,
@@ -177,8 +178,7 @@ export class Links {
 
   /** Closes links because their key was revoked. */
   closeRevoked(isAffected: (link: Link) => boolean): void {
-    for (const link of this.#links.keys())
-      if (isAffected(link)) link.close(CloseCode.keyExpired, "the key was revoked");
+    for (const link of this.#links.keys()) if (isAffected(link)) link.close(CloseCode.keyExpired, REVOKED);
   }
 
   /** Closes links, also those in their handshake. The ones that are needed are made again. */
