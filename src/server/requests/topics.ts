@@ -175,7 +175,7 @@ export class Topics {
   *#handle(request: TopicRequest, peer: Peer, answer: Answer<number> | null): Work {
     try {
       if (this.#term === null) throw new ConclaveError("NOT_LEADER", "Only the leader has subscriptions.");
-      if (answer !== null && peer.account !== null && peer.account.waitMs > 0) throw peer.account.busyError();
+      if (answer !== null && peer.account?.isOverdrawn === true) throw peer.account.busyError();
       const sentBefore = this.counts.sent;
       const count = yield* this.#carryOut(request, peer);
       peer.account?.charge((this.counts.sent - sentBefore) * SEND_MS);

@@ -11,11 +11,15 @@ const TIME_SHARE = 1 / 4;
 const BURST_MS = 250;
 /** The most that one piece of work costs. It may have taken longer because the process was paused. */
 const WORK_MS_MAX = 500;
+const OVERDRAWN_MS = 1_000;
 /** An account that keeps sending while it has to wait for longer than this loses its connections. */
 const WAIT_MS_MAX = 5_000;
 /** The work that can't be measured, such as that of the disk and of the receivers of a message. */
 const MESSAGE_MS = 0.01;
-const BYTES_PER_MS = 32 * 1024;
+const ACCEPTED_BYTES_PER_MS = 32 * 1024;
+/** The work to receive a message, and to answer it with an error. */
+const REJECTION_MS = 0.02;
+const REJECTED_BYTES_PER_MS = 256 * 1024;
 /** A link with fewer unsent bytes does not count for its account. */
 const SMALL_BUFFER_BYTES = 16 * 1024;
 const BUFFER_RETRY_MS = 100;
@@ -48,14 +52,23 @@ export class Account {
     this.#paidMs = fromMs + Math.min(workMs, WORK_MS_MAX) / TIME_SHARE;
   }
 
-  /** Records that the process has received a message of this account, at a time of its clock. */
-  chargeMessage(bytes: number, receivedMs: number): void {
-    this.charge(this.#clock.nowMs() - receivedMs + MESSAGE_MS + bytes / BYTES_PER_MS);
+  /** Records that the process has accepted a message of this account, which it has received at a time of its clock. */
+  chargeAccepted(bytes: number, receivedMs: number): void {
+    this.charge(this.#clock.nowMs() - receivedMs + MESSAGE_MS + bytes / ACCEPTED_BYTES_PER_MS);
+  }
+
+  chargeRejected(bytes: number): void {
+    this.charge(REJECTION_MS + bytes / REJECTED_BYTES_PER_MS);
   }
 
   /** The time for which the process must not work for this account; 0 or less if it may. */
   get waitMs(): number {
     return this.bufferedBytes > this.#bytesMax ? BUFFER_RETRY_MS : this.#paidMs - this.#clock.nowMs();
+  }
+
+  /** Whether requests that were accepted have to be rejected, too. Paying for one's own message does not cause this. */
+  get isOverdrawn(): boolean {
+    return this.bufferedBytes > this.#bytesMax || this.waitMs > OVERDRAWN_MS;
   }
 
   /** Rejecting its messages takes more than its share. */

@@ -419,11 +419,15 @@ export class ActorSystem {
       link.close(CloseCode.tryAgainLater, FLOODING);
       return false;
     }
+    if (frame.kind === Kind.ask && account.waitMs > 0) {
+      // First, so that the time after which the client tries again includes it.
+      account.chargeRejected(frame.body.byteLength);
+      replyOver(link, frame)(Kind.error, (writer) => writer.raw(encodeError(account.busyError())));
+      return true;
+    }
     const receivedMs = this.#options.environment.clock.nowMs();
-    const isRejected = frame.kind === Kind.ask && account.waitMs > 0;
-    if (isRejected) replyOver(link, frame)(Kind.error, (writer) => writer.raw(encodeError(account.busyError())));
-    const isOpen = isRejected || this.#deliver(link, peer, frame);
-    account.chargeMessage(frame.body.byteLength, receivedMs);
+    const isOpen = this.#deliver(link, peer, frame);
+    account.chargeAccepted(frame.body.byteLength, receivedMs);
     return isOpen;
   }
 
