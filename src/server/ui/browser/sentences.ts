@@ -57,7 +57,10 @@ function describeElection(election: Election): Sentence[] {
 }
 
 function describeEvent({ atMs, node, event }: EventAt): Sentence[] {
-  const text = (field: string): string => String(event[field] ?? "");
+  const text = (field: string): string => {
+    const value = event[field] ?? "";
+    return typeof value === "object" ? JSON.stringify(value) : String(value);
+  };
   switch (event.type) {
     case "stepped-down":
       // The next leader is the news, not that the previous one notices it.
