@@ -80,7 +80,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   },
 };
 
-const OPTIONAL = ["push.priority", "ack.result", "nack.reason", "save.account"];
+const OPTIONAL = ["push.priority", "ack.result", "nack.reason"];
 const HUGE = "x".repeat(20_000);
 const WRONG = [new Date(0), 1n, HUGE, Number.NaN, -1, new Map(), { toString: 1 }];
 /** The value of a lock may be any plain data that the state can hold, and that observers can decode. */
@@ -133,8 +133,13 @@ test("the update of a rate limit rejects a wrong value in any position", () => {
   for (const valid of [
     { type: "take", limit: 2, perMs: 10, cost: 1 },
     { type: "prolong", ttlMs: 10 },
+    { type: "add", count: 1, ttlMs: 10 },
+    { type: "set", count: 1, ttlMs: 10 },
+    { type: "read" },
+    { type: "takeBack" },
   ]) {
     for (const [path, wrong] of wrongCopies(valid, valid.type)) {
+      if ((wrong as typeof valid).count === -1) continue;
       assert.throws(() => updateRateLimit(undefined, wrong, 0), /^rateLimiter.{1,300}$/, path);
     }
     updateRateLimit(undefined, valid, 0);

@@ -66,7 +66,7 @@ const ALLOWED_RECIPES = {
   keys: ["a/"],
   locks: ["a/"],
   caches: ["a/"],
-  queues: ["a/"],
+  queues: { read: ["a/"], write: ["a/"], take: ["a/"] },
   "rate-limits": ["a/"],
   barriers: ["a/"],
   schedules: ["a/"],
@@ -183,7 +183,7 @@ test("a client whose token expires connects again with a new one, and no call fa
     let tokens = 0;
     const key = async (): Promise<string> => {
       tokens++;
-      return admin.token({ subject: "ann", expiresInMs: 200 });
+      return admin.token({ subject: "ann", allow: { keys: ["a"] }, expiresInMs: 200 });
     };
     const client = await connect({ key });
     for (let i = 0; tokens < 4; i++) await client.put("a", `${i}`);

@@ -69,7 +69,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
   "users connect with tokens of another issuer, which the program checks": async () => {
     const create = createAuthority("issuer");
     const authenticate = async (token: string): Promise<Grant | null> =>
-      token === "token-of-ann" ? { right: "read", subject: "ann" } : null;
+      token === "token-of-ann" ? { right: "read", subject: "ann", allow: { keys: ["a"] } } : null;
     await withPair(
       (id) => ({ keys: [KEY], tls: create(id), authenticate }),
       async ({ nodes, ports }) => {

@@ -209,7 +209,7 @@ test("restoring pieces that are damaged, missing, out of order or of another ind
     ...pieces.map((_, i) => pieces.slice(0, i)),
     ...pieces.map((piece, i) => pieces.with(i, piece.subarray(0, -1))),
     ...pieces.map((_, i) => pieces.with(i, new Uint8Array(0))),
-    ...pieces.map((_, i) => pieces.with(i, Uint8Array.of(9))),
+    ...pieces.map((_, i) => pieces.with(i, Uint8Array.of(99))),
     ...pieces.map((_, i) => pieces.toSpliced(i, 1)),
     ...pieces.map((piece, i) => [...pieces.toSpliced(i, 1), piece]).slice(0, -1),
   ];

@@ -131,3 +131,14 @@ export async function codeAfterRejection(client: Client): Promise<ErrorCode> {
   });
   return code;
 }
+
+/** Returns the token of a user. Its id is the subject. */
+export const tokenFor = (subject: string, allow: NonNullable<Grant["allow"]>): string =>
+  keyFor({ right: "write", subject, id: subject, allow });
+
+/** Returns "done", or the code with which a call fails. */
+export const outcomeOf = (call: Promise<unknown>): Promise<string> =>
+  call.then(
+    () => "done",
+    (error: { readonly code?: string }) => error.code ?? String(error),
+  );

@@ -87,7 +87,7 @@ const REQUESTS = { name: "rateLimiter", args: Object.fromEntries(SCHEMAS) };
 function checkRequest(args: unknown): RateLimitRequest {
   const type: unknown = (args as Partial<RateLimitRequest> | null)?.type;
   if (typeof type === "string" && Object.hasOwn(FIELDS, type)) return validateArgs(REQUESTS, type, args) as never;
-  throw invalid(`The type of the request must be one of ${Object.keys(FIELDS).join(", ")}.`);
+  throw invalid(`rateLimiter: the type of the request must be one of ${Object.keys(FIELDS).join(", ")}.`);
 }
 
 /** @param isShared true if other keys are counted in the entry too, so that no request may lower or shorten it */

@@ -5,9 +5,9 @@ import { hasCode } from "../../../src/platform/errors.ts";
 import { admit, IN_PROCESS } from "../../../src/platform/security/admission.ts";
 import type { Authenticator, Exchange, Verifier } from "../../../src/platform/security/authenticator.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
-import { createKey, deriveKey, parseKey } from "../../../src/platform/security/key.ts";
+import { createKey, deriveKey, parseKey, secretOf } from "../../../src/platform/security/key.ts";
 import { KeyAuthenticator, type KeyAuthenticatorOptions } from "../../../src/platform/security/key-authenticator.ts";
-import type { Identity } from "../../../src/platform/security/rights.ts";
+import { type Identity, UNRESTRICTED } from "../../../src/platform/security/rights.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: handshake");
@@ -62,18 +62,31 @@ async function rejects(code: string, handshake: Promise<unknown>): Promise<void>
 }
 
 const rename = (bytes: Uint8Array): Uint8Array => Buffer.from(Buffer.from(bytes).toString().replace(/[eo]r/, "x"));
-const derived = (grant: Parameters<typeof deriveKey>[1]): string => deriveKey(parseKey(KEY), grant);
+const derived = (grant: Parameters<typeof deriveKey>[1]): string =>
+  deriveKey(parseKey(KEY), { allow: "all", ...grant });
 
 test("the key of the cluster gives all rights, and a derived key those of its grants", async () => {
-  assert.equal(await shakeHands(withKeys([KEY]), withKeys([KEY])), { right: "node", grants: [] });
+  assert.equal(await shakeHands(withKeys([KEY]), withKeys([KEY])), UNRESTRICTED);
   const reader = await shakeHands(withKeys([derived({ right: "read", id: "r1" })]), withKeys([KEY]));
-  assert.equal(reader, { right: "read", grants: [{ right: "read", id: "r1" }] });
+  assert.equal([reader.right, reader.keyIds], ["read", ["r1"]]);
 });
 
 test("a grant can't add rights to those of the key from which it was derived", async () => {
   const reader = derived({ right: "read", id: "r1" });
-  const key = deriveKey(parseKey(reader), { right: "admin", id: "r2" });
+  const key = deriveKey(parseKey(reader), { right: "admin", id: "r2", allow: "all" });
   assert.is((await shakeHands(withKeys([key]), withKeys([KEY]))).right, "read");
+});
+
+test("a key whose holder has added another subject is rejected", async () => {
+  const own = parseKey(derived({ right: "read", subject: "eve", allow: { keys: ["a"] } }));
+  const shakeHandsAs = (subject: string): Promise<Identity> => {
+    const added = JSON.stringify({ right: "read", subject, allow: "all" });
+    const key = { ...own, grants: [...own.grants, added], secret: secretOf(own.secret, [added]) };
+    return shakeHands(new KeyAuthenticator({ keys: [key] }), withKeys([KEY]));
+  };
+  assert.is((await shakeHandsAs("eve")).caller, "eve");
+  await rejects("WRONG_KEY", shakeHandsAs("ann"));
+  assert.throws(() => deriveKey(own, { right: "read", subject: "ann" }), /another subject/);
 });
 
 test("a process with the key of another cluster is rejected on both sides", async () => {

@@ -25,7 +25,10 @@ const statusFor = (required: Right, authorization?: string): Promise<number> =>
 test("a page requires a key of the cluster, as bearer token, with the right of the page", async () => {
   const reader = keyFor({ right: "read" });
   assert.is(await statusFor("read", `Bearer ${reader}`), 200);
-  assert.is(await statusFor("read", `Bearer ${keyFor({ right: "read", allow: {} })}`), 200, "a page contains no data");
+  assert.is(await statusFor("read", `Bearer ${keyFor({ right: "read", allow: { metrics: [""] } })}`), 200);
+  assert.is(await statusFor("read", `Bearer ${keyFor({ right: "read", allow: { keys: [""] } })}`), 403);
+  assert.is(await statusFor("admin", `Bearer ${keyFor({ right: "admin" })}`), 200);
+  assert.is(await statusFor("admin", `Bearer ${keyFor({ right: "admin", allow: { metrics: [""] } })}`), 403);
   assert.is(await statusFor("write", `Bearer ${reader}`), 403);
   assert.is(await statusFor("read"), 401);
   assert.is(await statusFor("read", `Basic ${reader}`), 401);

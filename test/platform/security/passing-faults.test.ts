@@ -49,7 +49,7 @@ for (const [name, fault] of Object.entries(FAULTS)) {
 test("a client that was away while the key of the cluster was replaced connects with its next token", () =>
   withKeyedCluster(1, async ({ start, connect }) => {
     let issuer = KEY;
-    const client = await connect({ key: async () => deriveKey(parseKey(issuer), { right: "write" }) });
+    const client = await connect({ key: async () => deriveKey(parseKey(issuer), { allow: "all", right: "write" }) });
     issuer = createKey();
     await start("n1", { keys: [issuer] });
     await client.put("a", "1", { timeoutMs: 20_000 });

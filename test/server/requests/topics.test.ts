@@ -103,7 +103,7 @@ test("subscriptions are limited for each client, and removed with its link", asy
   for (let i = 0; i < 10_000; i++) await greedy.ask("subscribe", `${i}`);
   assert.is(await greedy.ask("subscribe", "one more"), "BUSY");
   assert.is(await greedy.ask("subscribe", "7"), 1, "it has this one already");
-  assert.is(await greedy.ask("unsubscribe", "7"), 0);
+  assert.is(await greedy.ask("unsubscribe", "7", { id: "message" }), 0);
   assert.is(await greedy.ask("subscribe", "one more"), 1, "one client has subscriptions");
   assert.is(await other.ask("subscribe", "one more"), 2);
   assert.ok(watched.has(greedy.peer));

@@ -184,14 +184,14 @@ withPage(
 );
 
 test("a limited key reads only the names that each of its grants allows", () => {
-  const prefixes = (prefix: string, ...allowed: readonly Grant["allow"][]): readonly string[] => {
-    const grants = allowed.map((allow) => ({ right: "read" as const, ...(allow === undefined ? {} : { allow }) }));
+  const prefixes = (prefix: string, ...allowed: readonly NonNullable<Grant["allow"]>[]): readonly string[] => {
+    const grants = allowed.map((allow) => ({ right: "read" as const, allow }));
     return readablePrefixes(identityOf(grants), "keys", prefix);
   };
-  assert.equal(prefixes("a", undefined), ["a"]);
-  assert.equal(prefixes("", { keys: ["b/", "a/", "a/b"] }), ["a/", "b/"]);
+  assert.equal(prefixes("a", "all"), ["a"]);
+  assert.equal(prefixes("", { keys: ["b/", "a/", "a/b/", "exact"] }), ["a/", "b/"]);
   assert.equal(prefixes("a/x", { keys: ["a/", "b/"] }), ["a/x"]);
-  assert.equal(prefixes("", { keys: ["a/"] }, { keys: ["a/1", "b/"] }), ["a/1"]);
+  assert.equal(prefixes("", { keys: ["a/"] }, { keys: ["a/1/", "b/"] }), ["a/1/"]);
   assert.equal(prefixes("", { locks: ["a"] }), []);
 });
 

@@ -378,7 +378,7 @@ test("an answer from a process that did not get the question is ignored", () =>
     const wrong = await other.end();
     const body = encode(protocol.answer, 666);
     // The message after the wrong answers shows that they have arrived.
-    const message = Uint8Array.of(0, 5, ...new TextEncoder().encode("actor"), 0, ...encode(protocol.message, echo(3)));
+    const message = Uint8Array.of(5, ...new TextEncoder().encode("actor"), 0, ...encode(protocol.message, echo(3)));
     for (const one of [
       { kind: Kind.answer, correlation, body },
       { kind: Kind.error, correlation, body },

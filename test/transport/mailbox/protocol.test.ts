@@ -30,7 +30,7 @@ function encodeEnvelope(envelope: Envelope): Uint8Array {
 }
 
 test("an envelope that was written can be read, and the payload follows it", () => {
-  const envelope = fc.record({ to: text, from: text, caller: fc.option(text, { nil: undefined }) });
+  const envelope = fc.record({ to: text, from: text });
   void fc.assert(
     fc.property(envelope, fc.uint8Array(), (sent, payload) => {
       const reader = new ByteReader(Uint8Array.from([...encodeEnvelope(sent), ...payload]));

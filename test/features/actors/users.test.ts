@@ -1,0 +1,239 @@
+/** Actors that users with tokens call. `platform/security/declarations.test.ts` has the rights of all their messages. */
+
+import * as assert from "uvu/assert";
+import * as v from "valibot";
+import { Actors } from "../../../src/features/actors/client.ts";
+import { actors } from "../../../src/features/actors/machine.ts";
+import type { CallMessage, Messenger } from "../../../src/features/actors/messages.ts";
+import { actor, type Client, Rejection } from "../../../src/index.ts";
+import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
+import { ANSWERS } from "../../../src/transport/protocol/topics.ts";
+import { type KeyedCluster, outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { eventually } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+
+const test = virtualSuite("actors: users with tokens");
+
+const room = actor({
+  name: "room",
+  state: () => ({ lines: [] as string[], closedBy: "" }),
+  private: ["close"],
+  args: { say: v.tuple([v.pipe(v.string(), v.trim())]) },
+  methods: {
+    say({ state, caller, broadcast }, text: string) {
+      broadcast(text);
+      return state.lines.push(`${caller}: ${text}`);
+    },
+    read: ({ state }) => state,
+    close({ state, caller }) {
+      state.closedBy = String(caller);
+    },
+    closeLater: ({ schedule }) => void schedule(0, "close"),
+    closeOther: (context, id: string): Promise<void> => context.actor(room, id).close(),
+    fail: () => Promise.reject(new Error("password of the database")),
+    failInOther: (context, id: string): Promise<void> => context.actor(room, id).fail(),
+    reject: () => Promise.reject(new Rejection("FULL", { seats: 3 }, "The room is full.")),
+    wait: () => sleep(1_000),
+  },
+});
+
+interface Scene {
+  readonly cluster: KeyedCluster;
+  readonly server: Client;
+  /** Connects a user who may call and subscribe to these actors. */
+  user(subject: string, ...names: string[]): Promise<Client>;
+}
+
+const withRooms = (body: (scene: Scene) => Promise<void>, quotaBytes?: number): Promise<void> =>
+  withKeyedCluster(1, async (cluster) => {
+    const { client: server } = await cluster.start("n1", { actors: [room], ...(quotaBytes && { quotaBytes }) });
+    await server.actor(room, "first").read();
+    await body({
+      cluster,
+      server,
+      user: (subject, ...names) => cluster.connect({ key: tokenFor(subject, { actors: names }) }),
+    });
+  });
+
+/** Returns a caller that changes its messages before it sends them. */
+const createForger = async (client: Client, forge: (call: CallMessage) => unknown): Promise<Actors> =>
+  new Actors({
+    environment: await createClientEnvironment({}),
+    messenger: {
+      send: (route, message) => client.messenger.send(route, forge(message as CallMessage)),
+      listen: (...args) => client.messenger.listen(...args),
+    },
+    definitions: [],
+    zone: null,
+    leases: client.leases,
+    machine: () => client.machine(actors),
+  });
+
+test("a token for one room can call it and hear it, and no room whose name begins the same", () =>
+  withRooms(async ({ user }) => {
+    const ann = await user("ann", "room/1");
+    const heard: unknown[] = [];
+    await ann.actor(room, "1").subscribe((line) => heard.push(line));
+    assert.is(await ann.actor(room, "1").say("hello"), 1);
+    assert.equal(heard, ["hello"]);
+    assert.is(await outcomeOf(ann.actor(room, "10").say("hello")), "FORBIDDEN");
+    assert.is(await outcomeOf(ann.actor(room, "10").subscribe(() => {})), "FORBIDDEN");
+  }));
+
+test("a method gets the actor and the caller that the leader has verified, whatever the message states", () =>
+  withRooms(async ({ server, user }) => {
+    const stated = { name: "room/other", caller: "bob", account: null, replyTo: "1.1" };
+    const forger = await createForger(await user("ann", "room/1"), (call) => ({ ...call, ...stated }));
+    await forger.get(room, "1", {}).say("hello");
+    await server.actor(room, "1").say("welcome");
+    assert.equal((await server.actor(room, "1").read()).lines, ["ann: hello", "null: welcome"]);
+    assert.equal((await server.actor(room, "other").read()).lines, []);
+    await forger.close();
+  }));
+
+test("a user gets neither the calls nor the answers of another one, and no topic reaches an actor's subscribers", () =>
+  withRooms(async ({ cluster, user }) => {
+    const eve = await cluster.connect({ key: tokenFor("eve", { actors: ["room/"], topics: [""] }) });
+    const ann = await user("ann", "room/1");
+    const [overheard, heard]: [unknown[], unknown[]] = [[], []];
+    await eve.messenger.listen({ kind: "answer", topic: ANSWERS }, (answer) => overheard.push(answer));
+    await ann.actor(room, "1").subscribe((line) => heard.push(line));
+    await eve.publish("room/1", Uint8Array.of(0));
+    await ann.actor(room, "1").say("hello");
+    assert.equal([overheard, heard], [[], ["hello"]]);
+    await eve.actor(room, "1").read();
+    assert.is(overheard.length, 1);
+  }));
+
+test("a user who knows the lane of another one's call gets neither its result, nor blocks the next one", () =>
+  withRooms(async ({ user }) => {
+    let lane = "";
+    const ann = await createForger(await user("ann", "room/1"), (call) => {
+      lane = call.lane;
+      return call;
+    });
+    const eve = await createForger(await user("eve", "room/2"), (call) => ({ ...call, lane, attempt: 2 }));
+    await ann.get(room, "1", {}).say("one");
+    await outcomeOf(eve.get(room, "2", { timeoutMs: 100 }).say("two"));
+    await outcomeOf(eve.get(room, "2", { timeoutMs: 100 }).say("three"));
+    const reader = await user("reader", "room/");
+    assert.equal((await reader.actor(room, "2").read()).lines, ["eve: two", "eve: three"]);
+    assert.is(await ann.get(room, "1", {}).say("four"), 2);
+    await Promise.all([ann.close(), eve.close()]);
+  }));
+
+test("only `schedule` and other actors can call a private method, also if a user states a chain or a timer", () =>
+  withRooms(async ({ server, user }) => {
+    const ann = await user("ann", "room/");
+    const timer = { name: "room/1", id: "t", failures: 0 };
+    const forger = await createForger(ann, (call) => ({ ...call, chain: ["x.1"], timer }));
+    for (const one of [ann.actor(room, "1"), server.actor(room, "1"), forger.get(room, "1", {})]) {
+      assert.is(await outcomeOf(one.close()), "FORBIDDEN");
+    }
+    await ann.actor(room, "1").closeOther("2");
+    await ann.actor(room, "3").closeLater();
+    await eventually("the scheduled call", async () => (await server.actor(room, "3").read()).closedBy === "null");
+    assert.equal(
+      [(await server.actor(room, "1").read()).closedBy, (await server.actor(room, "2").read()).closedBy],
+      ["", "null"],
+    );
+    await forger.close();
+  }));
+
+test("a method gets the output of its schema, and does not run if the arguments do not match", () =>
+  withRooms(async ({ user }) => {
+    const lobby = (await user("ann", "room/")).actor(room, "lobby");
+    assert.is(await outcomeOf(lobby.say(7 as never)), "INVALID_ARGUMENT");
+    await lobby.say("  hello ");
+    assert.equal((await lobby.read()).lines, ["ann: hello"]);
+  }));
+
+test("a user gets the text of a rejection, and of no other error", () =>
+  withRooms(async ({ server, user }) => {
+    const textOf = (call: Promise<unknown>) => call.catch((error) => `${error.code} ${error.message}`);
+    const own = (await user("ann", "room/")).actor(room, "1");
+    assert.is(await textOf(own.reject()), "FULL The room is full.");
+    for (const call of [(one: typeof own) => one.fail(), (one: typeof own) => one.failInOther("2")]) {
+      assert.match(String(await textOf(call(server.actor(room, "1")))), /^ACTOR_FAILED .*password/);
+      assert.match(String(await textOf(call(own))), /^ACTOR_FAILED (?!.*password)/);
+    }
+  }));
+
+test("a host ignores calls with invalid fields, and answers the next one", () =>
+  withRooms(async ({ user }) => {
+    const ann = await user("ann", "room/");
+    const wrong = [null, 1n, new Date(0), -1, "x".repeat(10_000), [null], new Map()];
+    let fields: string[] = [];
+    const valid = await createForger(ann, (call) => {
+      fields = Object.keys(call);
+      return call;
+    });
+    await valid.get(room, "1", {}).read();
+    for (const [field, value] of fields.flatMap((field) => wrong.map((value) => [field, value] as const))) {
+      const forger = await createForger(ann, (call) => ({ ...call, [field]: value }));
+      await outcomeOf(forger.get(room, "1", { timeoutMs: 50 }).read());
+      await forger.close();
+    }
+    assert.is(await valid.get(room, "1", {}).say("hello"), 1);
+    await valid.close();
+  }));
+
+test("a caller ignores invalid answers of a host, and a status an invalid status", () =>
+  withKeyedCluster(1, async ({ start }) => {
+    const { client } = await start("n1");
+    const wrong = [null, { answer: null }, { answer: { type: "failed" } }, { busiest: [null], awake: 1n }];
+    const send: Messenger["send"] = async (route, message) => {
+      for (const change of wrong) await client.messenger.send(route, change && { ...(message as object), ...change });
+      return client.messenger.send(route, message);
+    };
+    const host = new Actors({
+      environment: await createClientEnvironment({}),
+      messenger: { send, listen: (...args) => client.messenger.listen(...args) },
+      definitions: [room],
+      zone: null,
+      leases: client.leases,
+      machine: () => client.machine(actors),
+    });
+    assert.equal((await client.actor(room, "1").read()).lines, []);
+    assert.equal(
+      (await client.actors.status())[0]?.busiest.map(({ name }) => name),
+      ["room/1"],
+    );
+    await host.close();
+  }));
+
+test("a key with the verb host runs actors, and one that may call all of them does not", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    const { client } = await start("n1");
+    await connect({ key: tokenFor("eve", { actors: [""] }), actors: [room] });
+    assert.is(await outcomeOf(client.actor(room, "1").read()), "TIMEOUT");
+    await connect({ key: tokenFor("worker", { actors: { host: [""] } }), actors: [room] });
+    await client.actor(room, "1").closeOther("2");
+    assert.is((await client.actor(room, "2").read()).closedBy, "worker");
+  }));
+
+test("a user who has filled its share with actors can't grow them, and others in the same room go on", () =>
+  withRooms(
+    async ({ user }) => {
+      const [eve, ann] = [await user("eve", "room/"), await user("ann", "room/")];
+      const text = "x".repeat(50_000);
+      let filled = 0;
+      while ((await outcomeOf(eve.actor(room, `${filled}`).say(text))) === "done") filled++;
+      assert.ok(filled > 1 && filled < 10, `${filled} rooms`);
+      const calls = [eve, ann, eve, ann, eve, ann].map((one) => one.actor(room, "0").say(one === eve ? text : "hello"));
+      const outcomes = await Promise.all(calls.map(outcomeOf));
+      assert.equal(outcomes, Array.from({ length: 3 }, () => ["QUOTA_EXCEEDED", "done"]).flat());
+    },
+    4 * 1024 * 1024,
+  ));
+
+test("a user's calls can't fill the queue of a room that others call", () =>
+  withRooms(async ({ server, user }) => {
+    const eve = await user("eve", "room/");
+    for (let i = 0; i < 1_000; i++) void outcomeOf(eve.actor(room, "1").wait());
+    await sleep(900);
+    assert.is((await server.actors.status())[0]?.busiest[0]?.waiting, 255);
+  }));
+
+test.run();
