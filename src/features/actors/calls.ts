@@ -193,6 +193,13 @@ export class ActorCalls implements CallOwner {
     this.#preparations.clear();
   }
 
+  /** Ends the calls that wait for an owner of this type of actors. */
+  cancelWaiting(type: string, error: ConclaveError): void {
+    for (const call of [...this.#open.values()]) {
+      if (call.token === null && splitName(call.fields.name)[0] === type) call.cancel(error);
+    }
+  }
+
   timeoutError({ fields: { name }, timeoutMs }: Call): ConclaveError {
     const [type] = splitName(name);
     const { placement } = this.#options;

@@ -34,7 +34,12 @@ export class Actors {
   readonly #calls: ActorCalls;
 
   constructor({ environment, messenger, definitions, zone, machine, leases, ttlMs }: ActorsOptions) {
-    const placement = new Placement({ environment, machine, signal: this.#closing.signal });
+    const placement = new Placement({
+      environment,
+      machine,
+      signal: this.#closing.signal,
+      onForbidden: (type, error) => this.#calls.cancelWaiting(type, error),
+    });
     this.#placement = placement;
     this.#messenger = messenger;
     const shared = { environment, messenger, placement };

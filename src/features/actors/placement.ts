@@ -1,6 +1,7 @@
 /** The owners of actors, as this client knows them from the log. */
 
 import type { ClientOf } from "../../client/machine-client.ts";
+import { type ConclaveError, hasCode } from "../../platform/errors.ts";
 import { Backoff } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { watchState } from "../shared/watch-state.ts";
@@ -11,6 +12,8 @@ export interface PlacementOptions {
   readonly environment: ClientEnvironment;
   readonly machine: () => ClientOf<typeof actors>;
   readonly signal: AbortSignal;
+  /** Called after each attempt to watch a type that the key does not allow. The next token may allow it. */
+  onForbidden(type: string, error: ConclaveError): void;
 }
 
 /** Watches the owners of each type of actors from the first use on. */
@@ -71,6 +74,7 @@ export class Placement {
         }
       } catch (error) {
         this.#errors.set(type, error);
+        if (hasCode(error, "FORBIDDEN")) this.#options.onForbidden(type, error);
         await backoff.wait(error, signal);
       }
     }

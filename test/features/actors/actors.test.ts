@@ -371,6 +371,28 @@ test("without a process that runs the actors, a call times out and says so", () 
       });
   }));
 
+test("a call of a type that the key does not allow fails before its deadline, and works once a key allows it", () =>
+  withNode({ actors: [room] }, async (client) => {
+    let isAllowed = false;
+    const forbid = () => Promise.reject(new ConclaveError("FORBIDDEN", "The key does not allow this type."));
+    const machine = client.machine(actors);
+    const caller = new Actors({
+      environment: await createClientEnvironment({}),
+      messenger: client.messenger,
+      definitions: [],
+      zone: null,
+      leases: client.leases,
+      machine: () => (isAllowed ? machine : { ...machine, placement: forbid }),
+    });
+    const beforeDeadline = new AbortController();
+    void sleep(20_000).then(() => beforeDeadline.abort());
+    const read = () => caller.get(room, "lobby", { timeoutMs: 30_000, signal: beforeDeadline.signal }).read();
+    assert.equal([await codeOf(read()), await codeOf(read())], ["FORBIDDEN", "FORBIDDEN"]);
+    isAllowed = true;
+    assert.equal(await read(), []);
+    await caller.close();
+  }));
+
 test("a call that times out because no node answers does not blame a missing type of actors", async () => {
   await using cluster = await testCluster({ actors: [room] });
   const client = await cluster.connect();
