@@ -60,11 +60,15 @@ export class Actors {
 
   /** @param from the method that makes calls through this object; null if none does */
   get<State, M>(
-    { name: type, version = 1, methods }: Actor<State, M>,
+    definition: Actor<State, M>,
     id: string,
     options: CallOptions,
     from: CallingMethod | null = null,
   ): ActorClient<M> {
+    const { name: type, version = 1, methods }: Partial<Actor<State, M>> = definition ?? {};
+    if (typeof type !== "string" || typeof methods !== "object" || methods === null || Array.isArray(methods)) {
+      throw invalidArgument('A type of actors must have a name and methods: { name: "room", methods: { say: null } }.');
+    }
     const idLengthMax = TOPIC_LENGTH_MAX - `${type}/`.length;
     if (typeof id !== "string" || id === "" || id.length > idLengthMax || !id.isWellFormed()) {
       throw invalidArgument(`The id of an actor must be a valid string with 1 to ${idLengthMax} characters.`);
@@ -74,7 +78,7 @@ export class Actors {
       subscribe: (onMessage: (message: unknown) => void, subscribeOptions?: SubscribeOptions) =>
         this.#subscribe(name, onMessage, subscribeOptions),
     };
-    for (const method of Object.keys(methods as object)) {
+    for (const method of Object.keys(methods)) {
       client[method] = (...args: readonly unknown[]) =>
         this.#calls.call({ name, version, method, from }, args, options);
     }
