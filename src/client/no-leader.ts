@@ -22,7 +22,7 @@ export function noLeaderError(timeoutMs: number, sources: ReadonlyMap<string, So
     url,
     reason: linkedTo !== null ? "it knows no leader" : (failure?.reason ?? "it has not answered"),
   }));
-  const listed = attempts.slice(0, LISTED_MAX).map(({ url, reason }) => `${url}: ${reason}`);
+  const listed = attempts.slice(0, LISTED_MAX).map(({ url, reason }) => `${url}: ${reason.replace(/\.$/, "")}`);
   if (attempts.length > LISTED_MAX) listed.push(`and ${attempts.length - LISTED_MAX} more`);
   const tried = `Tried ${listed.join("; ")}.`;
   const code = findRejection(all);

@@ -123,7 +123,8 @@ export class Client extends BaseClient {
     const { expiresInMs, right = "write", ...grant } = options;
     const { clock, security } = this.#environment;
     if (security?.deriveKey === undefined) {
-      throw new ConclaveError("KEY_REQUIRED", "Tokens are derived from the key of the client, and this one has none.");
+      const reason = "This one has none, has a token of another issuer, or runs in a browser.";
+      throw new ConclaveError("KEY_REQUIRED", `Tokens are derived from the key of the client. ${reason}`);
     }
     return security.deriveKey({ right, ...grant, expiresMs: clock.timeMs() + expiresInMs });
   }
