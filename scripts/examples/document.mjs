@@ -1,13 +1,15 @@
 /**
  * A text that several people edit in their browsers: `npm run build && node scripts/examples/document.mjs` serves it on
- * ports 7401 to 7403. With a name (a, b or c) it starts only this server. When one fails, the text moves to another one.
+ * ports 7401 to 7403. With a name (a, b or c) it starts only this server; give all of them the same CONCLAVE_KEY.
+ * When one fails, the text moves to another one. Every visitor can edit it: chat/server.mjs shows logins.
  */
 
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { createServer } from "node:http";
 import * as os from "node:os";
 import * as path from "node:path";
-import { actor, join } from "../../src/index.ts"; // In your program: "conclave".
+import * as v from "valibot";
+import { actor, createKey, join, Rejection } from "../../src/index.ts"; // In your program: "conclave".
 
 /** An edit replaces the text from `start` to `end` with `insert`. */
 const apply = (text, { start, end, insert }) => text.slice(0, start) + insert + text.slice(end);
@@ -17,19 +19,21 @@ const move = (edit, { start, end, insert }) => {
   return { ...edit, start: to(edit.start), end: to(edit.end) };
 };
 
+const whole = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
 const document = actor({
   name: "document",
   state: () => ({ text: "", revision: 0, edits: [] }),
+  args: { edit: v.tuple([whole, v.object({ start: whole, end: whole, insert: v.string() })]) },
   methods: {
     /** Makes an edit of a page that knows the text at `revision`. Returns the edits it has missed, and then its own. */
-    edit({ state, broadcast }, revision, { start, end, insert }) {
+    edit({ state, broadcast }, revision, edit) {
       const count = state.revision - revision;
       const everything = { start: 0, end: Number.MAX_SAFE_INTEGER, insert: state.text };
       const missed = count > state.edits.length ? [everything] : state.edits.slice(state.edits.length - count);
-      const own = missed.reduce(move, { start: Number(start), end: Number(end), insert: String(insert) });
+      const own = missed.reduce(move, edit);
       if (own.start < own.end || own.insert !== "") {
         state.text = apply(state.text, own);
-        if (state.text.length > 100_000) throw new Error("The text is too long."); // Browsers can send anything.
+        if (state.text.length > 100_000) throw new Rejection("TOO_LONG");
         state.edits = own.insert.length > 1_000 ? [] : [...state.edits.slice(-99), own];
         broadcast(++state.revision);
       }
@@ -47,16 +51,20 @@ const FILES = {
   "/conclave.js": ["text/javascript", read("../../dist/client.min.js")], // In your program: "conclave/client.min.js".
   "/edits.js": ["text/javascript", `export const apply = ${apply};\nexport const move = ${move};`],
 };
+const keys = [process.env["CONCLAVE_KEY"] ?? createKey()];
+const grant = { subject: "visitor", allow: { actors: ["document/notes"] }, expiresInMs: 600_000 };
 const dataDir = mkdtempSync(path.join(os.tmpdir(), "document-"));
 const ids = process.argv.length > 2 ? process.argv.slice(2) : ["a", "b", "c"];
 const own = nodes.filter(({ id }) => ids.includes(id));
 const running = own.map(async ({ id, url }) => {
-  const server = createServer((request, response) => {
+  const server = createServer();
+  const node = await join({ id, config, keys, dataDir, actors: [document], server });
+  server.on("request", (request, response) => {
+    if (request.url === "/token") return response.end(node.client.token(grant));
     const [type, content] = FILES[request.url] ?? ["text/plain", "not found"];
     response.setHeader("content-type", type).end(content);
   });
   server.listen(Number(new URL(url).port), "127.0.0.1", () => console.log(`${id}: http://${new URL(url).host}`));
-  const node = await join({ id, config, dataDir, actors: [document], server });
   return () => node.close().finally(() => server.close().closeAllConnections());
 });
 process.once("SIGTERM", async () => {

@@ -7,7 +7,7 @@ import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
-import { actor, connect } from "../../src/index.ts";
+import { actor, connect, createKey } from "../../src/index.ts";
 import { Machines } from "../../src/machine/index.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { command, PROJECT, Running } from "../end-to-end/cluster.ts";
@@ -276,8 +276,9 @@ async function chat(browser: Browser): Promise<void> {
 async function editDocument(browser: Browser): Promise<void> {
   const folder = await builtExamples();
   const port = await consecutivePorts(3);
+  const env = { PORT: String(port), CONCLAVE_KEY: createKey() };
   await withExamples(async (run) => {
-    const [a, b, c] = ["a", "b", "c"].map((id) => run("document.mjs", [id], { PORT: String(port) }));
+    const [a, b, c] = ["a", "b", "c"].map((id) => run("document.mjs", [id], env));
     for (const server of [a, b, c]) await server?.text(/http:/);
     const errors: string[] = [];
     const explain = (page: Page) => async (error: Error) => {
@@ -299,8 +300,9 @@ async function editDocument(browser: Browser): Promise<void> {
     await see(bob, "Hello 😀");
     await ann.locator("textarea").pressSequentially("!");
     await see(bob, "Hello 😀!");
-    const replacements = (await readEdits(port)).filter(({ start, end }) => start < end);
+    const replacements = (await readEdits(port, "notes")).filter(({ start, end }) => start < end);
     assert.equal(replacements, [], "an edit that replaces the emoji would undo other edits beside it");
+    assert.is(await readEdits(port, "other").catch((error) => error.code), "FORBIDDEN");
     await bob.locator("textarea").press("Control+Home");
     await Promise.all([
       ann.locator("textarea").pressSequentially(" How are you?"),
@@ -316,13 +318,17 @@ async function editDocument(browser: Browser): Promise<void> {
   }, folder);
 }
 
-/** Returns the edits of the document, which its actor reports to a page that has seen none. */
-async function readEdits(port: number): Promise<readonly { readonly start: number; readonly end: number }[]> {
+/** Returns the edits of a document, which its actor reports to a page that has seen none. Uses the token of a page. */
+async function readEdits(
+  port: number,
+  id: string,
+): Promise<readonly { readonly start: number; readonly end: number }[]> {
   const nothing = { start: 0, end: 0, insert: "" };
   const edit = (_context: unknown, _revision: number, own: typeof nothing) => ({ edits: [own] });
   const document = actor({ name: "document", state: () => ({}), methods: { edit } });
-  await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/cluster`] });
-  return (await client.actor(document, "notes").edit(0, nothing)).edits;
+  const key = await (await fetch(`http://127.0.0.1:${port}/token`)).text();
+  await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/cluster`], key });
+  return (await client.actor(document, id).edit(0, nothing)).edits;
 }
 
 async function sendMessage(page: Page, who: string, text: string): Promise<void> {
