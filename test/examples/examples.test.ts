@@ -53,7 +53,7 @@ const withCluster = (body: (cluster: InProcessCluster) => Promise<void>): Promis
 const urlsOf = (cluster: InProcessCluster): string[] => cluster.members.map(({ url }) => url);
 
 test("each file in scripts/examples has fewer than 80 lines", () => {
-  const files = readdirSync(FOLDER);
+  const files = readdirSync(FOLDER, { recursive: true, encoding: "utf8" }).filter((file) => path.extname(file) !== "");
   assert.ok(files.length >= 3);
   for (const file of files) {
     const lines = readFileSync(path.join(FOLDER, file), "utf8").split("\n").length - 1;
@@ -213,7 +213,7 @@ test.slow("game: a race continues after a process was killed", () =>
   }),
 );
 
-const CHAT = "chat: all pages show the same messages in the same order, also after a server was killed";
+const CHAT = "chat: users log in and talk in a private room, which the token of another user does not reach";
 const DOCUMENT = "document: pages that write at the same time show the same text, also after a server was killed";
 const skipReason = SKIP_REASON ?? NO_BROWSER;
 if (skipReason !== null) {
@@ -234,43 +234,110 @@ async function builtExamples(): Promise<string> {
 
 async function chat(browser: Browser): Promise<void> {
   const folder = await builtExamples();
-  const port = await consecutivePorts(4);
+  const [port = 0] = await freePorts(1);
+  const origin = `http://127.0.0.1:${port}`;
+  const key = createKey();
   await withExamples(async (run) => {
-    const servers = new Map(["a", "b", "c"].map((id) => [id, run("chat.mjs", [id], { PORT: String(port) })]));
-    for (const server of servers.values()) await server.text(/http:/);
-    const errors: string[] = [];
-    const open = async (i: number): Promise<Page> => {
-      const page = await browser.newPage();
-      page.on("pageerror", (error) => errors.push(String(error)));
-      await page.goto(`http://127.0.0.1:${port + i}/`);
+    const server = run("chat/server.mjs", [], { PORT: String(port), CONCLAVE_KEY: key });
+    await server.text(/http:/);
+    const signUp = async (name: string): Promise<Page> => {
+      const page = await browser.newPage(); // Each has its own cookies.
+      await page.goto(origin);
+      await logIn(page, "Sign up", name, `password of ${name}`);
+      await page.getByRole("link", { name: "lobby" }).waitFor();
       return page;
     };
-    const ann = await open(0);
-    const bob = await open(1);
-    await sendMessage(ann, "ann", "hello?");
-    assert.equal(await readMessages(ann, 1), ["ann: hello?"]);
-    await sendMessage(bob, "bob", "<b>I am</b>");
-    const before = ["ann: hello?", "bob: <b>I am</b>"];
-    assert.equal(await readMessages(ann, 2), before);
-    assert.equal(await readMessages(bob, 2), before);
+    const [ann, bob, eve] = await Promise.all([signUp("ann"), signUp("bob"), signUp("eve")]);
+    const [cookie] = await ann.context().cookies();
+    assert.equal([cookie?.httpOnly, cookie?.sameSite], [true, "Strict"]);
+    const fetchToken = async (from: string): Promise<number> => {
+      const headers = { origin: from, cookie: `login=${cookie?.value}` };
+      return (await fetch(`${origin}/token`, { method: "POST", headers })).status;
+    };
+    assert.equal([await fetchToken(origin), await fetchToken("http://127.0.0.1:1")], [200, 403]);
 
-    const leader =
-      /[abc]$/.exec((await ann.locator("output", { hasText: "the leader is" }).textContent()) ?? "")?.[0] ?? "";
-    await servers.get(leader)?.kill("SIGKILL");
-    await Promise.all([sendMessage(ann, "ann", "still there?"), sendMessage(bob, "bob", "still here")]);
-    const after = await readMessages(ann, 4);
-    assert.equal(after.slice(0, 2), before);
-    assert.equal(after.slice(2).sort(), ["ann: still there?", "bob: still here"]);
-    assert.equal(await readMessages(bob, 4), await readMessages(ann, 4));
-    const eve = await open(["a", "b", "c"].findIndex((id) => id !== leader));
-    assert.equal(await readMessages(eve, 4), await readMessages(ann, 4), "a new page shows the earlier messages");
-    await sendMessage(eve, "eve", " ");
-    await eve.locator("output", { hasText: "NO_TEXT" }).waitFor();
-    assert.equal(errors, []);
-    servers.delete(leader);
-    await Promise.all([...servers.values()].map((server) => server.kill("SIGTERM")));
-    for (const server of servers.values()) assert.is((await server.exited).code, 0, server.errors);
+    await ann.getByRole("button", { name: "Log out" }).click();
+    await logIn(ann, "Log in", "ann", "password of bob");
+    await seeError(ann, "the password is wrong");
+    await logIn(ann, "Sign up", "ann", "password of bob");
+    await seeError(ann, "The name is taken");
+    await logIn(ann, "Sign up", "ann/", "password of ann");
+    await seeError(ann, "A name has");
+    assert.is(await fetchToken(origin), 401);
+    await logIn(ann, "Log in", "ann", "password of ann");
+
+    await submit(ann, "create", "plans");
+    await ann.getByRole("heading", { name: "ann:plans" }).waitFor();
+    await submit(ann, "say", "a secret");
+    await submit(ann, "invite", "dan");
+    await seeError(ann, "NO_SUCH_USER");
+    await submit(ann, "invite", "bob");
+    await bob.getByRole("button", { name: "Join ann:plans" }).click();
+    assert.equal(await readMessages(bob, 1), ["ann: a secret"]);
+
+    await eve.evaluate(CHAT_CONSOLE);
+    const attempt = (code: string) => eve.evaluate(`${code}.then(() => "done", (error) => error.code)`);
+    for (const call of ['say("hi", "ann")', "history()", "subscribe(() => {})", 'invite("eve")']) {
+      assert.is(await attempt(`room("lobby").${call}`), "done", call);
+      assert.is(await attempt(`room("ann:plans").${call}`), "FORBIDDEN", call);
+    }
+    const outcomes = {
+      'user("eve").read()': "done",
+      'user("ann").read()': "FORBIDDEN",
+      'user("eve").addInvitation("ann:plans")': "FORBIDDEN",
+      'user("eve").accept("ann:plans")': "NOT_INVITED",
+      'user("eve").create("own")': "done",
+      'user("eve").create("own/")': "INVALID_ARGUMENT",
+      'room("lobby").say({ author: "ann", text: "hi" })': "INVALID_ARGUMENT",
+      'client.actors.list({ name: "room" }).next()': "FORBIDDEN",
+      'client.get("passwords/ann")': "FORBIDDEN",
+    };
+    for (const [code, outcome] of Object.entries(outcomes)) assert.is(await attempt(code), outcome, code);
+    assert.equal(await readMessages(eve, 1), ["eve: hi"]);
+    assert.equal(await listRooms(port, key), ["ann:plans", "lobby"]);
+
+    const markup = '<img src="x" onerror="document.body.remove()">';
+    await submit(bob, "say", markup);
+    for (const page of [ann, bob]) assert.equal(await readMessages(page, 2), ["ann: a secret", `bob: ${markup}`]);
+    await server.kill("SIGTERM");
+    assert.equal([(await server.exited).code, server.errors], [0, ""]);
   }, folder);
+}
+
+/** Connects with the token of the page's user, as that user can in the console of the browser. */
+const CHAT_CONSOLE = `(async () => {
+  const { connect } = await import("/conclave.js");
+  const { token } = await (await fetch("/token", { method: "POST" })).json();
+  globalThis.client = await connect({ nodes: ["ws://" + location.host + "/cluster"], key: token });
+  globalThis.room = (id) => client.actor({ name: "room", methods: { say: 0, history: 0, invite: 0 } }, id);
+  const methods = { read: 0, create: 0, accept: 0, addInvitation: 0 };
+  globalThis.user = (id) => client.actor({ name: "user", methods }, id);
+})()`;
+
+async function listRooms(port: number, key: string): Promise<string[]> {
+  await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/cluster`], key });
+  const ids: string[] = [];
+  for await (const id of client.actors.list(actor({ name: "room", state: () => ({}), methods: {} }))) ids.push(id);
+  return ids.sort();
+}
+
+async function logIn(page: Page, button: string, name: string, password: string): Promise<void> {
+  await page.fill("#login [name=name]", name);
+  await page.fill("#login [name=password]", password);
+  await page.getByRole("button", { name: button }).click();
+}
+
+async function submit(page: Page, form: string, text: string): Promise<void> {
+  await page.fill(`#${form} input`, text);
+  await page.press(`#${form} input`, "Enter");
+}
+
+const seeError = (page: Page, hasText: string): Promise<void> => page.locator("output", { hasText }).waitFor();
+
+/** Waits for this number of messages, and returns all. */
+async function readMessages(page: Page, count: number): Promise<string[]> {
+  await page.locator(`li:nth-child(${count})`).waitFor();
+  return page.locator("li").allInnerTexts();
 }
 
 async function editDocument(browser: Browser): Promise<void> {
@@ -329,19 +396,6 @@ async function readEdits(
   const key = await (await fetch(`http://127.0.0.1:${port}/token`)).text();
   await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/cluster`], key });
   return (await client.actor(document, id).edit(0, nothing)).edits;
-}
-
-async function sendMessage(page: Page, who: string, text: string): Promise<void> {
-  await page.fill("[name=who]", who);
-  await page.fill("[name=text]", text);
-  await page.click("button");
-}
-
-/** Waits for this number of messages, and returns them without their times. */
-async function readMessages(page: Page, count: number): Promise<string[]> {
-  await page.locator(`li:nth-child(${count})`).waitFor();
-  const items = await page.locator("li").allInnerTexts();
-  return items.map((item) => item.replace(/ \d+:\d+:\d+.*$/, ""));
 }
 
 /** Returns the first of several consecutive free ports. */

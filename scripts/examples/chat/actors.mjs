@@ -1,0 +1,61 @@
+/**
+ * The rooms and the users of the chat. Browsers call these actors directly. The token decides which of them a browser
+ * can reach, so no method checks that again. Every argument has a schema, and every list a limit.
+ */
+
+import * as v from "valibot";
+import { actor, Rejection } from "../../../src/client.ts"; // In your program: "conclave/client".
+
+/** Names go into tokens. There a "/" at the end would allow all names that begin with it, so a name has none. */
+export const nameSchema = v.pipe(v.string(), v.regex(/^[a-z0-9-]{1,20}$/, "A name has 1 to 20 of a-z, 0-9 and -."));
+const textSchema = v.pipe(v.string(), v.maxLength(1_000), v.trim(), v.nonEmpty("The message is empty."));
+
+/** Its id is "lobby", or the name of its creator and a title: "ann:plans". */
+export const room = actor({
+  name: "room",
+  state: () => ({ count: 0, messages: [] }),
+  args: { say: v.tuple([textSchema]), invite: v.tuple([nameSchema]) },
+  methods: {
+    say({ state, caller, broadcast }, text) {
+      const message = { number: ++state.count, author: caller, text }; // `caller` is the subject of the token.
+      state.messages = [...state.messages, message].slice(-100);
+      broadcast(message);
+    },
+    history: ({ state }) => state.messages,
+    invite: ({ id, actor }, name) => actor(user, name).addInvitation(id),
+  },
+});
+
+/** Its id is the name of the user. It broadcasts when its lists change. */
+export const user = actor({
+  name: "user",
+  state: () => ({ isActive: false, rooms: ["lobby"], invitations: [] }),
+  args: { create: v.tuple([nameSchema]), accept: v.tuple([v.string()]) },
+  private: ["addInvitation"], // Otherwise users could invite themselves to any room.
+  methods: {
+    activate({ state }) {
+      state.isActive = true;
+    },
+    read: ({ state: { rooms, invitations } }) => ({ rooms, invitations }),
+    create: (context, title) => addRoom(context, `${context.id}:${title}`),
+    accept(context, roomId) {
+      if (!context.state.invitations.includes(roomId)) throw new Rejection("NOT_INVITED");
+      return addRoom(context, roomId);
+    },
+    addInvitation({ state, broadcast }, roomId) {
+      // Every id is an actor. Without this check, the invitation would wait for anyone who takes the name.
+      if (!state.isActive) throw new Rejection("NO_SUCH_USER");
+      if (state.rooms.includes(roomId) || state.invitations.includes(roomId)) return;
+      state.invitations = [...state.invitations, roomId].slice(-20);
+      broadcast("changed");
+    },
+  },
+});
+
+function addRoom({ state, broadcast }, roomId) {
+  if (!state.rooms.includes(roomId)) state.rooms.push(roomId);
+  if (state.rooms.length > 50) throw new Rejection("TOO_MANY_ROOMS"); // A token names all of them.
+  state.invitations = state.invitations.filter((id) => id !== roomId);
+  broadcast("changed");
+  return roomId;
+}

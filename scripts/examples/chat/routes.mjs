@@ -1,0 +1,50 @@
+/** The HTTP requests of the chat: the files of the page, logins, and tokens. */
+
+import { readFileSync } from "node:fs";
+import { json } from "node:stream/consumers";
+import * as v from "valibot";
+import { user } from "./actors.mjs";
+import { credentialsSchema, findUser, logIn, logOut, signUp } from "./logins.mjs";
+
+const read = (file) => readFileSync(new URL(file, import.meta.url));
+const FILES = new Map([
+  ["/", ["text/html", read("page.html")]],
+  ["/page.mjs", ["text/javascript", read("page.mjs")]],
+  ["/conclave.js", ["text/javascript", read("../../../dist/client.min.js")]], // "conclave/client.min.js"
+]);
+const POLICY = "default-src 'self'; style-src 'unsafe-inline'; img-src data:; frame-ancestors 'none'";
+
+/** Allows the user's own actor and rooms, and nothing else. It works until it expires, also after a logout. */
+async function createToken(client, name) {
+  const { rooms } = await client.actor(user, name).read();
+  const actors = [`user/${name}`, ...rooms.map((id) => `room/${id}`)];
+  return client.token({ subject: name, allow: { actors }, expiresInMs: 300_000 });
+}
+
+/** Returns the status, the body and the headers of the response. */
+export async function answer(request, client, origin) {
+  const { method, url, headers, socket } = request;
+  const [type, content] = FILES.get(url.split("?")[0]) ?? [];
+  if (content !== undefined) return [200, content, { "content-type": type, "content-security-policy": POLICY }];
+  if (method !== "POST") return [404, "Not found."];
+  if (headers.origin !== origin) return [403, "The request is from another site."];
+  const cookie = /(?:^|; )login=(\w+)/.exec(headers.cookie ?? "")?.[1] ?? "";
+  if (url === "/token") {
+    const name = await findUser(client, cookie);
+    if (name === null) return [401, "Log in first."];
+    return [200, JSON.stringify({ name, token: await createToken(client, name) })];
+  }
+  if (url === "/log-out") return logOut(client, cookie).then(() => [200, ""]);
+  if (url !== "/log-in" && url !== "/sign-up") return [404, "Not found."];
+  if (!(Number(headers["content-length"]) <= 1_000)) return [413, "The request is too long."];
+  const attempts = client.rateLimiter("logins", { limit: 10, perMs: 60_000 });
+  if (!(await attempts.take(socket.remoteAddress)).allowed) return [429, "Too many attempts. Wait a minute."];
+  const { issues, output: credentials } = v.safeParse(credentialsSchema, await json(request).catch(() => null));
+  if (issues !== undefined) return [400, issues[0].message];
+  if (url === "/sign-up" && !(await signUp(client, credentials))) return [409, "The name is taken."];
+  const login = await logIn(client, credentials);
+  if (login === null) return [401, "The name or the password is wrong."];
+  await client.actor(user, credentials.name).activate();
+  const secure = origin.startsWith("https:") ? "; Secure" : "";
+  return [200, "", { "set-cookie": `login=${login}; HttpOnly; SameSite=Strict${secure}` }];
+}
