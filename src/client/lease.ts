@@ -92,6 +92,10 @@ export class SharedLease {
     return this.#endReason;
   }
 
+  get isConfirmed(): boolean {
+    return Number.isFinite(this.#expiresAtMs);
+  }
+
   createHandle(what: string): LeaseHandle {
     const handle = new LeaseHandle(this, ++this.#lastHandle, what);
     this.handles.add(handle);
@@ -131,7 +135,7 @@ export class SharedLease {
     this.#endReason = reason;
     this.#timer?.cancel();
     // Ordered calls are sent right behind the opening, the others only after its confirmation.
-    const isUsed = backend.release === undefined ? Number.isFinite(this.#expiresAtMs) : this.#opened !== null;
+    const isUsed = backend.release === undefined ? this.isConfirmed : this.#opened !== null;
     if (isUsed) this.#ended = repeat(() => backend.end(this.id)).catch(() => {});
     onEnd(this, this.#ended);
     for (const handle of this.handles) handle.abort(reason);

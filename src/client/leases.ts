@@ -151,10 +151,13 @@ export class Leases {
     throw invalidArgument("The option `lease` must be a result of `lease()` of the same client.");
   }
 
-  /** The cluster has ended all leases. Nothing that rests on one may reach it, such as the state of an actor. */
+  /**
+   * The cluster has ended all leases. Nothing that rests on one may reach it, such as the state of an actor. Those that
+   * are being opened get their own error.
+   */
   loseAll(reason: string): void {
     const lost = (what: string) => new ConclaveError("LOST", `${what} is lost: ${reason}.`);
-    for (const lease of [...this.#open]) void lease.end(lost);
+    for (const lease of [...this.#open]) if (lease.isConfirmed) void lease.end(lost);
   }
 
   /** Ends all leases, each with one command. Returns null if there is nothing to wait for. */
