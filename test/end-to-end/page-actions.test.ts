@@ -92,7 +92,7 @@ inBrowser("the page shows changed keys and held locks, and removes a member afte
   }),
 );
 
-inBrowser("a visitor with a limited key sees only what it allows, and can't act by a click or a request", (browser) =>
+inBrowser("a visitor with a limited key sees only the data that it allows, and can't act", (browser) =>
   withKeyedCluster(async (cluster, keyFor) => {
     const client = await cluster.client();
     await client.put("public/1", "shown");
@@ -104,9 +104,9 @@ inBrowser("a visitor with a limited key sees only what it allows, and can't act 
       await page.getByRole("row", { name: "public/1 shown" }).waitFor();
       await page.getByText("The key of this page does not allow to read them.").first().waitFor();
       assert.is(await page.getByText("secret/1").count(), 0);
-      await page.getByRole("link", { name: "Members" }).click();
-      await page.getByText('The key of this page has the right "read". Changes need "admin".').waitFor();
-      assert.ok(await page.getByRole("button", { name: "Remove: n3" }).isDisabled());
+      await heading(page, "This page shows only data.");
+      assert.is(await page.getByRole("link", { name: "Members" }).count(), 0);
+      assert.match(await (await fetch(`${url}/recording?after=0`)).text(), /requires the right "admin"/);
       assert.match(await act(url, { type: "remove", id: "n3" }), /^502 .*requires the right "admin"/);
       assert.is((await client.cluster.members()).length, 3);
     });

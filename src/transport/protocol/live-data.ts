@@ -1,12 +1,11 @@
 /** The answers of `conclave ui` and `conclave start` to the live page (`src/server/ui`), as JSON. Nodes do not serve them. */
 
-import type { Right } from "../../platform/security/rights.ts";
 import type { MachineDescription } from "./machine-calls.ts";
 
 /** The answer of `GET /ui/access`. */
 export interface Access {
-  /** The right of the key with which the page reads and acts. */
-  readonly right: Right;
+  /** Whether the key of the page allows recordings and changes. Otherwise the page shows only data. */
+  readonly isAdmin: boolean;
   /** The processes of the nodes, by id; null if only `conclave start` can control them. */
   readonly processes: Readonly<Record<string, ProcessState>> | null;
 }

@@ -55,12 +55,11 @@ for (const [name, action, moment, text] of consequences) {
   });
 }
 
-test("the page changes members only with the right to do so, and only in the present", () => {
-  const access = (right: Access["right"]): Access => ({ right, processes: null });
+test("the page changes members only if a command serves it, and only in the present", () => {
+  const access: Access = { isAdmin: true, processes: null };
   assert.match(whyReadOnly(null, false) ?? "", /npx conclave ui/);
-  assert.match(whyReadOnly(access("write"), false) ?? "", /has the right "write"/);
-  assert.match(whyReadOnly(access("admin"), true) ?? "", /past/);
-  assert.is(whyReadOnly(access("admin"), false), null);
+  assert.match(whyReadOnly(access, true) ?? "", /past/);
+  assert.is(whyReadOnly(access, false), null);
 });
 
 test("the page offers for each process only what can happen to it now", () => {
@@ -69,9 +68,9 @@ test("the page offers for each process only what can happen to it now", () => {
     n2: { isRunning: true, isPaused: true, isIsolated: true },
     n3: { isRunning: false, isPaused: false, isIsolated: false },
   };
-  const offered = ["n1", "n2", "n3", "n4"].map((id) => processActions({ right: "node", processes }, id).join(" "));
+  const offered = ["n1", "n2", "n3", "n4"].map((id) => processActions({ isAdmin: true, processes }, id).join(" "));
   assert.equal(offered, ["kill pause isolate", "kill resume reconnect", "restart isolate", ""]);
-  assert.equal(processActions({ right: "node", processes: null }, "n1"), []);
+  assert.equal(processActions({ isAdmin: true, processes: null }, "n1"), []);
 });
 
 test.run();

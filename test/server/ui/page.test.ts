@@ -91,7 +91,7 @@ function adversarialAnswers(value: unknown): Readonly<Record<string, object>> {
   const deadJobs = [{ id: MARKUP, item: MARKUP, attempts: 1 }];
   return {
     "/ui/recording": recording(MARKUP, records, { cluster: MARKUP, members, endMs: START_MS + 2_300 }),
-    "/ui/access": { right: "admin", processes: null },
+    "/ui/access": { isAdmin: true, processes: null },
     "/ui/data": {
       keys: part({ key: MARKUP, value, revision: 1 }),
       locks: part({ name: `${MARKUP}:election`, held: 1, holders: [{ token: 1, value }], waiting: 0 }),

@@ -21,9 +21,6 @@ export const LABELS: Readonly<Record<ActionType, string>> = {
 /** Returns why the page can't change the members, or null if it can. */
 export function whyReadOnly(access: Access | null, isPast: boolean): string | null {
   if (access === null) return "To change the members, run: npx conclave ui";
-  if (access.right !== "admin" && access.right !== "node") {
-    return `The key of this page has the right "${access.right}". Changes need "admin".`;
-  }
   return isPast ? "This is the past. Changes are possible when the page is live." : null;
 }
 

@@ -1,6 +1,5 @@
 /** Connects the recordings with the views, and draws them. */
 
-import { whyReadOnly } from "./actions.ts";
 import { connectControls, parseAddress, VIEWS, type View } from "./controls.ts";
 import { connectData } from "./data.ts";
 import { drawDetails } from "./details.ts";
@@ -18,7 +17,7 @@ import { Recordings } from "./recordings.ts";
 import { drawRing } from "./ring.ts";
 import { describe } from "./sentences.ts";
 import { Server } from "./server.ts";
-import { connectionVerdict, drawVerdict } from "./status.ts";
+import { connectionVerdict, DATA_ONLY, drawVerdict } from "./status.ts";
 import { html, nothing, render } from "./template.ts";
 import { clock, duration, milliseconds } from "./text.ts";
 import { connectTheme } from "./theme.ts";
@@ -62,8 +61,13 @@ const newest = (): number =>
   recordings.endMs ?? Math.min(recordings.clocks.toAxis(Date.now()), recordings.answeredMs + 500) - DELAY_MS;
 
 const isReplay = (): boolean => recordings.endMs !== null;
+const isDataOnly = (): boolean => server.access?.isAdmin === false;
 
 function drawFrame(nowMs: number): void {
+  if (isDataOnly()) {
+    showDataOnly();
+    return;
+  }
   requestAnimationFrame(drawFrame);
   if (nowMs - frameMs < FRAME_MS) return;
   const elapsedMs = Math.min(nowMs - frameMs, 1_000);
@@ -111,6 +115,12 @@ function drawFrame(nowMs: number): void {
   element("head").style.left = `${Math.min(Math.max(position, 0), 1) * 100}%`;
 }
 
+function showDataOnly(): void {
+  document.body.className = "data-only";
+  drawVerdict(DATA_ONLY, null);
+  showView("data");
+}
+
 function showRequested(): void {
   if (requestedMs === null || history.oldestMs > requestedMs + 1_000) return;
   playback.show(requestedMs);
@@ -146,7 +156,7 @@ function drawText(moment: Moment, newestMs: number): void {
     drawMembers(history, moment, { changes, access, isPast: !isAtNewest });
   }
   element("data-now").hidden = isAtNewest;
-  setText("access", whyReadOnly(access, false) === null ? "Can change members" : "Read-only");
+  setText("access", access === null ? "Read-only" : "Can change members");
 
   document.title = `${history.cluster} – Conclave`;
   setText("cluster-name", history.cluster);
@@ -186,7 +196,7 @@ function drawCluster(moment: Moment, isAtNewest: boolean): void {
 }
 
 function showView(next: View): void {
-  view = next;
+  view = isDataOnly() ? "data" : next;
   for (const each of VIEWS) {
     element(`view-${each}`).hidden = each !== view;
     const link = document.querySelector(`[data-view="${each}"]`);
@@ -230,7 +240,7 @@ element("range").addEventListener("change", ({ target }) => {
 connectTheme();
 showView(view);
 const isVisible = (): boolean => document.visibilityState === "visible";
-recordings.start(isVisible);
+recordings.start(() => isVisible() && !isDataOnly());
 connectDialog(server, () => momentAt(history, newest()));
 void server.start(isVisible).then(() => {
   if (server.access !== null) connectData(server, () => isVisible() && view === "data");

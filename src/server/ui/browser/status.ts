@@ -39,6 +39,13 @@ const drawNewest = ({ verdict, when, agoMs }: Newest): TemplateResult =>
   html`<b class="${verdict.level}">${when}: ${verdict.title}</b>
     <span>On the left is what was ${duration(agoMs)} before.</span>`;
 
+export const DATA_ONLY: Verdict = {
+  level: "warn",
+  title: "This page shows only data.",
+  details: 'Its key does not have the right "admin", which the nodes, their log and the members require.',
+  advice: { text: "To see those, set CONCLAVE_KEY to the output of", command: "npx conclave key --admin" },
+};
+
 /** Returns the verdict while the page cannot see the cluster, or null if it can. */
 export function connectionVerdict(connection: Connection, answeredMs: number): Verdict | null {
   switch (connection) {

@@ -3,6 +3,7 @@
 import type { Client } from "../../../client.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import type { Page, PageContent, PageRequest } from "../../../platform/runtime/environment.ts";
+import { hasRight } from "../../../platform/security/rights.ts";
 import type { Access } from "../../../transport/protocol/live-data.ts";
 import type { Recording } from "../../../transport/protocol/recording.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
@@ -27,7 +28,7 @@ export function serveLivePage({ client, urls, port = 0, supervisor }: LivePageOp
   return servePage(port, {
     "/ui/recording": page(({ query }) => readRecording(query.get("node"), Number(query.get("after")))),
     "/ui/access": page(() => {
-      const access: Access = { right: identity.right, processes: supervisor?.nodes ?? null };
+      const access: Access = { isAdmin: hasRight(identity, "admin"), processes: supervisor?.nodes ?? null };
       return json(access);
     }),
     "/ui/data": page(async ({ query }) => {
