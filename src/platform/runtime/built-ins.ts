@@ -93,7 +93,8 @@ function record(types: readonly unknown[]): readonly BuiltIn[] {
   );
   return [...objects].map((object) => {
     const properties = Object.entries(Object.getOwnPropertyDescriptors(object))
-      .map(([key, descriptor]) => ({ key, descriptor }))
+      // A descriptor would inherit a polluted `get` or `set`.
+      .map(([key, descriptor]) => ({ key, descriptor: Object.setPrototypeOf(descriptor, null) as PropertyDescriptor }))
       .filter(({ descriptor }) => descriptor.writable === true || descriptor.get !== undefined);
     for (const { value } of properties.map(({ descriptor }) => descriptor)) {
       // There are too many methods to check each time, and no program adds properties to them.

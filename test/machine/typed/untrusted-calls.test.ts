@@ -179,6 +179,19 @@ test("no path from the state or the arguments of a command, query or upgrade cha
   assert.equal(replica.query("all", undefined as never), { name: "polluted" });
 });
 
+test("writes to built-in objects are undone together, also those with the names that undoing them uses", () => {
+  const commands = {
+    set(state: Tree, paths: readonly string[]) {
+      for (const path of paths) setAt(state, path);
+    },
+  };
+  const replica = new TestMachine(machine({ name: "tree", version: 1, state: newTree, commands }));
+  for (const name of ["get", "set", "value", "writable", "return", "next", "done", "then"]) {
+    replica.command("set", ["all.constructor.keys", `all.__proto__.${name}`]);
+    assert.equal([polluted(), name in {}], [[], false], name);
+  }
+});
+
 test.virtual("a method of an actor changes no built-in object, and its result and messages are bounded", async () => {
   const tree = actor({
     name: "tree",
