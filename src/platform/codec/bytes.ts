@@ -66,7 +66,12 @@ export const decodeText = (bytes: Uint8Array): string => textAt(bytes, 0, bytes.
 
 function textAt(bytes: Uint8Array, start: number, end: number): string {
   if (latin1Slice !== undefined && isShortAscii(bytes, start, end)) return latin1Slice.call(bytes, start, end);
-  return decoder.decode(bytes.subarray(start, end));
+  try {
+    return decoder.decode(bytes.subarray(start, end));
+  } catch {
+    // The runtime's own text would differ between replicas.
+    throw new TypeError("a text is not valid UTF-8");
+  }
 }
 
 function isShortAscii(bytes: Uint8Array, start: number, end: number): boolean {

@@ -139,10 +139,10 @@ interface ViewType {
 }
 
 /**
- * The types of views of an ArrayBuffer. Their index is used in encoded values. Some runtimes lack the last one.
- * Subclasses, such as Node's Buffer, are encoded as their base class.
+ * The types of views of an ArrayBuffer. Their index is used in encoded values. Subclasses, such as Node's Buffer, are
+ * encoded as their base class. Not `Float16Array`: a replica on a runtime without it would reject what others accept.
  */
-export const VIEW_TYPES: readonly (ViewType | undefined)[] = [
+export const VIEW_TYPES: readonly ViewType[] = [
   Uint8Array,
   DataView,
   Int8Array,
@@ -155,18 +155,17 @@ export const VIEW_TYPES: readonly (ViewType | undefined)[] = [
   BigUint64Array,
   Float32Array,
   Float64Array,
-  globalThis.Float16Array as ViewType | undefined,
 ];
 
-export const viewTypeIndex = (view: ArrayBufferView): number =>
-  VIEW_TYPES.findIndex((type) => type !== undefined && view instanceof type);
+export const viewTypeIndex = (view: ArrayBufferView): number => VIEW_TYPES.findIndex((type) => view instanceof type);
 
 export const dateAt = (time: number): Date => new Date(time);
 /** The original `Date`. Fake timers in tests replace the global one, but their dates still have this constructor. */
 const realDate = dateAt(0).constructor;
 export const isDate = (value: object): value is Date => value instanceof realDate && value.constructor === realDate;
 const isBuffer = (value: object): value is ArrayBuffer => prototypeOf(value) === ArrayBuffer.prototype;
-export const isLeaf = (value: object): value is Leaf => ArrayBuffer.isView(value) || isDate(value) || isBuffer(value);
+export const isLeaf = (value: object): value is Leaf =>
+  ArrayBuffer.isView(value) ? viewTypeIndex(value) >= 0 : isDate(value) || isBuffer(value);
 
 /** Returns a view of the bytes. Their order is little-endian on all supported hosts. */
 export const bytesOf = (value: ArrayBuffer | ArrayBufferView): Uint8Array =>
@@ -189,7 +188,7 @@ export function copyOfLeaf(leaf: Leaf): Leaf {
 }
 
 export const isFloats = (view: ArrayBufferView): view is Float64Array =>
-  view instanceof Float64Array || view instanceof Float32Array || view.constructor.name === "Float16Array";
+  view instanceof Float64Array || view instanceof Float32Array;
 
 export function isSameLeaf(a: Leaf, b: Leaf): boolean {
   if (prototypeOf(a) !== prototypeOf(b)) return false;

@@ -390,6 +390,12 @@ const readBuffer = (reader: ByteReader): ArrayBuffer => new Uint8Array(reader.ra
 function readView(reader: ByteReader): ArrayBufferView {
   const index = reader.u8();
   const type = VIEW_TYPES[index];
-  if (type === undefined) throw new RangeError(`this runtime does not support typed arrays of type ${index}`);
-  return new type(readBuffer(reader));
+  if (type === undefined) throw new RangeError(`unknown type of typed arrays: ${index}`);
+  const buffer = readBuffer(reader);
+  try {
+    return new type(buffer);
+  } catch {
+    // The runtime's own text would differ between replicas.
+    throw new RangeError(`a ${type.name} can't have ${buffer.byteLength} bytes`);
+  }
 }

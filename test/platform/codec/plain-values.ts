@@ -18,7 +18,6 @@ const VIEWS: readonly (new (buffer: ArrayBuffer) => ArrayBufferView)[] = [
   BigUint64Array,
   Float32Array,
   Float64Array,
-  ...("Float16Array" in globalThis ? [Float16Array] : []),
 ];
 
 /** Formats a value or draft with all types, and keys in their order. Equal values give equal text. */

@@ -260,6 +260,13 @@ test("typed arrays of unknown types or incomplete elements are rejected", () => 
   for (const tag of [19, 63]) assertInvalid(decodeValue, new Uint8Array([tag]));
 });
 
+test("what is rejected, and with which text, does not depend on the runtime", () => {
+  assert.throws(() => decodeValue(Uint8Array.of(16, 11, 3, 1, 2, 3)), /^a Float64Array can't have 3 bytes$/);
+  assert.throws(() => decodeValue(Uint8Array.of(16, 12, 2, 0, 0)), /^unknown type of typed arrays: 12$/);
+  assert.throws(() => decodeValue(Uint8Array.of(65, 255)), /^a text is not valid UTF-8$/);
+  if ("Float16Array" in globalThis) assert.throws(() => encodeValue([new Float16Array(1)]), /Float16Array/);
+});
+
 test("detached Maps and Sets are encoded without their content, and decoded empty", () => {
   const map = new Map<unknown, unknown>([["k", 1]]);
   const set = new Set([1]);
