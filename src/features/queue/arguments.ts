@@ -17,7 +17,7 @@ import {
 } from "../shared/arguments.ts";
 import { isName, NAME_LENGTH_MAX, NAME_RULE } from "../shared/checks.ts";
 import { PAGE } from "../shared/named-page.ts";
-import { jobIdOf, PRIORITY_MAX } from "./state.ts";
+import { jobIdOf, PRIORITY_MAX, SCHEDULED } from "./state.ts";
 
 /** The longest text that says why an attempt has failed, in UTF-16 units. */
 export const REASON_LENGTH_MAX = 1_000;
@@ -38,7 +38,10 @@ const SCHEDULE = { queue: NAME, id: NAME };
 export const QUEUE_ARGS = {
   push: args({
     queue: NAME,
-    id: NAME,
+    id: matching<string>(
+      (id) => isName(id) && !id.startsWith(SCHEDULED),
+      `${NAME_RULE}, and not begin with "${SCHEDULED}"`,
+    ),
     item: BYTES,
     delayMs: DELAY,
     priority: v.optional(PRIORITY),

@@ -201,7 +201,7 @@ export const queues = machine({
     },
 
     /** Asks for the end of a job. If it has not ended, the topic `resultTopic` reports its end after the revision. */
-    awaitResult(state, { queue: name, id }: OfJob, { revision }): JobOutcome {
+    awaitResult(state, { queue: name, id }: OfJob, { revision, account }): JobOutcome {
       const queue = state.queues.get(name);
       const job = queue?.jobs.get(id);
       if (job !== undefined) {
@@ -211,7 +211,9 @@ export const queues = machine({
       const key = joinNames(name, id);
       if (state.done.tokens.has(key)) return { type: "done", result: state.results.values.get(key)?.result ?? null };
       const letter = queue?.dead.get(id);
-      return letter === undefined ? { type: "unknown" } : { type: "failed", reason: letter.reason };
+      if (letter === undefined) return { type: "unknown" };
+      // The reason is the text of an error in the worker, which is not for users.
+      return { type: "failed", reason: account === null ? letter.reason : null };
     },
 
     /** Reports a failed attempt. False if another taker has the job. */

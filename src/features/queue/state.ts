@@ -313,8 +313,11 @@ export function restartDeadline(queue: QueueState, taker: string, context: Conte
   return { id, item: job.item, attempt: job.attempts, token, ...(schedule === null ? {} : { schedule }) };
 }
 
+/** Begins the ids of the jobs of schedules, and no others: a producer could stop a schedule by taking its next id. */
+export const SCHEDULED = "schedule:";
+
 /** Returns the id of the job that a schedule adds for a time. */
-export const jobIdOf = (schedule: string, timeMs: number): string => `${schedule} ${timeMs}`;
+export const jobIdOf = (schedule: string, timeMs: number): string => `${SCHEDULED}${schedule}:${timeMs}`;
 
 function pendingSchedule(queue: QueueState, job: string, of: JobState, context: Context): PendingSchedule | null {
   const { schedule: id } = of;

@@ -261,6 +261,8 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
    * ```
    */
   useReserve(): void;
+  /** @internal The account of the caller, if its key is limited. */
+  readonly account: string | null;
   /** @internal Counts the growth of this command for another account than that of its caller. */
   chargeTo(account: string | null): void;
   /** @internal The memory that a record of recent events in the state may take. It is less than the reserve. */

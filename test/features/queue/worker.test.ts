@@ -161,7 +161,7 @@ test("a schedule adds one job for each time, although all processes create it, a
     cluster.kill((await cluster.leader()).id);
     await whenRun(3);
     await Promise.all(workers.map((worker) => worker.close()));
-    const timesMs = ids.map((id) => Number(/^item tick (\d+)$/.exec(id)?.[1]));
+    const timesMs = ids.map((id) => Number(/^item schedule:tick:(\d+)$/.exec(id)?.[1]));
     assert.equal(timesMs, [...new Set(timesMs)].sort(), "each time has one job");
     assert.ok(timesMs.every((ms) => ms % 1_000 === 0));
     const queue = clients[0].queue("work");
