@@ -23,7 +23,7 @@ import { sizeOfPrincipal } from "./session.ts";
 
 /** Bounds the work of an entry. Beyond this number, each command or deadline fires only one attachment. */
 export const FIRED_PER_ENTRY_MAX = 500;
-const Item = { lease: 0, attachment: 1, holder: 2 } as const;
+const Item = { lease: 0, attachment: 1, holder: 2, attachmentWithHolder: 3 } as const;
 /** The time to live of a lease that has ended, and exists only until its attachments have fired. */
 const ENDED = 0;
 /** The time to live of a lease of an earlier generation, which ends only by its deadline. */
@@ -40,6 +40,8 @@ interface Attachment {
   readonly key: string;
   readonly id: string;
   readonly data: Uint8Array;
+  /** The client that has attached it. Others that know the id of the lease can use it, too. */
+  readonly holder: Principal;
 }
 
 type Apply = (call: Uint8Array) => Uint8Array;
@@ -48,12 +50,12 @@ type Fire = (id: string, data: Uint8Array) => void;
 export class Leases {
   /** The interface for the machine. */
   readonly attachments: Attachments = {
-    hasLease: () => this.#handle !== null,
+    hasLease: () => this.#running !== null,
     attach: (id, data) => {
-      if (this.#handle === null) throw new TypeError("only a command that was sent with a lease can attach something");
+      if (this.#running === null) throw new TypeError("only a command that was sent with a lease can attach something");
       checkTimer(id, 0);
       this.#remove(id);
-      this.#add(this.#handle, id, data);
+      this.#add(this.#running.handle, id, data, this.#running.holder);
     },
     detach: (id) => this.#remove(id),
   };
@@ -69,8 +71,8 @@ export class Leases {
   /** By key. */
   readonly #attached: Tree<string, Attachment> = emptyTree();
   readonly #byId = new Map<string, Attachment>();
-  /** The start of the keys of the handle with which the running command was sent. */
-  #handle: string | null = null;
+  /** The start of the keys of the handle with which the running command was sent, and its sender. */
+  #running: { readonly handle: string; readonly holder: Principal } | null = null;
   #lastToken = 0;
   /** Of all leases so far, also those that have ended. */
   #longestTtlMs = 0;
@@ -121,7 +123,7 @@ export class Leases {
         if (this.ttlMsOf(id) === null) return encodeLeaseResult("ended");
         // The client may have a new token. Another account would have to have room for the lease.
         if (this.#holders.get(id)?.account === principal.account) this.#setHolder(id, principal);
-        return this.#call(`${id} ${command.handle} `, command.call, apply);
+        return this.#call(`${id} ${command.handle} `, principal, command.call, apply);
       case "release":
         return encodeLeaseResult(this.#fire(`${id} ${command.handle} `, fire) ? "empty" : "attached");
       case "end":
@@ -151,9 +153,14 @@ export class Leases {
     return false;
   }
 
-  /** Ends the leases of a key that is revoked, and of those that are derived from it. */
+  /** Ends the leases that a revoked key, or one that is derived from it, has used last or has attached something to. */
   endAllOf(keyId: string, fire: Fire): void {
-    for (const [id, { keyIds }] of this.#holders.toArray()) if (keyIds.includes(keyId)) this.end(id, fire);
+    const ids = new Set<string>();
+    for (const [id, { keyIds }] of this.#holders.entries()) if (keyIds.includes(keyId)) ids.add(id);
+    for (const { key, holder } of this.#attached.values()) {
+      if (holder.keyIds.includes(keyId)) ids.add(key.slice(0, key.indexOf(" ")));
+    }
+    for (const id of ids) this.end(id, fire);
   }
 
   /**
@@ -187,7 +194,9 @@ export class Leases {
       if (item === Item.lease) this.#leases.set(reader.shortText(), reader.u32());
       else if (item === Item.holder) this.#setHolder(reader.shortText(), readPrincipal(reader));
       else if (item === Item.attachment) this.#add(reader.shortText(), reader.text(), reader.bytes());
-      else throw new RangeError(`unknown item ${item} among the leases`);
+      else if (item === Item.attachmentWithHolder) {
+        this.#add(reader.shortText(), reader.text(), reader.bytes(), readPrincipal(reader));
+      } else throw new RangeError(`unknown item ${item} among the leases`);
     }
   }
 
@@ -209,13 +218,13 @@ export class Leases {
     return this.#deadlines.dueInMs("lease", GRACE_PERIOD) > GRACE_PERIOD_MS - waitMs;
   }
 
-  #call(handle: string, call: Uint8Array, apply: Apply): Uint8Array {
-    this.#handle = handle;
+  #call(handle: string, holder: Principal, call: Uint8Array, apply: Apply): Uint8Array {
+    this.#running = { handle, holder };
     try {
       const result = apply(call);
       return encodeLeaseResult(this.#first(handle) === null ? "empty" : "attached", result);
     } finally {
-      this.#handle = null;
+      this.#running = null;
     }
   }
 
@@ -236,8 +245,9 @@ export class Leases {
   }
 
   /** Copies the data, because a view would keep its whole entry or piece in memory. */
-  #add(handle: string, id: string, data: Uint8Array = NO_DATA): void {
-    const attachment = { key: handle + id, id, data: data.byteLength === 0 ? NO_DATA : new Uint8Array(data) };
+  #add(handle: string, id: string, data: Uint8Array = NO_DATA, holder: Principal = UNRESTRICTED): void {
+    const attachment = { key: handle + id, id, data: data.byteLength === 0 ? NO_DATA : new Uint8Array(data), holder };
+    this.#holderBytes += sizeOfPrincipal(holder);
     this.#byId.set(id, attachment);
     this.#attached.set(attachment.key, attachment);
     this.sizes.add(id, sizeOfDeferred(id, data));
@@ -248,6 +258,7 @@ export class Leases {
     if (attachment === undefined) return;
     this.#byId.delete(id);
     this.#attached.delete(attachment.key);
+    this.#holderBytes -= sizeOfPrincipal(attachment.holder);
     this.sizes.add(id, -sizeOfDeferred(id, attachment.data));
   }
 }
@@ -265,8 +276,11 @@ function* piecesOf(
       writePrincipal(piece.u8(Item.holder).shortText(id), holder),
     );
   }
-  yield* packPieces(head, attached.entries(), (piece, [key, { id, data }]) => {
+  yield* packPieces(head, attached.entries(), (piece, [key, { id, data, holder }]) => {
     const handle = key.slice(0, key.length - id.length);
-    piece.u8(Item.attachment).shortText(handle).text(id).bytes(data);
+    const hasHolder = !isAnonymous(holder);
+    piece.u8(hasHolder ? Item.attachmentWithHolder : Item.attachment);
+    piece.shortText(handle).text(id).bytes(data);
+    if (hasHolder) writePrincipal(piece, holder);
   });
 }

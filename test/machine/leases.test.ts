@@ -4,6 +4,7 @@ import * as assert from "uvu/assert";
 import { type ApplyContext, Replica, type StateMachine } from "../../src/machine/index.ts";
 import { FIRED_PER_ENTRY_MAX } from "../../src/machine/leases.ts";
 import { LEASES_MAX } from "../../src/platform/limits.ts";
+import { type Principal, UNRESTRICTED } from "../../src/platform/security/rights.ts";
 import { type Applied, encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
 import { decodeLeaseResult, encodeLeaseCommand, type LeaseCommand } from "../../src/transport/protocol/leases.ts";
 import { encodeBytesCall } from "../../src/transport/protocol/target.ts";
@@ -19,6 +20,7 @@ class Fixture implements StateMachine {
   readonly fired: string[] = [];
   readonly replica = new Replica(this, () => {});
   clockMs = 1;
+  principal: Principal = UNRESTRICTED;
   #next = 1;
 
   constructor() {
@@ -52,6 +54,7 @@ class Fixture implements StateMachine {
       floor: this.#next,
       first: this.#next,
       commands: encoded,
+      principal: this.principal,
     });
     this.#next += commands.length;
     const outcomes = applied?.type === "outcomes" ? applied.outcomes : [];
@@ -116,6 +119,23 @@ test("a snapshot has the leases, and fires their attachments in the same order",
   await copy.replica.restore(index, fromDisk(pieces));
   assert.equal([copy.tick(TTL_MS), copy.tick(1)], [[], expected]);
   assert.is(expected.length, 4);
+});
+
+test("a revocation ends what the key has attached, whoever has used the lease before or after it", async () => {
+  const fixture = new Fixture();
+  const sendAs = (account: string, keyId: string, ...commands: LeaseCommand[]): void => {
+    fixture.principal = { caller: account, account, keyIds: [keyId] };
+    fixture.send(...commands);
+  };
+  sendAs("bob", "bob", open("a"), open("c"), call("c", 1, "of-bob"));
+  sendAs("eve", "first", call("a", 1, "in-other-lease"), open("b"), call("b", 1, "in-own-lease"));
+  sendAs("eve", "second", call("b", 2, "-nothing"));
+  const restored = new Fixture();
+  const { index, pieces } = fixture.replica.snapshot();
+  await restored.replica.restore(index, fromDisk(pieces));
+  assert.is(restored.replica.stateBytes, fixture.replica.stateBytes);
+  restored.entry({ type: "revoke-key", id: "first" });
+  assert.equal(restored.fired, ["in-other-lease", "in-own-lease"]);
 });
 
 test("after entries were lost, a lease can't be renewed, and its attachments stay for one more time to live", () => {
