@@ -27,11 +27,12 @@ export class Attempts {
   readonly #running = new Map<string, Promise<ActorAnswer>>();
   readonly #recentAnswers: RecentAnswers;
   /**
-   * The calls of which a later attempt has arrived, by id, oldest first. Their first attempts may still arrive.
+   * The `sinceMs` of calls of which a later attempt has arrived, by id, oldest first. Their first attempts may still
+   * arrive.
    */
-  readonly #repeated = new Map<string, Pick<ActorCall, "sinceMs" | "account">>();
-  /** The highest `sinceMs` that was removed from `#repeated`. Limited callers can state any, so theirs is apart. */
-  readonly #forgottenMs = { limited: Number.NEGATIVE_INFINITY, others: Number.NEGATIVE_INFINITY };
+  readonly #repeated = new Map<string, number>();
+  /** The highest `sinceMs` that was removed from `#repeated`. */
+  #forgottenMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: AttemptsOptions) {
     this.#options = options;
@@ -41,7 +42,8 @@ export class Attempts {
   /** Never rejects. */
   handle(call: ActorCall): Promise<ActorAnswer> {
     if (call.attempt === 1) return this.#answer(call);
-    if (call.timer === null) this.#rememberRepeated(call); // The calls of a scheduled method have no first attempt.
+    // The calls of scheduled methods and of users are never taken for first attempts.
+    if (call.timer === null && call.account === null) this.#rememberRepeated(call);
     return this.#answer(call).then((answer) => (isUnsaved(answer) ? this.#close(call, answer) : answer));
   }
 
@@ -54,7 +56,8 @@ export class Attempts {
     const recent = this.#recentAnswers.get(call);
     const present = recent === null ? this.#running.get(id) : Promise.resolve(recent);
     if (present !== undefined) return present;
-    const mayHaveRun = call.attempt > 1 || this.#repeated.has(id) || call.sinceMs <= this.#forgottenMs[groupOf(call)];
+    const isFirst = call.attempt === 1 && call.account === null; // A user can state any attempt.
+    const mayHaveRun = !isFirst || this.#repeated.has(id) || call.sinceMs <= this.#forgottenMs;
     const answered = (mayHaveRun ? this.#runIfNew(call) : this.#options.run(call)).then((answer) => {
       this.#running.delete(id);
       if (isUnsaved(answer)) this.#recentAnswers.add(call, answer);
@@ -80,16 +83,14 @@ export class Attempts {
   }
 
   #rememberRepeated(call: ActorCall): void {
-    this.#repeated.set(idOf(call), { sinceMs: call.sinceMs, account: call.account });
-    for (const [id, oldest] of this.#repeated) {
+    this.#repeated.set(idOf(call), call.sinceMs);
+    for (const [id, sinceMs] of this.#repeated) {
       if (this.#repeated.size <= REPEATED_MAX) return;
       this.#repeated.delete(id);
-      this.#forgottenMs[groupOf(oldest)] = Math.max(this.#forgottenMs[groupOf(oldest)], oldest.sinceMs);
+      this.#forgottenMs = Math.max(this.#forgottenMs, sinceMs);
     }
   }
 }
-
-const groupOf = ({ account }: Pick<ActorCall, "account">) => (account === null ? "others" : "limited");
 
 const isUnsaved = (answer: ActorAnswer): boolean =>
   answer.type === "failed" || (answer.type === "done" && !answer.isSaved);

@@ -268,9 +268,10 @@ export class AwakeActor {
     const sent = timer === null ? call : null;
     this.#calls++;
     this.#running = call;
+    const from = new CallingMethod(call, deadlineMs, sent?.sinceMs ?? null, () => this.#getSignal());
     const context = this.#contextOf(
       call,
-      new CallingMethod(call, deadlineMs, sent?.sinceMs ?? null, () => this.#getSignal()),
+      from,
       this.#state,
       this.#timers.filter((other) => other !== timer),
     );
@@ -280,7 +281,9 @@ export class AwakeActor {
       if (this.#isLost) return resolve(MOVED);
       const state = effects.isDestroyed ? this.#options.definition.state() : changed;
       const bytes = this.#encodeState(state);
-      const hasChanged = timer !== null || effects.hasTimers || effects.isDestroyed || !isSame(bytes, this.#bytes);
+      // A user could repeat a call that is not saved, and only some of the method's calls would take effect again.
+      const mustSave = timer !== null || (call.account !== null && from.hasCalled);
+      const hasChanged = mustSave || effects.hasTimers || effects.isDestroyed || !isSame(bytes, this.#bytes);
       if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, RESULT_BYTES_MAX);
       this.#state = effects.isDestroyed ? (decodeState(bytes) as object) : state;
       this.#bytes = bytes;

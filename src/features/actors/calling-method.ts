@@ -1,9 +1,14 @@
 /** The methods of actors that call other actors. */
 
-import { Digest } from "../../machine/digest.ts";
+import { sha256 } from "../../platform/codec/sha256.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { type ActorCall, idOf } from "./messages.ts";
 import type { CallAttempt, CallingTimer } from "./saved-calls.ts";
+
+/** 160 bits, so that a user can't find two calls with the same hash. */
+const HASH_LENGTH = 40;
+
+const hashOf = (...parts: readonly unknown[]): string => sha256(encodeValue(parts)).slice(0, HASH_LENGTH);
 
 /**
  * A method that runs and can call other actors. It may run again, for example because its process has crashed before the save. If it
@@ -14,34 +19,40 @@ export class CallingMethod {
   readonly chain: readonly string[];
   /** The attempts that were made to run this method. */
   readonly attempt: number;
-  /** When the caller of this method no longer waits. */
+  /** When the caller of this method no longer waits. Never for a user, who could stop it between two calls. */
   readonly deadlineMs: number;
   /** The generation for the calls of this method. Null for a scheduled method, whose calls are kept with its timer. */
   readonly sinceMs: number | null;
   readonly timer: CallingTimer | null;
   /** Returns the signal that is aborted before the method can run elsewhere, where it continues its calls. */
   readonly getSignal: () => AbortSignal;
-  readonly #id: string;
+  readonly #call: ActorCall;
+  /** Of the id and the content of the call: a user can send other arguments with the same id. */
+  #hash: string | null = null;
   /** How often this method has made each call, by its content. */
   readonly #counts = new Map<string, number>();
 
   constructor(call: ActorCall, deadlineMs: number, sinceMs: number | null, getSignal: () => AbortSignal) {
-    this.#id = idOf(call);
-    this.chain = [...call.chain, this.#id];
+    this.#call = call;
+    this.chain = [...call.chain, idOf(call)];
     this.attempt = call.attempt;
-    this.deadlineMs = deadlineMs;
+    this.deadlineMs = call.account === null ? deadlineMs : Number.POSITIVE_INFINITY;
     this.sinceMs = sinceMs;
     this.timer = call.timer;
     this.getSignal = getSignal;
   }
 
+  get hasCalled(): boolean {
+    return this.#counts.size > 0;
+  }
+
   /** Returns the place of a call of this method: a lane of its own, because each run of the method needs the result. */
   placeOf(name: string, method: string, args: Uint8Array): Pick<CallAttempt, "lane" | "number"> {
-    const digest = new Digest();
-    digest.add(encodeValue([this.#id, name, method]));
-    digest.add(args);
-    const count = (this.#counts.get(digest.value) ?? 0) + 1;
-    this.#counts.set(digest.value, count);
-    return { lane: `${digest.value}-${count}`, number: 0 };
+    const call = this.#call;
+    this.#hash ??= hashOf(idOf(call), call.name, call.method, call.args);
+    const hash = hashOf(this.#hash, name, method, args);
+    const count = (this.#counts.get(hash) ?? 0) + 1;
+    this.#counts.set(hash, count);
+    return { lane: `${hash}-${count}`, number: 0 };
   }
 }

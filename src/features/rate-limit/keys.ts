@@ -1,5 +1,6 @@
 /** The keys of rate limits come from requests, so they may be any value, of any size. The cluster gets only a hash. */
 
+import { encodeText } from "../../platform/codec/bytes.ts";
 import { sha256 } from "../../platform/codec/sha256.ts";
 
 /** 160 bits, so that finding two keys with the same hash takes 2^80 attempts. */
@@ -24,7 +25,7 @@ export function hashKey(key: unknown): string {
       parts.push("unreadable"); // A getter or `toString` has thrown.
     }
   }
-  return sha256(JSON.stringify(parts)).slice(0, HASH_LENGTH);
+  return sha256(encodeText(JSON.stringify(parts))).slice(0, HASH_LENGTH);
 }
 
 const entriesOf = (value: object): (readonly [unknown, unknown])[] =>

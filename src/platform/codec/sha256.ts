@@ -12,14 +12,17 @@ const words = new Int32Array(64);
 
 const rotate = (word: number, bits: number): number => (word >>> bits) | (word << (32 - bits));
 
-/** Returns the hash of a text in UTF-16BE, which keeps lone surrogates, as 64 hexadecimal digits. */
-export function sha256(text: string): string {
-  const blocks = Math.ceil((text.length + 5) / 32);
-  const unitAt = (i: number): number => (i < text.length ? text.charCodeAt(i) : i === text.length ? 0x8000 : 0);
+/** Returns the hash as 64 hexadecimal digits. */
+export function sha256(bytes: Uint8Array): string {
+  const { length } = bytes;
+  const blocks = Math.ceil((length + 9) / 64);
+  const byteAt = (i: number): number => (i < length ? (bytes[i] as number) : i === length ? 0x80 : 0);
+  const wordAt = (i: number): number =>
+    (byteAt(i) << 24) | (byteAt(i + 1) << 16) | (byteAt(i + 2) << 8) | byteAt(i + 3);
   const hash = Array.from(INITIAL);
   for (let block = 0; block < blocks; block++) {
-    for (let i = 0; i < 16; i++) words[i] = (unitAt(block * 32 + 2 * i) << 16) | unitAt(block * 32 + 2 * i + 1);
-    if (block === blocks - 1) words.set([text.length / 2 ** 28, text.length * 16], 14);
+    for (let i = 0; i < 16; i++) words[i] = wordAt(block * 64 + 4 * i);
+    if (block === blocks - 1) words.set([length / 2 ** 29, length * 8], 14);
     compress(hash);
   }
   return hash.map((word) => (word >>> 0).toString(16).padStart(8, "0")).join("");

@@ -232,7 +232,15 @@ test("a host that has forgotten a repeated call still does not run its first att
     run: async () => ({ type: "done", result, isSaved: false }),
   });
   const handle = (number: number, attempt: number, sinceMs = 0) =>
-    attempts.handle({ name: "counter/a", lane: "a", number, attempt, sinceMs, timer: null } as ActorCall);
+    attempts.handle({
+      name: "counter/a",
+      lane: "a",
+      number,
+      attempt,
+      sinceMs,
+      timer: null,
+      account: null,
+    } as ActorCall);
   for (let number = 0; number <= REPEATED_MAX; number++) await handle(number, 2);
   assert.equal(await handle(0, 1), { type: "done", result, isSaved: true });
   assert.equal(await handle(REPEATED_MAX + 1, 1, 1), { type: "done", result, isSaved: false });

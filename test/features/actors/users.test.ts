@@ -15,6 +15,7 @@ import { sleep } from "../../support/virtual-time.ts";
 
 const test = virtualSuite("actors: users with tokens");
 
+let serial = 0;
 const room = actor({
   name: "room",
   state: () => ({ lines: [] as string[], closedBy: "" }),
@@ -34,6 +35,16 @@ const room = actor({
     fail: () => Promise.reject(new Error("password of the database")),
     failInOther: (context, id: string): Promise<void> => context.actor(room, id).fail(),
     reject: () => Promise.reject(new Rejection("FULL", { seats: 3 }, "The room is full.")),
+    async buy(context, item: string): Promise<void> {
+      await context.actor(room, "paid").say("10");
+      await sleep(100);
+      await context.actor(room, "delivered").say(`${item} ${++serial}`);
+    },
+    async buyAndFail(context, item: string): Promise<void> {
+      await context.actor(room, "paid").say("10");
+      await context.actor(room, "delivered").say(item);
+      throw new Error("too late");
+    },
     wait: () => sleep(1_000),
   },
 });
@@ -121,6 +132,25 @@ test("a user who knows the lane of another one's call gets neither its result, n
     assert.equal((await reader.actor(room, "2").read()).lines, ["eve: two", "eve: three"]);
     assert.is(await ann.get(room, "1", {}).say("four"), 2);
     await Promise.all([ann.close(), eve.close()]);
+  }));
+
+test("a user who repeats a call, or does not wait for it, can't make its method skip a call of another actor", () =>
+  withRooms(async ({ server, user }) => {
+    const eve = await user("eve", "room/");
+    const countIn = async (id: string): Promise<number> => (await server.actor(room, id).read()).lines.length;
+    const counts = async (): Promise<number[]> => [await countIn("paid"), await countIn("delivered")];
+    const repeater = await createForger(eve, (call) => ({ ...call, lane: "a", number: 1, attempt: 1 }));
+    const buy = (id: string, item: string) => outcomeOf(repeater.get(room, id, { timeoutMs: 10_000 }).buy(item));
+    for (const item of ["sword", "sword", "shield"]) await buy("shop", item);
+    assert.equal(await counts(), [1, 1]);
+    await outcomeOf(eve.actor(room, "shop", { timeoutMs: 50 }).buy("sword"));
+    await sleep(1_000);
+    assert.equal(await counts(), [2, 2]);
+    const retrier = await createForger(eve, (call) => ({ ...call, lane: "b", number: 1, attempt: 1 }));
+    for (const item of ["sword", "shield"])
+      await outcomeOf(retrier.get(room, "shop", { timeoutMs: 900 }).buyAndFail(item));
+    assert.equal(await counts(), [4, 4]);
+    await Promise.all([repeater.close(), retrier.close()]);
   }));
 
 test("only `schedule` and other actors can call a private method, also if a user states a chain or a timer", () =>
