@@ -5,7 +5,7 @@
 
 import { Rejection } from "../machine/typed/definition.ts";
 import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
-import { CLIENT_WINDOW_MAX } from "../platform/limits.ts";
+import { CLIENT_BATCH_MAX, CLIENT_WINDOW_MAX, NAMED_BATCH_BYTES_MAX, NAMED_BATCH_MAX } from "../platform/limits.ts";
 import { isRetryable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { TraceContexts } from "../platform/runtime/tracing.ts";
@@ -26,11 +26,6 @@ import { type Attempt, Request, type RequestKind, type RequestQueue } from "./re
 import type { Requests } from "./requests.ts";
 
 type CommandTrace = TraceContexts["conclave.command"];
-
-/** A batch is one entry, which each node applies without a break: heartbeats and renewals wait for that. */
-const BATCH_MAX = 1_024;
-/** Commands of machines with a name take about ten times as long as those of the store. */
-const NAMED_BATCH_MAX = 128;
 
 const COMMAND: RequestKind = { isRepeatable: true, isWrite: true };
 
@@ -120,7 +115,7 @@ export class Commands {
     this.#calls = new Calls(options);
     this.#queue = options.requests.createQueue({
       to: "leader",
-      batchMax: BATCH_MAX,
+      batchMax: CLIENT_BATCH_MAX,
       admit: (command, batch) => this.#admit(command, batch),
       send: (attempt, batch) =>
         this.#session === null ? this.#openSession(attempt) : this.#send(attempt, this.#session, batch),
@@ -160,7 +155,10 @@ export class Commands {
     // The oldest command opens the session for all. The others wait until it is back in the queue.
     const { first } = this.#queue.requests;
     if (this.#session === null || first?.attempt?.hasEffect === false) return command === first;
-    if (batch.length >= NAMED_BATCH_MAX && !isForRootMachine(command.bytes)) return false;
+    if (batch.length > 0 && !isForRootMachine(command.bytes)) {
+      const bytes = batch.reduce((sum, { byteLength }) => sum + byteLength, command.byteLength);
+      if (batch.length >= NAMED_BATCH_MAX || bytes > NAMED_BATCH_BYTES_MAX) return false;
+    }
     const last = batch.at(-1);
     if (last !== undefined && last.number + 1 !== (command.number || this.#nextNumber)) return false;
     if (command.number !== 0) return true;

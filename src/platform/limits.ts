@@ -62,6 +62,11 @@ export const QUOTA_BYTES_MIN = 4 * MiB;
 export const CLIENT_WINDOW_MAX = 2_048;
 /** The most bytes of commands or queries in one message of a client. A larger one is sent alone. */
 export const CLIENT_BATCH_BYTES_MAX = 512 * KiB;
+/** A batch is one entry, which each node applies without a break: heartbeats and renewals wait for that. */
+export const CLIENT_BATCH_MAX = 1_024;
+/** Commands of machines with a name take about ten times as long as those of the store, and more for each byte. */
+export const NAMED_BATCH_MAX = 128;
+export const NAMED_BATCH_BYTES_MAX = 64 * KiB;
 /** The most bytes of unanswered commands of a client, and of unanswered queries. */
 export const CLIENT_WINDOW_BYTES_MAX = 4 * MiB;
 /** The most unanswered messages with queries of a client. */

@@ -110,7 +110,7 @@ export function decodeValue(bytes: Uint8Array): unknown {
 /** Like `decodeValue`, for a state: without limits, because it must remain readable. */
 export function decodeState(bytes: Uint8Array): unknown {
   const reader = new ByteReader(bytes);
-  const value = read(reader, { onDetached: undefined, objects: NO_LIMIT, numericKeys: NO_LIMIT }, 0);
+  const value = read(reader, { onDetached: undefined, objects: NO_LIMIT, numericKeys: NO_LIMIT, parts: NO_LIMIT }, 0);
   reader.end();
   return value;
 }
@@ -123,7 +123,7 @@ export function decodeUntrusted(bytes: Uint8Array): unknown {
   return value;
 }
 
-/** Like `decodeUntrusted`, for what the holder of a limited key may have sent: no value takes long for its size. */
+/** Like `decodeUntrusted`, for what the holder of a limited key may have sent: no value takes long. */
 export function decodeFromUser(bytes: Uint8Array): unknown {
   const reader = new ByteReader(bytes);
   const value = readUntrusted(reader, true);
@@ -249,6 +249,8 @@ interface DecodingState {
   objects: number;
   /** Numeric Map keys and Set members. A bigint counts as `KEYS_PER_BIGINT`. */
   numericKeys: number;
+  /** Containers, properties, and entries of Maps and Sets. `ELEMENTS_PER_PART` elements of an array count as one. */
+  parts: number;
 }
 
 /** More than any value can contain. V8 decrements integers of this size without allocating. */
@@ -263,6 +265,9 @@ const BYTES_PER_OBJECT = 16;
 const NUMERIC_KEYS_MAX = 16_384;
 /** A few milliseconds. */
 export const USER_NUMERIC_KEYS_MAX = 1_024;
+/** Each takes up to 2 µs to decode, and as long again in a command. */
+export const USER_PARTS_MAX = 32_768;
+const ELEMENTS_PER_PART = 8;
 /** Colliding bigints take several times as long. */
 const KEYS_PER_BIGINT = 16;
 
@@ -279,13 +284,14 @@ type OnDetachedRead = (collection: Collection, depth: number) => void;
 export function readValue(reader: ByteReader, onDetached?: OnDetachedRead, depth = 0): unknown {
   // A state has no limit, because it must remain readable.
   const objects = onDetached === undefined ? objectsMax(reader) : NO_LIMIT;
-  return read(reader, { onDetached, objects, numericKeys: NO_LIMIT }, depth);
+  return read(reader, { onDetached, objects, numericKeys: NO_LIMIT, parts: NO_LIMIT }, depth);
 }
 
 /** Like `readValue`, for untrusted input: also limits numeric keys. @throws RangeError, TypeError like `readValue` */
 export function readUntrusted(reader: ByteReader, isFromUser = false): unknown {
   const numericKeys = isFromUser ? USER_NUMERIC_KEYS_MAX : NUMERIC_KEYS_MAX;
-  return read(reader, { onDetached: undefined, objects: objectsMax(reader), numericKeys }, 0);
+  const parts = isFromUser ? USER_PARTS_MAX : NO_LIMIT;
+  return read(reader, { onDetached: undefined, objects: objectsMax(reader), numericKeys, parts }, 0);
 }
 
 const objectsMax = ({ remaining }: ByteReader): number => OBJECTS_MIN + Math.floor(remaining / BYTES_PER_OBJECT);
@@ -332,6 +338,17 @@ function checkKey(key: unknown, state: DecodingState): unknown {
   );
 }
 
+/** Returns the number of items in a container. @throws RangeError if the value has too many parts */
+function readCount(reader: ByteReader, state: DecodingState, itemsPerPart: number): number {
+  const count = reader.count();
+  if (state.parts === NO_LIMIT) return count;
+  state.parts -= 1 + Math.floor(count / itemsPerPart);
+  if (state.parts >= 0) return count;
+  throw new RangeError(
+    `with a limited key or in a topic, a value can have at most ${USER_PARTS_MAX} objects and properties: send text or bytes`,
+  );
+}
+
 function readObject(reader: ByteReader, tag: number, state: DecodingState, outerDepth: number): unknown {
   if (tag === Tag.date) return dateAt(reader.f64());
   if (tag === Tag.buffer) return readBuffer(reader);
@@ -348,22 +365,22 @@ function readObject(reader: ByteReader, tag: number, state: DecodingState, outer
   switch (tag) {
     case Tag.array: {
       const array: unknown[] = [];
-      for (let left = reader.count(); left > 0; left--) array.push(item());
+      for (let left = readCount(reader, state, ELEMENTS_PER_PART); left > 0; left--) array.push(item());
       return array;
     }
     case Tag.object: {
       const object: PlainObject = {};
-      for (let left = reader.count(); left > 0; left--) setProperty(object, reader.knownText(), item());
+      for (let left = readCount(reader, state, 1); left > 0; left--) setProperty(object, reader.knownText(), item());
       return object;
     }
     case Tag.map: {
       const map = new Map<unknown, unknown>();
-      for (let left = reader.count(); left > 0; left--) map.set(checkKey(item(), state), item());
+      for (let left = readCount(reader, state, 1); left > 0; left--) map.set(checkKey(item(), state), item());
       return map;
     }
     case Tag.set: {
       const set = new Set<unknown>();
-      for (let left = reader.count(); left > 0; left--) set.add(checkKey(item(), state));
+      for (let left = readCount(reader, state, 1); left > 0; left--) set.add(checkKey(item(), state));
       return set;
     }
     case Tag.detachedMap:

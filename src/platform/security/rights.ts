@@ -158,9 +158,14 @@ export function patternsOf(
   verbs: readonly string[],
 ): readonly string[] {
   const allowed = (allow !== undefined && Object.hasOwn(allow, machine) ? allow[machine] : undefined) ?? [];
-  const byVerb = isList(allowed) ? { read: allowed, write: allowed } : allowed;
-  return Object.entries(byVerb).flatMap(([verb, names]) => (verbs.length === 0 || verbs.includes(verb) ? names : []));
+  const byVerb: Readonly<Record<string, readonly string[]>> = isList(allowed)
+    ? { read: allowed, write: allowed }
+    : allowed;
+  const lists = Object.entries(byVerb).filter(([verb]) => verbs.length === 0 || verbs.includes(verb));
+  return NO_NAMES.concat(...lists.map(([, names]) => names)); // `flatMap` takes twenty times as long.
 }
+
+const NO_NAMES: readonly string[] = [];
 
 const isList = (value: unknown): value is readonly string[] => Array.isArray(value);
 

@@ -4,10 +4,18 @@
  */
 
 import { busy, ConclaveError } from "../../platform/errors.ts";
-import { clientBatchBytesMax, commandBytesMax, LEASES_MAX } from "../../platform/limits.ts";
+import {
+  CLIENT_BATCH_MAX,
+  clientBatchBytesMax,
+  commandBytesMax,
+  LEASES_MAX,
+  NAMED_BATCH_BYTES_MAX,
+  NAMED_BATCH_MAX,
+} from "../../platform/limits.ts";
 import { type Entry, entryBytes, getConfiguration, hasQuorum } from "../../raft/index.ts";
-import { type BatchHead, headOf, principalBytes } from "../../transport/protocol/entry.ts";
+import { type BatchHead, commandsIn, headOf, principalBytes } from "../../transport/protocol/entry.ts";
 import type { LeaderView } from "../../transport/protocol/leader.ts";
+import { isForRootMachine } from "../../transport/protocol/target.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
 import { getRole } from "../role.ts";
 import { Backlog, type BacklogItem, type Origin } from "./backlog.ts";
@@ -124,6 +132,9 @@ export class Admission {
     if (bytes.byteLength > bytesMax) {
       throw new ConclaveError("TOO_LARGE", `The batch has ${bytes.byteLength} bytes, of at most ${bytesMax}.`);
     }
+    if (link?.account != null && !isQuickToApply(commandsIn(bytes))) {
+      throw new ConclaveError("TOO_LARGE", "The batch has too many commands for a limited key.");
+    }
     replica.checkCommands(bytes, limits);
     return batch.session;
   }
@@ -203,6 +214,13 @@ export class Admission {
 /** Clients count from 1, and have at least one unanswered command. Invalid numbers in the log would break their session. */
 const isPlausible = ({ first, floor, count }: BatchHead): boolean =>
   first >= 1 && floor <= first && first + count <= Number.MAX_SAFE_INTEGER / 2;
+
+/** Whether a batch keeps to the limits of clients. */
+function isQuickToApply(commands: readonly Uint8Array[]): boolean {
+  const named = commands.filter((command) => !isForRootMachine(command));
+  const bytes = named.length === 1 ? 0 : named.reduce((sum, { byteLength }) => sum + byteLength, 0);
+  return commands.length <= CLIENT_BATCH_MAX && named.length <= NAMED_BATCH_MAX && bytes <= NAMED_BATCH_BYTES_MAX;
+}
 
 export const notLeader = (view: LeaderView): ConclaveError => {
   const message = view.leader === null ? "No leader is known." : `${view.leader.id} is the leader.`;

@@ -17,6 +17,8 @@ const RENEWALS_PER_ENTRY_MAX = 1_000;
 /** After an entry, a renewal waits for others for at most this share of its time to live, and at most this time. */
 const WAIT_SHARE = 1 / 32;
 const WAIT_MS_MAX = 250;
+/** The time to live that is assumed for an unknown lease of a limited key, so that it can't get an entry for each. */
+const ACCOUNT_TTL_MS = 1_000;
 
 interface Renewal {
   readonly id: string;
@@ -49,7 +51,8 @@ export class Renewals {
     this.#admission.checkRenewal(link);
     this.#waiting.push({ id, answer, item: this.#admission.renewals.add(link, id.length) });
     // Only the log can say that a lease has ended: a new leader may not have applied its beginning yet.
-    const dueMs = this.#proposedMs + Math.min((replica.leases.ttlMsOf(id) ?? 0) * WAIT_SHARE, WAIT_MS_MAX);
+    const ttlMs = replica.leases.ttlMsOf(id) ?? (link?.account == null ? 0 : ACCOUNT_TTL_MS);
+    const dueMs = this.#proposedMs + Math.min(ttlMs * WAIT_SHARE, WAIT_MS_MAX);
     if (dueMs <= clock.nowMs() || this.#waiting.length === RENEWALS_PER_ENTRY_MAX) this.#propose();
     else this.#alarm.setFor(dueMs);
   }

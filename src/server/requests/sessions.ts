@@ -16,6 +16,7 @@ import type { Proposals } from "./proposals.ts";
 const EXPIRED_PER_ENTRY_MAX = 1_000;
 /** A client needs one session. More than this many on one connection are ignored. */
 const SESSIONS_PER_LINK_MAX = 1_000;
+const HELD_PER_LIMITED_LINK_MAX = 16;
 const RETRY_MS = 1_000;
 
 type SessionsContext = Pick<NodeContext, "clock" | "limits" | "replica" | "actor">;
@@ -87,7 +88,7 @@ export class Sessions {
   hold(session: number, peer: Peer): void {
     const known = this.#held.get(peer);
     if (known === undefined) this.#context.actor.watch(peer);
-    else if (known.size >= SESSIONS_PER_LINK_MAX) return;
+    else if (known.size >= (peer.account === null ? SESSIONS_PER_LINK_MAX : HELD_PER_LIMITED_LINK_MAX)) return;
     const before = this.#heldBy.get(session);
     if (before === peer) return;
     if (before !== undefined) this.#held.get(before)?.delete(session);

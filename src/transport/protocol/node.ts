@@ -479,9 +479,18 @@ function rightOf(bytes: Uint8Array): Right {
 /** Returns what a command or query touches. See `StateMachine.scopesOf`. */
 type ScopesOfCall = (target: Target) => Iterable<Scope>;
 
-/** A generator, so that no call is read after one that is denied. */
+/** The most keys in a message of a limited key: each is compared with all names in its grants. Clients split a longer batch. */
+const KEYS_MAX = QUERIES_MAX;
+
+/** A generator, so that no call is read after one that is denied. @throws RangeError */
 function* scopesOf(message: NodeMessage, scopesOfCall: ScopesOfCall): Iterable<Scope> {
-  for (const call of callsIn(message)) yield* scopesOfCall(targetOf(call));
+  let keys = 0;
+  for (const call of callsIn(message)) {
+    const target = targetOf(call);
+    keys += Math.max(1, target.keys.length);
+    if (keys > KEYS_MAX) throw new RangeError(`a message of a limited key can have at most ${KEYS_MAX} keys`);
+    yield* scopesOfCall(target);
+  }
   if (message.type === "status") yield METRICS_SCOPE;
   else if (!WITHOUT_OWN_SCOPE.includes(message.type)) yield WHOLE_CLUSTER;
 }
