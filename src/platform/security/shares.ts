@@ -4,8 +4,19 @@
  * (dynamic thresholds: Choudhury and Hahne, 1998), so there is room for a new one until many have used up their shares.
  */
 
+import type { Clock } from "../runtime/environment.ts";
+
 const ALL_ACCOUNTS_SHARE = 3 / 4;
 const ACCOUNT_SHARE = 1 / 8;
+/** The share of the time that a process spends on one account, and how much an idle account can spend at once. */
+export const TIME_SHARE = 1 / 4;
+const BURST_MS = 250;
+/** The most that one piece of work costs. It may have taken longer because the process was paused. */
+const WORK_MS_MAX = 500;
+/** For the work that can't be measured, such as that of the disk and of the receivers of a message. */
+export const HANDLED_BYTES_PER_MS = 32 * 1024;
+/** For the work to receive or to send a message. */
+export const SOCKET_BYTES_PER_MS = 256 * 1024;
 
 /** Counts how much of one resource each account uses. The account null, of unlimited keys, is not counted. */
 export class Shares {
@@ -34,5 +45,26 @@ export class Shares {
     this.#total += amount;
     if (used === 0) this.#used.delete(account);
     else this.#used.set(account, used);
+  }
+}
+
+/** The time that a process has worked for one account: a token bucket. */
+export class TimeShare {
+  readonly #clock: Clock;
+  /** The time at which the work so far has used no more than the share. */
+  #paidMs = Number.NEGATIVE_INFINITY;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  charge(workMs: number): void {
+    const fromMs = Math.max(this.#paidMs, this.#clock.nowMs() - BURST_MS / TIME_SHARE);
+    this.#paidMs = fromMs + Math.min(workMs, WORK_MS_MAX) / TIME_SHARE;
+  }
+
+  /** The time for which the process must not work for the account; 0 or less if it may. */
+  get waitMs(): number {
+    return this.#paidMs - this.#clock.nowMs();
   }
 }

@@ -135,7 +135,7 @@ export class Polls {
   #tryWithinShare(poll: Poll): void {
     const account = poll.peer?.account ?? null;
     if (account === null) this.#try(poll);
-    else if (account.isOverdrawn) this.#fail(poll, account.busyError());
+    else if (account.isOverdrawn) this.#fail(poll, account.reject());
     else {
       const startMs = this.#context.clock.nowMs();
       this.#try(poll);

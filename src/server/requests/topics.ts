@@ -10,7 +10,7 @@ import type { Limits } from "../../platform/limits.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import { findMissingScope, scopeOf } from "../../platform/security/rights.ts";
-import { Shares } from "../../platform/security/shares.ts";
+import { Shares, SOCKET_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import {
   type ActorContext,
   type Answer,
@@ -51,8 +51,8 @@ const LINKS_PER_TURN_MAX = 200;
 /** A client that has more than this share of `sendBufferBytesMax` unread gets no messages until it has read half of that. */
 const BUFFER_SHARE = 1 / 8;
 const BUFFER_CHECK_MS = 50;
-/** About the time that it takes to send a message to one client. */
-const SEND_MS = 0.005;
+/** About the time that it takes to send a short message to one client. */
+const SEND_MS = 0.015;
 
 /** A client with subscriptions or members. */
 interface Subscriber {
@@ -119,6 +119,8 @@ export class Topics {
   /** Subscriptions and members. */
   #entries = 0;
   #shares = new Shares();
+  /** An estimate of all work to send messages so far. Links do it later, so it can't be measured here. */
+  #sendingMs = 0;
   #term: number | null = null;
   /** Clients that read too slowly. Nothing is sent to them. */
   readonly #slow = new Set<Subscriber>();
@@ -175,10 +177,10 @@ export class Topics {
   *#handle(request: TopicRequest, peer: Peer, answer: Answer<number> | null): Work {
     try {
       if (this.#term === null) throw new ConclaveError("NOT_LEADER", "Only the leader has subscriptions.");
-      if (answer !== null && peer.account?.isOverdrawn === true) throw peer.account.busyError();
-      const sentBefore = this.counts.sent;
+      if (answer !== null && peer.account?.isOverdrawn === true) throw peer.account.reject(request.value.byteLength);
+      const beforeMs = this.#sendingMs;
       const count = yield* this.#carryOut(request, peer);
-      peer.account?.charge((this.counts.sent - sentBefore) * SEND_MS);
+      peer.account?.charge(this.#sendingMs - beforeMs);
       answer?.ok(count);
     } catch (error) {
       if (!(error instanceof ConclaveError)) throw error;
@@ -421,6 +423,7 @@ export class Topics {
     if (subscriber.turn !== this.#turn.number) this.#turn.links++;
     subscriber.turn = this.#turn.number;
     this.counts.sent++;
+    this.#sendingMs += SEND_MS + encoded.byteLength / SOCKET_BYTES_PER_MS;
     return subscriber.peer.send(encoded);
   }
 

@@ -77,8 +77,10 @@ export const DEFAULT_LINK_LIMITS: LinkLimits = {
   silenceMaxMs: 8_000,
 };
 
-/** Counts the buffers of links with limited keys. */
+/** Counts the messages and buffers of links with limited keys. */
 export interface LinkAccount {
+  /** Returns why the link has to be closed, or null. */
+  handleReceived(bytes: number, frames: number): string | null;
   handleSent(link: Link): void;
   /** See `AcceptedSocket.endHandshake`. */
   addIncomplete(bytes: number): boolean;
@@ -262,7 +264,7 @@ export class Link {
     this.#lastReceivedMs = this.#owner.clock.nowMs();
     this.#isPingSent = false;
     try {
-      if (this.#state === "open" || this.#state === "closing") this.#deliver(parseFrames(message));
+      if (this.#state === "open" || this.#state === "closing") this.#deliver(message);
       else this.#continueHandshake(message);
     } catch (error) {
       this.#fail(error);
@@ -390,7 +392,13 @@ export class Link {
     else this.#expiryTimer = clock.setTimer(Math.min(leftMs, EXPIRY_CHECK_MS), () => this.#checkExpiry());
   }
 
-  #deliver(frames: readonly Frame[]): void {
+  #deliver(message: Uint8Array): void {
+    const frames = parseFrames(message);
+    const excess = this.#account?.handleReceived(message.byteLength, frames.length) ?? null;
+    if (excess !== null) {
+      this.close(CloseCode.tryAgainLater, excess);
+      return;
+    }
     const forOwner: Frame[] = [];
     let isPinged = false;
     for (const frame of frames) {
@@ -414,7 +422,8 @@ export class Link {
         }
       }
     }
-    if (isPinged) this.#post(linkFrame(LinkKind.pong));
+    // A user who does not read must not collect pongs here. Whatever waits to be sent is a sign of life, too.
+    if (isPinged && (this.#account === null || this.#socket.bufferedBytes === 0)) this.#post(linkFrame(LinkKind.pong));
     if (forOwner.length > 0) this.#owner.onFrames(this, forOwner);
   }
 

@@ -3,25 +3,25 @@
 import { busy, type ConclaveError } from "../../platform/errors.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import { hasRight, type Identity } from "../../platform/security/rights.ts";
-import { Shares } from "../../platform/security/shares.ts";
+import {
+  HANDLED_BYTES_PER_MS,
+  Shares,
+  SOCKET_BYTES_PER_MS,
+  TIME_SHARE,
+  TimeShare,
+} from "../../platform/security/shares.ts";
 import type { Link, LinkLimits } from "../link/index.ts";
 
-/** The share of the time that a process spends on one account, and how much an idle account can spend at once. */
-const TIME_SHARE = 1 / 4;
-const BURST_MS = 250;
-/** The most that one piece of work costs. It may have taken longer because the process was paused. */
-const WORK_MS_MAX = 500;
 const OVERDRAWN_MS = 1_000;
 /** An account that keeps sending while it has to wait for longer than this loses its connections. */
 const WAIT_MS_MAX = 5_000;
-/** The work that can't be measured, such as that of the disk and of the receivers of a message. */
+/** About the work for a message that is handled, apart from what is measured. */
+const HANDLING_MS = 0.01;
+/** About the work to receive a message, and for each of its frames, which may get an error as its answer. */
 const MESSAGE_MS = 0.01;
-const ACCEPTED_BYTES_PER_MS = 32 * 1024;
-/** The work to receive a message, and to answer it with an error. */
-const REJECTION_MS = 0.02;
-const REJECTED_BYTES_PER_MS = 256 * 1024;
-/** A link with fewer unsent bytes does not count for its account. */
-const SMALL_BUFFER_BYTES = 16 * 1024;
+const FRAME_MS = 0.005;
+/** A link with fewer unsent bytes does not count for its account, and a smaller request is cheap to send again. */
+const SMALL_BYTES = 16 * 1024;
 const BUFFER_RETRY_MS = 100;
 /** An account without links is kept for this time, so that connecting again gains nothing. */
 const IDLE_MS = 60_000;
@@ -30,13 +30,18 @@ const RESERVED_SHARE = 1 / 8;
 
 export const FLOODING = "this key has sent too many requests";
 
+const workMsOf = (bytes: number): number => HANDLING_MS + bytes / HANDLED_BYTES_PER_MS;
+
 /** All links whose keys have the same `Principal.account`. */
 export class Account {
   readonly name: string;
   readonly #clock: Clock;
   readonly #bytesMax: number;
-  /** The time at which its work so far has used no more than its share. */
-  #paidMs = Number.NEGATIVE_INFINITY;
+  readonly #work: TimeShare;
+  /** Apart from the work: otherwise clients that are rejected, and try again, would leave no time for any of them. */
+  readonly #receiving: TimeShare;
+  /** When the last of its large rejected requests can be handled. */
+  #retriesEndMs = Number.NEGATIVE_INFINITY;
   readonly #sending = new Set<Pick<Link, "bufferedBytes">>();
   #incompleteBytes = 0;
 
@@ -44,26 +49,29 @@ export class Account {
     this.name = name;
     this.#clock = clock;
     this.#bytesMax = 2 * messageBytesMax;
+    this.#work = new TimeShare(clock);
+    this.#receiving = new TimeShare(clock);
   }
 
   /** Records that the process has worked for this account. */
   charge(workMs: number): void {
-    const fromMs = Math.max(this.#paidMs, this.#clock.nowMs() - BURST_MS / TIME_SHARE);
-    this.#paidMs = fromMs + Math.min(workMs, WORK_MS_MAX) / TIME_SHARE;
+    this.#work.charge(workMs);
   }
 
-  /** Records that the process has accepted a message of this account, which it has received at a time of its clock. */
+  /** Records that the process has accepted a request of this account, which it has received at a time of its clock. */
   chargeAccepted(bytes: number, receivedMs: number): void {
-    this.charge(this.#clock.nowMs() - receivedMs + MESSAGE_MS + bytes / ACCEPTED_BYTES_PER_MS);
+    this.charge(this.#clock.nowMs() - receivedMs + workMsOf(bytes));
   }
 
-  chargeRejected(bytes: number): void {
-    this.charge(REJECTION_MS + bytes / REJECTED_BYTES_PER_MS);
+  /** Records a message of one of its links, whatever that contains. Returns why the link has to be closed, or null. */
+  handleReceived(bytes: number, frames: number): string | null {
+    this.#receiving.charge(MESSAGE_MS + frames * FRAME_MS + bytes / SOCKET_BYTES_PER_MS);
+    return this.isFlooding ? FLOODING : null;
   }
 
   /** The time for which the process must not work for this account; 0 or less if it may. */
   get waitMs(): number {
-    return this.bufferedBytes > this.#bytesMax ? BUFFER_RETRY_MS : this.#paidMs - this.#clock.nowMs();
+    return this.bufferedBytes > this.#bytesMax ? BUFFER_RETRY_MS : this.#work.waitMs;
   }
 
   /** Whether requests that were accepted have to be rejected, too. Paying for one's own message does not cause this. */
@@ -71,27 +79,34 @@ export class Account {
     return this.bufferedBytes > this.#bytesMax || this.waitMs > OVERDRAWN_MS;
   }
 
-  /** Rejecting its messages takes more than its share. */
+  /** It keeps sending although it has to wait, or although it does not read the answers. */
   get isFlooding(): boolean {
-    return this.waitMs > WAIT_MS_MAX;
+    return Math.max(this.#receiving.waitMs, this.#work.waitMs) > WAIT_MS_MAX || this.bufferedBytes > 2 * this.#bytesMax;
   }
 
-  busyError(): ConclaveError {
-    return busy("The requests of this key have used up their share of the node.", Math.max(1, this.waitMs));
+  /** Returns the error for a request of this size. Large ones get times to try again at which they come in turn. */
+  reject(bytes = 0): ConclaveError {
+    let retryMs = Math.max(1, this.waitMs);
+    if (bytes > SMALL_BYTES) {
+      const nowMs = this.#clock.nowMs();
+      retryMs = Math.min(Math.max(retryMs, this.#retriesEndMs - nowMs), WAIT_MS_MAX);
+      this.#retriesEndMs = nowMs + retryMs + workMsOf(bytes) / TIME_SHARE;
+    }
+    return busy("The requests of this key have used up their share of the node.", retryMs);
   }
 
   /** About how many bytes wait to be sent over its links. */
   get bufferedBytes(): number {
     let bytes = 0;
     for (const link of this.#sending) {
-      if (link.bufferedBytes > SMALL_BUFFER_BYTES) bytes += link.bufferedBytes;
+      if (link.bufferedBytes > SMALL_BYTES) bytes += link.bufferedBytes;
       else this.#sending.delete(link);
     }
     return bytes;
   }
 
   handleSent(link: Pick<Link, "bufferedBytes">): void {
-    if (link.bufferedBytes > SMALL_BUFFER_BYTES) this.#sending.add(link);
+    if (link.bufferedBytes > SMALL_BYTES) this.#sending.add(link);
   }
 
   handleClosed(link: Pick<Link, "bufferedBytes">): void {

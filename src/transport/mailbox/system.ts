@@ -93,6 +93,7 @@ const MAILBOX_RETRY_MS = 50;
 const REJECTIONS_PER_EVENT = 1_024;
 /** The reason why a message is invalid may quote it. */
 const REASON_LENGTH_MAX = 300;
+const URGENT_BYTES_MAX = 256;
 /** Longer answers are sent as bulk data. */
 const CALL_BYTES_MAX = 64 * 1024;
 
@@ -415,20 +416,19 @@ export class ActorSystem {
   #deliverWithinShare(link: Link, peer: Peer, frame: Frame): boolean {
     const { account } = peer;
     if (account === null) return this.#deliver(link, peer, frame);
-    if (account.isFlooding) {
-      link.close(CloseCode.tryAgainLater, FLOODING);
-      return false;
-    }
-    if (frame.kind === Kind.ask && account.waitMs > 0) {
-      // First, so that the time after which the client tries again includes it.
-      account.chargeRejected(frame.body.byteLength);
-      replyOver(link, frame)(Kind.error, (writer) => writer.raw(encodeError(account.busyError())));
+    const bytes = frame.body.byteLength;
+    // The renewal of a lease must not wait for the other requests.
+    const isUrgent = frame.traffic === TrafficClass.raft && bytes <= URGENT_BYTES_MAX;
+    if (frame.kind === Kind.ask && (isUrgent ? account.isOverdrawn : account.waitMs > 0)) {
+      const error = account.reject(bytes);
+      replyOver(link, frame)(Kind.error, (writer) => writer.raw(encodeError(error)));
       return true;
     }
     const receivedMs = this.#options.environment.clock.nowMs();
     const isOpen = this.#deliver(link, peer, frame);
-    account.chargeAccepted(frame.body.byteLength, receivedMs);
-    return isOpen;
+    account.chargeAccepted(bytes, receivedMs);
+    if (account.isFlooding) link.close(CloseCode.tryAgainLater, FLOODING);
+    return isOpen && link.isOpen;
   }
 
   /** Returns false if the frame was malformed, and the link is closed. */

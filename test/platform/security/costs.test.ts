@@ -3,12 +3,15 @@
 import * as assert from "uvu/assert";
 import { encodeCommand, encodeQuery } from "../../../src/features/key-value/payloads.ts";
 import { machine } from "../../../src/index.ts";
-import type { ByteWriter } from "../../../src/platform/codec/bytes.ts";
+import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import { UNRESTRICTED } from "../../../src/platform/security/rights.ts";
+import { FRAMES_MAX, join, LinkKind, linkFrame } from "../../../src/transport/link/frame.ts";
 import { CloseCode } from "../../../src/transport/link/index.ts";
 import { encodeBatch, encodeList, withPrincipal } from "../../../src/transport/protocol/entry.ts";
+import { encodeCall } from "../../../src/transport/protocol/machine-calls.ts";
 import { NODE_ACTOR, type NodeMessage, nodeProtocol } from "../../../src/transport/protocol/node.ts";
+import { writeTarget } from "../../../src/transport/protocol/target.ts";
 import { ask, keyFor, outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { eventually } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
@@ -67,6 +70,75 @@ test.virtual("a user can't send the large sets of numbers whose hashes could col
     assert.equal(await sendAll(numbers(1_025)), ["BAD_CALL", "BAD_MESSAGE", "INVALID_ARGUMENT"]);
     assert.is(await client.machine(sets).count(numbers(2_000)), 2_000);
     assert.equal(heard, [1_024]);
+  }),
+);
+
+test.virtual("a user can't send a value with so many parts that it takes long to decode", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    const commands = { count: (_: object, value: object) => Object.keys(value).length };
+    const sets = machine({ name: "sets", version: 1, state: () => ({}), commands });
+    const { client } = await start("n1", { machines: [sets] });
+    const eve = (await connect({ key: EVE })).machine(sets);
+    const properties = (count: number) => Object.fromEntries([...numbers(count)].map((i) => [`p${i}`, 0]));
+    const values = [properties(32_000), properties(33_000), new Array(250_000).fill(0), new Array(270_000).fill(0)];
+    assert.equal(await Promise.all(values.map((value) => outcomeOf(eve.count(value)))), [
+      "done",
+      "BAD_CALL",
+      "done",
+      "BAD_CALL",
+    ]);
+    assert.is(await client.machine(sets).count(properties(33_000)), 33_000);
+  }),
+);
+
+test.virtual("a user can't send a batch that takes long to check or to apply, and its client splits one", () =>
+  withKeyedCluster(1, async ({ start, system, ref, connect }) => {
+    await (await start("n1")).client.put("a", "ready");
+    const node = ref(system(EVE), "n1");
+    const opened = await node.ask({ type: "open-session", secret: "" }, ASK);
+    const session = opened.type === "session" ? opened.session : 0;
+    const send = (count: number, command: Uint8Array): Promise<string> => {
+      const batch = encodeBatch({
+        type: "commands",
+        session,
+        floor: 1,
+        first: 1,
+        commands: new Array(count).fill(command),
+      });
+      return outcomeOf(node.ask({ type: "commands", batch }, ASK));
+    };
+    const named = (args: unknown) => encodeCall({ name: "sets" }, { type: "command", name: "count", args });
+    assert.equal([await send(129, named(0)), await send(128, named(0))], ["TOO_LARGE", "done"]);
+    const large = named(new Uint8Array(40_000));
+    assert.equal([await send(2, large), await send(1, large)], ["TOO_LARGE", "done"]);
+    const get = (count: number): Promise<string> => {
+      const query = writeTarget(new ByteWriter(), {
+        type: "query",
+        machine: "",
+        name: "get",
+        keys: new Array(512).fill("eve/"),
+      });
+      return outcomeOf(node.ask(queriesOf(...new Array(count).fill(query.finish())), ASK));
+    };
+    assert.equal([await get(5), await get(4)], ["BAD_MESSAGE", "done"]);
+
+    const eve = await connect({ key: EVE });
+    const then = [...numbers(100)].map((i) => ({ put: `eve/${i}`, value: "1" }));
+    await Promise.all(Array.from({ length: 30 }, () => eve.transaction({ then })));
+  }),
+);
+
+test.virtual("a user who floods a node with pings loses its connection", () =>
+  withKeyedCluster(1, async ({ start, open }) => {
+    await start("n1");
+    const closeCodeAfter = async (pings: number): Promise<number | undefined> => {
+      const { socket, end } = await open(tokenFor("eve", {}), "n1");
+      for (let i = 0; i < pings; i += FRAMES_MAX)
+        socket.send(join(new Array(FRAMES_MAX).fill(linkFrame(LinkKind.ping))));
+      await sleep(100);
+      return end.events.all.flatMap((event) => (event.type === "close" ? [event.closing.code] : []))[0];
+    };
+    assert.equal([await closeCodeAfter(10_000), await closeCodeAfter(400_000)], [undefined, CloseCode.tryAgainLater]);
   }),
 );
 

@@ -217,6 +217,35 @@ test.virtual(
   }),
 );
 
+test.virtual(
+  "clients with one key that send more than its share come in turn, and keep their leases",
+  withUsers(async ({ eve, connect }) => {
+    const lease = await eve.lease({ ttlMs: 1_000 });
+    const clients = await Promise.all(Array.from({ length: 40 }, () => connect({ key: EVE })));
+    const message = new Uint8Array(MiB / 2);
+    const sent = clients.map(async (client) => {
+      for (let i = 0; i < 3; i++) await client.publish("a", message, { timeoutMs: 15_000 });
+    });
+    await Promise.all(sent);
+    assert.ok(lease.isHeld);
+  }),
+);
+
+test.virtual(
+  "a user pays for each receiver of its messages",
+  withUsers(async ({ eve, ann, connect }) => {
+    for (let i = 0; i < 100; i++) await (await connect({ key: ANN })).subscribe("all", () => {});
+    const countIn = async (topic: string, client: Client): Promise<number> => {
+      let count = 0;
+      const message = new Uint8Array(100_000);
+      while (count < 30 && (await outcomeOf(client.publish(topic, message, { timeoutMs: 50 }))) === "done") count++;
+      return count;
+    };
+    assert.is(await countIn("none", ann), 30);
+    assert.ok((await countIn("all", eve)) < 15);
+  }),
+);
+
 test("an account has to wait after it has used a quarter of the time, or while its links have too much unsent", () => {
   const clock = new ManualClock();
   const account = new Account("eve", clock, { messageBytesMax: MiB });
