@@ -15,6 +15,7 @@ import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.
 import { keepBuiltIns, noteArguments, restoreBuiltIns } from "../../platform/runtime/built-ins.ts";
 import type { ClientEnvironment, Timer } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
+import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { translateRejection } from "../shared/rejections.ts";
 import { CallContext, type CallEffects, encode } from "./call-context.ts";
@@ -253,10 +254,17 @@ export class AwakeActor {
       this.#waiting.shift();
       const { resolve } = next;
       if ("due" in next) await this.#runDue(next.due, resolve);
-      else if (clock.nowMs() < next.deadlineMs) await this.#run(next.call, next.deadlineMs, null, resolve);
-      else resolve(MOVED); // The caller no longer waits.
+      else if (clock.nowMs() >= next.deadlineMs || !this.#payFor(next.call)) resolve(MOVED);
+      else await this.#run(next.call, next.deadlineMs, null, resolve);
       if (this.#unsavedBytes > UNSAVED_BYTES_MAX) await this.#saving;
     }
+  }
+
+  /** Charges the account of a call for encoding the state. Returns false if it has used up its share of the time. */
+  #payFor({ time }: ActorCall): boolean {
+    if (time !== undefined && time.waitMs > 0) return false;
+    time?.charge(this.#bytes.byteLength / HANDLED_BYTES_PER_MS);
+    return true;
   }
 
   async #run(
@@ -339,16 +347,24 @@ export class AwakeActor {
     context: CallContext,
     isScheduled = false,
   ): Promise<{ readonly result: Uint8Array; readonly state: object; readonly effects: CallEffects }> {
-    const { definition } = this.#options;
-    const { name, method, traceparent } = call;
-    const args = checkCall(definition, call, isScheduled);
+    const { definition, environment } = this.#options;
+    const { name, method, traceparent, time } = call;
+    const startMs = environment.clock.nowMs();
+    let args: readonly unknown[];
+    try {
+      args = checkCall(definition, call, isScheduled);
+    } finally {
+      time?.charge(environment.clock.nowMs() - startMs);
+    }
     const body = definition.methods[method] as (context: unknown, ...args: readonly unknown[]) => unknown;
     noteArguments(call.args);
     const run = async (): Promise<unknown> => keepBuiltIns(() => body(context, ...args));
     const trace: TraceContexts["conclave.actor"] = { phase: "run", name, method, traceparent };
     try {
       const value = await tracing.actor.trace(trace, () => trace.around?.(run) ?? run()).finally(restoreBuiltIns);
-      return { result: encode("result", value, ANSWER_BYTES_MAX), state: context.state, effects: context.effects };
+      const result = encode("result", value, ANSWER_BYTES_MAX);
+      time?.charge(result.byteLength / HANDLED_BYTES_PER_MS);
+      return { result, state: context.state, effects: context.effects };
     } finally {
       context.end();
     }
@@ -360,6 +376,7 @@ export class AwakeActor {
     this.#busy++;
     try {
       await this.#loading;
+      if (!this.#payFor(call)) return MOVED;
       const saved = this.#savedBytes;
       const context = this.#contextOf(call, from, decodeState(saved) as object, null);
       const { result, state, effects } = await this.#callMethod(call, context);

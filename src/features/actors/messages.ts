@@ -7,6 +7,7 @@ import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
+import type { TimeShare } from "../../platform/security/shares.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT } from "../shared/arguments.ts";
 import type { CallAttempt } from "./saved-calls.ts";
@@ -17,6 +18,8 @@ export type Messenger = Pick<Topics, "send" | "listen">;
 export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "account"> {
   /** The actor, such as `room/lobby`. */
   readonly name: string;
+  /** The time that the host has spent on the calls of the account, if there is one. */
+  readonly time?: TimeShare;
 }
 
 /** The parts of a call that its caller states. */

@@ -7,6 +7,7 @@ import * as v from "valibot";
 import { decodeFromUser } from "../../platform/codec/value-codec.ts";
 import { ERROR_CODES, isErrorCode } from "../../platform/errors.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
+import { TimeShare } from "../../platform/security/shares.ts";
 import { isTraceparent } from "../../transport/protocol/entry.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT, list, number, text } from "../shared/arguments.ts";
@@ -55,6 +56,7 @@ interface Kept {
   /** The size of the last result of each lane. */
   readonly lanes: Map<string, number>;
   readonly actors: Set<string>;
+  readonly time: TimeShare;
 }
 
 export class RemoteCalls {
@@ -78,14 +80,12 @@ export class RemoteCalls {
     const lane = `${account.length}:${account}${call.lane}`;
     const open = this.#open.get(account) ?? { count: 0, bytes: 0 };
     const kept = this.#keptBy(account);
-    const isNew = !kept.lanes.has(lane) || !kept.actors.has(name);
     // The caller tries again. An error would tell it that its earlier attempts have changed nothing.
-    if (open.count >= OPEN_CALLS_MAX || open.bytes >= OPEN_BYTES_MAX) return MOVED;
-    if (isNew && kept.bytes >= KEPT_BYTES_MAX) return MOVED;
+    if (open.count >= OPEN_CALLS_MAX || open.bytes >= OPEN_BYTES_MAX || kept.bytes >= KEPT_BYTES_MAX) return MOVED;
     if (!kept.actors.has(name)) kept.bytes += ACTOR_BYTES;
     kept.actors.add(name);
     this.#addOpen(account, 1, args.byteLength);
-    const answer = await this.#run({ ...call, lane, chain: [], timer: null });
+    const answer = await this.#run({ ...call, lane, chain: [], timer: null, time: kept.time });
     this.#addOpen(account, -1, -args.byteLength);
     const bytes = LANE_BYTES + (answer.type === "done" && answer.isSaved ? answer.result.byteLength : 0);
     kept.bytes += bytes - (kept.lanes.get(lane) ?? 0);
@@ -105,7 +105,12 @@ export class RemoteCalls {
       this.#windowStartMs = nowMs;
       this.#kept.clear();
     }
-    const kept = this.#kept.get(account) ?? { bytes: 0, lanes: new Map(), actors: new Set() };
+    const kept = this.#kept.get(account) ?? {
+      bytes: 0,
+      lanes: new Map(),
+      actors: new Set(),
+      time: new TimeShare(this.#clock),
+    };
     this.#kept.set(account, kept);
     return kept;
   }

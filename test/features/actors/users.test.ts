@@ -266,4 +266,21 @@ test("a user's calls can't fill the queue of a room that others call", () =>
     assert.is((await server.actors.status())[0]?.busiest[0]?.waiting, 255);
   }));
 
+test("a user's small calls with large answers get only a share of the host's time", () =>
+  withRooms(async ({ server, user }) => {
+    await server.actor(room, "1").say("x".repeat(500_000));
+    const [eve, ann] = [await user("eve", "room/1"), await user("ann", "room/1")];
+    let answers = 0;
+    const reads = Array.from({ length: 40 }, () =>
+      eve
+        .actor(room, "1")
+        .read()
+        .then(() => answers++),
+    );
+    await sleep(500);
+    await ann.actor(room, "1", { timeoutMs: 100 }).read();
+    assert.ok(answers > 5 && answers < 20, `${answers} answers`);
+    await Promise.all(reads);
+  }));
+
 test.run();
