@@ -243,7 +243,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/calls.ts",
-        find: "caller?.placeOf(name, method, args) ?? this.#lanes.take()",
+        find: "from?.placeOf(name, method, args) ?? this.#lanes.take()",
         replace: "this.#lanes.take()",
       },
     ],

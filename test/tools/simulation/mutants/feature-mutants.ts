@@ -154,7 +154,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     profile: "faulty",
     features: ["topics"],
     caughtBy: ["topics-exact", "resources-released"],
-    edits: [{ file: "client/topics.ts", find: "() => reportGap(listeners),", replace: "() => {}," }],
+    edits: [{ file: "client/topics.ts", find: "() => reportGap(all),", replace: "() => {}," }],
   },
   {
     name: "dead-member-stays-present",

@@ -95,8 +95,8 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/leases.ts",
-        find: "this.#leases.clone(), this.#attached.clone());",
-        replace: "this.#leases.clone(), emptyTree());",
+        find: "this.#attached.clone());",
+        replace: "emptyTree());",
       },
     ],
   },

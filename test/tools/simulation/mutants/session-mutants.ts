@@ -10,9 +10,9 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/replica.ts",
-        find: "  query(query: Uint8Array, ageMs = 0): Uint8Array {",
+        find: "  get sessionCount(): number {",
         replace:
-          "  forget(): void {\n    this.#sessions.clear();\n  }\n\n  query(query: Uint8Array, ageMs = 0): Uint8Array {",
+          "  forget(): void {\n    this.#sessions = new ClientSessions();\n  }\n\n  get sessionCount(): number {",
       },
       {
         file: "server/start.ts",
@@ -34,7 +34,7 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
     faultKinds: ["kill", "leadership-transfer", "slow-client", "slow-disk"],
     edits: [
       {
-        file: "machine/replica.ts",
+        file: "machine/client-sessions.ts",
         find: "      if (number === session.next && resultBytes < shareBytes) {\n        session.next++;",
         replace:
           "      {\n        if (number < session.next) session.outcomes.pop();\n" +

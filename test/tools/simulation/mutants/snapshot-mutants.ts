@@ -80,8 +80,8 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/replica.ts",
-        find: "this.#sessions = sessions;",
-        replace: "this.#sessions = sessions;\n      sessions.clear();",
+        find: "new ClientSessions(sessions);",
+        replace: "new ClientSessions();",
       },
     ],
   },
