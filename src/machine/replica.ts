@@ -371,7 +371,9 @@ export class Replica {
     const { commands, traceparents, principal = UNRESTRICTED } = batch;
     const apply = (position: number): Outcome =>
       this.#applyCommand(commands[position] as Uint8Array, traceparents?.[position] ?? "", principal);
-    const isOwn = this.canUseSession(batch.session, batch.secret);
+    // The leader may have proposed the batch before it had applied the revocation, in the session of another key.
+    const isRevoked = principal.keyIds.some((id) => this.#revokedKeys.has(id));
+    const isOwn = !isRevoked && this.canUseSession(batch.session, batch.secret);
     const outcomes = isOwn ? this.#sessions.applyBatch(batch, this.#quota.bytes, apply) : null;
     return outcomes === null ? { type: "session-unknown" } : { type: "outcomes", outcomes };
   }
