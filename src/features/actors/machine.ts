@@ -226,14 +226,16 @@ export const actors = machine({
       revision,
     }),
 
-    /** Returns the saved actors of a type, named `room/`, slot by slot: those in `slot`, after the first `skip`. */
+    /** Returns the saved actors whose names begin with `name`, such as `room/`: those in `slot`, after the first `skip`. */
     list(
       state,
       { name, slot, skip }: Pick<SaveRequest, "name"> & { readonly slot: number; readonly skip: number },
     ): { readonly ids: readonly string[]; readonly more: boolean } {
       const ids: string[] = [];
+      const [type, prefix] = splitName(name);
       let position = 0;
-      for (const id of state.types.get(splitName(name)[0])?.slots.get(slot)?.actors.keys() ?? []) {
+      for (const id of state.types.get(type)?.slots.get(slot)?.actors.keys() ?? []) {
+        if (!id.startsWith(prefix)) continue;
         if (ids.length === PAGE_MAX) return { ids, more: true };
         if (position++ >= skip) ids.push(id);
       }

@@ -286,4 +286,11 @@ test("old calls are forgotten without a save, which may be rejected for the quot
   assert.is(machine.timers, 0, "without calls, nothing is written");
 });
 
+test("a list has only the actors whose names begin with its prefix, which the key of the caller allows", () => {
+  const machine = newMachine();
+  save(machine, []);
+  const list = (prefix: string) => machine.query("list", { name: prefix, slot: slotOf("lobby"), skip: 0 }).ids;
+  assert.equal([list("room/"), list("room/lob"), list("room/team/")], [["lobby"], ["lobby"], []]);
+});
+
 test.run();
