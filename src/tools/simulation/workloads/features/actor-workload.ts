@@ -22,6 +22,7 @@ import {
 import { ActorLog } from "./actor-log.ts";
 import { type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload, runInBackground } from "./feature.ts";
 import { GrantChecker } from "./grant-checker.ts";
+import { connectWith, hasKeys } from "./tokens.ts";
 
 const DURATION_MS_MAX = 200;
 const SLOW_SHARE = 0.05;
@@ -52,6 +53,9 @@ const LIST_CHANCE = 0.3;
 /** A client follows each of the first actors with this probability. */
 const FOLLOW_CHANCE = 0.3;
 const FOLLOWED_MAX = 3;
+/** In runs with keys, the share of callers whose key is limited. They have few subjects, so that some share one. */
+const LIMITED_SHARE = 0.6;
+const SUBJECTS = ["ann", "bob"];
 
 type JournalClient = ActorClient<Journal["methods"]>;
 
@@ -63,6 +67,8 @@ interface Member {
   readonly journal: Journal;
   readonly actors: Actors;
   readonly isHost: boolean;
+  /** The client through which `actors` calls: that of the worker, or one with a limited key. */
+  readonly client: Worker["client"];
 }
 
 /** A subscriber that follows an actor as long as its client runs, and reads the state after each gap. */
@@ -127,7 +133,7 @@ class ActorWorkload implements FeatureWorkload {
       if (!prng.chance(member.isHost ? HOST_LEAVE_SHARE : CALLER_LEAVE_SHARE)) return;
     }
     if (this.#members.get(client) === member) this.#members.delete(client);
-    await member.actors.close();
+    await leave(member);
   }
 
   clientsAtRisk(): readonly string[] {
@@ -141,7 +147,7 @@ class ActorWorkload implements FeatureWorkload {
       if (!this.#members.has(worker.client)) this.#join(worker, true, this.#hasVersions ? 2 : 1);
       return missing;
     }
-    for (const member of this.#members.values()) if (member.worker.process.isAlive) await member.actors.close();
+    for (const member of this.#members.values()) if (member.worker.process.isAlive) await leave(member);
     const hosts = await worker.client.machine(actors).hosts();
     return hosts.length === 0 ? null : `${hosts.length} processes still run actors`;
   }
@@ -166,19 +172,23 @@ class ActorWorkload implements FeatureWorkload {
   }
 
   #join(worker: Worker, isHost: boolean, version = this.#hasVersions ? 1 + worker.prng.below(2) : 1): Member {
-    const { client, process } = worker;
+    const { prng, process } = worker;
+    const isLimited = !isHost && hasKeys(worker) && prng.chance(LIMITED_SHARE);
+    const client = isLimited
+      ? connectWith(worker, { id: "callers", subject: prng.pick(SUBJECTS), allow: { actors: NAMES } })
+      : worker.client;
     const journal = this.#createJournal(worker, version);
     const started = new Actors({
       environment: process.environment,
-      messenger: createLateMessenger(worker, this.#lateShare),
+      messenger: createLateMessenger({ ...worker, client }, this.#lateShare),
       definitions: isHost ? [journal] : [],
       zone: null,
       leases: client.leases,
       ttlMs: this.#ttlMs,
       machine: () => client.machine(actors),
     });
-    const member = { worker, journal, actors: started, isHost };
-    this.#members.set(client, member);
+    const member = { worker, journal, actors: started, isHost, client };
+    this.#members.set(worker.client, member);
     return member;
   }
 
@@ -334,6 +344,11 @@ class ActorWorkload implements FeatureWorkload {
   #report(detail: string): void {
     this.#context.report("actors-exact", detail);
   }
+}
+
+async function leave(member: Member): Promise<void> {
+  await member.actors.close();
+  if (member.client !== member.worker.client) await member.client.close();
 }
 
 /** Returns a messenger that delays some messages, so that later ones overtake them. */

@@ -1,35 +1,18 @@
 /** Programs that connect, hold a lock and close their client. Their key, if any, is limited, and then revoked. */
 
-import { type Client, connect } from "../../../../client.ts";
+import type { Client } from "../../../../client.ts";
 import { hasCode } from "../../../../platform/errors.ts";
-import { createClientSecurity } from "../../cluster/keys.ts";
-import { CLUSTER } from "../../cluster/settings.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
+import { connectWith, hasKeys } from "./tokens.ts";
 
 const TIMEOUT_MS = 1_000;
 const TTL_MS = 2_000;
 /** A client that was closed sooner has not given up waiting for its releases. */
 const CLOSE_MS_MAX = 200;
-/** Keys expire by the real clock, which is years ahead of the virtual one. */
-const KEY_LIFE_MS = 100 * 365 * 24 * 60 * 60 * 1_000;
 
 export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) => {
   let created = 0;
-
-  /** @param id the only prefix that the key allows */
-  const open = async ({ client, process }: Worker, id: string): Promise<Client> => {
-    const nodes = (await client.cluster.members()).map(({ url }) => url);
-    const allow = { keys: [id], locks: [id], topics: [id] };
-    const security =
-      process.environment.security && createClientSecurity(client.token({ id, allow, expiresInMs: KEY_LIFE_MS }));
-    return connect({
-      nodes,
-      cluster: CLUSTER,
-      timeoutMs: TIMEOUT_MS,
-      environment: { ...process.environment, security },
-    });
-  };
 
   const checkForbidden = async ({ prng }: Worker, own: Client, id: string): Promise<void> => {
     const calls = {
@@ -76,10 +59,11 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
 
   return {
     work: async (worker) => {
-      const id = `program ${++created}.`;
-      const own = await open(worker, id);
+      // It ends with a slash, because a watch needs a prefix.
+      const id = `program ${++created}/`;
+      const own = connectWith(worker, { id, allow: { keys: [id], locks: [id], topics: [id] } }, TIMEOUT_MS);
       try {
-        const hasKey = worker.process.environment.security !== undefined;
+        const hasKey = hasKeys(worker);
         await own.delete(id);
         if (hasKey) await checkForbidden(worker, own, id);
         await (hasKey && worker.prng.chance(0.5) ? checkRevocation : checkClose)(worker, own, id);

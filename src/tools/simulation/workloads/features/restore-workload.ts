@@ -11,17 +11,19 @@ import { hasCode } from "../../../../platform/errors.ts";
 import type { Environment, Network } from "../../../../platform/runtime/environment.ts";
 import { MemoryDisk } from "../../../../platform/runtime/memory-disk.ts";
 import type { NodeEvent } from "../../../../server/index.ts";
-import { createNodeSecurity } from "../../cluster/keys.ts";
+import { createClientSecurity, createNodeSecurity } from "../../cluster/keys.ts";
 import { getUrl } from "../../cluster/settings.ts";
 import { getVirtualClock } from "../../engine/process.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload, type FeatureContext } from "./feature.ts";
+import { createToken } from "./tokens.ts";
 
 const FIRST_PORT = 20_000;
 const UNUSED_PORT = 19_999;
 const FOLDER = "/backups";
 const PATH = `${FOLDER}/1`;
 const KEY = "key";
+const ACCOUNT = "account of a user";
 const DISASTERS = 2;
 const TTL_MS = 1_500;
 const TIMEOUT_MS = 5_000;
@@ -65,8 +67,9 @@ class OwnCluster {
     this.#nodes.push(await join({ ...base, ...options }));
   }
 
-  connect(network: Network = this.#environment.network): Promise<Client> {
-    const environment = { ...this.#environment, network, security: createNodeSecurity() };
+  connect(token: string | null = null, network: Network = this.#environment.network): Promise<Client> {
+    const security = token === null ? createNodeSecurity() : createClientSecurity(token);
+    const environment = { ...this.#environment, network, security };
     return connect({ nodes: Object.values(this.peers), environment, timeoutMs: TIMEOUT_MS });
   }
 
@@ -89,10 +92,11 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
   const { network } = process.environment;
   let isHolderCutOff = false;
   const client = await cluster.connect();
-  const holder = await cluster.connect({
+  const holder = await cluster.connect(createToken({ client }, { id: "holder", allow: { locks: ["lock"] } }), {
     ...network,
     connect: (url, ...rest) => network.connect(isHolderCutOff ? getUrl(process.name, UNUSED_PORT) : url, ...rest),
   });
+  const user = await cluster.connect(createToken({ client }, { id: ACCOUNT, allow: { keys: ["own"] } }));
   /** The backups, by the value of the key in them. */
   const backups = new Map<string, Uint8Array>();
   let value = 0;
@@ -127,6 +131,8 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
     // The machine of the tickets is not in the first backup.
     for (const id of ids) await cluster.start(id, {});
     await write();
+    await user.put("own", "");
+    await user.close();
     backups.set(`${value}`, await backUp(client));
     await cluster.stop();
     for (const id of ids) await cluster.start(id, PROGRAM);
@@ -157,6 +163,9 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
         const restorer = prng.pick(ids);
         for (const id of ids) await cluster.start(id, options, id === restorer || prng.chance(0.5) ? backup : null);
         await checkValue(saved, "a restore");
+        // A restore ends all sessions, so only the holding of the account has its name.
+        const hasHolding = left < DISASTERS || Buffer.from(await backUp(client)).includes(ACCOUNT);
+        if (!hasHolding) report("backup-exact", "after a restore, the stored bytes of an account do not count for it");
       }
       await write();
       try {
@@ -173,7 +182,7 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
       await next.release();
     }
   } finally {
-    await Promise.all([client.close(), holder.close()]);
+    await Promise.all([client.close(), holder.close(), user.close()]);
     await cluster.stop();
   }
 }
