@@ -62,6 +62,8 @@ export interface Workload {
   actors?(client: Pick<Worker, "name" | "process">): readonly AnyActor[];
   /** @internal Returns the quota that a node can hold. By default, its memory has no limit. */
   quotaOf?(node: string): number | undefined;
+  /** @internal The processes have keys, whatever the seed picks. */
+  readonly needsKeys?: boolean;
   /** The names of the features that this run uses. */
   readonly features?: readonly string[];
   /**

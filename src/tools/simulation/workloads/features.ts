@@ -5,6 +5,7 @@ import { KeyValueMachine } from "../../../features/key-value/machine.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import type { Profile } from "../faults/profiles.ts";
 import type { Worker, WorkerGroup, Workload, WorkloadContext } from "../workload.ts";
+import { createAdversaryWorkload } from "./adversary/workload.ts";
 import { createActorWorkload } from "./features/actor-workload.ts";
 import { createAdministrationWorkload } from "./features/administration-workload.ts";
 import { createAttachmentWorkload } from "./features/attachment-workload.ts";
@@ -45,12 +46,13 @@ const KEY_VALUE = "key-value";
 /** The only feature that has an old version. */
 const UPGRADED = "machines";
 /** Features that are not combined with others, whose state would not fit into simulated messages or into the quota. */
-export const EXCLUSIVE: readonly string[] = ["backups", "quota"];
+export const EXCLUSIVE: readonly string[] = ["adversary", "backups", "quota"];
 
 /** The workloads of all features but the key-value store, by name. */
 const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   actors: createActorWorkload,
   administration: createAdministrationWorkload,
+  adversary: createAdversaryWorkload,
   attachments: createAttachmentWorkload,
   backups: createBackupWorkload,
   barriers: createBarrierWorkload,
@@ -136,6 +138,7 @@ export function featuresWorkload(context: WorkloadContext): Workload {
     machine: () => featureContext.log.observe(createProgram(createStore(), machines)),
     oldMachine: () => featureContext.log.observe(createOldProgram(createStore())),
     work: usesKeyValue ? keyValue.work : work,
+    needsKeys: workloads.some((workload) => workload.needsKeys),
     quotaOf: (node) => workloads[0]?.quotaOf?.(node),
     probe: features.includes("quota") ? (client, options) => client.delete("liveness", options) : keyValue.probe,
     groups: workloads.length > 0 ? [users] : [],

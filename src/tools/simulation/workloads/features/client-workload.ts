@@ -36,6 +36,9 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     await client.cluster.revokeKey(id);
     await own.put(id, "after the revocation").catch(() => {});
     if ((await client.delete(id)).existed) report("access-limited", `the key ${id} writes after it was revoked`);
+    await client.put(id, "");
+    if (await own.get(id).catch(() => null)) report("access-limited", `the key ${id} reads after it was revoked`);
+    await client.delete(id);
   };
 
   /** Closing ends the calls that wait, and releases what the client holds. */

@@ -14,6 +14,8 @@ export interface FeatureContext extends WorkloadContext {
 export interface FeatureWorkload {
   /** The state machines that the nodes need in addition to those of every run. */
   readonly machines?: readonly AnyMachine[];
+  /** As `Workload.needsKeys`. */
+  readonly needsKeys?: boolean;
   /** As `Workload.quotaOf`. */
   quotaOf?(node: string): number;
   /** The first operation of each client: starts what lasts as long as the client, such as a watch. */
@@ -40,6 +42,11 @@ const ROUNDING = 1e-9;
 /** Returns true for the errors with which a call may end while faults occur, or if its signal is aborted. */
 export const isExpected = (error: unknown): boolean =>
   isUnavailable(error) || hasCode(error, "ABORTED", "CLOSED", "LOST");
+
+const LATIN_1 = new TextDecoder("latin1");
+
+/** Returns one character for each byte, so that bytes can be searched and compared. */
+export const textOf = (bytes: Uint8Array): string => LATIN_1.decode(bytes);
 
 /** Continues a call without waiting for it. Any error but that of a closed client is a violation. */
 export function runInBackground({ report }: WorkloadContext, { name }: Worker, call: Promise<unknown>): void {

@@ -34,6 +34,9 @@ export interface MachineReader {
 
 type ObserverListener = (event: ObservedMachineEvent, machine: MachineReader) => void;
 
+/** Called before a command. Returns a function to call after it, if any. */
+type AroundCommand = (command: Uint8Array, context: ApplyContext, machines: StateMachine) => (() => void) | null;
+
 const findDefinition = (machine: string): Pick<AnyMachine, "name" | "key"> =>
   BUILT_IN_MACHINES.find(({ name }) => name === machine) ?? { name: machine };
 
@@ -49,6 +52,7 @@ export class LogObserver {
   /** The newest command or timer that any replica has applied. */
   #last = { index: 0, position: 0, elapsedMs: 0 };
   #latestTimeMs = 0;
+  #around: AroundCommand | null = null;
   /** The ids that are attached to leases. They fire like timers. */
   readonly #attached = new Set<string>();
 
@@ -79,6 +83,11 @@ export class LogObserver {
     this.#listeners.set(machine, [...(this.#listeners.get(machine) ?? []), listener]);
   }
 
+  /** Sets the function that can read the state before and after each command. */
+  aroundCommands(around: AroundCommand): void {
+    this.#around = around;
+  }
+
   /** Calls the listener for each change in the key space of a feature. */
   onKeys(name: string, listener: (change: KeyChange) => void): void {
     this.#spaces.push({ name, listener, next: 1 });
@@ -89,7 +98,9 @@ export class LogObserver {
     return overrideMachine(machines, {
       apply: (command, context) => {
         if (!this.#isNew(context)) return machines.apply(command, context);
+        const after = this.#around?.(command, context, machines);
         const result = machines.apply(command, this.#observeTimers(context));
+        after?.();
         this.#reportCommand(machines, command, result);
         this.#reportKeys(machines);
         return result;
@@ -163,12 +174,15 @@ export class LogObserver {
   }
 
   #reportCommand(machines: StateMachine, command: Uint8Array, result: Uint8Array): void {
-    const { machine } = targetOf(command);
-    if (!this.#listeners.has(machine)) return;
+    const { type, machine } = targetOf(command);
+    if (type !== "command" || !this.#listeners.has(machine)) return;
+    const decoded = decodeCallResult(result);
+    // The arguments of such a command may not be valid.
+    if (decoded.type === "inactive" || (decoded.type === "rejected" && decoded.code === "BAD_CALL")) return;
     const call = decodeCall(command, findDefinition(machine));
     if (call.type !== "command") return;
     const { name, args } = call;
-    this.#report(machines, machine, { type: "command", name, args, result: decodeCallResult(result) });
+    this.#report(machines, machine, { type: "command", name, args, result: decoded });
   }
 
   #report(machines: StateMachine, machine: string, event: ObservedMachineEvent): void {

@@ -15,7 +15,7 @@ import { createClientSecurity, createNodeSecurity } from "../../cluster/keys.ts"
 import { getUrl } from "../../cluster/settings.ts";
 import { getVirtualClock } from "../../engine/process.ts";
 import type { Worker } from "../../workload.ts";
-import { abortAfter, type CreateFeatureWorkload, type FeatureContext } from "./feature.ts";
+import { abortAfter, type CreateFeatureWorkload, type FeatureContext, textOf } from "./feature.ts";
 import { createToken } from "./tokens.ts";
 
 const FIRST_PORT = 20_000;
@@ -164,7 +164,7 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
         for (const id of ids) await cluster.start(id, options, id === restorer || prng.chance(0.5) ? backup : null);
         await checkValue(saved, "a restore");
         // A restore ends all sessions, so only the holding of the account has its name.
-        const hasHolding = left < DISASTERS || Buffer.from(await backUp(client)).includes(ACCOUNT);
+        const hasHolding = left < DISASTERS || textOf(await backUp(client)).includes(ACCOUNT);
         if (!hasHolding) report("backup-exact", "after a restore, the stored bytes of an account do not count for it");
       }
       await write();

@@ -1,0 +1,159 @@
+/** A process with a narrow key that sends messages without a client. Reports each secret in the bytes that it receives. */
+
+import { ByteWriter } from "../../../../platform/codec/bytes.ts";
+import { decodeValue } from "../../../../platform/codec/value-codec.ts";
+import { ConclaveError } from "../../../../platform/errors.ts";
+import type { Network } from "../../../../platform/runtime/environment.ts";
+import { parseKey, secretOf } from "../../../../platform/security/key.ts";
+import { KeyAuthenticator } from "../../../../platform/security/key-authenticator.ts";
+import type { Grant, Principal } from "../../../../platform/security/rights.ts";
+import { ActorSystem, type Protocol } from "../../../../transport/mailbox/index.ts";
+import {
+  commandsIn,
+  decodeList,
+  decodeOutcomes,
+  encodeBatch,
+  encodeList,
+  type Outcome,
+  withPrincipal,
+} from "../../../../transport/protocol/entry.ts";
+import { callsAmong } from "../../../../transport/protocol/leases.ts";
+import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../../../transport/protocol/node.ts";
+import {
+  subscriberProtocol,
+  TOPICS_ACTOR,
+  type TopicRequest,
+  topicsProtocol,
+} from "../../../../transport/protocol/topics.ts";
+import { CLUSTER } from "../../cluster/settings.ts";
+import type { ReportViolation } from "../../invariants.ts";
+import type { Worker } from "../../workload.ts";
+import { textOf } from "../features/feature.ts";
+import { SECRET } from "./names.ts";
+import type { ScopeChecker } from "./scope-checker.ts";
+
+export interface AdversaryOptions {
+  readonly worker: Worker;
+  readonly checker: ScopeChecker;
+  readonly report: ReportViolation;
+  /** The token that it was given. */
+  readonly token: string;
+  /** It adds this grant to the token, which nothing checks on its side. */
+  readonly grant: Grant;
+}
+
+const TIMEOUT_MS = 1_000;
+const QUOTED_BYTES = 100;
+
+/** Its methods return null if there is no answer, or an error. */
+export class Adversary {
+  /** The last message of each type from the leader. */
+  readonly received = new Map<string, unknown>();
+  /** Changes each message before it is sent. */
+  mutate = (bytes: Uint8Array): Uint8Array => bytes;
+  /** The id of its session; null if it has to open one. */
+  session: number | null = null;
+  #lastCommand = 0;
+  readonly #options: AdversaryOptions;
+  readonly #system: ActorSystem;
+
+  constructor(options: AdversaryOptions) {
+    const { worker, report, token, grant } = options;
+    const { environment } = worker.process;
+    const given = parseKey(token);
+    const text = JSON.stringify(grant);
+    const key = { ...given, grants: [...given.grants, text], secret: secretOf(given.parent, [text]) };
+    const security = { authenticator: new KeyAuthenticator({ keys: [key] }) };
+    this.#options = options;
+    this.#system = new ActorSystem({
+      environment: { ...environment, security, network: findingSecrets(environment.network, report) },
+      cluster: CLUSTER,
+      name: "adversary",
+    });
+    this.#system.spawn(TOPICS_ACTOR, subscriberProtocol, () => (batch) => {
+      for (const delivery of batch) {
+        if (delivery.type !== "message") continue;
+        const { type, value } = delivery.message;
+        if (type === "answer") this.received.set(type, decodeValue(value));
+        else this.received.set(type, value);
+      }
+    });
+  }
+
+  /** @param url by default, that of the leader */
+  ask(message: NodeMessage, url?: string): Promise<NodeAnswer | null> {
+    return this.#send(NODE_ACTOR, nodeProtocol, message, url);
+  }
+
+  request(request: TopicRequest): Promise<number | null> {
+    return this.#send(TOPICS_ACTOR, topicsProtocol, request);
+  }
+
+  async query(query: Uint8Array): Promise<Uint8Array | null> {
+    const queries = encodeList([query]);
+    const answer = await this.ask({ type: "queries", consistency: "stale", anywhere: true, minIndex: 0, queries });
+    return answer?.type === "results" ? (decodeList(answer.results, 1)[0] ?? null) : null;
+  }
+
+  async openSession(): Promise<number | null> {
+    const answer = await this.ask({ type: "open-session", secret: "" });
+    return answer?.type === "session" ? answer.session : null;
+  }
+
+  /** @param principal appended as if the leader had done so */
+  async submit(commands: readonly Uint8Array[], principal?: Principal): Promise<readonly Outcome[] | null> {
+    this.session ??= await this.openSession();
+    if (this.session === null) return null;
+    const first = this.#lastCommand + 1;
+    this.#lastCommand += commands.length;
+    const batch = encodeBatch({ type: "commands", session: this.session, floor: first, first, commands });
+    const answer = await this.ask({ type: "commands", batch: withPrincipal(batch, principal) });
+    return answer?.type === "outcomes" ? decodeOutcomes(answer.outcomes) : null;
+  }
+
+  close(): Promise<void> {
+    return this.#system.close();
+  }
+
+  async #send<M, A>(actor: string, protocol: Protocol<M, A>, message: M, url?: string): Promise<A | null> {
+    const { worker, checker } = this.#options;
+    const address = url ?? worker.client.leader?.url;
+    if (address === undefined) return null;
+    const writer = new ByteWriter();
+    protocol.message.write(writer, message);
+    const bytes = this.mutate(writer.finish());
+    if (actor === NODE_ACTOR) for (const command of commandsOf(bytes)) checker.add(command);
+    const raw = { ...protocol, message: { ...protocol.message, write: (frame: ByteWriter) => void frame.raw(bytes) } };
+    try {
+      return await this.#system.ref(`${address}/${actor}`, raw).ask(message, { timeoutMs: TIMEOUT_MS });
+    } catch (error) {
+      if (!(error instanceof ConclaveError)) throw error;
+      if (error.code === "SESSION_EXPIRED") this.session = null;
+      return null;
+    }
+  }
+}
+
+/** Returns the commands of machines in a message to a node; none if it is not a valid batch. */
+function commandsOf(bytes: Uint8Array): readonly Uint8Array[] {
+  try {
+    return callsAmong(commandsIn(bytes));
+  } catch {
+    return [];
+  }
+}
+
+const findingSecrets = (network: Network, report: ReportViolation): Network => ({
+  ...network,
+  connect: (url, options, handlers) =>
+    network.connect(url, options, {
+      ...handlers,
+      onMessage: (message) => {
+        const text = textOf(message);
+        const end = text.indexOf(SECRET) + SECRET.length;
+        const quoted = text.slice(Math.max(0, end - QUOTED_BYTES), end);
+        if (text.includes(SECRET)) report("secrets-kept", `the adversary receives ${JSON.stringify(quoted)}`);
+        handlers.onMessage(message);
+      },
+    }),
+});
