@@ -239,7 +239,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "transport/mailbox/links.ts",
-        find: 'if (isAffected(link)) link.close(CloseCode.keyExpired, "the key was revoked");',
+        find: "if (isAffected(link)) link.close(CloseCode.keyExpired, REVOKED);",
         replace: ";",
       },
     ],

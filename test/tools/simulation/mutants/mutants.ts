@@ -1,5 +1,6 @@
 /** All mutants. */
 
+import { ACCESS_MUTANTS } from "./access-mutants.ts";
 import { ACTOR_MUTANTS } from "./actor-mutants.ts";
 import { COMPARISON_MUTANTS } from "./comparison-mutants.ts";
 import { DEADLINE_MUTANTS } from "./deadline-mutants.ts";
@@ -41,6 +42,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...FEATURE_MUTANTS,
   ...RESTORE_MUTANTS,
   ...ACTOR_MUTANTS,
+  ...ACCESS_MUTANTS,
 ];
 
 /** The mutants that the simulator has to detect. The others run only if they are named. */
