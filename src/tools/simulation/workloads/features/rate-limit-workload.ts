@@ -52,7 +52,9 @@ export const createRateLimitWorkload: CreateFeatureWorkload = ({ log, report }) 
     const call: CountedCall = { key, cost, startMs: log.elapsedMs, endMs: Number.POSITIVE_INFINITY };
     calls.add(call);
     try {
-      const { allowed, retryAfterMs } = await client.rateLimiter("limiter", RATE).take(key, cost);
+      // The order of the fields makes no difference.
+      const fields = prng.chance(0.5) ? { key, path: "/" } : { path: "/", key };
+      const { allowed, retryAfterMs } = await client.rateLimiter("limiter", RATE).take(fields, cost);
       call.endMs = log.elapsedMs;
       if (allowed === retryAfterMs > 0 || retryAfterMs > RATE.perMs) {
         report("rate-limit", `a call is ${allowed ? "allowed" : "denied"} with a retry after ${retryAfterMs} ms`);
