@@ -6,6 +6,7 @@
 
 import { type ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import { emptyTree, type Tree } from "../platform/runtime/tree.ts";
+import { Shares } from "../platform/security/shares.ts";
 import { type ClusterTime, NO_TIME } from "./cluster-time.ts";
 import { DeferredSizes, sizeOfDeferred } from "./deferred-sizes.ts";
 import type { Timers } from "./machine.ts";
@@ -22,6 +23,8 @@ export interface Deadline {
   readonly kind: DeadlineKind;
   readonly id: string;
   readonly data: Uint8Array;
+  /** The account for which the memory of a timer counts. */
+  readonly account: string | null;
   /** In the time that its kind counts. */
   readonly dueMs: number;
   /** Deadlines with the same `dueMs` fire in the order in which they were set. */
@@ -41,7 +44,8 @@ export class Deadlines {
   time: ClusterTime = NO_TIME;
   /** The interface for the machine. */
   readonly timers: Timers = {
-    set: (id, delayMs, options) => this.set(options?.monotonic ? "monotonic" : "timer", id, delayMs, options?.data),
+    set: (id, delayMs, options) =>
+      this.set(options?.monotonic ? "monotonic" : "timer", id, delayMs, options?.data, options?.account),
     clear: (id) => this.clear("timer", id),
   };
   /** The memory of the timers. */
@@ -50,7 +54,13 @@ export class Deadlines {
   /** By id. Timers of both kinds share their ids. */
   readonly #timers = new Map<string, Deadline>();
   readonly #leases = new Map<string, Deadline>();
+  readonly #accountBytes: Shares;
   #sequence = 0;
+
+  /** @param accountBytes the stored bytes of each account, to which its timers are added */
+  constructor(accountBytes = new Shares()) {
+    this.#accountBytes = accountBytes;
+  }
 
   get size(): number {
     return this.#timers.size + this.#leases.size;
@@ -78,10 +88,10 @@ export class Deadlines {
   }
 
   /** Sets or replaces a deadline. @throws like `checkTimer` */
-  set(kind: DeadlineKind, id: string, delayMs: number, data?: Uint8Array): void {
+  set(kind: DeadlineKind, id: string, delayMs: number, data?: Uint8Array, account: string | null = null): void {
     checkTimer(id, delayMs);
     this.clear(kind, id);
-    this.#add(kind, id, Math.min(this.#nowMs(kind) + Math.ceil(delayMs), Number.MAX_SAFE_INTEGER), data);
+    this.#add(kind, id, Math.min(this.#nowMs(kind) + Math.ceil(delayMs), Number.MAX_SAFE_INTEGER), data, account);
   }
 
   clear(kind: DeadlineKind, id: string): void {
@@ -118,23 +128,32 @@ export class Deadlines {
     this.time = { term, timeMs, clockMs, elapsedMs: reader.u53(), uptimeMs: reader.u53() };
     const kind = KINDS[reader.u8()];
     if (kind === undefined) throw new RangeError("unknown kind of deadline");
-    while (reader.remaining > 0) this.#add(kind, reader.text(), reader.u53(), reader.bytes());
+    while (reader.remaining > 0)
+      this.#add(kind, reader.text(), reader.u53(), reader.bytes(), reader.knownText() || null);
   }
 
   /** Copies the data, because a view would keep its whole entry or piece in memory. */
-  #add(kind: DeadlineKind, id: string, dueMs: number, data: Uint8Array = NO_DATA): void {
+  #add(kind: DeadlineKind, id: string, dueMs: number, data: Uint8Array = NO_DATA, account: string | null = null): void {
     const copy = data.byteLength === 0 ? NO_DATA : new Uint8Array(data);
-    const deadline = { kind, id, data: copy, dueMs, sequence: ++this.#sequence };
+    const deadline = { kind, id, data: copy, account, dueMs, sequence: ++this.#sequence };
     this.#byId(kind).set(id, deadline);
     this.#orders[kind].set(deadline, undefined);
-    if (kind !== "lease") this.sizes.add(id, sizeOfDeferred(id, data));
+    this.#count(deadline, 1);
   }
 
   #remove(deadline: Deadline): void {
-    const { kind, id, data } = deadline;
+    const { kind, id } = deadline;
     this.#byId(kind).delete(id);
     this.#orders[kind].delete(deadline);
-    if (kind !== "lease") this.sizes.add(id, -sizeOfDeferred(id, data));
+    this.#count(deadline, -1);
+  }
+
+  /** Adds or subtracts the memory of a timer. */
+  #count({ kind, id, data, account }: Deadline, sign: 1 | -1): void {
+    if (kind === "lease") return;
+    const bytes = sign * sizeOfDeferred(id, data);
+    this.sizes.add(id, bytes);
+    this.#accountBytes.add(account, bytes);
   }
 
   #byId(kind: DeadlineKind): Map<string, Deadline> {
@@ -157,8 +176,12 @@ function* piecesOf(tag: number, time: ClusterTime, orders: readonly Order[]): Ge
   const { term, timeMs, clockMs, elapsedMs, uptimeMs } = time;
   for (const [kind, order] of orders.entries()) {
     const head = new ByteWriter().u8(tag).u53(term).u53(timeMs).u53(clockMs).u53(elapsedMs).u53(uptimeMs).u8(kind);
-    yield* packPieces(head.finish(), order.keys(), (piece, { id, dueMs, data }) =>
-      piece.text(id).u53(dueMs).bytes(data),
+    yield* packPieces(head.finish(), order.keys(), (piece, { id, dueMs, data, account }) =>
+      piece
+        .text(id)
+        .u53(dueMs)
+        .bytes(data)
+        .shortText(account ?? ""),
     );
   }
 }

@@ -41,7 +41,7 @@ const sizeOfHolding = ({ key, account }: Holding): number =>
   HOLDING_BYTES + 2 * (sizeOfText(key) + sizeOfText(account));
 
 export class Holdings {
-  /** The bytes of each account, with the memory of its holdings. */
+  /** The bytes of each account, with the memory of its holdings. `Deadlines` and `Leases` add its timers and attachments. */
   readonly shares = new Shares();
   readonly #ordered: Tree<Holding, undefined> = emptyTree(compare);
   readonly #byId = new Map<string, Holding>();

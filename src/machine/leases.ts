@@ -40,12 +40,12 @@ interface Attachment {
   readonly key: string;
   readonly id: string;
   readonly data: Uint8Array;
-  /** The client that has attached it. Others that know the id of the lease can use it, too. */
+  /** The client that has attached it. Others that know the id of the lease can use it, too. It counts for its account. */
   readonly holder: Principal;
 }
 
 type Apply = (call: Uint8Array) => Uint8Array;
-type Fire = (id: string, data: Uint8Array) => void;
+type Fire = (id: string, data: Uint8Array, account: string | null) => void;
 
 export class Leases {
   /** The interface for the machine. */
@@ -68,6 +68,7 @@ export class Leases {
   readonly #holders: Tree<string, Principal> = emptyTree();
   #holderBytes = 0;
   readonly #shares = new Shares();
+  readonly #accountBytes: Shares;
   /** By key. */
   readonly #attached: Tree<string, Attachment> = emptyTree();
   readonly #byId = new Map<string, Attachment>();
@@ -79,7 +80,9 @@ export class Leases {
   #firedInEntry = 0;
   #leasesMax = LEASES_MAX;
 
-  constructor(deadlines: Pick<Deadlines, "set" | "clear" | "dueInMs">) {
+  /** @param accountBytes the stored bytes of each account, to which its attachments are added */
+  constructor(deadlines: Pick<Deadlines, "set" | "clear" | "dueInMs">, accountBytes = new Shares()) {
+    this.#accountBytes = accountBytes;
     this.#deadlines = deadlines;
   }
 
@@ -234,7 +237,7 @@ export class Leases {
       if (count > 0 && this.#firedInEntry >= FIRED_PER_ENTRY_MAX) return false;
       this.#firedInEntry++;
       this.#remove(next.id);
-      fire(next.id, next.data);
+      fire(next.id, next.data, next.holder.account);
     }
     return true;
   }
@@ -247,10 +250,9 @@ export class Leases {
   /** Copies the data, because a view would keep its whole entry or piece in memory. */
   #add(handle: string, id: string, data: Uint8Array = NO_DATA, holder: Principal = UNRESTRICTED): void {
     const attachment = { key: handle + id, id, data: data.byteLength === 0 ? NO_DATA : new Uint8Array(data), holder };
-    this.#holderBytes += sizeOfPrincipal(holder);
     this.#byId.set(id, attachment);
     this.#attached.set(attachment.key, attachment);
-    this.sizes.add(id, sizeOfDeferred(id, data));
+    this.#count(attachment, 1);
   }
 
   #remove(id: string): void {
@@ -258,8 +260,15 @@ export class Leases {
     if (attachment === undefined) return;
     this.#byId.delete(id);
     this.#attached.delete(attachment.key);
-    this.#holderBytes -= sizeOfPrincipal(attachment.holder);
-    this.sizes.add(id, -sizeOfDeferred(id, attachment.data));
+    this.#count(attachment, -1);
+  }
+
+  /** Adds or subtracts the memory of an attachment. */
+  #count({ id, data, holder }: Attachment, sign: 1 | -1): void {
+    const [bytes, holderBytes] = [sign * sizeOfDeferred(id, data), sign * sizeOfPrincipal(holder)];
+    this.sizes.add(id, bytes);
+    this.#holderBytes += holderBytes;
+    this.#accountBytes.add(holder.account, bytes + holderBytes);
   }
 }
 

@@ -145,7 +145,7 @@ export interface Sender {
    * timers and leases.
    */
   readonly caller: string | null;
-  /** @internal See `Principal.account`. */
+  /** @internal See `Principal.account`. For the command of a timer or an attachment, the account that has set it. */
   readonly account: Principal["account"];
 }
 
@@ -200,7 +200,15 @@ export interface Timers {
    *
    * @throws RangeError if the delay is negative or infinite; TypeError if the id is not a well-formed string
    */
-  set(id: string, delayMs: number, options?: TimerOptions & { readonly data?: Uint8Array }): void;
+  set(
+    id: string,
+    delayMs: number,
+    options?: TimerOptions & {
+      readonly data?: Uint8Array;
+      /** @internal The account for which the timer counts, and the growth that its command causes. */
+      readonly account?: string | null;
+    },
+  ): void;
   /** Clears a timer. Does nothing if it is not set. */
   clear(id: string): void;
 }

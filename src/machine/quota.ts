@@ -173,10 +173,13 @@ export class ReplicaQuota implements Quota {
     this.#usedReserves = new Map(usedReserves);
   }
 
-  /** The quota for the command of a timer, which uses the reserve. */
+  /**
+   * The quota for the command of a timer, which uses the reserve. Its growth counts for the account that has set the
+   * timer, but a full share does not delay it: others may wait for it, as for a job that is not acknowledged.
+   */
   get forTimer(): Quota {
     const admit = (growth: number, ownBytes: number, claim: Claim = ROOT): void =>
-      this.admit(growth, ownBytes, { ...claim, usesReserve: true });
+      this.admit(growth, ownBytes, { ...claim, account: null, usesReserve: true });
     return { bytes: this.#bytes, room: this.room, admit, record: this.record };
   }
 

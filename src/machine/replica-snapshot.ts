@@ -119,10 +119,10 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<Snaps
   let protocolVersion = FIRST_PROTOCOL_VERSION;
   const sessions = new SessionsReader();
   const revokedKeys: string[] = [];
-  const deadlines = new Deadlines();
-  let quota = NO_QUOTA;
-  const leases = new Leases(deadlines);
   const holdings = new Holdings();
+  const deadlines = new Deadlines(holdings.shares);
+  let quota = NO_QUOTA;
+  const leases = new Leases(deadlines, holdings.shares);
   for (let count = 0; ; count++) {
     const reader = await nextPiece(pieces);
     const tag = reader.u8();

@@ -84,8 +84,8 @@ export class Replica {
   #appliedIndex = 0;
   /** The number of commands, timers and attachments that the machine has got from the last entry. */
   #position = 0;
-  #deadlines = new Deadlines();
-  #leases = new Leases(this.#deadlines);
+  #deadlines = new Deadlines(this.#holdings.shares);
+  #leases = new Leases(this.#deadlines, this.#holdings.shares);
   #isRestoring = false;
   #onChange: ChangeListener = () => {};
   #tracer: ReplicaTracer | null = null;
@@ -387,14 +387,20 @@ export class Replica {
   }
 
   /** Unlike an attachment, a timer can set itself again, and so grow without end. */
-  #fireTimer({ kind, id, data }: Deadline): void {
-    if (!this.#fire(id, data, this.#quota.forTimer)) this.#deadlines.set(kind, id, POSTPONED_MS, data);
+  #fireTimer({ kind, id, data, account }: Deadline): void {
+    if (!this.#fire(id, data, account, this.#quota.forTimer))
+      this.#deadlines.set(kind, id, POSTPONED_MS, data, account);
   }
 
   /** Returns false if the quota has no room. */
-  readonly #fire = (id: string, data: Uint8Array, quota = this.#quota.forAttachment): boolean => {
+  readonly #fire = (
+    id: string,
+    data: Uint8Array,
+    account: string | null,
+    quota = this.#quota.forAttachment,
+  ): boolean => {
     try {
-      this.#machine.fire?.(id, data, this.#nextContext(quota));
+      this.#machine.fire?.(id, data, this.#nextContext(quota, { caller: null, account }));
     } catch (error) {
       if (error instanceof OverQuota) return false;
       this.#onFailure(this.#appliedIndex, messageOf(error));

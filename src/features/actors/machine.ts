@@ -144,6 +144,7 @@ export const actors = machine({
 
     /** Saves are not enough to forget old calls: one that is rejected for the quota changes nothing. */
     forgetCalls(state, _: undefined, context): void {
+      context.chargeTo(null); // The timer serves all accounts, whichever has started it.
       forgetOldCalls(state, context.elapsedMs);
       const hasCalls = [state.young, state.old].some(({ calls, deleted }) => calls.size + deleted.size > 0);
       if (hasCalls) forgetCallsLater(context);

@@ -321,11 +321,12 @@ export class KeyValueMachine implements NamedMachine {
     const { key, before, after } = replacement;
     if (before !== undefined && before.due !== after?.due) cancelExpiry(before, context);
     if (expiry === "lease") context.attachments.attach(key);
-    else if (typeof expiry === "number" && before?.due !== after?.due) context.timers.set(key, expiry);
+    else if (typeof expiry === "number" && before?.due !== after?.due)
+      context.timers.set(key, expiry, { account: context.account });
     if (after === undefined) this.#entries.delete(key);
     else this.#entries.set(key, after);
     this.#state.usage.record(replacement);
-    context.quota.record(this.#space.name, key, context.account, replacement.growth);
+    context.quota.record(this.#space.name, key, context.account, replacement.growth - replacement.expiryGrowth);
     this.#record(after === undefined ? { type: "delete", key, revision: this.#revision + 1 } : toPut(after), more);
   }
 

@@ -282,7 +282,7 @@ export class TypedMachine implements StateMachine {
     this.#reportChanges(effects.emitted);
     for (const [id, timer] of effects.timers) {
       if (timer === null) context.timers.clear(id);
-      else context.timers.set(id, timer.delayMs, timer);
+      else context.timers.set(id, timer.delayMs, { ...timer, account: effects.account });
     }
     for (const [id, call] of effects.attachments) {
       if (call === null) context.attachments.detach(id);
