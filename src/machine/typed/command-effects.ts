@@ -15,6 +15,9 @@ import { seededRandom } from "./seeded-random.ts";
 
 const TIMER_OPTIONS: OptionTypes<TimerOptions> = { monotonic: "boolean?" };
 
+/** Begins the keys of the holdings of groups. The names of features do not contain it. */
+const GROUP = "\0";
+
 interface CommandTimer extends TimerOptions {
   readonly delayMs: number;
   readonly data: Uint8Array;
@@ -40,6 +43,8 @@ export class CommandEffects implements CommandContext {
   readonly timers = new Map<string, CommandTimer | null>();
   /** The calls that the command has attached to its lease, by id. Null detaches the id. */
   readonly attachments = new Map<string, { readonly data: Uint8Array } | null>();
+  /** The arguments of `Holdings.record` for data outside of the part of the command's key. */
+  readonly charges: (readonly [key: string, account: string | null, growth: number])[] = [];
   usesReserve = false;
   /** The last number that was used for an id or a token. */
   serial: number;
@@ -104,6 +109,14 @@ export class CommandEffects implements CommandContext {
 
   chargeTo(account: string | null): void {
     this.account = account;
+  }
+
+  charge(group: string, account: string | null, growth: number): void {
+    if (account !== null) this.charges.push([GROUP + group, account, growth]);
+  }
+
+  clearCharges(group: string): void {
+    this.charges.push([GROUP + group, null, Number.NEGATIVE_INFINITY]);
   }
 
   attach(id: string, command: string, args?: unknown): void {

@@ -171,7 +171,8 @@ export interface MachineOptions<State, Change, C, Q, A> {
   metrics?(state: NoInfer<State>): readonly Metric[];
   /**
    * Returns the part of the state, which is not a draft, that belongs to a `key`. Each key then has a share of the quota,
-   * and only the growth of that part counts for a limited caller. By default, the machine has one share.
+   * and only the growth of that part counts for a limited caller, with what the command passes to `charge`. By default,
+   * the machine has one share.
    *
    * @internal
    */
@@ -265,6 +266,13 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
   readonly account: string | null;
   /** @internal Counts the growth of this command for another account than that of its caller. */
   chargeTo(account: string | null): void;
+  /**
+   * @internal Counts the growth of data outside of `partOf` for an account. The data belongs to a group, which is no key.
+   * Does nothing for the account null.
+   */
+  charge(group: string, account: string | null, growth: number): void;
+  /** @internal Gives all accounts their bytes in a group back. */
+  clearCharges(group: string): void;
   /** @internal The memory that a record of recent events in the state may take. It is less than the reserve. */
   readonly historyBytes: number;
   /**

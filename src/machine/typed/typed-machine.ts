@@ -277,6 +277,7 @@ export class TypedMachine implements StateMachine {
     );
     effects.end();
     context.quota.record(definition.name, key, effects.account, this.#bytesOf(key) - bytesBefore);
+    for (const charge of effects.charges) context.quota.record(definition.name, ...charge);
     this.#state.serial = effects.serial;
     for (const { key, bytes } of effects.emitted) changes.add({ key, bytes, revision: changes.lastRevision + 1 });
     this.#reportChanges(effects.emitted);
