@@ -13,13 +13,14 @@ import { ACTORS, HOSTING } from "../../transport/protocol/topics.ts";
 import { full } from "../shared/checks.ts";
 import { ACTOR_ARGS, TYPES_MAX } from "./arguments.ts";
 import {
+  accountOf,
   type CallAttempt,
   type CallStatus,
   forgetOldCalls,
   GENERATION_MS,
   newGeneration,
   saveCall,
-  setIn,
+  saveDeletion,
   statusOf,
 } from "./saved-calls.ts";
 import { addDueCall, dueCallsOf, updateTimers } from "./scheduled-calls.ts";
@@ -145,7 +146,7 @@ export const actors = machine({
     /** Saves are not enough to forget old calls: one that is rejected for the quota changes nothing. */
     forgetCalls(state, _: undefined, context): void {
       context.chargeTo(null); // The timer serves all accounts, whichever has started it.
-      forgetOldCalls(state, context.elapsedMs);
+      forgetOldCalls(state, context);
       const hasCalls = [state.young, state.old].some(({ calls, deleted }) => calls.size + deleted.size > 0);
       if (hasCalls) forgetCallsLater(context);
     },
@@ -175,14 +176,14 @@ export const actors = machine({
       for (const [call, result] of results) {
         const { type: status } = statusOf(state, name, call);
         if (status !== "new") throw new Rejection("REPEATED", undefined, `A call of "${name}" is ${status}.`);
-        saveCall(state, name, call, result);
+        saveCall(state, name, call, result, context);
       }
       if (sizeOf(actor) <= sizeOf(before)) context.useReserve(); // For the results.
       updateTimers(state, request, before?.timers ?? [], actor?.timers ?? [], context);
       const save = { revision: revision + 1, saveId };
       if (actor === null) {
         slot.actors.delete(id);
-        setIn(state.young.deleted, type, id, save);
+        saveDeletion(state, name, save, context);
       } else slot.actors.set(id, { ...actor, ...save });
       return save.revision;
     },
@@ -196,9 +197,10 @@ export const actors = machine({
      */
     closeCall(state, { name, call }: CallRequest, context): CallStatus {
       context.useReserve();
+      context.chargeTo(accountOf(call.lane));
       makeRoomForCalls(state, context);
       const status = statusOf(state, name, call);
-      if (status.type === "new") saveCall(state, name, call, null);
+      if (status.type === "new") saveCall(state, name, call, null, context);
       return status;
     },
   },
@@ -270,7 +272,7 @@ const forgetCallsLater = (context: CommandContext<never>): void =>
 
 /** Forgets old calls. The first call of a generation starts the timer that does so if no other call follows. */
 function makeRoomForCalls(state: State, context: CommandContext<never>): void {
-  forgetOldCalls(state, context.elapsedMs);
+  forgetOldCalls(state, context);
   if (state.young.calls.size === 0) forgetCallsLater(context);
 }
 

@@ -7,9 +7,13 @@
  * forgotten is rejected as well.
  *
  * A scheduled method can be repeated at any later time, so its calls enter a generation only when its timer is deleted.
+ *
+ * The calls and deletions of an account count for its share of the quota until their generation is forgotten.
  */
 
-import { findActor, type Generation, type State, splitName } from "./state.ts";
+import { sizeOf, sizeOfKey } from "../../machine/size.ts";
+import type { CommandContext } from "../../machine/typed/definition.ts";
+import { findActor, type Generation, type LastSave, type SavedCall, type State, splitName } from "./state.ts";
 
 /** The scheduled method that has made a call, directly or through other actors. */
 export interface CallingTimer {
@@ -48,8 +52,11 @@ export const GENERATION_MS = 120_000;
 export const newGeneration = (sinceMs: number): Generation => ({ calls: new Map(), deleted: new Map(), sinceMs });
 
 /** Begins a new generation and deletes the older one, if the younger one is old enough. */
-export function forgetOldCalls(state: State, nowMs: number): void {
+export function forgetOldCalls(state: State, context: CommandContext<never>): void {
+  const nowMs = context.elapsedMs;
   if (nowMs - state.young.sinceMs < GENERATION_MS) return;
+  // The first two generations have the same start, and the older one is empty.
+  if (state.old.sinceMs !== state.young.sinceMs) context.clearCharges(groupOf(state.old));
   state.old = state.young;
   state.young = newGeneration(nowMs);
 }
@@ -74,16 +81,53 @@ export function statusOf(state: State, name: string, call: CallAttempt): CallSta
  *
  * @param result null closes this attempt and the earlier ones, which have changed nothing
  */
-export function saveCall(state: State, name: string, call: CallAttempt, result: Uint8Array | null): void {
+export function saveCall(
+  state: State,
+  name: string,
+  call: CallAttempt,
+  result: Uint8Array | null,
+  context: CommandContext<never>,
+): void {
   const { lane, number, attempt, timer } = call;
   const [type] = splitName(name);
   const saved = { number, failures: timer?.failures ?? 0, attempt, result };
   if (timer !== null && isScheduled(state, timer)) setIn(state.timerCalls, timer.id, `${type}/${lane}`, saved);
   else {
+    chargeLane(state, type, lane, saved, context);
     state.old.calls.get(type)?.delete(lane);
     setIn(state.young.calls, type, lane, saved);
   }
 }
+
+/** Remembers the last save of an actor that is deleted. */
+export function saveDeletion({ young }: State, name: string, save: LastSave, context: CommandContext<never>): void {
+  const [type, id] = splitName(name);
+  if (young.deleted.get(type)?.has(id) !== true) {
+    context.charge(groupOf(young), context.account, sizeOfKey(id) + sizeOf(save));
+  }
+  setIn(young.deleted, type, id, save);
+}
+
+/** Returns the account whose lane this is, or null. `remote-calls.ts` begins the lanes of an account with its name. */
+export function accountOf(lane: string): string | null {
+  const [prefix, length] = /^(\d+):/.exec(lane) ?? [];
+  return prefix === undefined ? null : lane.slice(prefix.length, prefix.length + Number(length)) || null;
+}
+
+/** Counts a call for the account of its lane, in place of the last call there. */
+function chargeLane(state: State, type: string, lane: string, saved: SavedCall, context: CommandContext<never>): void {
+  const account = accountOf(lane);
+  if (account === null) return;
+  for (const generation of [state.old, state.young]) {
+    const last = generation.calls.get(type)?.get(lane);
+    if (last !== undefined) context.charge(groupOf(generation), account, -sizeOfLane(lane, last));
+  }
+  context.charge(groupOf(state.young), account, sizeOfLane(lane, saved));
+}
+
+const sizeOfLane = (lane: string, call: SavedCall): number => sizeOfKey(lane) + sizeOf({ ...call });
+
+const groupOf = ({ sinceMs }: Generation): string => `calls ${sinceMs}`;
 
 /** Moves the calls of a deleted timer to the young generation. */
 export function releaseTimerCalls(state: State, timer: string): void {
