@@ -2,8 +2,12 @@
  * The record of the last run of each scheduled job, for the adapters of cron packages and for the schedules of queues.
  * A run is identified by the time for which it is scheduled, and only runs after the last one are due. So no run is
  * made twice, whatever the clocks of the clients show.
+ *
+ * A record that an account has written counts for its share of the quota, and is never forgotten. So an account is
+ * rejected when it has too many, and can't make the cluster forget the records of others.
  */
 
+import { sizeOf, sizeOfKey } from "../../machine/size.ts";
 import type { CommandContext } from "../../machine/typed/definition.ts";
 import { recentCountMax } from "../shared/recent-results.ts";
 
@@ -18,24 +22,46 @@ export interface LastRun {
   readonly owner: string | null;
 }
 
+interface ChargedRun extends LastRun {
+  readonly account: string;
+}
+
 export interface LastRuns {
-  /** By name, the job that was changed last at the end. */
+  /** The jobs that an unlimited key has changed last. By name, the job that was changed last at the end. */
   readonly jobs: Map<string, LastRun>;
+  /** The jobs that an account has changed last, by name. */
+  readonly charged: Map<string, ChargedRun>;
   /** The last run of any forgotten job. An unknown job may be one of those, so only its later runs are due. */
   forgottenMs: number;
 }
 
-/** If there are more jobs, the one that was not changed for the longest time is forgotten. */
+/** If unlimited keys have more jobs, the one that was not changed for the longest time is forgotten. */
 export const JOBS_MAX = 100_000;
+const CHARGE_GROUP = "last runs";
 
-export const newLastRuns = (): LastRuns => ({ jobs: new Map(), forgottenMs: -1 });
+export const newLastRuns = (): LastRuns => ({ jobs: new Map(), charged: new Map(), forgottenMs: -1 });
+
+export const findRun = ({ jobs, charged }: LastRuns, name: string): LastRun | undefined =>
+  jobs.get(name) ?? charged.get(name);
 
 /** Returns the time up to which the runs of a job are done. An unknown job has no runs up to `startMs`. */
-export const doneUntil = ({ jobs, forgottenMs }: LastRuns, name: string, startMs = -1): number =>
-  jobs.get(name)?.doneMs ?? Math.max(startMs, forgottenMs);
+export const doneUntil = (runs: LastRuns, name: string, startMs = -1): number =>
+  findRun(runs, name)?.doneMs ?? Math.max(startMs, runs.forgottenMs);
+
+const sizeOfRun = (name: string, run: ChargedRun): number => sizeOfKey(name) + sizeOf({ ...run });
 
 export function recordRun(runs: LastRuns, name: string, run: LastRun, context: CommandContext<never>): void {
+  const { account } = context;
+  const last = runs.charged.get(name);
+  if (last !== undefined) context.charge(CHARGE_GROUP, last.account, -sizeOfRun(name, last));
   runs.jobs.delete(name);
+  if (account !== null) {
+    const charged = { ...run, account };
+    runs.charged.set(name, charged);
+    context.charge(CHARGE_GROUP, account, sizeOfRun(name, charged));
+    return;
+  }
+  runs.charged.delete(name);
   runs.jobs.set(name, run);
   const countMax = recentCountMax(JOBS_MAX, name, context);
   for (const [oldest, { doneMs }] of runs.jobs) {

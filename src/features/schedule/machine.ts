@@ -4,7 +4,7 @@ import * as v from "valibot";
 import { machine } from "../../machine/typed/definition.ts";
 import { args, BOOLEAN, COUNT, NAME, PREFIX } from "../shared/arguments.ts";
 import { PAGE, type PageRequest, pageOf } from "../shared/named-page.ts";
-import { doneUntil, newLastRuns, recordRun } from "./last-runs.ts";
+import { doneUntil, findRun, type LastRun, newLastRuns, recordRun } from "./last-runs.ts";
 
 export interface RunRequest {
   readonly name: string;
@@ -33,7 +33,7 @@ export const schedules = machine({
   state: newLastRuns,
   key: "name",
   access: { claim: "write", finish: "write", list: { verb: ["read", "write"], touches: "prefix" } },
-  // The state is a record of recent runs, which has a bound of its own.
+  // The state is a record of recent runs, which has a bound of its own, and charges accounts by itself.
   partOf: () => undefined,
   shareOf: (state) => ({ name: "", parts: [state] }),
   args: {
@@ -47,7 +47,7 @@ export const schedules = machine({
       context.useReserve();
       // Otherwise a process whose clock is a year ahead would stop the job for a year.
       if (timeMs > context.timeMs) return { type: "early", leftMs: timeMs - context.timeMs };
-      const job = state.jobs.get(name);
+      const job = findRun(state, name);
       const doneMs = doneUntil(state, name, mayBeFirst ? timeMs - 1 : timeMs);
       // The client has not received the first answer.
       if (owner !== null && job?.owner === owner) return { type: "due", doneMs: timeMs - 1 };
@@ -60,14 +60,19 @@ export const schedules = machine({
     /** Records that a run is done, for a client that holds a lock while it runs the job. Returns the time up to which runs are done. */
     finish(state, { name, timeMs }: RunRequest, context): number {
       context.useReserve();
-      const doneMs = Math.max(timeMs, state.jobs.get(name)?.doneMs ?? 0);
+      const doneMs = Math.max(timeMs, findRun(state, name)?.doneMs ?? 0);
       recordRun(state, name, { doneMs, owner: null }, context);
       return doneMs;
     },
   },
   queries: {
     /** The jobs whose names start with `name`, with the time up to which their runs are done. */
-    list: (state, { name: prefix, ...request }: Pick<RunRequest, "name"> & PageRequest) =>
-      pageOf(state.jobs, prefix, request, (name, { doneMs }) => ({ name, doneMs })),
+    list: (state, { name: prefix, ...request }: Pick<RunRequest, "name"> & PageRequest) => {
+      const all = {
+        keys: () => [...state.jobs.keys(), ...state.charged.keys()],
+        get: (name: string): LastRun | undefined => findRun(state, name),
+      };
+      return pageOf(all, prefix, request, (name, { doneMs }) => ({ name, doneMs }));
+    },
   },
 });

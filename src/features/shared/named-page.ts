@@ -18,7 +18,7 @@ export const PAGE = { after: PREFIX, limit: integer(1, PAGE_MAX) };
 
 /** Describes those whose names start with `prefix` and follow `after`, in order. */
 export function pageOf<State, Item>(
-  all: ReadonlyMap<string, State>,
+  all: { keys(): Iterable<string>; get(name: string): State | undefined },
   prefix: string,
   { after, limit }: PageRequest,
   describe: (name: string, state: State) => Item,
