@@ -1,16 +1,20 @@
 /** The state that commands of an account add beside the data of their keys counts for its share, until it is removed. */
 
 import * as assert from "uvu/assert";
+import { actors } from "../../src/features/actors/machine.ts";
+import { GENERATION_MS } from "../../src/features/actors/saved-calls.ts";
+import { decodeSlots, type SlotChange, slotOf } from "../../src/features/actors/state.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { locks } from "../../src/features/lock/machine.ts";
 import { queues } from "../../src/features/queue/machine.ts";
+import { schedules } from "../../src/features/schedule/machine.ts";
 import { machine } from "../../src/index.ts";
 import { Replica } from "../../src/machine/index.ts";
 import { Machines } from "../../src/machine/machines.ts";
 import { readHead } from "../../src/machine/replica-snapshot.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import { type Principal, UNRESTRICTED } from "../../src/platform/security/rights.ts";
-import { type Applied, encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
+import { ACCOUNTS, type Applied, encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
 import { decodeLeaseResult, encodeLeaseCommand, type LeaseCommand } from "../../src/transport/protocol/leases.ts";
 import { decodeCallResult, encodeCall } from "../../src/transport/protocol/machine-calls.ts";
 import { fromDisk } from "../support/pieces.ts";
@@ -38,7 +42,7 @@ const notes = machine({
   },
 });
 
-const MACHINES: readonly AnyMachine[] = [notes, locks, queues];
+const MACHINES: readonly AnyMachine[] = [notes, locks, queues, actors, schedules];
 const newReplica = (): Replica =>
   new Replica(new Machines(new KeyValueMachine(), MACHINES, { checkDeterminism: false }), (_, why) => {
     throw new Error(why);
@@ -69,6 +73,11 @@ class Fixture {
     return result.value;
   }
 
+  query(definition: AnyMachine, name: string, args: unknown): unknown {
+    const result = decodeCallResult(this.replica.query(encodeCall(definition, { type: "query", name, args })));
+    return result.type === "done" ? result.value : result;
+  }
+
   lease(sender: Principal, command: LeaseCommand): Uint8Array {
     return decodeLeaseResult(this.#send(sender, encodeLeaseCommand(command))).result;
   }
@@ -96,7 +105,7 @@ class Fixture {
     const applied = this.#entry({ type: "commands", session: 1, first, floor: first, commands: [command], principal });
     const outcome = applied?.type === "outcomes" ? applied.outcomes[0] : undefined;
     if (outcome?.type === "applied") return outcome.result;
-    const isOverShare = outcome?.type === "over-quota" && outcome.name === principal.account;
+    const isOverShare = outcome?.type === "over-quota" && outcome.machine === ACCOUNTS;
     throw isOverShare ? new OverShare() : new Error(JSON.stringify(applied));
   }
 
@@ -182,6 +191,107 @@ test("accounts that take turns with a lock and with jobs have no bytes afterward
     assert.ok(fixture.call(EVE, queues, "ack", { ...ofJob, taker: "eve", token: job.token }));
   }
   assert.equal([await fixture.bytesOf(EVE), await fixture.bytesOf(ANN)], [0, 0]);
+});
+
+/** Returns the commands with which a host saves the calls of users. */
+function startHost(fixture: Fixture) {
+  const host = { caller: "host", account: null, keyIds: [] };
+  fixture.lease(host, { type: "open", id: "host", ttlMs: DAY_MS });
+  fixture.call(host, actors, "join", { host: "h", types: [{ name: "room", version: 1, prefer: null }], zone: null });
+  const slots = decodeSlots(fixture.query(actors, "placement", { name: "room/" }) as SlotChange);
+  const actor = { version: 1, state: new Uint8Array(1), timers: [] };
+  let number = 0;
+  const callOf = (account: string | null, lane: string) => {
+    const sinceMs = fixture.query(actors, "generation", { name: "room/" });
+    return { lane: `${account?.length}:${account}${lane}`, number: ++number, attempt: 2, sinceMs, timer: null };
+  };
+  const save = (account: string | null, id: string, change: object) => {
+    const name = `room/${id}`;
+    const { revision } = fixture.query(actors, "load", { name }) as { revision: number };
+    const request = { name, token: slots[slotOf(id)]?.token, revision, saveId: ++number, timeMs: 0, account };
+    fixture.call(host, actors, "save", { ...request, actor, results: [], ...change });
+  };
+  return {
+    results: ({ account }: Principal, lane: string) =>
+      save(account, "a", { results: [[callOf(account, lane), new Uint8Array(20_000)]] }),
+    "closed calls": ({ account }: Principal, lane: string) =>
+      fixture.call(host, actors, "closeCall", { name: "room/a", call: callOf(account, lane) }),
+    deletions: ({ account }: Principal, id: string) => save(account, id.padEnd(900), { actor: null }),
+  };
+}
+
+for (const kind of ["results", "closed calls", "deletions"] as const) {
+  test(`the ${kind} of actors count for the account of the call until they are forgotten`, async () => {
+    const fixture = new Fixture();
+    const host = startHost(fixture);
+    host.results(ANN, "first");
+    const bytesBefore = fixture.replica.stateBytes;
+    const count = fillShare((i) => host[kind](EVE, `${i}`));
+    assert.ok(count > 10 && fixture.replica.stateBytes - bytesBefore < MiB, `${count} ${kind}`);
+    host[kind](ANN, "ann");
+    fixture.advance(GENERATION_MS);
+    await fixture.restart();
+    assert.is(
+      fillShare(() => host[kind](EVE, "more")),
+      0,
+    );
+    fixture.advance(GENERATION_MS);
+    assert.is(await fixture.bytesOf(EVE), 0);
+    assert.ok(fillShare((i) => host[kind](EVE, `${i}`)) >= 0.9 * count);
+  });
+}
+
+test("only the last result of a lane counts for its account, in whichever generation the one before is", async () => {
+  const fixture = new Fixture();
+  const host = startHost(fixture);
+  for (let i = 0; i < 300; i++) {
+    host.results(EVE, "lane");
+    fixture.advance(GENERATION_MS / 10);
+    const bytes = await fixture.bytesOf(EVE);
+    assert.ok(bytes > 20_000 && bytes < 23_000, `${bytes} bytes`);
+  }
+});
+
+const RECORDS = {
+  "cron jobs": (fixture: Fixture, sender: Principal, name: string, timeMs: number): boolean => {
+    const claim = fixture.call(sender, schedules, "claim", { name, timeMs, owner: `${timeMs}`, mayBeFirst: true });
+    return (claim as { type: string }).type === "due";
+  },
+  "schedules of queues": (fixture: Fixture, sender: Principal, queue: string, timeMs: number): boolean => {
+    const schedule = { cron: "* * * * *", timeZone: "UTC", missed: "all", item: new Uint8Array(1), priority: 0 };
+    const doneMs = fixture.call(sender, queues, "schedule", { queue, id: "s", ...schedule, timeMs });
+    fixture.call(sender, queues, "unschedule", { queue, id: "s" });
+    fixture.call(sender, queues, "discard", { queue, id: `schedule:s:${timeMs}` });
+    return doneMs === null;
+  },
+};
+
+for (const [kind, run] of Object.entries(RECORDS)) {
+  test(`an account with too many ${kind} is rejected, and the last runs of others remain`, async () => {
+    const fixture = new Fixture();
+    assert.ok(run(fixture, UNRESTRICTED, "billing", 1_000) && run(fixture, ANN, "ann", 1_000));
+    const nameOf = (i: number): string => `${i}`.padEnd(500, "\u4e00");
+    const count = fillShare((i) => run(fixture, EVE, nameOf(i), 9_000));
+    assert.ok(count > 100 && count < 1_000, `${count} records`);
+    await fixture.restart();
+    assert.ok(run(fixture, UNRESTRICTED, "new", 2_000));
+    assert.ok(run(fixture, UNRESTRICTED, "billing", 2_000) && run(fixture, ANN, "ann", 2_000));
+    assert.not(run(fixture, EVE, nameOf(0), 8_000));
+    const bytes = await fixture.bytesOf(ANN);
+    for (let timeMs = 3_000; timeMs < 3_100; timeMs++) assert.ok(run(fixture, ANN, "ann", timeMs));
+    assert.is(await fixture.bytesOf(ANN), bytes);
+    assert.ok(run(fixture, UNRESTRICTED, "ann", 4_000));
+    assert.is(await fixture.bytesOf(ANN), 0);
+  });
+}
+
+test("the list of cron jobs has those of accounts and of unlimited keys", () => {
+  const fixture = new Fixture();
+  for (const [name, sender] of Object.entries({ c: EVE, b: UNRESTRICTED, a: ANN })) {
+    fixture.call(sender, schedules, "finish", { name, timeMs: 1 });
+  }
+  const items = ["a", "b", "c"].map((name) => ({ name, doneMs: 1 }));
+  assert.equal(fixture.query(schedules, "list", { name: "", after: "", limit: 9 }), { items, more: false });
 });
 
 test.run();

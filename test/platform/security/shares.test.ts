@@ -73,6 +73,10 @@ const STORES: Record<
 > = {
   keys: { add: (client, id) => client.put(id, TEXT), clear: (server) => server.deletePrefix("") },
   "keys that expire": { add: (client, id) => client.put(id, TEXT, { ttlMs: 5_000 }), clear: () => sleep(6_000) },
+  "keys with a lease": {
+    add: async (client, id) => client.put(id, TEXT, { lease: await client.lease() }),
+    clear: (server) => server.deletePrefix(""),
+  },
   caches: {
     add: (client, id) => client.space("caches").put(`${id}\0`, TEXT),
     clear: (server) => server.space("caches").deletePrefix(""),
