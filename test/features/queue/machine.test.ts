@@ -518,11 +518,11 @@ test("a schedule adds one job for each time, which the client that takes the las
   machine.pass(5 * MINUTE_MS);
   assert.equal(machine.counts(), { ...EMPTY, ready: 1 }, "jobs do not accumulate");
   assert.not(
-    machine.command("discard", { queue: "q", id: `s ${START_MS + MINUTE_MS}` }),
+    machine.command("discard", { queue: "q", id: `schedule:s:${START_MS + MINUTE_MS}` }),
     "this would end the schedule",
   );
   const job = machine.takeReady("1");
-  assert.equal([job.id, [...job.item]], [`s ${START_MS + MINUTE_MS}`, [4]]);
+  assert.equal([job.id, [...job.item]], [`schedule:s:${START_MS + MINUTE_MS}`, [4]]);
   const pending = { id: "s", cron: "* * * * *", timeZone: "UTC", lastMs: START_MS + MINUTE_MS };
   assert.equal(job.schedule, { ...pending, afterMs: START_MS + 6 * MINUTE_MS });
   machine.continueSchedule(pending.lastMs, START_MS + 7 * MINUTE_MS);
@@ -530,7 +530,7 @@ test("a schedule adds one job for each time, which the client that takes the las
   assert.is(machine.takeReady("1").schedule, undefined);
   assert.ok(machine.ack(job));
   machine.pass(MINUTE_MS);
-  assert.is(machine.takeReady("2").id, `s ${START_MS + 7 * MINUTE_MS}`);
+  assert.is(machine.takeReady("2").id, `schedule:s:${START_MS + 7 * MINUTE_MS}`);
   machine.pass(VISIBLE_MS);
   assert.is(
     machine.takeReady("3").schedule?.lastMs,
@@ -544,7 +544,7 @@ test("a host whose clock is ahead does not make a schedule skip a time", () => {
   machine.schedule(START_MS + 500 * MINUTE_MS);
   assert.is(machine.schedule(START_MS + MINUTE_MS), null);
   machine.pass(MINUTE_MS);
-  assert.is(machine.takeReady("1").id, `s ${START_MS + MINUTE_MS}`);
+  assert.is(machine.takeReady("1").id, `schedule:s:${START_MS + MINUTE_MS}`);
 });
 
 test("a schedule can catch up on the times that have passed", () => {
@@ -559,7 +559,7 @@ test("a schedule can catch up on the times that have passed", () => {
   }
   assert.equal(
     ids,
-    [1, 2, 3].map((minutes) => `s ${START_MS + minutes * MINUTE_MS}`),
+    [1, 2, 3].map((minutes) => `schedule:s:${START_MS + minutes * MINUTE_MS}`),
   );
   assert.equal(machine.query("schedules", { queue: "q" }), [
     { id: "s", cron: "* * * * *", timeZone: "UTC", nextMs: START_MS + 4 * MINUTE_MS },
@@ -579,7 +579,7 @@ test("a schedule that skips missed runs deletes a job that is taken more than a 
   for (let i = 0; i < 2; i++) assert.not(machine.continueSchedule(timesMs[1], timesMs[2]));
   assert.equal(machine.counts(), EMPTY);
   machine.pass(59 * MINUTE_MS, 10_000);
-  assert.is(machine.takeReady("3").id, `s ${timesMs[2]}`);
+  assert.is(machine.takeReady("3").id, `schedule:s:${timesMs[2]}`);
 });
 
 test("a taker whose job was skipped before it could fetch it keeps its next job when its lease ends", () => {

@@ -181,8 +181,8 @@ test("no path from the state or the arguments of a command, query or upgrade cha
 
 test("writes to built-in objects are undone together, also those with the names that undoing them uses", () => {
   const commands = {
-    set(state: Tree, paths: readonly string[]) {
-      for (const path of paths) setAt(state, path);
+    set(_: Tree, paths: readonly string[]) {
+      for (const path of paths) setAt({}, path);
     },
   };
   const replica = new TestMachine(machine({ name: "tree", version: 1, state: newTree, commands }));

@@ -33,8 +33,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "platform/security/rights.ts",
-        find: "verbs.length === 0 || verbs.includes(verb) ? names : []",
-        replace: "names",
+        find: "verbs.length === 0 || verbs.includes(verb)",
+        replace: "true",
       },
     ],
   },
@@ -137,8 +137,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/remote-calls.ts",
-        find: "{ ...call, lane, chain: [], timer: null }",
-        replace: "{ ...call, chain: [], timer: null }",
+        find: "{ ...call, lane, chain: [],",
+        replace: "{ ...call, chain: [],",
       },
     ],
   },
@@ -164,8 +164,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/remote-calls.ts",
-        find: "lane, chain: [], timer: null }",
-        replace: "lane, timer: null }",
+        find: "lane, chain: [], timer: null,",
+        replace: "lane, timer: null,",
       },
     ],
   },

@@ -41,7 +41,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/machine.ts",
-        find: "        saveCall(state, name, call, result);\n",
+        find: "        saveCall(state, name, call, result, context);\n",
         replace: "",
       },
     ],
@@ -69,7 +69,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/machine.ts",
-        find: '      if (status.type === "new") saveCall(state, name, call, null);\n',
+        find: '      if (status.type === "new") saveCall(state, name, call, null, context);\n',
         replace: "",
       },
     ],
@@ -175,8 +175,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/awake-actor.ts",
-        find: "else if (clock.nowMs() < next.deadlineMs) await this.#run(next.call, next.deadlineMs, null, resolve);",
-        replace: "else if (clock.nowMs() < next.deadlineMs) void this.#run(next.call, next.deadlineMs, null, resolve);",
+        find: "else await this.#run(next.call, next.deadlineMs, null, resolve);",
+        replace: "else void this.#run(next.call, next.deadlineMs, null, resolve);",
       },
     ],
   },
