@@ -27,7 +27,7 @@ const HOLDING_BYTES = 192;
 
 const compareTexts = (a: string, b: string): number => (a < b ? -1 : Number(a > b));
 
-/** Those of one key are in the order in which they shrink. */
+/** The holdings of one key are in the order in which they shrink. */
 const compare = (a: Holding, b: Holding): number =>
   compareTexts(a.machine, b.machine) ||
   compareTexts(a.key, b.key) ||

@@ -121,7 +121,7 @@ test("a snapshot has the leases, and fires their attachments in the same order",
   assert.is(expected.length, 4);
 });
 
-test("a revocation ends what the key has attached, whoever has used the lease before or after it", async () => {
+test("a revocation ends what the key has attached, also if other keys have used the lease", async () => {
   const fixture = new Fixture();
   const sendAs = (account: string, keyId: string, ...commands: LeaseCommand[]): void => {
     fixture.principal = { caller: account, account, keyIds: [keyId] };

@@ -50,7 +50,7 @@ export function readCall({ body }: Forwarded): CallMessage | null {
   }
 }
 
-/** What the calls of one account have left behind in the present window. */
+/** The memory and time that the calls of one account have used in the present window. */
 interface Kept {
   bytes: number;
   /** The size of the last result of each lane. */

@@ -267,7 +267,7 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
   /** @internal Counts the growth of this command for another account than that of its caller. */
   chargeTo(account: string | null): void;
   /**
-   * @internal Counts the growth of data outside of `partOf` for an account. The data belongs to a group, which is no key.
+   * @internal Counts the growth of data outside of `partOf` for an account. The data belongs to a group, and not to a key.
    * Does nothing for the account null.
    */
   charge(group: string, account: string | null, growth: number): void;

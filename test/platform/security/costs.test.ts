@@ -73,7 +73,7 @@ test.virtual("a user can't send the large sets of numbers whose hashes could col
   }),
 );
 
-test.virtual("a user can't send a value with so many parts that it takes long to decode", () =>
+test.virtual("a user can't send a value that has too many parts to decode quickly", () =>
   withKeyedCluster(1, async ({ start, connect }) => {
     const commands = { count: (_: object, value: object) => Object.keys(value).length };
     const sets = machine({ name: "sets", version: 1, state: () => ({}), commands });

@@ -67,7 +67,7 @@ test("of several grants, each must allow a call", () => {
   assert.not(isAllowed(allows, { name: "c/1" }));
 });
 
-test("a grant without `allow` has no right, and a limited one is no administrator", () => {
+test("a grant without `allow` has no right, and a limited one is not an administrator", () => {
   assert.is(identityOf([{ right: "admin", allow: "all" }]).right, "admin");
   assert.is(identityOf([{ right: "admin", allow: { keys: [""] } }]).right, "write");
   assert.is(identityOf([{ right: "admin" }]).right, "none");
@@ -87,7 +87,7 @@ test("a subject can be named once, and only by a key that allows it", () => {
   const ann = limited({ keys: [""] }, { subject: "user/ann" });
   assert.ok(isValid(limited("all"), ann, ann, limited({})));
   assert.ok(isValid(limited({ subjects: ["user/"] }), ann));
-  assert.not(isValid(limited({ subjects: ["guest/"] }), ann));
+  assert.not(isValid(limited({ subjects: ["user/"] }), ann));
   assert.not(isValid(limited({ keys: [""] }), ann));
   assert.not(isValid(limited("all", { subject: "user/bob" }), ann));
 });

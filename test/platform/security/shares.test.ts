@@ -96,7 +96,7 @@ const STORES: Record<
 
 for (const [name, { add, clear }] of Object.entries(STORES)) {
   test.virtual(
-    `a user who has filled its share with ${name} stops nobody else, and gets it back when the data is deleted`,
+    `a user who has filled its share with ${name} stops no other user, and gets it back when the data is deleted`,
     withUsers(async ({ server, eve, ann }) => {
       const [count, code] = await exhaust((i) => add(eve, `eve ${i}`));
       assert.is(code, "QUOTA_EXCEEDED");
