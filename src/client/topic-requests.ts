@@ -4,6 +4,7 @@ import { hasCode, retryAfterMs } from "../platform/errors.ts";
 import { CLIENT_WINDOW_MAX } from "../platform/limits.ts";
 import { retryUntilAvailable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import { warnOnce } from "../platform/runtime/warning.ts";
 import type { ActorContext, ActorRef } from "../transport/mailbox/index.ts";
 import { isSending, NO_VALUE, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../transport/protocol/topics.ts";
 import { type CallStart, Calls, type CallsOptions, type OpenOptions } from "./call.ts";
@@ -69,9 +70,16 @@ export class TopicRequests {
   /**
    * Repeats a request that the last leader has carried out, until the present leader or a later one has done so too.
    */
-  restore(request: RequestFields, signal: AbortSignal): Promise<number> {
+  async restore(request: RequestFields, signal: AbortSignal): Promise<number> {
     const ask = (): Promise<number> => this.ask(request, { signal, timeoutMs: Number.POSITIVE_INFINITY });
-    return retryUntilAvailable(this.#options.environment, ask, signal);
+    try {
+      return await retryUntilAvailable(this.#options.environment, ask, signal);
+    } catch (error) {
+      // No caller gets this error.
+      if (hasCode(error, "FORBIDDEN"))
+        warnOnce(`A subscription is paused until a token allows it again. ${error.message}`);
+      throw error;
+    }
   }
 
   /** Sends a request that is needed only if the present leader still has what it ends. */

@@ -157,4 +157,26 @@ test.virtual("loops end with the reason if their key was never accepted, or was 
   assert.equal(await Promise.all(ended), ["KEY_EXPIRED", "KEY_EXPIRED"]);
 });
 
+test.virtual(
+  "a subscription that the next token does not allow pauses with a warning, until one allows it",
+  async () => {
+    await using node = await start([KEY]);
+    let topics = ["news"];
+    const key = async () => node.client.token({ subject: "ann", allow: { topics }, expiresInMs: 1_000 });
+    await using client = await connect({ nodes: [PEERS.a], key });
+    await client.subscribe("news", () => {});
+    const warnings: string[] = [];
+    const onWarning = ({ message }: Error): void => void warnings.push(message);
+    process.on("warning", onWarning);
+    const receivers: number[] = [];
+    for (topics of [["other"], ["news"]]) {
+      await sleep(2_500);
+      receivers.push(await node.client.publish("news", 1));
+    }
+    process.off("warning", onWarning);
+    assert.equal(receivers, [0, 1]);
+    assert.match(warnings.join(), /A subscription is paused .* for "news" of "topics"/);
+  },
+);
+
 test.run();
