@@ -44,6 +44,8 @@ export interface Quota {
   admit(growth: number, ownBytes: number, claim: Claim): void;
   /** @internal See `Holdings.record`. */
   record: Holdings["record"];
+  /** @internal False if only the growth of an account has to be recorded. */
+  readonly hasHoldings: boolean;
 }
 
 /** The owner of the data that is about to grow. */
@@ -114,6 +116,7 @@ export const UNLIMITED: Quota = {
   room: { historyBytes: Number.POSITIVE_INFINITY, cacheBytes: Number.POSITIVE_INFINITY },
   admit: () => {},
   record: () => {},
+  hasHoldings: false,
 };
 
 /** How much of its reserve a machine has used. Whatever it deletes afterwards refills the reserve. */
@@ -180,12 +183,12 @@ export class ReplicaQuota implements Quota {
   get forTimer(): Quota {
     const admit = (growth: number, ownBytes: number, claim: Claim = ROOT): void =>
       this.admit(growth, ownBytes, { ...claim, account: null, usesReserve: true });
-    return { bytes: this.#bytes, room: this.room, admit, record: this.record };
+    return { bytes: this.#bytes, room: this.room, admit, record: this.record, hasHoldings: this.hasHoldings };
   }
 
   /** The quota for the command of a lease that has ended, which is never rejected. */
   get forAttachment(): Quota {
-    return { ...UNLIMITED, bytes: this.#bytes, room: this.room, record: this.record };
+    return { ...UNLIMITED, bytes: this.#bytes, room: this.room, record: this.record, hasHoldings: this.hasHoldings };
   }
 
   /** All caches together are treated like one name, which evicts instead of being rejected. */
@@ -195,6 +198,10 @@ export class ReplicaQuota implements Quota {
       historyBytes: Math.max(this.#bytes * RESERVE_SHARE, freeBytes * HISTORY_SHARE),
       cacheBytes: (freeBytes * NAME_FACTOR) / (NAME_FACTOR + 1),
     };
+  }
+
+  get hasHoldings(): boolean {
+    return this.#usage.holdings().bytes > 0;
   }
 
   readonly record: Quota["record"] = (machine, key, account, growth) =>

@@ -258,7 +258,7 @@ export class TypedMachine implements StateMachine {
     }
     const effects = new CommandEffects(definition, context, this.#state.serial, changes.lastRevision);
     const key = keyOf(definition, args) ?? "";
-    const bytesBefore = this.#bytesOf(key);
+    let bytesBefore: number | null = null;
     const admit = (growth: number): void =>
       context.quota.admit(growth, userState.bytes, {
         machine: definition.name,
@@ -270,13 +270,17 @@ export class TypedMachine implements StateMachine {
       });
     const result = userState.change(
       (draft) =>
-        encodeRejection(() =>
-          encodeResult(this.#runUserCode(() => command(draft as never, args as never, effects as never))),
-        ),
+        encodeRejection(() => {
+          const value = this.#runUserCode(() => command(draft as never, args as never, effects as never));
+          // Only the draft has changed so far. Measuring takes a tenth of the time of a command.
+          if (effects.account !== null || context.quota.hasHoldings) bytesBefore = this.#bytesOf(key);
+          return encodeResult(value);
+        }),
       { admit, sharesLeaves: definition.sharesLeaves },
     );
     effects.end();
-    context.quota.record(definition.name, key, effects.account, this.#bytesOf(key) - bytesBefore);
+    const growth = bytesBefore === null ? 0 : this.#bytesOf(key) - bytesBefore;
+    context.quota.record(definition.name, key, effects.account, growth);
     for (const charge of effects.charges) context.quota.record(definition.name, ...charge);
     this.#state.serial = effects.serial;
     for (const { key, bytes } of effects.emitted) changes.add({ key, bytes, revision: changes.lastRevision + 1 });
