@@ -149,7 +149,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
         import { connect, createKey, join } from "conclave";
         const app = express();
         app.use((request, response, next) => {
-          request.user = { id: "ann" };
+          request.user = { id: "ann", rooms: ["lobby"] };
           next();
         });
         const server = app.listen(3000, "127.0.0.1");

@@ -87,7 +87,7 @@ test("a subject can be named once, and only by a key that allows it", () => {
   const ann = limited({ keys: [""] }, { subject: "user/ann" });
   assert.ok(isValid(limited("all"), ann, ann, limited({})));
   assert.ok(isValid(limited({ subjects: ["user/"] }), ann));
-  assert.not(isValid(limited({ subjects: ["user/"] }), ann));
+  assert.not(isValid(limited({ subjects: ["team/"] }), ann));
   assert.not(isValid(limited({ keys: [""] }), ann));
   assert.not(isValid(limited("all", { subject: "user/bob" }), ann));
 });
