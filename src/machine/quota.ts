@@ -204,7 +204,7 @@ export class ReplicaQuota implements Quota {
     return this.#usage.holdings().bytes > 0;
   }
 
-  readonly record: Quota["record"] = (machine, key, account, growth) =>
+  readonly record: Holdings["record"] = (machine, key, account, growth) =>
     this.#usage.holdings().record(machine, key, account, growth);
 
   /** @throws OverQuota */
