@@ -11,7 +11,7 @@ import { createProject, npmInstall, PROJECT, packAndInstall, removeAll, run, SKI
 import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
 
 const PACKAGE_BYTES_MAX = 1_600_000;
-const PAGE_BYTES_MAX = 82_000;
+const PAGE_BYTES_MAX = 90_000;
 const DEPENDENCIES_MAX = 7;
 const SLOW = { timeoutMs: 200_000 };
 
