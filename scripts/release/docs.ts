@@ -110,9 +110,11 @@ function targetOf(at: string): string {
 
 const isImage = (file: string): boolean => /\.(svg|png)$/.test(file);
 
-/** Returns `src/index.md` for src/README.md, and `src/index.ts.md` for src/index.ts. */
-const pageOf = (file: string): string =>
-  file.endsWith(".md") || isImage(file) ? file.replace(/README\.md$/, "index.md") : `${file}.md`;
+/** Returns `src/index.md` for src/README.md, and `src/index.ts.md` for src/index.ts. VitePress skips hidden folders. */
+function pageOf(file: string): string {
+  const visible = file.replace(/^\.(?=\w)/, "");
+  return file.endsWith(".md") || isImage(file) ? visible.replace(/README\.md$/, "index.md") : `${visible}.md`;
+}
 
 function codeBlockOf(file: string): string {
   const text = read(file).trimEnd();
