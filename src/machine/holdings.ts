@@ -42,7 +42,7 @@ const sizeOfHolding = ({ key, account }: Holding): number =>
 
 export class Holdings {
   /** The bytes of each account, with the memory of its holdings. `Deadlines` and `Leases` add its timers and attachments. */
-  readonly shares = new Shares();
+  readonly shares: Shares = new Shares();
   readonly #ordered: Tree<Holding, undefined> = emptyTree(compare);
   readonly #byId = new Map<string, Holding>();
   #bytes = 0;

@@ -4,7 +4,6 @@ import { type CallStart, Calls, OpenCall } from "../../client/call.ts";
 import { abortedError, toConclaveError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
-import type { Request } from "../../client/request-queue.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, convertArgument, invalidArgument, isErrorCode, messageOf } from "../../platform/errors.ts";
@@ -28,6 +27,7 @@ import {
   isAnswerMessage,
   type Messenger,
   REPEAT_MS,
+  type Sending,
 } from "./messages.ts";
 import type { Placement } from "./placement.ts";
 import { GENERATION_MS } from "./saved-calls.ts";
@@ -284,7 +284,7 @@ export class ActorCalls implements CallOwner {
       if (isSent) call.sent--;
       isSent = false;
     };
-    const onOpen = (publication: Request): void => {
+    const onOpen = (publication: Sending): void => {
       call.withdraw = () => {
         if (!publication.mayHaveEffect) markUnsent();
         publication.cancel(WITHDRAWN);

@@ -1,7 +1,8 @@
 /** The messages between callers and the processes that run actors. The leader passes them on, and they may be lost. */
 
 import * as v from "valibot";
-import type { Topics } from "../../client/topics.ts";
+import type { CallOptions } from "../../client/options.ts";
+import type { Channel, Route, SubscribeOptions, Subscription } from "../../client/topics.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
@@ -12,7 +13,18 @@ import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT } from "../shared/arguments.ts";
 import type { CallAttempt } from "./saved-calls.ts";
 
-export type Messenger = Pick<Topics, "send" | "listen">;
+export interface Messenger {
+  /** See `Topics.send`. */
+  send(route: Route, message: unknown, options?: CallOptions & { onOpen?(sending: Sending): void }): Promise<number>;
+  /** See `Topics.listen`. */
+  listen(channel: Channel, onMessage: (message: never) => void, options?: SubscribeOptions): Promise<Subscription>;
+}
+
+/** A message that is on its way. */
+export interface Sending {
+  readonly mayHaveEffect: boolean;
+  cancel(reason: ConclaveError): void;
+}
 
 /** A call as its host runs it. */
 export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "account"> {
