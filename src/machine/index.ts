@@ -10,7 +10,7 @@
  * | replica-snapshot.ts, pieces.ts, snapshot-iterator.ts | snapshots of the machine and the sessions |
  * | cluster-time.ts, deadlines.ts | the time by the log, and the timers of all machines |
  * | quota.ts, size.ts, deferred-sizes.ts | the bound on the memory of the state, and the estimate of that memory |
- * | holdings.ts | the part of that memory which each holder of a limited key has added |
+ * | charges.ts | the part of that memory which each holder of a limited key has added |
  * | digest.ts | the hash of a snapshot, by which replicas compare their states |
  * | typed/definition.ts | `machine()`, which defines a machine by plain functions |
  * | typed/access.ts | what its calls touch, for limited keys |

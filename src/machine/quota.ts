@@ -5,13 +5,13 @@
  * One rule divides it, the dynamic threshold of shared buffers (Choudhury and Hahne, 1998): a part may grow to a
  * multiple of the room that is still free. A name that floods, such as one queue, is stopped at four fifths of what the
  * others leave. The others can still grow, and nothing has to be set aside for names that do not exist yet.
- * The holders of limited keys have shares of their own, too: `holdings.ts`.
+ * The holders of limited keys have shares of their own, too: `charges.ts`.
  */
 
 import type { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import { ACCOUNTS, type QuotaOwner } from "../transport/protocol/entry.ts";
+import type { Charges } from "./charges.ts";
 import type { DeferredChanges, DeferredSizes } from "./deferred-sizes.ts";
-import type { Holdings } from "./holdings.ts";
 
 /** The memory that all replicas may use for their state. */
 export interface Quota {
@@ -42,10 +42,10 @@ export interface Quota {
   admit(growth: number, ownBytes: number): void;
   /** @internal */
   admit(growth: number, ownBytes: number, claim: Claim): void;
-  /** @internal See `Holdings.record`. */
-  record: Holdings["record"];
+  /** @internal See `Charges.record`. */
+  record: Charges["record"];
   /** @internal False if only the growth of an account has to be recorded. */
-  readonly hasHoldings: boolean;
+  readonly hasCharges: boolean;
 }
 
 /** The owner of the data that is about to grow. */
@@ -116,7 +116,7 @@ export const UNLIMITED: Quota = {
   room: { historyBytes: Number.POSITIVE_INFINITY, cacheBytes: Number.POSITIVE_INFINITY },
   admit: () => {},
   record: () => {},
-  hasHoldings: false,
+  hasCharges: false,
 };
 
 /** How much of its reserve a machine has used. Whatever it deletes afterwards refills the reserve. */
@@ -143,7 +143,7 @@ export interface Usage {
   usedBytes(): number;
   timers(): DeferredSizes;
   attachments(): DeferredSizes;
-  holdings(): Holdings;
+  charges(): Charges;
 }
 
 export class ReplicaQuota implements Quota {
@@ -183,12 +183,12 @@ export class ReplicaQuota implements Quota {
   get forTimer(): Quota {
     const admit = (growth: number, ownBytes: number, claim: Claim = ROOT): void =>
       this.admit(growth, ownBytes, { ...claim, account: null, usesReserve: true });
-    return { bytes: this.#bytes, room: this.room, admit, record: this.record, hasHoldings: this.hasHoldings };
+    return { bytes: this.#bytes, room: this.room, admit, record: this.record, hasCharges: this.hasCharges };
   }
 
   /** The quota for the command of a lease that has ended, which is never rejected. */
   get forAttachment(): Quota {
-    return { ...UNLIMITED, bytes: this.#bytes, room: this.room, record: this.record, hasHoldings: this.hasHoldings };
+    return { ...UNLIMITED, bytes: this.#bytes, room: this.room, record: this.record, hasCharges: this.hasCharges };
   }
 
   /** All caches together are treated like one name, which evicts instead of being rejected. */
@@ -200,12 +200,12 @@ export class ReplicaQuota implements Quota {
     };
   }
 
-  get hasHoldings(): boolean {
-    return this.#usage.holdings().bytes > 0;
+  get hasCharges(): boolean {
+    return this.#usage.charges().bytes > 0;
   }
 
-  readonly record: Holdings["record"] = (machine, key, account, growth) =>
-    this.#usage.holdings().record(machine, key, account, growth);
+  readonly record: Charges["record"] = (machine, key, account, growth) =>
+    this.#usage.charges().record(machine, key, account, growth);
 
   /** @throws OverQuota */
   admit(growth: number, ownBytes: number, claim: Claim = ROOT): void {
@@ -232,7 +232,7 @@ export class ReplicaQuota implements Quota {
   }
 
   #hasRoom(account: string, bytes: number, usesReserve: boolean): boolean {
-    const { shares } = this.#usage.holdings();
+    const { shares } = this.#usage.charges();
     const leftBytes = Math.min(this.#bytes, this.#bytes - this.#usage.usedBytes() + shares.total);
     const roomBytes = shares.roomOf(account, leftBytes * ACCOUNTS_SHARE);
     if (!usesReserve) return bytes <= roomBytes;

@@ -7,7 +7,7 @@
  *     quota             the quota, once it is set
  *     deadlines         the time of the cluster, and its deadlines
  *     leases            the leases, and their attachments
- *     holdings          the bytes of accounts, if there are any
+ *     charges          the bytes of accounts, if there are any
  *     headEnd           number of the pieces before it
  *     machine           the pieces of `StateMachine.snapshot`
  *     end               number of these pieces, index
@@ -20,8 +20,8 @@ import { ConclaveError } from "../platform/errors.ts";
 import { emptyTree } from "../platform/runtime/tree.ts";
 import { PROTOCOL_VERSIONS } from "../transport/link/index.ts";
 import { type Outcome, readOutcome, readPrincipal, writeOutcome, writePrincipal } from "../transport/protocol/entry.ts";
+import { Charges } from "./charges.ts";
 import { Deadlines } from "./deadlines.ts";
-import { Holdings } from "./holdings.ts";
 import { Leases } from "./leases.ts";
 import { packPieces } from "./pieces.ts";
 import { NO_QUOTA, type QuotaState, readQuota, writeQuota } from "./quota.ts";
@@ -36,7 +36,7 @@ const Tag = {
   leases: 6,
   revokedKeys: 7,
   protocolVersion: 8,
-  holdings: 9,
+  charges: 9,
   quota: 20,
 } as const;
 const Item = { session: 1, outcome: 2 } as const;
@@ -49,7 +49,7 @@ export interface ReplicaState {
   readonly protocolVersion: number;
   readonly deadlines: Iterable<Uint8Array>;
   readonly leases: Iterable<Uint8Array>;
-  readonly holdings: Iterable<Uint8Array>;
+  readonly charges: Iterable<Uint8Array>;
   readonly sessions: SessionTree;
   readonly revokedKeys: readonly string[];
   readonly quota: QuotaState;
@@ -58,7 +58,7 @@ export interface ReplicaState {
 
 export const deadlinePieces = (deadlines: Deadlines): Iterable<Uint8Array> => deadlines.snapshot(Tag.deadlines);
 export const leasePieces = (leases: Leases): Iterable<Uint8Array> => leases.snapshot(Tag.leases);
-export const holdingPieces = (holdings: Holdings): Iterable<Uint8Array> => holdings.snapshot(Tag.holdings);
+export const chargePieces = (charges: Charges): Iterable<Uint8Array> => charges.snapshot(Tag.charges);
 
 export function* snapshotPieces(index: number, state: ReplicaState): Generator<Uint8Array> {
   let count = 0;
@@ -89,7 +89,7 @@ function* headPieces(state: ReplicaState): Generator<Uint8Array> {
   if (Number.isFinite(quota.bytes)) yield writeQuota(new ByteWriter(64).u8(Tag.quota), quota).finish();
   yield* deadlines;
   yield* leases;
-  yield* state.holdings;
+  yield* state.charges;
 }
 
 const tagged = (tag: number, bytes: Uint8Array): Uint8Array =>
@@ -108,10 +108,10 @@ function* itemsOf(sessions: SessionTree): Generator<(writer: ByteWriter) => void
 }
 
 /** The parts of a snapshot before the pieces of the machine. */
-interface SnapshotHead extends Omit<ReplicaState, "deadlines" | "leases" | "holdings" | "machine"> {
+interface SnapshotHead extends Omit<ReplicaState, "deadlines" | "leases" | "charges" | "machine"> {
   readonly deadlines: Deadlines;
   readonly leases: Leases;
-  readonly holdings: Holdings;
+  readonly charges: Charges;
 }
 
 /** @throws RangeError if the pieces are not a snapshot; as `checkProtocolVersion` */
@@ -119,21 +119,21 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<Snaps
   let protocolVersion = FIRST_PROTOCOL_VERSION;
   const sessions = new SessionsReader();
   const revokedKeys: string[] = [];
-  const holdings = new Holdings();
-  const deadlines = new Deadlines(holdings.shares);
+  const charges = new Charges();
+  const deadlines = new Deadlines(charges.shares);
   let quota = NO_QUOTA;
-  const leases = new Leases(deadlines, holdings.shares);
+  const leases = new Leases(deadlines, charges.shares);
   for (let count = 0; ; count++) {
     const reader = await nextPiece(pieces);
     const tag = reader.u8();
     if (tag === Tag.headEnd) {
       checkCount("pieces before those of the machine", reader.u53(), count);
-      return { protocolVersion, deadlines, leases, holdings, sessions: sessions.finish(), revokedKeys, quota };
+      return { protocolVersion, deadlines, leases, charges, sessions: sessions.finish(), revokedKeys, quota };
     }
     if (tag === Tag.sessions) sessions.read(reader);
     else if (tag === Tag.deadlines) deadlines.read(reader);
     else if (tag === Tag.leases) leases.read(reader);
-    else if (tag === Tag.holdings) holdings.read(reader);
+    else if (tag === Tag.charges) charges.read(reader);
     else if (tag === Tag.protocolVersion) protocolVersion = checkProtocolVersion(reader.u32());
     else if (tag === Tag.quota) quota = readQuota(reader);
     else if (tag === Tag.revokedKeys) while (reader.remaining > 0) revokedKeys.push(reader.text());

@@ -21,11 +21,11 @@ import {
 } from "../transport/protocol/entry.ts";
 import { callsAmong, decodeLeaseCommand, isLeaseCommand } from "../transport/protocol/leases.ts";
 import { describeCall, type Target } from "../transport/protocol/target.ts";
+import { Charges } from "./charges.ts";
 import { ClientSessions } from "./client-sessions.ts";
 import { advanceTime, type ClusterTime } from "./cluster-time.ts";
 import { type Deadline, Deadlines } from "./deadlines.ts";
 import { limitFailures, type OnMachineFailure } from "./failure-reports.ts";
-import { Holdings } from "./holdings.ts";
 import { Leases } from "./leases.ts";
 import {
   type ApplyContext,
@@ -39,10 +39,10 @@ import {
 } from "./machine.ts";
 import { OverQuota, type Quota, ReplicaQuota } from "./quota.ts";
 import {
+  chargePieces,
   checkProtocolVersion,
   deadlinePieces,
   FIRST_PROTOCOL_VERSION,
-  holdingPieces,
   leasePieces,
   readHead,
   readMachine,
@@ -73,19 +73,19 @@ export class Replica {
   readonly #onFailure: OnMachineFailure;
   #protocolVersion = FIRST_PROTOCOL_VERSION;
   #sessions = new ClientSessions();
-  #holdings = new Holdings();
+  #charges = new Charges();
   #revokedKeys: ReadonlySet<string> = new Set();
   readonly #quota = new ReplicaQuota({
     usedBytes: () => this.stateBytes,
     timers: () => this.#deadlines.sizes,
     attachments: () => this.#leases.sizes,
-    holdings: () => this.#holdings,
+    charges: () => this.#charges,
   });
   #appliedIndex = 0;
   /** The number of commands, timers and attachments that the machine has got from the last entry. */
   #position = 0;
-  #deadlines = new Deadlines(this.#holdings.shares);
-  #leases = new Leases(this.#deadlines, this.#holdings.shares);
+  #deadlines = new Deadlines(this.#charges.shares);
+  #leases = new Leases(this.#deadlines, this.#charges.shares);
   #isRestoring = false;
   #onChange: ChangeListener = () => {};
   #tracer: ReplicaTracer | null = null;
@@ -156,7 +156,7 @@ export class Replica {
   /** The estimated memory of the state, without caches. */
   get stateBytes(): number {
     const { bytes = 0, cacheBytes = 0 } = this.#machine;
-    const clientBytes = this.#sessions.bytes + this.#leases.bytes + this.#holdings.bytes;
+    const clientBytes = this.#sessions.bytes + this.#leases.bytes + this.#charges.bytes;
     return bytes - cacheBytes + clientBytes + this.#deadlines.sizes.bytes;
   }
 
@@ -308,7 +308,7 @@ export class Replica {
       protocolVersion: this.#protocolVersion,
       deadlines: deadlinePieces(this.#deadlines),
       leases: leasePieces(this.#leases),
-      holdings: holdingPieces(this.#holdings),
+      charges: chargePieces(this.#charges),
       sessions: this.#sessions.snapshot(),
       revokedKeys: [...this.#revokedKeys],
       quota: this.#quota.state,
@@ -335,11 +335,11 @@ export class Replica {
     const iterator = pieces[Symbol.asyncIterator]();
     try {
       const head = await readHead(iterator);
-      const { protocolVersion, deadlines, leases, holdings, sessions, revokedKeys, quota } = head;
+      const { protocolVersion, deadlines, leases, charges, sessions, revokedKeys, quota } = head;
       await this.#machine.restore(readMachine(iterator, index));
       this.#protocolVersion = protocolVersion;
       this.#sessions = new ClientSessions(sessions);
-      this.#holdings = holdings;
+      this.#charges = charges;
       this.#revokedKeys = new Set(revokedKeys);
       this.#quota.state = quota;
       this.#appliedIndex = index;

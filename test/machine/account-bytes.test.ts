@@ -96,8 +96,8 @@ class Fixture {
 
   /** Returns the bytes that count for an account after a snapshot. */
   async bytesOf({ account }: Principal): Promise<number> {
-    const { holdings } = await readHead(fromDisk([...this.replica.snapshot().pieces])[Symbol.asyncIterator]());
-    return holdings.shares.usedBy(account ?? "");
+    const { charges } = await readHead(fromDisk([...this.replica.snapshot().pieces])[Symbol.asyncIterator]());
+    return charges.shares.usedBy(account ?? "");
   }
 
   #send(principal: Principal, command: Uint8Array): Uint8Array {

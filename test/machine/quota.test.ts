@@ -1,8 +1,8 @@
 /** The rule by which names share the quota. */
 
 import * as assert from "uvu/assert";
+import { Charges } from "../../src/machine/charges.ts";
 import { DeferredSizes } from "../../src/machine/deferred-sizes.ts";
-import { Holdings } from "../../src/machine/holdings.ts";
 import { OverQuota, ReplicaQuota, readQuota, writeQuota } from "../../src/machine/quota.ts";
 import { ByteReader, ByteWriter } from "../../src/platform/codec/bytes.ts";
 import { suite } from "../support/suite.ts";
@@ -15,13 +15,13 @@ const NONE = new DeferredSizes(() => undefined);
 
 /** A state that consists of the sizes of its names, such as "queues/mail". */
 class Fixture {
-  readonly holdings = new Holdings();
+  readonly charges = new Charges();
   readonly sizes = new Map<string, number>();
   readonly quota = new ReplicaQuota({
     usedBytes: () => this.#sum(""),
     timers: () => NONE,
     attachments: () => NONE,
-    holdings: () => this.holdings,
+    charges: () => this.charges,
   });
 
   constructor() {

@@ -15,7 +15,7 @@ import { seededRandom } from "./seeded-random.ts";
 
 const TIMER_OPTIONS: OptionTypes<TimerOptions> = { monotonic: "boolean?" };
 
-/** Begins the keys of the holdings of groups. The names of features do not contain it. */
+/** Begins the keys of the charges of groups. The names of features do not contain it. */
 const GROUP = "\0";
 
 interface CommandTimer extends TimerOptions {
@@ -43,7 +43,7 @@ export class CommandEffects implements CommandContext {
   readonly timers = new Map<string, CommandTimer | null>();
   /** The calls that the command has attached to its lease, by id. Null detaches the id. */
   readonly attachments = new Map<string, { readonly data: Uint8Array } | null>();
-  /** The arguments of `Holdings.record` for data outside of the part of the command's key. */
+  /** The arguments of `Charges.record` for data outside of the part of the command's key. */
   readonly charges: (readonly [key: string, account: string | null, growth: number])[] = [];
   usesReserve = false;
   /** The last number that was used for an id or a token. */

@@ -273,7 +273,7 @@ export class TypedMachine implements StateMachine {
         encodeRejection(() => {
           const value = this.#runUserCode(() => command(draft as never, args as never, effects as never));
           // Only the draft has changed so far. Measuring takes a tenth of the time of a command.
-          if (effects.account !== null || context.quota.hasHoldings) bytesBefore = this.#bytesOf(key);
+          if (effects.account !== null || context.quota.hasCharges) bytesBefore = this.#bytesOf(key);
           return encodeResult(value);
         }),
       { admit, sharesLeaves: definition.sharesLeaves },

@@ -237,10 +237,10 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "machine/leases.ts", find: " && this.#shares.roomOf(account, this.#leasesMax) > 0", replace: "" }],
   },
   {
-    name: "snapshot-without-holdings",
+    name: "snapshot-without-charges",
     rule: "Snapshots contain the stored bytes of each account.",
     ...RESTARTS,
-    edits: [{ file: "machine/replica.ts", find: "      this.#holdings = holdings;\n", replace: "" }],
+    edits: [{ file: "machine/replica.ts", find: "      this.#charges = charges;\n", replace: "" }],
   },
   {
     name: "snapshot-without-lease-holders",

@@ -39,7 +39,7 @@ import { ScopeChecker } from "./scope-checker.ts";
 import { listen, OPERATIONS, type Victim } from "./victims.ts";
 
 const QUOTA_BYTES = 512 * 1024;
-/** An account gets less than a sixteenth of the quota, and a key with its holding takes more than 256 bytes. */
+/** An account gets less than a sixteenth of the quota, and a key with its charge takes more than 256 bytes. */
 const OWN_KEYS_MAX = QUOTA_BYTES / 16 / 256;
 const FLOOD_PREFIX = `${ADVERSARY}/flood/`;
 /** The results of more commands would exceed the share of its session. */

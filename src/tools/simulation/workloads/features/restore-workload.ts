@@ -163,9 +163,9 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
         const restorer = prng.pick(ids);
         for (const id of ids) await cluster.start(id, options, id === restorer || prng.chance(0.5) ? backup : null);
         await checkValue(saved, "a restore");
-        // A restore ends all sessions, so only the holding of the account has its name.
-        const hasHolding = left < DISASTERS || textOf(await backUp(client)).includes(ACCOUNT);
-        if (!hasHolding) report("backup-exact", "after a restore, the stored bytes of an account do not count for it");
+        // A restore ends all sessions, so only the charge of the account has its name.
+        const hasCharge = left < DISASTERS || textOf(await backUp(client)).includes(ACCOUNT);
+        if (!hasCharge) report("backup-exact", "after a restore, the stored bytes of an account do not count for it");
       }
       await write();
       try {

@@ -12,7 +12,7 @@ import { Shares } from "../platform/security/shares.ts";
 import { packPieces } from "./pieces.ts";
 import { sizeOfText } from "./size.ts";
 
-interface Holding {
+interface Charge {
   readonly machine: string;
   /** "" for commands without a key. What these free counts for all keys of the machine. */
   readonly key: string;
@@ -22,32 +22,31 @@ interface Holding {
 }
 
 const UNLIMITED = "";
-/** A holding with its places in the tree and the Map. */
-const HOLDING_BYTES = 192;
+/** A charge with its places in the tree and the Map. */
+const CHARGE_BYTES = 192;
 
 const compareTexts = (a: string, b: string): number => (a < b ? -1 : Number(a > b));
 
-/** The holdings of one key are in the order in which they shrink. */
-const compare = (a: Holding, b: Holding): number =>
+/** The charges of one key are in the order in which they shrink. */
+const compare = (a: Charge, b: Charge): number =>
   compareTexts(a.machine, b.machine) ||
   compareTexts(a.key, b.key) ||
   Number(a.account !== UNLIMITED) - Number(b.account !== UNLIMITED) ||
   a.bytes - b.bytes ||
   compareTexts(a.account, b.account);
 
-const idOf = ({ machine, key, account }: Holding): string => `${machine} ${account.length} ${account}${key}`;
+const idOf = ({ machine, key, account }: Charge): string => `${machine} ${account.length} ${account}${key}`;
 
-const sizeOfHolding = ({ key, account }: Holding): number =>
-  HOLDING_BYTES + 2 * (sizeOfText(key) + sizeOfText(account));
+const sizeOfCharge = ({ key, account }: Charge): number => CHARGE_BYTES + 2 * (sizeOfText(key) + sizeOfText(account));
 
-export class Holdings {
-  /** The bytes of each account, with the memory of its holdings. `Deadlines` and `Leases` add its timers and attachments. */
+export class Charges {
+  /** The bytes of each account, with the memory of its charges. `Deadlines` and `Leases` add its timers and attachments. */
   readonly shares: Shares = new Shares();
-  readonly #ordered: Tree<Holding, undefined> = emptyTree(compare);
-  readonly #byId = new Map<string, Holding>();
+  readonly #ordered: Tree<Charge, undefined> = emptyTree(compare);
+  readonly #byId = new Map<string, Charge>();
   #bytes = 0;
 
-  /** The memory of the holdings themselves. */
+  /** The memory of the charges themselves. */
   get bytes(): number {
     return this.#bytes;
   }
@@ -67,7 +66,7 @@ export class Holdings {
     }
   }
 
-  /** Returns the holdings in pieces that start with `tag`. Later changes do not affect them. */
+  /** Returns the charges in pieces that start with `tag`. Later changes do not affect them. */
   snapshot(tag: number): Iterable<Uint8Array> {
     if (this.#byId.size === 0) return [];
     return packPieces(Uint8Array.of(tag), this.#ordered.clone().keys(), (piece, { machine, key, account, bytes }) =>
@@ -83,32 +82,32 @@ export class Holdings {
     }
   }
 
-  #first(machine: string, key: string): Holding | undefined {
+  #first(machine: string, key: string): Charge | undefined {
     const [next] = this.#ordered.getPairOrNextHigher({ machine, key, account: UNLIMITED, bytes: 0 }) ?? [];
     const isWholeMachine = key === "" && machine !== "";
     return next?.machine === machine && (isWholeMachine || next.key === key) ? next : undefined;
   }
 
-  /** Returns how many of the bytes the holding had. */
-  #free(holding: Holding | undefined, bytes: number): number {
-    if (holding === undefined) return 0;
-    const freed = Math.min(bytes, holding.bytes);
-    this.#add(holding, -freed);
+  /** Returns how many of the bytes the charge had. */
+  #free(charge: Charge | undefined, bytes: number): number {
+    if (charge === undefined) return 0;
+    const freed = Math.min(bytes, charge.bytes);
+    this.#add(charge, -freed);
     return freed;
   }
 
-  #add(holding: Holding, growth: number): void {
-    const id = idOf(holding);
+  #add(charge: Charge, growth: number): void {
+    const id = idOf(charge);
     const before = this.#byId.get(id);
-    const after = { ...holding, bytes: (before?.bytes ?? 0) + growth };
+    const after = { ...charge, bytes: (before?.bytes ?? 0) + growth };
     if (before !== undefined) this.#ordered.delete(before);
     if (after.bytes === 0) this.#byId.delete(id);
     else {
       this.#byId.set(id, after);
       this.#ordered.set(after, undefined);
     }
-    const ownBytes = (Number(after.bytes > 0) - Number(before !== undefined)) * sizeOfHolding(holding);
+    const ownBytes = (Number(after.bytes > 0) - Number(before !== undefined)) * sizeOfCharge(charge);
     this.#bytes += ownBytes;
-    this.shares.add(holding.account === UNLIMITED ? null : holding.account, growth + ownBytes);
+    this.shares.add(charge.account === UNLIMITED ? null : charge.account, growth + ownBytes);
   }
 }
