@@ -13,7 +13,7 @@ import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT, list, number, text } from "../shared/arguments.ts";
 import { CALLING_TIMER } from "./arguments.ts";
 import { type ActorAnswer, type ActorCall, type CallMessage, MOVED } from "./messages.ts";
-import { GENERATION_MS } from "./saved-calls.ts";
+import { GENERATION_MS, laneOf } from "./saved-calls.ts";
 
 /** The most calls that wait for one call. */
 const CHAIN_MAX = 1_000;
@@ -76,8 +76,7 @@ export class RemoteCalls {
   async handle(call: ActorCall): Promise<ActorAnswer> {
     const { account, name, args } = call;
     if (account === null) return this.#run(call);
-    // Lanes of other callers never begin with a digit and a colon. Only methods have a chain or a timer.
-    const lane = `${account.length}:${account}${call.lane}`;
+    const lane = laneOf(account, call.lane);
     const open = this.#open.get(account) ?? { count: 0, bytes: 0 };
     const kept = this.#keptBy(account);
     // The caller tries again. An error would tell it that its earlier attempts have changed nothing.
@@ -85,6 +84,7 @@ export class RemoteCalls {
     if (!kept.actors.has(name)) kept.bytes += ACTOR_BYTES;
     kept.actors.add(name);
     this.#addOpen(account, 1, args.byteLength);
+    // Only methods have a chain or a timer.
     const answer = await this.#run({ ...call, lane, chain: [], timer: null, time: kept.time });
     this.#addOpen(account, -1, -args.byteLength);
     const bytes = LANE_BYTES + (answer.type === "done" && answer.isSaved ? answer.result.byteLength : 0);

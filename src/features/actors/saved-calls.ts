@@ -108,7 +108,10 @@ export function saveDeletion({ young }: State, name: string, save: LastSave, con
   setIn(young.deleted, type, id, save);
 }
 
-/** Returns the account whose lane this is, or null. `remote-calls.ts` begins the lanes of an account with its name. */
+/** Returns a lane that only this account has. Those of other callers never begin with a digit and a colon. */
+export const laneOf = (account: string, lane: string): string => `${account.length}:${account}${lane}`;
+
+/** Returns the account whose lane this is, or null. */
 export function accountOf(lane: string): string | null {
   const [prefix, length] = /^(\d+):/.exec(lane) ?? [];
   return prefix === undefined ? null : lane.slice(prefix.length, prefix.length + Number(length)) || null;

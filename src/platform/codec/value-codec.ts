@@ -266,7 +266,7 @@ const NUMERIC_KEYS_MAX = 16_384;
 /** A few milliseconds. */
 export const USER_NUMERIC_KEYS_MAX = 1_024;
 /** Each takes up to 2 µs to decode, and as long again in a command. */
-export const USER_PARTS_MAX = 32_768;
+const USER_PARTS_MAX = 32_768;
 const ELEMENTS_PER_PART = 8;
 /** Colliding bigints take several times as long. */
 const KEYS_PER_BIGINT = 16;

@@ -16,6 +16,7 @@ import type { Proposals } from "./proposals.ts";
 const EXPIRED_PER_ENTRY_MAX = 1_000;
 /** A client needs one session. More than this many on one connection are ignored. */
 const SESSIONS_PER_LINK_MAX = 1_000;
+/** The same for a limited key, which can have many connections. */
 const HELD_PER_LIMITED_LINK_MAX = 16;
 const RETRY_MS = 1_000;
 
