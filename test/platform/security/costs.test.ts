@@ -179,7 +179,7 @@ test("the slow queries of a user pause when it has used its share, and those of 
     const { client } = await start("n1", { machines: [sets] });
     const eve = (await connect({ key: EVE })).machine(sets);
     await Promise.all([eve.answered(), client.machine(sets).answered()]);
-    const all = Promise.all(Array.from({ length: 50 }, () => eve.work()));
+    const all = Promise.all(Array.from({ length: 50 }, () => eve.work(undefined, ASK)));
     await eventually("the first query", () => answered > 0);
     assert.ok((await client.machine(sets).answered()) < 50);
     assert.is((await all).at(-1), 50);
