@@ -10,36 +10,6 @@ import { sleep } from "../support/virtual-time.ts";
 
 const test = virtualSuite("adapters");
 
-test("instances of Keyv with the same namespace share their values, also after a change of leader", async () => {
-  await using cluster = await testCluster();
-  const [one, other] = await Promise.all([1, 2].map(() => cluster.connect()));
-  assert.ok(one !== undefined && other !== undefined);
-  const keyv = new Keyv({ store: keyvStore(one), namespace: "a", throwOnErrors: true });
-  const same = new Keyv({ store: keyvStore(other), namespace: "a", throwOnErrors: true });
-  const different = new Keyv({ store: keyvStore(other), namespace: "b", throwOnErrors: true });
-  await keyv.set("key", { deep: [1, null, "text"] });
-  assert.equal(await same.get("key"), { deep: [1, null, "text"] });
-  assert.is(await different.get("key"), undefined);
-  await different.set("key", 1);
-  cluster.kill((await cluster.leader()).id);
-  assert.ok(await same.has("key"));
-  assert.equal(await same.getMany(["key", "none"]), [{ deep: [1, null, "text"] }, undefined]);
-  await keyv.setMany([
-    { key: "x", value: 0 },
-    { key: "x", value: 1 },
-    { key: "y", value: 2 },
-  ]);
-  const seen: unknown[] = [];
-  for await (const [key] of keyvStore(other).iterator("a")) seen.push(key);
-  assert.equal(seen, ["a:key", "a:x", "a:y"]);
-  assert.is(await same.get("x"), 1);
-  assert.is(await keyv.delete("x"), true);
-  assert.is(await keyv.delete("x"), false);
-  await keyv.clear();
-  assert.is(await same.get("y"), undefined);
-  assert.is(await different.get("key"), 1);
-});
-
 test("Keyv's clear fails, and deletes nothing, if the store is shared with another namespace", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const store = keyvStore(cluster.client);
@@ -65,25 +35,6 @@ test("Keyv's clear deletes the current namespace after a change of the namespace
   assert.is(await keyv.get("key"), undefined);
   keyv.namespace = "old";
   assert.is(await keyv.get("key"), 1);
-});
-
-test("values of Keyv that have expired are deleted from the cluster", async () => {
-  await using cluster = await testCluster({ nodes: 1 });
-  const store = keyvStore(cluster.client);
-  const keyv = new Keyv({ store, throwOnErrors: true });
-  await keyv.set("short", "lived", 20);
-  await keyv.set("long", "lived", 60_000);
-  await keyv.set("renewed", "lived", 20);
-  await keyv.set("renewed", "lived", 60_000);
-  for (;;) {
-    const keys: unknown[] = [];
-    for await (const [key] of store.iterator()) keys.push(key);
-    if (!keys.includes("keyv:short")) {
-      assert.equal(keys, ["keyv:long", "keyv:renewed"]);
-      return;
-    }
-    await sleep(10);
-  }
 });
 
 test("Keyv reads values that are too large for one answer in several parts", async () => {

@@ -16,17 +16,6 @@ function createJob(pattern: string, options: CronOptions = {}): Cron {
   return new Cron(pattern, { name: "report", unref: true, ...options });
 }
 
-test("each run of a job happens in one of the processes that have scheduled it", () =>
-  withClients(async (clients) => {
-    const runs: number[] = [];
-    const run = (_job: Cron, _context: unknown, { timeMs }: ScheduledRun): void => void runs.push(timeMs);
-    const jobs = clients.map((client) => runInOneProcess(client, createJob("* * * * * *"), run));
-    await eventually("three runs", () => runs.length >= 3);
-    for (const job of jobs) job.stop();
-    assert.is(new Set(runs).size, runs.length, runs.join());
-    assert.ok(runs.every((timeMs) => timeMs % 1_000 === 0));
-  }));
-
 test("a job gets its context, `trigger` runs it at once, and its errors reach `catch`", () =>
   withClients(async ([client]) => {
     const errors: unknown[] = [];

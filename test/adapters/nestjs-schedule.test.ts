@@ -1,72 +1,19 @@
 /** The adapter for `@nestjs/schedule`, with several applications that use one cluster. */
 
 import "reflect-metadata";
-import { type INestApplicationContext, Inject, Injectable, type LogLevel, Module } from "@nestjs/common";
-import { NestFactory } from "@nestjs/core";
-import { Cron, Interval, ScheduleModule, SchedulerRegistry } from "@nestjs/schedule";
+import type { INestApplicationContext } from "@nestjs/common";
+import { Cron, Interval, SchedulerRegistry } from "@nestjs/schedule";
 import { CronTime } from "cron";
 import * as assert from "uvu/assert";
-import { InOneProcess, oneProcessModule, type ScheduledRun } from "../../src/adapters/nestjs-schedule.ts";
+import { InOneProcess, type ScheduledRun } from "../../src/adapters/nestjs-schedule.ts";
 import { findLatest } from "../../src/features/schedule/client.ts";
 import { schedules } from "../../src/features/schedule/machine.ts";
-import type { Client } from "../../src/index.ts";
 import { withClients } from "../features/clients.ts";
 import { eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { decorate, withApplications } from "./nest-applications.ts";
 
 const test = virtualSuite("adapters: @nestjs/schedule");
-
-type AnyClass = new (...args: never) => object;
-
-/** Applies decorators to a method as TypeScript does: the last one first. */
-function decorate(type: AnyClass, method: string, ...decorators: MethodDecorator[]): void {
-  const descriptor = Object.getOwnPropertyDescriptor(type.prototype, method);
-  assert.ok(descriptor);
-  for (const decorator of decorators.reverse()) decorator(type.prototype, method, descriptor);
-  Object.defineProperty(type.prototype, method, descriptor);
-}
-
-/** Runs a test with an application for each client, all with the same service. */
-async function withApplications(
-  service: AnyClass,
-  clients: readonly Client[],
-  body: (applications: readonly INestApplicationContext[]) => Promise<void>,
-  logger: LogLevel[] = ["error"],
-): Promise<void> {
-  Injectable()(service);
-  const applications = await Promise.all(
-    clients.map((client) => {
-      class Application {}
-      const imports = [ScheduleModule.forRoot(), oneProcessModule({ client, registry: SchedulerRegistry })];
-      Module({ imports, providers: [service, { provide: "LOG", useValue: "injected" }] })(Application);
-      return NestFactory.createApplicationContext(Application, { logger });
-    }),
-  );
-  try {
-    await body(applications);
-  } finally {
-    for (const application of applications) await application.close();
-  }
-}
-
-test("each run of a method with @Cron happens in one application, with its injected dependencies", () =>
-  withClients(async (clients) => {
-    const runs: unknown[] = [];
-    class Reports {
-      readonly log: string;
-      constructor(log: string) {
-        this.log = log;
-      }
-      send({ timeMs }: ScheduledRun): void {
-        runs.push(`${this.log} ${timeMs}`);
-      }
-    }
-    Inject("LOG")(Reports, undefined, 0);
-    decorate(Reports, "send", InOneProcess(), Cron("* * * * * *"));
-    await withApplications(Reports, clients, () => eventually("three runs", () => runs.length >= 3));
-    assert.is(new Set(runs).size, runs.length, runs.join());
-    assert.match(String(runs[0]), /^injected \d+000$/);
-  }));
 
 test("a method that throws is called again for the next run, and direct calls run at once", () =>
   withClients(async (clients) => {

@@ -149,18 +149,6 @@ if (REDIS_PORT !== undefined) {
   });
 }
 
-test("a lock is held after a change of leader, and the next one has a larger fencing token", async () => {
-  await using cluster = await testCluster();
-  const redlock = new Redlock(cluster.client);
-  const lock = await redlock.acquire(["a", "b"], 20_000);
-  cluster.kill((await cluster.leader()).id);
-  assert.instance(await errorOf(redlock.acquire(["b"], 20_000, { retryCount: 1 })), ExecutionError);
-  await lock.extend(20_000);
-  await lock.release();
-  const next = await redlock.using(["b"], 1_000, async (_signal, { lock: { token } }) => token);
-  assert.ok(next > lock.token);
-});
-
 test("the signal of `using` is aborted when the lock can no longer be extended, and the call fails", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const client = await cluster.connect({ timeoutMs: 300 });

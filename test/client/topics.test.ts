@@ -23,27 +23,6 @@ async function record(client: Client, topic: string, options: SubscribeOptions =
 
 const numbers = (count: number): number[] => Array.from({ length: count }, (_, i) => i);
 
-test("all subscribers of a topic receive all of its messages in the same order, and nothing of other topics", async () => {
-  await using cluster = await testCluster();
-  const [a, b] = await Promise.all([cluster.connect(), cluster.connect()]);
-  const subscribers = await Promise.all([a, b, cluster.node("n1").client].map((client) => record(client, "order")));
-  const other = await record(a, "order/other");
-  const publish = (client: Client, name: string) => numbers(500).map((i) => client.publish("order", `${name}${i}`));
-  const counts = await Promise.all([...publish(a, "a"), ...publish(b, "b")]);
-  assert.equal([...new Set(counts)], [3], "the number of clients that each message was sent to");
-  const [first, ...others] = await Promise.all(subscribers.map(({ received }) => received.first(1_000)));
-  for (const messages of others) assert.equal(messages, first);
-  for (const name of ["a", "b"]) {
-    const own = first?.filter((message) => String(message).startsWith(name));
-    assert.equal(
-      own,
-      numbers(500).map((i) => `${name}${i}`),
-      "the order in which one client has published them",
-    );
-  }
-  assert.equal(other.received.all, []);
-});
-
 test("a message that is published after subscribe has resolved is received", async () => {
   await using cluster = await testCluster();
   const [publisher, subscriber] = await Promise.all([cluster.connect(), cluster.connect()]);

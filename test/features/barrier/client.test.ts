@@ -15,25 +15,6 @@ async function whenWaiting(client: Client, name: string, count: number): Promise
   while ((await client.machine(barriers).inspect({ name })).waiting !== count) await sleep(10);
 }
 
-test("clients pass a barrier together when all parties have arrived, also after a change of leader", () =>
-  withClients(async ([a, b, c], cluster) => {
-    let passed = 0;
-    const wait = async (client: Client): Promise<number> => {
-      const { token } = await client.barrier("start", { parties: 3, ttlMs: 120_000 });
-      passed++;
-      return token;
-    };
-    const first = [wait(a), wait(b)];
-    await whenWaiting(c, "start", 2);
-    cluster.kill((await cluster.leader()).id);
-    await c.put("key", "value"); // Waits for the new leader.
-    assert.is(passed, 0);
-    const tokens = await Promise.all([...first, wait(c)]);
-    assert.is(new Set(tokens).size, 1);
-    const again = await Promise.all([wait(a), wait(a), wait(b)]);
-    assert.ok((again[0] ?? 0) > (tokens[0] ?? 0));
-  }));
-
 test("a disconnected client no longer counts at a barrier, until it is connected again", () =>
   withClients(async ([a, b, c], cluster) => {
     const options = { parties: 2, ttlMs: 300 };

@@ -9,7 +9,7 @@ import { type Client, connect, join } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
-import { choosePorts, sleep } from "../../support/virtual-time.ts";
+import { choosePorts } from "../../support/virtual-time.ts";
 import { isolate } from "../clients.ts";
 
 const test = virtualSuite("features: once");
@@ -30,35 +30,6 @@ async function withClients(body: (first: Client, second: Client, url: string) =>
   }
 }
 
-test("a job runs in one of the clients that call it, and the others wait until it is done", () =>
-  withClients(async (first, second) => {
-    let runs = 0;
-    let isDone = false;
-    const job = async (): Promise<void> => {
-      runs++;
-      await second.put("report", "sent");
-      isDone = true;
-    };
-    const calls = [first, second, first, second].map(async (client) => {
-      const hasRun = await client.once("report", job);
-      assert.ok(isDone, "no call ends before the job is done");
-      return hasRun;
-    });
-    assert.equal((await Promise.all(calls)).toSorted(), [false, false, false, true]);
-    assert.is(await second.once("report", job), false);
-    assert.is(runs, 1);
-    assert.is(await second.once("another report", job), true);
-  }));
-
-test("a job that throws is run by the next caller", () =>
-  withClients(async (first, second) => {
-    const failing = first.once("report", () => {
-      throw new Error("no paper");
-    });
-    assert.is(await failing.catch((error: Error) => error.message), "no paper");
-    assert.is(await second.once("report", () => {}), true);
-  }));
-
 test("a job whose caller aborts it counts as not done", () =>
   withClients(async (first, second) => {
     const controller = new AbortController();
@@ -73,13 +44,6 @@ test("a job whose caller aborts it counts as not done", () =>
     );
     assert.is(await codeOf(aborted), "ABORTED");
     assert.is(await second.once("report", () => {}), true);
-  }));
-
-test("a job runs again after `rememberMs`", () =>
-  withClients(async (first, second) => {
-    const options = { rememberMs: 50 };
-    assert.is(await first.once("report", () => {}, options), true);
-    while (!(await second.once("report", () => {}, options))) await sleep(10);
   }));
 
 test("an invalid name or time is rejected before the job runs", () =>

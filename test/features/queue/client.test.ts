@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { DEFAULT_TTL_MS } from "../../../src/client/leases.ts";
 import { queues } from "../../../src/features/queue/machine.ts";
-import type { Job, Queue } from "../../../src/index.ts";
+import type { Queue } from "../../../src/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -18,34 +18,6 @@ const abortCodeOf = async (signal: AbortSignal): Promise<string> =>
 async function whenWaiting(queue: Queue<unknown>, count: number): Promise<void> {
   while ((await queue.status()).waiting < count) await sleep(10);
 }
-
-test("each job is done once, also after a change of leader", () =>
-  withClients(async (clients, cluster) => {
-    const [first] = clients;
-    const done: number[] = [];
-    const end = new AbortController();
-    const workers = clients.map(async (client) => {
-      for await (const job of client.queue<{ n: number }>("work").jobs({ signal: end.signal })) {
-        done.push(job.item.n);
-        await job.ack();
-        if (done.length === 30) end.abort();
-      }
-    });
-    const queue = first.queue<{ n: number }>("work");
-    await whenWaiting(queue, 3);
-    for (let n = 0; n < 30; n++) {
-      assert.ok(await queue.push({ n }, { id: `${n}` }));
-      if (n === 10) cluster.kill((await cluster.leader()).id);
-    }
-    assert.equal(await Promise.all(workers.map((worker) => codeOf(worker))), ["ABORTED", "ABORTED", "ABORTED"]);
-    assert.equal(
-      done.toSorted((a, b) => a - b),
-      Array.from({ length: 30 }, (_, n) => n),
-    );
-    assert.not(await queue.push({ n: 0 }, { id: "0" }), "a job that is done is not added again");
-    const { ready, taken, delayed, dead } = await queue.status();
-    assert.equal([ready, taken, delayed, dead], [0, 0, 0, 0]);
-  }));
 
 test("waiting clients get jobs in the order of their requests", () =>
   withClients(async ([a, b, c]) => {
@@ -102,35 +74,6 @@ test.virtual.slow("a job can be extended several times, also after a change of l
   }),
 );
 
-test("a job that fails too often becomes a dead letter, which can be revived or discarded", () =>
-  withClients(async ([a, b]) => {
-    const queue = a.queue<string>("work", { attemptsMax: 2 });
-    const attempt = async (fail: (job: Job<string>) => Promise<void>): Promise<void> => fail(await queue.take());
-    await queue.push("bad", { id: "1" });
-    await queue.push("worse", { id: "2" });
-    for (let i = 0; i < 2; i++) {
-      await attempt((job) => job.nack({ reason: `failure ${job.attempt}` }));
-      await attempt(async (job) => {
-        await using _failing = job;
-      });
-    }
-    const letters = b.queue<string>("work").dead();
-    assert.equal(await letters.next(), {
-      done: false,
-      value: { id: "1", item: "bad", attempts: 2, reason: "failure 2" },
-    });
-    assert.equal(await letters.next(), { done: false, value: { id: "2", item: "worse", attempts: 2, reason: null } });
-    assert.is((await letters.next()).done, true);
-    assert.ok(await queue.discard("1"));
-    assert.not(await queue.revive("1"));
-    assert.ok(await queue.revive("2"));
-    const job = await queue.take();
-    assert.equal([job.item, job.attempt], ["worse", 1]);
-    await job.nack({ delayMs: 50 });
-    assert.is((await queue.status()).delayed, 1);
-    await (await queue.take()).ack();
-  }));
-
 test("a job whose item can't be read becomes a dead letter, and stops no worker", () =>
   withClients(async ([a, b]) => {
     const queue = a.queue<string>("work", { attemptsMax: 1 });
@@ -149,24 +92,6 @@ test("a job whose item can't be read becomes a dead letter, and stops no worker"
     assert.is(await codeOf(a.queue("work").push(tooMany)), "INVALID_ARGUMENT");
   }));
 
-test("urgent jobs are taken first, and none while the queue is paused", () =>
-  withClients(async ([a, b]) => {
-    const queue = a.queue<string>("work");
-    await queue.pause();
-    await queue.push("later", { priority: 10 });
-    await queue.push("never", { id: "cancelled" });
-    await queue.push("now");
-    assert.ok(await queue.discard("cancelled"));
-    const first = b.queue<string>("work").take();
-    await whenWaiting(queue, 1);
-    const { ready, isPaused } = await queue.status();
-    assert.equal([ready, isPaused], [2, true]);
-    await queue.resume();
-    assert.is((await first).item, "now");
-    assert.is((await queue.take()).item, "later");
-    assert.not((await queue.status()).isPaused);
-  }));
-
 test("a queue rejects jobs above its limits, and invalid arguments", () =>
   withClients(async ([a]) => {
     const queue = a.queue("work", { itemsMax: 2, bytesMax: 10_000 });
@@ -178,22 +103,6 @@ test("a queue rejects jobs above its limits, and invalid arguments", () =>
     assert.is(await codeOf(queue.push(() => {})), "INVALID_ARGUMENT");
     assert.is(await codeOf(queue.push("3", { delayMs: -1 })), "INVALID_ARGUMENT");
     assert.is(await codeOf(a.queue("work", { visibleMs: 1 }).take()), "INVALID_ARGUMENT");
-  }));
-
-test("a client that is closed returns its jobs, and stops waiting for others", () =>
-  withClients(async ([a, b, c]) => {
-    const queue = c.queue("work", { visibleMs: 60_000 });
-    await queue.push("item");
-    const job = await a.queue("work", { visibleMs: 60_000 }).take();
-    const closed = codeOf(a.queue("work").take());
-    await whenWaiting(queue, 1);
-    const waiting = b.queue("work").take();
-    await whenWaiting(queue, 2);
-    await a.close();
-    assert.is(await closed, "CLOSED");
-    assert.ok(job.signal.aborted);
-    const next = await waiting;
-    assert.equal([next.item, next.attempt], ["item", 1]);
   }));
 
 test("a disconnected client loses its position with its lease, and waits again when it is back", () =>

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { eventTopic } from "../../../src/features/queue/job.ts";
 import { queues } from "../../../src/features/queue/machine.ts";
-import type { Job, Queue, QueueEvent } from "../../../src/index.ts";
+import type { Job, Queue } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -66,35 +66,6 @@ test("a worker runs a limited number of jobs at once, and waits for them when it
     assert.equal(calls.jobs.map(({ item }) => item).toSorted(), ["1", "2", "3", "4"]);
   }));
 
-test("a job that fails is tried again after a delay that doubles, and then becomes a dead letter with the reason", () =>
-  withClients(async ([a]) => {
-    const queue = a.queue<string>("work", { attemptsMax: 3 });
-    const startsMs: number[] = [];
-    const errors: unknown[] = [];
-    let onError = (_: unknown): void => {};
-    const failed = new Promise<void>((resolve) => {
-      onError = (error) => {
-        if (errors.push(error) === 3) resolve();
-      };
-    });
-    await using _worker = queue.work(
-      ({ attempt }) => {
-        startsMs.push(performance.now());
-        throw new Error(`attempt ${attempt}`);
-      },
-      { backoffMs: 40, onError },
-    );
-    await queue.push("item");
-    await failed;
-    while ((await queue.status()).dead === 0) await sleep(10);
-    const [first = 0, second = 0, third = 0, ...others] = startsMs;
-    assert.ok(second - first >= 39, `${second - first} ms`);
-    assert.ok(third - second >= 79, `${third - second} ms`);
-    assert.equal(others, []);
-    for await (const { attempts, reason } of queue.dead()) assert.equal([attempts, reason], [3, "attempt 3"]);
-    assert.equal(errors.map(String), ["Error: attempt 1", "Error: attempt 2", "Error: attempt 3"]);
-  }));
-
 test("a worker keeps a job that takes longer than `visibleMs`, and another one gets it when its process is cut off", () =>
   withClients(async ([a, b], cluster) => {
     const options = { visibleMs: 1_000 };
@@ -135,42 +106,6 @@ test("a worker that is closed with a time limit returns the jobs that still run,
     calls.endAll();
   }));
 
-test("a schedule adds one job for each time, although all processes create it, and the leader is killed", () =>
-  withClients(async (clients, cluster) => {
-    const ids: string[] = [];
-    let onJob = (): void => {};
-    const whenRun = async (count: number): Promise<void> => {
-      while (ids.length < count) {
-        await new Promise<void>((resolve) => {
-          onJob = resolve;
-        });
-      }
-    };
-    const run = ({ id, item }: Job<string>): void => {
-      ids.push(`${item} ${id}`);
-      onJob();
-    };
-    const workers = await Promise.all(
-      clients.map(async (client) => {
-        const queue = client.queue<string>("work");
-        await queue.schedule("tick", "item", { cron: "* * * * * *", timeZone: "Asia/Tokyo" });
-        return queue.work(run, { concurrency: 2 });
-      }),
-    );
-    await whenRun(1);
-    cluster.kill((await cluster.leader()).id);
-    await whenRun(3);
-    await Promise.all(workers.map((worker) => worker.close()));
-    const timesMs = ids.map((id) => Number(/^item schedule:tick:(\d+)$/.exec(id)?.[1]));
-    assert.equal(timesMs, [...new Set(timesMs)].sort(), "each time has one job");
-    assert.ok(timesMs.every((ms) => ms % 1_000 === 0));
-    const queue = clients[0].queue("work");
-    const [schedule, ...others] = await queue.schedules();
-    assert.equal([schedule?.id, schedule?.timeZone, others], ["tick", "Asia/Tokyo", []]);
-    assert.ok(await queue.unschedule("tick"));
-    assert.is(await codeOf(queue.schedule("tick", "item", { cron: "often" })), "INVALID_ARGUMENT");
-  }));
-
 test("a worker that starts long after the time of a schedule runs its job only if missed runs are not skipped", () =>
   withClients(async ([client]) => {
     const queue = client.queue<string>("work");
@@ -185,55 +120,6 @@ test("a worker that starts long after the time of a schedule runs its job only i
       [dueMs + 3_600_000, dueMs + 3_600_000],
     );
     assert.is((await queue.status()).ready, 0);
-  }));
-
-test("a client can wait for the result of a job, also if the leader is killed, and learns why it has failed", () =>
-  withClients(async ([a, b, c], cluster) => {
-    const queue = a.queue<string>("work", { attemptsMax: 1 });
-    await pushAll(queue, "sum", "bad", "log");
-    const waiting = queue.result("sum");
-    const failing = queue.result("bad");
-    while ((await c.queue("work").status()).ready < 3) await sleep(10);
-    cluster.kill((await cluster.leader()).id);
-    await using _worker = b.queue<string>("work", { attemptsMax: 1 }).work(({ item }) => {
-      if (item === "bad") throw new Error("out of paper");
-      return item === "sum" ? { sum: 7 } : () => "a function can't be stored";
-    });
-    assert.equal(await waiting, { sum: 7 });
-    const error = (await failing.catch((reason: unknown) => reason)) as Error;
-    assert.match(error.message, /out of paper/);
-    assert.is(await codeOf(Promise.reject(error)), "JOB_FAILED");
-    assert.is(await c.queue("work").result("log"), undefined);
-    assert.equal(await c.queue("work").result("sum"), { sum: 7 }, "also after the job has ended");
-    assert.is(await codeOf(c.queue("work").result("unknown")), "JOB_FAILED");
-  }));
-
-test("subscribers of a queue get the progress of its jobs, and how each attempt has ended", () =>
-  withClients(async ([a, b]) => {
-    const events: QueueEvent[] = [];
-    let onLast = (): void => {};
-    const last = new Promise<void>((resolve) => {
-      onLast = resolve;
-    });
-    await using _subscription = await a.queue("work").subscribe((event) => {
-      events.push(event);
-      if (event.type === "done") onLast();
-    });
-    await using _worker = b.queue<string>("work").work(
-      async (job) => {
-        await job.progress(50);
-        if (job.attempt === 1) throw new Error("busy");
-      },
-      { backoffMs: 1 },
-    );
-    await pushAll(a.queue<string>("work"), "item");
-    await last;
-    assert.equal(events, [
-      { type: "progress", id: "item", attempt: 1, progress: 50 },
-      { type: "failed", id: "item", attempt: 1, reason: "busy", isDead: false },
-      { type: "progress", id: "item", attempt: 2, progress: 50 },
-      { type: "done", id: "item", attempt: 2 },
-    ]);
   }));
 
 test("a worker ends quietly with its client, and reports why it can't take jobs", () =>

@@ -1,0 +1,94 @@
+/** Tokens, backups, and the status of the cluster. */
+
+import { mkdtempSync, rmSync } from "node:fs";
+import * as os from "node:os";
+import * as path from "node:path";
+import * as assert from "uvu/assert";
+import { createKey, saveBackup } from "../../../src/index.ts";
+import { codeOf, eventually } from "../../support/network.ts";
+import { afterTest } from "../../support/suite.ts";
+import { type Feature, notSupported } from "../feature.ts";
+import { seats } from "./machines.ts";
+
+export const tokens: Feature = {
+  title: "[`token`](../platform/security/README.md#tokens-for-users), and the rights of keys",
+  ifMissing: notSupported((client) => client.token({ subject: "ann", expiresInMs: 60_000 })),
+  addTests(test) {
+    test(
+      "a token allows only what it names, until it is revoked, also after a change of leader",
+      async ([a], { connectUser, killLeader }) => {
+        await a.put("news/1", "hello");
+        const allow = { keys: { read: ["news/"], write: ["users/"] } };
+        const logIn = (subject: string) =>
+          connectUser(a.token({ subject, id: `user/${subject}`, allow, expiresInMs: 600_000 }));
+        const [ann, eve] = [await logIn("ann"), await logIn("eve")];
+        await eve.put("users/eve", "Eve");
+        await a.cluster.revokeKey("user/eve");
+        const isRejected = (error: { readonly code: string }): boolean => error.code === "KEY_EXPIRED";
+        await eventually("the rejection of the token", () => eve.get("news/1").then(() => false, isRejected));
+        await killLeader();
+        assert.is((await ann.get("news/1"))?.value, "hello");
+        await ann.put("users/ann", "Ann");
+        for (const call of [() => ann.get("secret"), () => ann.put("news/1", ""), () => ann.queue("mails").push(1)]) {
+          assert.is(await codeOf(call()), "FORBIDDEN");
+        }
+      },
+      { setup: { key: createKey() } },
+    );
+  },
+};
+
+export const backups: Feature = {
+  title: "[backups](../tools/cli/README.md#back-up)",
+  ifMissing: notSupported((client) => client.cluster.backup()),
+  addTests(test) {
+    const setup = { machines: [seats] };
+
+    test(
+      "a store that starts from a backup has its keys, jobs and machines, and larger tokens",
+      async ([a], _, open) => {
+        const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-backends-"));
+        afterTest(() => rmSync(folder, { recursive: true }));
+        const restore = path.join(folder, "a.backup");
+        await a.put("key", "before");
+        await a.queue("work").push("item");
+        await a.machine(seats).next();
+        await saveBackup(a, restore);
+        await a.put("key", "after");
+        await using lock = await a.lock("door");
+        await using restored = await open({ ...setup, restore });
+        const [client] = restored.clients;
+        assert.is((await client.get("key"))?.value, "before");
+        assert.is((await client.queue("work").take()).item, "item");
+        assert.is(await client.machine(seats).count(), 1);
+        assert.ok((await client.lock("door")).token > lock.token, "also larger than those after the backup");
+      },
+      { setup, isReal: true },
+    );
+  },
+};
+
+export const status: Feature = {
+  title: "`cluster.status`, `leader`, `on`",
+  ifMissing: notSupported(
+    (client) => client.cluster,
+    (client) => client.leader,
+    (client) => client.on("leader", () => {}),
+  ),
+  addTests(test) {
+    test("a client knows the leader, and learns of the next one", async ([a], { killLeader }) => {
+      await a.put("key", "1");
+      const term = Number(a.leader?.term);
+      const leaders = (await a.cluster.status()).filter((report) => "role" in report && report.role === "leader");
+      assert.equal(
+        leaders.map(({ id }) => id),
+        [a.leader?.id],
+      );
+      const terms: number[] = [];
+      a.on("leader", (leader) => terms.push(leader?.term ?? 0));
+      await killLeader();
+      await a.put("key", "2");
+      await eventually("a later term", () => terms.some((later) => later > term));
+    });
+  },
+};

@@ -1,0 +1,245 @@
+/** Locks, and the features in which processes wait for each other. */
+
+import * as assert from "uvu/assert";
+import { type Client, ConclaveError } from "../../../src/client.ts";
+import { barriers as barrierMachine } from "../../../src/features/barrier/machine.ts";
+import { nextOf, whenAborted } from "../../features/clients.ts";
+import { codeOf, eventually } from "../../support/network.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { type Feature, notSupported } from "../feature.ts";
+
+/** Longer than a change of leader. */
+const LONG_TTL = { ttlMs: 60_000 };
+
+export const locks: Feature = {
+  title: "[`lock`, `tryLock`, `semaphore`](lock)",
+  addTests(test) {
+    test("a lock is held across a change of leader, and the next holder has a larger token", async ([a, b, c], {
+      killLeader,
+    }) => {
+      const lock = await a.lock("door", LONG_TTL);
+      const next = b.lock("door", LONG_TTL).then((granted) => {
+        assert.not(lock.isHeld, "the lock has one holder");
+        return granted;
+      });
+      await killLeader();
+      assert.is(await c.tryLock("door"), null);
+      assert.ok(lock.isHeld);
+      await lock.release();
+      assert.ok((await next).token > lock.token);
+    });
+
+    test("waiting clients are notified when they get the lock, and do not have to wait for their next renewal", async (clients) => {
+      const ttlMs = 3_600_000; // Renewed after a third of this time.
+      const callers = clients.flatMap((client) => Array.from({ length: 20 }, () => client));
+      let released = 0;
+      const lockOnce = async (client: Client): Promise<void> => {
+        await using _lock = await client.lock("door", { ttlMs });
+        released++;
+      };
+      await Promise.all(callers.map(lockOnce));
+      assert.is(released, callers.length);
+    });
+
+    test("a lock can be acquired only when it is free", async ([a, b]) => {
+      const lock = await a.lock("door");
+      assert.is(await b.tryLock("door"), null);
+      assert.is(await codeOf(b.lock("door", { signal: AbortSignal.abort() })), "ABORTED");
+      const end = new AbortController();
+      const waiting = codeOf(b.lock("door", { signal: end.signal }));
+      end.abort();
+      assert.is(await waiting, "ABORTED");
+      await lock.release();
+      assert.ok(lock.signal.aborted);
+      assert.not(lock.isHeld);
+      const next = await b.tryLock("door");
+      assert.ok((next?.token ?? 0) > lock.token);
+      assert.is(await codeOf(a.semaphore("s", { permits: 0 })), "INVALID_ARGUMENT");
+    });
+
+    test("a client that is closed releases its locks", async ([a, b]) => {
+      const lock = await a.lock("door", { ttlMs: 60_000 });
+      const next = b.lock("door");
+      await a.close();
+      assert.ok(lock.signal.aborted);
+      assert.ok((await next).token > lock.token);
+    });
+
+    test("a client can acquire a reentrant lock again, and releases it with the last release", async ([a, b]) => {
+      const [outer, inner] = await Promise.all([
+        a.lock("door", { reentrant: true }),
+        a.lock("door", { reentrant: true }),
+      ]);
+      assert.is(outer.token, inner.token);
+      await inner.release();
+      await inner.release();
+      assert.ok(outer.isHeld);
+      assert.is(await b.tryLock("door"), null);
+      await outer.release();
+      assert.ok(await b.tryLock("door"));
+    });
+
+    test("the error for an argument that is out of range has its name and its limits", async ([a]) => {
+      const calls = [
+        () => a.lock("door", { ttlMs: 1 }),
+        () => a.elect("chief", { ttlMs: 1 }),
+        () => a.lease({ ttlMs: 1 }),
+      ];
+      for (const call of calls) {
+        const error = await call().catch((thrown: unknown) => thrown);
+        assert.ok(error instanceof ConclaveError);
+        assert.is(error.code, "INVALID_ARGUMENT");
+        assert.is(error.message, "ttlMs must be a number from 10 to 86400000, not 1.");
+      }
+    });
+
+    test("a semaphore has at most as many holders as permits", async ([a, b, c]) => {
+      const options = { permits: 2 };
+      const [first] = await Promise.all([a.semaphore("s", options), b.semaphore("s", options)]);
+      let isGranted = false;
+      const third = c.semaphore("s", options).then((permit) => {
+        isGranted = true;
+        return permit;
+      });
+      assert.is(await codeOf(c.semaphore("s", { permits: 3 })), "INVALID_ARGUMENT");
+      assert.not(isGranted);
+      await first.release();
+      assert.ok((await third).token > first.token);
+    });
+  },
+};
+
+export const elections: Feature = {
+  title: "[`elect`, `watchElection`](lock/README.md#elect-a-leader-that-others-can-find)",
+  addTests(test) {
+    test("a watch of an election yields the current leader first, and then every change", async ([a, b, c]) => {
+      const first = await a.elect("chief", { value: { at: "a" } });
+      const leaders = c.watchElection("chief");
+      assert.equal(await nextOf(leaders), { token: first.token, value: { at: "a" } });
+      await first.proclaim("still a");
+      assert.equal(await nextOf(leaders), { token: first.token, value: "still a" });
+      await first.release();
+      assert.is(await nextOf(leaders), null);
+      const second = await b.elect("chief", { value: "b" });
+      assert.equal(await nextOf(leaders), { token: second.token, value: "b" });
+      assert.is(await codeOf(first.proclaim("late")), "LOST");
+      await leaders.return?.();
+      const others = c.watchElection("without a leader");
+      assert.is(await nextOf(others), null);
+      await others.return?.();
+    });
+  },
+};
+
+export const runOnLeader: Feature = {
+  title: "[`runOnLeader`](lock)",
+  addTests(test) {
+    test("a function runs in one process across a change of leader, and in the next one after `close`", async ([
+      a,
+      b,
+      c,
+    ], { killLeader }) => {
+      const events: string[] = [];
+      const runAs = (name: string, client: Client): Promise<unknown> => {
+        const run = async ({ signal }: { readonly signal: AbortSignal }): Promise<void> => {
+          events.push(`${name} starts`);
+          await whenAborted(signal);
+          await c.put("last", name);
+          events.push(`${name} ends`);
+        };
+        return client.runOnLeader("job", run, LONG_TTL);
+      };
+      const first = runAs("a", a);
+      await eventually("the first start", () => events.length === 1);
+      const second = runAs("b", b);
+      await killLeader();
+      await c.put("key", "value"); // Waits for the new leader.
+      assert.equal(events, ["a starts"]);
+      await a.close();
+      await eventually("the second start", () => events.length === 3);
+      await b.close();
+      assert.equal(await Promise.all([first, second]), [undefined, undefined]);
+      assert.equal(events, ["a starts", "a ends", "b starts", "b ends"]);
+      assert.is(await c.runOnLeader("job", () => "result"), "result");
+    });
+  },
+};
+
+export const once: Feature = {
+  title: "[`once`](once)",
+  addTests(test) {
+    test("a job runs in one of the clients that call it, and the others wait until it is done", async ([
+      first,
+      second,
+    ]) => {
+      let runs = 0;
+      let isDone = false;
+      const job = async (): Promise<void> => {
+        runs++;
+        await second.put("report", "sent");
+        isDone = true;
+      };
+      const calls = [first, second, first, second].map(async (client) => {
+        const hasRun = await client.once("report", job);
+        assert.ok(isDone, "no call ends before the job is done");
+        return hasRun;
+      });
+      assert.equal((await Promise.all(calls)).toSorted(), [false, false, false, true]);
+      assert.is(await second.once("report", job), false);
+      assert.is(runs, 1);
+      assert.is(await second.once("another report", job), true);
+    });
+
+    test("a job that throws is run by the next caller", async ([first, second]) => {
+      const failing = first.once("report", () => {
+        throw new Error("no paper");
+      });
+      assert.is(await failing.catch((error: Error) => error.message), "no paper");
+      assert.is(await second.once("report", () => {}), true);
+    });
+
+    test("a job runs again after `rememberMs`", async ([first, second]) => {
+      const options = { rememberMs: 50 };
+      assert.is(await first.once("report", () => {}, options), true);
+      while (!(await second.once("report", () => {}, options))) await sleep(10);
+    });
+
+    test("a job does not run again if the leader changes while it runs", async ([a, b], { killLeader }) => {
+      assert.is(await a.once("report", killLeader, LONG_TTL), true);
+      assert.is(await b.once("report", () => assert.unreachable("the job runs again")), false);
+    });
+  },
+};
+
+/** Waits until this many clients wait at a barrier. */
+async function whenWaiting(client: Client, name: string, count: number): Promise<void> {
+  while ((await client.machine(barrierMachine).inspect({ name })).waiting !== count) await sleep(10);
+}
+
+export const barriers: Feature = {
+  title: "[`barrier`](barrier)",
+  ifMissing: notSupported((client) => client.barrier("start", { parties: 2 })),
+  addTests(test) {
+    test("clients pass a barrier together when all parties have arrived, also after a change of leader", async ([
+      a,
+      b,
+      c,
+    ], { killLeader }) => {
+      let passed = 0;
+      const wait = async (client: Client): Promise<number> => {
+        const { token } = await client.barrier("start", { parties: 3, ttlMs: 120_000 });
+        passed++;
+        return token;
+      };
+      const first = [wait(a), wait(b)];
+      await whenWaiting(c, "start", 2);
+      await killLeader();
+      await c.put("key", "value"); // Waits for the new leader.
+      assert.is(passed, 0);
+      const tokens = await Promise.all([...first, wait(c)]);
+      assert.is(new Set(tokens).size, 1);
+      const again = await Promise.all([wait(a), wait(a), wait(b)]);
+      assert.ok((again[0] ?? 0) > (tokens[0] ?? 0));
+    });
+  },
+};

@@ -1,0 +1,254 @@
+/** Work queues, with workers, delays and schedules. */
+
+import * as assert from "uvu/assert";
+import type { Job, Queue, QueueEvent } from "../../../src/index.ts";
+import { codeOf } from "../../support/network.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { type Feature, notSupported } from "../feature.ts";
+
+/** Waits until this many clients wait for a job. */
+async function whenWaiting(queue: Queue<unknown>, count: number): Promise<void> {
+  while ((await queue.status()).waiting < count) await sleep(10);
+}
+
+const pushAll = async (queue: Queue<string>, ...items: readonly string[]): Promise<void> => {
+  for (const item of items) await queue.push(item, { id: item });
+};
+
+export const queues: Feature = {
+  title: "[`queue`](queue), with workers and delays",
+  ifMissing: notSupported((client) => client.queue("work")),
+  addTests(test) {
+    test("each job is done once, also after a change of leader", async (clients, { killLeader }) => {
+      const [first] = clients;
+      const done: number[] = [];
+      const end = new AbortController();
+      const workers = clients.map(async (client) => {
+        for await (const job of client.queue<{ n: number }>("work").jobs({ signal: end.signal })) {
+          done.push(job.item.n);
+          await job.ack();
+          if (done.length === 30) end.abort();
+        }
+      });
+      const queue = first.queue<{ n: number }>("work");
+      await whenWaiting(queue, 3);
+      for (let n = 0; n < 30; n++) {
+        assert.ok(await queue.push({ n }, { id: `${n}` }));
+        if (n === 10) await killLeader();
+      }
+      assert.equal(await Promise.all(workers.map((worker) => codeOf(worker))), ["ABORTED", "ABORTED", "ABORTED"]);
+      assert.equal(
+        done.toSorted((a, b) => a - b),
+        Array.from({ length: 30 }, (_, n) => n),
+      );
+      assert.not(await queue.push({ n: 0 }, { id: "0" }), "a job that is done is not added again");
+      const { ready, taken, delayed, dead } = await queue.status();
+      assert.equal([ready, taken, delayed, dead], [0, 0, 0, 0]);
+    });
+
+    test("a job that fails too often becomes a dead letter, which can be revived or discarded", async ([a, b]) => {
+      const queue = a.queue<string>("work", { attemptsMax: 2 });
+      const attempt = async (fail: (job: Job<string>) => Promise<void>): Promise<void> => fail(await queue.take());
+      await queue.push("bad", { id: "1" });
+      await queue.push("worse", { id: "2" });
+      for (let i = 0; i < 2; i++) {
+        await attempt((job) => job.nack({ reason: `failure ${job.attempt}` }));
+        await attempt(async (job) => {
+          await using _failing = job;
+        });
+      }
+      const letters = b.queue<string>("work").dead();
+      assert.equal(await letters.next(), {
+        done: false,
+        value: { id: "1", item: "bad", attempts: 2, reason: "failure 2" },
+      });
+      assert.equal(await letters.next(), { done: false, value: { id: "2", item: "worse", attempts: 2, reason: null } });
+      assert.is((await letters.next()).done, true);
+      assert.ok(await queue.discard("1"));
+      assert.not(await queue.revive("1"));
+      assert.ok(await queue.revive("2"));
+      const job = await queue.take();
+      assert.equal([job.item, job.attempt], ["worse", 1]);
+      await job.nack({ delayMs: 50 });
+      assert.is((await queue.status()).delayed, 1);
+      await (await queue.take()).ack();
+    });
+
+    test("urgent jobs are taken first, and none while the queue is paused", async ([a, b]) => {
+      const queue = a.queue<string>("work");
+      await queue.pause();
+      await queue.push("later", { priority: 10 });
+      await queue.push("never", { id: "cancelled" });
+      await queue.push("now");
+      assert.ok(await queue.discard("cancelled"));
+      const first = b.queue<string>("work").take();
+      await whenWaiting(queue, 1);
+      const { ready, isPaused } = await queue.status();
+      assert.equal([ready, isPaused], [2, true]);
+      await queue.resume();
+      assert.is((await first).item, "now");
+      assert.is((await queue.take()).item, "later");
+      assert.not((await queue.status()).isPaused);
+    });
+
+    test("a client that is closed returns its jobs, and stops waiting for others", async ([a, b, c]) => {
+      const queue = c.queue("work", { visibleMs: 60_000 });
+      await queue.push("item");
+      const job = await a.queue("work", { visibleMs: 60_000 }).take();
+      const closed = codeOf(a.queue("work").take());
+      await whenWaiting(queue, 1);
+      const waiting = b.queue("work").take();
+      await whenWaiting(queue, 2);
+      await a.close();
+      assert.is(await closed, "CLOSED");
+      assert.ok(job.signal.aborted);
+      const next = await waiting;
+      assert.equal([next.item, next.attempt], ["item", 1]);
+    });
+
+    test("a delayed job is taken after its time, also after a change of leader", async ([a, b], { killLeader }) => {
+      const startMs = performance.now();
+      await a.queue("work").push("item", { delayMs: 500 });
+      await killLeader();
+      assert.is((await b.queue("work").take()).item, "item");
+      // After a restart, the time of day counts, in whole milliseconds.
+      assert.ok(performance.now() - startMs >= 498);
+    });
+
+    test("a job that is not acknowledged in time goes to another client, after its signal was aborted", async ([
+      a,
+      b,
+    ]) => {
+      await a.queue("work").push("item");
+      const late = await a.queue("work", { visibleMs: 200 }).take();
+      const job = await b.queue("work").take();
+      assert.ok(late.signal.aborted);
+      assert.equal([job.attempt, job.token > late.token], [2, true]);
+      assert.is(await codeOf(late.ack()), "LOST");
+    });
+
+    test("a job that fails is tried again after a delay that doubles, and then becomes a dead letter with the reason", async ([
+      a,
+    ]) => {
+      const queue = a.queue<string>("work", { attemptsMax: 3 });
+      const startsMs: number[] = [];
+      const errors: unknown[] = [];
+      let onError = (_: unknown): void => {};
+      const failed = new Promise<void>((resolve) => {
+        onError = (error) => {
+          if (errors.push(error) === 3) resolve();
+        };
+      });
+      await using _worker = queue.work(
+        ({ attempt }) => {
+          startsMs.push(performance.now());
+          throw new Error(`attempt ${attempt}`);
+        },
+        { backoffMs: 40, onError },
+      );
+      await queue.push("item");
+      await failed;
+      while ((await queue.status()).dead === 0) await sleep(10);
+      const [first = 0, second = 0, third = 0, ...others] = startsMs;
+      assert.ok(second - first >= 39, `${second - first} ms`);
+      assert.ok(third - second >= 79, `${third - second} ms`);
+      assert.equal(others, []);
+      for await (const { attempts, reason } of queue.dead()) assert.equal([attempts, reason], [3, "attempt 3"]);
+      assert.equal(errors.map(String), ["Error: attempt 1", "Error: attempt 2", "Error: attempt 3"]);
+    });
+
+    test("a client can wait for the result of a job, also if the leader is killed, and learns why it has failed", async ([
+      a,
+      b,
+      c,
+    ], { killLeader }) => {
+      const queue = a.queue<string>("work", { attemptsMax: 1 });
+      await pushAll(queue, "sum", "bad", "log");
+      const waiting = queue.result("sum");
+      const failing = queue.result("bad");
+      while ((await c.queue("work").status()).ready < 3) await sleep(10);
+      await killLeader();
+      await using _worker = b.queue<string>("work", { attemptsMax: 1 }).work(({ item }) => {
+        if (item === "bad") throw new Error("out of paper");
+        return item === "sum" ? { sum: 7 } : () => "a function can't be stored";
+      });
+      assert.equal(await waiting, { sum: 7 });
+      const error = (await failing.catch((reason: unknown) => reason)) as Error;
+      assert.match(error.message, /out of paper/);
+      assert.is(await codeOf(Promise.reject(error)), "JOB_FAILED");
+      assert.is(await c.queue("work").result("log"), undefined);
+      assert.equal(await c.queue("work").result("sum"), { sum: 7 }, "also after the job has ended");
+      assert.is(await codeOf(c.queue("work").result("unknown")), "JOB_FAILED");
+    });
+
+    test("subscribers of a queue get the progress of its jobs, and how each attempt has ended", async ([a, b]) => {
+      const events: QueueEvent[] = [];
+      let onLast = (): void => {};
+      const last = new Promise<void>((resolve) => {
+        onLast = resolve;
+      });
+      await using _subscription = await a.queue("work").subscribe((event) => {
+        events.push(event);
+        if (event.type === "done") onLast();
+      });
+      await using _worker = b.queue<string>("work").work(
+        async (job) => {
+          await job.progress(50);
+          if (job.attempt === 1) throw new Error("busy");
+        },
+        { backoffMs: 1 },
+      );
+      await pushAll(a.queue<string>("work"), "item");
+      await last;
+      assert.equal(events, [
+        { type: "progress", id: "item", attempt: 1, progress: 50 },
+        { type: "failed", id: "item", attempt: 1, reason: "busy", isDead: false },
+        { type: "progress", id: "item", attempt: 2, progress: 50 },
+        { type: "done", id: "item", attempt: 2 },
+      ]);
+    });
+  },
+};
+
+export const queueSchedules: Feature = {
+  title: "[schedules of a queue](queue/README.md#schedules)",
+  ifMissing: notSupported((client) => client.queue("work").schedule("tick", "item", { cron: "@daily" })),
+  addTests(test) {
+    test("a schedule adds one job for each time, although all processes create it, and the leader is killed", async (clients, {
+      killLeader,
+    }) => {
+      const ids: string[] = [];
+      let onJob = (): void => {};
+      const whenRun = async (count: number): Promise<void> => {
+        while (ids.length < count) {
+          await new Promise<void>((resolve) => {
+            onJob = resolve;
+          });
+        }
+      };
+      const run = ({ id, item }: Job<string>): void => {
+        ids.push(`${item} ${id}`);
+        onJob();
+      };
+      const workers = await Promise.all(
+        clients.map(async (client) => {
+          const queue = client.queue<string>("work");
+          await queue.schedule("tick", "item", { cron: "* * * * * *", timeZone: "Asia/Tokyo" });
+          return queue.work(run, { concurrency: 2 });
+        }),
+      );
+      await whenRun(1);
+      await killLeader();
+      await whenRun(3);
+      await Promise.all(workers.map((worker) => worker.close()));
+      const timesMs = ids.map((id) => Number(/^item schedule:tick:(\d+)$/.exec(id)?.[1]));
+      assert.equal(timesMs, [...new Set(timesMs)].sort(), "each time has one job");
+      assert.ok(timesMs.every((ms) => ms % 1_000 === 0));
+      const queue = clients[0].queue("work");
+      const [schedule, ...others] = await queue.schedules();
+      assert.equal([schedule?.id, schedule?.timeZone, others], ["tick", "Asia/Tokyo", []]);
+      assert.ok(await queue.unschedule("tick"));
+      assert.is(await codeOf(queue.schedule("tick", "item", { cron: "often" })), "INVALID_ARGUMENT");
+    });
+  },
+};

@@ -1,0 +1,57 @@
+/** The shared suite: all features, and the backends on which a program behaves the same. */
+
+import type { Suite } from "../support/suite.ts";
+import type { Body, Feature, OpenStore, TestOptions } from "./feature.ts";
+import { backups, status, tokens } from "./features/administration.ts";
+import { croner, nestjsSchedule, nodeCron } from "./features/cron-adapters.ts";
+import { counters, expiry, keys, settings, transactions, watches } from "./features/keys.ts";
+import { leases, registry } from "./features/leases.ts";
+import { barriers, elections, locks, once, runOnLeader } from "./features/locks.ts";
+import { actors, machines, stateMachine } from "./features/machines.ts";
+import { presence, socketIo, topics } from "./features/messages.ts";
+import { commandSpans, keyv, lockSpans, redlock } from "./features/other-adapters.ts";
+import { queueSchedules, queues } from "./features/queues.ts";
+import { expressRateLimit, fastifyRateLimit, rateLimiterFlexible, rateLimits } from "./features/rate-limits.ts";
+
+/** In the order of the table. */
+export const FEATURES: readonly Feature[] = [
+  ...[keys, transactions, watches, expiry, counters, settings],
+  ...[locks, elections, runOnLeader, leases, registry, once, rateLimits],
+  ...[queues, queueSchedules, barriers, actors, machines, stateMachine, topics, presence, tokens, backups, status],
+  ...[croner, nodeCron, nestjsSchedule, keyv, expressRateLimit, fastifyRateLimit, rateLimiterFlexible],
+  ...[redlock, socketIo, lockSpans, commandSpans],
+];
+
+export interface Backend {
+  /** The head of its column in the table, as Markdown. */
+  readonly title: string;
+  readonly lacks: readonly Feature[];
+}
+
+export const EMBEDDED: Backend = { title: "[embedded nodes](../join)", lacks: [] };
+
+export const POSTGRES: Backend = { title: "PostgreSQL", lacks: [] };
+
+export const ETCD: Backend = {
+  title: "[etcd](../adapters/etcd)",
+  lacks: [
+    ...[queues, queueSchedules, barriers, actors, machines, stateMachine, topics, presence, tokens, backups, status],
+    ...[socketIo, commandSpans],
+  ],
+};
+
+export const withoutLinks = (markdown: string): string => markdown.replace(/\[([^\]]+)\]\([^)]+\)/g, "$1");
+
+/** Adds the tests of all features. @param add gets whether the test needs real time */
+export function addSharedTests({ lacks }: Backend, add: (isReal: boolean) => Suite["slow"], open: OpenStore): void {
+  for (const feature of FEATURES) {
+    const test = (name: string, body: Body, { setup = {}, isReal = false }: TestOptions = {}): void =>
+      add(isReal)(`${withoutLinks(feature.title)}: ${name}`, async () => {
+        await using store = await open(setup);
+        await body(store.clients, store, open);
+      });
+    if (!lacks.includes(feature)) feature.addTests(test);
+    else if (feature.ifMissing !== undefined) test("this backend does not have the feature", feature.ifMissing);
+    else throw new Error(`${feature.title} needs ifMissing, because a backend lacks it`);
+  }
+}
