@@ -39,10 +39,11 @@ export async function saveBackup(
 ): Promise<VerifiedBackup> {
   checkOptions("saveBackup", given, { ...BACKUP_OPTIONS, disk: "object?" });
   const { disk = realEnvironment.disk, ...options } = given;
+  const { cluster } = client; // A client of etcd throws NOT_SUPPORTED.
   const temporary = `${path}.new`;
   try {
     await removeIfExists(disk, temporary);
-    await writeBackup(await disk.open(temporary, "create"), client.cluster.backup(options));
+    await writeBackup(await disk.open(temporary, "create"), cluster.backup(options));
     const verified = await verifyBackup(disk, temporary);
     await disk.rename(temporary, path);
     await disk.syncFolder(dirname(path));

@@ -23,6 +23,7 @@ import {
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { toDate } from "../platform/runtime/clock.ts";
+import type { EtcdClient } from "./etcd/client.ts";
 
 export type { OneProcessOptions, ScheduledRun } from "../features/schedule/client.ts";
 
@@ -62,7 +63,7 @@ export interface CronerJob {
  * @throws ConclaveError `INVALID_ARGUMENT` if the job has no name
  */
 export function runInOneProcess<Job extends CronerJob>(
-  client: Client,
+  client: Client | EtcdClient,
   job: Job,
   run: (job: Job, context: Job["options"]["context"], scheduled: ScheduledRun) => unknown,
   options: OneProcessOptions = {},

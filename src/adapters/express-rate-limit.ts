@@ -15,6 +15,7 @@ import { RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { type Window, Windows } from "../features/rate-limit/windows.ts";
 import { checkOptions } from "../platform/options.ts";
 import { standardClock } from "../platform/runtime/clock.ts";
+import type { EtcdClient } from "./etcd/client.ts";
 
 /** The number of requests in the current window, and the end of the window. */
 interface ClientRateLimitInfo {
@@ -42,7 +43,7 @@ export class RateLimitStore {
   #windowMs = 60_000;
 
   /** @param options.prefix stores with the same prefix share their counters. Default "express-rate-limit" */
-  constructor(client: Client, options: { readonly prefix?: string } = {}) {
+  constructor(client: Client | EtcdClient, options: { readonly prefix?: string } = {}) {
     checkOptions("RateLimitStore", options, { prefix: "string?" });
     const { prefix = "express-rate-limit" } = options;
     this.#windows = new Windows(client.space(RATE_LIMITS), prefix);

@@ -17,6 +17,7 @@ import type { Client } from "../client.ts";
 import { RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { type Window, Windows } from "../features/rate-limit/windows.ts";
 import { checkOptions } from "../platform/options.ts";
+import type { EtcdClient } from "./etcd/client.ts";
 
 type Callback = (error: Error | null, result?: { readonly current: number; readonly ttl: number }) => void;
 
@@ -56,7 +57,12 @@ interface Store {
  * await app.close();
  * ```
  */
-export function rateLimitStore(client: Client, name = "fastify-rate-limit"): new (options: StoreOptions) => Store {
+export function rateLimitStore(
+  client: Client | EtcdClient,
+  name = "fastify-rate-limit",
+): new (
+  options: StoreOptions,
+) => Store {
   checkOptions("rateLimitStore", { name }, { name: "string" });
   const windows = new Windows(client.space(RATE_LIMITS), name);
   return class ClusterStore implements Store {

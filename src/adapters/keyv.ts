@@ -11,12 +11,13 @@
  */
 
 import type { Client } from "../client.ts";
-import type { KeyValueClient } from "../features/key-value/client.ts";
+import type { KeySpace } from "../features/key-value/client.ts";
 import { LIST_LIMIT_MAX, TRANSACTION_LENGTH_MAX } from "../features/key-value/payloads.ts";
 import { CACHES, prefixOf } from "../features/key-value/spaces.ts";
 import type { TransactionOperation } from "../features/key-value/transactions.ts";
 import { type ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
+import type { EtcdClient } from "./etcd/client.ts";
 
 /** The options of `keyvStore`. */
 export interface KeyvStoreOptions {
@@ -46,7 +47,7 @@ type ErrorListener = (error: ConclaveError) => void;
  */
 export class KeyvStore {
   readonly opts: Readonly<Record<string, unknown>>;
-  readonly #store: KeyValueClient;
+  readonly #store: KeySpace;
   /** The start of all keys of this store among those of all caches. */
   readonly #prefix: string;
   #namespace: string | undefined;
@@ -54,7 +55,7 @@ export class KeyvStore {
   #instanceCount = 0;
   #hasSeveralNamespaces = false;
 
-  constructor(client: Client, options: KeyvStoreOptions = {}) {
+  constructor(client: Client | EtcdClient, options: KeyvStoreOptions = {}) {
     checkOptions("keyvStore", options, { space: "string?" });
     const { space = "keyv" } = options;
     this.#store = client.space(CACHES);
@@ -184,4 +185,5 @@ async function mapInGroups<Item, Result>(
  * console.log(await keyv.get("user/7")); // { name: 'ann' }
  * ```
  */
-export const keyvStore = (client: Client, options: KeyvStoreOptions = {}): KeyvStore => new KeyvStore(client, options);
+export const keyvStore = (client: Client | EtcdClient, options: KeyvStoreOptions = {}): KeyvStore =>
+  new KeyvStore(client, options);

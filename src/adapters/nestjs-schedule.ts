@@ -25,6 +25,7 @@ import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { sleep } from "../platform/runtime/abort.ts";
 import { standardClock, toDate } from "../platform/runtime/clock.ts";
+import type { EtcdClient } from "./etcd/client.ts";
 
 export type { OneProcessOptions, ScheduledRun } from "../features/schedule/client.ts";
 
@@ -49,7 +50,7 @@ export interface NestRegistry {
 /** The options of `oneProcessModule`. */
 export interface OneProcessModuleOptions {
   /** Close it when the application has shut down. */
-  readonly client: Client | Promise<Client>;
+  readonly client: Client | EtcdClient | Promise<Client | EtcdClient>;
   /** The class `SchedulerRegistry` of `@nestjs/schedule`. */
   readonly registry: new () => NestRegistry;
 }
@@ -167,11 +168,11 @@ export const InOneProcess = (options: OneProcessOptions = {}): MethodDecorator =
 
 /** Makes the runs of one application. */
 class OneProcessScheduler {
-  readonly #client: Client;
+  readonly #client: Client | EtcdClient;
   readonly #registry: NestRegistry;
   readonly #jobs = new Map<string, ScheduledJob>();
 
-  constructor(client: Client, registry: NestRegistry) {
+  constructor(client: Client | EtcdClient, registry: NestRegistry) {
     this.#client = client;
     this.#registry = registry;
   }

@@ -23,6 +23,7 @@ import {
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { standardClock, toDate } from "../platform/runtime/clock.ts";
+import type { EtcdClient } from "./etcd/client.ts";
 
 export type { OneProcessOptions } from "../features/schedule/client.ts";
 
@@ -75,7 +76,7 @@ const KEY = /^(.+):(\d{4}-\d\d-\d\dT[\d:.]+Z)$/s;
  * await task.destroy();
  * ```
  */
-export function cronCoordinator(client: Client, options: CronCoordinatorOptions = {}): CronCoordinator {
+export function cronCoordinator(client: Client | EtcdClient, options: CronCoordinatorOptions = {}): CronCoordinator {
   checkOptions("cronCoordinator", options, { ...ONE_PROCESS_OPTIONS, noOverlap: "boolean?" });
   const tasks = new Map<string, CoordinatedTask>();
   const getTask = (name: string): CoordinatedTask => {
@@ -110,7 +111,7 @@ class CoordinatedTask {
   readonly #ends = new Map<number, () => void>();
   #task: CronTask | null = null;
 
-  constructor(client: Client, name: string, { noOverlap = false, ...options }: CronCoordinatorOptions) {
+  constructor(client: Client | EtcdClient, name: string, { noOverlap = false, ...options }: CronCoordinatorOptions) {
     // Without the task, only the runs are known for which node-cron asks.
     const next = (afterMs: number): number | null =>
       this.#task === null

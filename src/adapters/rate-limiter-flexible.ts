@@ -16,6 +16,7 @@ import type { Client } from "../client.ts";
 import { RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { type Window, Windows } from "../features/rate-limit/windows.ts";
 import { checkOptions } from "../platform/options.ts";
+import type { EtcdClient } from "./etcd/client.ts";
 
 /** The results of a Redis transaction, each with an error: a count, and its time to live in milliseconds. */
 type Results = readonly (readonly [null, number | null])[];
@@ -56,7 +57,7 @@ interface StoreClient {
  * await logins.consume("ann").catch(() => console.log("too many attempts"));
  * ```
  */
-export function rateLimitClient(client: Client, name = "rate-limiter-flexible"): StoreClient {
+export function rateLimitClient(client: Client | EtcdClient, name = "rate-limiter-flexible"): StoreClient {
   checkOptions("rateLimitClient", { name }, { name: "string" });
   const windows = new Windows(client.space(RATE_LIMITS), name);
   // The package puts the `keyPrefix` of a limiter and a colon before each key.

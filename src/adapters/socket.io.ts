@@ -46,9 +46,12 @@ export interface AdapterOptions {
  * io.to("room 7").emit("hello", "world"); // Also to clients of other processes.
  * await io.close();
  * ```
+ *
+ * @throws ConclaveError `NOT_SUPPORTED` with a client of `conclave/etcd`
  */
 export function createAdapter(client: Client, options: AdapterOptions = {}): (namespace: object) => never {
   checkOptions("createAdapter", options, { name: "string?", timeoutMs: "number?" });
+  void client.subscribe; // A client of etcd throws NOT_SUPPORTED now, and not when the first socket connects.
   const { name = "socket.io", timeoutMs = TIMEOUT_MS } = options;
   const groups = new WeakMap<object, ServerGroup>();
   let ClusterAdapter: ReturnType<typeof extendAdapter> | undefined;

@@ -1,4 +1,4 @@
-/** The methods that clients of all backends have. Conclave has one backend, its own clusters; others, such as etcd, are possible. */
+/** The methods that clients of all backends have. The backends are the clusters of Conclave, and etcd. */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
@@ -20,11 +20,12 @@ import {
 } from "../client/options.ts";
 import { checkNoOptions, checkOptions, rejectInvalid } from "../platform/options.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import type { Backend } from "./backend.ts";
 import { type Counter, counter } from "./counter/client.ts";
 import type { Change, KeyValueEntry, KeyValuePage, KeyValueResults } from "./key-value/answers.ts";
 import { type KeyValueStore, PUT_OPTIONS, type PutOptions } from "./key-value/client.ts";
 import type { Expected, Value } from "./key-value/payloads.ts";
-import type { SpaceClientOptions } from "./key-value/spaces.ts";
+import { ONCE, RATE_LIMITS, SERVICES, type SpaceClientOptions } from "./key-value/spaces.ts";
 import type { Transaction, TransactionOperation, TransactionResult } from "./key-value/transactions.ts";
 import type { ElectedLeader, LockBackend } from "./lock/backend.ts";
 import {
@@ -40,6 +41,9 @@ import {
   type SemaphoreOptions,
   TRY_LOCK_OPTIONS,
 } from "./lock/client.ts";
+import { ONCE_OPTIONS, type OnceOptions, once } from "./once/client.ts";
+import { RATE_LIMIT_OPTIONS, type RateLimiter, rateLimiter } from "./rate-limit/client.ts";
+import type { RateLimit } from "./rate-limit/machine.ts";
 import {
   type Instance,
   instances,
@@ -48,36 +52,33 @@ import {
   register,
   watchInstances,
 } from "./registry/client.ts";
+import type { RunBackend } from "./schedule/backend.ts";
 import { type Settings, settings } from "./settings/client.ts";
-
-/** The parts that a backend has to implement. */
-export interface Backend {
-  readonly environment: ClientEnvironment;
-  readonly store: KeyValueStore;
-  readonly locks: LockBackend;
-  readonly leases: Leases;
-  /** The key space of the registry. */
-  readonly services: KeyValueStore;
-}
 
 export abstract class BaseClient implements KeyValueStore {
   /** @internal */
   readonly lockBackend: LockBackend;
   /** @internal */
   readonly leases: Leases;
+  /** @internal */
+  readonly runBackend: RunBackend;
+  /** @internal */
+  readonly space: Backend["space"];
   readonly #environment: ClientEnvironment;
   readonly #store: KeyValueStore;
   readonly #locks: Locks;
   readonly #registry: SpaceClientOptions;
 
   /** @internal */
-  constructor({ environment, store, locks, leases, services }: Backend) {
+  constructor({ environment, store, locks, leases, runs, space }: Backend) {
+    this.runBackend = runs;
+    this.space = space;
     this.leases = leases;
     this.#environment = environment;
     this.#store = store;
     this.lockBackend = locks;
     this.#locks = new Locks(leases, locks);
-    this.#registry = { environment, leases, store: services };
+    this.#registry = { environment, leases, store: space(SERVICES) };
   }
 
   /**
@@ -386,6 +387,45 @@ export abstract class BaseClient implements KeyValueStore {
     options: ElectOptions = {},
   ): Promise<T | undefined> {
     return rejectInvalid("runOnLeader", options, ELECT_OPTIONS) ?? this.#locks.runOnLeader(name, run, options);
+  }
+
+  /**
+   * Runs a job once for each name, in one of all the processes that call this. The others wait until it is done.
+   * Returns true in the one call whose run the cluster has recorded, and false in all others, until `rememberMs` has
+   * passed.
+   *
+   * If the job throws, this call throws the same error, and the next caller runs the job. If the process fails, pauses
+   * or loses its connection for `ttlMs` before the run is recorded, that run does not count, and the job runs again. So
+   * it must not harm to do the job, or parts of it, twice.
+   *
+   * @example
+   * ```ts
+   * const today = new Date().toISOString().slice(0, 10);
+   * const job = () => console.log("sending the statistics");
+   * await client.once(`statistics ${today}`, job); // In one process,
+   * await client.once(`statistics ${today}`, job); // and in another.
+   * ```
+   *
+   * @throws any error of the job; ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT`
+   */
+  once(name: string, run: (context: LeaderContext) => unknown, options: OnceOptions = {}): Promise<boolean> {
+    const client = { environment: this.#environment, leases: this.leases, store: this.space(ONCE) };
+    return rejectInvalid("once", options, ONCE_OPTIONS) ?? once(client, name, run, options);
+  }
+
+  /**
+   * Returns a rate limiter, which all clients share that pass the same name and numbers.
+   *
+   * @example
+   * ```ts
+   * const api = client.rateLimiter("api", { limit: 100, perMs: 60_000 });
+   * const { allowed, retryAfterMs } = await api.take("ann");
+   * if (!allowed) console.log(`try again in ${retryAfterMs} ms`);
+   * ```
+   */
+  rateLimiter(name: string, limit: RateLimit): RateLimiter {
+    checkOptions("rateLimiter", limit, RATE_LIMIT_OPTIONS);
+    return rateLimiter(this.space(RATE_LIMITS), name, limit);
   }
 
   /**

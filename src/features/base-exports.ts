@@ -35,5 +35,8 @@ export type {
   LockOptions,
   SemaphoreOptions,
 } from "./lock/client.ts";
+export type { OnceOptions } from "./once/client.ts";
+export type { RateLimiter } from "./rate-limit/client.ts";
+export type { RateLimit, RateLimitResult } from "./rate-limit/machine.ts";
 export type { Instance, RegisterOptions, Registration } from "./registry/client.ts";
 export type { Settings, SettingsChange } from "./settings/client.ts";

@@ -25,19 +25,16 @@ import { type BarrierClientOptions, type BarrierOptions, barrier } from "./barri
 import { barriers } from "./barrier/machine.ts";
 import { BaseClient } from "./base-client.ts";
 import { KeyValueClient } from "./key-value/client.ts";
-import { ONCE, RATE_LIMITS, SERVICES } from "./key-value/spaces.ts";
 import { machineLocks } from "./lock/backend.ts";
-import type { LeaderContext } from "./lock/client.ts";
 import { locks } from "./lock/machine.ts";
-import { ONCE_OPTIONS, type OnceOptions, once } from "./once/client.ts";
 import { type ConnectOptions, TOKEN_OPTIONS, type TokenOptions } from "./options.ts";
 import { type Queue, WorkQueue } from "./queue/client.ts";
 import type { QueueClientOptions } from "./queue/job.ts";
 import { queues } from "./queue/machine.ts";
 import { OpenJobs } from "./queue/open-jobs.ts";
 import type { QueueOptions } from "./queue/options.ts";
-import { RATE_LIMIT_OPTIONS, type RateLimiter, rateLimiter } from "./rate-limit/client.ts";
-import type { RateLimit } from "./rate-limit/machine.ts";
+import { machineRuns } from "./schedule/backend.ts";
+import { schedules } from "./schedule/machine.ts";
 
 /**
  * A connection to a cluster, as returned by `connect`.
@@ -56,7 +53,6 @@ export class Client extends BaseClient {
   readonly #barriers: BarrierClientOptions;
   readonly #queues: QueueClientOptions;
   readonly #environment: ClientEnvironment;
-  readonly #options: ConnectOptions;
   #closing: Promise<void> | null = null;
 
   /** @internal Use `connect`. */
@@ -68,10 +64,10 @@ export class Client extends BaseClient {
       store: new KeyValueClient(actor, options),
       locks: machineLocks(() => actor.machine(locks), environment),
       leases: actor.leases,
-      services: new KeyValueClient(actor, options, SERVICES),
+      runs: machineRuns(() => actor.machine(schedules)),
+      space: (name) => new KeyValueClient(actor, options, name),
     });
     this.#actor = actor;
-    this.#options = options;
     this.#environment = environment;
     this.#actors = new Actors({
       environment,
@@ -249,35 +245,6 @@ export class Client extends BaseClient {
     return this.#actor.topics;
   }
 
-  /** @internal Returns the key space of a feature, see `key-value/spaces.ts`. */
-  space(name: string): KeyValueClient {
-    return new KeyValueClient(this.#actor, this.#options, name);
-  }
-
-  /**
-   * Runs a job once for each name, in one of all the processes that call this. The others wait until it is done.
-   * Returns true in the one call whose run the cluster has recorded, and false in all others, until `rememberMs` has
-   * passed.
-   *
-   * If the job throws, this call throws the same error, and the next caller runs the job. If the process fails, pauses
-   * or loses its connection for `ttlMs` before the run is recorded, that run does not count, and the job runs again. So
-   * it must not harm to do the job, or parts of it, twice.
-   *
-   * @example
-   * ```ts
-   * const today = new Date().toISOString().slice(0, 10);
-   * const job = () => console.log("sending the statistics");
-   * await client.once(`statistics ${today}`, job); // In one process,
-   * await client.once(`statistics ${today}`, job); // and in another.
-   * ```
-   *
-   * @throws any error of the job; ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT`
-   */
-  once(name: string, run: (context: LeaderContext) => unknown, options: OnceOptions = {}): Promise<boolean> {
-    const client = { environment: this.#environment, leases: this.leases, store: this.space(ONCE) };
-    return rejectInvalid("once", options, ONCE_OPTIONS) ?? once(client, name, run, options);
-  }
-
   /**
    * Returns a work queue. Each job is given to one client at a time, and to another one if it is not acknowledged in time: so it
    * is done at least once. After too many failed attempts it becomes a dead letter.
@@ -349,21 +316,6 @@ export class Client extends BaseClient {
    */
   presence(topic: string, options: PresenceOptions = {}): Promise<Presence> {
     return rejectInvalid("presence", options, PRESENCE_OPTIONS) ?? this.#actor.topics.presence(topic, options);
-  }
-
-  /**
-   * Returns a rate limiter, which all clients share that pass the same name and numbers.
-   *
-   * @example
-   * ```ts
-   * const api = client.rateLimiter("api", { limit: 100, perMs: 60_000 });
-   * const { allowed, retryAfterMs } = await api.take("ann");
-   * if (!allowed) console.log(`try again in ${retryAfterMs} ms`);
-   * ```
-   */
-  rateLimiter(name: string, limit: RateLimit): RateLimiter {
-    checkOptions("rateLimiter", limit, RATE_LIMIT_OPTIONS);
-    return rateLimiter(this.space(RATE_LIMITS), name, limit);
   }
 
   /**

@@ -2,25 +2,28 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { Leases } from "../../client/leases.ts";
+import { checkTtl, Leases } from "../../client/leases.ts";
 import type { ConnectOptions } from "../../client/options.ts";
 import { BaseClient } from "../../features/base-client.ts";
 import type { Client } from "../../features/client.ts";
-import { SERVICES } from "../../features/key-value/spaces.ts";
+import { schedules } from "../../features/schedule/machine.ts";
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import { HttpClient } from "../../platform/runtime/http.ts";
 import { network } from "../../platform/runtime/network.ts";
+import { SharedLeases } from "./expiry.ts";
 import { Gateway } from "./gateway.ts";
 import { EtcdKeyValue } from "./key-value.ts";
 import { EtcdLeases } from "./leases.ts";
 import { etcdLocks } from "./locks.ts";
 import { OwnedRecords } from "./owned-records.ts";
 import { RECORD_MARK } from "./records.ts";
+import { etcdRuns } from "./runs.ts";
+import { EtcdSpace } from "./space.ts";
 
 /** Options of `connect` for etcd. */
-export interface EtcdOptions extends Pick<ConnectOptions, "keyBytesMax" | "valueBytesMax" | "callsMax"> {
+export interface EtcdOptions extends Pick<ConnectOptions, "keyBytesMax" | "valueBytesMax" | "callsMax" | "ttlMs"> {
   /** The URLs of the members of the etcd cluster, `http://host:2379` or `https://host:2379`. One that answers is enough. */
   readonly nodes: readonly string[];
   /** The first characters of all keys in etcd. Clients with different prefixes have separate keys, locks and leases. Default: "". */
@@ -42,6 +45,7 @@ export const ETCD_OPTIONS: OptionTypes<EtcdOptions> = {
   keyBytesMax: "number?",
   valueBytesMax: "number?",
   callsMax: "number?",
+  ttlMs: "number?",
 };
 
 const DEFAULT_TIMEOUT_MS = 5_000;
@@ -68,18 +72,27 @@ export class EtcdClient extends BaseClient {
     const { timeoutMs = DEFAULT_TIMEOUT_MS, callsMax = DEFAULT_CALLS_MAX } = options;
     const urls = parseUrls(nodes);
     checkSecurity(urls, user, tls);
+    checkTtl(options.ttlMs);
     const gateway = new Gateway({ environment: base, http: new HttpClient(tls), urls, user, timeoutMs, callsMax });
     const { environment } = gateway;
     const owned = (kind: string): OwnedRecords => new OwnedRecords(gateway, `${prefix}${RECORD_MARK}${kind}/`);
     const leaseBackend = new EtcdLeases(gateway, owned("leases"));
-    const leases = new Leases(environment, leaseBackend);
-    const store = { ...options, environment, gateway, prefix, timeoutMs, leases };
+    const leases = new Leases(environment, leaseBackend, options.ttlMs);
+    const store = { ...options, environment, gateway, prefix, timeoutMs, callsMax, leases };
+    const shared = new SharedLeases(gateway);
+    const spaces = new Map<string, EtcdSpace>();
+    const space = (name: string): EtcdSpace => {
+      const found = spaces.get(name) ?? new EtcdSpace({ ...store, space: { name, leases: shared } });
+      spaces.set(name, found);
+      return found;
+    };
     super({
       environment,
       store: new EtcdKeyValue(store),
       locks: etcdLocks(owned("locks"), leaseBackend, environment),
       leases,
-      services: new EtcdKeyValue({ ...store, space: SERVICES }),
+      runs: etcdRuns(space(schedules.name)),
+      space,
     });
     this.#gateway = gateway;
   }
@@ -128,10 +141,7 @@ const UNSUPPORTED: { readonly [_ in Exclude<keyof Client, keyof EtcdClient>]: st
   query: "replicated state machines",
   machines: "replicated state machines",
   queryMachine: "replicated state machines",
-  space: "key spaces for caches and rate limits",
-  once: "jobs that run once for each name",
   queue: "work queues",
-  rateLimiter: "rate limiters",
   barrier: "barriers",
   actor: "actors",
   actors: "actors",
@@ -139,17 +149,24 @@ const UNSUPPORTED: { readonly [_ in Exclude<keyof Client, keyof EtcdClient>]: st
   publish: "messages that are not stored",
   subscribe: "messages that are not stored",
   presence: "members of topics",
-  cluster: "administration by this client. Use etcdctl",
+  cluster: "administration by this client, only by etcdctl",
   leader: "information about its leader for this client",
   on: "information about its leader for this client",
-  token: "keys and tokens of Conclave. Use the users of etcd",
+  token: "keys and tokens of Conclave, only users of its own",
 };
+
+export const notSupported = (what: string, feature: string): ConclaveError =>
+  new ConclaveError(
+    "NOT_SUPPORTED",
+    `${what}: etcd has no ${feature}. For that, run embedded nodes with \`join\` from "conclave". ` +
+      "Without disks, use `join({ storage: postgres(url) })`.",
+  );
 
 // The types do not have these members, but programs in JavaScript may use them.
 for (const [name, feature] of Object.entries(UNSUPPORTED)) {
   Object.defineProperty(EtcdClient.prototype, name, {
     get: () => {
-      throw new ConclaveError("NOT_SUPPORTED", `client.${name}: etcd has no ${feature}.`);
+      throw notSupported(`client.${name}`, feature);
     },
   });
 }

@@ -1,14 +1,20 @@
 /**
- * Keys that expire. In etcd only leases do, so a key with a time to live gets a lease that is never renewed. Its id
- * contains the second in which it ends: readers then need no further request for each key.
+ * Keys that expire. In etcd only leases do, so a key with a time to live gets a lease that is never renewed.
+ *
+ * - A key of the users' store is stored as it is, and expires with a lease of its own. The id contains the second in
+ *   which it ends: readers then need no further request for each key.
+ * - A key of a feature's space has the time of its end in its value, and readers ignore it from then on. Its lease only
+ *   deletes it later, so many keys share one.
  */
 
 import type { CallOptions } from "../../client/options.ts";
-import type { StoredEntry, Write } from "../../features/key-value/plan.ts";
+import type { Value } from "../../features/key-value/payloads.ts";
+import { dueAfter, type StoredEntry, type Write } from "../../features/key-value/plan.ts";
 import { ConclaveError } from "../../platform/errors.ts";
-import { type Gateway, isFailedPrecondition } from "./gateway.ts";
+import type { Gateway } from "./gateway.ts";
+import { grantLease } from "./leases.ts";
 import { leaseIdOf } from "./owned-records.ts";
-import { isLeaseMissing } from "./records.ts";
+import { encodeStored, encodeWithDue, isLeaseMissing } from "./records.ts";
 
 const SECOND_MS = 1_000;
 /** The number of ids for each second. They are all safe integers, unlike those of `leaseIdOf`. */
@@ -21,28 +27,73 @@ export function dueOf(lease: string): StoredEntry["due"] {
   return id > 0 && Number.isSafeInteger(id) ? Math.floor(id / IDS_PER_SECOND) * SECOND_MS : "lease";
 }
 
+/** A change, with the time of day at which its key expires if the key was read before. */
+export type TimedWrite = Write & { readonly due?: StoredEntry["due"] };
+
+/** A shared lease lasts at least this long, so that it outlasts the request that uses it. */
+const SHARED_MS_MIN = 10_000;
+/** A shared lease ends at most by this share of a time to live later than its key. */
+const SHARED_DELAY_MAX = 1 / 8;
+
+/** The leases that delete the expired keys of spaces. A client has at most 17 in use for each time to live. */
+export class SharedLeases {
+  readonly #gateway: Gateway;
+  /** By the `nowMs` until which they last. */
+  readonly #leases = new Map<number, { readonly id: string; isGranted: boolean }>();
+
+  constructor(gateway: Gateway) {
+    this.#gateway = gateway;
+  }
+
+  /** Returns the id of a lease that lasts at least this long. */
+  async get(ttlMs: number, options: CallOptions): Promise<string> {
+    const { clock, random } = this.#gateway.environment;
+    const nowMs = clock.nowMs();
+    const leastMs = Math.max(ttlMs, SHARED_MS_MIN);
+    const stepMs = 2 ** Math.floor(Math.log2(leastMs * SHARED_DELAY_MAX));
+    const endMs = Math.ceil((nowMs + leastMs) / stepMs) * stepMs;
+    const lease = this.#leases.get(endMs) ?? { id: leaseIdOf(random.id()), isGranted: false };
+    if (lease.isGranted) return lease.id;
+    for (const ended of this.#leases.keys()) if (ended < nowMs) this.#leases.delete(ended);
+    this.#leases.set(endMs, lease);
+    // Calls at the same time each ask for the same lease, because each has a deadline of its own.
+    await grantLease(this.#gateway, lease.id, Math.ceil((endMs - nowMs) / SECOND_MS), options);
+    lease.isGranted = true;
+    return lease.id;
+  }
+
+  /** Uses none of the leases again. */
+  forget(): void {
+    this.#leases.clear();
+  }
+}
+
 /** The leases of the keys in one request. */
 export class ExpiryLeases {
   readonly #gateway: Gateway;
   readonly #owner: string;
+  readonly #shared: SharedLeases | undefined;
   /** The ids of the granted leases, by their time to live in seconds. */
   readonly #granted = new Map<number, string>();
+  #hasTtl = false;
 
-  /** @param owner the client's id of the lease with which the request is sent; "" without one */
-  constructor(gateway: Gateway, owner: string) {
+  /**
+   * @param owner the client's id of the lease with which the request is sent; "" without one
+   * @param shared for the keys of a space
+   */
+  constructor(gateway: Gateway, owner: string, shared: SharedLeases | undefined) {
     this.#gateway = gateway;
     this.#owner = owner;
+    this.#shared = shared;
   }
 
-  /** Returns the fields of a put that give its key an expiry. */
-  async of(expiry: Write["expiry"], options: CallOptions): Promise<object> {
-    if (expiry === undefined) return {};
-    if (expiry === "keep") return { ignore_lease: true };
-    if (expiry === "lease") return { lease: leaseIdOf(this.#owner) };
-    const seconds = Math.ceil(expiry / SECOND_MS);
-    const lease = this.#granted.get(seconds) ?? (await this.#grant(seconds, options));
-    this.#granted.set(seconds, lease);
-    return { lease };
+  /** Returns the fields of a put for the value and the expiry of its key. */
+  async encode(value: Value, { expiry, due }: TimedWrite, options: CallOptions): Promise<object> {
+    const fields = await this.#leaseOf(expiry, options);
+    if (this.#shared === undefined) return { ...fields, value: encodeStored(value) };
+    // After the request for a lease, the clock is that of etcd also in the first call of a client.
+    const dueMs = due ?? dueAfter(expiry, undefined, this.#gateway.clock.timeMs());
+    return { ...fields, value: encodeWithDue(value, typeof dueMs === "number" ? dueMs : undefined) };
   }
 
   /** Waits for the request. @throws ConclaveError `TIMEOUT` if a time to live has ended before it arrived */
@@ -50,7 +101,8 @@ export class ExpiryLeases {
     try {
       return await request;
     } catch (cause) {
-      if (!isLeaseMissing(cause) || this.#granted.size === 0) throw cause;
+      if (!isLeaseMissing(cause) || !this.#hasTtl) throw cause;
+      this.#shared?.forget(); // An administrator may have revoked it.
       throw new ConclaveError("TIMEOUT", "The write has reached etcd after the end of its time to live.", { cause });
     }
   }
@@ -62,17 +114,24 @@ export class ExpiryLeases {
     }
   }
 
+  async #leaseOf(expiry: Write["expiry"], options: CallOptions): Promise<object> {
+    if (expiry === undefined) return {};
+    if (expiry === "keep") return { ignore_lease: true };
+    if (expiry === "lease") return { lease: leaseIdOf(this.#owner) };
+    this.#hasTtl = true;
+    if (this.#shared !== undefined) return { lease: await this.#shared.get(expiry, options) };
+    const seconds = Math.ceil(expiry / SECOND_MS);
+    const lease = this.#granted.get(seconds) ?? (await this.#grant(seconds, options));
+    this.#granted.set(seconds, lease);
+    return { lease };
+  }
+
   async #grant(seconds: number, options: CallOptions): Promise<string> {
     const { clock, random } = this.#gateway.environment;
     for (;;) {
       const end = Math.floor(clock.timeMs() / SECOND_MS) + seconds;
-      const ID = `${end * IDS_PER_SECOND + Math.floor(random.next() * IDS_PER_SECOND)}`;
-      try {
-        await this.#gateway.call("lease/grant", { ID, TTL: `${seconds}` }, { ...options, isRepeatable: true });
-        return ID;
-      } catch (error) {
-        if (!isFailedPrecondition(error)) throw error; // The id is taken.
-      }
+      const id = `${end * IDS_PER_SECOND + Math.floor(random.next() * IDS_PER_SECOND)}`;
+      if (await grantLease(this.#gateway, id, seconds, options)) return id;
     }
   }
 }

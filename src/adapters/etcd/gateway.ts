@@ -8,6 +8,7 @@ import { isAborted, linkAbort, onAbort, sleep } from "../../platform/runtime/abo
 import { Alarm } from "../../platform/runtime/alarm.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type HttpClient, HttpFailure, type HttpRequest } from "../../platform/runtime/http.ts";
+import { EtcdClock } from "./clock.ts";
 
 export interface GatewayOptions {
   readonly environment: ClientEnvironment;
@@ -92,6 +93,7 @@ class AttemptFailure extends Error {
 export class Gateway {
   /** With the signal `closed`. */
   readonly environment: ClientEnvironment;
+  readonly clock: EtcdClock;
   readonly #options: GatewayOptions;
   readonly #closing = new AbortController();
   #current = 0;
@@ -101,6 +103,7 @@ export class Gateway {
   constructor(options: GatewayOptions) {
     this.#options = options;
     this.environment = { ...options.environment, closed: this.#closing.signal };
+    this.clock = new EtcdClock(options.environment.clock);
     this.#current = Math.floor(options.environment.random.next() * options.urls.length);
   }
 
@@ -112,12 +115,10 @@ export class Gateway {
   async call<Response>(path: string, request: object, options: GatewayCallOptions): Promise<Response> {
     const { environment, callsMax } = this.#options;
     const { timeoutMs = this.#options.timeoutMs, signal, isRepeatable } = options;
-    if (!(timeoutMs >= 0)) throw invalidArgument(`timeoutMs must be a number from 0 on, not ${timeoutMs}.`);
+    checkTimeout(timeoutMs);
     if (this.#closing.signal.aborted) throw closedError();
     if (isAborted(signal)) throw abortedError(signal);
-    if (this.#openCalls >= callsMax) {
-      throw new ConclaveError("BUSY", `This client has ${callsMax} open calls, which is its limit.`);
-    }
+    if (this.#openCalls >= callsMax) throw tooManyCalls(callsMax);
     const body = JSON.stringify(request);
     const deadlineMs = environment.clock.nowMs() + timeoutMs;
     let last = new AttemptFailure("no member has answered", false);
@@ -258,7 +259,10 @@ export class Gateway {
       ...(token === null ? {} : { authorization: token }),
     };
     try {
-      return await http.post(new URL(`/v3/${path}`, url), { ...options, headers, body });
+      const sentMs = this.environment.clock.nowMs();
+      const response = await http.post(new URL(`/v3/${path}`, url), { ...options, headers, body });
+      this.clock.observe(response.headers.date, sentMs);
+      return response;
     } catch (error) {
       const mayTakeEffect = !(error instanceof HttpFailure) || error.mayBeReceived;
       throw new AttemptFailure(options.signal.aborted ? "" : `${url.host}: ${messageOf(error)}`, mayTakeEffect);
@@ -396,6 +400,14 @@ function errorCodeOf({ code, message }: Reported): ErrorCode {
       return "INVALID_ARGUMENT";
   }
 }
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+export function checkTimeout(timeoutMs: number): void {
+  if (!(timeoutMs >= 0)) throw invalidArgument(`timeoutMs must be a number from 0 on, not ${timeoutMs}.`);
+}
+
+export const tooManyCalls = (callsMax: number): ConclaveError =>
+  new ConclaveError("BUSY", `This client has ${callsMax} open calls, which is its limit.`);
 
 const unknownOutcome = (failure: AttemptFailure): ConclaveError =>
   new ConclaveError("UNKNOWN_OUTCOME", `The command was sent, but etcd did not confirm it: ${failure.message}`);

@@ -11,7 +11,7 @@
  */
 
 import { checkOptions } from "../../platform/options.ts";
-import { ETCD_OPTIONS, EtcdClient, type EtcdOptions } from "./client.ts";
+import { ETCD_OPTIONS, EtcdClient, type EtcdOptions, notSupported } from "./client.ts";
 
 export * from "../../features/base-exports.ts";
 export type { EtcdClient, EtcdOptions } from "./client.ts";
@@ -27,9 +27,11 @@ export type { EtcdClient, EtcdOptions } from "./client.ts";
  * await client.close();
  * ```
  *
- * @throws ConclaveError `INVALID_ARGUMENT` if no address is given, or one can't be read; `KEY_INVALID`
+ * @throws ConclaveError `INVALID_ARGUMENT` if no address is given, or one can't be read; `KEY_INVALID`;
+ * `NOT_SUPPORTED` with the option `actors`
  */
 export async function connect(options: EtcdOptions): Promise<EtcdClient> {
+  if (Object(options).actors !== undefined) throw notSupported('The option "actors" of connect', "actors");
   checkOptions("connect", options, ETCD_OPTIONS);
   return new EtcdClient(options);
 }

@@ -21,7 +21,15 @@ import type {
 import { Checks, expiryOf } from "../../features/key-value/checks.ts";
 import type { KeyValueStore, PutOptions } from "../../features/key-value/client.ts";
 import { type Expected, keysOf, type TransactionCommand, type Value } from "../../features/key-value/payloads.ts";
-import { type StoredEntry, TransactionPlan, toEntry, Work, type Write } from "../../features/key-value/plan.ts";
+import {
+  dueAfter,
+  type PlanContext,
+  type StoredEntry,
+  TransactionPlan,
+  toEntry,
+  Work,
+  type Write,
+} from "../../features/key-value/plan.ts";
 import {
   leaseOf,
   type Transaction,
@@ -33,8 +41,8 @@ import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { isAborted, onAbort, sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { dueOf, ExpiryLeases } from "./expiry.ts";
-import type { Gateway } from "./gateway.ts";
+import { dueOf, ExpiryLeases, type SharedLeases, type TimedWrite } from "./expiry.ts";
+import type { Gateway, GatewayCallOptions } from "./gateway.ts";
 import {
   encodeStored,
   KEY_START,
@@ -42,7 +50,8 @@ import {
   type Record,
   Records,
   revisionOf,
-  type TransactionResponse,
+  type TransactionAnswer,
+  type WithHeader,
 } from "./records.ts";
 
 export interface EtcdKeyValueOptions extends Pick<ConnectOptions, "keyBytesMax" | "valueBytesMax"> {
@@ -52,15 +61,19 @@ export interface EtcdKeyValueOptions extends Pick<ConnectOptions, "keyBytesMax" 
   readonly prefix: string;
   readonly timeoutMs: number;
   readonly leases: Leases;
-  /** The name of a feature's key space. Default: the users' store. */
-  readonly space?: string;
+  /** A feature's key space. Default: the users' store. */
+  readonly space?: { readonly name: string; readonly leases: SharedLeases };
 }
 
-interface WriteResponse extends TransactionResponse {
+interface DeleteResponse extends WithHeader {
   readonly deleted?: string;
 }
 
-type Written = WriteResponse & { readonly revision: number };
+/** Computes the changes of keys from their entries. It can be called several times. */
+export type Plan<Result> = (context: Omit<PlanContext, "work">) => {
+  readonly result: Result;
+  readonly writes: readonly Write[];
+};
 
 /** The longest random wait after another client has changed a key between its read and its write. */
 const CONFLICT_DELAY_MS_MAX = 100;
@@ -77,7 +90,8 @@ export class EtcdKeyValue implements KeyValueStore {
   #lastRevision = 0;
 
   constructor(options: EtcdKeyValueOptions) {
-    const { gateway, prefix, space = "" } = options;
+    const { gateway, prefix } = options;
+    const space = options.space?.name ?? "";
     this.#options = options;
     this.#records =
       space === "" ? new Records(gateway, prefix, KEY_START) : new Records(gateway, `${prefix}${RECORD_MARK}${space}/`);
@@ -92,7 +106,12 @@ export class EtcdKeyValue implements KeyValueStore {
 
   async list(prefix: string, options: ListOptions = {}): Promise<KeyValuePage> {
     const { limit, after } = this.#checks.list(prefix, options);
-    return this.#read({ ...this.#records.range(prefix, after), limit }, options);
+    const rest = this.#startDeadline(options);
+    for (let from = after; ; ) {
+      const { last, ...page } = await this.#read({ ...this.#records.range(prefix, from), limit }, rest());
+      if (page.entries.length > 0 || !page.more) return page;
+      from = last; // All keys of the page have expired.
+    }
   }
 
   watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change> {
@@ -111,22 +130,23 @@ export class EtcdKeyValue implements KeyValueStore {
     this.#checkKeys(key);
     this.#checks.value(value);
     const expiry = expiryOf(options);
-    const { revision } = await (expiry === undefined
-      ? this.#write("kv/put", { key: this.#records.encodeKey(key), value: encodeStored(value) }, options)
-      : this.#writeIf([], [{ key, value, expiry }], options));
-    return { revision };
+    if (expiry !== undefined || this.#options.space !== undefined) {
+      return { revision: (await this.#writeIf([], [{ key, value, expiry }], options)).revision };
+    }
+    const request = { key: this.#records.encodeKey(key), value: encodeStored(value) };
+    const rest = await this.#prepareWrite(options);
+    return { revision: this.#seen(revisionOf(await this.#options.gateway.call("kv/put", request, rest))) };
   }
 
   async delete(key: string, options: CallOptions = {}): Promise<KeyValueResults["delete"]> {
     this.#checkKeys(key);
-    const { deleted, revision } = await this.#write("kv/deleterange", { key: this.#records.encodeKey(key) }, options);
-    return { existed: Number(deleted ?? 0) > 0, revision };
+    const { deleted, revision } = await this.#deleteRange({ key: this.#records.encodeKey(key) }, options);
+    return { existed: deleted > 0, revision };
   }
 
   async deletePrefix(prefix: string, options: CallOptions = {}): Promise<KeyValueResults["deletePrefix"]> {
     this.#checks.key(prefix);
-    const { deleted, revision } = await this.#write("kv/deleterange", this.#records.range(prefix), options);
-    return { deleted: Number(deleted ?? 0), revision };
+    return this.#deleteRange(this.#records.range(prefix), options);
   }
 
   async cas(key: string, expected: Expected, value: Value, options: PutOptions = {}): Promise<KeyValueResults["cas"]> {
@@ -138,7 +158,7 @@ export class EtcdKeyValue implements KeyValueStore {
         : { target: "MOD", mod_revision: `${expected.revision}` };
     const compare = [{ key: this.#records.encodeKey(key), ...target }];
     const writes = [{ key, value, expiry: expiryOf(options) }];
-    const { succeeded = false, revision } = await this.#writeIf(compare, writes, options);
+    const { succeeded, revision } = await this.#writeIf(compare, writes, options);
     return { swapped: succeeded, revision };
   }
 
@@ -168,47 +188,59 @@ export class EtcdKeyValue implements KeyValueStore {
     return (await outcome) as TransactionResult<Then, Else>;
   }
 
-  /**
-   * Reads the keys, computes the changes, and writes them if no other client has changed one of the keys since. etcd itself can neither
-   * add to a value nor compare like this store.
-   */
+  /** etcd itself can neither add to a value nor compare like this store. */
   async #transact(
     command: TransactionCommand,
     lease: Lease | undefined,
     options: CallOptions,
   ): Promise<TransactionOutcome> {
+    const run: Plan<TransactionOutcome> = (context) => {
+      const plan = new TransactionPlan(command, { ...context, work: new Work(0) });
+      const result = plan.run();
+      if ("code" in result) throw new ConclaveError(result.code, result.message);
+      return { result, writes: plan.writes };
+    };
+    const { result, before, revision } = await this.modify([...new Set(keysOf(command))], run, { ...options, lease });
+    return withRevision(result, before, revision);
+  }
+
+  /**
+   * Reads keys, computes changes, and writes them if no other client has changed one of the keys since. Otherwise
+   * computes them again. Returns the last result of the plan, with the revisions before and after its changes.
+   */
+  async modify<Result>(
+    keys: readonly string[],
+    plan: Plan<Result>,
+    { lease, ...options }: Omit<PutOptions, "ttlMs">,
+  ): Promise<{ readonly result: Result; readonly before: number; readonly revision: number }> {
     const { clock, random } = this.#options.environment;
     const rest = this.#startDeadline(options);
-    const keys = [...new Set(keysOf(command))];
-    for (let delayMs = 1; ; delayMs = Math.min(2 * delayMs, CONFLICT_DELAY_MS_MAX)) {
-      const before = await this.#readAll(keys, rest());
-      const plan = new TransactionPlan(command, { ...before, nowMs: clock.timeMs(), work: new Work(0) });
-      const outcome = plan.run();
-      if ("code" in outcome) throw new ConclaveError(outcome.code, outcome.message);
-      if (plan.writes.length === 0) return outcome;
-      const compare = keys.map((key) => ({
-        key: this.#records.encodeKey(key),
+    const reads = keys.map((key) => ({ key: this.#records.encodeKey(key) }));
+    let found = await this.#records.readTogether(reads, rest());
+    for (let attempt = 1; ; attempt++) {
+      const before = this.#seen(found.revision);
+      const nowMs = this.#timeMs();
+      const entries = new Map(toLive(found.entries, nowMs).map((entry) => [entry.key, entry]));
+      const { result, writes } = plan({ entries, revision: before, nowMs });
+      if (writes.length === 0) return { result, before, revision: before };
+      const revisions = new Map(found.entries.map(({ key, revision }) => [key, revision]));
+      const compare = keys.map((key, i) => ({
+        ...reads[i],
         target: "MOD",
-        mod_revision: `${before.entries.get(key)?.revision ?? 0}`,
+        mod_revision: `${revisions.get(key) ?? 0}`,
       }));
-      const { succeeded, revision } = await this.#writeIf(compare, plan.writes, { ...rest(), lease });
-      if (succeeded === true) return withRevision(outcome, before.revision, revision);
-      await sleep(clock, delayMs * random.next());
+      const timed = writes.map((write) => ({ ...write, due: dueAfter(write.expiry, entries.get(write.key), nowMs) }));
+      found = await this.#writeIf(compare, timed, { ...rest(), lease }, reads);
+      if (found.succeeded) return { result, before, revision: found.revision };
+      // The answer has the keys. So the next attempt is ahead of the client that has won, which has to read them first.
+      if (attempt % 2 === 1) continue;
+      await sleep(clock, Math.min(2 ** attempt, CONFLICT_DELAY_MS_MAX) * random.next());
+      found = await this.#records.readTogether(reads, rest());
     }
   }
 
-  /** Reads keys at the same revision. */
-  async #readAll(
-    keys: readonly string[],
-    options: CallOptions,
-  ): Promise<{ readonly entries: Map<string, StoredEntry>; readonly revision: number }> {
-    const requests = keys.map((key) => ({ key: this.#records.encodeKey(key) }));
-    const { entries, revision } = await this.#records.readTogether(requests, options);
-    this.#seen(revision);
-    return { entries: new Map(entries.map((record) => [record.key, toStored(record)])), revision };
-  }
-
-  async #read(request: object, options: ReadOptions): Promise<KeyValuePage> {
+  /** `last` is the last key that was read, also if it has expired. */
+  async #read(request: object, options: ReadOptions): Promise<KeyValuePage & { readonly last: string }> {
     rejectNode(options);
     const seenBefore = this.#lastRevision;
     const serializable = options.consistency === "stale";
@@ -216,41 +248,54 @@ export class EtcdKeyValue implements KeyValueStore {
     this.#seen(revision);
     // A stale read may be older than the cluster, but not older than what this client has seen.
     if (serializable && revision < seenBefore) return this.#read(request, { ...options, consistency: "linearizable" });
-    const nowMs = this.#options.environment.clock.timeMs();
-    return { entries: entries.map((record) => toEntry(toStored(record), nowMs)), more, revision };
+    const nowMs = this.#timeMs();
+    const last = entries.at(-1)?.key ?? "";
+    return { entries: toLive(entries, nowMs).map((entry) => toEntry(entry, nowMs)), more, revision, last };
   }
 
-  /** Makes changes in one step, if the comparisons hold. */
+  /** Makes changes in one step, if the comparisons hold. Otherwise returns the records that `reads` find. */
   #writeIf(
     compare: readonly object[],
-    writes: readonly Write[],
+    writes: readonly TimedWrite[],
     { lease, ttlMs: _, ...options }: PutOptions,
-  ): Promise<Written> {
-    const { gateway, leases } = this.#options;
+    reads: readonly object[] = [],
+  ): Promise<TransactionAnswer> {
+    const { gateway, leases, space } = this.#options;
     const rest = this.#startDeadline(options);
-    const send = async (owner: string): Promise<Written> => {
-      const expiries = new ExpiryLeases(gateway, owner);
+    const failure = reads.map((request) => ({ request_range: request }));
+    const send = async (owner: string): Promise<TransactionAnswer> => {
+      const expiries = new ExpiryLeases(gateway, owner, space?.leases);
       const success: object[] = [];
-      for (const { key, value, expiry } of writes) {
-        const target = { key: this.#records.encodeKey(key) };
-        if (value === null) success.push({ request_delete_range: target });
-        else
-          success.push({
-            request_put: { ...target, value: encodeStored(value), ...(await expiries.of(expiry, rest())) },
-          });
+      for (const write of writes) {
+        const target = { key: this.#records.encodeKey(write.key) };
+        if (write.value === null) success.push({ request_delete_range: target });
+        else success.push({ request_put: { ...target, ...(await expiries.encode(write.value, write, rest())) } });
       }
-      const response = await expiries.use(this.#write("kv/txn", { compare, success }, rest()));
-      if (response.succeeded !== true) expiries.revoke();
-      return response;
+      const transaction = { compare, success, failure };
+      const answer = await expiries.use(this.#records.transact(transaction, await this.#prepareWrite(rest())));
+      if (!answer.succeeded) expiries.revoke();
+      this.#seen(answer.revision);
+      return answer;
     };
     return lease === undefined ? send("") : leases.handleOf(lease).use(send);
   }
 
-  async #write(path: string, request: object, options: CallOptions): Promise<Written> {
-    // New watches include this write, so their first revisions must be known.
+  async #deleteRange(range: object, options: CallOptions): Promise<KeyValueResults["deletePrefix"]> {
+    const rest = await this.#prepareWrite(options);
+    const response = await this.#options.gateway.call<DeleteResponse>("kv/deleterange", range, rest);
+    return { deleted: Number(response.deleted ?? 0), revision: this.#seen(revisionOf(response)) };
+  }
+
+  /** New watches include a write, so it waits until their first revisions are known. Returns its options. */
+  async #prepareWrite(options: CallOptions): Promise<GatewayCallOptions> {
     const rest = this.#starting.size > 0 ? await this.#waitFor(Promise.all(this.#starting), options) : options;
-    const response = await this.#options.gateway.call<WriteResponse>(path, request, { ...rest, isRepeatable: false });
-    return { ...response, revision: this.#seen(revisionOf(response)) };
+    return { ...rest, isRepeatable: false };
+  }
+
+  /** Returns the time of day by which keys expire. */
+  #timeMs(): number {
+    const { environment, gateway, space } = this.#options;
+    return (space === undefined ? environment : gateway).clock.timeMs();
   }
 
   /** Returns a function that gives each step of a call its options, with the time that is left. */
@@ -334,12 +379,11 @@ export class EtcdKeyValue implements KeyValueStore {
   }
 }
 
-const toStored = ({ key, value, revision, lease }: Record): StoredEntry => ({
-  key,
-  value,
-  revision,
-  due: dueOf(lease),
-});
+/** Returns the records that have not expired. */
+const toLive = (records: readonly Record[], nowMs: number): StoredEntry[] =>
+  records
+    .filter(({ dueMs = nowMs }) => dueMs >= nowMs)
+    .map(({ key, value, revision, lease, dueMs }) => ({ key, value, revision, due: dueMs ?? dueOf(lease) }));
 
 /** All changes of a transaction have the same revision in etcd. */
 function withRevision(outcome: TransactionOutcome, before: number, revision: number): TransactionOutcome {

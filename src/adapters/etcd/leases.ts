@@ -14,6 +14,22 @@ const REPEATABLE = { isRepeatable: true } as const;
 
 export const leaseLost = (): ConclaveError => new ConclaveError("LOST", "The lease has ended.");
 
+/** Returns false if the lease exists, for example because the answer to an earlier attempt was lost. */
+export async function grantLease(
+  gateway: Gateway,
+  id: string,
+  seconds: number,
+  options: CallOptions,
+): Promise<boolean> {
+  try {
+    await gateway.call("lease/grant", { ID: id, TTL: `${seconds}` }, { ...options, ...REPEATABLE });
+    return true;
+  } catch (error) {
+    if (isFailedPrecondition(error)) return false;
+    throw error;
+  }
+}
+
 export class EtcdLeases implements LeaseBackend {
   readonly #gateway: Gateway;
   readonly #tokens: OwnedRecords;
@@ -30,13 +46,8 @@ export class EtcdLeases implements LeaseBackend {
   }
 
   async open(id: string, ttlMs: number): Promise<void> {
-    try {
-      await this.#gateway.call("lease/grant", { ID: leaseIdOf(id), TTL: `${ttlMs / TTL_UNIT_MS}` }, REPEATABLE);
-    } catch (error) {
-      if (!isFailedPrecondition(error)) throw error;
-      // The lease exists, because the answer to an earlier request was lost.
-      if ((await this.keepAlive(id, {})) === 0) throw leaseLost();
-    }
+    if (await grantLease(this.#gateway, leaseIdOf(id), ttlMs / TTL_UNIT_MS, {})) return;
+    if ((await this.keepAlive(id, {})) === 0) throw leaseLost();
   }
 
   async renew(id: string, timeoutMs: number): Promise<void> {

@@ -1,6 +1,7 @@
 /**
  * Reads and watches a part of the keys in etcd. The keys of the key-value store are stored as they are, so that other programs can
- * use them. Locks and leases are records whose keys begin with the character 1, which no range of the key-value store includes.
+ * use them. Locks, leases and key spaces are records whose keys begin with the character 1, which no range of the
+ * key-value store includes.
  */
 
 import { compactedError } from "../../client/errors.ts";
@@ -14,13 +15,16 @@ import { Backoff, isRetryable } from "../../platform/retry.ts";
 import { decodeBase64, encodeBase64 } from "../../platform/runtime/http.ts";
 import type { Gateway, GatewayCallOptions } from "./gateway.ts";
 
-/** The first character of the keys of locks and leases. */
+/** The first character of the keys of locks, leases and key spaces. */
 export const RECORD_MARK = "\x01";
 /** The first character that keys of the key-value store can have. */
 export const KEY_START = "\x02";
 
 /** Bytes that could be read as text are stored after this mark, which is never part of UTF-8. */
 const BYTES_MARK = Uint8Array.of(0xff, 0);
+/** In a key space, a value with a time to live is stored after this mark and its end, a number of 8 bytes. */
+const DUE_MARK = Uint8Array.of(0xff, 1);
+const DUE_BYTES = DUE_MARK.length + 8;
 
 /** A key or value in a message: bytes in base64. */
 type Encoded = string;
@@ -33,7 +37,7 @@ interface RawEntry {
   readonly lease?: string;
 }
 
-interface WithHeader {
+export interface WithHeader {
   readonly header?: { readonly revision?: string };
 }
 
@@ -45,12 +49,12 @@ interface RangeResponse extends WithHeader {
   readonly more?: boolean;
 }
 
-export interface TransactionResponse extends WithHeader {
+interface TransactionResponse extends WithHeader {
   readonly succeeded?: boolean;
   readonly responses?: readonly { readonly response_range?: RangeResponse }[];
 }
 
-interface TransactionAnswer {
+export interface TransactionAnswer {
   readonly succeeded: boolean;
   /** The records of all its reads. */
   readonly entries: readonly Record[];
@@ -81,6 +85,8 @@ export interface Record {
   readonly revision: number;
   /** The id of its lease; "0" without one. */
   readonly lease: string;
+  /** The time of day at which it expires, if that is stored with the value. */
+  readonly dueMs: number | undefined;
 }
 
 export interface RecordChange {
@@ -114,9 +120,13 @@ export class Records {
   }
 
   #decode({ key, value = "", create_revision = "0", mod_revision = "0", lease = "0" }: RawEntry): Record {
+    const bytes = decodeBase64(value);
+    // Other programs can write any bytes to the keys of the key-value store.
+    const hasDue = this.#start !== KEY_START && hasMark(bytes, DUE_MARK) && bytes.length >= DUE_BYTES;
     return {
       key: decodeText(decodeBase64(key)).slice(this.#base.length),
-      value: decodeStored(decodeBase64(value)),
+      value: decodeStored(hasDue ? bytes.slice(DUE_BYTES) : bytes),
+      dueMs: hasDue ? new DataView(bytes.buffer, bytes.byteOffset).getFloat64(DUE_MARK.length) : undefined,
       created: Number(create_revision),
       revision: Number(mod_revision),
       lease,
@@ -159,7 +169,7 @@ export class Records {
     return this.transact({ success }, { ...options, isRepeatable: true });
   }
 
-  protected async transact(transaction: object, options: GatewayCallOptions): Promise<TransactionAnswer> {
+  async transact(transaction: object, options: GatewayCallOptions): Promise<TransactionAnswer> {
     const response = await this.#gateway.call<TransactionResponse>("kv/txn", transaction, options);
     const { responses = [], succeeded = false } = response;
     const found = responses.flatMap(({ response_range }) => response_range?.kvs ?? []);
@@ -217,7 +227,7 @@ function watchError({ compact_revision = "0", cancel_reason = "" }: WatchRespons
   return new Error(cancel_reason);
 }
 
-const isMarked = (bytes: Uint8Array): boolean => bytes[0] === BYTES_MARK[0] && bytes[1] === BYTES_MARK[1];
+const hasMark = (bytes: Uint8Array, mark: Uint8Array): boolean => bytes[0] === mark[0] && bytes[1] === mark[1];
 
 function isText(bytes: Uint8Array): boolean {
   try {
@@ -228,18 +238,32 @@ function isText(bytes: Uint8Array): boolean {
   }
 }
 
+function toBytes(value: Value, isInSpace: boolean): Uint8Array {
+  if (typeof value === "string") return encodeText(value);
+  const isAmbiguous = hasMark(value, BYTES_MARK) || (isInSpace && hasMark(value, DUE_MARK)) || isText(value);
+  return isAmbiguous ? concatenate(BYTES_MARK, value) : value;
+}
+
+function concatenate(head: Uint8Array, rest: Uint8Array): Uint8Array {
+  const all = new Uint8Array(head.length + rest.length);
+  all.set(head);
+  all.set(rest, head.length);
+  return all;
+}
+
 /** Encodes a value so that `decodeStored` returns text for text, and bytes for bytes. */
-export function encodeStored(value: Value): Encoded {
-  if (typeof value === "string") return encodeBase64(encodeText(value));
-  if (!isMarked(value) && !isText(value)) return encodeBase64(value);
-  const marked = new Uint8Array(BYTES_MARK.length + value.length);
-  marked.set(BYTES_MARK);
-  marked.set(value, BYTES_MARK.length);
-  return encodeBase64(marked);
+export const encodeStored = (value: Value): Encoded => encodeBase64(toBytes(value, false));
+
+/** Encodes a value of a key space, with the time at which it expires. */
+export function encodeWithDue(value: Value, dueMs: number | undefined): Encoded {
+  if (dueMs === undefined) return encodeBase64(toBytes(value, true));
+  const head = concatenate(DUE_MARK, new Uint8Array(DUE_BYTES - DUE_MARK.length));
+  new DataView(head.buffer).setFloat64(DUE_MARK.length, dueMs);
+  return encodeBase64(concatenate(head, toBytes(value, true)));
 }
 
 function decodeStored(bytes: Uint8Array): Value {
-  if (isMarked(bytes)) return bytes.slice(BYTES_MARK.length);
+  if (hasMark(bytes, BYTES_MARK)) return bytes.slice(BYTES_MARK.length);
   return isText(bytes) ? decodeText(bytes) : bytes;
 }
 

@@ -67,7 +67,15 @@ export interface KeyValueStore {
   >(transaction: Transaction<Then, Else>, options?: CallOptions): Promise<TransactionResult<Then, Else>>;
 }
 
-export class KeyValueClient implements KeyValueStore {
+/** The key space of a feature, on any backend. See `spaces.ts`. */
+export interface KeySpace extends KeyValueStore {
+  /** Deletes all keys with a prefix, in several steps if there are many. */
+  clear(prefix: string): Promise<void>;
+  /** Runs the function `update` of the space on a key, and returns its result. */
+  update(key: string, args: unknown, options?: CallOptions): Promise<unknown>;
+}
+
+export class KeyValueClient implements KeySpace {
   readonly #client: StateMachineClient;
   readonly #checks: Checks;
   readonly #space: string;
@@ -139,14 +147,12 @@ export class KeyValueClient implements KeyValueStore {
     return outcome as TransactionResult<Then, Else>;
   }
 
-  /** Deletes all keys with a prefix, in several steps if there are many. */
   async clear(prefix: string): Promise<void> {
     for (let deleted = DELETED_KEYS_MAX; deleted === DELETED_KEYS_MAX; ) {
       ({ deleted } = await this.#submit({ op: "deleteFirst", prefix }, DECODERS.deletePrefix, {}));
     }
   }
 
-  /** Runs the function `update` of the space on a key, and returns its result. */
   async update(key: string, args: unknown, options: CallOptions = {}): Promise<unknown> {
     this.#checks.key(key);
     const command = encodeCommand({ op: "update", key, args: encodeValue(args) }, this.#space);

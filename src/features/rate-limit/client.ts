@@ -2,7 +2,7 @@
 
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
-import type { KeyValueClient } from "../key-value/client.ts";
+import type { KeySpace } from "../key-value/client.ts";
 import { prefixOf } from "../key-value/spaces.ts";
 import { SEPARATOR } from "../shared/checks.ts";
 import { hashKey } from "./keys.ts";
@@ -22,7 +22,7 @@ export interface RateLimiter {
   take(key?: unknown, cost?: number, options?: CallOptions): Promise<RateLimitResult>;
 }
 
-export const rateLimiter = (store: KeyValueClient, name: string, { limit, perMs }: RateLimit): RateLimiter => ({
+export const rateLimiter = (store: KeySpace, name: string, { limit, perMs }: RateLimit): RateLimiter => ({
   take: async (key, cost = 1, options = {}) => {
     checkOptions("rateLimiter.take", options, CALL_OPTIONS);
     // The same name with other numbers is another rate limit.

@@ -135,7 +135,8 @@ function take(
   const level = Math.max(0, lastLevel - (nowMs - lastMs) * limit);
   const filled = level + cost * perMs;
   if (filled > capacity) {
-    const remaining = Math.floor((capacity - level) / perMs);
+    // The level is above the capacity if the clock is behind that of the last call, which can happen with etcd.
+    const remaining = Math.max(0, Math.floor((capacity - level) / perMs));
     return { result: { allowed: false, remaining, retryAfterMs: Math.ceil((filled - capacity) / limit) } };
   }
   const result = { allowed: true, remaining: Math.floor((capacity - filled) / perMs), retryAfterMs: 0 };

@@ -4,7 +4,7 @@
  */
 
 import { expiryOf } from "../key-value/checks.ts";
-import type { KeyValueClient } from "../key-value/client.ts";
+import type { KeySpace } from "../key-value/client.ts";
 import { KEY_TTL_MS_MAX } from "../key-value/payloads.ts";
 import { prefixOf } from "../key-value/spaces.ts";
 import { SEPARATOR } from "../shared/checks.ts";
@@ -15,12 +15,12 @@ export type { Window };
 
 /** The counters of one limiter. Their methods take the length of a window, or null for one that does not end. */
 export class Windows {
-  readonly #store: KeyValueClient;
+  readonly #store: KeySpace;
   readonly #name: string;
   readonly #prefix: string;
 
   /** @throws ConclaveError `INVALID_ARGUMENT` */
-  constructor(store: KeyValueClient, name: string, limiter = "window") {
+  constructor(store: KeySpace, name: string, limiter = "window") {
     this.#store = store;
     this.#name = name;
     this.#prefix = prefixOf(name) + limiter + SEPARATOR;

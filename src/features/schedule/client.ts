@@ -3,7 +3,6 @@
  * the job, and `runMissed` when the process starts.
  */
 
-import type { ClientOf } from "../../client/machine-client.ts";
 import { hasCode } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
@@ -13,9 +12,9 @@ import type { Clock, Random } from "../../platform/runtime/environment.ts";
 import type { Lock } from "../lock/client.ts";
 import type { RateLimiter } from "../rate-limit/client.ts";
 import type { RateLimit } from "../rate-limit/machine.ts";
-import { translateRejections } from "../shared/rejections.ts";
+import type { RunBackend } from "./backend.ts";
 import { MISSED_RUNS, type MissedRuns } from "./last-runs.ts";
-import { type Claim, schedules } from "./machine.ts";
+import type { Claim } from "./machine.ts";
 
 /** Options of a job that several processes have scheduled, and that only one of them runs. */
 export interface OneProcessOptions {
@@ -45,9 +44,10 @@ export interface ScheduledRun {
   readonly signal: AbortSignal;
 }
 
-/** The methods of `Client` that scheduled jobs use. */
+/** The members of a client of any backend that scheduled jobs use. */
 export interface ScheduleClient {
-  machine(machine: typeof schedules): ClientOf<typeof schedules>;
+  /** @internal */
+  readonly runBackend: RunBackend;
   lock(name: string): Promise<Lock>;
   tryLock(name: string): Promise<Lock | null>;
   rateLimiter(name: string, limit: RateLimit): RateLimiter;
@@ -166,6 +166,7 @@ export class ScheduledJob {
       return await retryUntilAvailable(this.#environment, call);
     } catch (error) {
       if (hasCode(error, "CLOSED")) return null;
+      if (hasCode(error, "LOST")) return this.#retry(call); // The leases of `tryLock` have expired before its answer.
       throw error;
     }
   }
@@ -176,7 +177,7 @@ export class ScheduledJob {
     const backoff = new Backoff(this.#environment);
     for (;;) {
       try {
-        const claim = await translateRejections(client.machine(schedules).claim({ name, timeMs, owner, mayBeFirst }));
+        const claim = await client.runBackend.claim({ name, timeMs, owner, mayBeFirst });
         if (claim.type !== "early") return claim;
         if (this.#earlyCount >= EARLY_MAX) return { type: "done" };
         this.#earlyCount++;
@@ -232,10 +233,10 @@ export class ScheduledJob {
     /** Both return false if another process may have continued. */
     const begin = async (timeMs: number): Promise<boolean> => {
       const request = { name, timeMs, owner: this.#environment.random.id(), mayBeFirst: true };
-      return !signal.aborted && (await this.#retry(() => client.machine(schedules).claim(request)))?.type === "due";
+      return !signal.aborted && (await this.#retry(() => client.runBackend.claim(request)))?.type === "due";
     };
     const finish = async (timeMs: number): Promise<boolean> =>
-      !signal.aborted && (await this.#retry(() => client.machine(schedules).finish({ name, timeMs }))) !== null;
+      !signal.aborted && (await this.#retry(() => client.runBackend.finish({ name, timeMs }))) !== null;
     let timeMs = missed === "all" ? next(claim.doneMs) : untilMs;
     for (; timeMs !== null && timeMs <= untilMs; timeMs = next(timeMs)) {
       if (repeat ? signal.aborted : !(await begin(timeMs))) return !signal.aborted;

@@ -44,9 +44,8 @@ export const newLastRuns = (): LastRuns => ({ jobs: new Map(), charged: new Map(
 export const findRun = ({ jobs, charged }: LastRuns, name: string): LastRun | undefined =>
   jobs.get(name) ?? charged.get(name);
 
-/** Returns the time up to which the runs of a job are done. An unknown job has no runs up to `startMs`. */
-export const doneUntil = (runs: LastRuns, name: string, startMs = -1): number =>
-  findRun(runs, name)?.doneMs ?? Math.max(startMs, runs.forgottenMs);
+/** Returns the time up to which the runs of a job are done. */
+export const doneUntil = (runs: LastRuns, name: string): number => findRun(runs, name)?.doneMs ?? runs.forgottenMs;
 
 const sizeOfRun = (name: string, run: ChargedRun): number => sizeOfKey(name) + sizeOf({ ...run });
 

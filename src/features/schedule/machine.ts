@@ -4,7 +4,7 @@ import * as v from "valibot";
 import { machine } from "../../machine/typed/definition.ts";
 import { args, BOOLEAN, COUNT, NAME, PREFIX } from "../shared/arguments.ts";
 import { PAGE, type PageRequest, pageOf } from "../shared/named-page.ts";
-import { doneUntil, findRun, type LastRun, newLastRuns, recordRun } from "./last-runs.ts";
+import { findRun, type LastRun, newLastRuns, recordRun } from "./last-runs.ts";
 
 export interface RunRequest {
   readonly name: string;
@@ -12,7 +12,7 @@ export interface RunRequest {
   readonly timeMs: number;
 }
 
-interface ClaimRequest extends RunRequest {
+export interface ClaimRequest extends RunRequest {
   /** A random id that the client creates for each run. The run is done for all others. Null if this only asks. */
   readonly owner: string | null;
   /** If false, the first run of an unknown job is not due: it was scheduled before the job existed. */
@@ -25,6 +25,34 @@ export type Claim =
   | { readonly type: "done" }
   /** The client's clock is ahead of the leader's. The run is due after this time. */
   | { readonly type: "early"; readonly leftMs: number };
+
+/**
+ * Decides whether a run is due. All backends use this rule. `next` replaces the record of the job.
+ *
+ * @param forgottenMs see `LastRuns`
+ */
+export function claimRun(
+  job: LastRun | undefined,
+  { timeMs, owner, mayBeFirst }: ClaimRequest,
+  nowMs: number,
+  forgottenMs = -1,
+): { readonly result: Claim; readonly next?: LastRun } {
+  // Otherwise a process whose clock is a year ahead would stop the job for a year.
+  if (timeMs > nowMs) return { result: { type: "early", leftMs: timeMs - nowMs } };
+  // The client has not received the first answer.
+  if (owner !== null && job?.owner === owner) return { result: { type: "due", doneMs: timeMs - 1 } };
+  const doneMs = job?.doneMs ?? Math.max(mayBeFirst ? timeMs - 1 : timeMs, forgottenMs);
+  const isDue = timeMs > doneMs;
+  const result: Claim = isDue ? { type: "due", doneMs } : { type: "done" };
+  if (isDue && owner !== null) return { result, next: { doneMs: timeMs, owner } };
+  return job === undefined ? { result, next: { doneMs, owner: null } } : { result };
+}
+
+/** Returns the record of a job after a run. */
+export const finishRun = (job: LastRun | undefined, timeMs: number): LastRun => ({
+  doneMs: Math.max(timeMs, job?.doneMs ?? 0),
+  owner: null,
+});
 
 /** The state machine of scheduled jobs. */
 export const schedules = machine({
@@ -43,26 +71,19 @@ export const schedules = machine({
   },
   commands: {
     /** Returns whether a run is due, and gives it to the owner. */
-    claim(state, { name, timeMs, owner, mayBeFirst }: ClaimRequest, context): Claim {
+    claim(state, request: ClaimRequest, context): Claim {
       context.useReserve();
-      // Otherwise a process whose clock is a year ahead would stop the job for a year.
-      if (timeMs > context.timeMs) return { type: "early", leftMs: timeMs - context.timeMs };
-      const job = findRun(state, name);
-      const doneMs = doneUntil(state, name, mayBeFirst ? timeMs - 1 : timeMs);
-      // The client has not received the first answer.
-      if (owner !== null && job?.owner === owner) return { type: "due", doneMs: timeMs - 1 };
-      const isDue = timeMs > doneMs;
-      if (isDue && owner !== null) recordRun(state, name, { doneMs: timeMs, owner }, context);
-      else if (job === undefined) recordRun(state, name, { doneMs, owner: null }, context);
-      return isDue ? { type: "due", doneMs } : { type: "done" };
+      const { result, next } = claimRun(findRun(state, request.name), request, context.timeMs, state.forgottenMs);
+      if (next !== undefined) recordRun(state, request.name, next, context);
+      return result;
     },
 
     /** Records that a run is done, for a client that holds a lock while it runs the job. Returns the time up to which runs are done. */
     finish(state, { name, timeMs }: RunRequest, context): number {
       context.useReserve();
-      const doneMs = Math.max(timeMs, findRun(state, name)?.doneMs ?? 0);
-      recordRun(state, name, { doneMs, owner: null }, context);
-      return doneMs;
+      const next = finishRun(findRun(state, name), timeMs);
+      recordRun(state, name, next, context);
+      return next.doneMs;
     },
   },
   queries: {

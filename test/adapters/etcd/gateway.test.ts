@@ -31,7 +31,7 @@ async function withServer(
     received.push(request);
     await sleep(1);
     const text = answer(request);
-    if (text !== null) return Object.assign(Readable.from([Buffer.from(text)]), { statusCode: 200 }) as IncomingMessage;
+    if (text !== null) return Object.assign(Readable.from([Buffer.from(text)]), { headers: {} }) as IncomingMessage;
     await whenAborted(signal);
     throw new HttpFailure(new Error("The request was aborted."), true);
   };

@@ -145,7 +145,7 @@ test("a run whose process is killed is repeated in another one with `repeat`, an
       const hours: number[] = [];
       const { id, client } = cluster.node(cluster.ids[i] ?? "");
       const short = {
-        machine: client.machine.bind(client),
+        runBackend: client.runBackend,
         rateLimiter: client.rateLimiter.bind(client),
         tryLock: client.tryLock.bind(client),
         lock: (name: string) => client.lock(name, { ttlMs: 200 }),

@@ -1,0 +1,29 @@
+/**
+ * The time of day of etcd. It has no request for that, but each answer has a header with the time in whole seconds. The
+ * clock of this process is corrected by as little as makes it agree with them.
+ */
+
+import { toDate } from "../../platform/runtime/clock.ts";
+import type { Clock } from "../../platform/runtime/environment.ts";
+
+export class EtcdClock {
+  readonly #own: Clock;
+  #offsetMs = 0;
+
+  constructor(own: Clock) {
+    this.#own = own;
+  }
+
+  /** In milliseconds since 1970. After an answer, it differs from that of the member by at most about a second. */
+  timeMs(): number {
+    return this.#own.timeMs() + this.#offsetMs;
+  }
+
+  /** Takes the header `date` of an answer that has just arrived. @param sentMs `nowMs` before the request */
+  observe(header: string | undefined, sentMs: number): void {
+    const leastMs = toDate(header ?? "").getTime() - this.#own.timeMs();
+    if (Number.isNaN(leastMs)) return;
+    const mostMs = leastMs + 1_000 + (this.#own.nowMs() - sentMs);
+    this.#offsetMs = Math.floor(Math.min(Math.max(this.#offsetMs, leastMs), mostMs));
+  }
+}

@@ -1,0 +1,117 @@
+/**
+ * Rate limits on etcd: the client applies `updateRateLimit` to a key, and writes it by compare-and-swap. All calls that
+ * wait for the same key share one write, so that a busy key costs each client one request at a time.
+ */
+
+import { abortedError, timeoutError } from "../../client/errors.ts";
+import type { CallOptions } from "../../client/options.ts";
+import { dueAfter, type Write } from "../../features/key-value/plan.ts";
+import { updateRateLimit } from "../../features/rate-limit/machine.ts";
+import { translateRejection } from "../../features/shared/rejections.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { outcomeOf } from "../../platform/retry.ts";
+import { onAbort } from "../../platform/runtime/abort.ts";
+import { checkTimeout, tooManyCalls } from "./gateway.ts";
+import type { EtcdKeyValue, EtcdKeyValueOptions, Plan } from "./key-value.ts";
+
+type Options = Pick<EtcdKeyValueOptions, "environment" | "timeoutMs"> & { readonly callsMax: number };
+
+interface Call {
+  readonly args: unknown;
+  readonly deadlineMs: number;
+  /** It is part of a write that has no answer yet. */
+  isSent: boolean;
+  resolve(result: unknown): void;
+  reject(error: unknown): void;
+}
+
+export class RateLimitUpdates {
+  readonly #store: Pick<EtcdKeyValue, "modify">;
+  readonly #options: Options;
+  /** The open calls, by key. */
+  readonly #calls = new Map<string, Set<Call>>();
+  #count = 0;
+
+  constructor(store: Pick<EtcdKeyValue, "modify">, options: Options) {
+    this.#store = store;
+    this.#options = options;
+  }
+
+  /** Returns the result of `updateRateLimit`. @throws ConclaveError `UNKNOWN_OUTCOME` if the call may be counted */
+  add(key: string, args: unknown, { timeoutMs = this.#options.timeoutMs, signal }: CallOptions): Promise<unknown> {
+    const { environment, callsMax } = this.#options;
+    return new Promise((resolve, reject) => {
+      checkTimeout(timeoutMs);
+      if (signal?.aborted === true) throw abortedError(signal);
+      if (this.#count >= callsMax) throw tooManyCalls(callsMax);
+      const calls = this.#calls.get(key) ?? new Set();
+      const giveUp = (cause: unknown): void => call.reject(call.isSent ? mayBeCounted(cause) : cause);
+      const timer = environment.clock.setTimer(timeoutMs, () => giveUp(timeoutError(timeoutMs)));
+      const removeListener = signal && onAbort(signal, () => giveUp(abortedError(signal)));
+      const end = (settle: (value: unknown) => void) => (value: unknown) => {
+        if (calls.delete(call)) this.#count--;
+        timer.cancel();
+        removeListener?.();
+        settle(value);
+      };
+      const deadlineMs = environment.clock.nowMs() + timeoutMs;
+      const call: Call = { args, deadlineMs, isSent: false, resolve: end(resolve), reject: end(reject) };
+      calls.add(call);
+      this.#count++;
+      if (!this.#calls.has(key)) void this.#serve(key, calls);
+    });
+  }
+
+  async #serve(key: string, calls: Set<Call>): Promise<void> {
+    this.#calls.set(key, calls);
+    while (calls.size > 0) {
+      const first = new Set(calls);
+      const deadlineMs = [...first].reduce((latest, call) => Math.max(latest, call.deadlineMs), 0);
+      const timeoutMs = Math.max(0, deadlineMs - this.#options.environment.clock.nowMs());
+      try {
+        const { result } = await this.#store.modify([key], planCalls(key, calls, first), { timeoutMs });
+        for (const [call, answer] of result) call.resolve(answer);
+      } catch (error) {
+        const isNotDone = outcomeOf(error) === "not-done";
+        for (const call of calls) {
+          if (first.has(call) || (call.isSent && !isNotDone)) call.reject(error);
+          call.isSent = false;
+        }
+      }
+    }
+    this.#calls.delete(key);
+  }
+}
+
+/**
+ * Applies the calls in their order, and returns their results.
+ *
+ * @param first the calls that began before the key was read. The result of a later one counts only if a write proves
+ * that the key has not changed since
+ */
+const planCalls =
+  (key: string, calls: ReadonlySet<Call>, first: ReadonlySet<Call>): Plan<Map<Call, unknown>> =>
+  ({ entries, nowMs }) => {
+    const results = new Map<Call, unknown>();
+    let entry = entries.get(key);
+    let write: Write | null = null;
+    for (const call of calls) {
+      try {
+        const { result, next } = updateRateLimit(entry, call.args, nowMs);
+        results.set(call, result);
+        call.isSent = next !== undefined;
+        if (next === undefined) continue;
+        entry = { key, value: next.value, revision: 0, due: dueAfter(next.ttlMs, entry, nowMs) };
+        // An earlier call of this write may have started the window that this one keeps.
+        const expiry: Write["expiry"] = next.ttlMs === "keep" && write !== null ? write.expiry : next.ttlMs;
+        write = { key, value: next.value, expiry };
+      } catch (error) {
+        call.reject(translateRejection(error));
+      }
+    }
+    if (write !== null) return { result: results, writes: [write] };
+    return { result: new Map([...results].filter(([call]) => first.has(call))), writes: [] };
+  };
+
+const mayBeCounted = (cause: unknown): ConclaveError =>
+  new ConclaveError("UNKNOWN_OUTCOME", "The call was sent, but etcd did not confirm it. It may be counted.", { cause });

@@ -1,0 +1,44 @@
+/** The key space of a feature on etcd. Its keys expire at their exact time, see `expiry.ts`. */
+
+import type { CallOptions } from "../../client/options.ts";
+import type { KeyValueResults } from "../../features/key-value/answers.ts";
+import type { KeySpace, PutOptions } from "../../features/key-value/client.ts";
+import type { Expected, Value } from "../../features/key-value/payloads.ts";
+import { EtcdKeyValue, type EtcdKeyValueOptions } from "./key-value.ts";
+import { RateLimitUpdates } from "./rate-limits.ts";
+
+export class EtcdSpace extends EtcdKeyValue implements KeySpace {
+  readonly #updates: RateLimitUpdates;
+
+  constructor(options: EtcdKeyValueOptions & { readonly callsMax: number }) {
+    super(options);
+    this.#updates = new RateLimitUpdates(this, options);
+  }
+
+  /** A transaction, because etcd would compare a key that has expired. */
+  override async cas(
+    key: string,
+    expected: Expected,
+    value: Value,
+    { ttlMs, lease, ...options }: PutOptions = {},
+  ): Promise<KeyValueResults["cas"]> {
+    const transaction = { if: [{ key, ...expected }], then: [{ put: key, value, ttlMs, lease }] };
+    const { succeeded, revision } = await this.transaction(transaction, options);
+    return { swapped: succeeded, revision };
+  }
+
+  /** A transaction, because etcd would count a key that has expired. */
+  override async delete(key: string, options: CallOptions = {}): Promise<KeyValueResults["delete"]> {
+    const { results } = await this.transaction({ then: [{ delete: key }] }, options);
+    return results[0] as KeyValueResults["delete"];
+  }
+
+  async clear(prefix: string): Promise<void> {
+    await this.deletePrefix(prefix);
+  }
+
+  /** Only the space of rate limits has updates. */
+  update(key: string, args: unknown, options: CallOptions = {}): Promise<unknown> {
+    return this.#updates.add(key, args, options);
+  }
+}

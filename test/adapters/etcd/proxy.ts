@@ -1,0 +1,96 @@
+/** An HTTP proxy before a member of etcd, which loses and delays requests and answers. */
+
+import { once } from "node:events";
+import { createServer, type IncomingMessage, request, type Server, type ServerResponse } from "node:http";
+import type { AddressInfo } from "node:net";
+
+export interface ProxiedRequest {
+  /** Such as `kv/txn`. */
+  readonly path: string;
+  readonly body: string;
+}
+
+/**
+ * - `lose-answer`: etcd gets the request, and the connection is closed in place of the answer.
+ * - `hold-answer`: etcd gets the request, and the connection stays open without an answer.
+ * - `hold-request`: etcd does not get the request, and the connection stays open.
+ * - `hold-changes`: a watch gets its first message, and no others.
+ * - `deliver-late`: the connection is closed, and etcd gets the request at the next `deliverLate`.
+ * - An object is the answer of the proxy itself.
+ */
+export type Fault = "lose-answer" | "hold-answer" | "hold-request" | "hold-changes" | "deliver-late" | object | null;
+
+export const isWrite = ({ path, body }: ProxiedRequest): boolean => path === "kv/txn" && body.includes("request_put");
+
+export class FaultyProxy {
+  /** Chooses the fault of each request. */
+  faultOf: (request: ProxiedRequest) => Fault = () => null;
+  /** Added to the time of day in the answers. */
+  clockOffsetMs = 0;
+  readonly #target: string;
+  readonly #server: Server;
+  readonly #late: (() => Promise<unknown>)[] = [];
+
+  private constructor(target: string) {
+    this.#target = target;
+    this.#server = createServer((incoming, response) => void this.#forward(incoming, response).catch(() => {}));
+  }
+
+  static async start(target: string): Promise<FaultyProxy> {
+    const proxy = new FaultyProxy(target);
+    await once(proxy.#server.listen(0, "127.0.0.1"), "listening");
+    return proxy;
+  }
+
+  get url(): string {
+    return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
+  }
+
+  /** Gives a fault to the next request that matches. Resolves when that has arrived. */
+  failNext(matches: (request: ProxiedRequest) => boolean, fault: Fault): Promise<void> {
+    return new Promise((resolve) => {
+      this.faultOf = (one) => {
+        if (!matches(one)) return null;
+        this.faultOf = () => null;
+        resolve();
+        return fault;
+      };
+    });
+  }
+
+  /** Sends the requests with the fault `deliver-late`, and resolves when etcd has answered them. */
+  async deliverLate(): Promise<void> {
+    await Promise.all(this.#late.splice(0).map((send) => send()));
+  }
+
+  [Symbol.dispose](): void {
+    this.#server.close().closeAllConnections();
+  }
+
+  async #forward(incoming: IncomingMessage, response: ServerResponse): Promise<void> {
+    let body = "";
+    for await (const chunk of incoming) body += chunk;
+    const { url = "", headers } = incoming;
+    const fault = this.faultOf({ path: url.replace("/v3/", ""), body });
+    if (fault !== null && typeof fault === "object") return void response.end(JSON.stringify(fault));
+    if (fault === "hold-request") return;
+    const send = (): Promise<IncomingMessage | null> =>
+      new Promise((resolve) => {
+        const outgoing = request(this.#target + url, { method: "POST", headers }, resolve);
+        outgoing.on("error", () => resolve(null)).end(body);
+        if (url.endsWith("watch")) response.once("close", () => outgoing.destroy());
+      });
+    if (fault === "deliver-late") {
+      this.#late.push(async () => (await send())?.destroy());
+      return void response.destroy();
+    }
+    const answer = await send();
+    answer?.on("error", () => response.destroy());
+    if (answer === null || fault === "lose-answer") response.destroy();
+    if (answer === null || fault === "lose-answer" || fault === "hold-answer") return void answer?.resume();
+    const date = new Date(Date.parse(answer.headers.date ?? "") + this.clockOffsetMs).toUTCString();
+    response.writeHead(answer.statusCode ?? 500, { date });
+    if (fault === "hold-changes") answer.once("data", (chunk) => response.write(chunk));
+    else answer.pipe(response);
+  }
+}
