@@ -34,7 +34,7 @@ type ErrorListener = (error: ConclaveError) => void;
 
 /**
  * A store for Keyv: `new Keyv({ store: keyvStore(client) })`. Values are strings: Keyv serializes them. The cluster deletes
- * them when they expire. When its quota has no room, it also evicts those that were written longest ago.
+ * them when they expire. When its quota has no room, it also evicts those that were written longest ago; etcd does not.
  *
  * @example
  * ```ts

@@ -1,157 +1,163 @@
 /**
- * Copies the key-value store of one backend to another while programs use it. First all keys are compared, and the different ones
- * written; then each change follows. At the end, all keys are compared again. Changes do not say when a key expires,
- * so that comparison also sets the times to live, and deletes keys with leases: their owners put them again.
+ * Moves the state of programs from one backend to another while they use it. Keys follow with each change. The state of
+ * features is copied at the end, when the programs have stopped, and its large parts also at the start.
  */
 
 import type { BaseClient } from "../../features/base-client.ts";
+import { Client } from "../../features/client.ts";
 import type { KeyValueEntry } from "../../features/key-value/answers.ts";
-import { LIST_LIMIT_MAX } from "../../features/key-value/payloads.ts";
-import { areEqual } from "../../features/key-value/plan.ts";
-import { type EntryPage, readPages } from "../../features/shared/watch-state.ts";
+import { CACHES, ONCE, RATE_LIMITS } from "../../features/key-value/spaces.ts";
+import { limitOfKey } from "../../features/rate-limit/client.ts";
+import type { RateLimitRequest } from "../../features/rate-limit/machine.ts";
+import { isSharedKey } from "../../features/rate-limit/placement.ts";
+import { readPages } from "../../features/shared/watch-state.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-
-type Store = Pick<BaseClient, "list" | "watch" | "put" | "delete">;
+import { followChanges, type KeyCopyOptions, readAll, type Store, WRITES_MAX, writeDifferences } from "./copy-keys.ts";
+import { findLeftBehind } from "./left-behind.ts";
+import { KEY_START } from "./records.ts";
 
 export interface CopyOptions {
   readonly environment: ClientEnvironment;
-  readonly source: Store;
-  readonly target: Store;
+  readonly source: BaseClient;
+  readonly target: Store & Pick<BaseClient, "space" | "runBackend">;
   /** Deletes the keys of the target that the source does not have. By default, the target must be empty. */
   readonly replace: boolean;
+  /** Goes on although the source has state that can't be moved. */
+  readonly leaveBehind: boolean;
   /** Called when the target has all keys, and each further change follows. */
   onFollowing(keys: number): void;
-  /** Ends the copy. All keys are then compared. */
+  /** Ends the copy. Everything is then compared. */
   readonly signal: AbortSignal;
 }
 
-const WRITES_MAX = 64;
-/** About the size of a page. Etcd limits only the number of its keys, and for each page looks at all keys after it. */
-const PAGE_BYTES = 4 * 1024 * 1024;
-const PAGE_MIN = 100;
-const PAGE_TIMEOUT_MS = 60_000;
-/** At the end, keys that are different are written and compared again at most so often. */
-const PASSES_MAX = 5;
-
-type Content = Pick<KeyValueEntry, "value" | "ttlMs">;
-
-const isLasting = ({ ttlMs, isLeased }: KeyValueEntry): boolean => ttlMs === undefined && isLeased !== true;
-
-/** Writes to the target: many keys at once, and of each key only the newest value. */
-class Writer {
-  readonly #options: CopyOptions;
-  /** The keys that are being written. */
-  readonly #open = new Map<string, Promise<unknown>>();
-  /** The values that are not being written yet; null for a deletion. */
-  readonly #next = new Map<string, Content | null>();
-  #error: unknown = null;
-
-  constructor(options: CopyOptions) {
-    this.#options = options;
-  }
-
-  /** Resolves as soon as there is room for the next write. @throws the error of an earlier one */
-  async write(key: string, value: Content | null): Promise<void> {
-    while (this.#open.size >= WRITES_MAX && !this.#open.has(key)) await Promise.race(this.#open.values());
-    if (this.#error !== null) throw this.#error;
-    this.#next.set(key, value);
-    if (this.#open.has(key)) return;
-    const written = this.#writeNewest(key).catch((error) => {
-      this.#error ??= error;
-    });
-    this.#open.set(key, written);
-  }
-
-  async #writeNewest(key: string): Promise<void> {
-    const { environment, target } = this.#options;
-    try {
-      for (let value = this.#next.get(key); value !== undefined; value = this.#next.get(key)) {
-        const newest = value;
-        this.#next.delete(key);
-        // Repeating a write is safe: a late effect of the first one would be found at the end.
-        await retryUntilAvailable(environment, async () =>
-          newest === null ? target.delete(key) : target.put(key, newest.value, { ttlMs: newest.ttlMs }),
-        );
-      }
-    } finally {
-      this.#open.delete(key);
-    }
-  }
-
-  async finish(): Promise<void> {
-    await Promise.all(this.#open.values());
-    if (this.#error !== null) throw this.#error;
-  }
+/** The numbers of things that the target now has. */
+export interface Copied {
+  readonly keys: number;
+  readonly onceResults: number;
+  readonly cacheEntries: number;
+  readonly cronJobs: number;
+  readonly rateLimits: number;
+  /** A line for each thing that only the source has. */
+  readonly leftBehind: readonly string[];
 }
 
+/** At the end, things that are different are written and compared again at most so often. */
+const PASSES_MAX = 5;
+
 /**
- * Copies until the signal is aborted, and returns the number of keys when both stores have the same ones.
+ * Copies until the signal is aborted, and resolves when the target has all that can be moved.
  *
- * @throws ConclaveError `NOT_EMPTY` if the target has other keys; `BUSY` if programs still write to the source at the end
+ * @throws ConclaveError `NOT_EMPTY` if the target has other keys; `NOT_SUPPORTED` if something can't be moved; `BUSY`
+ * if programs still write to the source at the end
  */
-export async function copyStore(options: CopyOptions): Promise<number> {
+export async function copyState(options: CopyOptions): Promise<Copied> {
   const { environment, source, target, replace, signal } = options;
-  const writer = new Writer(options);
-  const readAll = (store: Store) => {
-    let limit = PAGE_MIN;
-    return readPages(async (after): Promise<EntryPage<KeyValueEntry>> => {
-      const options = { after, limit, timeoutMs: PAGE_TIMEOUT_MS };
-      const page = await retryUntilAvailable(environment, () => store.list("", options));
-      const bytes = page.entries.reduce((sum, { key, value }) => sum + key.length + value.length, 1);
-      limit = Math.floor((PAGE_BYTES * page.entries.length) / bytes);
-      limit = Math.min(Math.max(limit, PAGE_MIN), LIST_LIMIT_MAX);
-      return page;
-    });
-  };
+  const spaceOf = (name: string): KeyCopyOptions => ({
+    environment,
+    source: source.space(name),
+    target: target.space(name),
+    firstKey: "",
+  });
+  const store = { environment, source, target, firstKey: KEY_START };
+  const [once, caches] = [spaceOf(ONCE), spaceOf(CACHES)];
 
-  /** Writes the keys that are different in the target. */
-  const writeDifferences = async () => {
-    const present = new Map((await readAll(target)).entries.map((entry) => [entry.key, entry]));
-    const { entries: all, revision } = await readAll(source);
-    const entries = all.filter(({ isLeased }) => isLeased !== true);
-    // Keys with a time to live are always written, and do not count: they expire while the stores are compared.
-    let different = 0;
-    for (const entry of entries) {
-      const copied = present.get(entry.key);
-      present.delete(entry.key);
-      if (isLasting(entry) && copied !== undefined && isLasting(copied) && areEqual(copied.value, entry.value))
-        continue;
-      if (isLasting(entry)) different++;
-      await writer.write(entry.key, entry);
-    }
-    for (const entry of present.values()) {
-      if (isLasting(entry)) different++;
-      await writer.write(entry.key, null);
-    }
-    await writer.finish();
-    return { different, keys: entries.length, revision };
-  };
-
-  if (!replace && (await target.list("", { limit: 1 })).entries.length > 0) {
-    throw new ConclaveError("NOT_EMPTY", "The target has keys already. Use --replace to replace them.");
+  // These calls are not repeated, so that a wrong address is reported.
+  for (const one of [store, once, caches]) {
+    if ((await one.target.list("", { limit: 1 })).entries.length === 0 || replace) continue;
+    const message = "The target has keys, results of once or entries of Keyv already. Use --replace to replace them.";
+    throw new ConclaveError("NOT_EMPTY", message);
   }
-  for (let isFollowing = true; isFollowing; ) {
-    const { keys, revision } = await writeDifferences();
+  await source.list("", { limit: 1 }).catch((cause) => {
+    if (!hasCode(cause, "MACHINE_FAILED")) throw cause;
+    const message = "The cluster runs a StateMachine of your own in place of the key-value store. It can't be copied.";
+    throw new ConclaveError("NOT_SUPPORTED", message, { cause });
+  });
+  await checkLeftBehind(options, "Nothing was copied. Remove these, or use --leave-behind to copy the rest.");
+
+  for (const space of [once, caches]) await writeDifferences(space);
+  do {
+    const { keys, revision } = await writeDifferences(store);
     options.onFollowing(keys);
-    try {
-      for await (const change of source.watch("", { fromRevision: revision + 1, signal })) {
-        await writer.write(change.key, change.type === "put" ? change : null);
-      }
-    } catch (error) {
-      // After changes were missed, all keys are compared again.
-      if (!signal.aborted && !hasCode(error, "COMPACTED")) throw error;
-    }
-    isFollowing = !signal.aborted;
-  }
-  await writer.finish();
+    await followChanges(store, revision, signal);
+  } while (!signal.aborted);
+
   for (let pass = 0; pass < PASSES_MAX; pass++) {
-    const { different, keys } = await writeDifferences();
-    if (different === 0) return keys;
+    const all = await Promise.all([
+      writeDifferences(store),
+      writeDifferences(once),
+      writeDifferences(caches),
+      copyRuns(options),
+    ]);
+    if (all.some(({ different }) => different > 0)) continue;
+    const [keys = 0, onceResults = 0, cacheEntries = 0, cronJobs = 0] = all.map(({ keys }) => keys);
+    const rateLimits = await copyRateLimits(options);
+    const remedy = "The rest was copied. Remove these and copy again with --replace, or also use --leave-behind.";
+    return {
+      keys,
+      onceResults,
+      cacheEntries,
+      cronJobs,
+      rateLimits,
+      leftBehind: await checkLeftBehind(options, remedy),
+    };
   }
   throw new ConclaveError(
     "BUSY",
-    "The stores differ, because programs still write to the old one. Stop them, and copy again.",
+    "The stores differ, because programs still write to the old one, or the new one has no room for all entries of " +
+      "Keyv. Stop the programs or raise the quota, and copy again with --replace.",
   );
+}
+
+/** Returns what can't be moved. Everything that a client of etcd stores can be. */
+async function checkLeftBehind({ environment, source, leaveBehind }: CopyOptions, remedy: string): Promise<string[]> {
+  const found = source instanceof Client ? await retryUntilAvailable(environment, () => findLeftBehind(source)) : [];
+  if (found.length === 0 || leaveBehind) return found;
+  const lines = ["The cluster has state that etcd can't carry:", ...found.map((line) => `  ${line}`), remedy];
+  throw new ConclaveError("NOT_SUPPORTED", lines.join("\n"));
+}
+
+/** Makes the calls, which must be safe to repeat, several at a time. */
+async function callAll<Item>(
+  environment: ClientEnvironment,
+  items: readonly Item[],
+  call: (item: Item) => Promise<unknown>,
+): Promise<void> {
+  for (let i = 0; i < items.length; i += WRITES_MAX) {
+    await Promise.all(items.slice(i, i + WRITES_MAX).map((item) => retryUntilAvailable(environment, () => call(item))));
+  }
+}
+
+/** Records the last run of each cron job in the target. A later one that the target has stays. */
+async function copyRuns({ environment, source, target }: CopyOptions): Promise<{ keys: number; different: number }> {
+  const read = async ({ runBackend }: CopyOptions["target"]) => {
+    const { entries } = await readPages(async (after) => {
+      const { items, more } = await retryUntilAvailable(environment, () => runBackend.list(after));
+      return { entries: items.map(({ name, doneMs }) => ({ key: name, doneMs })), more, revision: 0 };
+    });
+    return new Map(entries.map(({ key, doneMs }) => [key, Math.max(0, doneMs)]));
+  };
+  const [present, all] = [await read(target), await read(source)];
+  const later = [...all].filter(([name, doneMs]) => doneMs > (present.get(name) ?? -1));
+  await callAll(environment, later, ([name, timeMs]) => target.runBackend.finish({ name, timeMs }));
+  return { keys: all.size, different: later.length };
+}
+
+/** Buckets have the time of their backend in their values, so they are not copied as keys. Returns the number. */
+async function copyRateLimits({ environment, source, target, replace }: CopyOptions): Promise<number> {
+  const [from, to] = [source.space(RATE_LIMITS), target.space(RATE_LIMITS)];
+  if (replace) await retryUntilAvailable(environment, () => to.clear(""));
+  const requestFor = async ({ key, value, ttlMs }: KeyValueEntry): Promise<RateLimitRequest | null> => {
+    const limit = limitOfKey(key);
+    if (limit === null) return { type: "set", count: Number.parseInt(String(value), 10) || 0, ttlMs: ttlMs ?? null };
+    const level = Number(await from.update(key, { type: "level", limit } satisfies RateLimitRequest));
+    return level === 0 ? null : { type: "fill", limit, level };
+  };
+  const entries = (await readAll(environment, from)).entries.filter(({ key }) => !isSharedKey(key));
+  await callAll(environment, entries, async (entry) => {
+    const request = await requestFor(entry);
+    if (request !== null) await to.update(entry.key, request);
+  });
+  return entries.length;
 }

@@ -72,4 +72,5 @@ export const ACTOR_ARGS = {
   dueCalls: args({ host: NAME, after: text(16) }),
   list: args({ name: ACTOR, slot: SLOT, skip: COUNT }),
   hosts: declare(v.undefined("there must be no arguments")),
+  counts: declare(v.undefined("there must be no arguments")),
 };

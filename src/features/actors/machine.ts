@@ -96,6 +96,7 @@ export const actors = machine({
     status: HOSTING,
     dueCalls: HOSTING,
     hosts: HOSTING,
+    counts: HOSTING,
     generation: { verb: ["write", "host"] },
     list: { verb: "read", touches: "prefix" },
     placement: placementAccess,
@@ -247,6 +248,9 @@ export const actors = machine({
 
     /** Returns the hosts. */
     hosts: (state) => [...state.hosts].map(([host, { types, zone }]): HostRequest => ({ host, types, zone })),
+
+    /** Returns the number of saved actors of each type. */
+    counts: (state) => countActors(state.types),
   },
   metrics: ({ hosts, types }): readonly Metric[] => [
     {
@@ -259,13 +263,16 @@ export const actors = machine({
       name: "conclave_actors",
       type: "gauge",
       help: "Virtual actors that have saved their state, awake or not.",
-      samples: [...types].map(([type, { slots }]) => ({
-        labels: { type },
-        value: [...slots.values()].reduce((sum, slot) => sum + slot.actors.size, 0),
-      })),
+      samples: countActors(types).map(({ type, count }) => ({ labels: { type }, value: count })),
     },
   ],
 });
+
+const countActors = (types: State["types"]): readonly { readonly type: string; readonly count: number }[] =>
+  [...types].map(([type, { slots }]) => ({
+    type,
+    count: [...slots.values()].reduce((sum, slot) => sum + slot.actors.size, 0),
+  }));
 
 const forgetCallsLater = (context: CommandContext<never>): void =>
   context.setTimer("forget calls", GENERATION_MS / 2, "forgetCalls");

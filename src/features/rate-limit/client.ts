@@ -22,6 +22,12 @@ export interface RateLimiter {
   take(key?: unknown, cost?: number, options?: CallOptions): Promise<RateLimitResult>;
 }
 
+/** Returns the `limit` of the bucket with this key; null for the key of a window. */
+export function limitOfKey(key: string): number | null {
+  const [, limit] = /^(\d+)\/\d+$/.exec(key.split(SEPARATOR)[1] ?? "") ?? [];
+  return limit === undefined ? null : Number(limit);
+}
+
 export const rateLimiter = (store: KeySpace, name: string, { limit, perMs }: RateLimit): RateLimiter => ({
   take: async (key, cost = 1, options = {}) => {
     checkOptions("rateLimiter.take", options, CALL_OPTIONS);

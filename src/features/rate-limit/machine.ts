@@ -40,6 +40,10 @@ export interface Window {
 export type RateLimitRequest =
   /** Returns a `RateLimitResult`. */
   | ({ readonly type: "take"; readonly cost: number } & RateLimit)
+  /** Returns the level of a bucket. With "fill", that moves it to a backend whose clock shows another time. */
+  | { readonly type: "level"; readonly limit: number }
+  /** Raises the level of a bucket to at least this one. */
+  | { readonly type: "fill"; readonly limit: number; readonly level: number }
   /** Lets a window last for at least this time from now on. Returns its time left, or null if it is gone. */
   | { readonly type: "prolong"; readonly ttlMs: number }
   /** Adds to a counter, or sets it. Returns its `Window`. With a `ttlMs` of null, a new window does not end. */
@@ -74,6 +78,8 @@ const TTL = integer(1, KEY_TTL_MS_MAX);
 const WINDOW = { count: integer(Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER), ttlMs: v.nullable(TTL) };
 const FIELDS: Readonly<Record<RateLimitRequest["type"], v.ObjectEntries>> = {
   take: { limit: integer(1, LIMIT_MAX), perMs: integer(1, PER_MS_MAX), cost: COUNT },
+  level: { limit: integer(1, LIMIT_MAX) },
+  fill: { limit: integer(1, LIMIT_MAX), level: integer(1, LEVEL_MAX) },
   prolong: { ttlMs: TTL },
   add: WINDOW,
   set: WINDOW,
@@ -106,6 +112,13 @@ export function updateRateLimit(
       const outcome = take(present, request, Math.floor(nowMs));
       return request.cost === 0 ? outcome : { ...outcome, call: "counts" };
     }
+    case "level":
+      return { result: levelOf(present, request.limit, Math.floor(nowMs)) };
+    case "fill": {
+      const level = Math.max(request.level, levelOf(present, request.limit, Math.floor(nowMs)));
+      if (level / request.limit > 2 * PER_MS_MAX) throw invalid("The level is above that of a full bucket.");
+      return { result: null, next: toBucket(level, request.limit, Math.floor(nowMs)), call: "sets" };
+    }
     case "prolong":
       return prolong(present, request.ttlMs, nowMs);
     case "add":
@@ -130,9 +143,7 @@ function take(
   checkInteger("cost", cost, 0, limit);
   const capacity = limit * perMs;
   if (capacity > LEVEL_MAX) throw invalid(`limit * perMs must be at most ${LEVEL_MAX}.`);
-  const [, lastLevel = 0, lastMs = 0] =
-    /^(\d{1,16}) at (\d{1,16})[ *]*$/.exec(String(bucket?.value))?.map(Number) ?? [];
-  const level = Math.max(0, lastLevel - (nowMs - lastMs) * limit);
+  const level = levelOf(bucket, limit, nowMs);
   const filled = level + cost * perMs;
   if (filled > capacity) {
     // The level is above the capacity if the clock is behind that of the last call, which can happen with etcd.
@@ -140,9 +151,18 @@ function take(
     return { result: { allowed: false, remaining, retryAfterMs: Math.ceil((filled - capacity) / limit) } };
   }
   const result = { allowed: true, remaining: Math.floor((capacity - filled) / perMs), retryAfterMs: 0 };
-  if (cost === 0) return { result };
+  return cost === 0 ? { result } : { result, next: toBucket(filled, limit, nowMs) };
+}
+
+function levelOf(bucket: StoredEntry | undefined, limit: number, nowMs: number): number {
+  const [, lastLevel = 0, lastMs = 0] =
+    /^(\d{1,16}) at (\d{1,16})[ *]*$/.exec(String(bucket?.value))?.map(Number) ?? [];
+  return Math.max(0, lastLevel - (nowMs - lastMs) * limit);
+}
+
+function toBucket(filled: number, limit: number, nowMs: number): Next {
   const cleanupMs = Math.ceil((nowMs + Math.ceil(filled / limit)) / CLEANUP_MS) * CLEANUP_MS;
-  return { result, next: { value: `${filled} at ${nowMs}`, ttlMs: cleanupMs - nowMs } };
+  return { value: `${filled} at ${nowMs}`, ttlMs: cleanupMs - nowMs };
 }
 
 function prolong(window: StoredEntry | undefined, ttlMs: number, nowMs: number): Outcome {

@@ -28,6 +28,9 @@ const SHARED_TTL_MS = 24 * 60 * 60 * 1_000;
 
 const isEvictable = ({ value }: StoredEntry): boolean => value[VALUE_LENGTH - 1] === FIRST_CALL;
 
+/** Returns true for the key of an entry that several keys share. */
+export const isSharedKey = (key: string): boolean => key[groupOf(key).length] === "#";
+
 export const RATE_LIMIT_SPACE: Space = { name: RATE_LIMITS, isEvictable, update };
 
 function update(key: string, args: unknown, context: UpdateContext): unknown {

@@ -1,8 +1,9 @@
-/** `conclave copy`: copies the key-value store of a cluster to etcd, or back, while programs use it. */
+/** `conclave copy`: copies the state of a cluster to etcd, or back, while programs use it. */
 
 import type { Command } from "commander";
-import { copyStore } from "../../adapters/etcd/copy.ts";
+import { type Copied, copyState } from "../../adapters/etcd/copy.ts";
 import { connect, type EtcdClient } from "../../adapters/etcd/index.ts";
+import { counted } from "../../adapters/etcd/left-behind.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { CONFIG_OPTION, connectByOptions, ONE_HOST_OPTION, URL_OPTION } from "./processes/cluster.ts";
@@ -11,8 +12,9 @@ import { onStop, repeated } from "./processes/command.ts";
 export const define = (command: Command) =>
   command
     .description(
-      "Copies all keys, and then each change, until Ctrl-C. At the end it compares all keys: the exit code is 0 " +
-        "if both stores have the same. Locks, leases and state machines are not copied.\n\n" +
+      "Copies all keys, and then each change, until Ctrl-C. Then it compares all keys, and copies the results of " +
+        "once, the entries of Keyv, the last runs of cron jobs and the rate limits. It fails if the cluster has " +
+        "queues, actors or state machines, and names them. Locks, leases and registrations are not copied.\n\n" +
         "The environment variables of etcdctl name the user and the certificates for etcd: " +
         "ETCDCTL_USER=NAME:PASSWORD, ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY.",
     )
@@ -20,13 +22,14 @@ export const define = (command: Command) =>
     .option("--from-etcd <url>", "copy from etcd to the cluster; can be repeated", repeated)
     .option("--prefix <text>", 'the option "prefix" of the programs that use etcd', "")
     .option("--replace", "replace the keys of the target, which must be empty otherwise", false)
+    .option("--leave-behind", "go on although the cluster has state that etcd can't carry", false)
     .addOption(URL_OPTION)
     .addOption(CONFIG_OPTION)
     .addOption(ONE_HOST_OPTION);
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();
-  const { toEtcd: to, fromEtcd: from, prefix, replace } = values;
+  const { toEtcd: to, fromEtcd: from, prefix, replace, leaveBehind } = values;
   if ((to === undefined) === (from === undefined)) throw invalidArgument("Use either --to-etcd or --from-etcd.");
   const etcd = await connectToEtcd(to ?? from ?? [], prefix);
   const { client } = await connectByOptions(values);
@@ -37,20 +40,37 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   process.on("SIGINT", () => {
     if (++interrupts > 1) process.exit(1);
   });
-  const keys = await copyStore({
+  const copied = await copyState({
     environment: realEnvironment,
     source: to === undefined ? etcd : client,
     target: to === undefined ? client : etcd,
     replace,
+    leaveBehind,
     signal: stopping.signal,
-    onFollowing: (copied) => {
-      console.log(`copied ${copied} keys, and now copies each change`);
+    onFollowing: (keys) => {
+      console.log(`copied ${counted(keys, "key")}, and now copies each change`);
       console.log("stop the programs that write to the old store, and then press Ctrl-C");
     },
   });
-  console.log(`verified ${keys} keys: both stores have the same`);
+  report(copied);
   await Promise.all([client.close(), etcd.close()]);
   process.exit(0);
+}
+
+function report({ keys, onceResults, cacheEntries, cronJobs, rateLimits, leftBehind }: Copied): void {
+  const features = [
+    counted(onceResults, "result of once", "results of once"),
+    counted(cacheEntries, "entry of Keyv", "entries of Keyv"),
+    counted(cronJobs, "last run of a cron job", "last runs of cron jobs"),
+    counted(rateLimits, "key of a rate limit", "keys of rate limits"),
+  ];
+  console.log(`copied ${features.join(", ")}`);
+  for (const line of leftBehind) console.log(`not copied: ${line}`);
+  const rest =
+    leftBehind.length === 0
+      ? "the new store has everything but locks, leases and registrations"
+      : `the new store lacks the ${counted(leftBehind.length, "item")} above, and locks, leases and registrations`;
+  console.log(`verified ${counted(keys, "key")}: ${rest}`);
 }
 
 function connectToEtcd(nodes: readonly string[], prefix: string): Promise<EtcdClient> {

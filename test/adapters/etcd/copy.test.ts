@@ -3,10 +3,15 @@
 import { readFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { type CopyOptions, copyStore } from "../../../src/adapters/etcd/copy.ts";
-import { connect } from "../../../src/adapters/etcd/index.ts";
+import { type Copied, type CopyOptions, copyState } from "../../../src/adapters/etcd/copy.ts";
+import { connect, type EtcdClient } from "../../../src/adapters/etcd/index.ts";
+import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
+import { keyvStore } from "../../../src/adapters/keyv.ts";
 import type { BaseClient } from "../../../src/features/base-client.ts";
 import type { Value } from "../../../src/features/key-value/payloads.ts";
+import { RATE_LIMITS } from "../../../src/features/key-value/spaces.ts";
+import { queues } from "../../../src/features/queue/machine.ts";
+import { actor, type Client, machine } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { PROJECT, Running, scriptCommand, withCluster } from "../../end-to-end/cluster.ts";
@@ -22,13 +27,13 @@ const contentOf = async (client: BaseClient): Promise<unknown> =>
 /** Starts a copy, and waits until each change follows. */
 async function startCopy(source: BaseClient, target: CopyOptions["target"], options: Partial<CopyOptions> = {}) {
   const end = new AbortController();
-  let copied: Promise<number> = Promise.resolve(0);
+  let copied: Promise<Copied>;
   const keys = await new Promise<number>((resolve, reject) => {
-    const required = { environment: realEnvironment, source, target, replace: false, signal: end.signal };
-    copied = copyStore({ ...required, onFollowing: resolve, ...options });
+    const required = { environment: realEnvironment, source, target, replace: false, leaveBehind: false };
+    copied = copyState({ ...required, signal: end.signal, onFollowing: resolve, ...options });
     copied.catch(reject);
   });
-  const finish = (): Promise<number> => {
+  const finish = (): Promise<Copied> => {
     end.abort();
     return copied;
   };
@@ -55,7 +60,7 @@ test.virtual("a copy has all keys, and the changes that programs make while it r
   while ((await target.client.get("k/2"))?.value !== "changed");
   isWriting = false;
   await writer;
-  assert.is(await copy.finish(), 91);
+  assert.is((await copy.finish()).keys, 91);
   assert.equal(await contentOf(target.client), await contentOf(client));
 });
 
@@ -67,6 +72,8 @@ test.virtual("of a key that changes faster than the target writes, a copy writes
     list: target.client.list.bind(target.client),
     watch: target.client.watch.bind(target.client),
     delete: target.client.delete.bind(target.client),
+    space: target.client.space,
+    runBackend: target.client.runBackend,
     async put(key: string, value: Value) {
       writes++;
       await new Promise((resolve) => setTimeout(resolve, 20));
@@ -88,7 +95,7 @@ test.virtual("a copy into a store with other keys fails, unless they are to be r
   assert.is(await codeOf(startCopy(source.client, target.client)), "NOT_EMPTY");
   assert.equal(await contentOf(target.client), [["old", "1"]]);
   const copy = await startCopy(source.client, target.client, { replace: true });
-  assert.is(await copy.finish(), 1);
+  assert.is((await copy.finish()).keys, 1);
   assert.equal(await contentOf(target.client), [["new", "1"]]);
 });
 
@@ -105,7 +112,7 @@ test.virtual("a copy keeps the times to live of keys, and leaves out keys with l
   const copy = await startCopy(client, target.client);
   await putBoth("during");
   while ((await target.client.get("during")) === null);
-  assert.is(await copy.finish(), 2);
+  assert.is((await copy.finish()).keys, 2);
   const { entries } = await target.client.list("");
   assert.equal(
     entries.map(({ key, ttlMs = 0 }) => [key, ttlMs > 50_000 && ttlMs <= 60_000]),
@@ -114,6 +121,80 @@ test.virtual("a copy keeps the times to live of keys, and leaves out keys with l
       ["during", true],
     ],
   );
+});
+
+const DAY_MS = 86_400_000;
+const SCHEDULE = { cron: "@daily", timeZone: "UTC", missed: "skip", item: Uint8Array.of(0), priority: 0 } as const;
+const LIMIT = { limit: 1, perMs: DAY_MS };
+
+/** Uses each feature that both backends have. Returns what it finds of earlier uses. */
+async function useFeatures(client: Client | EtcdClient, name: string): Promise<unknown> {
+  const windows = new RateLimitStore(client);
+  windows.init({ windowMs: DAY_MS });
+  const cache = keyvStore(client);
+  const found = {
+    isFirstRun: await client.once(name, () => {}),
+    cached: await cache.get(name),
+    run: (await client.runBackend.claim({ name, timeMs: 1_000, owner: `${Math.random()}`, mayBeFirst: true })).type,
+    isAllowed: (await client.rateLimiter("api", LIMIT).take(name)).allowed,
+    hits: (await windows.increment(name)).totalHits,
+  };
+  await cache.set(name, "cached", DAY_MS);
+  return found;
+}
+const usedAgain = (hits: number) => ({ isFirstRun: false, cached: "cached", run: "done", isAllowed: false, hits });
+
+test.virtual("a copy has the results of once, the caches, the last runs and the rate limits", async () => {
+  await using source = await testCluster({ nodes: 1 });
+  await useFeatures(source.client, "before");
+  await new Promise((resolve) => setTimeout(resolve, 10_000));
+  await using target = await testCluster({ nodes: 1 });
+  const copy = await startCopy(source.client, target.client);
+  await useFeatures(source.client, "during");
+  const counts = { keys: 0, onceResults: 2, cacheEntries: 2, cronJobs: 2, rateLimits: 4, leftBehind: [] };
+  assert.equal(await copy.finish(), counts);
+  for (const name of ["before", "during"]) assert.equal(await useFeatures(target.client, name), usedAgain(2));
+  const { retryAfterMs } = await target.client.rateLimiter("api", LIMIT).take("before");
+  assert.ok(Math.abs(DAY_MS - 10_000 - retryAfterMs) < 5_000, "the bucket has the level that it had");
+});
+
+test.virtual("a copy names what it can't move, and fails before it copies unless it is told to go on", async () => {
+  const page = actor({ name: "page", state: () => ({ visits: 0 }), methods: { visit: ({ state }) => ++state.visits } });
+  const tally = machine({ name: "tally", version: 1, state: () => ({ sum: 0 }), commands: { add: (s) => ++s.sum } });
+  await using source = await testCluster({ nodes: 1, actors: [page], machines: [tally] });
+  await using target = await testCluster({ nodes: 1 });
+  const { client } = source;
+  await client.put("k", "v");
+  await client.put("\x01k", "v");
+  await client.queue("mails").push("now");
+  await client.queue("mails").push("later", { delayMs: DAY_MS });
+  await client.machine(queues).schedule({ ...SCHEDULE, queue: "reports", id: "daily", timeMs: Date.now() + DAY_MS });
+  await client.actor(page, "home").visit();
+  await client.machine(tally).add();
+  await client.space(RATE_LIMITS).put("api\0window\0#3", "7");
+  const lines = [
+    'queue "mails": 2 jobs',
+    'queue "reports": the schedule "daily"',
+    'actors of the type "page": 1 with a saved state',
+    'machine "tally": its state and its timers',
+    'key "\\u0001k": in etcd, a key must not be empty, nor begin with the characters 0 or 1',
+    'rate limiter "api": the counters that keys share after a flood',
+  ];
+  const error = await startCopy(client, target.client).catch((reason) => reason);
+  assert.is(error.code, "NOT_SUPPORTED");
+  for (const line of [...lines, "--leave-behind"]) assert.match(error.message, line);
+  assert.equal(await contentOf(target.client), []);
+  const copy = await startCopy(client, target.client, { leaveBehind: true });
+  assert.equal((await copy.finish()).leftBehind, lines);
+  assert.equal(await contentOf(target.client), [["k", "v"]]);
+});
+
+test.virtual("a copy fails at its end if a job was added while it followed the changes", async () => {
+  await using source = await testCluster({ nodes: 1 });
+  await using target = await testCluster({ nodes: 1 });
+  const copy = await startCopy(source.client, target.client);
+  await source.client.queue("mails").push("hello");
+  assert.match((await copy.finish().catch((reason) => reason)).message, 'queue "mails": 1 job\n');
 });
 
 if (NO_ETCD !== null) test.skip("the command copies a cluster to etcd, and back", NO_ETCD);
@@ -134,6 +215,12 @@ else {
 
         await client.put("greeting", "hello");
         await client.put("bytes", Uint8Array.of(116, 101, 97));
+        await useFeatures(client, "there");
+        await client.queue("mails").push("hello", { id: "1" });
+        const refused = start("--to-etcd", url);
+        assert.is((await refused.exited).code, 1);
+        assert.match(refused.errors, 'queue "mails": 1 job');
+        await client.machine(queues).discard({ queue: "mails", id: "1" });
         const there = start(...typed.replace("http://10.0.0.1:2379", url).split(" ").slice(3));
         await there.text(/press Ctrl-C/);
         await client.increment("visits");
@@ -142,13 +229,17 @@ else {
         assert.is((await there.exited).code, 0, there.errors);
         assert.equal(there.output.trimEnd().split("\n"), shown);
         assert.equal(await contentOf(other), await contentOf(client));
+        assert.equal(await useFeatures(other, "there"), usedAgain(2));
 
+        await useFeatures(other, "back");
         await other.put("greeting", "from etcd");
         const back = start("--from-etcd", url, "--replace");
         await back.text(/press Ctrl-C/);
         await back.kill("SIGINT");
         assert.is((await back.exited).code, 0, back.errors);
         assert.is((await client.get("greeting"))?.value, "from etcd");
+        assert.equal(await useFeatures(client, "there"), usedAgain(3));
+        assert.equal(await useFeatures(client, "back"), usedAgain(2));
         await other.close();
       }),
     { timeoutMs: 90_000 },

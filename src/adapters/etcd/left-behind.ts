@@ -1,0 +1,69 @@
+/** Finds the lasting state of a cluster that `conclave copy` does not move, because etcd can't carry it. */
+
+import { actors } from "../../features/actors/machine.ts";
+import type { Client } from "../../features/client.ts";
+import { RATE_LIMITS } from "../../features/key-value/spaces.ts";
+import { BUILT_IN_MACHINES } from "../../features/machines.ts";
+import { queues } from "../../features/queue/machine.ts";
+import { isSharedKey } from "../../features/rate-limit/placement.ts";
+import { nameOf } from "../../features/shared/checks.ts";
+import { readPages, readPrefix } from "../../features/shared/watch-state.ts";
+import { KEY_START } from "./records.ts";
+
+/** Returns a number with its noun, such as "2 jobs". */
+export const counted = (count: number, one: string, many = `${one}s`): string => `${count} ${count === 1 ? one : many}`;
+
+const quote = (name: string): string => JSON.stringify(name);
+
+/** Returns a line for each thing. Locks, leases, registrations and barriers end with their processes, and have none. */
+export async function findLeftBehind(client: Client): Promise<string[]> {
+  const finders = [findQueues, findActors, findMachines, findReservedKeys, findSharedCounters];
+  return (await Promise.all(finders.map((find) => find(client)))).flat();
+}
+
+async function findQueues(client: Client): Promise<string[]> {
+  const machine = client.machine(queues);
+  const { entries } = await readPages(async (after) => {
+    const { items, more } = await machine.list({ queue: "", after, limit: 1_000 });
+    return { entries: items.map((queue) => ({ ...queue, key: queue.name })), more, revision: 0 };
+  });
+  const lines: string[] = [];
+  for (const { name, ready, delayed, taken, dead, isPaused } of entries) {
+    const jobs = ready + delayed + taken;
+    const parts = [
+      ...(jobs > 0 ? [counted(jobs, "job")] : []),
+      ...(dead > 0 ? [counted(dead, "dead letter")] : []),
+      ...(await machine.schedules({ queue: name })).map(({ id }) => `the schedule ${quote(id)}`),
+      ...(isPaused ? ["it is paused"] : []),
+    ];
+    if (parts.length > 0) lines.push(`queue ${quote(name)}: ${parts.join(", ")}`);
+  }
+  return lines;
+}
+
+const findActors = async (client: Client): Promise<string[]> =>
+  (await client.machine(actors).counts())
+    .filter(({ count }) => count > 0)
+    .map(({ type, count }) => `actors of the type ${quote(type)}: ${count} with a saved state`);
+
+/** Only its own code could tell that a machine has nothing in its state, so each one counts. */
+const findMachines = async (client: Client): Promise<string[]> =>
+  (await client.machines())
+    .filter(({ name }) => !BUILT_IN_MACHINES.some((own) => own.name === name))
+    .map(({ name }) => `machine ${quote(name)}: its state and its timers`);
+
+async function findReservedKeys(client: Client): Promise<string[]> {
+  const { entries } = await readPages(async (after) => {
+    const page = await client.list("", { after });
+    const reserved = page.entries.filter(({ key }) => key < KEY_START);
+    return { ...page, entries: reserved, more: page.more && reserved.length === page.entries.length };
+  });
+  const reason = "in etcd, a key must not be empty, nor begin with the characters 0 or 1";
+  return entries.filter(({ isLeased }) => !isLeased).map(({ key }) => `key ${quote(key)}: ${reason}`);
+}
+
+async function findSharedCounters(client: Client): Promise<string[]> {
+  const entries = await readPrefix(client.space(RATE_LIMITS), "", {});
+  const names = new Set(entries.filter(({ key }) => isSharedKey(key)).map(({ key }) => nameOf(key)));
+  return [...names].map((name) => `rate limiter ${quote(name)}: the counters that keys share after a flood`);
+}
