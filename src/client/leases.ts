@@ -139,7 +139,10 @@ export class Leases {
         // A shared lease may have been about to end, so even a caller that does not wait gets a second one.
         if (hasEnded && hasCode(error, "LOST") && (wait || count === 1)) continue;
         const isEarly = hasCode(error, "BUSY") && error.message === TOO_EARLY;
-        if (!isEarly && (!wait || !isRetryable(error))) throw error;
+        // A backend without ordered calls does not repeat a write after a change of its leader. The release undoes it.
+        const isUndone =
+          count === 1 && this.#context.backend.release === undefined && hasCode(error, "UNKNOWN_OUTCOME");
+        if (!isEarly && !isUndone && (!wait || !isRetryable(error))) throw error;
         backoff ??= new Backoff(this.#context.environment);
         const waited = new AbortController();
         await backoff.wait(error, linkAbort(waited, signal, this.#closed.signal));

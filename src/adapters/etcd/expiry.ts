@@ -35,7 +35,7 @@ const SHARED_MS_MIN = 10_000;
 /** A shared lease ends at most by this share of a time to live later than its key. */
 const SHARED_DELAY_MAX = 1 / 8;
 
-/** The leases that delete the expired keys of spaces. A client has at most 17 in use for each time to live. */
+/** The leases that delete the expired keys of spaces. A client has fewer than 20 in use for each time to live. */
 export class SharedLeases {
   readonly #gateway: Gateway;
   /** By the `nowMs` until which they last. */

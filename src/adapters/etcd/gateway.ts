@@ -41,27 +41,24 @@ interface Reported {
 /** The codes of gRPC, as in google.golang.org/grpc/codes. */
 const Grpc = {
   canceled: 1,
-  unknown: 2,
   invalidArgument: 3,
-  deadlineExceeded: 4,
   permissionDenied: 7,
-  notFound: 5,
   resourceExhausted: 8,
   failedPrecondition: 9,
   outOfRange: 11,
-  internal: 13,
-  unavailable: 14,
   unauthenticated: 16,
 } as const;
 
-/** Errors after which the request may still take effect. */
-const UNCERTAIN: readonly number[] = [
-  Grpc.canceled,
-  Grpc.unknown,
-  Grpc.deadlineExceeded,
-  Grpc.internal,
-  Grpc.unavailable,
+/** Errors with which etcd rejects a request. After any other one, the request may still take effect. */
+const REJECTED: readonly number[] = [
+  Grpc.invalidArgument,
+  Grpc.permissionDenied,
+  Grpc.resourceExhausted,
+  Grpc.failedPrecondition,
+  Grpc.outOfRange,
 ];
+/** Its code is also the answer for an unknown path, as from a proxy or a member that is starting. */
+const NO_LEASE = /lease not found/;
 const OUTDATED_TOKEN = /invalid auth token|auth store is old/;
 /** The errors of requests without a token after users were enabled. */
 const NEEDS_TOKEN = /user name is empty|permission denied/;
@@ -163,7 +160,7 @@ export class Gateway {
       if (this.#closing.signal.aborted) throw closedError();
       signal.throwIfAborted();
       const token = await this.#getToken(controller.signal);
-      const options = { signal: controller.signal, isStream: true };
+      const options = { signal: controller.signal, isStream: true, answerTimeoutMs: CHECK_TIMEOUT_MS };
       const response = await this.#post(path, JSON.stringify(request), token, options);
       let rest = "";
       const decoder = new TextDecoder();
@@ -379,7 +376,7 @@ export const isFailedPrecondition = (error: unknown): boolean => grpcCodeOf(erro
 
 function toError({ code, message }: Reported): Error {
   if (NO_LEADER.test(message)) return new AttemptFailure(message, false, true);
-  if (UNCERTAIN.includes(code)) return new AttemptFailure(message, true);
+  if (!REJECTED.includes(code) && !NO_LEASE.test(message)) return new AttemptFailure(message, true);
   return new ConclaveError(errorCodeOf({ code, message }), message, { details: { grpcCode: code } });
 }
 
@@ -387,9 +384,8 @@ function errorCodeOf({ code, message }: Reported): ErrorCode {
   if (/space exceeded/.test(message)) return "DISK_FULL";
   if (/too large|too many operations/.test(message)) return "TOO_LARGE";
   if (/authentication failed|user name is empty/.test(message)) return "FORBIDDEN";
+  if (NO_LEASE.test(message)) return "LOST";
   switch (code) {
-    case Grpc.notFound:
-      return "LOST"; // Only leases are looked up by id.
     case Grpc.permissionDenied:
       return "FORBIDDEN";
     case Grpc.resourceExhausted:

@@ -10,6 +10,7 @@ import { isLeaseMissing } from "./records.ts";
 /** The shortest time to live that etcd grants with its default settings, and the unit of all. */
 const TTL_MS_MIN = 2_000;
 const TTL_UNIT_MS = 1_000;
+const ENDING_MAX = 10_000;
 const REPEATABLE = { isRepeatable: true } as const;
 
 export const leaseLost = (): ConclaveError => new ConclaveError("LOST", "The lease has ended.");
@@ -33,6 +34,8 @@ export async function grantLease(
 export class EtcdLeases implements LeaseBackend {
   readonly #gateway: Gateway;
   readonly #tokens: OwnedRecords;
+  /** The leases whose end etcd has not confirmed yet. */
+  readonly #ending = new Set<string>();
   readonly #checks = new Map<string, () => Promise<boolean>>();
 
   /** @param tokens has a record for each lease with a token, which is the revision that has created the record */
@@ -61,13 +64,22 @@ export class EtcdLeases implements LeaseBackend {
     return record.created;
   }
 
-  async end(id: string): Promise<true> {
+  async end(id: string, options: CallOptions = {}): Promise<true> {
+    this.#ending.add(id);
+    // Not every caller repeats a call that has failed.
+    if (this.#ending.size > ENDING_MAX) this.#ending.delete(this.#ending.values().next().value ?? id);
     try {
-      await this.#gateway.call("lease/revoke", { ID: leaseIdOf(id) }, REPEATABLE);
+      await this.#gateway.call("lease/revoke", { ID: leaseIdOf(id) }, { ...options, ...REPEATABLE });
     } catch (error) {
       if (!isLeaseMissing(error)) throw error;
     }
+    this.#ending.delete(id);
     return true;
+  }
+
+  /** Waits for the end of a lease, if this client has asked for it without an answer. Otherwise returns false. */
+  async finishEnd(id: string, options: CallOptions): Promise<boolean> {
+    return this.#ending.has(id) && this.end(id, options);
   }
 
   /** Restarts the time to live, and returns it; 0 if the lease has ended. */

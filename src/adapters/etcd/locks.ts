@@ -10,7 +10,7 @@ import { checkInteger, checkNames } from "../../features/shared/checks.ts";
 import { watchState } from "../../features/shared/watch-state.ts";
 import { hasCode, invalidArgument } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
-import { onAbort } from "../../platform/runtime/abort.ts";
+import { linkAbort, onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type EtcdLeases, leaseLost } from "./leases.ts";
 import { decodePlain, type OwnedRecords } from "./owned-records.ts";
@@ -25,6 +25,8 @@ interface LockValue {
 
 /** A waiting client reads one key for each permit. */
 const PERMITS_MAX = 1_000;
+/** A waiting client reads its position again after this time. If its watch had stalled, it would block all others. */
+const WATCH_MS_MAX = 10_000;
 
 interface Position {
   readonly record: Record;
@@ -81,7 +83,11 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
     // Without `wait`, the record is only created if the lock is free: it would delay others otherwise.
     const condition = wait ? [] : [{ ...records.range(prefixOf(name)), target: "CREATE", create_revision: "0" }];
     const record = { owner, key: keyOf({ name, owner }), value: { permits, value } };
-    const [own, oldest] = await records.create(record, options, { condition, also: oldestOf(name) });
+    const create = () => records.create(record, options, { condition, also: oldestOf(name) });
+    let [own, oldest] = await create();
+    // The holder may be an earlier attempt of this client, whose release is still on its way.
+    const holder = own === undefined || own.key === record.key ? "" : own.key.slice(prefixOf(name).length);
+    if (await leases.finishEnd(holder, options)) [own, oldest] = await create();
     if (own === undefined || oldest === undefined || own.key !== record.key) return null;
     const { permits: others } = decodePlain(oldest) as LockValue;
     if (others !== permits) {
@@ -99,12 +105,17 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
       if (position.token !== null || next === undefined) return position.record.created;
       // A lock is free when the owner before this one is gone. A permit can come from any of the holders.
       const watched = others.length === 0 ? next.key : prefixOf(owner.name);
+      const watch = new AbortController();
+      const timer = environment.clock.setTimer(WATCH_MS_MAX, () => watch.abort());
       try {
-        for await (const { type } of records.changes(watched, position.revision + 1, signal)) {
+        for await (const { type } of records.changes(watched, position.revision + 1, linkAbort(watch, signal))) {
           if (type === "delete") break;
         }
       } catch (error) {
-        if (!hasCode(error, "COMPACTED")) throw error;
+        if (signal.aborted || !(watch.signal.aborted || hasCode(error, "COMPACTED"))) throw error;
+      } finally {
+        timer.cancel();
+        watch.abort();
       }
     }
   };
@@ -148,7 +159,8 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
       if (position === null || position.token === null) return false;
       const { permits } = decodePlain(position.record) as LockValue;
       const next = { owner: owner.owner, value: { permits, value } };
-      return records.replace(position.record, next, options);
+      // Another call of this client may have changed the value since, also one whose outcome was unknown.
+      return (await records.replace(position.record, next, options)) || this.update({ value, ...owner }, options);
     },
 
     async *watchHolder(name, signal) {

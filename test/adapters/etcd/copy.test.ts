@@ -158,7 +158,7 @@ test.virtual("a copy has the results of once, the caches, the last runs and the 
   assert.ok(Math.abs(DAY_MS - 10_000 - retryAfterMs) < 5_000, "the bucket has the level that it had");
 });
 
-test.virtual("a copy names what it can't move, and fails before it copies unless it is told to go on", async () => {
+test.virtual("a copy names what it can't move, and fails before it copies unless it has leaveBehind", async () => {
   const page = actor({ name: "page", state: () => ({ visits: 0 }), methods: { visit: ({ state }) => ++state.visits } });
   const tally = machine({ name: "tally", version: 1, state: () => ({ sum: 0 }), commands: { add: (s) => ++s.sum } });
   await using source = await testCluster({ nodes: 1, actors: [page], machines: [tally] });

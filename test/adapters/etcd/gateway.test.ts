@@ -52,6 +52,8 @@ const ERRORS = [
   [7, "etcdserver: permission denied", "FORBIDDEN", "FORBIDDEN"],
   [14, "etcdserver: no leader", "NO_LEADER", "NO_LEADER"],
   [14, "etcdserver: request timed out, possibly due to previous leader failure", "UNKNOWN_OUTCOME", "TIMEOUT"],
+  [5, "Not Found", "UNKNOWN_OUTCOME", "TIMEOUT"],
+  [5, "etcdserver: requested lease not found", "LOST", "LOST"],
   [2, "an error of a later version", "UNKNOWN_OUTCOME", "TIMEOUT"],
 ] as const;
 

@@ -16,9 +16,18 @@ export interface ProxiedRequest {
  * - `hold-request`: etcd does not get the request, and the connection stays open.
  * - `hold-changes`: a watch gets its first message, and no others.
  * - `deliver-late`: the connection is closed, and etcd gets the request at the next `deliverLate`.
+ * - A number delays the answer by so many milliseconds, as a slow disk does.
  * - An object is the answer of the proxy itself.
  */
-export type Fault = "lose-answer" | "hold-answer" | "hold-request" | "hold-changes" | "deliver-late" | object | null;
+export type Fault =
+  | "lose-answer"
+  | "hold-answer"
+  | "hold-request"
+  | "hold-changes"
+  | "deliver-late"
+  | number
+  | object
+  | null;
 
 export const isWrite = ({ path, body }: ProxiedRequest): boolean => path === "kv/txn" && body.includes("request_put");
 
@@ -88,6 +97,7 @@ export class FaultyProxy {
     answer?.on("error", () => response.destroy());
     if (answer === null || fault === "lose-answer") response.destroy();
     if (answer === null || fault === "lose-answer" || fault === "hold-answer") return void answer?.resume();
+    if (typeof fault === "number") await new Promise((resolve) => setTimeout(resolve, fault));
     const date = new Date(Date.parse(answer.headers.date ?? "") + this.clockOffsetMs).toUTCString();
     response.writeHead(answer.statusCode ?? 500, { date });
     if (fault === "hold-changes") answer.once("data", (chunk) => response.write(chunk));
