@@ -158,7 +158,7 @@ const UNSUPPORTED: { readonly [_ in Exclude<keyof Client, keyof EtcdClient>]: st
 export const notSupported = (what: string, feature: string): ConclaveError =>
   new ConclaveError(
     "NOT_SUPPORTED",
-    `${what}: etcd has no ${feature}. For that, run embedded nodes with \`join\` from "conclave". ` +
+    `${what}: etcd has no ${feature}. For that, run embedded nodes with \`join\`. ` +
       "Without disks, use `join({ storage: postgres(url) })`.",
   );
 
