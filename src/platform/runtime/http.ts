@@ -82,6 +82,7 @@ export class HttpClient {
         fail(error);
       };
       request.once("socket", (socket) => {
+        request.reusedSocket = false; // Otherwise Deno sends the request again if the connection closes.
         if (answerTimeoutMs !== undefined) {
           const timer = standardClock.setTimer(answerTimeoutMs, () => destroy("The server did not answer in time."));
           request.once("response", () => timer.cancel()).once("close", () => timer.cancel());

@@ -189,6 +189,21 @@ test.real("calls that fail together leave a member that does not answer once", a
   for (const server of servers) server.close().closeAllConnections();
 });
 
+test.real("a write is sent once if a connection that was used before closes in place of the answer", async () => {
+  let count = 0;
+  const server = createServer((request, response) => {
+    request.resume().once("end", () => (++count === 3 ? response.destroy() : response.end('{"header":{}}')));
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  await using client = await connect({ nodes: [`http://127.0.0.1:${(server.address() as AddressInfo).port}`] });
+  try {
+    for (const key of ["a", "b"]) await client.get(key);
+    assert.equal([await codeOf(client.put("k", "v")), count], ["UNKNOWN_OUTCOME", 3]);
+  } finally {
+    server.close().closeAllConnections();
+  }
+});
+
 test("a watch gets a new token when etcd no longer accepts the old one", () => {
   let tokens = 0;
   const answer = ({ path, token }: Received): string => {
