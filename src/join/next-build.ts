@@ -5,7 +5,7 @@ import type { Network } from "../platform/runtime/environment.ts";
 import { readOptionalVariable } from "../platform/runtime/permissions.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
 import type { ClusterNode } from "./cluster-node.ts";
-import { FOLLOWER_STATUS, NODE_ID, NODE_URL } from "./one-host/node.ts";
+import { FOLLOWER_STATUS, NODE_ID, NODE_URL } from "./takeover/node.ts";
 
 export const isNextBuild = (): boolean => readOptionalVariable("NEXT_PHASE") === "phase-production-build";
 

@@ -167,3 +167,19 @@ export async function configOf({
   const nodes = Object.entries(peers ?? {}).map(([id, url]) => ({ id, url }));
   return parseConfig({ cluster: cluster ?? "conclave", nodes, quotaBytes }, "peers");
 }
+
+/** The options of the shapes of `join` that find their nodes by themselves. */
+export interface Settings extends Pick<JoinOptions, "cluster" | "quotaBytes"> {
+  readonly config?: object | undefined;
+}
+
+/** Returns a configuration without nodes. @throws ConclaveError `CONFIG_INVALID`, `INVALID_ARGUMENT` */
+export function configOfSettings({ config, cluster, quotaBytes }: Settings): Config {
+  const named = ["nodes", "directories"].find((name) => config !== undefined && name in config);
+  if (named !== undefined) {
+    throw invalidArgument(`"${named}" in "config" has no effect beside "discover" or "storage". Leave it out.`);
+  }
+  const own = Object.fromEntries(Object.entries({ cluster, quotaBytes }).filter(([, value]) => value !== undefined));
+  const nodes = [{ id: "a", url: "ws://127.0.0.1:1" }]; // A configuration needs one.
+  return { ...parseConfig({ cluster: "conclave", ...config, ...own, nodes }, "the configuration"), nodes: [] };
+}

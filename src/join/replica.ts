@@ -1,6 +1,6 @@
 /** `join` for identical replicas, which find each other by a name, and choose their own ids and addresses. */
 
-import { type Config, parseConfig } from "../platform/config/index.ts";
+import type { Config } from "../platform/config/index.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import { sleep } from "../platform/runtime/abort.ts";
@@ -14,7 +14,7 @@ import { findIdentity } from "../storage/index.ts";
 import { isUrl } from "../transport/mailbox/index.ts";
 import { resolveDataDir } from "./data-dir.ts";
 import { DEFAULT_DATA_DIR } from "./one-host/folder.ts";
-import { checkJoinOptions, JOIN_OPTIONS, type JoinOptions } from "./options.ts";
+import { checkJoinOptions, configOfSettings, JOIN_OPTIONS, type JoinOptions } from "./options.ts";
 import { REPLICA_FOLDER } from "./start.ts";
 
 /** The options of `join` for identical replicas that come and go. */
@@ -79,7 +79,7 @@ export async function prepareReplica(given: ReplicaOptions): Promise<PreparedRep
   const urls = parseDiscover(discover);
   const environment = given.environment ?? realEnvironment;
   const { resolver = realResolver, random, disk } = environment;
-  const config = configOfReplica(given, urls[0]);
+  const config = configOfSettings(given);
   const url = given.url ?? withHost(urls[0], await findOwnAddress(given, urls, resolver, environment));
   const folder = resolveDataDir(dataDir, REPLICA_FOLDER);
   if (disk === realEnvironment.disk) requirePermissions("use a folder", [{ name: "read", path: folder }]);
@@ -97,16 +97,6 @@ function createId(hostName: string | null, random: Random): string {
     .toLowerCase()
     .replace(/[^a-z0-9]/g, "")
     .slice(0, 8)}`;
-}
-
-function configOfReplica({ config, cluster, quotaBytes }: ReplicaOptions, url: string): Config {
-  const named = ["nodes", "directories"].find((name) => config !== undefined && name in config);
-  if (named !== undefined)
-    throw invalidArgument(`"${named}" in "config" has no effect beside "discover". Leave it out.`);
-  const own = Object.entries({ cluster, quotaBytes }).filter(([, value]) => value !== undefined);
-  // A configuration needs a node.
-  const settings = { cluster: "conclave", ...config, ...Object.fromEntries(own), nodes: [{ id: "a", url }] };
-  return { ...parseConfig(settings, "the configuration"), nodes: [] };
 }
 
 /** Returns the address at which the other replicas reach this one. */

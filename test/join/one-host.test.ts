@@ -19,7 +19,7 @@ import {
   realEnvironment,
   saveBackup,
 } from "../../src/index.ts";
-import { Takeover } from "../../src/join/takeover.ts";
+import { Takeover } from "../../src/join/takeover/takeover.ts";
 import { findOwner, lockFolder } from "../../src/platform/runtime/data-lock.ts";
 import { connectByOptions } from "../../src/tools/cli/processes/cluster.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
@@ -161,7 +161,7 @@ test("a start that fails has ended only when its failure is reported, for which 
   const held = { publish: async () => {}, release: () => setImmediate() };
   const takeover = new Takeover({
     environment: realEnvironment,
-    lock: { findHolder: async () => null, tryAcquire: async () => held },
+    lock: { place: "a test", findHolder: async () => null, tryAcquire: async () => held },
     start: () => {
       asked.emit("start");
       return Promise.reject(new ConclaveError("DATA_CORRUPT", "damaged"));
@@ -183,7 +183,7 @@ test("a process pauses between its checks of a holder that closes each connectio
     if (++count === 100) await once(signal, "abort");
   };
   const findHolder = async () => ({ name: "process 1", url: "ws://127.0.0.1:1", waitForChange });
-  const lock = { findHolder, tryAcquire: async () => null };
+  const lock = { place: "a test", findHolder, tryAcquire: async () => null };
   const takeover = new Takeover({ environment: realEnvironment, lock, start: null, onFailure: () => {} });
   await once(checks, "wait");
   await setImmediate();

@@ -21,7 +21,7 @@ import { warnOnce } from "../../platform/runtime/warning.ts";
 import { createKey, parseKey } from "../../platform/security/key.ts";
 import { isNotFoundError, toDiskError } from "../../storage/index.ts";
 import { resolveDataDir } from "../data-dir.ts";
-import type { HeldNodeLock, Holder, NodeLock } from "../takeover.ts";
+import type { HeldNodeLock, Holder, NodeLock } from "../takeover/takeover.ts";
 
 export const DEFAULT_DATA_DIR = ".conclave";
 const FOLDER = "one-host";
@@ -63,6 +63,10 @@ export class HostFolder implements NodeLock {
     const folder = path.resolve(dataDir, FOLDER);
     const key = await onDisk(folder, () => readKey(folder));
     return key === null ? null : new HostFolder(folder, key);
+  }
+
+  get place(): string {
+    return this.path;
   }
 
   findHolder(): Promise<Holder | null> {

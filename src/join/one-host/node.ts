@@ -1,37 +1,20 @@
 /** The node of one host: a cluster with one voter, which listens on a port that the system chooses. */
 
-import type { NodeStatus } from "../../client.ts";
-import type { Config } from "../../platform/config/index.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import type { NodeEvent } from "../../server/index.ts";
-import { VERSION } from "../../server/version.ts";
 import { DAMAGE_ADVICE } from "../../storage/index.ts";
 import { startEmbeddedNode } from "../embedded-node.ts";
 import { environmentOf } from "../environment.ts";
-import { configOf } from "../options.ts";
-import type { StartNode } from "../takeover.ts";
+import { NODE_ID, sharedConfigOf } from "../takeover/node.ts";
+import type { StartNode } from "../takeover/takeover.ts";
 import { warnOfFailures } from "../warnings.ts";
 import type { HostFolder } from "./folder.ts";
 import type { OneHostOptions } from "./options.ts";
 
-export const NODE_ID = "local";
-/** The URL in the log and in clients. It stays the same, although each process listens on another port. */
-export const NODE_URL = "ws://127.0.0.1:0";
-
 /** A process or thread that ends does not release its two locks in the same instant. */
 const LOCK_ATTEMPTS = 50;
 const LOCK_RETRY_MS = 20;
-
-/** @throws ConclaveError `CONFIG_INVALID` */
-export async function oneHostConfigOf({ quotaBytes }: OneHostOptions): Promise<Config> {
-  // A configuration may not have the port 0.
-  const config = await configOf({
-    peers: { [NODE_ID]: "ws://127.0.0.1:1" },
-    ...(quotaBytes === undefined ? {} : { quotaBytes }),
-  });
-  return { ...config, nodes: [{ id: NODE_ID, url: NODE_URL }] };
-}
 
 export const nodeStarter =
   (folder: HostFolder, given: OneHostOptions): StartNode =>
@@ -46,7 +29,7 @@ export const nodeStarter =
       log(event);
     };
     const options = { ...rest, id: NODE_ID, dataDir: folder.path, keys: [folder.key], onEvent, thread };
-    const config = await oneHostConfigOf(given);
+    const config = sharedConfigOf(given);
     const environment = environmentOf(options, config);
     for (let attempt = 1; ; attempt++) {
       try {
@@ -67,26 +50,3 @@ function withOwnRemedy(error: ConclaveError, folder: HostFolder): ConclaveError 
   const message = error.message.replace(DAMAGE_ADVICE, () => remedy);
   return new ConclaveError(error.code, message, { details: error.details });
 }
-
-/** The status of a process that does not run the node, and knows no leader. */
-export const FOLLOWER_STATUS: NodeStatus = {
-  id: NODE_ID,
-  version: VERSION,
-  role: "follower",
-  roleSinceMs: 0,
-  failure: null,
-  term: 0,
-  leader: null,
-  lastIndex: 0,
-  durableIndex: 0,
-  commitIndex: 0,
-  appliedIndex: 0,
-  sessions: 0,
-  stateBytes: 0,
-  quotaBytes: null,
-  snapshotIndex: 0,
-  state: "sound",
-  isDiskFull: false,
-  lagMs: 0,
-  links: {},
-};

@@ -5,7 +5,7 @@ import { Option } from "commander";
 import { type Client, type ConnectOptions, connect } from "../../../client.ts";
 import { connectToOneHost } from "../../../join/one-host/client.ts";
 import { DEFAULT_DATA_DIR, HostFolder } from "../../../join/one-host/folder.ts";
-import { oneHostConfigOf } from "../../../join/one-host/node.ts";
+import { sharedConfigOf } from "../../../join/takeover/node.ts";
 import { type Config, configOfInvitation, readConfig } from "../../../platform/config/index.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { integer, repeated } from "./command.ts";
@@ -88,7 +88,7 @@ interface ClusterValues {
  */
 export async function connectByOptions(values: ClusterValues): Promise<{ client: Client; config: Config | null }> {
   const dataDir = await chooseDataDir(values);
-  if (dataDir !== null) return { client: await connectToOneHost(dataDir), config: await oneHostConfigOf({}) };
+  if (dataDir !== null) return { client: await connectToOneHost(dataDir), config: sharedConfigOf({}) };
   const config = await chooseConfig(values);
   return { client: await (config === null ? connect({ nodes: values.url ?? [] }) : connectToCluster(config)), config };
 }

@@ -3,17 +3,19 @@
  * others connect to that, and take over when the lock is free. `NodeLock` decides what the lock is.
  */
 
-import { ConclaveError, messageOf } from "../platform/errors.ts";
-import { linkAbort, onAbort, sleep } from "../platform/runtime/abort.ts";
-import type { Environment, Network, Socket } from "../platform/runtime/environment.ts";
-import type { EmbeddedNode } from "./node-interface.ts";
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { linkAbort, onAbort, sleep } from "../../platform/runtime/abort.ts";
+import type { Environment, Network, Socket } from "../../platform/runtime/environment.ts";
+import type { EmbeddedNode } from "../node-interface.ts";
 
 /** The right to run the node, which one process has at a time. Its methods throw `ConclaveError`. */
-export interface NodeLock {
+export interface NodeLock<Held extends HeldNodeLock = HeldNodeLock> {
+  /** For messages: where the node has its data, such as the path of a folder. */
+  readonly place: string;
   /** Returns null if the lock is free. */
   findHolder(): Promise<Holder | null>;
   /** Returns null if another process was faster. */
-  tryAcquire(): Promise<HeldNodeLock | null>;
+  tryAcquire(): Promise<Held | null>;
 }
 
 export interface Holder {
@@ -31,15 +33,16 @@ export interface HeldNodeLock {
 }
 
 /** Starts the node. `address` is the URL at which other processes reach it. */
-export type StartNode = (
+export type StartNode<Held = HeldNodeLock> = (
   onFatal: (error: ConclaveError) => void,
+  held: Held,
 ) => Promise<{ readonly node: EmbeddedNode; readonly address: string }>;
 
-export interface TakeoverOptions {
+export interface TakeoverOptions<Held extends HeldNodeLock> {
   readonly environment: Pick<Environment, "clock" | "random" | "network">;
-  readonly lock: NodeLock;
+  readonly lock: NodeLock<Held>;
   /** Null for a process that only follows. */
-  readonly start: StartNode | null;
+  readonly start: StartNode<Held> | null;
   /** This process can't run the node. It leaves the lock to the others, and remains their client. */
   onFailure(error: ConclaveError): void;
 }
@@ -53,7 +56,7 @@ const RECHECK_MS = 20;
 /** RFC 6455, section 7.4.1. */
 const ABNORMAL = 1006;
 
-export class Takeover {
+export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
   /** The network for the client. Every URL leads to the present node. */
   readonly network: Network;
   /** Null unless this process runs the node. */
@@ -63,7 +66,7 @@ export class Takeover {
   failure: ConclaveError | null = null;
   /** Resolves when this process has ended its present attempt to start the node, and reported a failure. */
   started: Promise<unknown> = Promise.resolve();
-  readonly #options: TakeoverOptions;
+  readonly #options: TakeoverOptions<Held>;
   readonly #closing = new AbortController();
   readonly #sockets = new Set<Socket>();
   readonly #running: Promise<void>;
@@ -72,14 +75,24 @@ export class Takeover {
   #step = new AbortController();
   #holding: Promise<unknown> | null = null;
 
-  constructor(options: TakeoverOptions) {
+  constructor(options: TakeoverOptions<Held>) {
     this.#options = options;
     this.network = { listen: options.environment.network.listen, connect: this.#connect };
     this.#running = this.#run();
   }
 
-  get isStarting(): boolean {
-    return this.#holding !== null && this.node === null;
+  /** Says why calls may have to wait. */
+  explain(): string {
+    const { holder, node, failure } = this;
+    const subject = `The node in ${this.#options.lock.place}`;
+    if (holder !== null) {
+      const state = holder.url === null ? "is being started by" : "runs in";
+      return `${subject} ${state} ${holder.name}. If that process is paused or blocked, resume it or end it.`;
+    }
+    if (failure !== null) return `${subject} can't run in this process: ${failure.message}`;
+    if (node?.status().isDiskFull) return `${subject} can't write, because the disk is full. Free some space.`;
+    if (node !== null) return `${subject} runs in this process.`;
+    return `${subject} ${this.#holding === null ? "does not run" : "is being started by this process"}.`;
   }
 
   /** Lets this process run the node again after a failure. */
@@ -137,14 +150,14 @@ export class Takeover {
   }
 
   /** Runs the node until the signal is aborted. A failure is reported after the release: the program may exit then. */
-  async #hold(held: HeldNodeLock, start: StartNode, signal: AbortSignal): Promise<void> {
+  async #hold(held: Held, start: StartNode<Held>, signal: AbortSignal): Promise<void> {
     const step = this.#step;
     let failure: ConclaveError | null = null;
     try {
       const starting = start((error) => {
         failure = error;
         step.abort();
-      });
+      }, held);
       this.started = starting.catch(() => this.#holding);
       const { node, address } = await starting;
       try {

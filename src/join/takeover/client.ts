@@ -1,0 +1,29 @@
+/** Clients of a shared node, which follow it from process to process. */
+
+import type { ConnectOptions } from "../../client.ts";
+import { Client } from "../../features/client.ts";
+import type { Environment } from "../../platform/runtime/environment.ts";
+import { NODE_URL } from "./node.ts";
+import { type NodeLock, Takeover } from "./takeover.ts";
+
+/** An attempt to connect costs nothing while no process runs the node. */
+const REDIAL_MS_MAX = 20;
+
+export function createClient(
+  takeover: Pick<Takeover, "network" | "explain">,
+  environment: Environment,
+  options: ConnectOptions,
+): Client {
+  const explainTimeout = (): string => takeover.explain();
+  const own = { nodes: [NODE_URL], ownNode: NODE_URL, redialMsMax: REDIAL_MS_MAX, explainTimeout };
+  return new Client({ ...own, ...options }, { ...environment, network: takeover.network });
+}
+
+/** Returns a client that never runs the node itself, because it does not have the machines of the program. */
+export function followNode(lock: NodeLock, environment: Environment): Client {
+  const takeover = new Takeover({ environment, lock, start: null, onFailure: () => {} });
+  const client = createClient(takeover, environment, {});
+  const close = client.close.bind(client);
+  client.close = () => close().then(() => takeover.close());
+  return client;
+}

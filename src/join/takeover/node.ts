@@ -1,0 +1,39 @@
+/** The node that processes share: the only voter of its cluster. */
+
+import type { NodeStatus } from "../../client.ts";
+import type { Config } from "../../platform/config/index.ts";
+import { VERSION } from "../../server/version.ts";
+import { configOfSettings, type Settings } from "../options.ts";
+
+export const NODE_ID = "local";
+/** The URL in the log and in clients. It stays the same, although each process listens at another address. */
+export const NODE_URL = "ws://127.0.0.1:0";
+
+/** @throws ConclaveError `CONFIG_INVALID`, `INVALID_ARGUMENT` */
+export const sharedConfigOf = (settings: Settings): Config => ({
+  ...configOfSettings(settings),
+  nodes: [{ id: NODE_ID, url: NODE_URL }],
+});
+
+/** The status of a process that does not run the node, and knows no leader. */
+export const FOLLOWER_STATUS: NodeStatus = {
+  id: NODE_ID,
+  version: VERSION,
+  role: "follower",
+  roleSinceMs: 0,
+  failure: null,
+  term: 0,
+  leader: null,
+  lastIndex: 0,
+  durableIndex: 0,
+  commitIndex: 0,
+  appliedIndex: 0,
+  sessions: 0,
+  stateBytes: 0,
+  quotaBytes: null,
+  snapshotIndex: 0,
+  state: "sound",
+  isDiskFull: false,
+  lagMs: 0,
+  links: {},
+};

@@ -1,0 +1,191 @@
+/** The part of a process in sharing a node: its takeover, its client, and the results of its calls of `join`. */
+
+/// <reference lib="esnext.disposable" preserve="true" />
+
+import type { ConnectOptions, NodeStatus } from "../../client.ts";
+import { Client } from "../../features/client.ts";
+import type { ConclaveError } from "../../platform/errors.ts";
+import type { Environment, Timer } from "../../platform/runtime/environment.ts";
+import { warnOnce } from "../../platform/runtime/warning.ts";
+import type { ClusterNode } from "../cluster-node.ts";
+import type { JoinOptions } from "../options.ts";
+import { createClient } from "./client.ts";
+import { FOLLOWER_STATUS, NODE_ID } from "./node.ts";
+import { replaceEarlierWork } from "./reload.ts";
+import { type HeldNodeLock, type NodeLock, type StartNode, Takeover } from "./takeover.ts";
+
+/** After this time without the node, a process warns, and `join` no longer waits for another process. */
+const WAIT_MS = 5_000;
+
+/** The options with the code of the program, which a later call of `join` can replace. */
+type Program = Pick<JoinOptions, "machines" | "machine" | "actors">;
+
+type StarterOf<Options, Held> = (options: Partial<Options>) => StartNode<Held>;
+
+export interface ParticipantOptions<Options, Held extends HeldNodeLock> {
+  readonly lock: NodeLock<Held>;
+  readonly environment: Environment;
+  readonly clientOptions: ConnectOptions;
+  readonly starterOf: StarterOf<Options, Held>;
+  onClosing?(): void;
+}
+
+/** It ends with its client, or when all results of `join` are closed. */
+export class Participant<Options extends Program, Held extends HeldNodeLock = HeldNodeLock> {
+  readonly client: Client;
+  readonly #environment: Environment;
+  readonly #takeover: Takeover<Held>;
+  readonly #sinceMs: number;
+  /** The options of all calls of `join`. Later ones take precedence. */
+  #options: Partial<Options> = {};
+  #starterOf: StarterOf<Options, Held>;
+  #joinCount = 0;
+  #openCount = 0;
+  #hasJoined = false;
+  #failed = withResolvers<ConclaveError>();
+  /** The calls of `join` that wait for the node. */
+  readonly #joining = new Set<(error: ConclaveError | null) => void>();
+  readonly #closed = withResolvers<null>();
+  #closing: Promise<void> | null = null;
+  #warning: Timer | null = null;
+
+  constructor({ lock, environment, clientOptions, starterOf, onClosing }: ParticipantOptions<Options, Held>) {
+    this.#starterOf = starterOf;
+    this.#environment = environment;
+    this.#sinceMs = environment.clock.timeMs();
+    const start: StartNode<Held> = (onFatal, held) => this.#starterOf(this.#options)(onFatal, held);
+    this.#takeover = new Takeover({ environment, lock, start, onFailure: (error) => this.#fail(error) });
+    this.client = createClient(this.#takeover, environment, clientOptions);
+    const closeClient = this.client.close.bind(this.client);
+    this.client.close = () => {
+      if (this.#closing === null) onClosing?.();
+      this.#closing ??= this.#close(closeClient);
+      return this.#closing;
+    };
+    replaceEarlierWork(this.client, () => this.#joinCount);
+    this.client.on("leader", (leader) => this.#warnIfAway(leader === null));
+    this.#warnIfAway(true);
+  }
+
+  /** @param starterOf from the caller's copy of the package, whose classes its machines use */
+  async join(options: Options, starterOf = this.#starterOf): Promise<ClusterNode> {
+    this.#joinCount++;
+    this.#openCount++;
+    const before = this.#options;
+    const machines = mergeByName(before.machines, options.machines);
+    const actors = mergeByName(before.actors, options.actors);
+    this.#options = { ...before, ...options, machines, actors };
+    if (actors !== before.actors) Client.runActors(this.client, actors);
+    if (machines !== before.machines || this.#options.machine !== before.machine) {
+      this.#starterOf = starterOf;
+      await this.#takeover.handOver();
+    }
+    if (this.#takeover.failure !== null) {
+      this.#failed = withResolvers();
+      this.#takeover.retry();
+    }
+    const failed = this.#failed.promise;
+    const error = await this.#waitForNode();
+    if (error !== null) {
+      await this.#leave();
+      throw error;
+    }
+    this.#hasJoined = true;
+    return this.#createNode(failed);
+  }
+
+  /** Returns the error if this process fails before it has reached the node. */
+  async #waitForNode(): Promise<ConclaveError | null> {
+    const { promise, resolve } = withResolvers<ConclaveError | null>();
+    this.#joining.add(resolve);
+    const stopListening = this.client.on("leader", (leader) => leader !== null && resolve(null));
+    const timer = this.#environment.clock.setTimer(
+      WAIT_MS,
+      () => void this.#takeover.started.then(() => resolve(null)),
+    );
+    const error = await promise;
+    this.#joining.delete(resolve);
+    stopListening();
+    timer.cancel();
+    return error;
+  }
+
+  #createNode(failed: Promise<ConclaveError>): ClusterNode {
+    const closed = withResolvers<null>();
+    const ends = [failed, closed.promise, this.#closed.promise];
+    let stopped: Promise<ConclaveError | null> | null = null;
+    let closing: Promise<void> | null = null;
+    const close = (): Promise<void> => {
+      closing ??= this.#leave().then(() => closed.resolve(null));
+      return closing;
+    };
+    const status = (): NodeStatus => {
+      const { node, failure } = this.#takeover;
+      const { term = 0, id: leader = null } = this.client.leader ?? {};
+      const last = node?.status() ?? { ...FOLLOWER_STATUS, roleSinceMs: this.#sinceMs, term, leader };
+      if (closing === null && this.#closing === null && failure === null) return last;
+      return {
+        ...last,
+        role: "stopped",
+        leader: null,
+        failure: failure && { code: failure.code, message: failure.message },
+      };
+    };
+    return {
+      id: NODE_ID,
+      client: this.client,
+      get isLeader() {
+        return status().role === "leader";
+      },
+      get stopped() {
+        stopped ??= Promise.race(ends); // Not earlier: a program may call `join` for each request.
+        return stopped;
+      },
+      status,
+      close,
+      [Symbol.asyncDispose]: close,
+    };
+  }
+
+  async #leave(): Promise<void> {
+    if (--this.#openCount === 0) await this.client.close();
+  }
+
+  async #close(closeClient: () => Promise<void>): Promise<void> {
+    await closeClient(); // First, because it may need a takeover to release its locks.
+    this.#warnIfAway(false);
+    await this.#takeover.close();
+    this.#closed.resolve(null);
+  }
+
+  #fail(error: ConclaveError): void {
+    if (this.#hasJoined) warnOnce(`This process can't run the node: ${error.message}`);
+    this.#failed.resolve(error);
+    for (const reject of this.#joining) reject(error);
+  }
+
+  /** Locks and singletons wait without a deadline, so no error would name the reason. */
+  #warnIfAway(isAway: boolean): void {
+    this.#warning?.cancel();
+    if (!isAway) return;
+    this.#warning = this.#environment.clock.setTimer(WAIT_MS, () =>
+      warnOnce(`Calls wait for the node. ${this.#takeover.explain()}`),
+    );
+  }
+}
+
+/** Returns the same array if nothing is new. */
+function mergeByName<T extends { readonly name: string }>(
+  before: readonly T[] | undefined,
+  added: readonly T[] = [],
+): readonly T[] | undefined {
+  if (added.every((one) => before?.includes(one))) return before;
+  return [...(before ?? []).filter(({ name }) => !added.some((one) => one.name === name)), ...added];
+}
+
+/** Node 20 does not have `Promise.withResolvers`. */
+function withResolvers<T>(): { readonly promise: Promise<T>; resolve(value: T): void } {
+  let resolve: (value: T) => void = () => {};
+  const promise = new Promise<T>((given) => (resolve = given));
+  return { promise, resolve };
+}
