@@ -118,7 +118,10 @@ export const JOIN_OPTIONS: OptionTypes<JoinOptions> = {
 };
 
 /** @internal Lets the simulator observe a node, and gives tests settings that programs cannot choose. */
-export interface JoinHooks extends Pick<NodeOptions, "onStart" | "recorder" | "hasGracePeriod" | "discovery"> {
+export interface JoinHooks
+  extends Pick<NodeOptions, "onStart" | "recorder" | "hasGracePeriod" | "discovery" | "shared"> {
+  /** Replaces the port of the URL. */
+  readonly port?: number;
   /** Replaces all state machines. */
   readonly machine?: StateMachine;
   /** Replaces the configured limits. They may be lower than a configuration allows. */

@@ -8,7 +8,15 @@ import type { Environment, Random, Resolver } from "../platform/runtime/environm
 import { requirePermissions } from "../platform/runtime/permissions.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
 import { resolver as realResolver } from "../platform/runtime/resolver.ts";
-import { hostIn, ipVersionOf, parseDiscover, resolveAll, withHost } from "../server/discovery/search.ts";
+import {
+  hostIn,
+  ipVersionOf,
+  isLocalAddress,
+  isWildcard,
+  parseDiscover,
+  resolveAll,
+  withHost,
+} from "../server/discovery/search.ts";
 import type { DiscoveryOptions } from "../server/options.ts";
 import { findIdentity } from "../storage/index.ts";
 import { isUrl } from "../transport/mailbox/index.ts";
@@ -106,7 +114,7 @@ async function findOwnAddress(
   resolver: Resolver,
   { clock }: Pick<Environment, "clock">,
 ): Promise<string> {
-  if (host !== undefined && !["0.0.0.0", "::", "[::]"].includes(host)) {
+  if (host !== undefined && !isWildcard(host)) {
     const bare = host.replace(/^\[|\]$/g, "");
     if (isUrl(`ws://${ipVersionOf(bare) === 6 ? `[${bare}]` : bare}:1`)) return bare;
     throw invalidArgument(`"${host}" in the option "host" of join is not an address such as 10.0.0.5, without a port.`);
@@ -135,7 +143,7 @@ export function chooseOwnAddress(own: readonly string[], listed: readonly string
   const byVersion = own.toSorted((a, b) => ipVersionOf(a) - ipVersionOf(b));
   const exact = byVersion.find((address) => listed.includes(address));
   if (exact !== undefined) return exact;
-  const reachable = byVersion.filter((address) => !/^(127\.|169\.254\.|::1$|fe80:)/.test(address));
+  const reachable = byVersion.filter((address) => !isLocalAddress(address));
   const alike = reachable.filter((address) => listed.some((other) => ipVersionOf(other) === ipVersionOf(address)));
   const countShared = (address: string): number => Math.max(...listed.map((other) => countSharedParts(address, other)));
   const [best, next] = listed.length === 0 ? reachable : alike.sort((a, b) => countShared(b) - countShared(a));

@@ -15,6 +15,7 @@ type PassedOptions =
   | "id"
   | "discovery"
   | "claim"
+  | "shared"
   | "environment"
   | "machine"
   | "onEvent"
@@ -31,6 +32,8 @@ export interface ConfiguredNodeOptions
   readonly dataDir: string;
   /** The address on which to listen, if it is not the configured one. */
   readonly host?: string | undefined;
+  /** The port on which to listen, if it is not that of the URL. */
+  readonly port?: number | undefined;
   /** Returns the network of the node, once its URL is known. Directories use the network of the environment. */
   createNetwork(url: string): Network;
   /** Returns the `onEvent` of the directory at a URL. */
@@ -48,10 +51,11 @@ export const resolveBackup = (file: string | undefined): string | undefined =>
 
 /** @throws ConclaveError as `startNode` and `startDirectory` */
 export async function startConfiguredNode(options: ConfiguredNodeOptions): Promise<ConfiguredNode> {
-  const { config, host, createNetwork, getDirectoryListener, ...nodeOptions } = options;
+  const { config, host, port, createNetwork, getDirectoryListener, ...nodeOptions } = options;
   const { id, environment, forceNewCluster, discovery } = options;
   const { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs } = config;
-  const dataDir = resolveDataDir(options.dataDir, discovery === undefined ? id : REPLICA_FOLDER);
+  const dataDir =
+    options.shared?.folder ?? resolveDataDir(options.dataDir, discovery === undefined ? id : REPLICA_FOLDER);
   const { disk } = environment;
   const { url, joinUrls } =
     discovery !== undefined && options.url !== undefined
@@ -71,7 +75,7 @@ export async function startConfiguredNode(options: ConfiguredNodeOptions): Promi
       restore: resolveBackup(options.restore),
       directories: config.directories.map((directory) => directory.url),
       host: hostOf({ url, host: host ?? configuredHost }),
-      port: portOf(url),
+      port: port ?? portOf(url),
       allowedOrigins: config.allowedOrigins,
       dataDir,
       timing: { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs },

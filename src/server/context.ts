@@ -20,7 +20,7 @@ import type { NodeAnswer, NodeMessage } from "../transport/protocol/node.ts";
 import type { NodeEvent } from "./events.ts";
 import type { Peers } from "./membership/peers.ts";
 import type { Recorder } from "./monitoring/recorder.ts";
-import type { DiscoveryOptions, NodeOptions } from "./options.ts";
+import type { DiscoveryOptions, NodeOptions, SharedStorage } from "./options.ts";
 
 type NodeIdentityFile = Pick<
   IdentityFile,
@@ -54,6 +54,8 @@ export interface NodeResources {
   readonly hasJoinOption: boolean;
   /** Null unless this node is a replica. */
   readonly discovery: DiscoveryResources | null;
+  /** Null unless other processes can take the storage of this node over. */
+  readonly shared: Pick<SharedStorage, "confirm"> | null;
   /** The largest quota that this node can hold; undefined if it has no limit. */
   readonly quotaBytes?: number | undefined;
   /** The state of the core. Only `step` changes it. */

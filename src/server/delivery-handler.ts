@@ -31,6 +31,8 @@ const mixedShapes = (): ConclaveError =>
     "Either all nodes of a cluster use `discover`, or none. A backup moves the data.",
   );
 
+const NO_MEMBERS = "A cluster with the option `storage` has no members to change. Start or stop replicas instead.";
+
 /** Replicas keep the ids of revoked keys in memory. */
 const REVOKED_KEYS_MAX = 10_000;
 
@@ -269,6 +271,7 @@ export class DeliveryHandler {
         this.#parts.conflicts.handleReport(message);
         return;
       case "change":
+        if (this.#context.shared !== null) throw new ConclaveError("NOT_SUPPORTED", NO_MEMBERS);
         membershipChanges.change(message.changes, answer);
         return;
       case "transfer":

@@ -151,6 +151,12 @@ export class NodeActor {
 
   /** See `LinkVerifier.verify`. A node that has stopped only talks to clients, to tell them why. */
   async verifyLink(hello: Hello, dialedUrl: string | null): Promise<LinkRejection | null> {
+    if (this.#context.shared !== null && hello.url !== null) {
+      return {
+        code: CloseCode.wrongCluster,
+        reason: "it has its data in a database: join it with the option `storage`",
+      };
+    }
     if (!this.#stopped || hello.url === null) return this.#parts.linkVerifier.verify(hello, dialedUrl);
     return { code: CloseCode.goingAway, reason: `${this.#context.raft.config.id} has stopped` };
   }

@@ -3,7 +3,7 @@
 import type { StateMachine } from "../machine/index.ts";
 import type { ConclaveError } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
-import type { Environment } from "../platform/runtime/environment.ts";
+import type { Disk, Environment } from "../platform/runtime/environment.ts";
 import type { Raft } from "../raft/index.ts";
 import type { InitialMember } from "../storage/index.ts";
 import type { Place } from "../transport/link/index.ts";
@@ -27,6 +27,24 @@ export interface DiscoveryOptions {
   /** URLs whose host names have the addresses of all replicas. */
   readonly urls: readonly string[];
   readonly place: Place;
+}
+
+/**
+ * Storage that another process may take over at any time, such as a database. The node is the only member of its
+ * cluster. After a takeover, its writes fail.
+ */
+export interface SharedStorage {
+  /** Has the data of the node. Backups remain on the disk of the environment. */
+  readonly disk: Disk;
+  /** The folder of the node on that disk. */
+  readonly folder: string;
+  /** The storage has lost writes, so the node has to start a new generation. */
+  readonly needsNewGeneration: boolean;
+  /**
+   * Resolves if no other process had taken over at some time after the call. For linearizable reads, this replaces the
+   * round of heartbeats (thesis, section 6.4).
+   */
+  confirm(): Promise<void>;
 }
 
 /** The options of `startNode`. */
@@ -68,6 +86,8 @@ export interface NodeOptions {
   readonly allowedOrigins: readonly string[];
   /** The data directory of this node. No other node may use it. */
   readonly dataDir: string;
+  /** In place of the disk of the environment. */
+  readonly shared?: SharedStorage | undefined;
   readonly machine: StateMachine;
   readonly timing: Timing;
   readonly limits: Limits;

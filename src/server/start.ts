@@ -78,7 +78,7 @@ const STARTING = { code: CloseCode.goingAway, reason: "the node is starting" };
 export async function startNode(given: NodeOptions): Promise<RunningNode> {
   const onEvent = harmless(given.onEvent);
   let isRunning = false;
-  const disk = waitForDescriptors(given.environment.disk, {
+  const disk = waitForDescriptors(given.shared?.disk ?? given.environment.disk, {
     clock: given.environment.clock,
     canWait: () => isRunning,
     onWaiting: (isWaiting) => onEvent({ type: isWaiting ? "too-many-open-files" : "can-open-files" }),
@@ -101,12 +101,14 @@ export async function startNode(given: NodeOptions): Promise<RunningNode> {
       urlOf(options),
     );
     if (identity.isRemoved) throw removedError(id);
-    if (confirmation !== undefined) options.onEvent(await forceNewCluster(options, identity, urlOf(options)));
+    const isForced = confirmation !== undefined || (given.shared?.needsNewGeneration && identity.clusterId !== null);
+    if (isForced) options.onEvent(await forceNewCluster(options, identity, urlOf(options)));
     if (identity.failure !== null) throw identity.failure;
     options = await prepareRestore(options, identity);
     const priority = options.members.find((member) => member.id === id)?.priority ?? 0;
     const own = { id, url: normalUrl(urlOf(options)), priority };
-    const restore = async (file: string): Promise<void> => onEvent(await restoreBackup(options, identity, own, file));
+    const restore = async (file: string): Promise<void> =>
+      onEvent(await restoreBackup(options, identity, own, file, given.shared && given.environment.disk));
     const foundAlone = (): Promise<void> =>
       options.restore === undefined ? identity.found(createClusterId(random, [own]), own) : restore(options.restore);
     if (identity.clusterId === null && identity.initialMembers.length === 1) {
@@ -236,7 +238,7 @@ async function openLog(options: NodeOptions, identity: IdentityFile, restarts: R
   const recovery = new Recovery(getLatestSnapshot(store, identity), limits.logCacheBytesMax);
   const walOptions = {
     salt: identity.salt,
-    reserveBytes: RESERVE_BYTES,
+    reserveBytes: disk.isAppendOnly ? 0 : RESERVE_BYTES,
     segmentBytesMax: limits.segmentBytesMax,
     clock,
     onFull: (isFull: boolean) => {
@@ -263,7 +265,7 @@ async function startActor(
   holder: ActorHolder,
 ): Promise<NodeRun> {
   const { environment, limits, cluster, id, host, port, allowedOrigins, restore: backup, restarts } = options;
-  const { discovery, claim } = options;
+  const { discovery, claim, shared = null } = options;
   const { clock, random, resolver = realResolver } = environment;
   const { recorder = new Recorder(clock) } = options;
   const onEvent = (event: NodeEvent): void => {
@@ -280,7 +282,8 @@ async function startActor(
   // No other member has to register a node that has started its cluster alone.
   const isAdmitted = identity.isAdmitted || (isFounder(identity) && identity.initialMembers.length === 1);
   // No member of another cluster looks for this node at a port that the system chooses.
-  const state = { ...recovered, isAdmitted, loneStartDelayMs: port === 0 ? 0 : getLoneStartDelayMs(options.timing) };
+  const isAlone = port === 0 || shared !== null;
+  const state = { ...recovered, isAdmitted, loneStartDelayMs: isAlone ? 0 : getLoneStartDelayMs(options.timing) };
   const seed = Math.floor(random.next() * 2 ** 32);
   const raft = createRaft(getRaftConfig(options, identity), state, clock.nowMs(), seed);
   options.onStart?.(raft);
@@ -383,6 +386,7 @@ async function startActor(
     joinUrls: getJoinUrls(options, identity).map(normalUrl),
     hasJoinOption: (options.joinUrls ?? []).length > 0,
     discovery: discovery === undefined ? null : { ...discovery, claim, resolver },
+    shared,
     quotaBytes,
     raft,
     replica,

@@ -42,6 +42,7 @@ export function waitForDescriptors(disk: Disk, { clock, canWait, onWaiting }: De
     operation().catch((error: unknown) => (shouldWait(error) ? retry(operation) : Promise.reject(error)));
 
   return {
+    isAppendOnly: disk.isAppendOnly,
     makeFolder: (path) => disk.makeFolder(path),
     list: (path) => run(() => disk.list(path)),
     open: (path, mode) => run(() => disk.open(path, mode)),

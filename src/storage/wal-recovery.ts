@@ -88,7 +88,7 @@ async function recoverSegment(
     }
     if (scan.damage !== null) throw segmentError(folder, segment, scan.end, scan.damage);
     replaySegment(folder, scan, index, handler);
-    if (isNewest) await rewriteLastFrame(data, file, bytes, scan);
+    if (isNewest && !disk.isAppendOnly) await rewriteLastFrame(data, file, bytes, scan);
     return scan;
   } catch (error) {
     await file.close().catch(() => {});

@@ -90,6 +90,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
     joinUrls: options.joinUrls ?? [],
     hasJoinOption: options.joinUrls !== undefined,
     discovery: null,
+    shared: null,
     raft,
     replica: new Replica({ ...ECHO, ...options.machine }, () => {}),
     // Not copied, because tests pass objects with getters.

@@ -57,6 +57,7 @@ async function startNode(): Promise<{ readonly node: NodeActor; deliver(delivery
     joinUrls: [],
     hasJoinOption: false,
     discovery: null,
+    shared: null,
     rejectKeys: () => {},
     raft: createRaft(config, { ...recovery.recovered, isAdmitted: true }, clock.nowMs(), 1),
     replica: new Replica(new KeyValueMachine(), () => {}),

@@ -124,7 +124,7 @@ function createRandom(prng: Prng): Random {
 
 /** Returns the methods of the real disk, as a memory disk implements them. */
 function methodsOf(memory: Disk): object {
-  const names = Object.keys(disk) as (keyof Disk)[];
+  const names = Object.keys(disk) as Exclude<keyof Disk, "isAppendOnly">[];
   return Object.fromEntries(names.map((name) => [name, memory[name]?.bind(memory)]));
 }
 

@@ -182,6 +182,11 @@ export type OpenMode = "existing" | "create" | "reading";
  * The part of a file system that logs use. Promises reject with the error of the operating system, which has a `code`.
  */
 export interface Disk {
+  /**
+   * @internal True if files can only grow at their end, each write is atomic, and what another process has left is
+   * durable. The log then reserves no space, and does not write its last frame again.
+   */
+  readonly isAppendOnly?: boolean | undefined;
   /** Creates a folder and its parents, durably. */
   makeFolder(path: string): Promise<void>;
   /** The names in a folder, sorted. */

@@ -40,6 +40,12 @@ export function ipVersionOf(host: string): 0 | 4 | 6 {
   return /^\d+(\.\d+){3}$/.test(host) ? 4 : 0;
 }
 
+/** Whether a host to listen on stands for all addresses. */
+export const isWildcard = (host: string): boolean => ["0.0.0.0", "::", "[::]"].includes(host);
+
+/** Whether an address is a loopback or a link-local one, which other hosts can't use. */
+export const isLocalAddress = (address: string): boolean => /^(127\.|169\.254\.|::1$|fe80:)/.test(address);
+
 export function withHost(url: string, host: string): string {
   const changed = new URL(url);
   changed.hostname = ipVersionOf(host) === 6 ? `[${host}]` : host;

@@ -50,6 +50,7 @@ export function reportIfNotRestored({ restore: file, onEvent }: NodeOptions, clu
 /**
  * Starts a new generation from a backup, in the data directory of a node that is in its first start.
  *
+ * @param disk has the backup
  * @throws ConclaveError `DATA_CORRUPT`, `DATA_TOO_NEW`, `MACHINE_MISSING`, `DISK_FULL`, `DISK_FAILED`, and
  * `CONFIG_INVALID` if the clock is wrong
  */
@@ -58,8 +59,8 @@ export async function restoreBackup(
   identity: IdentityFile,
   member: InitialMember,
   file: string,
+  disk = options.environment.disk,
 ): Promise<RestoredEvent> {
-  const { disk } = options.environment;
   const replica = new Replica(options.machine);
   try {
     const { clusterId, timeMs, index: lastIndex } = await verifyBackup(disk, file);

@@ -51,7 +51,10 @@ interface PendingRead {
   readonly confirmedMs: number | null;
 }
 
-type ReadsContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "peers" | "url" | "submit" | "wake">;
+type ReadsContext = Pick<
+  NodeContext,
+  "clock" | "limits" | "raft" | "replica" | "peers" | "url" | "submit" | "wake" | "shared"
+>;
 export type ReadRequest = Omit<Extract<NodeMessage, { type: "queries" }>, "type">;
 
 export class Reads {
@@ -150,7 +153,10 @@ export class Reads {
     const read = createRead(this.#admission.pendingReads, queries, answer, link);
     const ticket = ++this.#lastTicket;
     this.#submitted.set(ticket, read);
-    this.#context.submit({ type: "read", ticket, canUseLease });
+    const submit = (): void => this.#context.submit({ type: "read", ticket, canUseLease });
+    const { shared } = this.#context;
+    if (shared === null) submit();
+    else shared.confirm().then(submit, () => this.handleOutcomes([{ ticket, rejection: "not-leader" }]));
   }
 
   #addStale(queries: readonly Uint8Array[], minIndex: number, answer: Answer<NodeAnswer>, link: Origin): void {
