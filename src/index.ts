@@ -21,8 +21,10 @@ export {
   type ClusterNode,
   type JoinOptions,
   join,
+  type NodeStorage,
   type OneHostOptions,
   type ReplicaOptions,
+  type StorageOptions,
 } from "./join/index.ts";
 export {
   type AnyMachine,

@@ -23,7 +23,7 @@ process.chdir(path.join(import.meta.dirname, "..", ".."));
 const ENTRIES = Object.fromEntries(
   Object.values(jsr.exports).map((source) => [source.slice("./src/".length, -".ts".length), source]),
 );
-const DEPENDENCIES = Object.keys(manifest.dependencies);
+const DEPENDENCIES = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies });
 /** The dependencies that an old Node cannot `require`. */
 const ONLY_ES_MODULES = ["chalk", "nanoid"];
 

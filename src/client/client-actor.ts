@@ -58,6 +58,7 @@ export class ClientActor implements StateMachineClient {
   readonly cluster: ClusterAdmin;
   readonly topics: Topics;
   readonly leases: Leases;
+  readonly lastSeen = new LastSeenIndex();
   readonly #system: ActorSystem;
   readonly #knownCluster: KnownCluster;
   readonly #leaderTracker: LeaderTracker;
@@ -127,7 +128,7 @@ export class ClientActor implements StateMachineClient {
     const { timeoutMs, callsMax = DEFAULT_CALLS_MAX } = options;
     const base = { environment, leaderTracker: this.#leaderTracker, timeoutMs, callsMax };
     this.#requests = new Requests(base);
-    const shared = { ...base, requests: this.#requests, lastSeen: new LastSeenIndex() };
+    const shared = { ...base, requests: this.#requests, lastSeen: this.lastSeen };
     this.#commands = new Commands(shared);
     this.leases = new Leases(environment, clusterLeases(this.#commands, this.#requests), options.ttlMs);
     this.#queries = new Queries(shared);

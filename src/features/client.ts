@@ -93,6 +93,11 @@ export class Client extends BaseClient {
     client.#actors.run(definitions);
   }
 
+  /** @internal Returns the highest log index that an answer to this client has shown. */
+  static getLastSeenIndex(client: Client): number {
+    return client.#actor.lastSeen.index;
+  }
+
   /**
    * Administration: members, leadership, status and backups.
    *

@@ -16,6 +16,7 @@ import { joinOneHost } from "./one-host/join.ts";
 import { isOneHost, type OneHostOptions } from "./one-host/options.ts";
 import { checkJoinOptions, configOf, type JoinHooks, type JoinOptions } from "./options.ts";
 import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
+import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
 
 /**
  * Runs a node of a cluster in this process, with the directories that the configuration assigns to it. A process can
@@ -27,6 +28,8 @@ import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
  *
  * With `discover`, the node is one of several identical replicas. `join` then resolves once it has caught up, or has
  * warned that it finds no leader. It gives its vote away when it is closed, and at SIGTERM and SIGINT.
+ *
+ * With `storage`, all processes with the same database share one node, as on one host, and need no disks.
  *
  * @example
  * ```ts
@@ -48,10 +51,14 @@ import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
  *
  * @throws ConclaveError `CONFIG_INVALID`, `INVALID_ARGUMENT`; `ADDRESS_IN_USE`, `LISTEN_FAILED`; `DISK_FAILED`,
  * `DISK_FULL`, `DATA_LOCKED`, `DATA_FOREIGN`, `DATA_CORRUPT`, `DATA_TOO_NEW`, `DATA_ROLLED_BACK`, `DATA_COPIED`;
- * `REMOVED`, `WRONG_CLUSTER`, `ENTRIES_LOST`; `PERMISSION_DENIED`
+ * `REMOVED`, `WRONG_CLUSTER`, `ENTRIES_LOST`; `PERMISSION_DENIED`; with `storage` also `DATABASE_UNREACHABLE`,
+ * `DATABASE_REJECTED`, and `UNREACHABLE` or `WRONG_KEY` if this process can't reach the one that runs the node
  */
-export function join(options: OneHostOptions | ReplicaOptions | JoinOptions = {}): Promise<ClusterNode> {
+export function join(
+  options: OneHostOptions | ReplicaOptions | StorageOptions | JoinOptions = {},
+): Promise<ClusterNode> {
   if (isNextBuild()) return Promise.resolve(joinNothing());
+  if (hasStorage(options)) return joinStorage(options);
   return isOneHost(options) ? joinOneHost(options) : joinWithHooks(options, {});
 }
 

@@ -67,7 +67,7 @@ export const ERROR_CODES = {
   DATA_FOREIGN: "The data directory belongs to another node or cluster.",
   WRONG_CLUSTER: "The node is a member of one cluster, and has the data of another. It does not start with that data.",
   DATA_ROLLED_BACK:
-    "The data directory is older than what the node has acknowledged. It does not start with that data.",
+    "The data directory or the database is older than what the node has acknowledged. It does not start with that data.",
   DATA_COPIED: "The data directory is a copy of that of a running node. No node starts with that copy.",
   ENTRIES_LOST:
     "The leader lacks entries that this node knows to be committed. The node keeps them, and stays stopped.",
@@ -75,6 +75,8 @@ export const ERROR_CODES = {
   REMOVED: "The node was removed from its cluster. To add it again, it needs an empty data directory and `joinUrls`.",
   DATA_CORRUPT: "The log or a snapshot is damaged. The message names the file and the offset.",
   DATA_TOO_NEW: "The data of the node or its cluster needs a newer release of Conclave. The message says which data.",
+  DATABASE_UNREACHABLE: "The database of the option `storage` does not answer, or accepts no connections now.",
+  DATABASE_REJECTED: "The database has rejected the user or a statement. The message has the reason and the remedy.",
   DISK_FULL: "The disk is full. Nothing is written until space is free.",
   DISK_FAILED: "The disk failed to write or flush. Data that was not yet durable may be lost.",
 } as const;

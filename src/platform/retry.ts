@@ -86,6 +86,8 @@ const FAILURES: Readonly<Record<ErrorCode, Failure>> = {
   DATA_CORRUPT: FINAL_HERE,
   DATA_TOO_NEW: FINAL_HERE,
   DISK_FAILED: FINAL_HERE,
+  DATABASE_UNREACHABLE: FINAL_HERE,
+  DATABASE_REJECTED: FINAL_HERE,
 };
 
 function failureOf(error: unknown): Failure {

@@ -1,12 +1,11 @@
 /** The node of one host: a cluster with one voter, which listens on a port that the system chooses. */
 
-import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { type ConclaveError, hasCode } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import type { NodeEvent } from "../../server/index.ts";
-import { DAMAGE_ADVICE } from "../../storage/index.ts";
 import { startEmbeddedNode } from "../embedded-node.ts";
 import { environmentOf } from "../environment.ts";
-import { NODE_ID, sharedConfigOf } from "../takeover/node.ts";
+import { NODE_ID, sharedConfigOf, withRemedy } from "../takeover/node.ts";
 import type { StartNode } from "../takeover/takeover.ts";
 import { warnOfFailures } from "../warnings.ts";
 import type { HostFolder } from "./folder.ts";
@@ -19,7 +18,8 @@ const LOCK_RETRY_MS = 20;
 export const nodeStarter =
   (folder: HostFolder, given: OneHostOptions): StartNode =>
   async (report) => {
-    const onFatal = (error: ConclaveError): void => report(withOwnRemedy(error, folder));
+    const remedy = `Stop all processes, move ${folder.path} aside, and pass a backup as the option \`restore\` of join.`;
+    const onFatal = (error: ConclaveError): void => report(withRemedy(error, remedy));
     // All processes would wait for the start of a thread, at each takeover.
     const { oneHost: _, onEvent: log = warnOfFailures, thread = false, ...rest } = given;
     let onListening: (url: string) => void;
@@ -36,17 +36,9 @@ export const nodeStarter =
         const node = await startEmbeddedNode({ options, hooks: {}, config, environment, onFatal });
         return { node, address: await listening };
       } catch (error) {
-        if (hasCode(error, "DATA_CORRUPT")) throw withOwnRemedy(error, folder);
+        if (hasCode(error, "DATA_CORRUPT")) throw withRemedy(error, remedy);
         if (!hasCode(error, "DATA_LOCKED") || attempt === LOCK_ATTEMPTS) throw error;
         await sleep(environment.clock, LOCK_RETRY_MS);
       }
     }
   };
-
-/** There are no other nodes from which this one could copy its data. */
-function withOwnRemedy(error: ConclaveError, folder: HostFolder): ConclaveError {
-  if (!error.message.includes(DAMAGE_ADVICE)) return error;
-  const remedy = `Stop all processes, move ${folder.path} aside, and pass a backup as the option \`restore\` of join.`;
-  const message = error.message.replace(DAMAGE_ADVICE, () => remedy);
-  return new ConclaveError(error.code, message, { details: error.details });
-}

@@ -50,11 +50,11 @@ const ONE_HOST_OPTIONS: OptionTypes<OneHostOptions> = {
 };
 
 /** Each of these options chooses another shape. */
-const SHAPE_OPTIONS = ["peers", "config", "discover"];
+const SHAPE_OPTIONS = ["peers", "config", "discover", "storage"];
 
 const SHAPES =
-  "If all processes run on one host, pass `oneHost: true`. For identical replicas, pass `discover`. For fixed hosts, " +
-  "pass `peers` or `config`.";
+  "If all processes run on one host, pass `oneHost: true`. For identical replicas, pass `discover`, or " +
+  "`storage` if they have a PostgreSQL. For fixed hosts, pass `peers` or `config`.";
 
 const namesIn = (options: object): string[] =>
   Object.entries(options).flatMap(([name, value]) => (value === undefined ? [] : [name]));
@@ -68,7 +68,11 @@ export const isOneHost = (options: object): options is OneHostOptions =>
 export async function checkOneHostOptions(given: OneHostOptions): Promise<OneHostOptions> {
   const isOwn = (name: string): boolean => Object.hasOwn(ONE_HOST_OPTIONS, name);
   // With the table of all shapes, so that the error for "peer" suggests "peers".
-  checkOptions<OneHostOptions>("join", given, { ...REPLICA_OPTIONS, ...{ discover: "unknown?" }, ...ONE_HOST_OPTIONS });
+  checkOptions<OneHostOptions>("join", given, {
+    ...REPLICA_OPTIONS,
+    ...{ discover: "unknown?", storage: "unknown?" },
+    ...ONE_HOST_OPTIONS,
+  });
   const shape = namesIn(given).find((name) => SHAPE_OPTIONS.includes(name));
   if (shape !== undefined) throw invalidArgument(`Pass either "oneHost" or "${shape}" to join.`);
   const other = namesIn(given).find((name) => !isOwn(name));

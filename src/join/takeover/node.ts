@@ -2,7 +2,9 @@
 
 import type { NodeStatus } from "../../client.ts";
 import type { Config } from "../../platform/config/index.ts";
+import { ConclaveError } from "../../platform/errors.ts";
 import { VERSION } from "../../server/version.ts";
+import { DAMAGE_ADVICE } from "../../storage/index.ts";
 import { configOfSettings, type Settings } from "../options.ts";
 
 export const NODE_ID = "local";
@@ -14,6 +16,13 @@ export const sharedConfigOf = (settings: Settings): Config => ({
   ...configOfSettings(settings),
   nodes: [{ id: NODE_ID, url: NODE_URL }],
 });
+
+/** Replaces the remedy for damaged data: there are no other nodes from which this one could copy its own. */
+export function withRemedy(error: ConclaveError, remedy: string): ConclaveError {
+  if (!error.message.includes(DAMAGE_ADVICE)) return error;
+  const message = error.message.replace(DAMAGE_ADVICE, () => remedy);
+  return new ConclaveError(error.code, message, { details: error.details });
+}
 
 /** The status of a process that does not run the node, and knows no leader. */
 export const FOLLOWER_STATUS: NodeStatus = {

@@ -94,14 +94,14 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
     return this.#createNode(failed);
   }
 
-  /** Returns the error if this process fails before it has reached the node. */
+  /** Returns the error if this process fails before it has reached the node, or can't reach it. */
   async #waitForNode(): Promise<ConclaveError | null> {
     const { promise, resolve } = withResolvers<ConclaveError | null>();
     this.#joining.add(resolve);
     const stopListening = this.client.on("leader", (leader) => leader !== null && resolve(null));
     const timer = this.#environment.clock.setTimer(
       WAIT_MS,
-      () => void this.#takeover.started.then(() => resolve(null)),
+      () => void this.#takeover.started.then(() => resolve(this.#takeover.obstacle)),
     );
     const error = await promise;
     this.#joining.delete(resolve);

@@ -4,18 +4,24 @@
  */
 
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
-import { linkAbort, onAbort, sleep } from "../../platform/runtime/abort.ts";
+import { isAborted, linkAbort, onAbort, sleep } from "../../platform/runtime/abort.ts";
 import type { Environment, Network, Socket } from "../../platform/runtime/environment.ts";
 import type { EmbeddedNode } from "../node-interface.ts";
 
-/** The right to run the node, which one process has at a time. Its methods throw `ConclaveError`. */
+/**
+ * The right to run the node, which one process has at a time. Its methods throw `ConclaveError`. Their signal is aborted
+ * when this process no longer wants to follow or to hold.
+ */
 export interface NodeLock<Held extends HeldNodeLock = HeldNodeLock> {
   /** For messages: where the node has its data, such as the path of a folder. */
   readonly place: string;
   /** Returns null if the lock is free. */
-  findHolder(): Promise<Holder | null>;
+  findHolder(signal: AbortSignal): Promise<Holder | null>;
   /** Returns null if another process was faster. */
-  tryAcquire(): Promise<Held | null>;
+  tryAcquire(signal: AbortSignal): Promise<Held | null>;
+  /** Returns what keeps this process from the node, if the lock knows of something. */
+  findObstacle?(): ConclaveError | null;
+  close?(): Promise<void>;
 }
 
 export interface Holder {
@@ -28,6 +34,8 @@ export interface Holder {
 }
 
 export interface HeldNodeLock {
+  /** Aborted if the lock was taken away. The failures of the node that follow from that are not reported. */
+  readonly lost?: AbortSignal;
   publish(url: string): Promise<void>;
   release(): Promise<void>;
 }
@@ -81,9 +89,14 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
     this.#running = this.#run();
   }
 
+  get obstacle(): ConclaveError | null {
+    return this.#options.lock.findObstacle?.() ?? null;
+  }
+
   /** Says why calls may have to wait. */
   explain(): string {
-    const { holder, node, failure } = this;
+    const { holder, node, failure, obstacle } = this;
+    if (obstacle !== null) return obstacle.message;
     const subject = `The node in ${this.#options.lock.place}`;
     if (holder !== null) {
       const state = holder.url === null ? "is being started by" : "runs in";
@@ -121,19 +134,21 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
         await this.#holdOrFollow(signal);
       } catch (error) {
         this.holder = null;
-        this.#fail(error);
+        this.#setRoute(null);
+        if (!signal.aborted) this.#fail(error);
         await sleep(clock, SEARCH_MS, this.#closing.signal);
       }
       this.#step.abort();
     }
     this.#setRoute(null);
+    await this.#options.lock.close?.();
   }
 
   async #holdOrFollow(signal: AbortSignal): Promise<void> {
     const { lock, environment, start } = this.#options;
     const { clock, random, network } = environment;
     const before = this.holder;
-    this.holder = await lock.findHolder();
+    this.holder = await lock.findHolder(signal);
     const url = this.holder?.url ?? null;
     this.#setRoute(url === null ? null : { network, url });
     if (this.holder !== null) {
@@ -142,7 +157,7 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
       return this.holder.waitForChange(signal);
     }
     if (start === null || this.failure !== null || signal.aborted) return sleep(clock, SEARCH_MS, signal);
-    const held = await lock.tryAcquire();
+    const held = await lock.tryAcquire(signal);
     if (held === null) return sleep(clock, random.next() * COLLISION_MS, signal);
     this.#holding = this.#hold(held, start, signal).catch(this.#fail);
     await this.#holding;
@@ -152,7 +167,8 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
   /** Runs the node until the signal is aborted. A failure is reported after the release: the program may exit then. */
   async #hold(held: Held, start: StartNode<Held>, signal: AbortSignal): Promise<void> {
     const step = this.#step;
-    let failure: ConclaveError | null = null;
+    linkAbort(step, held.lost);
+    let failure: unknown = null;
     try {
       const starting = start((error) => {
         failure = error;
@@ -168,14 +184,14 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
       } finally {
         this.node = null;
         this.#setRoute(null);
-        await node.close().catch((error: unknown) => {
-          if (failure === null) throw error;
-        });
+        await node.close();
       }
-    } finally {
-      await held.release();
+    } catch (error) {
+      failure ??= error;
     }
-    if (failure !== null) throw failure;
+    const isLost = isAborted(held.lost);
+    await held.release();
+    if (failure !== null && !isLost) throw failure;
   }
 
   readonly #fail = (cause: unknown): void => {

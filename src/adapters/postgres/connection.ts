@@ -1,0 +1,130 @@
+/**
+ * The one connection of a process to the database. It is kept, because a program whose queries wait for Conclave could
+ * otherwise use up its pool. It has no state, so a pooler may send each statement to another session.
+ */
+
+import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { Backoff } from "../../platform/retry.ts";
+import { onAbort } from "../../platform/runtime/abort.ts";
+import type { Environment } from "../../platform/runtime/environment.ts";
+import { warnOnce } from "../../platform/runtime/warning.ts";
+import { isMissingTable, toDatabaseError } from "./errors.ts";
+import type { OpenPool, PostgresPool, Row } from "./pool.ts";
+
+export type Query = (text: string, values?: unknown[]) => Promise<readonly Row[]>;
+type PoolClient = Awaited<ReturnType<PostgresPool["connect"]>>;
+
+/** A silent connection is replaced after this time. It doubles with each timeout, so that slow statements end, too. */
+const TIMEOUT_MS_MIN = 3_000;
+const TIMEOUT_MS_MAX = 60_000;
+/** After failures for this time, a process that starts gives up, and a running one warns. */
+const PATIENCE_MS = 5_000;
+
+export class Connection {
+  readonly name: string;
+  /** The error of the last attempt; null if that has succeeded. */
+  failure: ConclaveError | null = null;
+  /** The time of the last failure, by `clock.nowMs`. */
+  failedMs = Number.NEGATIVE_INFINITY;
+  readonly #pool: OpenPool;
+  readonly #schema: string;
+  readonly #environment: Pick<Environment, "clock" | "random">;
+  #client: Promise<PoolClient> | null = null;
+  /** Attempts run one after the other. */
+  #last: Promise<unknown> = Promise.resolve();
+  #timeoutMs = TIMEOUT_MS_MIN;
+
+  /** @param schema quoted, for the remedies in errors */
+  constructor(pool: OpenPool, schema: string, environment: Pick<Environment, "clock" | "random">) {
+    this.name = pool.name;
+    this.#pool = pool;
+    this.#schema = schema;
+    this.#environment = environment;
+  }
+
+  /** Returns the address from which this process reaches the database; undefined for a Unix socket. */
+  async getLocalAddress(): Promise<string | undefined> {
+    const client: unknown = await this.#client?.catch(() => null);
+    return (client as { connection?: { stream?: { localAddress?: string } } } | null)?.connection?.stream?.localAddress;
+  }
+
+  /**
+   * Repeats statements until the database answers. A failed attempt may have taken effect, or may still do so.
+   *
+   * @param signal null for the start of a process, which fails instead of waiting for long
+   * @throws ConclaveError `ABORTED`; `DATABASE_REJECTED` if a table is missing; without a signal, also for other
+   * reasons, and `DATABASE_UNREACHABLE`
+   */
+  async run<T>(signal: AbortSignal | null, use: (query: Query, isRepeated: boolean) => Promise<T>): Promise<T> {
+    const { clock } = this.#environment;
+    const startMs = clock.nowMs();
+    const backoff = new Backoff(this.#environment);
+    for (let isRepeated = false; ; isRepeated = true) {
+      const attempt = this.#last.then(() => this.#attempt(signal, (query) => use(query, isRepeated)));
+      this.#last = attempt.catch(() => {});
+      try {
+        return await attempt;
+      } catch (error) {
+        if (!hasCode(error, "DATABASE_UNREACHABLE", "DATABASE_REJECTED") || isMissingTable(error)) throw error;
+        const isLate = clock.nowMs() - startMs >= PATIENCE_MS;
+        if (signal === null && (isLate || error.code === "DATABASE_REJECTED")) throw error;
+        if (isLate) warnOnce(`Calls wait for the database. ${error.message}`);
+        await backoff.wait(error, signal ?? undefined);
+      }
+    }
+  }
+
+  async close(): Promise<void> {
+    await this.#last;
+    this.#disconnect();
+    this.#pool.close();
+  }
+
+  async #attempt<T>(signal: AbortSignal | null, use: (query: Query) => Promise<T>): Promise<T> {
+    const { clock } = this.#environment;
+    if (signal?.aborted) throw aborted();
+    let giveUp: (error: Error) => void = () => {};
+    const givenUp = new Promise<never>((_, reject) => (giveUp = reject));
+    const stopListening = signal && onAbort(signal, () => giveUp(aborted()));
+    const timer = clock.setTimer(this.#timeoutMs, () =>
+      // If the event loop was blocked, the answer may have arrived.
+      clock.defer(() => giveUp(new Timeout("it does not answer"))),
+    );
+    try {
+      const client = await Promise.race([this.#connect(), givenUp]);
+      const query: Query = async (text, values) => (await Promise.race([client.query(text, values), givenUp])).rows;
+      const result = await use(query);
+      this.failure = null;
+      this.#timeoutMs = TIMEOUT_MS_MIN;
+      return result;
+    } catch (error) {
+      // After a failover, the old connection may lead to a standby.
+      this.#disconnect();
+      if (error instanceof ConclaveError) throw error;
+      if (error instanceof Timeout) this.#timeoutMs = Math.min(2 * this.#timeoutMs, TIMEOUT_MS_MAX);
+      this.failure = toDatabaseError(error, this.name, this.#schema);
+      this.failedMs = clock.nowMs();
+      throw this.failure;
+    } finally {
+      timer.cancel();
+      stopListening?.();
+    }
+  }
+
+  #connect(): Promise<PoolClient> {
+    this.#client ??= this.#pool.pool.connect().then((client) => {
+      client.on("error", () => {}); // The next statement fails, too. Without a listener, the process would end.
+      return client;
+    });
+    return this.#client;
+  }
+
+  #disconnect(): void {
+    this.#client?.then((client) => client.release(true)).catch(() => {});
+    this.#client = null;
+  }
+}
+
+class Timeout extends Error {}
+
+const aborted = (): ConclaveError => new ConclaveError("ABORTED", "This process no longer waits for the database.");

@@ -1,0 +1,156 @@
+/**
+ * The files of a node as rows. So the log, the snapshots, backups and restores have the same code and the same formats
+ * as on a disk. They only append to their files, and a flush of the log is one statement.
+ */
+
+import { ByteWriter } from "../../platform/codec/bytes.ts";
+import type { Disk, DiskFile, FolderLock, OpenMode } from "../../platform/runtime/environment.ts";
+import type { Epoch } from "./epoch.ts";
+
+/** Bytes wait for a flush until there are this many. Appends to the log wait for one such write. */
+const BUFFER_BYTES_MAX = 512 * 1024;
+/** They also wait while this many bytes of a file are deleted. */
+const DELETE_BYTES_MAX = 1024 * 1024;
+
+interface File {
+  readonly id: number;
+  /** Null once it is removed. Its blocks are deleted when it is no longer open. */
+  name: string | null;
+  /** With the bytes in `buffer`. */
+  size: number;
+  buffer: ByteWriter | null;
+  /** The last write of its blocks. */
+  written: Promise<void>;
+  openCount: number;
+}
+
+const systemError = (code: string, text: string): Error => Object.assign(new Error(`${code}: ${text}`), { code });
+const nameOf = (path: string): string => path.slice(path.lastIndexOf("/") + 1);
+
+/** A disk with one folder. Only the holder of the lock writes, so it keeps the names and sizes in memory. */
+export class TableDisk implements Disk {
+  readonly isAppendOnly = true;
+  readonly #epoch: Epoch;
+  readonly #files = new Map<string, File>();
+  #lastId = 0;
+
+  private constructor(epoch: Epoch) {
+    this.#epoch = epoch;
+  }
+
+  /** @throws as `Epoch` does, like all methods */
+  static async open(epoch: Epoch): Promise<TableDisk> {
+    const disk = new TableDisk(epoch);
+    for (const row of await epoch.readFiles()) {
+      const file: File = { ...row, buffer: null, written: Promise.resolve(), openCount: 0 };
+      disk.#lastId = Math.max(disk.#lastId, file.id);
+      if (file.name === null) disk.#deleteIfUnused(file);
+      else disk.#files.set(file.name, file);
+    }
+    return disk;
+  }
+
+  async makeFolder(): Promise<void> {}
+
+  /** Names are durable as soon as they have changed. */
+  async syncFolder(): Promise<void> {}
+
+  /** The epoch is the lock. */
+  async lock(): Promise<FolderLock> {
+    return { release: async () => {} };
+  }
+
+  async list(): Promise<string[]> {
+    return [...this.#files.keys()].sort();
+  }
+
+  async open(path: string, mode: OpenMode): Promise<DiskFile> {
+    const file = mode === "create" ? await this.#create(path) : this.#find(path);
+    let isOpen = true;
+    file.openCount++;
+    return {
+      size: async () => file.size,
+      read: (offset, length) => this.#read(file, offset, Math.min(offset + length, file.size)),
+      write: (offset, chunks) => this.#append(file, offset, chunks),
+      truncate: () => Promise.reject(systemError("ENOTSUP", `${path} can only grow`)),
+      sync: () => this.#flush(file),
+      close: async () => {
+        if (!isOpen) return;
+        isOpen = false;
+        await this.#flush(file);
+        file.openCount--;
+        this.#deleteIfUnused(file);
+      },
+    };
+  }
+
+  async rename(from: string, to: string): Promise<void> {
+    await this.#setName(this.#find(from), nameOf(to));
+  }
+
+  async remove(path: string): Promise<void> {
+    await this.#setName(this.#find(path), null);
+  }
+
+  #find(path: string): File {
+    const file = this.#files.get(nameOf(path));
+    if (file === undefined) throw systemError("ENOENT", path);
+    return file;
+  }
+
+  async #create(path: string): Promise<File> {
+    const name = nameOf(path);
+    if (this.#files.has(name)) throw systemError("EEXIST", path);
+    const id = ++this.#lastId;
+    const written = this.#epoch.write({ type: "create", file: id, name });
+    const file: File = { id, name, size: 0, buffer: null, written, openCount: 0 };
+    this.#files.set(name, file);
+    await written;
+    return file;
+  }
+
+  /** Changes the memory at once, because later writes follow this one. */
+  #setName(file: File, name: string | null): Promise<void> {
+    const renamed = this.#epoch.write({ type: "rename", file: file.id, name });
+    if (file.name !== null) this.#files.delete(file.name);
+    const replaced = name === null ? undefined : this.#files.get(name);
+    if (replaced !== undefined) replaced.name = null;
+    if (name !== null) this.#files.set(name, file);
+    file.name = name;
+    this.#deleteIfUnused(replaced ?? file);
+    return renamed;
+  }
+
+  async #read(file: File, start: number, end: number): Promise<Uint8Array> {
+    await this.#flush(file);
+    return start < end ? this.#epoch.read(file.id, start, end) : new Uint8Array(0);
+  }
+
+  async #append(file: File, offset: number, chunks: readonly Uint8Array[]): Promise<void> {
+    if (offset !== file.size) throw systemError("ENOTSUP", `${file.name} can only grow at its end`);
+    const bytes = chunks.reduce((sum, { byteLength }) => sum + byteLength, 0);
+    if (bytes === 0) return;
+    file.buffer ??= new ByteWriter(bytes);
+    for (const chunk of chunks) file.buffer.raw(chunk);
+    file.size += bytes;
+    if (file.buffer.length >= BUFFER_BYTES_MAX) await this.#flush(file);
+  }
+
+  #flush(file: File): Promise<void> {
+    if (file.buffer === null) return file.written;
+    const bytes = file.buffer.finish();
+    file.buffer = null;
+    file.written = this.#epoch.write({ type: "append", file: file.id, start: file.size - bytes.byteLength, bytes });
+    return file.written;
+  }
+
+  /** Works in the background. If the lock is lost before the end, the next holder goes on. */
+  #deleteIfUnused({ id, name, size, openCount }: File): void {
+    const deleteFrom = async (end: number): Promise<void> => {
+      const start = Math.max(0, end - DELETE_BYTES_MAX);
+      await this.#epoch.write({ type: "delete", file: id, start });
+      if (start > 0) await deleteFrom(start);
+    };
+    if (name === null && openCount === 0) deleteFrom(size).catch(() => {});
+  }
+}

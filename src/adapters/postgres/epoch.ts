@@ -1,0 +1,127 @@
+/**
+ * The time for which one process holds the lock. Its writes are numbered, and each one succeeds only if the last write
+ * in the database is the one before it. So a write fails after a takeover, and after the database has lost one, and a
+ * repeated or delayed write can't take effect twice. No clock has a part in that.
+ */
+
+import type { HeldNodeLock } from "../../join/takeover/takeover.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { onAbort, sleep } from "../../platform/runtime/abort.ts";
+import type { Clock } from "../../platform/runtime/environment.ts";
+import { type Change, type Fence, type FileRow, fenceAfter, type Tables } from "./tables.ts";
+
+/** The holder writes at least this often, to show that it runs. */
+const HEARTBEAT_MS = 400;
+/** The others take over after this time without a write. It allows for a block of the event loop of 2 s. */
+export const SILENCE_MS_MAX = 3_000;
+
+const RENEW: Change = { type: "renew" };
+
+export type EpochTables = Pick<Tables, "write" | "read" | "readFiles">;
+
+interface Write {
+  change: Change;
+  readonly done: Promise<void>;
+}
+
+/** Its methods wait while the database is away. They throw ConclaveError `DATA_LOCKED` once `lost` is aborted. */
+export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
+  readonly #tables: EpochTables;
+  readonly #clock: Clock;
+  readonly #lost = new AbortController();
+  readonly lost = this.#lost.signal;
+  #fence: Fence;
+  #last: Promise<unknown> = Promise.resolve();
+  /** The last write in the queue, as long as it has not started. */
+  #waiting: Write | null = null;
+
+  private constructor(tables: EpochTables, clock: Clock, fence: Fence) {
+    this.#tables = tables;
+    this.#clock = clock;
+    this.#fence = fence;
+  }
+
+  /**
+   * Takes the lock. Returns null if any process has written since `seen`.
+   *
+   * @param closing from then on, writes no longer wait for long
+   */
+  static async acquire(
+    tables: EpochTables,
+    clock: Clock,
+    seen: Fence,
+    holder: string,
+    closing: AbortSignal,
+  ): Promise<Epoch | null> {
+    const epoch = new Epoch(tables, clock, seen);
+    const { lost } = epoch;
+    const giveUp = (): void => void sleep(clock, SILENCE_MS_MAX, lost).then(() => epoch.#lose());
+    onAbort(lost, onAbort(closing, giveUp));
+    await epoch.write({ type: "acquire", holder }).catch(() => {});
+    if (lost.aborted) return null;
+    void epoch.#keep();
+    return epoch;
+  }
+
+  /** Resolves when the change is durable. Changes take effect in the order of the calls. */
+  write(change: Change): Promise<void> {
+    const waiting = this.#waiting;
+    // Every write is also a renewal.
+    if (waiting !== null && (change === RENEW || waiting.change === RENEW)) {
+      if (change !== RENEW) waiting.change = change;
+      return waiting.done;
+    }
+    const start = (): Promise<void> => {
+      if (this.#waiting === write) this.#waiting = null;
+      return this.#commit(write.change);
+    };
+    const write: Write = { change, done: this.#last.then(start) };
+    this.#waiting = write;
+    this.#last = write.done.catch(() => {});
+    return write.done;
+  }
+
+  /** See `SharedStorage.confirm`. This writes, because a primary that was replaced can still answer a read. */
+  readonly confirm = (): Promise<void> => this.write(RENEW);
+
+  readFiles(): Promise<FileRow[]> {
+    return this.#orLose(this.#tables.readFiles(this.#fence, this.lost));
+  }
+
+  /** See `Tables.read`. */
+  read(file: number, start: number, end: number): Promise<Uint8Array> {
+    return this.#orLose(this.#tables.read(this.#fence, file, start, end, this.lost));
+  }
+
+  /** Never rejects. If the database does not learn of the release, the others take over a little later. */
+  async release(): Promise<void> {
+    await this.write({ type: "release" }).catch(() => {});
+  }
+
+  async #keep(): Promise<void> {
+    while (!this.lost.aborted) {
+      await sleep(this.#clock, HEARTBEAT_MS, this.lost);
+      await this.confirm().catch(() => {});
+    }
+  }
+
+  async #commit(change: Change): Promise<void> {
+    // If the outcome is unknown, a renewal finds it out: that can follow only the write that was sent.
+    for (let next = change; ; next = RENEW) {
+      const outcome = await this.#orLose(this.#tables.write(this.#fence, next, this.lost));
+      if (outcome === "fenced") throw this.#lose();
+      this.#fence = fenceAfter(this.#fence, next);
+      if (change.type === "release") this.#lose();
+      if (outcome === "done" || change.type === "release") return;
+    }
+  }
+
+  async #orLose<T>(answer: Promise<T | null>): Promise<T> {
+    return (await answer.catch(() => null)) ?? Promise.reject(this.#lose());
+  }
+
+  #lose(): ConclaveError {
+    this.#lost.abort();
+    return new ConclaveError("DATA_LOCKED", "This process no longer holds the lock in the database.");
+  }
+}

@@ -1,0 +1,58 @@
+/**
+ * Keeps the data of a cluster in PostgreSQL: `conclave/postgres`. Runs on Node, Deno and Bun.
+ *
+ * All processes with the same database share one node, with the takeover of `join/takeover`. From the top:
+ *
+ * | file | does |
+ * | --- | --- |
+ * | `join.ts` | assembles the parts, and starts the node at the address from `address.ts` |
+ * | `lock.ts` | follows the holder, and decides when to take over |
+ * | `witness.ts` | notices if the database goes back in time |
+ * | `disk.ts` | gives the log and the snapshots of the node their files, as rows |
+ * | `epoch.ts` | writes for the holder: one write at a time, each fenced, and each once |
+ * | `tables.ts` | has all SQL |
+ * | `connection.ts`, `errors.ts`, `pool.ts` | run a statement until the database answers, and say why it does not |
+ *
+ * @example
+ * ```ts
+ * import { postgres } from "conclave/postgres";
+ *
+ * const options = { storage: postgres("postgres://shop:secret@db.internal/shop") }; // For `join`.
+ * ```
+ */
+
+import type { NodeStorage } from "../../join/storage.ts";
+import { checkOptions } from "../../platform/options.ts";
+import { joinPostgres } from "./join.ts";
+import type { PostgresPool } from "./pool.ts";
+import { DEFAULT_SCHEMA } from "./tables.ts";
+
+export type { PostgresPool } from "./pool.ts";
+
+/** The options of `postgres`. */
+export interface PostgresOptions {
+  /** The schema that has the tables. Each schema is a cluster of its own. Default: "conclave". */
+  readonly schema?: string | undefined;
+}
+
+/**
+ * Returns the option `storage` of `join`. Connects to nothing yet: `join` does, and creates the tables if they are
+ * missing.
+ *
+ * @example
+ * ```ts
+ * import { postgres } from "conclave/postgres";
+ *
+ * const storage = postgres("postgres://shop:secret@db.internal/shop", { schema: "jobs" });
+ * console.log(storage.type); // postgres
+ * ```
+ *
+ * @param database a URL, for which the package `pg` has to be installed, or a `Pool` of `pg`. A process uses one
+ *   connection, until its node is closed. `join` rejects `undefined`, as from a variable that is not set
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
+export function postgres(database: string | PostgresPool | undefined, options: PostgresOptions = {}): NodeStorage {
+  checkOptions("postgres", options, { schema: "string?" });
+  const { schema = DEFAULT_SCHEMA } = options;
+  return { type: "postgres", join: (joinOptions) => joinPostgres(database, schema, joinOptions) };
+}

@@ -1,0 +1,145 @@
+/** `join` with PostgreSQL, and the client with which commands reach its node. */
+
+import type { Client } from "../../features/client.ts";
+import { machineOf } from "../../features/machines.ts";
+import type { ClusterNode } from "../../join/cluster-node.ts";
+import { startOnThisThread } from "../../join/embedded-node.ts";
+import { environmentOf } from "../../join/environment.ts";
+import type { JoinOptions } from "../../join/options.ts";
+import type { StorageOptions } from "../../join/storage.ts";
+import { followNode } from "../../join/takeover/client.ts";
+import { NODE_ID, sharedConfigOf, withRemedy } from "../../join/takeover/node.ts";
+import { Participant } from "../../join/takeover/participant.ts";
+import type { StartNode } from "../../join/takeover/takeover.ts";
+import { warnOfFailures } from "../../join/warnings.ts";
+import { type Config, portOf } from "../../platform/config/index.ts";
+import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
+import type { Environment } from "../../platform/runtime/environment.ts";
+import { Loopback } from "../../platform/runtime/loopback.ts";
+import { realEnvironment } from "../../platform/runtime/real-environment.ts";
+import { resolver as realResolver } from "../../platform/runtime/resolver.ts";
+import { loadSecurityFiles } from "../../platform/security/create-security.ts";
+import { createKey } from "../../platform/security/key.ts";
+import { readKeyVariables } from "../../platform/security/key-variables.ts";
+import type { NodeEvent } from "../../server/index.ts";
+import { findAddress } from "./address.ts";
+import { TableDisk } from "./disk.ts";
+import { DatabaseLock, type HeldDatabaseLock } from "./lock.ts";
+import { openPool } from "./pool.ts";
+import { Tables } from "./tables.ts";
+import type { Witness } from "./witness.ts";
+
+/** Attempts to connect cross a network here. */
+const REDIAL_MS_MAX = 100;
+
+/** @throws ConclaveError as `join` */
+export async function joinPostgres(database: unknown, schema: string, options: StorageOptions): Promise<ClusterNode> {
+  const tables = new Tables(await openPool(database), schema, options.environment ?? realEnvironment);
+  return joinTables(tables, options);
+}
+
+/** @internal Closes the connection of the tables when the node is closed, or if it fails. */
+export async function joinTables(tables: Tables, options: StorageOptions): Promise<ClusterNode> {
+  const { config, environment } = await closeIfFails(tables, async () => {
+    // These must fail now, and not at a takeover.
+    machineOf(options);
+    const config = sharedConfigOf(options);
+    const key = (await tables.readKey()) ?? (await tables.create(createKey()));
+    await tables.checkRights();
+    return { config, environment: await withKey(options, config, key) };
+  });
+  const { resolver = realResolver } = environment;
+  const lock = new DatabaseLock(tables, environment, resolver.getHostName() ?? "a replica");
+  const { keyBytesMax, valueBytesMax, messageBytesMax } = config.limits;
+  const { ttlMs, zone } = options;
+  const participant = new Participant<StorageOptions, HeldDatabaseLock>({
+    lock,
+    environment: { ...environment, network: lock.observe(environment.network) },
+    clientOptions: { ttlMs, zone, keyBytesMax, valueBytesMax, messageBytesMax, redialMsMax: REDIAL_MS_MAX },
+    starterOf: () => nodeStarter({ tables, options, config, environment, witness: lock.witness }),
+  });
+  lock.witness.follow(participant.client, environment.clock);
+  return participant.join(options);
+}
+
+/**
+ * Returns a client that never runs the node, and creates no tables.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`, `NO_LEADER`, and as `join`
+ */
+export async function connectToPostgres(url: string, schema: string): Promise<Client> {
+  const tables = new Tables(await openPool(url), schema, realEnvironment);
+  return closeIfFails(tables, async () => {
+    const key = await tables.readKey();
+    if (key === null) throw invalidArgument(`No program has called join with the schema ${tables.schema} there.`);
+    const environment = await withKey({}, sharedConfigOf({}), key);
+    const lock = new DatabaseLock(tables, environment, "a command");
+    if ((await lock.findHolder(new AbortController().signal)) === null) {
+      throw new ConclaveError("NO_LEADER", `The node in ${lock.place} does not run. Start your program first.`);
+    }
+    return followNode(lock, { ...environment, network: lock.observe(environment.network) });
+  });
+}
+
+const closeIfFails = <T>(tables: Tables, use: () => Promise<T>): Promise<T> =>
+  use().catch(async (error: unknown) => {
+    await tables.connection.close();
+    throw error;
+  });
+
+/** Returns the environment with the key of the program, or else with the stored one. */
+async function withKey(given: Omit<StorageOptions, "storage">, config: Config, stored: string): Promise<Environment> {
+  const hasKey = given.keys !== undefined || readKeyVariables().some((value) => value !== undefined);
+  const options = { ...given, id: NODE_ID, keys: hasKey ? given.keys : [stored] };
+  return environmentOf(options, config, await loadSecurityFiles(options));
+}
+
+interface NodeParts {
+  readonly tables: Tables;
+  readonly options: StorageOptions;
+  readonly config: Config;
+  readonly environment: Environment;
+  readonly witness: Witness;
+}
+
+const nodeStarter =
+  ({ tables, options: given, config, environment, witness }: NodeParts): StartNode<HeldDatabaseLock> =>
+  async (report, { epoch, isRecovery }) => {
+    const { schema, connection } = tables;
+    const { storage: _, onEvent: log = warnOfFailures, url, port: fixedPort, ...rest } = given;
+    const remedy = `Stop all replicas, rename the schema ${schema}, and pass a backup as the option \`restore\` of join.`;
+    const { host, urlAt } = findAddress(
+      given,
+      await connection.getLocalAddress(),
+      environment.resolver ?? realResolver,
+    );
+    let port = fixedPort ?? (url === undefined ? 0 : portOf(url));
+    let startIndex = 0;
+    const onEvent = (event: NodeEvent): void => {
+      if (event.type === "recovered") {
+        startIndex = event.lastIndex;
+        epoch.write({ type: "begin", term: event.term, lastIndex: event.lastIndex }).catch(() => {});
+      }
+      if (event.type === "listening") {
+        port ||= Number(/\d+$/.exec(event.url));
+        log({ ...event, url: urlAt(port) });
+      } else if (event.type === "restore-skipped") {
+        log({ ...event, reason: `the schema ${schema} has data. Remove the option, or choose another schema.` });
+      } else log(event);
+    };
+    const disk = await TableDisk.open(epoch);
+    const shared = { disk, folder: `${schema}.files`, needsNewGeneration: isRecovery, confirm: epoch.confirm };
+    const options = { ...rest, id: NODE_ID, dataDir: shared.folder, host, onEvent } as JoinOptions;
+    const onFatal = (error: ConclaveError): void => report(withRemedy(error, remedy));
+    const node = await startOnThisThread(
+      { options, hooks: { shared, port }, config, environment, onFatal },
+      new Loopback(environment.clock),
+    ).catch((error: unknown) => Promise.reject(hasCode(error, "DATA_CORRUPT") ? withRemedy(error, remedy) : error));
+    const close = (): Promise<void> =>
+      node.close().finally(() => {
+        const { term, commitIndex } = node.status();
+        // Otherwise its term may not have reached the database.
+        if (commitIndex > startIndex) witness.add(term, commitIndex);
+      });
+    return { node: { ...node, close }, address: urlAt(port) };
+  };

@@ -1,0 +1,188 @@
+/**
+ * The lock in the database, as one process sees it. The process takes over if the holder has released the lock, has been
+ * silent for `SILENCE_MS_MAX`, or no longer listens. A wrong guess is safe, because the fence stops the old holder.
+ *
+ * A process that finds the database gone back in time marks the tables, which stops all others, too.
+ */
+
+import type { HeldNodeLock, Holder, NodeLock } from "../../join/takeover/takeover.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { sleep } from "../../platform/runtime/abort.ts";
+import { type Environment, type Network, NOTHING_LISTENS } from "../../platform/runtime/environment.ts";
+import { CloseCode } from "../../transport/link/index.ts";
+import { Epoch, SILENCE_MS_MAX } from "./epoch.ts";
+import { isMissingTable } from "./errors.ts";
+import type { ClusterRow, Tables } from "./tables.ts";
+import { hasLostWrites, Witness } from "./witness.ts";
+
+/** How often a process looks at the lock: while it is connected to the node, and while it is not. */
+const POLL_MS = 500;
+const SEARCH_MS = 100;
+/** A holder that has run for this time without a connection from this process counts as unreachable. */
+const UNREACHABLE_MS = 2_000;
+
+export interface HeldDatabaseLock extends HeldNodeLock {
+  readonly epoch: Epoch;
+  /** An operator has accepted that the database has lost writes. */
+  readonly isRecovery: boolean;
+}
+
+/** What this process has seen of the node of another one. */
+interface Contact {
+  readonly holder: string;
+  readonly url: string;
+  readonly sinceMs: number;
+  /** When the database has last shown that it runs. */
+  confirmedMs: number;
+  hasConnected: boolean;
+  isConnected: boolean;
+  closing: { readonly code: number; readonly reason: string } | null;
+}
+
+export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
+  readonly place: string;
+  readonly witness = new Witness();
+  readonly #tables: Tables;
+  readonly #environment: Pick<Environment, "clock" | "random">;
+  readonly #name: string;
+  #row: ClusterRow | null = null;
+  /** The row when it last had a running node. */
+  #known: ClusterRow | null = null;
+  #contact: Contact | null = null;
+  /** A holder that is known to have stopped. */
+  #gone: string | null = null;
+  /** Ends the wait for the next look at the lock. */
+  #wake = new AbortController();
+  /** Why this process must not use the tables any more. */
+  #failure: ConclaveError | null = null;
+
+  /** @param name of this process, for operators */
+  constructor(tables: Tables, environment: Pick<Environment, "clock" | "random">, name: string) {
+    this.place = `schema ${tables.schema}`;
+    this.#tables = tables;
+    this.#environment = environment;
+    this.#name = name;
+  }
+
+  /** @throws ConclaveError `DATA_ROLLED_BACK`, `DATA_FOREIGN`, `ABORTED` */
+  async findHolder(signal: AbortSignal): Promise<Holder | null> {
+    const { clock } = this.#environment;
+    this.#wake = new AbortController();
+    const { holder, url, idleMs } = await this.#look(signal);
+    // After an outage of the database, the holder needs time to reconnect, too.
+    const silentMs = Math.min(idleMs, clock.nowMs() - this.#tables.connection.failedMs);
+    const isFree = holder === null || holder === this.#gone || silentMs > SILENCE_MS_MAX;
+    if (isFree || url === null) this.#contact = null;
+    else if (this.#contact?.holder === holder) this.#contact.confirmedMs = clock.nowMs() - idleMs;
+    else this.#contact = { ...NO_CONTACT, holder, url, sinceMs: clock.nowMs() };
+    if (isFree) return null;
+    const waitForChange = (given: AbortSignal): Promise<void> =>
+      sleep(clock, this.#contact?.isConnected ? POLL_MS : SEARCH_MS, given, this.#wake.signal);
+    return { name: holder, url, waitForChange };
+  }
+
+  async tryAcquire(signal: AbortSignal): Promise<HeldDatabaseLock | null> {
+    const { clock, random } = this.#environment;
+    const seen = this.#row;
+    const holder = `${this.#name} (${random.id()})`;
+    const epoch = seen && (await Epoch.acquire(this.#tables, clock, seen, holder, signal));
+    if (epoch === null) return null;
+    this.#gone = holder; // This process looks for a holder again only after its node has stopped.
+    const publish = async (url: string): Promise<void> => {
+      await epoch.confirm(); // After "begin".
+      const row = await this.#look(epoch.lost);
+      await epoch.write({ type: "publish", url });
+      this.#known = row;
+    };
+    return { epoch, isRecovery: seen?.status === "recover", lost: epoch.lost, publish, release: () => epoch.release() };
+  }
+
+  findObstacle(): ConclaveError | null {
+    return this.#failure ?? this.#tables.connection.failure ?? (this.#contact && explainIfUnreachable(this.#contact));
+  }
+
+  close(): Promise<void> {
+    return this.#tables.connection.close();
+  }
+
+  /** Returns a network that reports to this lock what happens to the connections to the holder. */
+  observe(network: Network): Network {
+    const connect: Network["connect"] = (url, options, handlers) => {
+      const contact = this.#contact;
+      if (contact?.url !== url) return network.connect(url, options, handlers);
+      const onOpen = (): void => {
+        contact.hasConnected = true;
+        contact.isConnected = true;
+        handlers.onOpen();
+      };
+      const onClose = (code: number, reason: string): void => {
+        // Without an earlier connection, a refusal may mean that the address leads to another host.
+        const isGone = contact.hasConnected && reason.startsWith(NOTHING_LISTENS);
+        if (isGone && contact === this.#contact) this.#gone = contact.holder;
+        if (isGone || contact.isConnected) this.#wake.abort();
+        contact.isConnected = false;
+        contact.closing = { code, reason };
+        handlers.onClose(code, reason);
+      };
+      return network.connect(url, options, { ...handlers, onOpen, onClose });
+    };
+    return { listen: network.listen, connect };
+  }
+
+  /** Reads the lock, and checks that the database still has what this process has seen. */
+  async #look(signal: AbortSignal): Promise<ClusterRow> {
+    if (this.#failure !== null) throw this.#failure;
+    const known = this.#known;
+    const { term, index } = this.witness.committed;
+    const row = await this.#tables
+      .readCluster(term, known?.holder ?? null, signal)
+      .catch((error: unknown) => (isMissingTable(error) ? null : Promise.reject(error)));
+    if (row === null || (known !== null && row.foundedMs > known.foundedMs)) throw this.#stop(this.#replacedError());
+    if (row.status === "rolled-back") throw this.#stop(this.#rolledBackError());
+    if (known !== null && hasLostWrites(row, known, index)) {
+      await this.#tables.markRolledBack(known.foundedMs, signal);
+      throw this.#stop(this.#rolledBackError());
+    }
+    if (row.url !== null && row.status === "running") this.#known = row;
+    this.#row = row;
+    return row;
+  }
+
+  #stop(failure: ConclaveError): ConclaveError {
+    this.#failure = failure;
+    return failure;
+  }
+
+  #replacedError(): ConclaveError {
+    const changed = `The tables in ${this.place} were dropped, replaced or recovered while this process used them.`;
+    return new ConclaveError("DATA_FOREIGN", `${changed} Start it again.`);
+  }
+
+  #rolledBackError(): ConclaveError {
+    const { schema, connection } = this.#tables;
+    return new ConclaveError(
+      "DATA_ROLLED_BACK",
+      `${connection.name} has gone back in time: ${this.place} lacks writes that were acknowledged. That happens when ` +
+        "an asynchronous standby is promoted, or a backup of the database is restored. Return to the old primary if " +
+        `you can. To go on without those writes, run "UPDATE ${schema}.cluster SET status = 'recover'". Then start ` +
+        "all replicas again.",
+    );
+  }
+}
+
+const NO_CONTACT = { confirmedMs: Number.NEGATIVE_INFINITY, hasConnected: false, isConnected: false, closing: null };
+
+/** Returns an error if the holder goes on writing to the database, and this process is still not connected to it. */
+function explainIfUnreachable(contact: Contact): ConclaveError | null {
+  const { holder, url, sinceMs, confirmedMs, isConnected, closing } = contact;
+  if (isConnected || confirmedMs - sinceMs < UNREACHABLE_MS) return null;
+  const problem = `The node runs in ${holder}, which this process can't reach at ${url}`;
+  const failed = `${problem}: ${closing?.reason ?? "it does not answer"}.`;
+  if (closing?.code === CloseCode.wrongKey) {
+    return new ConclaveError("WRONG_KEY", `${failed} Give all replicas the same CONCLAVE_KEY, or none.`);
+  }
+  const remedy =
+    "Replicas have to reach each other. Pass the right address as the option `host` or `url` of join, and for a " +
+    "firewall a fixed `port`.";
+  return new ConclaveError("UNREACHABLE", `${failed} ${remedy}`);
+}

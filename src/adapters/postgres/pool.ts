@@ -1,0 +1,73 @@
+/** The pool of connections: that of the program, or a new one for a URL. */
+
+import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
+
+export type Row = Readonly<Record<string, unknown>>;
+
+/** The part of a `Pool` of the package `pg` that Conclave uses. */
+export interface PostgresPool {
+  connect(): Promise<{
+    query(text: string, values?: unknown[]): Promise<{ readonly rows: readonly Row[] }>;
+    on(event: "error", listener: (error: Error) => void): unknown;
+    release(destroy: boolean): void;
+  }>;
+  readonly totalCount: number;
+  readonly options?: { readonly max?: number | undefined };
+}
+
+export interface OpenPool {
+  readonly pool: PostgresPool;
+  /** For messages, such as "PostgreSQL at db:5432/shop". It has no password. */
+  readonly name: string;
+  close(): void;
+}
+
+/** Ends attempts to connect for which nothing waits any more. */
+const CONNECT_MS_MAX = 15_000;
+
+/** @throws ConclaveError `INVALID_ARGUMENT`, `NOT_SUPPORTED` */
+export async function openPool(database: unknown): Promise<OpenPool> {
+  if (typeof database !== "string" || database === "") {
+    return { pool: checkPool(database), name: "PostgreSQL", close: () => {} };
+  }
+  const name = nameOf(database);
+  const { Pool } = await loadPg();
+  const settings = { connectionString: database, fallback_application_name: "conclave" };
+  const pool = new Pool({ ...settings, connectionTimeoutMillis: CONNECT_MS_MAX });
+  pool.on("error", () => {}); // Of a connection that is no longer in use.
+  return { pool, name, close: () => void pool.end() };
+}
+
+function checkPool(database: unknown): PostgresPool {
+  if (database === undefined || database === "") {
+    throw invalidArgument("`postgres` has got no URL. Is its environment variable, such as DATABASE_URL, set?");
+  }
+  const pool = database as PostgresPool | null;
+  if (typeof pool?.connect !== "function" || typeof pool.totalCount !== "number") {
+    throw invalidArgument('`postgres` takes a URL, or a Pool of the package "pg". A single Client can\'t reconnect.');
+  }
+  if (pool.options?.max === 1) {
+    throw invalidArgument("Conclave would keep the only connection of this pool. Raise its `max`, or pass a URL.");
+  }
+  return pool;
+}
+
+function nameOf(url: string): string {
+  // Not `URL`, which rejects a user without a host, as for a Unix socket.
+  const [, place] = /^postgres(?:ql)?:\/\/(?:[^/?#]*@)?([^?#@]*)(?:\?[^#]*)?$/.exec(url) ?? [];
+  if (place !== undefined) return place === "" ? "PostgreSQL" : `PostgreSQL at ${place}`;
+  throw invalidArgument(
+    "The URL for `postgres` has to look like postgres://user:password@host:5432/database. In the password, encode " +
+      "characters such as / ? # with `encodeURIComponent`.",
+  );
+}
+
+async function loadPg(): Promise<Pick<typeof import("pg"), "Pool">> {
+  try {
+    const pg = await import("pg");
+    return pg.default ?? pg;
+  } catch (cause) {
+    const message = `A URL for \`postgres\` needs the package "pg": run "npm install pg". ${messageOf(cause)}`;
+    throw new ConclaveError("NOT_SUPPORTED", message, { cause });
+  }
+}

@@ -1,0 +1,302 @@
+/**
+ * The tables, and all statements. Each statement is a transaction of its own, so a frozen process holds no lock.
+ *
+ *     settings   one row: the version of the tables, and the key with which the replicas protect their links
+ *     cluster    one row: who runs the node, and where. Every write updates it, which is the fence
+ *     epochs     where the log ended at each of the last takeovers
+ *     files      the segments of the log, the snapshots and the identity. A file without a name is being deleted
+ *     blocks     their bytes. A write of the log is one row
+ */
+
+import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import type { Environment } from "../../platform/runtime/environment.ts";
+import { Connection } from "./connection.ts";
+import { isMissingTable, standbyError } from "./errors.ts";
+import type { OpenPool } from "./pool.ts";
+
+export const DEFAULT_SCHEMA = "conclave";
+/** The number of rows that `epochs` keeps. */
+export const EPOCHS_MAX = 100;
+const VERSION = 1;
+
+/** A process sets "rolled-back". Only an operator sets "recover", which the next holder changes to "running". */
+export type Status = "running" | "rolled-back" | "recover";
+
+/** The values of the row in `cluster` that a write expects. */
+export interface Fence {
+  /** The number of takeovers. */
+  readonly epoch: number;
+  /** Unique for each takeover, even if a database that went back in time repeats an epoch. Null after a release. */
+  readonly holder: string | null;
+  /** The number of writes in all epochs. */
+  readonly writes: number;
+  readonly status: Status;
+}
+
+export interface ClusterRow extends Fence {
+  readonly url: string | null;
+  /** The time since the last write, by the clock of the database. */
+  readonly idleMs: number;
+  /** When the tables were created, or last recovered. */
+  readonly foundedMs: number;
+  /** The lowest last index with which a holder has started after the term in question; null if none has. */
+  readonly startIndex: number | null;
+  /** Whether `epochs` has the holder in question. */
+  readonly hasHolder: boolean;
+}
+
+export interface FileRow {
+  readonly id: number;
+  readonly name: string | null;
+  readonly size: number;
+}
+
+/** What a write does in addition to renewing the lock. */
+export type Change =
+  | { readonly type: "renew" | "release" }
+  | { readonly type: "acquire"; readonly holder: string }
+  /** The node has read its log, and not yet appended to it. */
+  | { readonly type: "begin"; readonly term: number; readonly lastIndex: number }
+  | { readonly type: "publish"; readonly url: string }
+  | { readonly type: "create"; readonly file: number; readonly name: string }
+  | { readonly type: "append"; readonly file: number; readonly start: number; readonly bytes: Uint8Array }
+  /** A file that had this name loses it. */
+  | { readonly type: "rename"; readonly file: number; readonly name: string | null }
+  /** Deletes the blocks from `start` on. With 0, also the file. */
+  | { readonly type: "delete"; readonly file: number; readonly start: number };
+
+/** Returns the row in `cluster` after a write. */
+export function fenceAfter(fence: Fence, change: Change): Fence {
+  const { epoch, holder, status } = fence;
+  const next = { epoch, holder, status, writes: fence.writes + 1 };
+  if (change.type === "acquire") return { ...next, epoch: epoch + 1, holder: change.holder };
+  if (change.type === "release") return { ...next, holder: null };
+  return change.type === "begin" ? { ...next, status: "running" } : next;
+}
+
+/** The methods throw as `Connection.run` does. */
+export class Tables {
+  readonly connection: Connection;
+  /** The quoted name of the schema. */
+  readonly schema: string;
+
+  /** @throws ConclaveError `INVALID_ARGUMENT` */
+  constructor(pool: OpenPool, schema: string, environment: Pick<Environment, "clock" | "random">) {
+    if (!/^[\w-]{1,63}$/.test(schema)) {
+      throw invalidArgument(`A schema has 1 to 63 letters, digits, dashes or underscores, unlike "${schema}".`);
+    }
+    this.schema = `"${schema}"`;
+    this.connection = new Connection(pool, this.schema, environment);
+  }
+
+  /**
+   * Returns the stored key; null if there are no tables yet.
+   *
+   * @throws ConclaveError `DATABASE_UNREACHABLE`, `DATABASE_REJECTED`, `DATA_TOO_NEW`
+   */
+  async readKey(): Promise<string | null> {
+    const [row] = await this.connection
+      .run(null, (query) => query(`SELECT version, key FROM ${this.schema}.settings ORDER BY version DESC`))
+      .catch((error: unknown) => (isMissingTable(error) ? [] : Promise.reject(error)));
+    if (row === undefined) return null;
+    if (Number(row["version"]) <= VERSION) return String(row["key"]);
+    const found = `The tables in ${this.schema} have version ${row["version"]}, and this release reads version ${VERSION}`;
+    throw new ConclaveError("DATA_TOO_NEW", `${found}. Use the release that has written them, or a newer one.`);
+  }
+
+  /** Creates what is missing, and returns the stored key. Several processes may do that at once. @throws as `readKey` */
+  async create(newKey: string): Promise<string> {
+    const s = this.schema;
+    const failure = await this.connection.run(null, (query) => query(createTables(s))).catch((error: unknown) => error);
+    const insert = `INSERT INTO ${s}.settings VALUES (${VERSION}, $1) ON CONFLICT DO NOTHING`;
+    await this.connection
+      .run(null, (query) => query(insert, [newKey]))
+      // The failure does not matter if another process was faster.
+      .catch((error: unknown) => Promise.reject(isMissingTable(error) && failure instanceof Error ? failure : error));
+    return (await this.readKey()) ?? newKey;
+  }
+
+  /** Fails now, and not at a takeover, if the user may not write. @throws as `readKey` */
+  async checkRights(): Promise<void> {
+    const s = this.schema;
+    const statements = ["cluster", "epochs", "files", "blocks"].map((table) => `SELECT FROM ${s}.${table} WHERE false`);
+    statements.push(`UPDATE ${s}.cluster SET url = url WHERE false`, `UPDATE ${s}.files SET name = name WHERE false`);
+    for (const table of ["epochs", "files", "blocks"].map((name) => `${s}.${name}`)) {
+      statements.push(`INSERT INTO ${table} SELECT * FROM ${table} WHERE false`, `DELETE FROM ${table} WHERE false`);
+    }
+    await this.connection.run(null, (query) => query(statements.join("; ")));
+  }
+
+  /** Returns null if the row was deleted. */
+  readCluster(term: number, holder: string | null, signal: AbortSignal | null): Promise<ClusterRow | null> {
+    const s = this.schema;
+    const text = `
+      SELECT epoch, holder, writes, status, url, pg_is_in_recovery()::int AS is_standby,
+        abs(extract(epoch FROM clock_timestamp() - written_at)) * 1000 AS idle_ms,
+        extract(epoch FROM founded_at) * 1000 AS founded_ms,
+        (SELECT min(last_index) FROM ${s}.epochs WHERE term >= $1) AS start_index,
+        (SELECT count(*) FROM ${s}.epochs WHERE holder = $2) AS holders
+      FROM ${s}.cluster ORDER BY writes DESC LIMIT 1`;
+    return this.connection.run(signal, async (query) => {
+      const [row] = await query(text, [term, holder]);
+      if (row === undefined) return null;
+      if (Number(row["is_standby"]) === 1) throw standbyError();
+      return {
+        epoch: Number(row["epoch"]),
+        holder: row["holder"] as string | null,
+        writes: Number(row["writes"]),
+        status: row["status"] as Status,
+        url: row["url"] as string | null,
+        idleMs: Number(row["idle_ms"]),
+        foundedMs: Number(row["founded_ms"]),
+        startIndex: row["start_index"] === null ? null : Number(row["start_index"]),
+        hasHolder: Number(row["holders"]) > 0,
+      };
+    });
+  }
+
+  /** Fences all processes, unless the tables were recovered or replaced after `foundedMs`. */
+  async markRolledBack(foundedMs: number, signal: AbortSignal): Promise<void> {
+    const text = `
+      UPDATE ${this.schema}.cluster SET status = 'rolled-back'
+      WHERE status = 'running' AND extract(epoch FROM founded_at) * 1000 < $1`;
+    await this.connection.run(signal, (query) => query(text, [foundedMs + 1]));
+  }
+
+  /**
+   * Makes a change, in one transaction with the check that `cluster` still has the values of the fence.
+   *
+   * @returns "unknown" if it had not, and an earlier attempt, whose answer was lost, may be the reason
+   */
+  write(fence: Fence, change: Change, signal: AbortSignal): Promise<"done" | "fenced" | "unknown"> {
+    const s = this.schema;
+    const { set = "", also = [], values = [] } = statementOf(change, s);
+    const text = `
+      WITH fence AS (
+        UPDATE ${s}.cluster SET writes = writes + 1, written_at = clock_timestamp() ${set}
+        WHERE writes = $1 AND epoch = $2 AND holder IS NOT DISTINCT FROM $3 AND status = $4
+        RETURNING epoch, holder
+      ) ${also.map((statement, i) => `, change${i} AS (${statement})`).join("")}
+      SELECT ${COMMIT_DURABLY} FROM fence`;
+    return this.connection.run(signal, async (query, isRepeated) => {
+      if (isRepeated) await query(endStuckWrite(s));
+      const rows = await query(text, [fence.writes, fence.epoch, fence.holder, fence.status, ...values]);
+      if (rows.length > 0) return "done";
+      return isRepeated ? "unknown" : "fenced";
+    });
+  }
+
+  /** Returns null if another process has taken over. */
+  async readFiles(fence: Fence, signal: AbortSignal): Promise<FileRow[] | null> {
+    const s = this.schema;
+    const size = `SELECT start + octet_length(bytes) FROM ${s}.blocks WHERE file = id ORDER BY start DESC LIMIT 1`;
+    const text = `
+      SELECT id, name, coalesce((${size}), 0) AS size
+      FROM ${s}.cluster LEFT JOIN ${s}.files ON true WHERE ${IS_STILL_HELD}`;
+    const rows = await this.connection.run(signal, (query) => query(text, [fence.writes, fence.holder]));
+    if (rows.length === 0) return null;
+    return rows.flatMap(({ id, name, size }) =>
+      id === null ? [] : [{ id: Number(id), name: name as string | null, size: Number(size) }],
+    );
+  }
+
+  /** Returns the bytes from `start` up to `end`; null if another process has taken over. */
+  async read(fence: Fence, file: number, start: number, end: number, signal: AbortSignal): Promise<Uint8Array | null> {
+    const s = this.schema;
+    const part = "substring(bytes FROM greatest($4 - start, 0)::int + 1 FOR ($5 - greatest(start, $4))::int)";
+    const first = `SELECT max(start) FROM ${s}.blocks WHERE file = $3 AND start <= $4`;
+    const text = `
+      SELECT (
+        SELECT coalesce(string_agg(${part}, '' ORDER BY start), '') FROM ${s}.blocks
+        WHERE file = $3 AND start >= (${first}) AND start < $5
+      ) AS bytes
+      FROM ${s}.cluster WHERE ${IS_STILL_HELD}`;
+    const [row] = await this.connection.run(signal, (query) =>
+      query(text, [fence.writes, fence.holder, file, start, end]),
+    );
+    // A copy, because `slice` of the driver's subclass does not copy.
+    return row === undefined ? null : new Uint8Array(row["bytes"] as Uint8Array);
+  }
+}
+
+/** The next holder deletes files, so a read is fenced, too. */
+const IS_STILL_HELD = "writes >= $1 AND holder = $2";
+
+/** Overrides a setting with which the database would answer before its flush, or before that of its standby. */
+const COMMIT_DURABLY = `
+  CASE WHEN current_setting('synchronous_commit') IN ('off', 'local')
+  THEN set_config('synchronous_commit', 'on', true) END`;
+
+/** Returns the assignments to `cluster`, the other statements, and the values from $5 on. */
+function statementOf(change: Change, s: string): { set?: string; also?: string[]; values?: unknown[] } {
+  switch (change.type) {
+    case "renew":
+      return {};
+    case "acquire":
+      return { set: ", epoch = epoch + 1, holder = $5, url = NULL", values: [change.holder] };
+    case "begin":
+      return {
+        set: ", status = 'running', founded_at = CASE status WHEN 'recover' THEN now() ELSE founded_at END",
+        also: [
+          `INSERT INTO ${s}.epochs SELECT epoch, holder, $5, $6 FROM fence`,
+          `DELETE FROM ${s}.epochs old USING fence WHERE old.epoch <= fence.epoch - ${EPOCHS_MAX}`,
+        ],
+        values: [change.term, change.lastIndex],
+      };
+    case "publish":
+      return { set: ", url = $5", values: [change.url] };
+    case "release":
+      return { set: ", holder = NULL, url = NULL" };
+    case "create":
+      return { also: [`INSERT INTO ${s}.files SELECT $5, $6 FROM fence`], values: [change.file, change.name] };
+    case "append":
+      return {
+        also: [`INSERT INTO ${s}.blocks SELECT $5, $6, $7 FROM fence`],
+        values: [change.file, change.start, change.bytes],
+      };
+    case "rename":
+      return {
+        also: [`UPDATE ${s}.files SET name = CASE id WHEN $5 THEN $6 END FROM fence WHERE id = $5 OR name = $6`],
+        values: [change.file, change.name],
+      };
+    case "delete":
+      return {
+        also: [
+          `DELETE FROM ${s}.blocks USING fence WHERE file = $5 AND start >= $6::bigint`,
+          `DELETE FROM ${s}.files USING fence WHERE id = $5 AND $6::bigint = 0`,
+        ],
+        values: [change.file, change.start],
+      };
+  }
+}
+
+/**
+ * The protocol ends a statement with a message of its own, at which the server commits. If a link is cut right before
+ * that, the row stays locked until TCP gives up. This ends such a session, which undoes its write.
+ */
+const endStuckWrite = (s: string): string => `
+  SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+  WHERE backend_xid = (SELECT xmax FROM ${s}.cluster ORDER BY writes DESC LIMIT 1)
+    AND usename = current_user AND state = 'active' AND wait_event = 'ClientRead'`;
+
+/**
+ * `writes` is the key of `cluster`, so that a write finds the row at once, however many old versions of it a long
+ * transaction of the program keeps. Blocks are not compressed, so that a part of one can be read.
+ */
+const createTables = (s: string): string => `
+  DO $$ BEGIN IF to_regnamespace('${s}') IS NULL THEN CREATE SCHEMA ${s}; END IF; END $$;
+  CREATE TABLE ${s}.settings (version int PRIMARY KEY, key text NOT NULL);
+  CREATE TABLE ${s}.cluster (
+    writes bigint PRIMARY KEY,
+    epoch bigint NOT NULL,
+    holder text,
+    url text,
+    status text NOT NULL CHECK (status IN ('running', 'rolled-back', 'recover')),
+    written_at timestamptz NOT NULL,
+    founded_at timestamptz NOT NULL
+  );
+  CREATE TABLE ${s}.epochs (epoch bigint PRIMARY KEY, holder text NOT NULL, term bigint NOT NULL, last_index bigint NOT NULL);
+  CREATE TABLE ${s}.files (id bigint PRIMARY KEY, name text);
+  CREATE TABLE ${s}.blocks (file bigint, start bigint, bytes bytea NOT NULL, PRIMARY KEY (file, start));
+  ALTER TABLE ${s}.blocks ALTER bytes SET STORAGE EXTERNAL;
+  INSERT INTO ${s}.cluster VALUES (0, 0, NULL, NULL, 'running', now(), now())`;

@@ -1,0 +1,67 @@
+/** The options of `join` for replicas that keep their data in a database. `adapters/postgres` implements this shape. */
+
+import { invalidArgument } from "../platform/errors.ts";
+import { checkOptions, type OptionTypes } from "../platform/options.ts";
+import type { ClusterNode } from "./cluster-node.ts";
+import { checkJoinOptions, type JoinOptions } from "./options.ts";
+import { REPLICA_OPTIONS, type ReplicaOptions } from "./replica.ts";
+
+/** A database for the log and the snapshots: the result of `postgres` in `conclave/postgres`. */
+export interface NodeStorage {
+  readonly type: "postgres";
+  /** @internal */
+  join(options: StorageOptions): Promise<ClusterNode>;
+}
+
+/** The options of other shapes that have no effect beside `storage`. */
+const OTHER_OPTIONS = [
+  "oneHost",
+  "id",
+  "peers",
+  "discover",
+  "claim",
+  "joinUrls",
+  "dataDir",
+  "forceNewCluster",
+  "server",
+  "proxies",
+  "thread",
+] as const;
+
+/** The options of `join` for any number of replicas without disks. */
+export interface StorageOptions extends Omit<ReplicaOptions, (typeof OTHER_OPTIONS)[number] | "host" | "url"> {
+  readonly storage: NodeStorage;
+  /**
+   * The address on which this process listens while it runs the node. Default: the one from which it reaches the
+   * database; if that is on the same host, its first address in a network.
+   */
+  readonly host?: string | undefined;
+  /** The port on which it listens then, for a firewall. Default: that of `url`, or a free one. */
+  readonly port?: number | undefined;
+  /** The URL at which the other replicas reach it then, if a proxy or NAT changes its address or port. */
+  readonly url?: string | undefined;
+}
+
+const STORAGE_OPTIONS = { ...REPLICA_OPTIONS, discover: "unknown?", storage: "unknown", port: "number?" };
+const PORT_MAX = 65_535;
+
+export const hasStorage = (options: object | null): options is StorageOptions =>
+  (options as Partial<StorageOptions> | null)?.storage !== undefined;
+
+/** @throws ConclaveError as `join` */
+export async function joinStorage(options: StorageOptions): Promise<ClusterNode> {
+  checkOptions("join", options, STORAGE_OPTIONS as OptionTypes<StorageOptions>);
+  const { storage, port = 0, ...common } = options;
+  if (typeof storage?.join !== "function" || storage.type !== "postgres") {
+    throw invalidArgument('The option "storage" of join must be the result of `postgres` in "conclave/postgres".');
+  }
+  const other = OTHER_OPTIONS.find((name) => Reflect.get(options, name) !== undefined);
+  if (other !== undefined) {
+    throw invalidArgument(`The option "${other}" of join has no effect beside "storage". Leave it out.`);
+  }
+  if (!Number.isInteger(port) || port < 0 || port > PORT_MAX) {
+    throw invalidArgument(`The option "port" of join must be a whole number up to ${PORT_MAX}, not ${port}.`);
+  }
+  checkJoinOptions({ ...common, id: "", dataDir: "" } as JoinOptions);
+  return storage.join(options);
+}

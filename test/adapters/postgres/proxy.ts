@@ -1,0 +1,97 @@
+/** A TCP proxy before PostgreSQL that loses what a test tells it to lose. */
+
+import { once } from "node:events";
+import { type AddressInfo, connect, createServer, type Socket } from "node:net";
+
+/** The message that ends a statement, at which the server commits. */
+const SYNC = Buffer.from("S\0\0\0\x04");
+
+/**
+ * - `request`: the statement does not reach the server, and the connection breaks.
+ * - `answer`: the server commits it, and the connection breaks.
+ * - `sync`: the server gets all of it but its end, and the connection stays open on the server's side.
+ */
+export type Loss = "request" | "answer" | "sync";
+
+export class DatabaseProxy implements AsyncDisposable {
+  readonly #server = createServer((client) => this.#accept(client));
+  readonly #sockets = new Set<Socket>();
+  readonly #target: URL;
+  #loss: { readonly kind: Loss; readonly text: string; done(): void } | null = null;
+  #isSilent = false;
+
+  private constructor(url: string) {
+    this.#target = new URL(url);
+  }
+
+  static async start(url: string): Promise<DatabaseProxy> {
+    const proxy = new DatabaseProxy(url);
+    await once(proxy.#server.listen(0, "127.0.0.1"), "listening");
+    return proxy;
+  }
+
+  get url(): string {
+    const url = new URL(this.#target);
+    url.port = String((this.#server.address() as AddressInfo).port);
+    return url.href;
+  }
+
+  /** Resolves when the next statement with this text has been lost. */
+  lose(kind: Loss, text: string): Promise<void> {
+    return new Promise((done) => {
+      this.#loss = { kind, text, done };
+    });
+  }
+
+  /** Passes nothing on from now on, and keeps the connections open. */
+  silence(): void {
+    this.#isSilent = true;
+  }
+
+  /** Breaks all connections, and passes new ones on. */
+  reset(): void {
+    this.#isSilent = false;
+    for (const socket of this.#sockets) socket.destroy();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.reset();
+    await once(this.#server.close(), "close");
+  }
+
+  #accept(client: Socket): void {
+    const server = connect({ port: Number(this.#target.port), host: this.#target.hostname, noDelay: true });
+    let onAnswer: (() => void) | null = null;
+    let isLeftOpen = false;
+    for (const socket of [client, server]) {
+      this.#sockets.add(socket.setNoDelay());
+      socket.on("error", () => {});
+      socket.on("close", () => {
+        this.#sockets.delete(socket);
+        client.destroy();
+        if (!isLeftOpen) server.destroy();
+      });
+    }
+    server.on("data", (bytes: Buffer) => {
+      if (onAnswer !== null) onAnswer();
+      else if (!this.#isSilent) client.write(bytes);
+    });
+    client.on("data", (bytes: Buffer) => {
+      if (this.#isSilent) return;
+      const loss = this.#loss;
+      if (loss === null || !bytes.includes(loss.text) || !bytes.subarray(-SYNC.length).equals(SYNC)) {
+        server.write(bytes);
+        return;
+      }
+      this.#loss = null;
+      const cut = (): void => {
+        client.destroy();
+        loss.done();
+      };
+      if (loss.kind === "answer") onAnswer = cut;
+      isLeftOpen = loss.kind === "sync";
+      if (loss.kind !== "request") server.write(isLeftOpen ? bytes.subarray(0, -SYNC.length) : bytes);
+      if (loss.kind !== "answer") cut();
+    });
+  }
+}

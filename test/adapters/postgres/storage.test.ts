@@ -1,0 +1,318 @@
+/** What PostgreSQL adds to a node: the lock, the fence, and the errors. The features are in the suite of all backends. */
+
+// Needs its own process: it listens for process warnings.
+
+import * as fs from "node:fs";
+import * as os from "node:os";
+import * as path from "node:path";
+import pg from "pg";
+import * as assert from "uvu/assert";
+import { postgres } from "../../../src/adapters/postgres/index.ts";
+import { type ClusterNode, connect, createKey, join, type StorageOptions, saveBackup } from "../../../src/index.ts";
+import { messageOf } from "../../../src/platform/errors.ts";
+import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
+import { whenAborted } from "../../features/clients.ts";
+import { codeOf, eventually } from "../../support/network.ts";
+import { sharedPostgres } from "../../support/postgres.ts";
+import { suite } from "../../support/suite.ts";
+import { DatabaseProxy } from "./proxy.ts";
+
+const test = suite("PostgreSQL: storage");
+const getServer = sharedPostgres(test);
+const folder = fs.mkdtempSync(path.join(os.tmpdir(), "conclave-"));
+test.after(() => fs.rmSync(folder, { recursive: true, force: true }));
+process.removeAllListeners("warning");
+
+const PATIENT = { timeoutMs: 60_000 };
+const TABLES = ["cluster", "epochs", "files", "blocks"];
+let schemas = 0;
+
+type Options = Omit<StorageOptions, "storage">;
+
+/** Returns a new schema, and the functions that use it. */
+async function createStore() {
+  const server = await getServer();
+  const schema = `s${++schemas}`;
+  const sql = (text: string) => server.sql(text.replaceAll("$.", `${schema}.`));
+  const forTables = (statement: (table: string) => string) => sql(TABLES.map(statement).join(";"));
+  return {
+    server,
+    schema,
+    sql,
+    start: (options: Options = {}, database: Parameters<typeof postgres>[0] = server.url) =>
+      join({ storage: postgres(database, { schema }), host: "127.0.0.1", ...options }),
+    /** Returns a function that takes the tables back to the present. */
+    async saveTables(): Promise<() => Promise<unknown>> {
+      await sql(
+        `LOCK $.cluster; ${TABLES.map((table) => `CREATE TABLE $.old_${table} AS TABLE $.${table}`).join(";")}`,
+      );
+      return () => forTables((table) => `TRUNCATE $.${table}; INSERT INTO $.${table} TABLE $.old_${table}`);
+    },
+  };
+}
+
+async function errorOf(promise: Promise<unknown>): Promise<string> {
+  return `${await codeOf(promise)} ${await promise.catch(messageOf)}`;
+}
+
+const countLeaders = (nodes: readonly ClusterNode[]): number => nodes.filter((node) => node.isLeader).length;
+
+test.slow("replicas that start together share one node, and keep their locks and data as it moves", async () => {
+  const { start } = await createStore();
+  let nodes: ClusterNode[] = await Promise.all([start(), start(), start()]);
+  const last = await start();
+  const lock = await last.client.lock("report");
+  while (nodes.length > 0) {
+    await Promise.all(nodes.map(({ client }) => client.counter("calls").add()));
+    assert.is(countLeaders([...nodes, last]), 1);
+    const next = nodes.find((node) => node.isLeader) ?? nodes[0];
+    await next?.close();
+    nodes = nodes.filter((node) => node !== next);
+  }
+  assert.is(await last.client.tryLock("report"), null);
+  assert.ok(lock.isHeld);
+  await last.close();
+  await using again = await start();
+  assert.is(await again.client.counter("calls").add(), 7);
+});
+
+test.slow("a holder that is cut off from the database neither writes, nor renews, nor answers a read", async () => {
+  const { start, server } = await createStore();
+  await using proxy = await DatabaseProxy.start(server.url);
+  await using old = await start({}, proxy.url);
+  await using next = await start();
+  await old.client.put("owner", "old");
+  const lock = await old.client.lock("report", { ttlMs: 2_000 });
+  proxy.silence();
+  await next.client.put("owner", "next", PATIENT);
+  assert.ok(next.isLeader && old.isLeader, "the old holder knows nothing yet");
+  const [read, written] = [old.client.get("owner", PATIENT), old.client.increment("writes", 1, PATIENT)];
+  await next.client.lock("report");
+  assert.not(lock.isHeld);
+  assert.is(await next.client.get("writes"), null);
+  proxy.reset();
+  assert.is((await read)?.value, "next");
+  await written;
+  assert.is((await next.client.get("writes"))?.value, "1");
+  assert.not(old.isLeader);
+});
+
+test.slow("a write takes effect once, and the holder goes on, wherever its connection breaks", async () => {
+  const { start, server, sql } = await createStore();
+  await using proxy = await DatabaseProxy.start(server.url);
+  const acquired = proxy.lose("answer", "epoch = epoch + 1");
+  const node = await start({}, proxy.url);
+  await acquired;
+  for (const [i, loss] of (["request", "answer", "sync"] as const).entries()) {
+    const lost = proxy.lose(loss, "blocks SELECT");
+    assert.is(await node.client.counter("calls").add(1, PATIENT), i + 1);
+    await lost;
+  }
+  assert.equal(await sql("SELECT epoch::int FROM $.cluster"), [{ epoch: 1 }]);
+  await node.close();
+  await using next = await start();
+  assert.is(await next.client.counter("calls").add(), 4);
+});
+
+test.slow(
+  "through PgBouncer with one session, snapshots replace the old rows, and the next holder reads them",
+  async () => {
+    const { start, server, sql } = await createStore();
+    await using bouncer = await server.startPgBouncer({ default_pool_size: "1" });
+    const config = { limits: { logBytesMax: 4 << 20, segmentBytesMax: 1 << 20 } };
+    const first = await start({ config }, bouncer.url);
+    await using second = await start({ config }, bouncer.url);
+    const textOf = (i: number): string => `${i}`.padEnd(200_000, "x");
+    for (let i = 0; i < 100; i++) await second.client.put(`k${i % 8}`, textOf(i), PATIENT);
+    await eventually("the old rows are removed", async () => {
+      const sizes = await sql(`
+        SELECT coalesce(left(name, 3), 'removed') AS kind, count(DISTINCT id)::int AS files, sum(length(bytes))::int AS bytes
+        FROM $.blocks LEFT JOIN $.files ON id = file GROUP BY kind ORDER BY kind`);
+      const [, snapshots, log] = sizes;
+      return sizes.length === 3 && snapshots?.["files"] === 1 && Number(log?.["bytes"]) < 2 * config.limits.logBytesMax;
+    });
+    await first.close();
+    for (let i = 92; i < 100; i++) assert.is((await second.client.get(`k${i % 8}`, PATIENT))?.value, textOf(i));
+  },
+);
+
+test.slow("the pool of a program lends one connection, and gets it back", async () => {
+  const { start, server } = await createStore();
+  const types = {
+    getTypeParser: (id: number) => (id === pg.types.builtins.INT8 ? BigInt : pg.types.getTypeParser(id)),
+  };
+  const pool = new pg.Pool({ connectionString: server.url, max: 2, types, options: "-c synchronous_commit=off" });
+  await (await start({}, pool)).close();
+  const node = await start({}, pool);
+  const taken = await pool.connect();
+  assert.is(await node.client.counter("calls").add(), 1);
+  taken.release();
+  await node.close();
+  await pool.end();
+});
+
+test.slow(
+  "all processes stop if the database has lost a write, and go on with higher tokens after a recovery",
+  async () => {
+    const { start, saveTables, sql, schema } = await createStore();
+    await using holder = await start({ ttlMs: 1_000 });
+    await using idle = await start();
+    await holder.client.put("kept", "yes");
+    const goBack = await saveTables();
+    const lock = await holder.client.lock("report");
+    await goBack();
+    for (const node of [holder, idle]) assert.is((await node.stopped)?.code, "DATA_ROLLED_BACK");
+    await whenAborted(lock.signal);
+    assert.match(await errorOf(idle.client.get("kept", { timeoutMs: 100 })), "has gone back in time");
+    const [, remedy = ""] = /run "(UPDATE .*')"/.exec(await errorOf(start())) ?? [];
+    assert.is(remedy, `UPDATE "${schema}".cluster SET status = 'recover'`);
+    await sql(remedy);
+    await using recovered = await start();
+    await using other = await start();
+    assert.is((await other.client.get("kept"))?.value, "yes");
+    assert.ok((await recovered.client.lock("report")).token > lock.token);
+  },
+);
+
+test.slow("a client notices the loss of its write, although the holder has ended without noticing it", async () => {
+  const { start, saveTables, server } = await createStore();
+  await using toHolder = await DatabaseProxy.start(server.url);
+  await using toWitness = await DatabaseProxy.start(server.url);
+  const holder = await start({}, toHolder.url);
+  await using witness = await start({}, toWitness.url);
+  await witness.client.put("kept", "yes");
+  const goBack = await saveTables();
+  toWitness.silence();
+  await witness.client.put("lost", "yes");
+  await holder.close();
+  await goBack();
+  await using unaware = await start();
+  for (let i = 0; i < 10; i++) await unaware.client.put("later", "yes");
+  toWitness.reset();
+  for (const node of [witness, unaware]) assert.is((await node.stopped)?.code, "DATA_ROLLED_BACK");
+});
+
+test.slow("a database that has lost only heartbeats stops no process", async () => {
+  const { start, sql } = await createStore();
+  await using holder = await start();
+  await using other = await start();
+  await other.client.put("kept", "yes");
+  await sql("UPDATE $.cluster SET writes = writes - 1");
+  for (const { client } of [holder, other]) assert.is((await client.get("kept", PATIENT))?.value, "yes");
+  assert.equal(await sql("SELECT epoch > 1 AS has_moved, status FROM $.cluster"), [
+    { has_moved: true, status: "running" },
+  ]);
+});
+
+test.slow("a process whose tables are replaced stops, and leaves the new ones alone", async () => {
+  const { start, sql, schema, server } = await createStore();
+  await using proxy = await DatabaseProxy.start(server.url);
+  await using holder = await start();
+  await using late = await start({}, proxy.url);
+  proxy.silence();
+  await sql(`DROP SCHEMA ${schema} CASCADE`);
+  assert.is((await holder.stopped)?.code, "DATA_FOREIGN");
+  await using fresh = await start();
+  proxy.reset();
+  assert.is((await late.stopped)?.code, "DATA_FOREIGN");
+  assert.is(await fresh.client.counter("calls").add(), 1);
+});
+
+test.slow("a backup moves all state to the database and back, with rising tokens", async () => {
+  const { start } = await createStore();
+  const [there, back] = [path.join(folder, "there"), path.join(folder, "back")];
+  const tokens: number[] = [];
+  const use = async (starting: Promise<ClusterNode>, backup?: string): Promise<void> => {
+    await using node = await starting;
+    const { client } = node;
+    assert.is(await client.counter("moves").add(), tokens.length + 1);
+    await client.queue("mails").push(tokens.length);
+    assert.is((await client.queue("mails").status()).waiting, tokens.length + 1);
+    const lock = await client.lock("report", { ttlMs: 100 });
+    assert.ok(tokens.every((token) => token < lock.token));
+    tokens.push(lock.token);
+    await lock.release();
+    if (backup !== undefined) await saveBackup(client, backup);
+  };
+  const ttlMs = 100;
+  await use(join({ dataDir: path.join(folder, "a"), ttlMs }), there);
+  await use(start({ restore: there, ttlMs }));
+  await use(start({ restore: there, ttlMs }), back);
+  await use(join({ dataDir: path.join(folder, "b"), restore: back, ttlMs }));
+});
+
+test.slow("each mistake in the access to the database has its own error, without the password", async () => {
+  const { start, server, sql, schema } = await createStore();
+  const urlWith = (fields: Partial<URL>): string => Object.assign(new URL(server.url), fields).href;
+  const [closedPort] = await freePorts(1);
+  const unreachable = errorOf(start({}, urlWith({ port: `${closedPort}`, password: "secret" })));
+  await sql("CREATE ROLE shop LOGIN PASSWORD 'secret'");
+  const shop = urlWith({ username: "shop", password: "secret" });
+  const expect = async (url: string, pattern: RegExp): Promise<void> => {
+    const error = await errorOf(start({}, url));
+    assert.match(error, pattern);
+    assert.not.match(error, "secret");
+  };
+  await expect(urlWith({ password: "secret" }), /^DATABASE_REJECTED .*Check the user and the password/);
+  await expect(urlWith({ pathname: "/none" }), /^DATABASE_REJECTED .*Create the database/);
+  await expect(`${shop}?sslmode=verify-full`, /^DATABASE_REJECTED .*sslmode/);
+  await expect(shop, /^DATABASE_REJECTED .*permission denied for database.*CREATE SCHEMA "s\d+" AUTHORIZATION/);
+  await sql(`CREATE SCHEMA ${schema} AUTHORIZATION shop`);
+  await (await start({}, shop)).close();
+  await expect(`${shop}?options=-cdefault_transaction_read_only%3Don`, /^DATABASE_REJECTED .*Connect to the primary/);
+  await sql("REVOKE INSERT ON $.blocks FROM shop");
+  await expect(shop, /^DATABASE_REJECTED .*permission denied for table blocks.*GRANT ALL/);
+  await sql("UPDATE $.settings SET version = 2");
+  await expect(shop, /^DATA_TOO_NEW /);
+  assert.match(await unreachable, /^DATABASE_UNREACHABLE PostgreSQL at 127.0.0.1:\d+\/postgres .*ECONNREFUSED/);
+  assert.not.match(await unreachable, "secret");
+});
+
+test.slow("a replica that can't reach the holder, or has another key, says so and leaves it the lock", async () => {
+  const [hidden, keyed] = [await createStore(), await createStore()];
+  const [port = 0, closedPort] = await freePorts(2);
+  await using _hidden = await hidden.start({ port, url: `ws://127.0.0.1:${closedPort}` });
+  await using _keyed = await keyed.start({ keys: [createKey()] });
+  const [unreachable, wrongKey] = await Promise.all([errorOf(hidden.start()), errorOf(keyed.start())]);
+  assert.match(unreachable, new RegExp(`^UNREACHABLE .* at ws://127.0.0.1:${closedPort}: nothing listens.*\`host\``));
+  assert.match(wrongKey, /^WRONG_KEY .*same CONCLAVE_KEY/);
+  assert.equal(await hidden.sql("SELECT epoch::int FROM $.cluster"), [{ epoch: 1 }]);
+});
+
+test.slow("with a key and a port, other programs connect as clients, and can't add members", async () => {
+  const { start } = await createStore();
+  const [key, [port]] = [createKey(), await freePorts(1)];
+  await using node = await start({ keys: [key], port });
+  const client = await connect({ nodes: [`ws://127.0.0.1:${port}`], key });
+  try {
+    await client.put("from", "outside");
+    assert.is((await node.client.get("from"))?.value, "outside");
+    assert.is(await codeOf(client.cluster.change([{ type: "remove", id: node.id }])), "NOT_SUPPORTED");
+  } finally {
+    await client.close();
+  }
+});
+
+test("arguments that can't work are rejected before any connection", async () => {
+  const url = "postgres://127.0.0.1:1/none";
+  const storage = postgres(url);
+  const mistakes: readonly (readonly [object, string])[] = [
+    [{ storage: postgres(undefined) }, "DATABASE_URL"],
+    [{ storage: postgres("db.internal:5432") }, "has to look like"],
+    [{ storage: postgres("postgres://shop:a/b@db/shop") }, "encodeURIComponent"],
+    [{ storage: postgres(new pg.Client(url) as never) }, "can't reconnect"],
+    [{ storage: postgres(new pg.Pool({ max: 1 })) }, "only connection"],
+    [{ storage: postgres(url, { schema: 'a"; DROP' }) }, "A schema has"],
+    [{ storage: url }, "the result of `postgres`"],
+    [{ storage, dataDir: "data" }, '"dataDir" of join has no effect'],
+    [{ storage, port: 70_000 }, '"port"'],
+    [{ storag: storage }, 'Did you mean "storage"?'],
+  ];
+  for (const [options, text] of mistakes) {
+    const error = await errorOf(join(options));
+    assert.match(error, /^INVALID_ARGUMENT /);
+    assert.match(error, text);
+  }
+});
+
+test.run();
