@@ -7,6 +7,7 @@ import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
 import { KeyvStore, keyvStore } from "../../../src/adapters/keyv.ts";
 import { InOneProcess, oneProcessModule } from "../../../src/adapters/nestjs-schedule.ts";
 import { cronCoordinator } from "../../../src/adapters/node-cron.ts";
+import { postgres } from "../../../src/adapters/postgres/index.ts";
 import { Redlock } from "../../../src/adapters/redlock.ts";
 import { createAdapter } from "../../../src/adapters/socket.io.ts";
 import * as conclave from "../../../src/index.ts";
@@ -137,6 +138,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "a query of a machine": (o) => client.machine(tally).sum(undefined, o),
   };
   const throwing: Calls = {
+    "postgres(options)": (o) => postgres("postgres://db/shop", o),
     "machine(options)": conclave.machine,
     "actor(options)": conclave.actor,
     "changesOf(bounds)": conclave.changesOf,
@@ -176,7 +178,7 @@ const NOT_OPTIONS = [
   // Other packages call these functions, or define them.
   /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|recordSpans)/,
   // Implementations of interfaces, results of other functions, and dates.
-  /\((client|root|model|job|task|definition|machine|failing|at)\)$/,
+  /\((client|database|root|model|job|task|definition|machine|failing|at)\)$/,
 ];
 
 function assertInvalid(name: string, error: unknown, message: RegExp): void {
