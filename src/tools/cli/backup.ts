@@ -18,7 +18,14 @@ import { readFile, toDiskError } from "../../storage/index.ts";
 import { originOf } from "../../transport/protocol/cluster-id.ts";
 import { addBackup, checkContinues, listBackups } from "./backup-folder.ts";
 import type { ProcessEvent } from "./console/index.ts";
-import { CONFIG_OPTION, connectByOptions, ONE_HOST_OPTION, URL_OPTION } from "./processes/cluster.ts";
+import {
+  CONFIG_OPTION,
+  connectByOptions,
+  ONE_HOST_OPTION,
+  POSTGRES_OPTION,
+  SCHEMA_OPTION,
+  URL_OPTION,
+} from "./processes/cluster.ts";
 import { exitCodeOf, integer, onStop } from "./processes/command.ts";
 import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger } from "./processes/server.ts";
 
@@ -47,6 +54,8 @@ export const define = (command: Command) =>
     .addOption(URL_OPTION)
     .addOption(CONFIG_OPTION)
     .addOption(ONE_HOST_OPTION)
+    .addOption(POSTGRES_OPTION)
+    .addOption(SCHEMA_OPTION)
     .addOption(LOG_FORMAT_OPTION)
     .addOption(LOG_LEVEL_OPTION);
 

@@ -16,7 +16,14 @@ import {
   splitLine,
   startRepl,
 } from "./console/index.ts";
-import { CONFIG_OPTION, connectByOptions, ONE_HOST_OPTION, URL_OPTION } from "./processes/cluster.ts";
+import {
+  CONFIG_OPTION,
+  connectByOptions,
+  ONE_HOST_OPTION,
+  POSTGRES_OPTION,
+  SCHEMA_OPTION,
+  URL_OPTION,
+} from "./processes/cluster.ts";
 import { exitCodeOf, onStop } from "./processes/command.ts";
 
 export const define = (command: Command) =>
@@ -26,6 +33,8 @@ export const define = (command: Command) =>
     .addOption(URL_OPTION)
     .addOption(CONFIG_OPTION)
     .addOption(ONE_HOST_OPTION)
+    .addOption(POSTGRES_OPTION)
+    .addOption(SCHEMA_OPTION)
     .option("--json", "print results as JSON", false)
     .passThroughOptions()
     .addHelpText("after", `\nCommands:\n${helpText(CLIENT_COMMANDS)}`);

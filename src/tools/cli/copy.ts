@@ -6,7 +6,14 @@ import { connect, type EtcdClient } from "../../adapters/etcd/index.ts";
 import { counted } from "../../adapters/etcd/left-behind.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { CONFIG_OPTION, connectByOptions, ONE_HOST_OPTION, URL_OPTION } from "./processes/cluster.ts";
+import {
+  CONFIG_OPTION,
+  connectByOptions,
+  ONE_HOST_OPTION,
+  POSTGRES_OPTION,
+  SCHEMA_OPTION,
+  URL_OPTION,
+} from "./processes/cluster.ts";
 import { onStop, repeated } from "./processes/command.ts";
 
 export const define = (command: Command) =>
@@ -25,7 +32,9 @@ export const define = (command: Command) =>
     .option("--leave-behind", "go on although the cluster has state that etcd can't carry", false)
     .addOption(URL_OPTION)
     .addOption(CONFIG_OPTION)
-    .addOption(ONE_HOST_OPTION);
+    .addOption(ONE_HOST_OPTION)
+    .addOption(POSTGRES_OPTION)
+    .addOption(SCHEMA_OPTION);
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();

@@ -2,7 +2,14 @@
 
 import type { Command } from "commander";
 import { serveLivePage } from "./page/server.ts";
-import { CONFIG_OPTION, connectByOptions, ONE_HOST_OPTION, URL_OPTION } from "./processes/cluster.ts";
+import {
+  CONFIG_OPTION,
+  connectByOptions,
+  ONE_HOST_OPTION,
+  POSTGRES_OPTION,
+  SCHEMA_OPTION,
+  URL_OPTION,
+} from "./processes/cluster.ts";
 import { exitCodeOf, integer, onStop } from "./processes/command.ts";
 
 export const define = (command: Command) =>
@@ -15,6 +22,8 @@ export const define = (command: Command) =>
     .addOption(URL_OPTION)
     .addOption(CONFIG_OPTION)
     .addOption(ONE_HOST_OPTION)
+    .addOption(POSTGRES_OPTION)
+    .addOption(SCHEMA_OPTION)
     .option("--port <port>", "the port of the page; 0 for a free one", integer(0, 65_535), 0);
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {

@@ -10,6 +10,7 @@ import * as assert from "uvu/assert";
 import { postgres } from "../../../src/adapters/postgres/index.ts";
 import { type ClusterNode, connect, createKey, join, type StorageOptions, saveBackup } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
+import { connectByOptions } from "../../../src/tools/cli/processes/cluster.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { whenAborted } from "../../features/clients.ts";
 import { codeOf, eventually } from "../../support/network.ts";
@@ -167,7 +168,7 @@ test.slow(
     const [, remedy = ""] = /run "(UPDATE .*')"/.exec(await errorOf(start())) ?? [];
     assert.is(remedy, `UPDATE "${schema}".cluster SET status = 'recover'`);
     await sql(remedy);
-    await using recovered = await start();
+    await using recovered = await start({ ttlMs: 1_000 });
     await using other = await start();
     assert.is((await other.client.get("kept"))?.value, "yes");
     assert.ok((await recovered.client.lock("report")).token > lock.token);
@@ -227,14 +228,14 @@ test.slow("a backup moves all state to the database and back, with rising tokens
     const { client } = node;
     assert.is(await client.counter("moves").add(), tokens.length + 1);
     await client.queue("mails").push(tokens.length);
-    assert.is((await client.queue("mails").status()).waiting, tokens.length + 1);
-    const lock = await client.lock("report", { ttlMs: 100 });
+    assert.is((await client.queue("mails").status()).ready, tokens.length + 1);
+    const lock = await client.lock("report");
     assert.ok(tokens.every((token) => token < lock.token));
     tokens.push(lock.token);
     await lock.release();
     if (backup !== undefined) await saveBackup(client, backup);
   };
-  const ttlMs = 100;
+  const ttlMs = 1_000; // A restored cluster waits that long for the leases of the old one.
   await use(join({ dataDir: path.join(folder, "a"), ttlMs }), there);
   await use(start({ restore: there, ttlMs }));
   await use(start({ restore: there, ttlMs }), back);
@@ -291,6 +292,20 @@ test.slow("with a key and a port, other programs connect as clients, and can't a
   } finally {
     await client.close();
   }
+});
+
+test.slow("commands reach the node through the database, and create no tables", async () => {
+  const { start, server, schema } = await createStore();
+  const options = { postgres: server.url, schema };
+  assert.match(await errorOf(connectByOptions(options)), "No program has called join");
+  const first = await start();
+  const second = await start();
+  const { client } = await connectByOptions(options);
+  await first.close();
+  assert.is(await client.counter("calls").add(), 1);
+  await client.close();
+  await second.close();
+  assert.match(await errorOf(connectByOptions(options)), "Start your program first");
 });
 
 test("arguments that can't work are rejected before any connection", async () => {

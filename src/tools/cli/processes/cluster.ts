@@ -2,6 +2,8 @@
 
 import { existsSync } from "node:fs";
 import { Option } from "commander";
+import { connectToPostgres } from "../../../adapters/postgres/join.ts";
+import { DEFAULT_SCHEMA } from "../../../adapters/postgres/tables.ts";
 import { type Client, type ConnectOptions, connect } from "../../../client.ts";
 import { connectToOneHost } from "../../../join/one-host/client.ts";
 import { DEFAULT_DATA_DIR, HostFolder } from "../../../join/one-host/folder.ts";
@@ -75,7 +77,16 @@ export const ONE_HOST_OPTION = new Option(
   `the dataDir of a running program on one host (default without a configuration: "${DEFAULT_DATA_DIR}")`,
 ).conflicts(["config", "url"]);
 
+/** Names the node of a program that calls `join` with PostgreSQL, instead of `CONFIG_OPTION`. */
+export const POSTGRES_OPTION = new Option(
+  "--postgres <url>",
+  "the database of a running program with the option storage. PGPASSWORD can have the password",
+).conflicts(["config", "url", "dataDir"]);
+export const SCHEMA_OPTION = new Option("--schema <name>", `its schema (default: "${DEFAULT_SCHEMA}")`);
+
 interface ClusterValues {
+  readonly postgres?: string | undefined;
+  readonly schema?: string | undefined;
   readonly dataDir?: string | undefined;
   readonly url?: readonly string[] | undefined;
   readonly config?: string | undefined;
@@ -87,6 +98,11 @@ interface ClusterValues {
  * @throws ConclaveError `INVALID_ARGUMENT`, `CONFIG_INVALID`
  */
 export async function connectByOptions(values: ClusterValues): Promise<{ client: Client; config: Config | null }> {
+  const { postgres, schema } = values;
+  if (postgres !== undefined) {
+    return { client: await connectToPostgres(postgres, schema ?? DEFAULT_SCHEMA), config: sharedConfigOf({}) };
+  }
+  if (schema !== undefined) throw invalidArgument("--schema needs --postgres.");
   const dataDir = await chooseDataDir(values);
   if (dataDir !== null) return { client: await connectToOneHost(dataDir), config: sharedConfigOf({}) };
   const config = await chooseConfig(values);
