@@ -11,6 +11,7 @@ import type { TlsFiles } from "../../src/platform/security/encryption.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { EtcdCluster, NO_ETCD } from "../adapters/etcd/cluster.ts";
 import { PROJECT, Running } from "../end-to-end/cluster.ts";
+import { PostgresServer } from "../support/postgres.ts";
 import { suite } from "../support/suite.ts";
 import { fromSources } from "./from-sources.ts";
 import { SKIP_REASON } from "./packed.ts";
@@ -141,6 +142,13 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       check: (_url, running) => running.text(/^1$/m),
     },
   ],
+  "src/adapters/postgres/README.md": [
+    {
+      begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\n\nconst node',
+      check: (_url, running) => running.text(/^start number 1$/m),
+    },
+    { begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\nimport pg from "pg"' },
+  ],
   "src/platform/security/README.md": [
     {
       begin: "// On the server",
@@ -205,32 +213,41 @@ if (SKIP_REASON === null) {
         test.skip(`the program in ${guide} that begins with ${begin} runs`, NO_ETCD);
         continue;
       }
-      test(`the program in ${guide} that begins with \`${begin.split("\n").at(-1)}\` runs, and stops without an error`, async () => {
-        const code = blocks.find((block) => block.startsWith(begin));
-        assert.ok(code, "the guide has this program");
-        const [port] = await freePorts(1);
-        const cwd = mkdtempSync(path.join(folder, "program-"));
-        if (code.includes("cert.pem")) createCertificate(cwd);
-        const etcd = code.includes(":2379") ? await startEtcd(code, cwd) : null;
-        const program = `${before}\n${code}\n${after}\nconsole.log("ready");`
-          .replaceAll(/\b(?:3000|7101)\b/g, `${port}`)
-          .replaceAll(/https?:\/\/10\.0\.0\.\d:2379/g, `${etcd?.urls[0]}`)
-          .replaceAll("wss://example.org", `ws://127.0.0.1:${port}`)
-          .replaceAll('fetch("/', `fetch("http://127.0.0.1:${port}/`);
-        const file = path.join(cwd, "program.mjs");
-        writeFileSync(file, fromSources(`process.chdir(import.meta.dirname);\n${program}`));
-        const running = new Running(process.execPath, [file]);
-        try {
-          await running.text(/^ready$/m);
-          await check?.(`http://127.0.0.1:${port}`, running);
-          await running.kill("SIGTERM");
-          const { code: exitCode } = await running.exited;
-          assert.equal([code.includes("SIGTERM") ? exitCode : 0, running.errors], [0, ""]);
-        } finally {
-          await running.kill("SIGKILL");
-          await etcd?.close();
-        }
-      });
+      const add = guide.includes("postgres") ? test.slow : test;
+      add(
+        `the program in ${guide} that begins with \`${begin.split("\n").at(-1)}\` runs, and stops without an error`,
+        async () => {
+          const code = blocks.find((block) => block.startsWith(begin));
+          assert.ok(code, "the guide has this program");
+          const [port] = await freePorts(1);
+          const cwd = mkdtempSync(path.join(folder, "program-"));
+          if (code.includes("cert.pem")) createCertificate(cwd);
+          const etcd = code.includes(":2379") ? await startEtcd(code, cwd) : null;
+          const program = `${before}\n${code}\n${after}\nconsole.log("ready");`
+            .replaceAll(/\b(?:3000|7101)\b/g, `${port}`)
+            .replaceAll(/https?:\/\/10\.0\.0\.\d:2379/g, `${etcd?.urls[0]}`)
+            .replaceAll("wss://example.org", `ws://127.0.0.1:${port}`)
+            .replaceAll('fetch("/', `fetch("http://127.0.0.1:${port}/`);
+          const file = path.join(cwd, "program.mjs");
+          writeFileSync(file, fromSources(`process.chdir(import.meta.dirname);\n${program}`));
+          await using database = code.includes("DATABASE_URL") ? await PostgresServer.start() : null;
+          const running = new Running(
+            process.execPath,
+            [file],
+            database === null ? {} : { DATABASE_URL: database.url },
+          );
+          try {
+            await running.text(/^ready$/m);
+            await check?.(`http://127.0.0.1:${port}`, running);
+            await running.kill("SIGTERM");
+            const { code: exitCode } = await running.exited;
+            assert.equal([code.includes("SIGTERM") ? exitCode : 0, running.errors], [0, ""]);
+          } finally {
+            await running.kill("SIGKILL");
+            await etcd?.close();
+          }
+        },
+      );
     }
   }
 } else test.skip("the JavaScript programs of the guides run", SKIP_REASON);
