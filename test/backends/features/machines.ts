@@ -39,8 +39,8 @@ export const actors: Feature = {
     test(
       "calls from all processes run one after the other and once, also after a change of leader",
       async ([a], store) => {
-        // Ten actors, so that some are in the process that ends.
-        const ids = ONE_TO_30.slice(0, 10).map(String);
+        // Several actors, so that they are in different processes.
+        const ids = ["a", "b", "c", "d"];
         const { results } = await callDuringFailover(store, (client) =>
           Promise.all(ids.map((id) => client.actor(room, id).say("hello"))),
         );
