@@ -1,16 +1,16 @@
 /** `npm run bench:redis`: compares locks and jobs with Redis, redlock and BullMQ. */
 
-import { readFileSync, rmSync } from "node:fs";
+import { rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import { Option } from "commander";
 import { table } from "../../src/tools/cli/console/index.ts";
 import { createCommand, fail, integer } from "../../src/tools/cli/processes/command.ts";
+import { type Call, grouped, measureSpeed, PendingJobs, type SpeedResult, setupText, speedText } from "./comparison.ts";
 import { startConclave } from "./redis/conclave.ts";
 import { countDamage, type Damage } from "./redis/failures.ts";
 import { DEFAULTS, LOG_ALWAYS, LOG_EVERY_SECOND, redisVersion, startSentinel, startServers } from "./redis/redis.ts";
-import { measureSpeed, type SpeedResult } from "./redis/speed.ts";
-import type { System } from "./redis/system.ts";
+import type { System, SystemClient } from "./redis/system.ts";
 import { median } from "./samples.ts";
 
 const values = createCommand("npm run bench:redis --")
@@ -50,6 +50,26 @@ const conclave = (): Promise<System> => startConclave(nextFolder(), fail);
 const redis = (name: string, count: number, settings: readonly string[]) => (): Promise<System> =>
   startServers(count, { name, folder: nextFolder(), settings });
 
+async function measureSystems(systems: readonly System[]): Promise<SpeedResult[]> {
+  const clients: SystemClient[] = [];
+  const [locks, jobs] = [new Map<string, Call>(), new Map<string, Call>()];
+  for (const system of systems) {
+    const client = await system.connect();
+    clients.push(client);
+    locks.set(system.name, (caller) => client.withLock(`lock-${caller}`, async () => {}));
+    if (!system.hasJobs) continue;
+    const pending = new PendingJobs();
+    await client.runJobs({ concurrency: 64, run: async () => {}, onDone: pending.onDone });
+    jobs.set(
+      system.name,
+      pending.callOf((id) => client.addJob(id)),
+    );
+  }
+  const results = await measureSpeed({ locks, jobs }, { rounds: values.rounds, seconds: values.seconds, onProgress });
+  await Promise.all(clients.map((client) => client.close()));
+  return results;
+}
+
 const compareSpeed = (): Promise<SpeedResult[]> =>
   withSystems(
     [
@@ -59,12 +79,7 @@ const compareSpeed = (): Promise<SpeedResult[]> =>
       redis("3 Redis, defaults", 3, DEFAULTS),
       redis("3 Redis, fsync always", 3, LOG_ALWAYS),
     ],
-    (systems) =>
-      measureSpeed(systems, {
-        rounds: values.rounds,
-        seconds: values.seconds,
-        onProgress,
-      }),
+    measureSystems,
   );
 
 async function compareDamage(): Promise<Damage[]> {
@@ -85,22 +100,6 @@ async function compareDamage(): Promise<Damage[]> {
   }
   return all;
 }
-
-const grouped = (value: number): string => value.toLocaleString("en-US");
-
-const speedText = (results: readonly SpeedResult[]): string =>
-  table([
-    ["", "callers", "system", "per second", "range", "p50 ms", "p99 ms"],
-    ...results.map(({ workload, callers, system, figures: { ops, p50_ms, p99_ms }, opsRange }) => [
-      workload,
-      `${callers}`,
-      system,
-      grouped(ops),
-      opsRange.map(grouped).join(" - "),
-      p50_ms.toFixed(2),
-      p99_ms.toFixed(2),
-    ]),
-  ]);
 
 function damageText(all: readonly Damage[]): string {
   const seconds = (pausesMs: readonly number[]): string =>
@@ -125,17 +124,8 @@ function damageText(all: readonly Damage[]): string {
   return table([["", ...all.map(({ system }) => system)], ...rows.map(([name, cell]) => [name, ...all.map(cell)])]);
 }
 
-/** Returns the version of an installed package. */
-function versionOf(name: string): string {
-  const file = path.join(import.meta.dirname, "..", "..", "node_modules", name, "package.json");
-  return `${name} ${JSON.parse(readFileSync(file, "utf8")).version}`;
-}
-
 async function main(): Promise<void> {
-  const versions = [`Redis ${redisVersion()}`, ...["redlock", "bullmq", "ioredis"].map(versionOf)];
-  console.log(
-    `${versions.join(", ")}, node ${process.versions.node}, ${os.availableParallelism()} x ${os.cpus()[0]?.model}`,
-  );
+  console.log(setupText(`Redis ${redisVersion()}`, ["redlock", "bullmq", "ioredis"]));
   if (values.only !== "failures") console.log(`\n${speedText(await compareSpeed())}`);
   if (values.only !== "speed") console.log(`\n${damageText(await compareDamage())}`);
   process.exit(0);
