@@ -1,0 +1,114 @@
+/** The queues that `npm run bench:postgres` compares, each with one worker in this process. */
+
+import { fork } from "node:child_process";
+import { once } from "node:events";
+import * as path from "node:path";
+import { Logger, makeWorkerUtils, run } from "graphile-worker";
+import { PgBoss } from "pg-boss";
+import { postgres } from "../../../src/adapters/postgres/index.ts";
+import { join } from "../../../src/index.ts";
+import { fail } from "../../../src/tools/cli/processes/command.ts";
+import type { PostgresServer } from "../postgres-server.ts";
+
+export interface JobQueue {
+  /** Resolves when the job is stored. */
+  addJob(id: string): Promise<unknown>;
+  /** Adds several jobs with one statement, if the queue has a call for that. */
+  addJobs?(ids: readonly string[]): Promise<unknown>;
+  /** Counts the jobs whose end is not stored. */
+  countJobs(): Promise<number>;
+  close(): Promise<void>;
+}
+
+/** @param runJob is the function of the worker */
+type StartQueue = (server: PostgresServer, runJob: (id: string) => void) => Promise<JobQueue>;
+
+const QUEUE = "jobs";
+const CONCURRENCY = 64;
+/** The size of the pool on the page "Performance" of graphile-worker. */
+const CONNECTIONS = 25;
+
+const count = async (server: PostgresServer, rows: string): Promise<number> =>
+  Number((await server.sql(`select count(*) from ${rows}`))[0]?.["count"]);
+
+async function startConclave(url: string, schema: string, runJob: (id: string) => void): Promise<JobQueue> {
+  const node = await join({ storage: postgres(url, { schema }), host: "127.0.0.1" });
+  const queue = node.client.queue<string>(QUEUE);
+  const worker = queue.work(({ item }) => runJob(item), { concurrency: CONCURRENCY });
+  return {
+    addJob: (id) => queue.push(id),
+    async countJobs() {
+      const { ready, delayed, taken } = await queue.status();
+      return ready + delayed + taken;
+    },
+    close: () => worker.close().then(() => node.close()),
+  };
+}
+
+const startBesideNode: StartQueue = async ({ url }, runJob) => {
+  const schema = "conclave_elsewhere";
+  const child = fork(path.join(import.meta.dirname, "node-process.ts"), [schema], {
+    env: { ...process.env, DATABASE_URL: url },
+  });
+  const onExit = (): void => fail(new Error("The process that runs the node has ended."));
+  await once(child.once("exit", onExit), "message");
+  const queue = await startConclave(url, schema, runJob);
+  return {
+    ...queue,
+    async close() {
+      await queue.close();
+      child.off("exit", onExit).disconnect();
+      await once(child, "exit");
+    },
+  };
+};
+
+/** Notifications wake the worker, which fetches and completes jobs in batches. */
+const startPgBoss: StartQueue = async (server, runJob) => {
+  const boss = new PgBoss({ connectionString: server.url, max: CONNECTIONS, useListenNotify: true });
+  boss.on("error", fail);
+  await boss.start();
+  await boss.createQueue(QUEUE, { notify: true });
+  const polling = { pollingIntervalSeconds: 0.5, notifyPollingIntervalSeconds: 0.5, burstWhenBatchFull: true };
+  await boss.work<{ id: string }>(QUEUE, { batchSize: CONCURRENCY, ...polling }, async (jobs) => {
+    for (const { data } of jobs) runJob(data.id);
+  });
+  return {
+    addJob: (id) => boss.send(QUEUE, { id }),
+    addJobs: (ids) =>
+      boss.insert(
+        QUEUE,
+        ids.map((id) => ({ data: { id } })),
+      ),
+    countJobs: () => count(server, "pgboss.job where state < 'completed'"),
+    close: () => boss.stop(),
+  };
+};
+
+/** Has the settings of its page "Performance". */
+const startGraphileWorker: StartQueue = async (server, runJob) => {
+  const batching = { localQueue: { size: 500 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 };
+  const runner = await run({
+    preset: { worker: { connectionString: server.url, concurrentJobs: 24, maxPoolSize: CONNECTIONS, ...batching } },
+    taskList: { [QUEUE]: (payload) => runJob((payload as { id: string }).id) },
+    crontab: "",
+    noHandleSignals: true,
+    logger: new Logger(() => (level, message) => {
+      if (level === "error") console.error(message);
+    }),
+  });
+  const utils = await makeWorkerUtils({ connectionString: server.url, maxPoolSize: CONNECTIONS });
+  return {
+    addJob: (id) => utils.addJob(QUEUE, { id }),
+    addJobs: (ids) => utils.addJobs(ids.map((id) => ({ identifier: QUEUE, payload: { id } }))),
+    countJobs: () => count(server, "graphile_worker.jobs"),
+    close: () => runner.stop().then(() => utils.release()),
+  };
+};
+
+export const QUEUES: Readonly<Record<string, StartQueue>> = {
+  "Conclave, node in this process": ({ url }, runJob) => startConclave(url, "conclave_here", runJob),
+  "Conclave, node in another one": startBesideNode,
+  "pg-boss": startPgBoss,
+  "graphile-worker": startGraphileWorker,
+};
