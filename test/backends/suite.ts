@@ -30,7 +30,7 @@ export interface Backend {
 
 export const EMBEDDED: Backend = { title: "[embedded nodes](../join)", lacks: [] };
 
-export const POSTGRES: Backend = { title: "PostgreSQL", lacks: [] };
+export const POSTGRES: Backend = { title: "[PostgreSQL](../adapters/postgres)", lacks: [] };
 
 export const ETCD: Backend = {
   title: "[etcd](../adapters/etcd)",

@@ -5,14 +5,14 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { Client } from "../../src/features/client.ts";
 import { suite } from "../support/suite.ts";
-import { EMBEDDED, ETCD, FEATURES } from "./suite.ts";
+import { EMBEDDED, ETCD, FEATURES, POSTGRES } from "./suite.ts";
 
 const test = suite("backends: table");
 
 const SRC = path.join(import.meta.dirname, "..", "..", "src");
 const GUIDE = path.join(SRC, "features", "README.md");
 const TABLE = /^\| feature \|.*\n(?:\|.*\n)*/m;
-const BACKENDS = [EMBEDDED, ETCD];
+const BACKENDS = [EMBEDDED, POSTGRES, ETCD];
 
 function createTable(): string {
   const rows = [
