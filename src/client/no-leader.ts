@@ -26,8 +26,10 @@ export function noLeaderError(
   key: KeyState,
   explanation?: string,
 ): ConclaveError {
-  const all = [...sources.values()];
-  const attempts = [...sources].map(([url, { linkedTo, failure }]) => ({
+  // A node that processes share reports the port 0 as its own. Only the addresses that the client was given lead to it.
+  const reachable = [...sources].filter(([url, { isSeed }]) => isSeed || !url.endsWith(":0"));
+  const all = reachable.map(([, source]) => source);
+  const attempts = reachable.map(([url, { linkedTo, failure }]) => ({
     url,
     reason: linkedTo !== null ? "it knows no leader" : (failure?.reason ?? "it has not answered"),
   }));
