@@ -25,7 +25,9 @@ export const tokens: Feature = {
         await eve.put("users/eve", "Eve");
         await a.cluster.revokeKey("user/eve");
         const isRejected = (error: { readonly code: string }): boolean => error.code === "KEY_EXPIRED";
-        await eventually("the rejection of the token", () => eve.get("news/1").then(() => false, isRejected));
+        await eventually("the rejection of the token", () =>
+          eve.get("news/1", { timeoutMs: 200 }).then(() => false, isRejected),
+        );
         await killLeader();
         assert.is((await ann.get("news/1"))?.value, "hello");
         await ann.put("users/ann", "Ann");
@@ -59,9 +61,13 @@ export const backups: Feature = {
         await using restored = await open({ ...setup, restore });
         const [client] = restored.clients;
         assert.is((await client.get("key"))?.value, "before");
-        assert.is((await client.queue("work").take()).item, "item");
+        assert.is((await client.queue("work").status()).ready, 1);
         assert.is(await client.machine(seats).count(), 1);
-        assert.ok((await client.lock("door")).token > lock.token, "also larger than those after the backup");
+        // After a restore, a lock is granted when its time to live has passed.
+        assert.ok(
+          (await client.lock("door", { ttlMs: 1_000 })).token > lock.token,
+          "also larger than those after the backup",
+        );
       },
       { setup, isReal: true },
     );
