@@ -11,6 +11,8 @@ import type { Epoch } from "./epoch.ts";
 const BUFFER_BYTES_MAX = 512 * 1024;
 /** They also wait while this many bytes of a file are deleted. */
 const DELETE_BYTES_MAX = 1024 * 1024;
+/** The log and the snapshots are read in small steps, some of which overlap. Each would be a round trip. */
+const READ_AHEAD_BYTES = 2 * 1024 * 1024;
 
 interface File {
   readonly id: number;
@@ -33,6 +35,8 @@ export class TableDisk implements Disk {
   readonly #epoch: Epoch;
   readonly #files = new Map<string, File>();
   #lastId = 0;
+  /** The bytes that were read last. They stay valid, because files only grow. */
+  #window: { readonly file: File; readonly start: number; readonly bytes: Uint8Array } | null = null;
 
   private constructor(epoch: Epoch) {
     this.#epoch = epoch;
@@ -123,7 +127,16 @@ export class TableDisk implements Disk {
 
   async #read(file: File, start: number, end: number): Promise<Uint8Array> {
     await this.#flush(file);
-    return start < end ? this.#epoch.read(file.id, start, end) : new Uint8Array(0);
+    if (start >= end) return new Uint8Array(0);
+    const last = this.#window;
+    const known =
+      last?.file === file && last.start <= start ? last.bytes.subarray(start - last.start) : new Uint8Array(0);
+    if (known.byteLength >= end - start) return known.slice(0, end - start);
+    const from = start + known.byteLength;
+    const rest = await this.#epoch.read(file.id, from, Math.max(end, from + READ_AHEAD_BYTES));
+    const bytes = new ByteWriter(known.byteLength + rest.byteLength).raw(known).raw(rest).finish();
+    this.#window = { file, start, bytes };
+    return bytes.slice(0, end - start);
   }
 
   async #append(file: File, offset: number, chunks: readonly Uint8Array[]): Promise<void> {

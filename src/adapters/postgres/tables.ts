@@ -10,6 +10,7 @@
 
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import type { Environment } from "../../platform/runtime/environment.ts";
+import { decodeBase64 } from "../../platform/runtime/http.ts";
 import { Connection } from "./connection.ts";
 import { isMissingTable, standbyError } from "./errors.ts";
 import type { OpenPool } from "./pool.ts";
@@ -207,15 +208,15 @@ export class Tables {
     const first = `SELECT max(start) FROM ${s}.blocks WHERE file = $3 AND start <= $4`;
     const text = `
       SELECT (
-        SELECT coalesce(string_agg(${part}, '' ORDER BY start), '') FROM ${s}.blocks
+        SELECT encode(string_agg(${part}, '' ORDER BY start), 'base64') FROM ${s}.blocks
         WHERE file = $3 AND start >= (${first}) AND start < $5
       ) AS bytes
       FROM ${s}.cluster WHERE ${IS_STILL_HELD}`;
     const [row] = await this.connection.run(signal, (query) =>
       query(text, [fence.writes, fence.holder, file, start, end]),
     );
-    // A copy, because `slice` of the driver's subclass does not copy.
-    return row === undefined ? null : new Uint8Array(row["bytes"] as Uint8Array);
+    // The driver would get the bytes as hexadecimal digits, which takes twice as long.
+    return row === undefined ? null : decodeBase64(String(row["bytes"] ?? ""));
   }
 }
 
