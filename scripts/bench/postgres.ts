@@ -9,7 +9,7 @@ import { PostgresServer } from "./postgres-server.ts";
 
 const { rounds, seconds } = createCommand("npm run bench:postgres --")
   .description("Compares the jobs of Conclave with pg-boss and graphile-worker. It starts a PostgreSQL of its own.")
-  .option("--rounds <n>", "how often each speed is measured", integer(1, 1_000), 5)
+  .option("--rounds <n>", "how often each speed is measured", integer(1, 1_000), 3)
   .option("--seconds <n>", "the duration of each measurement", integer(1, 1_000), 2)
   .parse()
   .opts();
