@@ -29,7 +29,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   readonly #tables: EpochTables;
   readonly #clock: Clock;
   readonly #lost = new AbortController();
-  readonly lost = this.#lost.signal;
+  readonly lost: AbortSignal = this.#lost.signal;
   #fence: Fence;
   #last: Promise<unknown> = Promise.resolve();
   /** The last write in the queue, as long as it has not started. */
