@@ -16,7 +16,9 @@ export type Loss = "request" | "answer" | "sync";
 export class DatabaseProxy implements AsyncDisposable {
   readonly #server = createServer((client) => this.#accept(client));
   readonly #sockets = new Set<Socket>();
-  readonly #target: URL;
+  /** The connections that stay silent while new ones work. */
+  readonly #silent = new WeakSet<Socket>();
+  #target: URL;
   #loss: { readonly kind: Loss; readonly text: string; done(): void } | null = null;
   #isSilent = false;
 
@@ -48,6 +50,16 @@ export class DatabaseProxy implements AsyncDisposable {
     this.#isSilent = true;
   }
 
+  /** Passes nothing on through the present connections, and keeps them open. New ones work. */
+  silenceOpenConnections(): void {
+    for (const socket of this.#sockets) this.#silent.add(socket);
+  }
+
+  /** Leads new connections to another server. */
+  redirect(url: string): void {
+    this.#target = new URL(url);
+  }
+
   /** Breaks all connections, and passes new ones on. */
   reset(): void {
     this.#isSilent = false;
@@ -63,6 +75,7 @@ export class DatabaseProxy implements AsyncDisposable {
     const server = connect({ port: Number(this.#target.port), host: this.#target.hostname, noDelay: true });
     let onAnswer: (() => void) | null = null;
     let isLeftOpen = false;
+    const isSilent = (): boolean => this.#isSilent || this.#silent.has(client);
     for (const socket of [client, server]) {
       this.#sockets.add(socket.setNoDelay());
       socket.on("error", () => {});
@@ -74,10 +87,10 @@ export class DatabaseProxy implements AsyncDisposable {
     }
     server.on("data", (bytes: Buffer) => {
       if (onAnswer !== null) onAnswer();
-      else if (!this.#isSilent) client.write(bytes);
+      else if (!isSilent()) client.write(bytes);
     });
     client.on("data", (bytes: Buffer) => {
-      if (this.#isSilent) return;
+      if (isSilent()) return;
       const loss = this.#loss;
       if (loss === null || !bytes.includes(loss.text) || !bytes.subarray(-SYNC.length).equals(SYNC)) {
         server.write(bytes);

@@ -1,0 +1,110 @@
+/**
+ * A replica. Its arguments are the URL of the database and `ttlMs`. It works on a queue, competes for a lock, and makes
+ * the call that each line of its input names. It ends with its input, and on SIGTERM.
+ */
+
+import { uptime } from "node:os";
+import process from "node:process";
+import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
+import { postgres } from "../../../../src/adapters/postgres/index.ts";
+import { actor, type ConclaveError, join, type Lock, machine } from "../../../../src/index.ts";
+import { hasCode } from "../../../../src/platform/errors.ts";
+
+const CHECK_MS = 20;
+/** So that a snapshot has several rows. */
+const BALLAST_BYTES = 600_000;
+const LIMITS = { logBytesMax: 64 << 10, segmentBytesMax: 8 << 10 };
+
+function swap(state: { value: number }, value: number): number {
+  const before = state.value;
+  state.value = value;
+  return before;
+}
+
+const ownMachine = machine({
+  name: "register",
+  version: 1,
+  state: () => ({ value: 0, ballast: "x".repeat(BALLAST_BYTES) }),
+  commands: { swap: (state, { value }: { value: number }) => swap(state, value) },
+  queries: { read: (state) => state.value },
+});
+
+const ownActor = actor({
+  name: "register",
+  state: () => ({ value: 0 }),
+  methods: { swap: ({ state }, value: number) => swap(state, value) },
+});
+
+const print = (line: object): void => console.log(JSON.stringify(line));
+const describe = ({ code, message }: ConclaveError) => ({ code, message });
+
+const ttlMs = Number(process.argv[3]);
+const node = await join({
+  storage: postgres(process.argv[2]),
+  host: "127.0.0.1",
+  ttlMs,
+  machines: [ownMachine],
+  actors: [ownActor],
+  config: { limits: LIMITS },
+  onEvent: ({ type }) => type === "snapshot-taken" && print({ type }),
+});
+const { client } = node;
+void node.stopped.then((error) => error && print({ type: "stopped", ...describe(error) }));
+process.once("SIGTERM", () => node.close().then(() => process.exit()));
+
+const jobs = client.queue<number>("jobs", { visibleMs: ttlMs, attemptsMax: 1_000 });
+jobs.work(({ item }) => print({ type: "done", item }), { concurrency: 4 });
+
+/** Reports times at which this process has the lock, by a clock that all processes share. Then releases it. */
+async function hold(lock: Lock, isWanted: () => boolean): Promise<void> {
+  const { name, token } = lock;
+  const holder = crypto.randomUUID();
+  // The time is read before the check, because the process may be frozen between the two.
+  for (let time = uptime(); lock.isHeld && isWanted(); time = uptime()) {
+    print({ type: "held", name, token, holder, time });
+    await sleep(CHECK_MS);
+  }
+  await lock.release();
+}
+
+async function takeTurns(): Promise<never> {
+  for (;;) {
+    let checks = 0;
+    await hold(await client.lock("turns"), () => checks++ < 3);
+  }
+}
+takeTurns().catch((error: unknown) => hasCode(error, "CLOSED") || Promise.reject(error));
+
+let wanted = new AbortController();
+
+const calls = {
+  store: (method: "get", ...args: [string]) => client[method](...args),
+  machine: (value: number | null) =>
+    value === null ? client.machine(ownMachine).read() : client.machine(ownMachine).swap({ value }),
+  actor: (value: number) => client.actor(ownActor, "a").swap(value),
+  push: (item: number) => jobs.push(item),
+  queueStatus: () => jobs.status(),
+  isLeader: async () => node.isLeader,
+  /** Returns the token. Keeps the lock until it is lost, or until the next call. */
+  async lock(name: string): Promise<number> {
+    wanted.abort();
+    wanted = new AbortController();
+    const { signal } = wanted;
+    const lock = await client.lock(name, { signal });
+    void hold(lock, () => !signal.aborted);
+    return lock.token;
+  },
+};
+
+export type Method = keyof typeof calls;
+
+print({ type: "joined" });
+for await (const line of createInterface({ input: process.stdin })) {
+  const [id, method, ...args] = JSON.parse(line) as [number, Method, ...unknown[]];
+  Reflect.apply(calls[method], null, args).then(
+    (result: unknown) => print([id, { result }]),
+    (error: ConclaveError) => print([id, { error: describe(error) }]),
+  );
+}
+process.exit();
