@@ -140,11 +140,12 @@ export interface PgBouncer extends AsyncDisposable {
 export class PostgresServer implements AsyncDisposable {
   readonly #server: Server;
   readonly #settings: Readonly<Record<string, string>>;
-  readonly #password = randomUUID();
+  readonly #password: string;
   readonly #bouncers: Server[] = [];
 
-  private constructor(server: Server, settings: Readonly<Record<string, string>>) {
+  private constructor(server: Server, settings: Readonly<Record<string, string>>, password: string = randomUUID()) {
     this.#server = server;
+    this.#password = password;
     this.#settings = settings;
   }
 
@@ -217,6 +218,19 @@ export class PostgresServer implements AsyncDisposable {
   async restart(mode: StopMode = "fast"): Promise<void> {
     await this.stop(mode);
     await this.start();
+  }
+
+  /** Copies this server, and starts the copy as its standby. @param url from which it replicates, such as a proxy */
+  async startStandby(url = this.url): Promise<PostgresServer> {
+    const server = await Server.create("data/postmaster.pid");
+    const standby = new PostgresServer(server, this.#settings, this.#password);
+    await server.setUp(async () => {
+      const args = [`--dbname=${url}`, `--pgdata=${standby.dataDir}`, "--write-recovery-conf", "--checkpoint=fast"];
+      const command = withoutRoot(postgresProgram("pg_basebackup"), [...args, "--no-sync"]);
+      await promisify(execFile)(...command, { cwd: server.folder, env: ENVIRONMENT });
+      await standby.start();
+    });
+    return standby;
   }
 
   /** Starts PgBouncer in transaction mode. It ends with this server at the latest. */

@@ -1,4 +1,4 @@
-/** What can happen to the replicas and their database. Each fault has ended when its function resolves. */
+/** The faults of replicas and of their database. Each one has ended when its function resolves. */
 
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
