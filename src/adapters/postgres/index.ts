@@ -6,8 +6,7 @@
  * | file | does |
  * | --- | --- |
  * | `join.ts` | assembles the parts, and starts the node at the address from `address.ts` |
- * | `lock.ts` | follows the holder, and decides when to take over |
- * | `witness.ts` | notices if the database goes back in time |
+ * | `lock.ts` | follows the holder, decides when to take over, and notices if the database goes back in time |
  * | `disk.ts` | gives the log and the snapshots of the node their files, as rows |
  * | `epoch.ts` | writes for the holder: one write at a time, each fenced, and each once |
  * | `tables.ts` | has all SQL |

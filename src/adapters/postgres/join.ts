@@ -1,6 +1,6 @@
 /** `join` with PostgreSQL, and the client with which commands reach its node. */
 
-import type { Client } from "../../features/client.ts";
+import { Client } from "../../features/client.ts";
 import { machineOf } from "../../features/machines.ts";
 import type { ClusterNode } from "../../join/cluster-node.ts";
 import { startOnThisThread } from "../../join/embedded-node.ts";
@@ -27,7 +27,6 @@ import { TableDisk } from "./disk.ts";
 import { DatabaseLock, type HeldDatabaseLock } from "./lock.ts";
 import { openPool } from "./pool.ts";
 import { Tables } from "./tables.ts";
-import type { Witness } from "./witness.ts";
 
 /** Attempts to connect cross a network here. */
 const REDIAL_MS_MAX = 100;
@@ -35,11 +34,6 @@ const REDIAL_MS_MAX = 100;
 /** @throws ConclaveError as `join` */
 export async function joinPostgres(database: unknown, schema: string, options: StorageOptions): Promise<ClusterNode> {
   const tables = new Tables(await openPool(database), schema, options.environment ?? realEnvironment);
-  return joinTables(tables, options);
-}
-
-/** @internal Closes the connection of the tables when the node is closed, or if it fails. */
-export async function joinTables(tables: Tables, options: StorageOptions): Promise<ClusterNode> {
   const { config, environment } = await closeIfFails(tables, async () => {
     // These must fail now, and not at a takeover.
     machineOf(options);
@@ -56,9 +50,9 @@ export async function joinTables(tables: Tables, options: StorageOptions): Promi
     lock,
     environment: { ...environment, network: lock.observe(environment.network) },
     clientOptions: { ttlMs, zone, keyBytesMax, valueBytesMax, messageBytesMax, redialMsMax: REDIAL_MS_MAX },
-    starterOf: () => nodeStarter({ tables, options, config, environment, witness: lock.witness }),
+    starterOf: () => nodeStarter({ tables, options, config, environment }),
   });
-  lock.witness.follow(participant.client, environment.clock);
+  lock.getSeenIndex = () => Client.getLastSeenIndex(participant.client);
   return participant.join(options);
 }
 
@@ -99,12 +93,11 @@ interface NodeParts {
   readonly options: StorageOptions;
   readonly config: Config;
   readonly environment: Environment;
-  readonly witness: Witness;
 }
 
 const nodeStarter =
-  ({ tables, options: given, config, environment, witness }: NodeParts): StartNode<HeldDatabaseLock> =>
-  async (report, { epoch, isRecovery }) => {
+  ({ tables, options: given, config, environment }: NodeParts): StartNode<HeldDatabaseLock> =>
+  async (report, { epoch, isRecovery, addCommitted }) => {
     const { schema, connection } = tables;
     const { storage: _, onEvent: log = warnOfFailures, url, port: fixedPort, ...rest } = given;
     const remedy = `Stop all replicas, rename the schema ${schema}, and pass a backup as the option \`restore\` of join.`;
@@ -114,12 +107,8 @@ const nodeStarter =
       environment.resolver ?? realResolver,
     );
     let port = fixedPort ?? (url === undefined ? 0 : portOf(url));
-    let startIndex = 0;
     const onEvent = (event: NodeEvent): void => {
-      if (event.type === "recovered") {
-        startIndex = event.lastIndex;
-        epoch.write({ type: "begin", term: event.term, lastIndex: event.lastIndex }).catch(() => {});
-      }
+      if (event.type === "recovered") epoch.write({ type: "begin", lastIndex: event.lastIndex }).catch(() => {});
       if (event.type === "listening") {
         port ||= Number(/\d+$/.exec(event.url));
         log({ ...event, url: urlAt(port) });
@@ -135,11 +124,6 @@ const nodeStarter =
       { options, hooks: { shared, port }, config, environment, onFatal },
       new Loopback(environment.clock),
     ).catch((error: unknown) => Promise.reject(hasCode(error, "DATA_CORRUPT") ? withRemedy(error, remedy) : error));
-    const close = (): Promise<void> =>
-      node.close().finally(() => {
-        const { term, commitIndex } = node.status();
-        // Otherwise its term may not have reached the database.
-        if (commitIndex > startIndex) witness.add(term, commitIndex);
-      });
+    const close = (): Promise<void> => node.close().finally(() => addCommitted(node.status().commitIndex));
     return { node: { ...node, close }, address: urlAt(port) };
   };

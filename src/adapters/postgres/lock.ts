@@ -2,7 +2,10 @@
  * The lock in the database, as one process sees it. The process takes over if the holder has released the lock, has been
  * silent for `SILENCE_MS_MAX`, or no longer listens. A wrong guess is safe, because the fence stops the old holder.
  *
- * A process that finds the database gone back in time marks the tables, which stops all others, too.
+ * It also notices if the database goes back in time. Each holder records at which index it has found the log. A process
+ * gets answers only from the holder that it has last seen in the tables, and remembers their highest index. If that holder
+ * is missing, or a later one has started below that index, acknowledged writes are lost. The process then marks the
+ * tables, which stops all others, too. The loss of mere heartbeats has no effect.
  */
 
 import type { HeldNodeLock, Holder, NodeLock } from "../../join/takeover/takeover.ts";
@@ -12,8 +15,7 @@ import { type Environment, type Network, NOTHING_LISTENS } from "../../platform/
 import { CloseCode } from "../../transport/link/index.ts";
 import { Epoch, SILENCE_MS_MAX } from "./epoch.ts";
 import { isMissingTable } from "./errors.ts";
-import type { ClusterRow, Tables } from "./tables.ts";
-import { hasLostWrites, Witness } from "./witness.ts";
+import { type ClusterRow, EPOCHS_MAX, type Tables } from "./tables.ts";
 
 /** How often a process looks at the lock: while it is connected to the node, and while it is not. */
 const POLL_MS = 500;
@@ -25,6 +27,8 @@ export interface HeldDatabaseLock extends HeldNodeLock {
   readonly epoch: Epoch;
   /** An operator has accepted that the database has lost writes. */
   readonly isRecovery: boolean;
+  /** Remembers the commit index with which the node has stopped. Its clients may not outlive it. */
+  addCommitted(index: number): void;
 }
 
 /** What this process has seen of the node of another one. */
@@ -41,13 +45,16 @@ interface Contact {
 
 export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   readonly place: string;
-  readonly witness = new Witness();
+  /** Returns the highest index that an answer to the client of this process has shown. */
+  getSeenIndex = (): number => 0;
   readonly #tables: Tables;
   readonly #environment: Pick<Environment, "clock" | "random">;
   readonly #name: string;
   #row: ClusterRow | null = null;
   /** The row when it last had a running node. */
   #known: ClusterRow | null = null;
+  /** The last commit index of a node in this process. */
+  #committedIndex = 0;
   #contact: Contact | null = null;
   /** A holder that is known to have stopped. */
   #gone: string | null = null;
@@ -68,10 +75,11 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   async findHolder(signal: AbortSignal): Promise<Holder | null> {
     const { clock } = this.#environment;
     this.#wake = new AbortController();
-    const { holder, url, idleMs } = await this.#look(signal);
+    const { holder, url, idleMs, status } = await this.#look(signal);
     // After an outage of the database, the holder needs time to reconnect, too.
     const silentMs = Math.min(idleMs, clock.nowMs() - this.#tables.connection.failedMs);
-    const isFree = holder === null || holder === this.#gone || silentMs > SILENCE_MS_MAX;
+    const isFenced = status === "recover" && url !== null;
+    const isFree = holder === null || holder === this.#gone || isFenced || silentMs > SILENCE_MS_MAX;
     if (isFree || url === null) this.#contact = null;
     else if (this.#contact?.holder === holder) this.#contact.confirmedMs = clock.nowMs() - idleMs;
     else this.#contact = { ...NO_CONTACT, holder, url, sinceMs: clock.nowMs() };
@@ -94,7 +102,11 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
       await epoch.write({ type: "publish", url });
       this.#known = row;
     };
-    return { epoch, isRecovery: seen?.status === "recover", lost: epoch.lost, publish, release: () => epoch.release() };
+    const addCommitted = (index: number): void => {
+      if (this.#known?.holder === holder) this.#committedIndex = index;
+    };
+    const isRecovery = seen?.status === "recover";
+    return { epoch, isRecovery, lost: epoch.lost, publish, addCommitted, release: () => epoch.release() };
   }
 
   findObstacle(): ConclaveError | null {
@@ -110,12 +122,18 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     const connect: Network["connect"] = (url, options, handlers) => {
       const contact = this.#contact;
       if (contact?.url !== url) return network.connect(url, options, handlers);
-      const onOpen = (): void => {
+      const closed = new AbortController();
+      // The next holder may listen at the same address.
+      const onOpen = async (): Promise<void> => {
+        const row = await this.#tables.readCluster(null, closed.signal).catch(() => null);
+        if (closed.signal.aborted) return;
+        if (row?.holder !== contact.holder) return socket.terminate();
         contact.hasConnected = true;
         contact.isConnected = true;
         handlers.onOpen();
       };
       const onClose = (code: number, reason: string): void => {
+        closed.abort();
         // Without an earlier connection, a refusal may mean that the address leads to another host.
         const isGone = contact.hasConnected && reason.startsWith(NOTHING_LISTENS);
         if (isGone && contact === this.#contact) this.#gone = contact.holder;
@@ -124,7 +142,8 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
         contact.closing = { code, reason };
         handlers.onClose(code, reason);
       };
-      return network.connect(url, options, { ...handlers, onOpen, onClose });
+      const socket = network.connect(url, options, { ...handlers, onOpen, onClose });
+      return socket;
     };
     return { listen: network.listen, connect };
   }
@@ -133,13 +152,12 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   async #look(signal: AbortSignal): Promise<ClusterRow> {
     if (this.#failure !== null) throw this.#failure;
     const known = this.#known;
-    const { term, index } = this.witness.committed;
     const row = await this.#tables
-      .readCluster(term, known?.holder ?? null, signal)
+      .readCluster(known, signal)
       .catch((error: unknown) => (isMissingTable(error) ? null : Promise.reject(error)));
     if (row === null || (known !== null && row.foundedMs > known.foundedMs)) throw this.#stop(this.#replacedError());
     if (row.status === "rolled-back") throw this.#stop(this.#rolledBackError());
-    if (known !== null && hasLostWrites(row, known, index)) {
+    if (known !== null && hasLostWrites(row, known, Math.max(this.#committedIndex, this.getSeenIndex()))) {
       await this.#tables.markRolledBack(known.foundedMs, signal);
       throw this.#stop(this.#rolledBackError());
     }
@@ -168,6 +186,12 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
         "all replicas again.",
     );
   }
+}
+
+/** @param row as it was read for `known`, whose holder or an earlier one has committed the index */
+function hasLostWrites(row: ClusterRow, known: ClusterRow, committedIndex: number): boolean {
+  const isKept = row.epoch - known.epoch < EPOCHS_MAX;
+  return (isKept && !row.hasHolder) || (row.startIndex !== null && row.startIndex < committedIndex);
 }
 
 const NO_CONTACT = { confirmedMs: Number.NEGATIVE_INFINITY, hasConnected: false, isConnected: false, closing: null };

@@ -40,7 +40,7 @@ export interface ClusterRow extends Fence {
   readonly idleMs: number;
   /** When the tables were created, or last recovered. */
   readonly foundedMs: number;
-  /** The lowest last index with which a holder has started after the term in question; null if none has. */
+  /** The lowest last index with which a holder has started after the one in question; null if none has. */
   readonly startIndex: number | null;
   /** Whether `epochs` has the holder in question. */
   readonly hasHolder: boolean;
@@ -57,7 +57,7 @@ export type Change =
   | { readonly type: "renew" | "release" }
   | { readonly type: "acquire"; readonly holder: string }
   /** The node has read its log, and not yet appended to it. */
-  | { readonly type: "begin"; readonly term: number; readonly lastIndex: number }
+  | { readonly type: "begin"; readonly lastIndex: number }
   | { readonly type: "publish"; readonly url: string }
   | { readonly type: "create"; readonly file: number; readonly name: string }
   | { readonly type: "append"; readonly file: number; readonly start: number; readonly bytes: Uint8Array }
@@ -128,18 +128,18 @@ export class Tables {
     await this.connection.run(null, (query) => query(statements.join("; ")));
   }
 
-  /** Returns null if the row was deleted. */
-  readCluster(term: number, holder: string | null, signal: AbortSignal | null): Promise<ClusterRow | null> {
+  /** Returns null if the row was deleted. @param known has the holder in question */
+  readCluster(known: Fence | null, signal: AbortSignal | null): Promise<ClusterRow | null> {
     const s = this.schema;
     const text = `
       SELECT epoch, holder, writes, status, url, pg_is_in_recovery()::int AS is_standby,
         abs(extract(epoch FROM clock_timestamp() - written_at)) * 1000 AS idle_ms,
         extract(epoch FROM founded_at) * 1000 AS founded_ms,
-        (SELECT min(last_index) FROM ${s}.epochs WHERE term >= $1) AS start_index,
+        (SELECT min(last_index) FROM ${s}.epochs WHERE epoch > $1) AS start_index,
         (SELECT count(*) FROM ${s}.epochs WHERE holder = $2) AS holders
       FROM ${s}.cluster ORDER BY writes DESC LIMIT 1`;
     return this.connection.run(signal, async (query) => {
-      const [row] = await query(text, [term, holder]);
+      const [row] = await query(text, [known?.epoch ?? null, known?.holder ?? null]);
       if (row === undefined) return null;
       if (Number(row["is_standby"]) === 1) throw standbyError();
       return {
@@ -239,10 +239,10 @@ function statementOf(change: Change, s: string): { set?: string; also?: string[]
       return {
         set: ", status = 'running', founded_at = CASE status WHEN 'recover' THEN now() ELSE founded_at END",
         also: [
-          `INSERT INTO ${s}.epochs SELECT epoch, holder, $5, $6 FROM fence`,
+          `INSERT INTO ${s}.epochs SELECT epoch, holder, $5 FROM fence`,
           `DELETE FROM ${s}.epochs old USING fence WHERE old.epoch <= fence.epoch - ${EPOCHS_MAX}`,
         ],
-        values: [change.term, change.lastIndex],
+        values: [change.lastIndex],
       };
     case "publish":
       return { set: ", url = $5", values: [change.url] };
@@ -296,7 +296,7 @@ const createTables = (s: string): string => `
     written_at timestamptz NOT NULL,
     founded_at timestamptz NOT NULL
   );
-  CREATE TABLE ${s}.epochs (epoch bigint PRIMARY KEY, holder text NOT NULL, term bigint NOT NULL, last_index bigint NOT NULL);
+  CREATE TABLE ${s}.epochs (epoch bigint PRIMARY KEY, holder text NOT NULL, last_index bigint NOT NULL);
   CREATE TABLE ${s}.files (id bigint PRIMARY KEY, name text);
   CREATE TABLE ${s}.blocks (file bigint, start bigint, bytes bytea NOT NULL, PRIMARY KEY (file, start));
   ALTER TABLE ${s}.blocks ALTER bytes SET STORAGE EXTERNAL;

@@ -150,6 +150,7 @@ export class Takeover<Held extends HeldNodeLock = HeldNodeLock> {
     const before = this.holder;
     this.holder = await lock.findHolder(signal);
     const url = this.holder?.url ?? null;
+    if (before?.name !== this.holder?.name) this.#setRoute(null); // Both may have the same URL.
     this.#setRoute(url === null ? null : { network, url });
     if (this.holder !== null) {
       // A holder without free file descriptors ends each wait at once.
