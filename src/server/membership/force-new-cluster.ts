@@ -7,7 +7,7 @@ import { Replica } from "../../machine/index.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import type { Disk } from "../../platform/runtime/environment.ts";
 import { EntryKind, findMember, type LogIndex, logIndex, type Raft } from "../../raft/index.ts";
-import { type IdentityFile, readIdentity, SnapshotStore, Wal } from "../../storage/index.ts";
+import { type IdentityFile, installNewClusterSnapshot, readIdentity, SnapshotStore, Wal } from "../../storage/index.ts";
 import { normalUrl } from "../../transport/mailbox/index.ts";
 import { isForced } from "../../transport/protocol/cluster-id.ts";
 import type { NewClusterEvent } from "../events.ts";
@@ -62,7 +62,10 @@ export async function forceNewCluster(
 ): Promise<NewClusterEvent> {
   const { environment, dataDir: folder, id, limits, onEvent } = options;
   const { disk, clock } = environment;
-  const store = await SnapshotStore.open(disk, folder, { salt: identity.clusterSalt });
+  const { clusterId, clusterSalt: salt } = identity;
+  // An earlier attempt may have crashed, and left a log that this identity can't read.
+  if (clusterId !== null) await installNewClusterSnapshot({ disk, folder, salt }, clusterId);
+  const store = await SnapshotStore.open(disk, folder, { salt });
   const snapshot = getLatestSnapshot(store, identity);
   const recovery = new Recovery(snapshot, limits.logCacheBytesMax);
   const walOptions = { salt: identity.salt, segmentBytesMax: limits.segmentBytesMax, reserveBytes: 0, clock };
@@ -74,7 +77,6 @@ export async function forceNewCluster(
     if (snapshot.index > replica.appliedIndex) await replica.restore(snapshot.index, store.read(snapshot.index));
     await applyAll(replica, log, wal);
     const { lastIndex, lastTerm } = log;
-    const { clusterId } = identity;
     if (lastIndex === 0 || clusterId === null) {
       throw invalidArgument(`${folder} contains no log entries, so no new cluster can be created from it.`);
     }
