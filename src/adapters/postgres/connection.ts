@@ -63,7 +63,10 @@ export class Connection {
       const attempt = this.#last.then(() => this.#attempt(signal, (query) => use(query, isRepeated)));
       this.#last = attempt.catch(() => {});
       try {
-        return await attempt;
+        const result = await attempt;
+        // A repetition may be fast only because the first attempt has done the work.
+        if (!isRepeated) this.#allow(2 * (clock.nowMs() - startMs));
+        return result;
       } catch (error) {
         if (!hasCode(error, "DATABASE_UNREACHABLE", "DATABASE_REJECTED") || isMissingTable(error)) throw error;
         const isLate = clock.nowMs() - startMs >= PATIENCE_MS;
@@ -95,13 +98,12 @@ export class Connection {
       const query: Query = async (text, values) => (await Promise.race([client.query(text, values), givenUp])).rows;
       const result = await use(query);
       this.failure = null;
-      this.#timeoutMs = TIMEOUT_MS_MIN;
       return result;
     } catch (error) {
       // After a failover, the old connection may lead to a standby.
       this.#disconnect();
       if (error instanceof ConclaveError) throw error;
-      if (error instanceof Timeout) this.#timeoutMs = Math.min(2 * this.#timeoutMs, TIMEOUT_MS_MAX);
+      if (error instanceof Timeout) this.#allow(2 * this.#timeoutMs);
       this.failure = toDatabaseError(error, this.name, this.#schema);
       this.failedMs = clock.nowMs();
       throw this.failure;
@@ -109,6 +111,10 @@ export class Connection {
       timer.cancel();
       stopListening?.();
     }
+  }
+
+  #allow(ms: number): void {
+    this.#timeoutMs = Math.min(Math.max(ms, TIMEOUT_MS_MIN), TIMEOUT_MS_MAX);
   }
 
   #connect(): Promise<PoolClient> {

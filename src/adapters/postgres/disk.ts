@@ -11,8 +11,8 @@ import type { Epoch } from "./epoch.ts";
 const BUFFER_BYTES_MAX = 512 * 1024;
 /** They also wait while this many bytes of a file are deleted. */
 const DELETE_BYTES_MAX = 1024 * 1024;
-/** The log and the snapshots are read in small steps, some of which overlap. Each would be a round trip. */
-const READ_AHEAD_BYTES = 2 * 1024 * 1024;
+/** Files are read in pieces of this size: smaller ones need more round trips, and heartbeats wait for larger ones. */
+const READ_BYTES = 2 * 1024 * 1024;
 
 interface File {
   readonly id: number;
@@ -132,9 +132,11 @@ export class TableDisk implements Disk {
     const known =
       last?.file === file && last.start <= start ? last.bytes.subarray(start - last.start) : new Uint8Array(0);
     if (known.byteLength >= end - start) return known.slice(0, end - start);
-    const from = start + known.byteLength;
-    const rest = await this.#epoch.read(file.id, from, Math.max(end, from + READ_AHEAD_BYTES));
-    const bytes = new ByteWriter(known.byteLength + rest.byteLength).raw(known).raw(rest).finish();
+    const pieces = new ByteWriter(end - start + READ_BYTES).raw(known);
+    for (let from = start + known.byteLength; from < end; from += READ_BYTES) {
+      pieces.raw(await this.#epoch.read(file.id, from, from + READ_BYTES));
+    }
+    const bytes = pieces.finish();
     this.#window = { file, start, bytes };
     return bytes.slice(0, end - start);
   }

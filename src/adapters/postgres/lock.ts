@@ -40,6 +40,8 @@ interface Contact {
   confirmedMs: number;
   hasConnected: boolean;
   isConnected: boolean;
+  /** It has refused a connection since the last look at the lock. */
+  hasRefused: boolean;
   closing: { readonly code: number; readonly reason: string } | null;
 }
 
@@ -56,8 +58,10 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   /** The last commit index of a node in this process. */
   #committedIndex = 0;
   #contact: Contact | null = null;
-  /** A holder that is known to have stopped. */
-  #gone: string | null = null;
+  /** The name under which this process last had the lock. It looks for a holder only after its node has stopped. */
+  #own: string | null = null;
+  /** When this process has last seen a new write, by `clock.nowMs`. */
+  #changedMs = Number.NEGATIVE_INFINITY;
   /** Ends the wait for the next look at the lock. */
   #wake = new AbortController();
   /** Why this process must not use the tables any more. */
@@ -75,15 +79,22 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   async findHolder(signal: AbortSignal): Promise<Holder | null> {
     const { clock } = this.#environment;
     this.#wake = new AbortController();
-    const { holder, url, idleMs, status } = await this.#look(signal);
-    // After an outage of the database, the holder needs time to reconnect, too.
-    const silentMs = Math.min(idleMs, clock.nowMs() - this.#tables.connection.failedMs);
+    const before = this.#row;
+    const { holder, url, idleMs, status, writes } = await this.#look(signal);
+    if (before !== null && before.writes !== writes) this.#changedMs = clock.nowMs();
+    // `idleMs` includes slow commits, and steps of the clock. After an outage, the holder needs time to reconnect, too.
+    const activeMs = Math.max(this.#changedMs - POLL_MS, this.#tables.connection.failedMs);
+    const silentMs = Math.min(idleMs, clock.nowMs() - activeMs);
     const isFenced = status === "recover" && url !== null;
-    const isFree = holder === null || holder === this.#gone || isFenced || silentMs > SILENCE_MS_MAX;
+    const isFree = holder === null || holder === this.#own || isFenced || silentMs > SILENCE_MS_MAX;
     if (isFree || url === null) this.#contact = null;
     else if (this.#contact?.holder === holder) this.#contact.confirmedMs = clock.nowMs() - idleMs;
     else this.#contact = { ...NO_CONTACT, holder, url, sinceMs: clock.nowMs() };
     if (isFree) return null;
+    if (this.#contact?.hasRefused) {
+      this.#contact.hasRefused = false; // If it still writes, the takeover fails, and this process follows it again.
+      return null;
+    }
     const waitForChange = (given: AbortSignal): Promise<void> =>
       sleep(clock, this.#contact?.isConnected ? POLL_MS : SEARCH_MS, given, this.#wake.signal);
     return { name: holder, url, waitForChange };
@@ -95,7 +106,8 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     const holder = `${this.#name} (${random.id()})`;
     const epoch = seen && (await Epoch.acquire(this.#tables, clock, seen, holder, signal));
     if (epoch === null) return null;
-    this.#gone = holder; // This process looks for a holder again only after its node has stopped.
+    this.#own = holder;
+    this.#contact = null;
     const publish = async (url: string): Promise<void> => {
       await epoch.confirm(); // After "begin".
       const row = await this.#look(epoch.lost);
@@ -135,9 +147,8 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
       const onClose = (code: number, reason: string): void => {
         closed.abort();
         // Without an earlier connection, a refusal may mean that the address leads to another host.
-        const isGone = contact.hasConnected && reason.startsWith(NOTHING_LISTENS);
-        if (isGone && contact === this.#contact) this.#gone = contact.holder;
-        if (isGone || contact.isConnected) this.#wake.abort();
+        contact.hasRefused = contact.hasConnected && reason.startsWith(NOTHING_LISTENS);
+        if (contact.hasRefused || contact.isConnected) this.#wake.abort();
         contact.isConnected = false;
         contact.closing = { code, reason };
         handlers.onClose(code, reason);
@@ -194,7 +205,13 @@ function hasLostWrites(row: ClusterRow, known: ClusterRow, committedIndex: numbe
   return (isKept && !row.hasHolder) || (row.startIndex !== null && row.startIndex < committedIndex);
 }
 
-const NO_CONTACT = { confirmedMs: Number.NEGATIVE_INFINITY, hasConnected: false, isConnected: false, closing: null };
+const NO_CONTACT = {
+  confirmedMs: Number.NEGATIVE_INFINITY,
+  hasConnected: false,
+  isConnected: false,
+  hasRefused: false,
+  closing: null,
+};
 
 /** Returns an error if the holder goes on writing to the database, and this process is still not connected to it. */
 function explainIfUnreachable(contact: Contact): ConclaveError | null {
