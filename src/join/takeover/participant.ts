@@ -99,10 +99,14 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
     const { promise, resolve } = withResolvers<ConclaveError | null>();
     this.#joining.add(resolve);
     const stopListening = this.client.on("leader", (leader) => leader !== null && resolve(null));
-    const timer = this.#environment.clock.setTimer(
-      WAIT_MS,
-      () => void this.#takeover.started.then(() => resolve(this.#takeover.obstacle)),
-    );
+    const { clock } = this.#environment;
+    const check = (): void => {
+      const { obstacle, started } = this.#takeover;
+      if (obstacle !== null) resolve(obstacle); // The start would wait for its end.
+      void started.then(() => resolve(this.#takeover.obstacle));
+      timer = clock.setTimer(WAIT_MS, check);
+    };
+    let timer = clock.setTimer(WAIT_MS, check);
     const error = await promise;
     this.#joining.delete(resolve);
     stopListening();
