@@ -1,0 +1,185 @@
+/** Faults at moments that random ones rarely hit. */
+
+// Needs its own process: it hides process warnings.
+
+import * as assert from "uvu/assert";
+import { type ClusterNode, machine, saveBackup } from "../../../../src/index.ts";
+import { codeOf } from "../../../support/network.ts";
+import { virtualSuite } from "../../../support/suite.ts";
+import { sleep, type VirtualHost } from "../../../support/virtual-time.ts";
+import { MemoryDatabase } from "./database.ts";
+import { Replica, type ReplicaOptions } from "./replica.ts";
+
+const test = virtualSuite("PostgreSQL: takeovers");
+process.removeAllListeners("warning");
+
+const PATIENT = { timeoutMs: 120_000 };
+let replicas = 0;
+
+function createCluster(host: VirtualHost) {
+  const database = new MemoryDatabase();
+  const launch = (options?: ReplicaOptions): Replica => new Replica(host, database, `r${++replicas}`, options);
+  const start = async (options?: ReplicaOptions): Promise<[ClusterNode, Replica]> => {
+    const replica = launch(options);
+    return [await replica.joined, replica];
+  };
+  return { database, launch, start };
+}
+
+const add = ({ client }: ClusterNode): Promise<number> => client.counter("calls").add(1, PATIENT);
+
+test("a new holder that is blocked before it tells its term does not count as a loss", async (host) => {
+  const { start } = createCluster(host);
+  const [first] = await start();
+  const [, second] = await start();
+  const [node, third] = await start();
+  await add(node);
+  third.freeze(300);
+  await first.close();
+  const nextLeader = (isKnown: boolean): Promise<void> =>
+    new Promise((resolve) => node.client.on("leader", (leader) => (leader !== null) === isKnown && resolve()));
+  await nextLeader(false);
+  await nextLeader(true);
+  second.freeze(2_300);
+  await add(node);
+  await sleep(2_000);
+  assert.is(node.status().failure, null);
+});
+
+for (const port of [0, 7000]) {
+  test(`a replica notices the loss of what it wrote while it did not reach the database: port ${port}`, async (host) => {
+    const { database, start } = createCluster(host);
+    const [, holder] = await start({ port });
+    const [node, witness] = await start({ port });
+    witness.getLoss = () => "request";
+    await sleep(1_000);
+    const kept = database.commits.length;
+    await add(node);
+    holder.kill();
+    database.goBackTo(kept);
+    const [unaware] = await start({ port });
+    for (let i = 0; i < 5; i++) await add(unaware);
+    await sleep(1_000);
+    witness.getLoss = () => null;
+    for (const { stopped } of [node, unaware]) assert.is((await stopped)?.code, "DATA_ROLLED_BACK");
+  });
+}
+
+test("a loss is noticed if the database has kept the start of a holder, but not its term", async (host) => {
+  const { database, start } = createCluster(host);
+  const [node] = await start();
+  await add(node);
+  database.goBackTo(database.commits.findIndex(({ kind }) => kind === "begin") + 1);
+  assert.is((await node.stopped)?.code, "DATA_ROLLED_BACK");
+});
+
+test("a replica returns to a holder that has refused its connection for a moment", async (host) => {
+  const { database, start } = createCluster(host);
+  const [busy, holder] = await start();
+  const [node, other] = await start();
+  database.commitMs = 50;
+  let isBusy = true;
+  const load = async (): Promise<unknown> => isBusy && add(busy).then(load);
+  const loaded = Promise.all([load(), sleep(25).then(load)]);
+  host.network.cut(holder.name, other.name);
+  await sleep(6_000);
+  host.network.heal();
+  await node.client.counter("calls").add();
+  isBusy = false;
+  await loaded;
+  assert.is(database.tables.cluster.epoch, 1);
+});
+
+test("commits that take longer than the patience of the replicas end, and the holder keeps the lock", async (host) => {
+  const { database, start } = createCluster(host);
+  const [holder] = await start();
+  await start();
+  database.commitMs = 3_500;
+  for (let i = 1; i <= 3; i++) assert.is(await add(holder), i);
+  await sleep(60_000);
+  assert.is(database.tables.cluster.epoch, 1);
+});
+
+test("steps of the clock of the database do not move the node", async (host) => {
+  const { database, start } = createCluster(host);
+  await start();
+  await start();
+  for (let i = 0; i < 10; i++) {
+    await sleep(1_130);
+    database.clockOffsetMs = i % 2 === 0 ? 3_600_000 : 0;
+  }
+  assert.is(database.tables.cluster.epoch, 1);
+});
+
+test("a holder keeps the lock while it reads a large log slowly", async (host) => {
+  const { database, start } = createCluster(host);
+  const [first] = await start();
+  const [node] = await start();
+  await start();
+  for (let i = 0; i < 7; i++) await first.client.put("text", "x".repeat(1_000_000));
+  database.bytesPerMs = 1_500;
+  await first.close();
+  await add(node);
+  assert.is(database.tables.cluster.epoch, 2);
+});
+
+test("join fails if the database goes away at any write of the first start", async (host) => {
+  for (const kind of ["acquire", "create", "begin", "publish"]) {
+    const replica = createCluster(host).launch();
+    replica.getLoss = (next) => {
+      if (next === kind) replica.getLoss = () => "request";
+      return next === kind ? "request" : null;
+    };
+    assert.is(await codeOf(replica.joined), "DATABASE_UNREACHABLE", kind);
+    await sleep(1_000);
+    assert.is(replica.open.size, 0);
+  }
+});
+
+for (const what of ["first start", "restore", "recovery"]) {
+  test(`the next replica completes a ${what} that has crashed after any of its writes`, async (host) => {
+    const options = { ttlMs: 1_000, restore: what === "restore" ? "/data/old.backup" : undefined };
+    const { database, launch, start } = createCluster(host);
+    if (what !== "first start") {
+      const [old] = await (what === "restore" ? createCluster(host) : { start }).start();
+      await add(old);
+      await host.disk.makeFolder("/data");
+      await saveBackup(old.client, "/data/old.backup");
+      await old.close();
+    }
+    if (what === "recovery") database.recover();
+    const before = database.commits.length;
+    for (let writes = 1, hasJoined = false; !hasJoined; writes++) {
+      database.goBackTo(before);
+      const crashing = launch(options);
+      void crashing.joined.then(() => (hasJoined = true));
+      await new Promise<void>((resolve) => {
+        crashing.getLoss = () => {
+          if (database.commits.length < before + writes) return null;
+          resolve();
+          return "silence";
+        };
+      });
+      crashing.kill();
+      database.clockOffsetMs += 10_000;
+      const [node] = await start(options);
+      assert.is(await add(node), what === "first start" ? 1 : 2);
+      await node.close();
+    }
+  });
+}
+
+test("replicas with an old program take over once, and leave the data to a new one", async (host) => {
+  const { database, start } = createCluster(host);
+  const notes = machine({ name: "notes", version: 1, state: () => ({}), commands: { add: () => {} } });
+  const [newer] = await start({ machines: [notes] });
+  await newer.client.machine(notes).add();
+  const older = [await start(), await start()];
+  await newer.close();
+  for (const [node] of older) assert.is((await node.stopped)?.code, "MACHINE_MISSING");
+  await start({ machines: [notes] });
+  for (const [i, [node]] of older.entries()) assert.is(await add(node), i + 1);
+  assert.is(database.tables.cluster.epoch, 4);
+});
+
+test.run();

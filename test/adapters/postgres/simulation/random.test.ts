@@ -1,0 +1,166 @@
+/**
+ * Replicas under random faults, with a checked history. `CONCLAVE_TEST_SEED=100 SEEDS=500` runs the seeds from 100 on.
+ */
+
+// Needs its own process: it hides process warnings.
+
+import * as assert from "uvu/assert";
+import type { ClusterNode, Lock } from "../../../../src/index.ts";
+import { standardRandom } from "../../../../src/platform/runtime/clock.ts";
+import { Prng } from "../../../../src/tools/simulation/engine/prng.ts";
+import { virtualSuite } from "../../../support/suite.ts";
+import { sleep, type VirtualHost } from "../../../support/virtual-time.ts";
+import { MemoryDatabase } from "./database.ts";
+import { type Loss, Replica } from "./replica.ts";
+
+const test = virtualSuite("PostgreSQL: simulation");
+process.removeAllListeners("warning");
+
+const FIRST_SEED = Number(process.env["CONCLAVE_TEST_SEED"] ?? 1);
+const SEEDS = Number(process.env["SEEDS"] ?? 8);
+const FAULTS = 10;
+const PATIENT = { timeoutMs: 60_000 };
+/** So small that the log gets new segments, and snapshots replace old ones. */
+const LIMITS = { logBytesMax: 256 << 10, segmentBytesMax: 64 << 10 };
+
+interface Member {
+  readonly replica: Replica;
+  node?: ClusterNode;
+  lock?: Lock | null;
+  /** The number of commits in the database when its last acknowledged write was sent. */
+  wroteAfter: number;
+  stopCode?: string | undefined;
+}
+
+async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
+  Object.assign(standardRandom, { next: () => prng.next() });
+  const database = new MemoryDatabase();
+  const members = new Set<Member>();
+  const violations: string[] = [];
+  const counts = new Set<number>();
+  const history = { sent: 0, count: 0, token: 0, isChecked: true, isWorking: true };
+  const check = (isTrue: boolean, text: string): unknown => isTrue || !history.isChecked || violations.push(text);
+  let started = 0;
+
+  async function work(member: Member, { client }: ClusterNode): Promise<void> {
+    const [before, commits] = [{ ...history }, database.commits.length];
+    if (prng.chance(0.4)) {
+      const count = await client.counter("calls").get();
+      check(count >= before.count && count <= history.sent, `read ${count} after ${before.count}`);
+    } else if (prng.chance(0.6)) {
+      history.sent++;
+      const [count] = await Promise.all([client.counter("calls").add(), client.put("text", "x".repeat(8_000))]);
+      check(
+        count > before.count && count <= history.sent && !counts.has(count),
+        `added ${count} after ${before.count}`,
+      );
+      counts.add(count);
+      history.count = Math.max(history.count, count);
+      member.wroteAfter = commits;
+    } else if (member.lock?.isHeld) await member.lock.release();
+    else {
+      const lock = await client.tryLock("report");
+      if (!lock?.isHeld) return;
+      check(lock.token > history.token, `token ${lock.token} after ${history.token}`);
+      check(![...members].some((other) => other.lock?.isHeld), "the lock has two holders");
+      history.token = lock.token;
+      member.lock = lock;
+    }
+  }
+
+  async function run(member: Member): Promise<void> {
+    const node = await member.replica.joined;
+    member.node = node;
+    void node.stopped.then((error) => (member.stopCode = error?.code));
+    while (members.has(member)) {
+      if (history.isWorking) await work(member, node).catch(() => {});
+      await new Promise<void>((resolve) => member.replica.setTimer(prng.between(0, 400), resolve));
+    }
+  }
+
+  function start(): void {
+    const options = { ttlMs: 4_000, config: { limits: LIMITS }, onEvent: () => {} };
+    const member: Member = { replica: new Replica(host, database, `r${++started}`, options), wroteAfter: -1 };
+    members.add(member);
+    run(member).catch(({ code }) => {
+      if (code.startsWith("DATA_")) member.stopCode = code;
+      else if (members.delete(member)) start();
+    });
+  }
+
+  /** Prefers the holder. */
+  const pick = (): Member =>
+    [...members].find(({ node }) => node?.isLeader && prng.chance(0.7)) ?? prng.pick([...members]);
+  const lose = (victims: Iterable<Member>, rate: number, ...losses: Loss[]): void => {
+    for (const { replica } of victims) replica.getLoss = () => (prng.chance(rate) ? prng.pick(losses) : null);
+  };
+  const heal = (): void => {
+    lose(members, 0);
+    host.network.heal();
+  };
+  const replace = (member: Member, isKilled: boolean): void => {
+    members.delete(member);
+    if (isKilled) member.replica.kill();
+    else void member.replica.joined.then((node) => node.close()).catch(() => {});
+    start();
+  };
+  const faults: (() => void)[] = [
+    () => lose(members, 0.2, "request", "answer", "delay"),
+    () => lose(members, 1, prng.pick(["request", "silence"])),
+    () => lose([pick()], 1, prng.pick(["request", "answer", "delay", "silence"])),
+    () => pick().replica.freeze(prng.between(1_000, 6_000)),
+    () => host.network.cut(pick().replica.name, pick().replica.name),
+    () => replace(pick(), prng.chance(0.6)),
+    () => {
+      for (const member of [...members]) replace(member, true);
+    },
+  ];
+
+  for (let i = prng.below(3); i >= 0; i--) start();
+  for (let i = 0; i < FAULTS; i++) {
+    await sleep(prng.skewed(0, 2_000));
+    prng.pick(faults)();
+    await sleep(prng.skewed(0, 12_000));
+    if (prng.chance(0.6)) heal();
+  }
+
+  // Between these two, the database has lost writes of which no running process may know.
+  let [mayStop, mustStop] = [false, false];
+  if (prng.chance(0.6)) {
+    history.isWorking = prng.chance(0.7);
+    await sleep(2_000);
+    const kept = Math.max(0, database.commits.length - Math.ceil(prng.skewed(0, 100)));
+    mayStop = database.goBackTo(kept).some((kind) => kind !== "renew");
+    history.isChecked = !mayStop;
+    if (prng.chance(0.5)) replace(pick(), true);
+    mustStop = [...members].some(({ wroteAfter }) => wroteAfter >= kept);
+    await sleep(prng.below(5_000));
+  }
+  history.isWorking = false;
+  heal();
+  while ([...members].some(({ node, stopCode }) => (node ?? stopCode) === undefined)) await sleep(500);
+  const isStopped = (): boolean => database.tables.cluster.status === "rolled-back";
+  const acknowledged = history.count;
+  const reads = [...members].map(({ node }) => node?.client.counter("calls").get(PATIENT));
+  let isRead = false;
+  void Promise.allSettled(reads).then(() => (isRead = true));
+  while (!isStopped() && (mustStop || !isRead)) await sleep(500);
+  if (isStopped()) {
+    assert.ok(mayStop, "the replicas have stopped, although nothing was lost");
+    while ([...members].some(({ stopCode }) => stopCode !== "DATA_ROLLED_BACK")) await sleep(500);
+  } else for (const count of await Promise.all(reads)) check(Number(count) >= acknowledged, `ended with ${count}`);
+  for (const { stopCode } of members) assert.is(stopCode, isStopped() ? "DATA_ROLLED_BACK" : undefined);
+  assert.equal(violations, []);
+  const last = [...members];
+  members.clear();
+  await Promise.all(last.map(({ node }) => node?.close()));
+  await sleep(1_000);
+  for (const { replica } of last) assert.is(replica.open.size, 0, "a closed replica has timers or connections");
+}
+
+for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
+  test(`nothing acknowledged is lost unnoticed, and no lock has two holders: seed ${seed}`, (host) =>
+    simulate(host, new Prng(seed)));
+}
+
+test.run();

@@ -1,0 +1,72 @@
+/** A process that calls `join` in virtual time, with its own connection to a `MemoryDatabase`. */
+
+import { type PostgresPool, postgres } from "../../../../src/adapters/postgres/index.ts";
+import { type ClusterNode, join, realEnvironment, type StorageOptions } from "../../../../src/index.ts";
+import { standardClock, standardRandom } from "../../../../src/platform/runtime/clock.ts";
+import type { Clock, Timer } from "../../../../src/platform/runtime/environment.ts";
+import { sleep, type VirtualHost } from "../../../support/virtual-time.ts";
+import { type Kind, kindOf, type MemoryDatabase } from "./database.ts";
+
+/** What happens to a statement. After "delay", the connection breaks, and the statement still arrives later. */
+export type Loss = "request" | "answer" | "delay" | "silence" | null;
+
+export type ReplicaOptions = Omit<StorageOptions, "storage">;
+
+export class Replica {
+  readonly name: string;
+  readonly joined: Promise<ClusterNode>;
+  /** Is called for each statement, with its kind if it writes. */
+  getLoss: (kind: Kind | undefined) => Loss = () => null;
+  isAlive = true;
+  /** Its timers and connections that would keep a process running. */
+  readonly open = new Set<object>();
+  readonly #host: VirtualHost;
+  #frozenUntilMs = 0;
+
+  constructor(host: VirtualHost, database: MemoryDatabase, name: string, options: ReplicaOptions = {}) {
+    this.#host = host;
+    this.name = name;
+    const { setTimer } = this;
+    const wait = (ms: number): Promise<void> => new Promise((resolve) => setTimer(ms, resolve));
+    const query = async (text: string, values: unknown[] = []) => {
+      const loss = this.getLoss(kindOf(text));
+      if (loss === "silence") await new Promise(() => {});
+      if (loss === "delay") void sleep(standardRandom.next() ** 3 * 4_000).then(() => database.execute(text, values));
+      await sleep(1);
+      const rows = loss === null || loss === "answer" ? await database.execute(text, values) : [];
+      await wait(1);
+      if (loss !== null) throw new Error("Connection terminated unexpectedly");
+      return { rows };
+    };
+    const connect: PostgresPool["connect"] = async () => {
+      const client = { query, on: () => {}, release: () => void this.open.delete(client) };
+      this.open.add(client);
+      return client;
+    };
+    const clock: Clock = { ...standardClock, setTimer, defer: (run) => void setTimer(0, run) };
+    const environment = { ...realEnvironment, clock, network: host.network.at(this.name) };
+    this.joined = join({ storage: postgres({ connect, totalCount: 0 }), environment, host: "127.0.0.1", ...options });
+  }
+
+  readonly setTimer = (delayMs: number, fire: () => void): Timer => {
+    const run = (): void => {
+      const leftMs = this.#frozenUntilMs - standardClock.nowMs();
+      if (leftMs > 0) inner = standardClock.setTimer(leftMs, run);
+      else if (this.open.delete(timer) && this.isAlive) fire();
+    };
+    let inner = standardClock.setTimer(delayMs, run);
+    const timer = { cancel: () => void (this.open.delete(timer) && inner.cancel()) };
+    this.open.add(timer);
+    return timer;
+  };
+
+  freeze(ms: number): void {
+    this.#frozenUntilMs = Math.max(this.#frozenUntilMs, standardClock.nowMs() + ms);
+  }
+
+  kill(): void {
+    this.isAlive = false;
+    this.getLoss = () => "silence";
+    this.#host.network.breakOff(this.name);
+  }
+}
