@@ -109,6 +109,7 @@ export class ClientActor implements StateMachineClient {
       ownNode: options.ownNode ?? null,
       knownCluster: this.#knownCluster,
       explainTimeout: options.explainTimeout,
+      explainBusy: options.explainBusy,
       openSinceMs: () => this.#requests.openSinceMs,
       onConnected: (leader) => {
         if (isSuccessor(leader.clusterId, this.#clusterId)) this.leases.loseAll("the cluster was restored or forced");

@@ -50,6 +50,7 @@ export interface LeaderTrackerOptions {
   readonly knownCluster: Pick<KnownCluster, "remember" | "isForeign">;
   /** See `ConnectOptions`. */
   readonly explainTimeout?: (() => string) | undefined;
+  readonly explainBusy?: (() => string | undefined) | undefined;
   /** See `Readings`. */
   openSinceMs(): number;
   /** See `SearchEffect` for these four. */
@@ -167,6 +168,12 @@ export class LeaderTracker {
     const links = [this.#links.get(this.#search.ownNode ?? ""), ...this.#links.values()];
     const reason = links.find((link) => link?.peer && link.reason !== undefined)?.reason;
     return noLeaderError(timeoutMs, this.#search.sources, { wasAccepted: this.#hadLink, canChange }, reason);
+  }
+
+  /** The error of a call that has timed out after this rejection. */
+  explainRejection(error: ConclaveError): ConclaveError {
+    const explanation = error.code === "BUSY" ? this.#options.explainBusy?.() : undefined;
+    return explanation === undefined ? error : new ConclaveError("BUSY", explanation, { details: error.details });
   }
 
   start(): void {

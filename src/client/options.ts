@@ -19,6 +19,8 @@ export interface ConnectOptions {
   readonly redialMsMax?: number;
   /** @internal Explains a timeout, in place of the list of addresses that were tried. */
   readonly explainTimeout?: () => string;
+  /** @internal Returns why the node is `BUSY`, if this process knows more than the node. */
+  readonly explainBusy?: () => string | undefined;
   /**
    * A key, from `npx conclave key --client`. In a browser, a token: a function is called for each connection, so that
    * it can get a new token from your server. Default: the environment variable CONCLAVE_KEY, or the file that

@@ -395,7 +395,7 @@ export class RequestQueue<R extends Request> {
     const rejection = [...this.#lastErrors, ...this.#round.values()].findLast(
       (error) => !isNodeFault(error) || !isRetryable(error) || error.code === "DIVERGED",
     );
-    if (rejection !== undefined) return rejection;
+    if (rejection !== undefined) return this.#context.leaderTracker.explainRejection(rejection);
     return typeof to === "object" && "url" in to
       ? timeoutError(timeoutMs)
       : this.#context.leaderTracker.timeoutError(timeoutMs);

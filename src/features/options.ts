@@ -20,6 +20,7 @@ export const CONNECT_OPTIONS: OptionTypes<ConnectOptions> = {
   ownNode: "string?",
   redialMsMax: "number?",
   explainTimeout: "function?",
+  explainBusy: "function?",
   key: "string or function?",
   tls: TLS_OPTIONS,
   insecure: "boolean?",

@@ -10,12 +10,13 @@ import { type NodeLock, Takeover } from "./takeover.ts";
 const REDIAL_MS_MAX = 20;
 
 export function createClient(
-  takeover: Pick<Takeover, "network" | "explain">,
+  takeover: Pick<Takeover, "network" | "explain" | "obstacle">,
   environment: Environment,
   options: ConnectOptions,
 ): Client {
   const explainTimeout = (): string => takeover.explain();
-  const own = { nodes: [NODE_URL], ownNode: NODE_URL, redialMsMax: REDIAL_MS_MAX, explainTimeout };
+  const explainBusy = (): string | undefined => takeover.obstacle?.message;
+  const own = { nodes: [NODE_URL], ownNode: NODE_URL, redialMsMax: REDIAL_MS_MAX, explainTimeout, explainBusy };
   return new Client({ ...own, ...options }, { ...environment, network: takeover.network });
 }
 

@@ -4,6 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { type ClusterNode, machine, saveBackup } from "../../../../src/index.ts";
+import { messageOf } from "../../../../src/platform/errors.ts";
 import { codeOf } from "../../../support/network.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep, type VirtualHost } from "../../../support/virtual-time.ts";
@@ -180,6 +181,16 @@ test("replicas with an old program take over once, and leave the data to a new o
   await start({ machines: [notes] });
   for (const [i, [node]] of older.entries()) assert.is(await add(node), i + 1);
   assert.is(database.tables.cluster.epoch, 4);
+});
+
+test("a call that times out names the database, also if the node has rejected it as busy", async (host) => {
+  const { start } = createCluster(host);
+  const all = [await start(), await start()];
+  for (const [node] of all) await add(node);
+  for (const [, replica] of all) replica.getLoss = () => "request";
+  for (const [{ client }] of [...all, ...all]) {
+    assert.match(await client.put("a", "1").then(String, messageOf), "PostgreSQL can't be reached");
+  }
 });
 
 test.run();
