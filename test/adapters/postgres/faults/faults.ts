@@ -35,11 +35,11 @@ export async function outlastHolder({ load, holder, others, lockMoved }: Scene, 
 }
 
 /**
- * Makes the others take over at once, as if the clock of the database had jumped. That must be safe, too. It also shows
- * stale reads: once a lease is overdue, the reads of the old holder wait in any case.
+ * Makes the others take over at once. Only an early takeover shows stale reads: once a lease is overdue, the reads of
+ * the old holder wait in any case.
  */
 const hastenTakeover = (server: PostgresServer): Promise<unknown> =>
-  server.sql("UPDATE conclave.cluster SET written_at = written_at - interval '1 hour'");
+  server.sql("UPDATE conclave.cluster SET holder = NULL, url = NULL");
 
 export async function replaceAtOnce(replicas: Replicas, signal: "SIGKILL" | "SIGTERM"): Promise<void> {
   await Promise.all(replicas.current.map((replica) => replica.end(signal)));

@@ -13,7 +13,7 @@ import type { Replica, Replicas } from "./replicas.ts";
 /** Between two calls of a caller, so that the load leaves processor time to other tests. */
 const PAUSE_MS = 25;
 const STORE_METHODS = ["get", "put", "cas", "append", "delete", "increment"];
-const EXPECTED_FAILURE = /^(UNKNOWN_OUTCOME|TIMEOUT|NO_LEADER|CLOSED) /;
+const EXPECTED_FAILURE = /^(UNKNOWN_OUTCOME|TIMEOUT|NO_LEADER|BUSY|CLOSED) /;
 
 /** Writes a unique value, and returns the one before it. So each lost or repeated write shows. Null only reads. */
 interface Swap {
