@@ -2,7 +2,13 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
-import { checkFaults, type Fault, outlastHolder, replaceAtOnce } from "../adapters/postgres/faults/faults.ts";
+import {
+  checkFaults,
+  type Fault,
+  OF_REPLICAS,
+  outlastHolder,
+  replaceAtOnce,
+} from "../adapters/postgres/faults/faults.ts";
 import { checkLocks } from "../adapters/postgres/faults/load.ts";
 import { type Replica, Replicas } from "../adapters/postgres/faults/replicas.ts";
 import { DatabaseProxy } from "../adapters/postgres/proxy.ts";
@@ -86,6 +92,25 @@ const FAILOVERS: Readonly<Record<string, (standby: PostgresServer) => Fault>> = 
     scene.replicas.redirect(standby.url, scene.others);
     await outlastHolder(scene, () => scene.replicas.redirect(standby.url));
   },
+  "a replica later reaches the old primary once more":
+    (standby) =>
+    async ({ server, replicas, load, holder }) => {
+      await promote(standby);
+      replicas.redirect(standby.url);
+      for (const { proxy } of replicas.current) proxy.reset();
+      await holder.end("SIGKILL");
+      await replicas.replace(holder);
+      await load.untilServed();
+      const next = await replicas.findHolder();
+      const stray = next.others[0] as Replica;
+      const since = new Date();
+      stray.proxy.redirect(server.url);
+      stray.proxy.reset();
+      await untilRow(server, `SELECT ${OF_REPLICAS} AND backend_start > $1 AND query <> ''`, [since]);
+      stray.proxy.redirect(standby.url);
+      await next.holder.end("SIGKILL"); // From now on, it is served only after it has left the old primary.
+      await replicas.replace(next.holder);
+    },
 };
 
 for (const [name, failOver] of Object.entries(FAILOVERS)) {

@@ -169,8 +169,9 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     if (row === null || (known !== null && row.foundedMs > known.foundedMs)) throw this.#stop(this.#replacedError());
     if (row.status === "rolled-back") throw this.#stop(this.#rolledBackError());
     if (known !== null && hasLostWrites(row, known, Math.max(this.#committedIndex, this.getSeenIndex()))) {
-      await this.#tables.markRolledBack(known.foundedMs, signal);
-      throw this.#stop(this.#rolledBackError());
+      const isCertain = row.status === "recover" || (await this.#tables.markRolledBack(known, row, signal));
+      if (isCertain) throw this.#stop(this.#rolledBackError());
+      return this.#look(signal);
     }
     if (row.url !== null && row.status === "running") this.#known = row;
     this.#row = row;

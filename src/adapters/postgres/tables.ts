@@ -135,8 +135,7 @@ export class Tables {
       SELECT epoch, holder, writes, status, url, pg_is_in_recovery()::int AS is_standby,
         abs(extract(epoch FROM clock_timestamp() - written_at)) * 1000 AS idle_ms,
         extract(epoch FROM founded_at) * 1000 AS founded_ms,
-        (SELECT min(last_index) FROM ${s}.epochs WHERE epoch > $1) AS start_index,
-        (SELECT count(*) FROM ${s}.epochs WHERE holder = $2) AS holders
+        ${selectStartIndex(s)} AS start_index, ${countHolders(s)} AS holders
       FROM ${s}.cluster ORDER BY writes DESC LIMIT 1`;
     return this.connection.run(signal, async (query) => {
       const [row] = await query(text, [known?.epoch ?? null, known?.holder ?? null]);
@@ -156,12 +155,21 @@ export class Tables {
     });
   }
 
-  /** Fences all processes, unless the tables were recovered or replaced after `foundedMs`. */
-  async markRolledBack(foundedMs: number, signal: AbortSignal): Promise<void> {
+  /**
+   * Fences all processes. Returns false if the tables do not show what `seen` does: that may have come from a
+   * primary that was replaced, and can't commit this.
+   *
+   * @param seen as it was read for `known`
+   */
+  async markRolledBack(known: Fence, seen: ClusterRow, signal: AbortSignal): Promise<boolean> {
+    const s = this.schema;
     const text = `
-      UPDATE ${this.schema}.cluster SET status = 'rolled-back'
-      WHERE status = 'running' AND extract(epoch FROM founded_at) * 1000 < $1`;
-    await this.connection.run(signal, (query) => query(text, [foundedMs + 1]));
+      UPDATE ${s}.cluster SET status = 'rolled-back'
+      WHERE ${selectStartIndex(s)} IS NOT DISTINCT FROM $3 AND (${countHolders(s)} > 0) = $4
+        AND status = 'running' AND extract(epoch FROM founded_at) * 1000 < $5
+      RETURNING ${COMMIT_DURABLY}`;
+    const values = [known.epoch, known.holder, seen.startIndex, seen.hasHolder, seen.foundedMs + 1];
+    return (await this.connection.run(signal, (query) => query(text, values))).length > 0;
   }
 
   /**
@@ -219,6 +227,9 @@ export class Tables {
     return row === undefined ? null : decodeBase64(String(row["bytes"] ?? ""));
   }
 }
+
+const selectStartIndex = (s: string): string => `(SELECT min(last_index) FROM ${s}.epochs WHERE epoch > $1)`;
+const countHolders = (s: string): string => `(SELECT count(*) FROM ${s}.epochs WHERE holder = $2)`;
 
 /** The next holder deletes files, so a read is fenced, too. */
 const IS_STILL_HELD = "writes >= $1 AND holder = $2";

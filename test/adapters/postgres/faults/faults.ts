@@ -46,7 +46,7 @@ export async function replaceAtOnce(replicas: Replicas, signal: "SIGKILL" | "SIG
   await Promise.all(replicas.current.map((replica) => replicas.replace(replica)));
 }
 
-const OF_REPLICAS = "FROM pg_stat_activity WHERE application_name = 'conclave'";
+export const OF_REPLICAS = "FROM pg_stat_activity WHERE application_name = 'conclave'";
 
 export async function freezeDatabase(server: PostgresServer, durationMs: number): Promise<void> {
   const rows = await server.sql<{ pid: number }>("SELECT pid FROM pg_stat_activity WHERE pid <> pg_backend_pid()");

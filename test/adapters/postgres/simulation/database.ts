@@ -97,7 +97,7 @@ export class MemoryDatabase {
     const nowMs = Date.now() + this.clockOffsetMs;
     const matches = (): boolean => {
       const { writes, epoch, holder, status, founded_ms } = this.tables.cluster;
-      if (kind === "mark") return status === "running" && founded_ms < Number(values[0]);
+      if (kind === "mark") return status === "running" && founded_ms < Number(values[4]);
       return [writes, epoch, holder, status].every((value, i) => value === values[i]);
     };
     if (this.commitMs > 0 && matches()) await sleep(this.commitMs);
