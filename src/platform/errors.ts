@@ -64,7 +64,7 @@ export const ERROR_CODES = {
   LISTEN_FAILED: "The process can't listen on its address. The message has the reason and the remedy.",
   PERMISSION_DENIED: "Deno has not granted a permission that a node needs. The message names the flags.",
   DATA_LOCKED: "Another process uses the data directory.",
-  DATA_FOREIGN: "The data directory belongs to another node or cluster.",
+  DATA_FOREIGN: "The data directory belongs to another node or cluster, or the tables in the database were replaced.",
   WRONG_CLUSTER: "The node is a member of one cluster, and has the data of another. It does not start with that data.",
   DATA_ROLLED_BACK:
     "The data directory or the database is older than what the node has acknowledged. It does not start with that data.",

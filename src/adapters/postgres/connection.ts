@@ -93,8 +93,10 @@ export class Connection {
       // If the event loop was blocked, the answer may have arrived.
       clock.defer(() => giveUp(new Timeout("it does not answer"))),
     );
+    let user: string | undefined;
     try {
       const client = await Promise.race([this.#connect(), givenUp]);
+      user = client.user;
       const query: Query = async (text, values) => (await Promise.race([client.query(text, values), givenUp])).rows;
       const result = await use(query);
       this.failure = null;
@@ -104,7 +106,7 @@ export class Connection {
       this.#disconnect();
       if (error instanceof ConclaveError) throw error;
       if (error instanceof Timeout) this.#allow(2 * this.#timeoutMs);
-      this.failure = toDatabaseError(error, this.name, this.#schema);
+      this.failure = toDatabaseError(error, { name: this.name, schema: this.#schema, user });
       this.failedMs = clock.nowMs();
       throw this.failure;
     } finally {

@@ -24,7 +24,6 @@ import type { NodeStorage } from "../../join/storage.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { joinPostgres } from "./join.ts";
 import type { PostgresPool } from "./pool.ts";
-import { DEFAULT_SCHEMA } from "./tables.ts";
 
 export type { PostgresPool } from "./pool.ts";
 
@@ -52,6 +51,6 @@ export interface PostgresOptions {
  */
 export function postgres(database: string | PostgresPool | undefined, options: PostgresOptions = {}): NodeStorage {
   checkOptions("postgres", options, { schema: "string?" });
-  const { schema = DEFAULT_SCHEMA } = options;
+  const { schema } = options;
   return { type: "postgres", join: (joinOptions) => joinPostgres(database, schema, joinOptions) };
 }

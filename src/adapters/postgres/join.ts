@@ -26,14 +26,18 @@ import { findAddress } from "./address.ts";
 import { TableDisk } from "./disk.ts";
 import { DatabaseLock, type HeldDatabaseLock } from "./lock.ts";
 import { openPool } from "./pool.ts";
-import { Tables } from "./tables.ts";
+import { DEFAULT_SCHEMA, Tables } from "./tables.ts";
 
 /** Attempts to connect cross a network here. */
 const REDIAL_MS_MAX = 100;
 
 /** @throws ConclaveError as `join` */
-export async function joinPostgres(database: unknown, schema: string, options: StorageOptions): Promise<ClusterNode> {
-  const tables = new Tables(await openPool(database), schema, options.environment ?? realEnvironment);
+export async function joinPostgres(
+  database: unknown,
+  schema: string | undefined,
+  options: StorageOptions,
+): Promise<ClusterNode> {
+  const tables = await openTables(database, schema, options.environment);
   const { config, environment } = await closeIfFails(tables, async () => {
     // These must fail now, and not at a takeover.
     machineOf(options);
@@ -61,8 +65,8 @@ export async function joinPostgres(database: unknown, schema: string, options: S
  *
  * @throws ConclaveError `INVALID_ARGUMENT`, `NO_LEADER`, and as `join`
  */
-export async function connectToPostgres(url: string, schema: string): Promise<Client> {
-  const tables = new Tables(await openPool(url), schema, realEnvironment);
+export async function connectToPostgres(url: string, schema: string | undefined): Promise<Client> {
+  const tables = await openTables(url, schema);
   return closeIfFails(tables, async () => {
     const key = await tables.readKey();
     if (key === null) throw invalidArgument(`No program has called join with the schema ${tables.schema} there.`);
@@ -73,6 +77,16 @@ export async function connectToPostgres(url: string, schema: string): Promise<Cl
     }
     return followNode(lock, { ...environment, network: lock.observe(environment.network) });
   });
+}
+
+async function openTables(database: unknown, schema?: string, environment = realEnvironment): Promise<Tables> {
+  // Prisma's URLs have this parameter. Deployments that differ only in it must not share a cluster unawares.
+  const [, ofUrl = "public"] = (typeof database === "string" && /[?&]schema=([^&]*)/.exec(database)) || [];
+  if (schema === undefined && ofUrl !== "public") {
+    const remedy = `Name the schema for Conclave with the option \`schema\`, such as "conclave_${ofUrl}".`;
+    throw invalidArgument(`The parameter "schema" in the URL has no effect on Conclave. ${remedy}`);
+  }
+  return new Tables(await openPool(database), schema ?? DEFAULT_SCHEMA, environment);
 }
 
 const closeIfFails = <T>(tables: Tables, use: () => Promise<T>): Promise<T> =>

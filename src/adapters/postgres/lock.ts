@@ -183,19 +183,23 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     return failure;
   }
 
+  /** The statement after which the next holder starts a new generation. */
+  get #recovery(): string {
+    return `UPDATE ${this.#tables.schema}.cluster SET status = 'recover'`;
+  }
+
   #replacedError(): ConclaveError {
     const changed = `The tables in ${this.place} were dropped, replaced or recovered while this process used them.`;
-    return new ConclaveError("DATA_FOREIGN", `${changed} Start it again.`);
+    const restore = `If you restore a backup of the database, stop all replicas, finish that, and run "${this.#recovery}".`;
+    return new ConclaveError("DATA_FOREIGN", `${changed} ${restore} Then start this process again.`);
   }
 
   #rolledBackError(): ConclaveError {
-    const { schema, connection } = this.#tables;
     return new ConclaveError(
       "DATA_ROLLED_BACK",
-      `${connection.name} has gone back in time: ${this.place} lacks writes that were acknowledged. That happens when ` +
+      `${this.#tables.connection.name} has gone back in time: ${this.place} lacks writes that were acknowledged. That happens when ` +
         "an asynchronous standby is promoted, or a backup of the database is restored. Return to the old primary if " +
-        `you can. To go on without those writes, run "UPDATE ${schema}.cluster SET status = 'recover'". Then start ` +
-        "all replicas again.",
+        `you can. To go on without those writes, run "${this.#recovery}". Then start all replicas again.`,
     );
   }
 }
@@ -219,7 +223,7 @@ function explainIfUnreachable(contact: Contact): ConclaveError | null {
   const { holder, url, sinceMs, confirmedMs, isConnected, closing } = contact;
   if (isConnected || confirmedMs - sinceMs < UNREACHABLE_MS) return null;
   const problem = `The node runs in ${holder}, which this process can't reach at ${url}`;
-  const failed = `${problem}: ${closing?.reason ?? "it does not answer"}.`;
+  const failed = `${problem}: ${closing?.reason || "it does not answer"}.`;
   if (closing?.code === CloseCode.wrongKey) {
     return new ConclaveError("WRONG_KEY", `${failed} Give all replicas the same CONCLAVE_KEY, or none.`);
   }

@@ -10,6 +10,7 @@ export interface PostgresPool {
     query(text: string, values?: unknown[]): Promise<{ readonly rows: readonly Row[] }>;
     on(event: "error", listener: (error: Error) => void): unknown;
     release(destroy: boolean): void;
+    readonly user?: string | undefined;
   }>;
   readonly totalCount: number;
   readonly options?: { readonly max?: number | undefined };
@@ -44,7 +45,9 @@ function checkPool(database: unknown): PostgresPool {
   }
   const pool = database as PostgresPool | null;
   if (typeof pool?.connect !== "function" || typeof pool.totalCount !== "number") {
-    throw invalidArgument('`postgres` takes a URL, or a Pool of the package "pg". A single Client can\'t reconnect.');
+    throw invalidArgument(
+      '`postgres` takes a URL, or `new Pool(options)` of the package "pg". A Client of it can\'t reconnect.',
+    );
   }
   if (pool.options?.max === 1) {
     throw invalidArgument("Conclave would keep the only connection of this pool. Raise its `max`, or pass a URL.");
@@ -67,7 +70,8 @@ async function loadPg(): Promise<Pick<typeof import("pg"), "Pool">> {
     const pg = await import("pg");
     return pg.default ?? pg;
   } catch (cause) {
-    const message = `A URL for \`postgres\` needs the package "pg": run "npm install pg". ${messageOf(cause)}`;
+    const remedy = 'Run "npm install pg". If it is in a bundle, keep it out, as with --external:pg of esbuild.';
+    const message = `A URL for \`postgres\` needs the package "pg". ${remedy} ${messageOf(cause)}`;
     throw new ConclaveError("NOT_SUPPORTED", message, { cause });
   }
 }

@@ -12,7 +12,8 @@ export async function connectToOneHost(dataDir: string): Promise<Client> {
   const folder = await HostFolder.find(dataDir);
   if (folder === null) throw invalidArgument(`No program has called join on one host with the dataDir ${dataDir}.`);
   if ((await folder.findHolder()) === null) {
-    throw new ConclaveError("NO_LEADER", `The node in ${folder.path} does not run. Start your program first.`);
+    const remedy = "Start your program first. For another cluster, pass --url or --postgres.";
+    throw new ConclaveError("NO_LEADER", `The node in ${folder.path} does not run. ${remedy}`);
   }
   return followNode(folder, environmentOf({ id: NODE_ID, keys: [folder.key] }, sharedConfigOf({})));
 }

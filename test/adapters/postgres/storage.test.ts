@@ -257,12 +257,19 @@ test.slow("each mistake in the access to the database has its own error, without
   await expect(urlWith({ password: "secret" }), /^DATABASE_REJECTED .*Check the user and the password/);
   await expect(urlWith({ pathname: "/none" }), /^DATABASE_REJECTED .*Create the database/);
   await expect(`${shop}?sslmode=verify-full`, /^DATABASE_REJECTED .*sslmode/);
-  await expect(shop, /^DATABASE_REJECTED .*permission denied for database.*CREATE SCHEMA "s\d+" AUTHORIZATION/);
-  await sql(`CREATE SCHEMA ${schema} AUTHORIZATION shop`);
-  await (await start({}, shop)).close();
+  await expect(`${shop}?sslrootcert=none.pem`, /^DATABASE_REJECTED .*Correct the path/);
+  const followRemedy = async (missing: string): Promise<void> => {
+    const error = await errorOf(start({}, shop));
+    assert.match(error, new RegExp(`^DATABASE_REJECTED .*permission denied for ${missing}`));
+    await sql(error.replace(/.*as an administrator: /, ""));
+    await (await start({}, shop)).close();
+  };
+  await followRemedy("database");
+  await sql(`DROP SCHEMA ${schema} CASCADE; CREATE SCHEMA ${schema}`);
+  await followRemedy("schema");
   await expect(`${shop}?options=-cdefault_transaction_read_only%3Don`, /^DATABASE_REJECTED .*Connect to the primary/);
   await sql("REVOKE INSERT ON $.blocks FROM shop");
-  await expect(shop, /^DATABASE_REJECTED .*permission denied for table blocks.*GRANT ALL/);
+  await followRemedy("table blocks");
   await sql("UPDATE $.settings SET version = 2");
   await expect(shop, /^DATA_TOO_NEW /);
   assert.match(await unreachable, /^DATABASE_UNREACHABLE PostgreSQL at 127.0.0.1:\d+\/postgres .*ECONNREFUSED/);
@@ -318,6 +325,7 @@ test("arguments that can't work are rejected before any connection", async () =>
     [{ storage: postgres(new pg.Client(url) as never) }, "can't reconnect"],
     [{ storage: postgres(new pg.Pool({ max: 1 })) }, "only connection"],
     [{ storage: postgres(url, { schema: 'a"; DROP' }) }, "A schema has"],
+    [{ storage: postgres(`${url}?schema=staging`) }, "has no effect on Conclave"],
     [{ storage: url }, "the result of `postgres`"],
     [{ storage, dataDir: "data" }, '"dataDir" of join has no effect'],
     [{ storage, port: 70_000 }, '"port"'],

@@ -100,7 +100,7 @@ interface ClusterValues {
 export async function connectByOptions(values: ClusterValues): Promise<{ client: Client; config: Config | null }> {
   const { postgres, schema } = values;
   if (postgres !== undefined) {
-    return { client: await connectToPostgres(postgres, schema ?? DEFAULT_SCHEMA), config: sharedConfigOf({}) };
+    return { client: await connectToPostgres(postgres, schema), config: sharedConfigOf({}) };
   }
   if (schema !== undefined) throw invalidArgument("--schema needs --postgres.");
   const dataDir = await chooseDataDir(values);
