@@ -220,8 +220,8 @@ export class PostgresServer implements AsyncDisposable {
     await this.start();
   }
 
-  /** Copies this server, and starts the copy as its standby. @param url from which it replicates, such as a proxy */
-  async startStandby(url = this.url): Promise<PostgresServer> {
+  /** Copies this server, and starts the copy as its standby. @param url that of this server, or of a proxy for it */
+  async startStandby(url: string): Promise<PostgresServer> {
     const server = await Server.create("data/postmaster.pid");
     const standby = new PostgresServer(server, this.#settings, this.#password);
     await server.setUp(async () => {

@@ -64,10 +64,22 @@ for (const isHolderKilled of [false, true]) {
 }
 
 /** Each gets the standby, and makes it the database of all replicas. */
-const FAILOVERS: Readonly<Record<string, (standby: PostgresServer) => Fault>> = {
+const FAILOVERS: Readonly<Record<string, (standby: PostgresServer, replication: DatabaseProxy) => Fault>> = {
   "the primary dies":
     (standby) =>
     async ({ server, replicas }) => {
+      await server.stop("immediate");
+      replicas.redirect(standby.url);
+      await promote(standby);
+    },
+  "the primary loses the standby, ends the sessions that wait for it, and dies":
+    (standby, replication) =>
+    async ({ server, replicas }) => {
+      replication.silence();
+      for (const _ of [1, 2, 3]) {
+        // Their commits become visible, although the standby does not have them.
+        await untilRow(server, `SELECT pg_terminate_backend(pid) ${OF_REPLICAS} AND wait_event = 'SyncRep'`);
+      }
       await server.stop("immediate");
       replicas.redirect(standby.url);
       await promote(standby);
@@ -117,11 +129,12 @@ for (const [name, failOver] of Object.entries(FAILOVERS)) {
   test.slow(`a synchronous standby takes over under load, and nothing is lost or stops, if ${name}`, async () => {
     // Conclave has to wait for the standby although other programs do not.
     await using server = await PostgresServer.start({ synchronous_commit: "local" });
-    await using standby = await server.startStandby();
+    await using replication = await DatabaseProxy.start(server.url);
+    await using standby = await server.startStandby(replication.url);
     await server.sql("ALTER SYSTEM SET synchronous_standby_names = '*'");
     await server.sql("SELECT pg_reload_conf()");
     await untilRow(server, "SELECT FROM pg_stat_replication WHERE sync_state = 'sync'");
-    test.note([await checkFaults({ server, ttlMs: TTL_MS, faults: [[name, failOver(standby)]] })]);
+    test.note([await checkFaults({ server, ttlMs: TTL_MS, faults: [[name, failOver(standby, replication)]] })]);
   });
 }
 

@@ -47,6 +47,10 @@ function moreFaults(random: () => number): Record<string, Fault> {
     "all open connections become silent": async ({ replicas }) => {
       for (const { proxy } of replicas.current) proxy.silenceOpenConnections();
     },
+    "the database ends all sessions, again and again": async (scene) => {
+      for (let i = 0; i < 20; i++)
+        await FAULTS["the database ends all sessions"](scene).then(() => sleep(random() * 200));
+    },
     "the database is away for some seconds": async ({ server }) => {
       await server.stop("immediate");
       await sleep(2 * anyDurationMs());
