@@ -33,6 +33,8 @@ export class Connection {
   /** Attempts run one after the other. */
   #last: Promise<unknown> = Promise.resolve();
   #timeoutMs = TIMEOUT_MS_MIN;
+  /** Lets the present attempt fail. */
+  #giveUp: (error: Error) => void = () => {};
 
   /** @param schema quoted, for the remedies in errors */
   constructor(pool: OpenPool, schema: string, environment: Pick<Environment, "clock" | "random">) {
@@ -44,8 +46,7 @@ export class Connection {
 
   /** Returns the address from which this process reaches the database; undefined for a Unix socket. */
   async getLocalAddress(): Promise<string | undefined> {
-    const client: unknown = await this.#client?.catch(() => null);
-    return (client as { connection?: { stream?: { localAddress?: string } } } | null)?.connection?.stream?.localAddress;
+    return this.#client?.then((client) => socketOf(client)?.localAddress).catch(() => undefined);
   }
 
   /**
@@ -88,6 +89,7 @@ export class Connection {
     if (signal?.aborted) throw aborted();
     let giveUp: (error: Error) => void = () => {};
     const givenUp = new Promise<never>((_, reject) => (giveUp = reject));
+    this.#giveUp = giveUp;
     const stopListening = signal && onAbort(signal, () => giveUp(aborted()));
     const timer = clock.setTimer(this.#timeoutMs, () =>
       // If the event loop was blocked, the answer may have arrived.
@@ -99,6 +101,7 @@ export class Connection {
       user = client.user;
       const query: Query = async (text, values) => (await Promise.race([client.query(text, values), givenUp])).rows;
       const result = await use(query);
+      if (client.getTransactionStatus?.() === "T") throw new Error("the pool has lent a connection in a transaction");
       this.failure = null;
       return result;
     } catch (error) {
@@ -122,17 +125,29 @@ export class Connection {
   #connect(): Promise<PoolClient> {
     this.#client ??= this.#pool.pool.connect().then((client) => {
       client.on("error", () => {}); // The next statement fails, too. Without a listener, the process would end.
+      client.on("notice", ({ routine, message }) => {
+        // If the wait for the standby is cancelled, PostgreSQL only warns, and reports a commit that it may lose.
+        if (routine === "SyncRepWaitForLSN") this.#giveUp(new Error(message));
+      });
       return client;
     });
     return this.#client;
   }
 
   #disconnect(): void {
-    this.#client?.then((client) => client.release(true)).catch(() => {});
+    const end = (client: PoolClient): void => {
+      client.release(true);
+      // The driver would wait for the server, keep the process running, and pass errors on to the pool.
+      socketOf(client)?.destroy();
+    };
+    this.#client?.then(end).catch(() => {});
     this.#client = null;
   }
 }
 
 class Timeout extends Error {}
+
+const socketOf = (client: object) =>
+  (client as { connection?: { stream?: { localAddress?: string; destroy(): void } } }).connection?.stream;
 
 const aborted = (): ConclaveError => new ConclaveError("ABORTED", "This process no longer waits for the database.");

@@ -9,6 +9,11 @@ export interface PostgresPool {
   connect(): Promise<{
     query(text: string, values?: unknown[]): Promise<{ readonly rows: readonly Row[] }>;
     on(event: "error", listener: (error: Error) => void): unknown;
+    on(
+      event: "notice",
+      listener: (notice: { routine: string | undefined; message: string | undefined }) => void,
+    ): unknown;
+    getTransactionStatus?(): string | null;
     release(destroy: boolean): void;
     readonly user?: string | undefined;
   }>;
@@ -57,7 +62,7 @@ function checkPool(database: unknown): PostgresPool {
 
 function nameOf(url: string): string {
   // Not `URL`, which rejects a user without a host, as for a Unix socket.
-  const [, place] = /^postgres(?:ql)?:\/\/(?:[^/?#]*@)?([^?#@]*)(?:\?[^#]*)?$/.exec(url) ?? [];
+  const [, place] = /^postgres(?:ql)?:\/\/(?:[^/?#]*@)?([^?#@]*)(?:\?[^#@=]*(?:=[^#]*)?)?$/.exec(url) ?? [];
   if (place !== undefined) return place === "" ? "PostgreSQL" : `PostgreSQL at ${place}`;
   throw invalidArgument(
     "The URL for `postgres` has to look like postgres://user:password@host:5432/database. In the password, encode " +

@@ -183,12 +183,12 @@ export class Tables {
     const text = `
       WITH fence AS (
         UPDATE ${s}.cluster SET writes = writes + 1, written_at = clock_timestamp() ${set}
-        WHERE writes = $1 AND epoch = $2 AND holder IS NOT DISTINCT FROM $3 AND status = $4
+        WHERE writes = $1 AND epoch = $2 AND holder IS NOT DISTINCT FROM $3 AND status = $4 AND ${LIMIT_WAIT}
         RETURNING epoch, holder
       ) ${also.map((statement, i) => `, change${i} AS (${statement})`).join("")}
       SELECT ${COMMIT_DURABLY} FROM fence`;
     return this.connection.run(signal, async (query, isRepeated) => {
-      if (isRepeated) await query(endStuckWrite(s));
+      if (isRepeated) await query(endStuckWrite(s)).catch(() => {}); // The user may lack the right.
       const rows = await query(text, [fence.writes, fence.epoch, fence.holder, fence.status, ...values]);
       if (rows.length > 0) return "done";
       return isRepeated ? "unknown" : "fenced";
@@ -233,6 +233,9 @@ const countHolders = (s: string): string => `(SELECT count(*) FROM ${s}.epochs W
 
 /** The next holder deletes files, so a read is fenced, too. */
 const IS_STILL_HELD = "writes >= $1 AND holder = $2";
+
+/** The server does not notice that a session has lost its client while it waits for the row. They would pile up. */
+const LIMIT_WAIT = "set_config('lock_timeout', '2s', true) IS NOT NULL";
 
 /** Overrides a setting with which the database would answer before its flush, or before that of its standby. */
 const COMMIT_DURABLY = `

@@ -1,0 +1,118 @@
+/** Settings of the database and of a pool, and what other users of both do. */
+
+// Needs its own process: it hides process warnings.
+
+import pg from "pg";
+import * as assert from "uvu/assert";
+import { postgres } from "../../../src/adapters/postgres/index.ts";
+import { join } from "../../../src/index.ts";
+import { messageOf } from "../../../src/platform/errors.ts";
+import { eventually } from "../../support/network.ts";
+import { sharedPostgres } from "../../support/postgres.ts";
+import { suite } from "../../support/suite.ts";
+import { DatabaseProxy } from "./proxy.ts";
+
+const test = suite("PostgreSQL: settings");
+const getServer = sharedPostgres(test);
+process.removeAllListeners("warning");
+
+const PATIENT = { timeoutMs: 60_000 };
+
+const start = (database: Parameters<typeof postgres>[0], schema: string) =>
+  join({ storage: postgres(database, { schema }), host: "127.0.0.1" });
+
+test.slow("replicas start together and take over with unusual settings and parsers", async () => {
+  const { url } = await getServer();
+  const settings =
+    "default_transaction_isolation=serializable bytea_output=escape search_path=none statement_timeout=2s";
+  const options = `${settings} extra_float_digits=-15`.replace(/\S+/g, "-c $&");
+  const pool = new pg.Pool({ connectionString: url, options, types: { getTypeParser: () => String } });
+  const nodes = await Promise.all([start(pool, "Odd-1"), start(pool, "Odd-1"), start(pool, "Odd-1")]);
+  for (const [i, node] of nodes.toSorted((a, b) => Number(b.isLeader) - Number(a.isLeader)).entries()) {
+    assert.is(await node.client.counter("calls").add(1, PATIENT), i + 1);
+    await node.close();
+  }
+  await pool.end();
+});
+
+test.slow("a write is committed although the pool lends a connection with an open transaction", async () => {
+  const server = await getServer();
+  const pool = new pg.Pool({ connectionString: server.url });
+  await (await start(server.url, "leaked")).close();
+  const leaked = await pool.connect();
+  await leaked.query("BEGIN");
+  leaked.release();
+  const node = await start(pool, "leaked");
+  await node.client.put("kept", "yes");
+  await node.close();
+  await pool.end();
+  await using next = await start(server.url, "leaked");
+  assert.is((await next.client.get("kept"))?.value, "yes");
+});
+
+test.slow("a connection that was given back raises no error in the pool, and needs no answer to end", async () => {
+  await using proxy = await DatabaseProxy.start((await getServer()).url);
+  const pool = new pg.Pool({ connectionString: proxy.url });
+  const streams: { destroyed: boolean }[] = [];
+  pool.on("connect", (client) => streams.push((client as pg.PoolClient & pg.Client).connection.stream));
+  await (await start(pool, "ended")).close();
+  assert.is(streams.at(-1)?.destroyed, true);
+  await pool.end();
+});
+
+test.slow("a user who may not end sessions repeats a lost write", async () => {
+  const server = await getServer();
+  await server.sql(`
+    CREATE ROLE shop LOGIN PASSWORD 'secret'; CREATE SCHEMA shop AUTHORIZATION shop;
+    REVOKE EXECUTE ON FUNCTION pg_terminate_backend FROM PUBLIC`);
+  await using proxy = await DatabaseProxy.start(server.url);
+  await using node = await start(
+    Object.assign(new URL(proxy.url), { username: "shop", password: "secret" }).href,
+    "shop",
+  );
+  const lost = proxy.lose("request", "blocks SELECT");
+  assert.is(await node.client.counter("calls").add(1, PATIENT), 1);
+  await lost;
+});
+
+test.slow("while the synchronous standby is away, nothing is acknowledged, and no sessions pile up", async () => {
+  const server = await getServer();
+  const setStandby = async (name: string): Promise<void> => {
+    await server.sql(`ALTER SYSTEM SET synchronous_standby_names = '${name}'`);
+    await server.sql("SELECT pg_reload_conf()");
+  };
+  const findWaiting = async (event: string, other: unknown = 0): Promise<unknown> => {
+    const text = "SELECT pid FROM pg_stat_activity WHERE wait_event = $1 AND pid <> $2";
+    let pid: unknown;
+    await eventually(event, async () => {
+      pid = (await server.sql(text, [event, other]))[0]?.["pid"];
+      return pid !== undefined;
+    });
+    return pid;
+  };
+  await using node = await start(server.url, "waiting");
+  await setStandby("away");
+  try {
+    await findWaiting("SyncRep");
+    let isAcknowledged = false;
+    const written = node.client.put("kept", "yes", PATIENT).then(() => (isAcknowledged = true));
+    // As a tool does that cancels slow statements. PostgreSQL then reports success, with a warning.
+    for (let i = 0; i < 6; i++) await server.sql("SELECT pg_cancel_backend($1)", [await findWaiting("SyncRep")]);
+    assert.not(isAcknowledged);
+    const repeated = await findWaiting("transactionid");
+    await findWaiting("transactionid", repeated);
+    assert.equal(await server.sql("SELECT FROM pg_stat_activity WHERE pid = $1 AND state = 'active'", [repeated]), []);
+    await setStandby("");
+    await written;
+  } finally {
+    await setStandby("");
+  }
+});
+
+test("the error for a URL with a question mark in its password has no part of that", async () => {
+  const message = await start("postgres://shop:secret?1@127.0.0.1:1/shop", "none").then(String, messageOf);
+  assert.match(message, "encodeURIComponent");
+  assert.not.match(message, "secret");
+});
+
+test.run();
