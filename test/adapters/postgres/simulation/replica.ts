@@ -3,7 +3,7 @@
 import { type PostgresPool, postgres } from "../../../../src/adapters/postgres/index.ts";
 import { type ClusterNode, join, realEnvironment, type StorageOptions } from "../../../../src/index.ts";
 import { standardClock, standardRandom } from "../../../../src/platform/runtime/clock.ts";
-import type { Clock, Timer } from "../../../../src/platform/runtime/environment.ts";
+import type { Clock, Network, Timer } from "../../../../src/platform/runtime/environment.ts";
 import { sleep, type VirtualHost } from "../../../support/virtual-time.ts";
 import { type Kind, kindOf, type MemoryDatabase } from "./database.ts";
 
@@ -44,7 +44,12 @@ export class Replica {
       return client;
     };
     const clock: Clock = { ...standardClock, setTimer, defer: (run) => void setTimer(0, run) };
-    const environment = { ...realEnvironment, clock, network: host.network.at(this.name) };
+    const { connect: dial, listen } = host.network.at(name);
+    const network: Network = {
+      connect: dial,
+      listen: (given, accept) => listen(given, (socket) => clock.defer(() => accept(socket))),
+    };
+    const environment = { ...realEnvironment, clock, network };
     this.joined = join({ storage: postgres({ connect, totalCount: 0 }), environment, host: "127.0.0.1", ...options });
   }
 

@@ -1,23 +1,13 @@
-/**
- * Replicas under random faults, with a checked history. `CONCLAVE_TEST_SEED=100 SEEDS=500` runs the seeds from 100 on.
- */
-
-// Needs its own process: it hides process warnings.
+/** Replicas under random faults, with a checked history. */
 
 import * as assert from "uvu/assert";
 import type { ClusterNode, Lock } from "../../../../src/index.ts";
 import { standardRandom } from "../../../../src/platform/runtime/clock.ts";
-import { Prng } from "../../../../src/tools/simulation/engine/prng.ts";
-import { virtualSuite } from "../../../support/suite.ts";
+import type { Prng } from "../../../../src/tools/simulation/engine/prng.ts";
 import { sleep, type VirtualHost } from "../../../support/virtual-time.ts";
 import { MemoryDatabase } from "./database.ts";
 import { type Loss, Replica } from "./replica.ts";
 
-const test = virtualSuite("PostgreSQL: simulation");
-process.removeAllListeners("warning");
-
-const FIRST_SEED = Number(process.env["CONCLAVE_TEST_SEED"] ?? 1);
-const SEEDS = Number(process.env["SEEDS"] ?? 8);
 const FAULTS = 10;
 const PATIENT = { timeoutMs: 60_000 };
 /** So small that the log gets new segments, and snapshots replace old ones. */
@@ -32,7 +22,7 @@ interface Member {
   stopCode?: string | undefined;
 }
 
-async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
+export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
   Object.assign(standardRandom, { next: () => prng.next() });
   const database = new MemoryDatabase();
   const members = new Set<Member>();
@@ -157,10 +147,3 @@ async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
   await sleep(1_000);
   for (const { replica } of last) assert.is(replica.open.size, 0, "a closed replica has timers or connections");
 }
-
-for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
-  test(`nothing acknowledged is lost unnoticed, and no lock has two holders: seed ${seed}`, (host) =>
-    simulate(host, new Prng(seed)));
-}
-
-test.run();

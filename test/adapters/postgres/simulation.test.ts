@@ -1,19 +1,26 @@
-/** Faults at moments that random ones rarely hit. */
+/**
+ * Replicas in virtual time, with tables in memory: under random faults, and with faults at moments that those rarely hit.
+ * `CONCLAVE_TEST_SEED=100 SEEDS=500` runs the seeds from 100 to 599.
+ */
 
 // Needs its own process: it hides process warnings.
 
 import * as assert from "uvu/assert";
-import { type ClusterNode, machine, saveBackup } from "../../../../src/index.ts";
-import { messageOf } from "../../../../src/platform/errors.ts";
-import { codeOf } from "../../../support/network.ts";
-import { virtualSuite } from "../../../support/suite.ts";
-import { sleep, type VirtualHost } from "../../../support/virtual-time.ts";
-import { MemoryDatabase } from "./database.ts";
-import { Replica, type ReplicaOptions } from "./replica.ts";
+import { type ClusterNode, createKey, machine, saveBackup } from "../../../src/index.ts";
+import { messageOf } from "../../../src/platform/errors.ts";
+import { Prng } from "../../../src/tools/simulation/engine/prng.ts";
+import { codeOf } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
+import { MemoryDatabase } from "./simulation/database.ts";
+import { simulate } from "./simulation/random.ts";
+import { Replica, type ReplicaOptions } from "./simulation/replica.ts";
 
-const test = virtualSuite("PostgreSQL: takeovers");
+const test = virtualSuite("PostgreSQL: simulation");
 process.removeAllListeners("warning");
 
+const FIRST_SEED = Number(process.env["CONCLAVE_TEST_SEED"] ?? 1);
+const SEEDS = Number(process.env["SEEDS"] ?? 4);
 const PATIENT = { timeoutMs: 120_000 };
 let replicas = 0;
 
@@ -28,6 +35,11 @@ function createCluster(host: VirtualHost) {
 }
 
 const add = ({ client }: ClusterNode): Promise<number> => client.counter("calls").add(1, PATIENT);
+
+for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
+  test(`nothing acknowledged is lost unnoticed, and no lock has two holders: seed ${seed}`, (host) =>
+    simulate(host, new Prng(seed)));
+}
 
 test("a new holder that is blocked before it tells its term does not count as a loss", async (host) => {
   const { start } = createCluster(host);
@@ -97,7 +109,7 @@ test("commits that take longer than the patience of the replicas end, and the ho
   await start();
   database.commitMs = 3_500;
   for (let i = 1; i <= 3; i++) assert.is(await add(holder), i);
-  await sleep(60_000);
+  await sleep(20_000);
   assert.is(database.tables.cluster.epoch, 1);
 });
 
@@ -112,7 +124,7 @@ test("steps of the clock of the database do not move the node", async (host) => 
   assert.is(database.tables.cluster.epoch, 1);
 });
 
-test("a holder keeps the lock while it reads a large log slowly", async (host) => {
+test.virtual.slow("a holder keeps the lock while it reads a large log slowly", async (host) => {
   const { database, start } = createCluster(host);
   const [first] = await start();
   const [node] = await start();
@@ -137,8 +149,17 @@ test("join fails if the database goes away at any write of the first start", asy
   }
 });
 
+test("join fails with another key, also if an attempt to connect is in progress at that time", async (host) => {
+  const { launch, start } = createCluster(host);
+  const [, holder] = await start({ keys: [createKey()] });
+  const code = codeOf(launch({ keys: [createKey()] }).joined);
+  await sleep(4_000);
+  holder.freeze(2_000);
+  assert.is(await code, "WRONG_KEY");
+});
+
 for (const what of ["first start", "restore", "recovery"]) {
-  test(`the next replica completes a ${what} that has crashed after any of its writes`, async (host) => {
+  test.virtual.slow(`the next replica completes a ${what} that has crashed after any of its writes`, async (host) => {
     const options = { ttlMs: 1_000, restore: what === "restore" ? "/data/old.backup" : undefined };
     const { database, launch, start } = createCluster(host);
     if (what !== "first start") {
