@@ -59,24 +59,45 @@ test("a new holder that is blocked before it tells its term does not count as a 
   assert.is(node.status().failure, null);
 });
 
-for (const port of [0, 7000]) {
-  test(`a replica notices the loss of what it wrote while it did not reach the database: port ${port}`, async (host) => {
-    const { database, start } = createCluster(host);
-    const [, holder] = await start({ port });
-    const [node, witness] = await start({ port });
-    witness.getLoss = () => "request";
-    await sleep(1_000);
-    const kept = database.commits.length;
-    await add(node);
-    holder.kill();
-    database.goBackTo(kept);
-    const [unaware] = await start({ port });
-    for (let i = 0; i < 5; i++) await add(unaware);
-    await sleep(1_000);
-    witness.getLoss = () => null;
-    for (const { stopped } of [node, unaware]) assert.is((await stopped)?.code, "DATA_ROLLED_BACK");
-  });
-}
+test("the next holder at the same address does not count as a loss", async (host) => {
+  const { start } = createCluster(host);
+  const [first] = await start({ port: 7000 });
+  const [node, replica] = await start({ port: 7000 });
+  replica.getLoss = () => "request";
+  await first.close();
+  await start({ port: 7000 });
+  const added = add(node);
+  await sleep(2_000);
+  replica.getLoss = () => null;
+  await Promise.all([added, sleep(2_000)]);
+  assert.is(node.status().failure, null);
+});
+
+test("a holder that was replaced without noticing it answers no read", async (host) => {
+  const { start } = createCluster(host);
+  const [old, replica] = await start();
+  const [next] = await start();
+  replica.getLoss = () => "silence";
+  await add(next);
+  assert.is(await codeOf(old.client.counter("calls").get()), "TIMEOUT");
+});
+
+test("a replica notices the loss of what it wrote while it did not reach the database", async (host) => {
+  const { database, start } = createCluster(host);
+  const [, holder] = await start({ port: 7000 });
+  const [node, witness] = await start({ port: 7000 });
+  witness.getLoss = () => "request";
+  await sleep(1_000);
+  const kept = database.commits.length;
+  await add(node);
+  holder.kill();
+  database.goBackTo(kept);
+  const [unaware] = await start({ port: 7000 });
+  for (let i = 0; i < 5; i++) await add(unaware);
+  await sleep(1_000);
+  witness.getLoss = () => null;
+  for (const { stopped } of [node, unaware]) assert.is((await stopped)?.code, "DATA_ROLLED_BACK");
+});
 
 test("a loss is noticed if the database has kept the start of a holder, but not its term", async (host) => {
   const { database, start } = createCluster(host);

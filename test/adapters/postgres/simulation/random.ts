@@ -32,12 +32,15 @@ export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
   const check = (isTrue: boolean, text: string): unknown => isTrue || !history.isChecked || violations.push(text);
   let started = 0;
 
-  async function work(member: Member, { client }: ClusterNode): Promise<void> {
+  async function read({ client }: ClusterNode): Promise<void> {
+    const before = history.count;
+    const count = await client.counter("calls").get();
+    check(count >= before && count <= history.sent, `read ${count} after ${before}`);
+  }
+
+  async function write({ client }: ClusterNode, member: Member): Promise<void> {
     const [before, commits] = [{ ...history }, database.commits.length];
-    if (prng.chance(0.4)) {
-      const count = await client.counter("calls").get();
-      check(count >= before.count && count <= history.sent, `read ${count} after ${before.count}`);
-    } else if (prng.chance(0.6)) {
+    if (prng.chance(0.6)) {
       history.sent++;
       const [count] = await Promise.all([client.counter("calls").add(), client.put("text", "x".repeat(8_000))]);
       check(
@@ -62,14 +65,18 @@ export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
     const node = await member.replica.joined;
     member.node = node;
     void node.stopped.then((error) => (member.stopCode = error?.code));
+    for (const work of [read, write]) void repeat(member, () => work(node, member));
+  }
+
+  async function repeat(member: Member, work: () => Promise<void>): Promise<void> {
     while (members.has(member)) {
-      if (history.isWorking) await work(member, node).catch(() => {});
-      await new Promise<void>((resolve) => member.replica.setTimer(prng.between(0, 400), resolve));
+      if (history.isWorking) await work().catch(() => {});
+      await new Promise<void>((resolve) => member.replica.setTimer(prng.between(0, 700), resolve));
     }
   }
 
   function start(): void {
-    const options = { ttlMs: 4_000, config: { limits: LIMITS }, onEvent: () => {} };
+    const options = { ttlMs: prng.pick([4_000, 10_000]), config: { limits: LIMITS }, onEvent: () => {} };
     const member: Member = { replica: new Replica(host, database, `r${++started}`, options), wroteAfter: -1 };
     members.add(member);
     run(member).catch(({ code }) => {
@@ -97,7 +104,8 @@ export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
   const faults: (() => void)[] = [
     () => lose(members, 0.2, "request", "answer", "delay"),
     () => lose(members, 1, prng.pick(["request", "silence"])),
-    () => lose([pick()], 1, prng.pick(["request", "answer", "delay", "silence"])),
+    () => lose([pick()], 1, prng.pick(["request", "answer", "delay"])),
+    () => lose([pick()], 1, "silence"),
     () => pick().replica.freeze(prng.between(1_000, 6_000)),
     () => host.network.cut(pick().replica.name, pick().replica.name),
     () => replace(pick(), prng.chance(0.6)),
@@ -106,7 +114,7 @@ export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
     },
   ];
 
-  for (let i = prng.below(3); i >= 0; i--) start();
+  for (let i = prng.pick([0, 1, 2, 2]); i >= 0; i--) start();
   for (let i = 0; i < FAULTS; i++) {
     await sleep(prng.skewed(0, 2_000));
     prng.pick(faults)();

@@ -47,7 +47,7 @@ export class Replica {
     const { connect: dial, listen } = host.network.at(name);
     const network: Network = {
       connect: dial,
-      listen: (given, accept) => listen(given, (socket) => clock.defer(() => accept(socket))),
+      listen: (given, accept) => listen(given, (socket) => clock.nowMs() >= this.#frozenUntilMs && accept(socket)),
     };
     const environment = { ...realEnvironment, clock, network };
     this.joined = join({ storage: postgres({ connect, totalCount: 0 }), environment, host: "127.0.0.1", ...options });
