@@ -17,8 +17,6 @@ export const SILENCE_MS_MAX = 3_000;
 
 const RENEW: Change = { type: "renew" };
 
-export type EpochTables = Pick<Tables, "write" | "read" | "readFiles">;
-
 interface Write {
   change: Change;
   readonly done: Promise<void>;
@@ -26,7 +24,7 @@ interface Write {
 
 /** Its methods wait while the database is away. They throw ConclaveError `DATA_LOCKED` once `lost` is aborted. */
 export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
-  readonly #tables: EpochTables;
+  readonly #tables: Tables;
   readonly #clock: Clock;
   readonly #lost = new AbortController();
   readonly lost: AbortSignal = this.#lost.signal;
@@ -35,7 +33,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   /** The last write in the queue, as long as it has not started. */
   #waiting: Write | null = null;
 
-  private constructor(tables: EpochTables, clock: Clock, fence: Fence) {
+  private constructor(tables: Tables, clock: Clock, fence: Fence) {
     this.#tables = tables;
     this.#clock = clock;
     this.#fence = fence;
@@ -47,7 +45,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
    * @param closing from then on, writes no longer wait for long
    */
   static async acquire(
-    tables: EpochTables,
+    tables: Tables,
     clock: Clock,
     seen: Fence,
     holder: string,

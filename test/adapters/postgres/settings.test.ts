@@ -1,7 +1,5 @@
 /** Settings of the database and of a pool, and what other users of both do. */
 
-// Needs its own process: it hides process warnings.
-
 import pg from "pg";
 import * as assert from "uvu/assert";
 import { postgres } from "../../../src/adapters/postgres/index.ts";
@@ -14,7 +12,6 @@ import { DatabaseProxy } from "./proxy.ts";
 
 const test = suite("PostgreSQL: settings");
 const getServer = sharedPostgres(test);
-process.removeAllListeners("warning");
 
 const PATIENT = { timeoutMs: 60_000 };
 
@@ -50,7 +47,7 @@ test.slow("a write is committed although the pool lends a connection with an ope
   assert.is((await next.client.get("kept"))?.value, "yes");
 });
 
-test.slow("a connection that was given back raises no error in the pool, and needs no answer to end", async () => {
+test.slow("a connection that was given back is closed without waiting for the server", async () => {
   await using proxy = await DatabaseProxy.start((await getServer()).url);
   const pool = new pg.Pool({ connectionString: proxy.url });
   const streams: { destroyed: boolean }[] = [];

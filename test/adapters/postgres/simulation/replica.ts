@@ -7,7 +7,7 @@ import type { Clock, Network, Timer } from "../../../../src/platform/runtime/env
 import { sleep, type VirtualHost } from "../../../support/virtual-time.ts";
 import { type Kind, kindOf, type MemoryDatabase } from "./database.ts";
 
-/** What happens to a statement. After "delay", the connection breaks, and the statement still arrives later. */
+/** The fault of a statement. After "delay", the connection breaks, and the statement still arrives later. */
 export type Loss = "request" | "answer" | "delay" | "silence" | null;
 
 export type ReplicaOptions = Omit<StorageOptions, "storage">;
