@@ -103,7 +103,7 @@ export class ActorHost {
       } catch (error) {
         if (hasCode(error, "CLOSED") || signal.aborted) break;
         // Rejected: for example, the key does not allow it, or there are too many types.
-        warnOnce(`This process can't run actors: ${messageOf(error)}`);
+        warnOnce(`This process can't run actors${isRetryable(error) ? " yet" : ""}: ${messageOf(error)}`);
         await backoff.wait(error, signal);
       }
     }
