@@ -20,7 +20,12 @@ export interface GatewayOptions {
   readonly callsMax: number;
 }
 
-export interface GatewayCallOptions extends CallOptions {
+export interface UrgentCallOptions extends CallOptions {
+  /** Other calls of this client neither delay the request, nor make it fail with `BUSY`. For the renewals of leases. */
+  readonly isUrgent?: boolean;
+}
+
+export interface GatewayCallOptions extends UrgentCallOptions {
   /** The request has the same effect if etcd receives it twice, so it is repeated until the deadline. */
   readonly isRepeatable: boolean;
 }
@@ -29,6 +34,7 @@ interface AttemptOptions {
   /** Includes the time until there is a free connection. */
   readonly timeoutMs: number;
   readonly answerTimeoutMs: number;
+  readonly isUrgent: boolean;
   readonly signal: AbortSignal | undefined;
 }
 
@@ -66,6 +72,7 @@ const NEEDS_TOKEN = /user name is empty|permission denied/;
 const NO_LEADER = /no leader|proposal dropped|not leader|not capable|not supported for learner/;
 const CERTIFICATE_WITH_NAME =
   "An etcd cluster with users rejects the certificate of this client, because it has a common name. Use one without, and the option `user`.";
+const MAKE_ROOM = "Compact and defragment etcd, or raise its --quota-backend-bytes. Then run `etcdctl alarm disarm`.";
 /** A request that is not repeatable is not sent again with less time than this. */
 const ATTEMPT_MS_MIN = 50;
 /** A member that does not answer a repeatable request in this time is left for the next one. Doubled with each attempt. */
@@ -111,11 +118,11 @@ export class Gateway {
    */
   async call<Response>(path: string, request: object, options: GatewayCallOptions): Promise<Response> {
     const { environment, callsMax } = this.#options;
-    const { timeoutMs = this.#options.timeoutMs, signal, isRepeatable } = options;
+    const { timeoutMs = this.#options.timeoutMs, signal, isRepeatable, isUrgent = false } = options;
     checkTimeout(timeoutMs);
     if (this.#closing.signal.aborted) throw closedError();
     if (isAborted(signal)) throw abortedError(signal);
-    if (this.#openCalls >= callsMax) throw tooManyCalls(callsMax);
+    if (this.#openCalls >= callsMax && !isUrgent) throw tooManyCalls(callsMax);
     const body = JSON.stringify(request);
     const deadlineMs = environment.clock.nowMs() + timeoutMs;
     let last = new AttemptFailure("no member has answered", false);
@@ -129,7 +136,7 @@ export class Gateway {
         if (leftMs <= 0 || isLast) throw lateError(timeoutMs, last);
         try {
           const answerTimeoutMs = isRepeatable ? attemptMs : timeoutMs;
-          return await this.#attempt<Response>(path, body, { timeoutMs: leftMs, answerTimeoutMs, signal });
+          return await this.#attempt<Response>(path, body, { timeoutMs: leftMs, answerTimeoutMs, isUrgent, signal });
         } catch (error) {
           if (!(error instanceof AttemptFailure)) throw error;
           // An attempt that was too late has no reason of its own.
@@ -209,7 +216,7 @@ export class Gateway {
   async #attempt<Response>(
     path: string,
     body: string,
-    { timeoutMs, answerTimeoutMs, signal }: AttemptOptions,
+    { timeoutMs, answerTimeoutMs, isUrgent, signal }: AttemptOptions,
   ): Promise<Response> {
     const controller = new AbortController();
     const abort = (): void => controller.abort();
@@ -219,7 +226,7 @@ export class Gateway {
     );
     const member = this.#current;
     try {
-      const options = { signal: controller.signal, isStream: false, answerTimeoutMs };
+      const options = { signal: controller.signal, isStream: false, isUrgent, answerTimeoutMs };
       const token = path === "auth/authenticate" ? null : await this.#getToken(controller.signal);
       const response = await this.#post(path, body, token, options);
       const decoder = new TextDecoder();
@@ -289,7 +296,7 @@ export class Gateway {
     this.#token ??= this.call<{ readonly token: string }>(
       "auth/authenticate",
       { name, password },
-      { isRepeatable: true },
+      { isRepeatable: true, isUrgent: true }, // Renewals wait for it.
     ).then(
       ({ token }) => token,
       (error) => {
@@ -377,12 +384,14 @@ export const isFailedPrecondition = (error: unknown): boolean => grpcCodeOf(erro
 function toError({ code, message }: Reported): Error {
   if (NO_LEADER.test(message)) return new AttemptFailure(message, false, true);
   if (!REJECTED.includes(code) && !NO_LEASE.test(message)) return new AttemptFailure(message, true);
-  return new ConclaveError(errorCodeOf({ code, message }), message, { details: { grpcCode: code } });
+  const ownCode = errorCodeOf({ code, message });
+  const text = ownCode === "DISK_FULL" ? `${message}. ${MAKE_ROOM}` : message;
+  return new ConclaveError(ownCode, text, { details: { grpcCode: code } });
 }
 
 function errorCodeOf({ code, message }: Reported): ErrorCode {
   if (/space exceeded/.test(message)) return "DISK_FULL";
-  if (/too large|too many operations/.test(message)) return "TOO_LARGE";
+  if (/too large|larger than max|too many operations/.test(message)) return "TOO_LARGE";
   if (/authentication failed|user name is empty/.test(message)) return "FORBIDDEN";
   if (NO_LEASE.test(message)) return "LOST";
   switch (code) {

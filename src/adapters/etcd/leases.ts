@@ -3,7 +3,7 @@
 import type { LeaseBackend } from "../../client/lease.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { ConclaveError } from "../../platform/errors.ts";
-import { type Gateway, isFailedPrecondition } from "./gateway.ts";
+import { type Gateway, isFailedPrecondition, type UrgentCallOptions } from "./gateway.ts";
 import { leaseIdOf, type OwnedRecords } from "./owned-records.ts";
 import { isLeaseMissing } from "./records.ts";
 
@@ -31,12 +31,14 @@ export async function grantLease(
   }
 }
 
+type RenewalCheck = (options: UrgentCallOptions) => Promise<boolean>;
+
 export class EtcdLeases implements LeaseBackend {
   readonly #gateway: Gateway;
   readonly #tokens: OwnedRecords;
   /** The leases whose end etcd has not confirmed yet. */
   readonly #ending = new Set<string>();
-  readonly #checks = new Map<string, () => Promise<boolean>>();
+  readonly #checks = new Map<string, RenewalCheck>();
 
   /** @param tokens has a record for each lease with a token, which is the revision that has created the record */
   constructor(gateway: Gateway, tokens: OwnedRecords) {
@@ -54,7 +56,8 @@ export class EtcdLeases implements LeaseBackend {
   }
 
   async renew(id: string, timeoutMs: number): Promise<void> {
-    const [grantedMs, isValid] = await Promise.all([this.keepAlive(id, { timeoutMs }), this.#checks.get(id)?.()]);
+    const options = { timeoutMs, isUrgent: true };
+    const [grantedMs, isValid] = await Promise.all([this.keepAlive(id, options), this.#checks.get(id)?.(options)]);
     if (grantedMs === 0 || isValid === false) throw leaseLost();
   }
 
@@ -83,7 +86,7 @@ export class EtcdLeases implements LeaseBackend {
   }
 
   /** Restarts the time to live, and returns it; 0 if the lease has ended. */
-  async keepAlive(id: string, options: CallOptions): Promise<number> {
+  async keepAlive(id: string, options: UrgentCallOptions): Promise<number> {
     const { TTL = "0" } = await this.#gateway.call<{ readonly TTL?: string }>(
       "lease/keepalive",
       { ID: leaseIdOf(id) },
@@ -93,7 +96,7 @@ export class EtcdLeases implements LeaseBackend {
   }
 
   /** The lease is lost if the check returns false at a renewal. Returns a function that removes the check. */
-  checkAtRenewals(id: string, check: () => Promise<boolean>): () => void {
+  checkAtRenewals(id: string, check: RenewalCheck): () => void {
     this.#checks.set(id, check);
     return () => this.#checks.delete(id);
   }

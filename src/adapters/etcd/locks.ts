@@ -120,7 +120,8 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
     }
   };
 
-  const hasRecord = async (owner: LockOwner): Promise<boolean> => (await records.get(keyOf(owner), {})) !== null;
+  const hasRecord = async (owner: LockOwner, options: CallOptions = {}): Promise<boolean> =>
+    (await records.get(keyOf(owner), options)) !== null;
 
   return {
     acquire: (request, lease, signal) =>
@@ -132,7 +133,7 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
         if (lease.isHeld)
           onAbort(
             lease.signal,
-            leases.checkAtRenewals(id, () => hasRecord(owner)),
+            leases.checkAtRenewals(id, (options) => hasRecord(owner, options)),
           );
         return { ...owner, token: entered.token ?? (await admitted(owner, signal)) };
       }),

@@ -29,6 +29,8 @@ export interface HttpRequest {
   readonly signal: AbortSignal;
   /** The response has no end, so the request gets a connection of its own. */
   readonly isStream: boolean;
+  /** The request does not wait for a connection behind those without this option. */
+  readonly isUrgent?: boolean;
   /** The time for the head of the response to arrive, from when the request gets a connection. Default: unlimited. */
   readonly answerTimeoutMs?: number;
 }
@@ -41,12 +43,15 @@ const KEEP_ALIVE_MS = 5_000;
 const NOT_CONNECTED =
   /^(ECONNREFUSED|ConnectionRefused|FailedToOpenSocket|ENOTFOUND|EAI_AGAIN|EHOSTUNREACH|ENETUNREACH|ERR_SSL_.*_ALERT_.*)$/;
 
+const createAgents = () => ({
+  "http:": new HttpAgent({ keepAlive: true, maxSockets: CONNECTIONS_MAX }),
+  "https:": new HttpsAgent({ keepAlive: true, maxSockets: CONNECTIONS_MAX }),
+});
+
 export class HttpClient {
   readonly #files: CertificateFiles | null;
-  readonly #agents = {
-    "http:": new HttpAgent({ keepAlive: true, maxSockets: CONNECTIONS_MAX }),
-    "https:": new HttpsAgent({ keepAlive: true, maxSockets: CONNECTIONS_MAX }),
-  };
+  readonly #agents = createAgents();
+  readonly #urgentAgents = createAgents();
 
   /** @throws ConclaveError `KEY_INVALID`, `INVALID_ARGUMENT` */
   constructor(tls?: TlsFiles) {
@@ -54,12 +59,15 @@ export class HttpClient {
   }
 
   /** Sends a POST request. Resolves with the head of the response. @throws HttpFailure */
-  post(url: URL, { headers, body, signal, isStream, answerTimeoutMs }: HttpRequest): Promise<IncomingMessage> {
+  post(
+    url: URL,
+    { headers, body, signal, isStream, isUrgent, answerTimeoutMs }: HttpRequest,
+  ): Promise<IncomingMessage> {
     const isSecure = url.protocol === "https:";
     const options: RequestOptions = {
       method: "POST",
       headers: { ...headers, "content-type": "application/json", "content-length": Buffer.byteLength(body) },
-      agent: isStream ? false : this.#agents[isSecure ? "https:" : "http:"],
+      agent: isStream ? false : (isUrgent === true ? this.#urgentAgents : this.#agents)[isSecure ? "https:" : "http:"],
     };
     const { certificate, authorities } = this.#files ?? { certificate: null, authorities: [] };
     const tls = {
@@ -112,6 +120,6 @@ export class HttpClient {
 
   /** Closes the connections without requests. */
   close(): void {
-    for (const agent of Object.values(this.#agents)) agent.destroy();
+    for (const agent of [this.#agents, this.#urgentAgents].flatMap(Object.values)) agent.destroy();
   }
 }
