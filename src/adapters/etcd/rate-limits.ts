@@ -1,6 +1,9 @@
 /**
  * Rate limits on etcd: the client applies `updateRateLimit` to a key, and writes it by compare-and-swap. All calls that
  * wait for the same key share one write, so that a busy key costs each client one request at a time.
+ *
+ * A client that is farther from etcd than others would lose every compare-and-swap of a busy key. So after a few attempts it
+ * takes the turn: a second key, which makes the others wait until it has written. Only fairness depends on that key.
  */
 
 import { abortedError, timeoutError } from "../../client/errors.ts";
@@ -10,11 +13,19 @@ import { updateRateLimit } from "../../features/rate-limit/machine.ts";
 import { translateRejection } from "../../features/shared/rejections.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { outcomeOf } from "../../platform/retry.ts";
-import { onAbort } from "../../platform/runtime/abort.ts";
+import { onAbort, sleep } from "../../platform/runtime/abort.ts";
 import { checkTimeout, tooManyCalls } from "./gateway.ts";
 import type { EtcdKeyValue, EtcdKeyValueOptions, Plan } from "./key-value.ts";
 
 type Options = Pick<EtcdKeyValueOptions, "environment" | "timeoutMs"> & { readonly callsMax: number };
+type Store = Pick<EtcdKeyValue, "modify" | "put">;
+type Results = Map<Call, unknown>;
+
+const ATTEMPTS_WITHOUT_TURN = 4;
+/** A client that fails in its turn delays the others by this time. */
+const TURN_MS = 1_000;
+/** The longest random wait before a client looks again whether the turn of another one has ended. */
+const POLL_MS_MAX = 200;
 
 interface Call {
   readonly args: unknown;
@@ -26,13 +37,13 @@ interface Call {
 }
 
 export class RateLimitUpdates {
-  readonly #store: Pick<EtcdKeyValue, "modify">;
+  readonly #store: Store;
   readonly #options: Options;
   /** The open calls, by key. */
   readonly #calls = new Map<string, Set<Call>>();
   #count = 0;
 
-  constructor(store: Pick<EtcdKeyValue, "modify">, options: Options) {
+  constructor(store: Store, options: Options) {
     this.#store = store;
     this.#options = options;
   }
@@ -66,11 +77,8 @@ export class RateLimitUpdates {
     this.#calls.set(key, calls);
     while (calls.size > 0) {
       const first = new Set(calls);
-      const deadlineMs = [...first].reduce((latest, call) => Math.max(latest, call.deadlineMs), 0);
-      const timeoutMs = Math.max(0, deadlineMs - this.#options.environment.clock.nowMs());
       try {
-        const { result } = await this.#store.modify([key], planCalls(key, calls, first), { timeoutMs });
-        for (const [call, answer] of result) call.resolve(answer);
+        for (const [call, answer] of await this.#apply(key, calls, first)) call.resolve(answer);
       } catch (error) {
         const isNotDone = outcomeOf(error) === "not-done";
         for (const call of calls) {
@@ -81,6 +89,34 @@ export class RateLimitUpdates {
     }
     this.#calls.delete(key);
   }
+
+  /** Runs `planCalls` until its write succeeds, or the last deadline of `first` has passed. */
+  async #apply(key: string, calls: ReadonlySet<Call>, first: ReadonlySet<Call>): Promise<Results> {
+    const { clock, random } = this.#options.environment;
+    const deadlineMs = [...first].reduce((latest, call) => Math.max(latest, call.deadlineMs), 0);
+    const rest = (): CallOptions => ({ timeoutMs: Math.max(0, deadlineMs - clock.nowMs()) });
+    const turn = `${key} turn`;
+    let ownId: string | null = null;
+    let attempts = 0;
+    const plan: Plan<Results | "wait" | "take-turn"> = (context) => {
+      const { result, writes } = planCalls(key, calls, first)(context);
+      const holder = context.entries.get(turn)?.value;
+      if (holder === ownId) return { result, writes: [...writes, { key: turn, value: null }] };
+      if (writes.length === 0) return { result, writes };
+      if (holder === undefined && attempts++ < ATTEMPTS_WITHOUT_TURN) return { result, writes };
+      for (const call of calls) call.isSent = false;
+      return { result: holder === undefined ? "take-turn" : "wait", writes: [] };
+    };
+    for (;;) {
+      const { result } = await this.#store.modify([key, turn], plan, rest());
+      if (result instanceof Map) return result;
+      if (result === "wait") await sleep(clock, random.next() * POLL_MS_MAX);
+      else {
+        [ownId, attempts] = [random.id(), 0];
+        await this.#store.put(turn, ownId, { ...rest(), ttlMs: TURN_MS });
+      }
+    }
+  }
 }
 
 /**
@@ -90,9 +126,9 @@ export class RateLimitUpdates {
  * that the key has not changed since
  */
 const planCalls =
-  (key: string, calls: ReadonlySet<Call>, first: ReadonlySet<Call>): Plan<Map<Call, unknown>> =>
+  (key: string, calls: ReadonlySet<Call>, first: ReadonlySet<Call>): Plan<Results> =>
   ({ entries, nowMs }) => {
-    const results = new Map<Call, unknown>();
+    const results: Results = new Map();
     let entry = entries.get(key);
     let write: Write | null = null;
     for (const call of calls) {
