@@ -12,9 +12,10 @@
 
 import type { Client } from "../client.ts";
 import type { KeySpace } from "../features/key-value/client.ts";
-import { LIST_LIMIT_MAX, TRANSACTION_LENGTH_MAX } from "../features/key-value/payloads.ts";
+import { TRANSACTION_LENGTH_MAX } from "../features/key-value/payloads.ts";
 import { CACHES, prefixOf } from "../features/key-value/spaces.ts";
 import type { TransactionOperation } from "../features/key-value/transactions.ts";
+import { FIRST_PAGE_LIMIT, nextPageLimit } from "../features/shared/watch-state.ts";
 import { type ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import type { EtcdClient } from "./etcd/client.ts";
@@ -138,12 +139,13 @@ export class KeyvStore {
   /** Yields all keys of a namespace with their values. */
   async *iterator<Value>(namespace?: string): AsyncGenerator<[string, Value], void, undefined> {
     const prefix = this.#prefixOf(namespace);
-    for (let after = ""; ; ) {
-      const { entries, more } = await this.#store.list(prefix, { after, limit: LIST_LIMIT_MAX });
+    for (let after = "", limit = FIRST_PAGE_LIMIT; ; ) {
+      const { entries, more } = await this.#store.list(prefix, { after, limit });
       for (const { key, value } of entries) yield [key.slice(this.#prefix.length), value as Value];
       const last = entries.at(-1);
       if (last === undefined || !more) return;
       after = last.key;
+      limit = nextPageLimit(entries);
     }
   }
 

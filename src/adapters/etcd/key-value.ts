@@ -20,7 +20,13 @@ import type {
 } from "../../features/key-value/answers.ts";
 import { Checks, expiryOf } from "../../features/key-value/checks.ts";
 import type { KeyValueStore, PutOptions } from "../../features/key-value/client.ts";
-import { type Expected, keysOf, type TransactionCommand, type Value } from "../../features/key-value/payloads.ts";
+import {
+  type Expected,
+  keysOf,
+  LIST_LIMIT_MAX,
+  type TransactionCommand,
+  type Value,
+} from "../../features/key-value/payloads.ts";
 import {
   dueAfter,
   type PlanContext,
@@ -37,7 +43,7 @@ import {
   type TransactionResult,
   toTransactionCommand,
 } from "../../features/key-value/transactions.ts";
-import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { isAborted, onAbort, sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
@@ -106,16 +112,27 @@ export class EtcdKeyValue implements KeyValueStore {
 
   async list(prefix: string, options: ListOptions = {}): Promise<KeyValuePage> {
     const { limit, after } = this.#checks.list(prefix, options);
+    this.#checkPrefix(prefix);
     const rest = this.#startDeadline(options);
-    for (let from = after; ; ) {
-      const { last, ...page } = await this.#read({ ...this.#records.range(prefix, from), limit }, rest());
-      if (page.entries.length > 0 || !page.more) return page;
-      from = last; // All keys of the page have expired.
+    for (let from = after, count = limit; ; ) {
+      try {
+        const request = { ...this.#records.range(prefix, from), limit: count };
+        const { entries, more, revision, last } = await this.#read(request, rest());
+        if (entries.length > limit) return { entries: entries.slice(0, limit), more: true, revision };
+        if (entries.length > 0 || !more) return { entries, more, revision };
+        // All keys of the page have expired, and many more may follow.
+        [from, count] = [last, Math.min(2 * count, LIST_LIMIT_MAX)];
+      } catch (error) {
+        // Early releases of etcd 3.4 limit an answer to 4 MiB.
+        if (!hasCode(error, "TOO_LARGE") || count === 1) throw error;
+        count = Math.ceil(count / 4);
+      }
     }
   }
 
   watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change> {
     this.#checks.watch(prefix, options);
+    this.#checkPrefix(prefix);
     rejectNode(options);
     const { fromRevision, signal: callerSignal } = options;
     return closableIterator(callerSignal, (signal) => {
@@ -145,7 +162,7 @@ export class EtcdKeyValue implements KeyValueStore {
   }
 
   async deletePrefix(prefix: string, options: CallOptions = {}): Promise<KeyValueResults["deletePrefix"]> {
-    this.#checks.key(prefix);
+    this.#checkPrefix(prefix);
     return this.#deleteRange(this.#records.range(prefix), options);
   }
 
@@ -330,7 +347,7 @@ export class EtcdKeyValue implements KeyValueStore {
     const own = new Promise<void>((resolve) => {
       end = resolve;
     });
-    const turn = Promise.all([before, own]);
+    const turn = before?.then(() => own) ?? own;
     this.#turns.set(key, turn);
     try {
       return await run(before === undefined ? options : await this.#waitFor(before, options));
@@ -368,6 +385,11 @@ export class EtcdKeyValue implements KeyValueStore {
   #seen(revision: number): number {
     this.#lastRevision = Math.max(this.#lastRevision, revision);
     return revision;
+  }
+
+  /** A prefix that no key can have would reach the records of locks and features. */
+  #checkPrefix(prefix: string): void {
+    if (prefix !== "") this.#checkKeys(prefix);
   }
 
   #checkKeys(...keys: readonly string[]): void {

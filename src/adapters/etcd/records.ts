@@ -124,7 +124,7 @@ export class Records {
     // Other programs can write any bytes to the keys of the key-value store.
     const hasDue = this.#start !== KEY_START && hasMark(bytes, DUE_MARK) && bytes.length >= DUE_BYTES;
     return {
-      key: decodeText(decodeBase64(key)).slice(this.#base.length),
+      key: decodeKey(key).slice(this.#base.length),
       value: decodeStored(hasDue ? bytes.slice(DUE_BYTES) : bytes),
       dueMs: hasDue ? new DataView(bytes.buffer, bytes.byteOffset).getFloat64(DUE_MARK.length) : undefined,
       created: Number(create_revision),
@@ -235,6 +235,16 @@ function isText(bytes: Uint8Array): boolean {
     return true;
   } catch {
     return false;
+  }
+}
+
+/** Other programs can write any bytes. @throws ConclaveError `BAD_MESSAGE` */
+function decodeKey(key: Encoded): string {
+  try {
+    return decodeText(decodeBase64(key));
+  } catch (cause) {
+    const remedy = "Delete it, or choose a `prefix` that other programs do not use.";
+    throw new ConclaveError("BAD_MESSAGE", `etcd has a key that is not UTF-8, in base64 ${key}. ${remedy}`, { cause });
   }
 }
 

@@ -137,6 +137,25 @@ add("calls of several clients for one key of a rate limiter are exact, and share
   assert.ok(requests < 20, `${requests} requests`);
 });
 
+add("a client whose answers are slow gets its turn at a key that another one uses all the time", async (setup) => {
+  const { client, other, proxy } = setup;
+  const limit = { limit: 100_000, perMs: 300 * 24 * HOUR_MS };
+  proxy.faultOf = () => 150;
+  let isDone = false;
+  const slow = client
+    .rateLimiter("api", limit)
+    .take()
+    .finally(() => (isDone = true));
+  const fast = async (): Promise<number> => {
+    let count = 0;
+    for (; !isDone; count++) await other.rateLimiter("api", limit).take();
+    return count;
+  };
+  const [{ allowed }, count] = await Promise.all([slow, fast()]);
+  const { remaining } = await other.rateLimiter("api", limit).take(undefined, 0);
+  assert.equal([allowed, remaining], [true, limit.limit - count - 1]);
+});
+
 add("a call of a rate limiter whose answer is lost fails with UNKNOWN_OUTCOME, and counts once", async (setup) => {
   const { client, other, proxy } = setup;
   const limit = { limit: 10, perMs: 24 * HOUR_MS };
@@ -161,6 +180,58 @@ add("the keys of features are in no list or watch of the key-value store", async
   await client.put("mine", "");
   assert.equal([(await nextOf(changes)).key, (await client.list("")).entries.length], ["mine", 1]);
   await changes.return?.();
+});
+
+add("no prefix of the key-value store reaches the locks and the keys of features", async ({ client }) => {
+  assert.is(await codeOf(client.deletePrefix("\x01")), "INVALID_ARGUMENT");
+  assert.is(await codeOf(client.list("\x01locks/")), "INVALID_ARGUMENT");
+  assert.throws(() => client.watch("\x01"), /must not be empty/);
+});
+
+add("a list passes many keys that have expired with few requests", async ({ client, proxy }) => {
+  const entries = Array.from({ length: 200 }, (_, i) => ({
+    key: `${1_000 + i}`,
+    value: "",
+    ttl: i < 190 ? HOUR_MS : 0,
+  }));
+  await keyvStore(client).setMany(entries);
+  proxy.clockOffsetMs = 2 * HOUR_MS;
+  let requests = 0;
+  proxy.faultOf = () => {
+    requests++;
+    return null;
+  };
+  const page = await client.space(CACHES).list("", { limit: 2 });
+  assert.equal([page.entries.map(({ key }) => key), page.more], [["keyv\x001190", "keyv\x001191"], true]);
+  assert.ok(requests < 10, `${requests} requests`);
+});
+
+add("a key of another program that is not UTF-8 ends a list and a watch with a remedy", async ({ cluster }) => {
+  await using client = await connect({ nodes: cluster.urls, prefix: "bytes/", timeoutMs: 30_000 });
+  await cluster.request("kv/put", { key: btoa("bytes/\xff") });
+  assert.is(await codeOf(client.list("")), "BAD_MESSAGE");
+  assert.is(await codeOf(client.watch("", { fromRevision: 1 }).next()), "BAD_MESSAGE");
+});
+
+add("a request beyond a limit of etcd fails with TOO_LARGE, and not with an error that passes", async ({ other }) => {
+  // The limits of etcd itself, and of its gRPC server.
+  for (const length of [1_000_000, 1_048_570]) {
+    const then = ["a", "b"].map((put) => ({ put, value: "v".repeat(length) }));
+    assert.is(await codeOf(other.transaction({ then })), "TOO_LARGE");
+  }
+});
+
+add("the iterator of Keyv reads large values in small pages, also if etcd rejects one", async (setup) => {
+  const { client, other, proxy } = setup;
+  const value = "v".repeat(30_000);
+  await keyvStore(other).setMany(Array.from({ length: 50 }, (_, i) => ({ key: `${i}`, value })));
+  const limits: number[] = [];
+  const rejection = { code: 8, message: "grpc: received message larger than max (9000348 vs. 4194304)" };
+  proxy.faultOf = ({ body }) => (limits.push(JSON.parse(body).limit) === 1 ? rejection : null);
+  let count = 0;
+  for await (const _ of keyvStore(client).iterator()) count++;
+  assert.is(count, 50);
+  assert.ok(Math.max(...limits) < 200, `${limits}`);
 });
 
 test.run();
