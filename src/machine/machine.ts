@@ -4,6 +4,7 @@ import type { Metric } from "../platform/codec/prometheus.ts";
 import type { Limits } from "../platform/limits.ts";
 import { KEY_VALUE_STORE, type Principal, type Scope, scopeOf } from "../platform/security/rights.ts";
 import { decodeBytesCall, type Target } from "../transport/protocol/target.ts";
+import type { DeferredSizes } from "./deferred-sizes.ts";
 import type { Quota, Room } from "./quota.ts";
 
 /**
@@ -136,6 +137,8 @@ export interface QueryTime {
   readonly elapsedMs: number;
   /** The present time on the same scale, by the clock of this node. Only for information: nodes differ. */
   readonly nowMs: number;
+  /** @internal The memory of the timers that are set. */
+  readonly timerSizes?: Pick<DeferredSizes, "bytesOf">;
 }
 
 /** The sender of a command or query, as the node has verified it. */

@@ -132,7 +132,9 @@ export class Machines implements StateMachine {
 
   query(query: Uint8Array, time?: QueryTime, sender?: Sender): Uint8Array {
     if (isForRootMachine(query)) {
-      return isInterfaceQuery(query) ? this.#describeAll() : this.#root.query(callFor(this.#root, query), time, sender);
+      return isInterfaceQuery(query)
+        ? this.#describeAll(time)
+        : this.#root.query(callFor(this.#root, query), time, sender);
     }
     const { type, machine: name } = targetIn(query);
     return this.#active.get(name)?.query(query, time, sender) ?? encodeInactive(type, notActive(name));
@@ -241,8 +243,10 @@ export class Machines implements StateMachine {
     return { index, position, timeMs, elapsedMs, caller, account, timers, attachments, quota };
   }
 
-  #describeAll(): Uint8Array {
-    const value = [...this.#active.values()].flatMap((one) => (one instanceof TypedMachine ? one.description : []));
+  #describeAll(time: QueryTime | undefined): Uint8Array {
+    const value = [...this.#active].flatMap(([name, one]) =>
+      one instanceof TypedMachine ? one.describe(time?.timerSizes?.bytesOf(name) !== 0) : [],
+    );
     return encodeCallResult({ type: "done", value });
   }
 

@@ -270,7 +270,8 @@ export class Replica {
   /** @param ageMs the time since the last applied entry */
   query(query: Uint8Array, ageMs = 0, sender?: Sender): Uint8Array {
     const { elapsedMs } = this.time;
-    return this.#machine.query(callFor(this.#machine, query), { elapsedMs, nowMs: elapsedMs + ageMs }, sender);
+    const time = { elapsedMs, nowMs: elapsedMs + ageMs, timerSizes: this.#deadlines.sizes };
+    return this.#machine.query(callFor(this.#machine, query), time, sender);
   }
 
   /** Returns null if the query has to wait. @throws ConclaveError `BAD_MESSAGE` if the machine has no method `poll` */

@@ -6,10 +6,9 @@
 
 import type { KeyValueEntry } from "../../features/key-value/answers.ts";
 import type { KeyValueStore } from "../../features/key-value/client.ts";
-import { LIST_LIMIT_MAX } from "../../features/key-value/payloads.ts";
 import { areEqual } from "../../features/key-value/plan.ts";
-import { type EntryPage, readPages } from "../../features/shared/watch-state.ts";
-import { hasCode } from "../../platform/errors.ts";
+import { type EntryPage, FIRST_PAGE_LIMIT, nextPageLimit, readPages } from "../../features/shared/watch-state.ts";
+import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 
@@ -24,18 +23,17 @@ export interface KeyCopyOptions {
 }
 
 export interface Comparison {
-  /** The number of keys in the source. */
+  /** The number of keys in the source, without those that are too large. */
   readonly keys: number;
   /** The number of those that the target did not have in the same way, and of those that only the target had. */
   readonly different: number;
+  /** The keys that the target rejects for their size or that of their value, with its reason. */
+  readonly tooLarge: ReadonlyMap<string, string>;
   /** The revision of the source that the target now includes. */
   readonly revision: number;
 }
 
 export const WRITES_MAX = 64;
-/** About the size of a page. Etcd limits only the number of its keys, and for each page looks at all keys after it. */
-const PAGE_BYTES = 4 * 1024 * 1024;
-const PAGE_MIN = 100;
 const PAGE_TIMEOUT_MS = 60_000;
 /** Times to live that differ by less count as the same: etcd rounds them to seconds, and they pass during the copy. */
 const TTL_TOLERANCE_MS = 3_000;
@@ -44,8 +42,20 @@ type Content = Pick<KeyValueEntry, "value" | "ttlMs">;
 
 const isLasting = ({ ttlMs, isLeased }: KeyValueEntry): boolean => ttlMs === undefined && isLeased !== true;
 
+/** Repeats a write, which must be safe to repeat. @throws ConclaveError `QUOTA_EXCEEDED` if the target is full */
+export const retryWrite = (environment: ClientEnvironment, write: () => Promise<unknown>): Promise<unknown> =>
+  retryUntilAvailable(environment, () =>
+    write().catch((cause) => {
+      if (!hasCode(cause, "DISK_FULL", "QUOTA_EXCEEDED")) throw cause;
+      const message = `The new store is full. Make room, and copy again with --replace. It reports: ${cause.message}`;
+      throw new ConclaveError("QUOTA_EXCEEDED", message, { cause });
+    }),
+  );
+
 /** Writes to the target: many keys at once, and of each key only the newest value. */
 class Writer {
+  /** See `Comparison`. */
+  readonly tooLarge = new Map<string, string>();
   readonly #options: KeyCopyOptions;
   /** The keys that are being written. */
   readonly #open = new Map<string, Promise<unknown>>();
@@ -70,18 +80,28 @@ class Writer {
   }
 
   async #writeNewest(key: string): Promise<void> {
-    const { environment, target } = this.#options;
     try {
       for (let value = this.#next.get(key); value !== undefined; value = this.#next.get(key)) {
-        const newest = value;
         this.#next.delete(key);
-        // Repeating a write is safe: a late effect of the first one would be found at the end.
-        await retryUntilAvailable(environment, async () =>
-          newest === null ? target.delete(key) : target.put(key, newest.value, { ttlMs: newest.ttlMs }),
-        );
+        await this.#send(key, value);
       }
     } finally {
       this.#open.delete(key);
+    }
+  }
+
+  async #send(key: string, content: Content | null): Promise<void> {
+    const { environment, target } = this.#options;
+    try {
+      // Repeating a write is safe: a late effect of the first one would be found at the end.
+      await retryWrite(environment, async () =>
+        content === null ? target.delete(key) : target.put(key, content.value, { ttlMs: content.ttlMs }),
+      );
+    } catch (error) {
+      if (!hasCode(error, "TOO_LARGE")) throw error;
+      if (content === null) return;
+      this.tooLarge.set(key, messageOf(error));
+      await this.#send(key, null); // The target must not keep an older value.
     }
   }
 
@@ -96,13 +116,11 @@ export function readAll(
   environment: ClientEnvironment,
   store: Store,
 ): Promise<{ readonly entries: readonly KeyValueEntry[]; readonly revision: number }> {
-  let limit = PAGE_MIN;
+  let limit = FIRST_PAGE_LIMIT;
   return readPages(async (after): Promise<EntryPage<KeyValueEntry>> => {
     const options = { after, limit, timeoutMs: PAGE_TIMEOUT_MS };
     const page = await retryUntilAvailable(environment, () => store.list("", options));
-    const bytes = page.entries.reduce((sum, { key, value }) => sum + key.length + value.length, 1);
-    limit = Math.floor((PAGE_BYTES * page.entries.length) / bytes);
-    limit = Math.min(Math.max(limit, PAGE_MIN), LIST_LIMIT_MAX);
+    limit = nextPageLimit(page.entries);
     return page;
   });
 }
@@ -114,7 +132,7 @@ export async function writeDifferences(options: KeyCopyOptions): Promise<Compari
   const present = new Map((await readAll(environment, target)).entries.map((entry) => [entry.key, entry]));
   const { entries: all, revision } = await readAll(environment, source);
   const entries = all.filter(({ key, isLeased }) => isLeased !== true && key >= firstKey);
-  let different = 0;
+  const different = new Set<string>();
   for (const entry of entries) {
     const copied = present.get(entry.key);
     present.delete(entry.key);
@@ -123,15 +141,17 @@ export async function writeDifferences(options: KeyCopyOptions): Promise<Compari
     if (hasValue && isLasting(copied) === isLasting(entry)) {
       // Only the time may be wrong. That does not count, because it passes while the stores are read.
       if (isLasting(entry) || Math.abs((copied.ttlMs ?? 0) - ttlMs) < TTL_TOLERANCE_MS) continue;
-    } else if (ttlMs > TTL_TOLERANCE_MS) different++;
+    } else if (ttlMs > TTL_TOLERANCE_MS) different.add(entry.key);
     await writer.write(entry.key, entry);
   }
   for (const entry of present.values()) {
-    if (isLasting(entry)) different++;
+    if (isLasting(entry)) different.add(entry.key);
     await writer.write(entry.key, null);
   }
   await writer.finish();
-  return { different, keys: entries.length, revision };
+  const { tooLarge } = writer;
+  for (const key of tooLarge.keys()) different.delete(key);
+  return { different: different.size, keys: entries.length - tooLarge.size, tooLarge, revision };
 }
 
 /** Writes each change after a revision, until the signal is aborted or the source no longer has the next change. */

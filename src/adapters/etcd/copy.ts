@@ -14,8 +14,17 @@ import { readPages } from "../../features/shared/watch-state.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { followChanges, type KeyCopyOptions, readAll, type Store, WRITES_MAX, writeDifferences } from "./copy-keys.ts";
-import { findLeftBehind } from "./left-behind.ts";
+import {
+  type Comparison,
+  followChanges,
+  type KeyCopyOptions,
+  readAll,
+  retryWrite,
+  type Store,
+  WRITES_MAX,
+  writeDifferences,
+} from "./copy-keys.ts";
+import { describeTooLarge, findLeftBehind } from "./left-behind.ts";
 import { KEY_START } from "./records.ts";
 
 export interface CopyOptions {
@@ -45,12 +54,13 @@ export interface Copied {
 
 /** At the end, things that are different are written and compared again at most so often. */
 const PASSES_MAX = 5;
+const COPY_AGAIN = "Other keys were copied. Remove these and copy again with --replace, or also use --leave-behind.";
 
 /**
  * Copies until the signal is aborted, and resolves when the target has all that can be moved.
  *
  * @throws ConclaveError `NOT_EMPTY` if the target has other keys; `NOT_SUPPORTED` if something can't be moved; `BUSY`
- * if programs still write to the source at the end
+ * if programs still write to the source at the end; `QUOTA_EXCEEDED` if the target is full
  */
 export async function copyState(options: CopyOptions): Promise<Copied> {
   const { environment, source, target, replace, signal } = options;
@@ -66,7 +76,9 @@ export async function copyState(options: CopyOptions): Promise<Copied> {
   // These calls are not repeated, so that a wrong address is reported.
   for (const one of [store, once, caches]) {
     if ((await one.target.list("", { limit: 1 })).entries.length === 0 || replace) continue;
-    const message = "The target has keys, results of once or entries of Keyv already. Use --replace to replace them.";
+    const message =
+      "The target has keys, results of once or entries of Keyv already. Use --replace to delete them. " +
+      "If they belong to other programs that use etcd, use --prefix.";
     throw new ConclaveError("NOT_EMPTY", message);
   }
   await source.list("", { limit: 1 }).catch((cause) => {
@@ -74,48 +86,42 @@ export async function copyState(options: CopyOptions): Promise<Copied> {
     const message = "The cluster runs a StateMachine of your own in place of the key-value store. It can't be copied.";
     throw new ConclaveError("NOT_SUPPORTED", message, { cause });
   });
-  await checkLeftBehind(options, "Nothing was copied. Remove these, or use --leave-behind to copy the rest.");
+  const check = (lines: readonly string[], remedy: string): void => {
+    if (lines.length === 0 || options.leaveBehind) return;
+    throw new ConclaveError("NOT_SUPPORTED", `The new store can't carry ${lines.join("; ")}. ${remedy}`);
+  };
+  // Only a cluster of Conclave has features that another backend lacks.
+  const findUnsupported = async (): Promise<string[]> =>
+    source instanceof Client ? retryUntilAvailable(environment, () => findLeftBehind(source)) : [];
+  check(await findUnsupported(), "Nothing was copied. Remove these, or use --leave-behind to copy the rest.");
 
-  for (const space of [once, caches]) await writeDifferences(space);
+  const copyKeys = () => Promise.all([writeDifferences(store), writeDifferences(once), writeDifferences(caches)]);
+  const findTooLarge = ([keys, , entries]: readonly [Comparison, Comparison, Comparison]): string[] => [
+    ...describeTooLarge("key", keys.tooLarge),
+    ...describeTooLarge("entry of Keyv", entries.tooLarge),
+  ];
   do {
-    const { keys, revision } = await writeDifferences(store);
-    options.onFollowing(keys);
-    await followChanges(store, revision, signal);
+    const first = await copyKeys();
+    check(findTooLarge(first), COPY_AGAIN);
+    options.onFollowing(first[0].keys);
+    await followChanges(store, first[0].revision, signal);
   } while (!signal.aborted);
 
   for (let pass = 0; pass < PASSES_MAX; pass++) {
-    const all = await Promise.all([
-      writeDifferences(store),
-      writeDifferences(once),
-      writeDifferences(caches),
-      copyRuns(options),
-    ]);
+    const [compared, runs] = await Promise.all([copyKeys(), copyRuns(options)]);
+    const all = [...compared, runs];
     if (all.some(({ different }) => different > 0)) continue;
     const [keys = 0, onceResults = 0, cacheEntries = 0, cronJobs = 0] = all.map(({ keys }) => keys);
     const rateLimits = await copyRateLimits(options);
-    const remedy = "The rest was copied. Remove these and copy again with --replace, or also use --leave-behind.";
-    return {
-      keys,
-      onceResults,
-      cacheEntries,
-      cronJobs,
-      rateLimits,
-      leftBehind: await checkLeftBehind(options, remedy),
-    };
+    const leftBehind = [...(await findUnsupported()), ...findTooLarge(compared)];
+    check(leftBehind, COPY_AGAIN);
+    return { keys, onceResults, cacheEntries, cronJobs, rateLimits, leftBehind };
   }
   throw new ConclaveError(
     "BUSY",
     "The stores differ, because programs still write to the old one, or the new one has no room for all entries of " +
       "Keyv. Stop the programs or raise the quota, and copy again with --replace.",
   );
-}
-
-/** Returns what can't be moved. Everything that a client of etcd stores can be. */
-async function checkLeftBehind({ environment, source, leaveBehind }: CopyOptions, remedy: string): Promise<string[]> {
-  const found = source instanceof Client ? await retryUntilAvailable(environment, () => findLeftBehind(source)) : [];
-  if (found.length === 0 || leaveBehind) return found;
-  const lines = ["The cluster has state that etcd can't carry:", ...found.map((line) => `  ${line}`), remedy];
-  throw new ConclaveError("NOT_SUPPORTED", lines.join("\n"));
 }
 
 /** Makes the calls, which must be safe to repeat, several at a time. */
@@ -125,7 +131,7 @@ async function callAll<Item>(
   call: (item: Item) => Promise<unknown>,
 ): Promise<void> {
   for (let i = 0; i < items.length; i += WRITES_MAX) {
-    await Promise.all(items.slice(i, i + WRITES_MAX).map((item) => retryUntilAvailable(environment, () => call(item))));
+    await Promise.all(items.slice(i, i + WRITES_MAX).map((item) => retryWrite(environment, () => call(item))));
   }
 }
 

@@ -8,12 +8,19 @@ import { queues } from "../../features/queue/machine.ts";
 import { isSharedKey } from "../../features/rate-limit/placement.ts";
 import { nameOf } from "../../features/shared/checks.ts";
 import { readPages, readPrefix } from "../../features/shared/watch-state.ts";
+import { shorten } from "../../platform/errors.ts";
 import { KEY_START } from "./records.ts";
 
 /** Returns a number with its noun, such as "2 jobs". */
 export const counted = (count: number, one: string, many = `${one}s`): string => `${count} ${count === 1 ? one : many}`;
 
+const KEY_SHOWN_MAX = 200;
+
 const quote = (name: string): string => JSON.stringify(name);
+
+/** Returns a line for each key that the target has rejected, with its reason. */
+export const describeTooLarge = (noun: string, reasons: ReadonlyMap<string, string>): string[] =>
+  [...reasons].map(([key, reason]) => `${noun} ${quote(shorten(key, KEY_SHOWN_MAX))}: ${reason.replace(/\.$/, "")}`);
 
 /** Returns a line for each thing. Locks, leases, registrations and barriers end with their processes, and have none. */
 export async function findLeftBehind(client: Client): Promise<string[]> {
@@ -46,10 +53,9 @@ const findActors = async (client: Client): Promise<string[]> =>
     .filter(({ count }) => count > 0)
     .map(({ type, count }) => `actors of the type ${quote(type)}: ${count} with a saved state`);
 
-/** Only its own code could tell that a machine has nothing in its state, so each one counts. */
 const findMachines = async (client: Client): Promise<string[]> =>
   (await client.machines())
-    .filter(({ name }) => !BUILT_IN_MACHINES.some((own) => own.name === name))
+    .filter(({ name, isEmpty }) => !isEmpty && !BUILT_IN_MACHINES.some((own) => own.name === name))
     .map(({ name }) => `machine ${quote(name)}: its state and its timers`);
 
 async function findReservedKeys(client: Client): Promise<string[]> {

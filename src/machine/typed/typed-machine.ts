@@ -4,7 +4,7 @@
  */
 
 import type { Metric } from "../../platform/codec/prometheus.ts";
-import { TooManyBytes } from "../../platform/codec/value-codec.ts";
+import { encodeValue, TooManyBytes } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, type ErrorCode, hasCode, messageOf, shorten } from "../../platform/errors.ts";
 import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
 import { keepBuiltIns, noteArguments } from "../../platform/runtime/built-ins.ts";
@@ -86,9 +86,17 @@ export class TypedMachine implements StateMachine {
     this.#state.changes.trim(historyBytes);
   }
 
-  get description(): MachineDescription {
+  describe(hasTimers: boolean): MachineDescription {
     const { name, version, queries = {}, key = null } = this.#state.definition;
-    return { name, version, queries: Object.keys(queries), key };
+    return { name, version, queries: Object.keys(queries), key, isEmpty: !hasTimers && this.#hasInitialState() };
+  }
+
+  #hasInitialState(): boolean {
+    const { definition, userState } = this.#state;
+    const initial = this.#runUserCode(() => initialState(definition)).userState;
+    if (userState.bytes !== initial.bytes) return false; // A large state is never encoded.
+    const [own, expected] = [encodeValue(userState.root), encodeValue(initial.root)];
+    return own.length === expected.length && own.every((byte, i) => byte === expected[i]);
   }
 
   apply(bytes: Uint8Array, context: ApplyContext): Uint8Array {

@@ -20,8 +20,8 @@ export const define = (command: Command) =>
   command
     .description(
       "Copies all keys, and then each change, until Ctrl-C. Then it compares all keys, and copies the results of " +
-        "once, the entries of Keyv, the last runs of cron jobs and the rate limits. It fails if the cluster has " +
-        "queues, actors or state machines, and names them. Locks, leases and registrations are not copied.\n\n" +
+        "once, the entries of Keyv, the last runs of cron jobs and the rate limits. It fails if the new store can't " +
+        "carry something, such as jobs, actors or the state of machines, and names it. Locks, leases and registrations are not copied.\n\n" +
         "The environment variables of etcdctl name the user and the certificates for etcd: " +
         "ETCDCTL_USER=NAME:PASSWORD, ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY.",
     )
@@ -29,7 +29,7 @@ export const define = (command: Command) =>
     .option("--from-etcd <url>", "copy from etcd to the cluster; can be repeated", repeated)
     .option("--prefix <text>", 'the option "prefix" of the programs that use etcd', "")
     .option("--replace", "replace the keys of the target, which must be empty otherwise", false)
-    .option("--leave-behind", "go on although the cluster has state that etcd can't carry", false)
+    .option("--leave-behind", "go on although the new store can't carry all state", false)
     .addOption(URL_OPTION)
     .addOption(CONFIG_OPTION)
     .addOption(ONE_HOST_OPTION)
@@ -90,6 +90,9 @@ function connectToEtcd(nodes: readonly string[], prefix: string): Promise<EtcdCl
   return connect({
     nodes,
     prefix,
+    // Programs may have raised these limits, so etcd decides what is too large.
+    keyBytesMax: Number.MAX_SAFE_INTEGER,
+    valueBytesMax: Number.MAX_SAFE_INTEGER,
     ...(user === undefined ? {} : { user: { name, password } }),
     ...(files.length === 0 ? {} : { tls: Object.fromEntries(files) }),
   });

@@ -33,6 +33,8 @@ export interface MachineDescription {
   readonly queries: readonly string[];
   /** See `MachineOptions.key`. */
   readonly key: string | null;
+  /** It has no timers, and its state equals the initial one. */
+  readonly isEmpty: boolean;
 }
 
 /** The parts of a machine's definition that its calls depend on. */

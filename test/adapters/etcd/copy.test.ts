@@ -189,12 +189,53 @@ test.virtual("a copy names what it can't move, and fails before it copies unless
   assert.equal(await contentOf(target.client), [["k", "v"]]);
 });
 
+test.virtual("a copy counts a machine only if it has a timer, or another state than at first", async () => {
+  const alarm = machine({
+    name: "alarm",
+    version: 1,
+    state: () => ({ level: 0 }),
+    commands: {
+      set: (state, level: number) => void Object.assign(state, { level }),
+      later: (_state, level: number, context) => context.setTimer("later", 1_000, "set", level),
+    },
+  });
+  await using source = await testCluster({ nodes: 1, machines: [alarm] });
+  await using target = await testCluster({ nodes: 1 });
+  const count = async (): Promise<number> =>
+    (await (await startCopy(source.client, target.client, { leaveBehind: true })).finish()).leftBehind.length;
+  const client = source.client.machine(alarm);
+  const counts = [await count()];
+  for (const change of [() => client.set(1), () => client.set(0), () => client.later(1)]) {
+    await change();
+    counts.push(await count());
+  }
+  assert.equal(counts, [0, 1, 0, 1]);
+});
+
+test.virtual("a copy names the values that are too large for the target, and keeps no older one", async () => {
+  await using source = await testCluster({ nodes: 1 });
+  await using target = await testCluster({ nodes: 1, config: { limits: { valueBytesMax: 1_000 } } });
+  const large = "v".repeat(100_000);
+  await source.client.put("grows", "v");
+  await source.client.put("small", "v");
+  await keyvStore(source.client).set("page", large);
+  const error = await startCopy(source.client, target.client).catch((reason) => reason);
+  assert.is(error.code, "NOT_SUPPORTED");
+  assert.match(error.message, 'entry of Keyv "keyv\\u0000page": ');
+  const copy = await startCopy(source.client, target.client, { replace: true, leaveBehind: true });
+  await source.client.put("grows", large);
+  const { keys, cacheEntries, leftBehind } = await copy.finish();
+  const names = leftBehind.map((line) => line.split(":")[0]);
+  assert.equal([keys, cacheEntries, names], [1, 0, ['key "grows"', 'entry of Keyv "keyv\\u0000page"']]);
+  assert.equal(await contentOf(target.client), [["small", "v"]]);
+});
+
 test.virtual("a copy fails at its end if a job was added while it followed the changes", async () => {
   await using source = await testCluster({ nodes: 1 });
   await using target = await testCluster({ nodes: 1 });
   const copy = await startCopy(source.client, target.client);
   await source.client.queue("mails").push("hello");
-  assert.match((await copy.finish().catch((reason) => reason)).message, 'queue "mails": 1 job\n');
+  assert.match((await copy.finish().catch((reason) => reason)).message, 'queue "mails": 1 job. ');
 });
 
 if (NO_ETCD !== null) test.skip("the command copies a cluster to etcd, and back", NO_ETCD);
@@ -219,7 +260,7 @@ else {
         await client.queue("mails").push("hello", { id: "1" });
         const refused = start("--to-etcd", url);
         assert.is((await refused.exited).code, 1);
-        assert.match(refused.errors, 'queue "mails": 1 job');
+        assert.match(refused.errors, 'carry queue "mails": 1 job. Nothing was copied.');
         await client.machine(queues).discard({ queue: "mails", id: "1" });
         const there = start(...typed.replace("http://10.0.0.1:2379", url).split(" ").slice(3));
         await there.text(/press Ctrl-C/);
@@ -240,6 +281,11 @@ else {
         assert.is((await client.get("greeting"))?.value, "from etcd");
         assert.equal(await useFeatures(client, "there"), usedAgain(3));
         assert.equal(await useFeatures(client, "back"), usedAgain(2));
+
+        await etcd.request("maintenance/alarm", { action: "ACTIVATE", alarm: "NOSPACE", memberID: "1" });
+        const full = start("--to-etcd", url, "--prefix", "full/");
+        assert.is((await full.exited).code, 1);
+        assert.match(full.errors, /The new store is full.*alarm disarm/s);
         await other.close();
       }),
     { timeoutMs: 90_000 },

@@ -73,7 +73,9 @@ withPage(
     const [queue] = queues.items ?? [];
     assert.equal([queue?.name, queue?.dead, queue?.deadJobs[0]?.item], ["mails", 1, "{ to: 'ann' }"]);
     assert.equal(instances.items, [{ service: "search", id: "1", address: "ws://one", meta: "{ zone: 'a' }" }]);
-    assert.equal(machines.items, [{ name: "tally", version: 2, queries: ["count", "all"], key: "name" }]);
+    assert.equal(machines.items, [
+      { name: "tally", version: 2, queries: ["count", "all"], key: "name", isEmpty: true },
+    ]);
 
     const filtered = await readData(url, "prefix=in");
     assert.equal([filtered.keys.items, filtered.queues.items, filtered.locks.items?.length], [[], [], 1]);
