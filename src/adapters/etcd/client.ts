@@ -26,7 +26,10 @@ import { EtcdSpace } from "./space.ts";
 export interface EtcdOptions extends Pick<ConnectOptions, "keyBytesMax" | "valueBytesMax" | "callsMax" | "ttlMs"> {
   /** The URLs of the members of the etcd cluster, `http://host:2379` or `https://host:2379`. One that answers is enough. */
   readonly nodes: readonly string[];
-  /** The first characters of all keys in etcd. Clients with different prefixes have separate keys, locks and leases. Default: "". */
+  /**
+   * The first characters of all keys in etcd. Clients with different prefixes have separate keys, locks and leases,
+   * unless one prefix is the start of the other. Default: "".
+   */
   readonly prefix?: string;
   /** The timeout of calls that set none. Default 5,000 ms. */
   readonly timeoutMs?: number;
