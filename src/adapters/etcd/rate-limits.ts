@@ -2,8 +2,9 @@
  * Rate limits on etcd: the client applies `updateRateLimit` to a key, and writes it by compare-and-swap. All calls that
  * wait for the same key share one write, so that a busy key costs each client one request at a time.
  *
- * A client that is farther from etcd than others would lose every compare-and-swap of a busy key. So after a few attempts it
- * takes the turn: a second key, which makes the others wait until it has written. Only fairness depends on that key.
+ * A client that is farther from etcd than others would lose every compare-and-swap of a busy key. So after a few
+ * attempts it takes the turn: a second key, which makes the others wait until it has written.
+ * Only fairness depends on that key.
  */
 
 import { abortedError, timeoutError } from "../../client/errors.ts";

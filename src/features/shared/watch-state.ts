@@ -131,8 +131,8 @@ export const FIRST_PAGE_LIMIT = 100;
 const PAGE_BYTES = 4 * 1024 * 1024;
 
 /**
- * Returns the limit of the page after one with these entries, so that it has about 4 MiB. Etcd limits only the number of
- * keys in a page, and for each page looks at all keys after it.
+ * Returns the limit of the page after one with these entries, so that it has about 4 MiB. Etcd limits only the number
+ * of keys in a page, and for each page looks at all keys after it.
  */
 export function nextPageLimit(entries: readonly KeyValueEntry[]): number {
   const bytes = entries.reduce((sum, { key, value }) => sum + key.length + value.length, 1);
