@@ -19,11 +19,11 @@ const IS_ROOT = process.getuid?.() === 0;
 const ENVIRONMENT = { PATH: process.env["PATH"], LC_ALL: "C" };
 const LOG_LINES_MAX = 200;
 
-/** Returns the path of a program: from Debian's newest PostgreSQL, or from the PATH. */
+/** Returns the path of a program: from the PATH, or from Debian's newest PostgreSQL. */
 function findProgram(name: string, debianPackage: string): string {
   const versions = existsSync(DEBIAN) ? readdirSync(DEBIAN).sort((a, b) => Number(b) - Number(a)) : [];
   const onPath = (process.env["PATH"] ?? "").split(path.delimiter);
-  const folders = [...versions.map((version) => path.join(DEBIAN, version, "bin")), ...onPath, "/usr/sbin"];
+  const folders = [...onPath, ...versions.map((version) => path.join(DEBIAN, version, "bin")), "/usr/sbin"];
   const file = folders.map((folder) => path.join(folder, name)).find((candidate) => existsSync(candidate));
   if (file !== undefined) return realpathSync(file);
   throw new Error(`${name} is not on the PATH. Install it, for example with "apt install ${debianPackage}".`);
