@@ -18,7 +18,9 @@ type PoolClient = Awaited<ReturnType<PostgresPool["connect"]>>;
 const TIMEOUT_MS_MIN = 3_000;
 const TIMEOUT_MS_MAX = 60_000;
 /** After failures for this time, a process that starts gives up, and a running one warns. */
-const PATIENCE_MS = 5_000;
+const FAILING_MS_MAX = 5_000;
+/** Returns a row if the program has left a transaction open in its pool. No write would be committed then. */
+const IN_TRANSACTION = "SELECT 1 WHERE transaction_timestamp() <> statement_timestamp()";
 
 export class Connection {
   readonly name: string;
@@ -70,7 +72,7 @@ export class Connection {
         return result;
       } catch (error) {
         if (!hasCode(error, "DATABASE_UNREACHABLE", "DATABASE_REJECTED") || isMissingTable(error)) throw error;
-        const isLate = clock.nowMs() - startMs >= PATIENCE_MS;
+        const isLate = clock.nowMs() - startMs >= FAILING_MS_MAX;
         if (signal === null && (isLate || error.code === "DATABASE_REJECTED")) throw error;
         if (isLate) warnOnce(`Calls wait for the database. ${error.message}`);
         await backoff.wait(error, signal ?? undefined);
@@ -97,11 +99,12 @@ export class Connection {
     );
     let user: string | undefined;
     try {
+      const isNew = this.#client === null;
       const client = await Promise.race([this.#connect(), givenUp]);
       user = client.user;
       const query: Query = async (text, values) => (await Promise.race([client.query(text, values), givenUp])).rows;
+      if (isNew && (await query(IN_TRANSACTION)).length > 0) throw new Error("the connection is in a transaction");
       const result = await use(query);
-      if (client.getTransactionStatus?.() === "T") throw new Error("the pool has lent a connection in a transaction");
       this.failure = null;
       return result;
     } catch (error) {

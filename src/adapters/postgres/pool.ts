@@ -13,7 +13,6 @@ export interface PostgresPool {
       event: "notice",
       listener: (notice: { routine: string | undefined; message: string | undefined }) => void,
     ): unknown;
-    getTransactionStatus?(): string | null;
     release(destroy: boolean): void;
     readonly user?: string | undefined;
   }>;
