@@ -19,7 +19,7 @@ import { suite } from "../support/suite.ts";
 const test = suite("deployments: failover of PostgreSQL");
 
 const TTL_MS = 1_000;
-const PATIENT = { timeoutMs: 60_000 };
+const LONG_TIMEOUT = { timeoutMs: 60_000 };
 
 async function untilRow(server: PostgresServer, text: string, values: unknown[] = []): Promise<void> {
   while ((await server.sql(text, values)).length === 0) await sleep(POLL_MS);
@@ -36,11 +36,11 @@ for (const isHolderKilled of [false, true]) {
     await using replicas = await Replicas.start(primary.url, TTL_MS);
     const { holder, others } = await replicas.findHolder();
     const writer = others[0] as Replica;
-    await writer.call("store", "put", "kept", "yes", PATIENT);
+    await writer.call("store", "put", "kept", "yes", LONG_TIMEOUT);
     const [{ lsn } = {}] = await primary.sql("SELECT pg_current_wal_lsn() AS lsn");
     await untilRow(standby, "SELECT WHERE pg_last_wal_replay_lsn() >= $1", [lsn]);
     replication.silence();
-    const lost = await writer.call<{ revision: number }>("store", "put", "lost", "yes", PATIENT);
+    const lost = await writer.call<{ revision: number }>("store", "put", "lost", "yes", LONG_TIMEOUT);
     const token = await writer.call<number>("lock", "report");
 
     await Promise.all([primary.stop("immediate"), isHolderKilled && holder.end("SIGKILL")]);
@@ -55,9 +55,9 @@ for (const isHolderKilled of [false, true]) {
     await standby.sql(remedy);
     await replaceAtOnce(replicas, "SIGTERM");
     const next = replicas.current[0] as Replica;
-    assert.is((await next.call<{ value: string }>("store", "get", "kept", PATIENT)).value, "yes");
-    assert.is(await next.call("store", "get", "lost", PATIENT), null);
-    assert.ok((await next.call<typeof lost>("store", "put", "later", "yes", PATIENT)).revision > lost.revision);
+    assert.is((await next.call<{ value: string }>("store", "get", "kept", LONG_TIMEOUT)).value, "yes");
+    assert.is(await next.call("store", "get", "lost", LONG_TIMEOUT), null);
+    assert.ok((await next.call<typeof lost>("store", "put", "later", "yes", LONG_TIMEOUT)).revision > lost.revision);
     assert.ok((await next.call<number>("lock", "report")) > token);
     checkLocks(replicas);
   });

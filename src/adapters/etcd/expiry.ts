@@ -4,7 +4,7 @@
  * - A key of the users' store is stored as it is, and expires with a lease of its own. The id contains the second in
  *   which it ends: readers then need no further request for each key.
  * - A key of a feature's space has the time of its end in its value, and readers ignore it from then on. Its lease only
- *   deletes it later, so many keys share one.
+ *   deletes it later. So one lease serves many keys.
  */
 
 import type { CallOptions } from "../../client/options.ts";

@@ -6,7 +6,7 @@ import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 const READ_ONLY = "25006";
 const MISSING_TABLE = ["42P01", "3F000"];
 
-/** What the messages name. */
+/** The names in messages. */
 export interface Session {
   /** Of the database, see `OpenPool`. */
   readonly name: string;

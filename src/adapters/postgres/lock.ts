@@ -31,7 +31,7 @@ export interface HeldDatabaseLock extends HeldNodeLock {
   addCommitted(index: number): void;
 }
 
-/** What this process has seen of the node of another one. */
+/** The observations of this process about another one's node. */
 interface Contact {
   readonly holder: string;
   readonly url: string;
@@ -197,9 +197,9 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   #rolledBackError(): ConclaveError {
     return new ConclaveError(
       "DATA_ROLLED_BACK",
-      `${this.#tables.connection.name} has gone back in time: ${this.place} lacks writes that were acknowledged. That happens when ` +
-        "an asynchronous standby is promoted, or a backup of the database is restored. Return to the old primary if " +
-        `you can. To go on without those writes, run "${this.#recovery}". Then start all replicas again.`,
+      `${this.#tables.connection.name} has gone back in time: ${this.place} lacks writes that were acknowledged. ` +
+        "That happens when an asynchronous standby is promoted, or a backup of the database is restored. Return to the " +
+        `old primary if you can. To go on without those writes, run "${this.#recovery}". Then start all replicas again.`,
     );
   }
 }

@@ -52,7 +52,7 @@ export interface FileRow {
   readonly size: number;
 }
 
-/** What a write does in addition to renewing the lock. */
+/** The effect of a write, in addition to renewing the lock. */
 export type Change =
   | { readonly type: "renew" | "release" }
   | { readonly type: "acquire"; readonly holder: string }

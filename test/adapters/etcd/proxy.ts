@@ -16,7 +16,7 @@ export interface ProxiedRequest {
  * - `hold-request`: etcd does not get the request, and the connection stays open.
  * - `hold-changes`: a watch gets its first message, and no others.
  * - `deliver-late`: the connection is closed, and etcd gets the request at the next `deliverLate`.
- * - A number delays the answer by so many milliseconds, as a slow disk does.
+ * - A number delays the answer by that time in milliseconds, as a slow disk does.
  * - An object is the answer of the proxy itself.
  */
 export type Fault =

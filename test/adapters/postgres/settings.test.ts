@@ -13,7 +13,7 @@ import { DatabaseProxy } from "./proxy.ts";
 const test = suite("PostgreSQL: settings");
 const getServer = sharedPostgres(test);
 
-const PATIENT = { timeoutMs: 60_000 };
+const LONG_TIMEOUT = { timeoutMs: 60_000 };
 
 const start = (database: Parameters<typeof postgres>[0], schema: string) =>
   join({ storage: postgres(database, { schema }), host: "127.0.0.1" });
@@ -26,7 +26,7 @@ test.slow("replicas start together and take over with unusual settings and parse
   const pool = new pg.Pool({ connectionString: url, options, types: { getTypeParser: () => String } });
   const nodes = await Promise.all([start(pool, "Odd-1"), start(pool, "Odd-1"), start(pool, "Odd-1")]);
   for (const [i, node] of nodes.toSorted((a, b) => Number(b.isLeader) - Number(a.isLeader)).entries()) {
-    assert.is(await node.client.counter("calls").add(1, PATIENT), i + 1);
+    assert.is(await node.client.counter("calls").add(1, LONG_TIMEOUT), i + 1);
     await node.close();
   }
   await pool.end();
@@ -68,7 +68,7 @@ test.slow("a user who may not end sessions repeats a lost write", async () => {
     "shop",
   );
   const lost = proxy.lose("request", "blocks SELECT");
-  assert.is(await node.client.counter("calls").add(1, PATIENT), 1);
+  assert.is(await node.client.counter("calls").add(1, LONG_TIMEOUT), 1);
   await lost;
 });
 
@@ -92,7 +92,7 @@ test.slow("while the synchronous standby is away, nothing is acknowledged, and n
   try {
     await findWaiting("SyncRep");
     let isAcknowledged = false;
-    const written = node.client.put("kept", "yes", PATIENT).then(() => (isAcknowledged = true));
+    const written = node.client.put("kept", "yes", LONG_TIMEOUT).then(() => (isAcknowledged = true));
     // As a tool does that cancels slow statements. PostgreSQL then reports success, with a warning.
     for (let i = 0; i < 6; i++) await server.sql("SELECT pg_cancel_backend($1)", [await findWaiting("SyncRep")]);
     assert.not(isAcknowledged);

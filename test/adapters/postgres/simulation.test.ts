@@ -21,7 +21,7 @@ process.removeAllListeners("warning");
 
 const FIRST_SEED = Number(process.env["CONCLAVE_TEST_SEED"] ?? 1);
 const SEEDS = Number(process.env["SEEDS"] ?? 4);
-const PATIENT = { timeoutMs: 120_000 };
+const LONG_TIMEOUT = { timeoutMs: 120_000 };
 let replicas = 0;
 
 function createCluster(host: VirtualHost) {
@@ -34,7 +34,7 @@ function createCluster(host: VirtualHost) {
   return { database, launch, start };
 }
 
-const add = ({ client }: ClusterNode): Promise<number> => client.counter("calls").add(1, PATIENT);
+const add = ({ client }: ClusterNode): Promise<number> => client.counter("calls").add(1, LONG_TIMEOUT);
 
 for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
   test(`nothing acknowledged is lost unnoticed, and no lock has two holders: seed ${seed}`, (host) =>

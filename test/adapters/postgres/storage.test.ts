@@ -24,7 +24,7 @@ const folder = fs.mkdtempSync(path.join(os.tmpdir(), "conclave-"));
 test.after(() => fs.rmSync(folder, { recursive: true, force: true }));
 process.removeAllListeners("warning");
 
-const PATIENT = { timeoutMs: 60_000 };
+const LONG_TIMEOUT = { timeoutMs: 60_000 };
 const TABLES = ["cluster", "epochs", "files", "blocks"];
 let schemas = 0;
 
@@ -85,9 +85,9 @@ test.slow("a holder that is cut off from the database neither writes, nor renews
   await old.client.put("owner", "old");
   const lock = await old.client.lock("report", { ttlMs: 2_000 });
   proxy.silence();
-  await next.client.put("owner", "next", PATIENT);
+  await next.client.put("owner", "next", LONG_TIMEOUT);
   assert.ok(next.isLeader && old.isLeader, "the old holder knows nothing yet");
-  const [read, written] = [old.client.get("owner", PATIENT), old.client.increment("writes", 1, PATIENT)];
+  const [read, written] = [old.client.get("owner", LONG_TIMEOUT), old.client.increment("writes", 1, LONG_TIMEOUT)];
   await next.client.lock("report");
   assert.not(lock.isHeld);
   assert.is(await next.client.get("writes"), null);
@@ -106,7 +106,7 @@ test.slow("a write takes effect once, and the holder goes on, wherever its conne
   await acquired;
   for (const [i, loss] of (["request", "answer", "sync"] as const).entries()) {
     const lost = proxy.lose(loss, "blocks SELECT");
-    assert.is(await node.client.counter("calls").add(1, PATIENT), i + 1);
+    assert.is(await node.client.counter("calls").add(1, LONG_TIMEOUT), i + 1);
     await lost;
   }
   assert.equal(await sql("SELECT epoch::int FROM $.cluster"), [{ epoch: 1 }]);
@@ -124,7 +124,7 @@ test.slow(
     const first = await start({ config }, bouncer.url);
     await using second = await start({ config }, bouncer.url);
     const textOf = (i: number): string => `${i}`.padEnd(200_000, "x");
-    for (let i = 0; i < 100; i++) await second.client.put(`k${i % 8}`, textOf(i), PATIENT);
+    for (let i = 0; i < 100; i++) await second.client.put(`k${i % 8}`, textOf(i), LONG_TIMEOUT);
     await eventually("the old rows are removed", async () => {
       const sizes = await sql(`
         SELECT coalesce(left(name, 3), 'removed') AS kind, count(DISTINCT id)::int AS files, sum(length(bytes))::int AS bytes
@@ -133,7 +133,7 @@ test.slow(
       return sizes.length === 3 && snapshots?.["files"] === 1 && Number(log?.["bytes"]) < 2 * config.limits.logBytesMax;
     });
     await first.close();
-    for (let i = 92; i < 100; i++) assert.is((await second.client.get(`k${i % 8}`, PATIENT))?.value, textOf(i));
+    for (let i = 92; i < 100; i++) assert.is((await second.client.get(`k${i % 8}`, LONG_TIMEOUT))?.value, textOf(i));
   },
 );
 
@@ -199,7 +199,7 @@ test.slow("a database that has lost only heartbeats stops no process", async () 
   await using other = await start();
   await other.client.put("kept", "yes");
   await sql("UPDATE $.cluster SET writes = writes - 1");
-  for (const { client } of [holder, other]) assert.is((await client.get("kept", PATIENT))?.value, "yes");
+  for (const { client } of [holder, other]) assert.is((await client.get("kept", LONG_TIMEOUT))?.value, "yes");
   assert.equal(await sql("SELECT epoch > 1 AS has_moved, status FROM $.cluster"), [
     { has_moved: true, status: "running" },
   ]);

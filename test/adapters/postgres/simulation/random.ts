@@ -9,7 +9,7 @@ import { MemoryDatabase } from "./database.ts";
 import { type Loss, Replica } from "./replica.ts";
 
 const FAULTS = 10;
-const PATIENT = { timeoutMs: 60_000 };
+const LONG_TIMEOUT = { timeoutMs: 60_000 };
 /** So small that the log gets new segments, and snapshots replace old ones. */
 const LIMITS = { logBytesMax: 256 << 10, segmentBytesMax: 64 << 10 };
 
@@ -139,7 +139,7 @@ export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
   while ([...members].some(({ node, stopCode }) => (node ?? stopCode) === undefined)) await sleep(500);
   const isStopped = (): boolean => database.tables.cluster.status === "rolled-back";
   const acknowledged = history.count;
-  const reads = [...members].map(({ node }) => node?.client.counter("calls").get(PATIENT));
+  const reads = [...members].map(({ node }) => node?.client.counter("calls").get(LONG_TIMEOUT));
   let isRead = false;
   void Promise.allSettled(reads).then(() => (isRead = true));
   while (!isStopped() && (mustStop || !isRead)) await sleep(500);

@@ -63,7 +63,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "server/monitoring/record",
     "platform/security/page-access",
   ],
-  "need other packages or servers": ["adapters/", "platform/runtime/tracing", "features/shared/trace"],
+  "need other packages or servers": ["adapters/", "join/storage", "platform/runtime/tracing", "features/shared/trace"],
   "tools for tests": ["tools/", "platform/runtime/memory-"],
 };
 
