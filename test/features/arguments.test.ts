@@ -43,6 +43,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     dueCalls: { host: "h", after: "" },
     list: { ...actor, slot: 0, skip: 0 },
     hosts: undefined,
+    counts: undefined,
   },
   barriers: { enter: { ...owner, parties: 2 }, withdraw: { ...owner, departures: 0 }, inspect: { name: "a" } },
   locks: {

@@ -84,7 +84,7 @@ if (SKIP_REASON !== null) {
 
   slow("every import in the package refers to a file of the package or to a dependency", async () => {
     const { package: folder } = await installed;
-    const { dependencies } = manifestOf(folder);
+    const { dependencies, peerDependencies } = manifestOf(folder);
     // An ESM bundle of the original `ws` does not run.
     const packages = Object.keys(dependencies).map((name) => (name === "ws" ? "#ws" : name));
     let imports = 0;
@@ -94,6 +94,8 @@ if (SKIP_REASON !== null) {
         imports++;
         if (isBuiltin(specifier)) continue;
         const target = path.join(folder, path.dirname(file), toDeclaration(file, specifier));
+        // Types must not need a package that is optional.
+        if (specifier in peerDependencies && file.endsWith(".js")) continue;
         const exists = specifier.startsWith(".") ? statSync(target).isFile() : packages.includes(specifier);
         assert.ok(exists, `${file} imports ${specifier}`);
       }
@@ -233,6 +235,7 @@ const filesIn = (folder: string): string[] =>
 
 interface Manifest {
   readonly dependencies: Readonly<Record<string, string>>;
+  readonly peerDependencies: Readonly<Record<string, string>>;
   readonly scripts?: Readonly<Record<string, string>>;
 }
 
