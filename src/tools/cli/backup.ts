@@ -18,19 +18,12 @@ import { readFile, toDiskError } from "../../storage/index.ts";
 import { originOf } from "../../transport/protocol/cluster-id.ts";
 import { addBackup, checkContinues, listBackups } from "./backup-folder.ts";
 import type { ProcessEvent } from "./console/index.ts";
-import {
-  CONFIG_OPTION,
-  connectByOptions,
-  ONE_HOST_OPTION,
-  POSTGRES_OPTION,
-  SCHEMA_OPTION,
-  URL_OPTION,
-} from "./processes/cluster.ts";
+import { connectByOptions, withClusterOptions } from "./processes/cluster.ts";
 import { exitCodeOf, integer, onStop } from "./processes/command.ts";
 import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger } from "./processes/server.ts";
 
 export const define = (command: Command) =>
-  command
+  withClusterOptions(command)
     .description(
       "Saves all data of the cluster in a file, and loads the file into memory to test a restore. To restore a " +
         'backup, use "node --restore FILE".',
@@ -51,11 +44,6 @@ export const define = (command: Command) =>
         "the exit code is 1 after a failure",
       parseInterval,
     )
-    .addOption(URL_OPTION)
-    .addOption(CONFIG_OPTION)
-    .addOption(ONE_HOST_OPTION)
-    .addOption(POSTGRES_OPTION)
-    .addOption(SCHEMA_OPTION)
     .addOption(LOG_FORMAT_OPTION)
     .addOption(LOG_LEVEL_OPTION);
 

@@ -16,25 +16,13 @@ import {
   splitLine,
   startRepl,
 } from "./console/index.ts";
-import {
-  CONFIG_OPTION,
-  connectByOptions,
-  ONE_HOST_OPTION,
-  POSTGRES_OPTION,
-  SCHEMA_OPTION,
-  URL_OPTION,
-} from "./processes/cluster.ts";
+import { connectByOptions, withClusterOptions } from "./processes/cluster.ts";
 import { exitCodeOf, onStop } from "./processes/command.ts";
 
 export const define = (command: Command) =>
-  command
+  withClusterOptions(command)
     .description("Without a command: a prompt on a terminal, or one command per line from a pipe.")
     .argument("[command...]", "one of the commands below, with its arguments and options")
-    .addOption(URL_OPTION)
-    .addOption(CONFIG_OPTION)
-    .addOption(ONE_HOST_OPTION)
-    .addOption(POSTGRES_OPTION)
-    .addOption(SCHEMA_OPTION)
     .option("--json", "print results as JSON", false)
     .passThroughOptions()
     .addHelpText("after", `\nCommands:\n${helpText(CLIENT_COMMANDS)}`);

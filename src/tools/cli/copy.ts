@@ -6,18 +6,11 @@ import { connect, type EtcdClient } from "../../adapters/etcd/index.ts";
 import { counted } from "../../adapters/etcd/left-behind.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import {
-  CONFIG_OPTION,
-  connectByOptions,
-  ONE_HOST_OPTION,
-  POSTGRES_OPTION,
-  SCHEMA_OPTION,
-  URL_OPTION,
-} from "./processes/cluster.ts";
+import { connectByOptions, withClusterOptions } from "./processes/cluster.ts";
 import { onStop, repeated } from "./processes/command.ts";
 
 export const define = (command: Command) =>
-  command
+  withClusterOptions(command)
     .description(
       "Copies all keys, and then each change, until Ctrl-C. Then it compares all keys, and copies the results of " +
         "once, the entries of Keyv, the last runs of cron jobs and the rate limits. It fails if the new store can't " +
@@ -30,12 +23,7 @@ export const define = (command: Command) =>
     .option("--from-etcd <url>", "copy from etcd to the cluster; can be repeated", repeated)
     .option("--prefix <text>", 'the option "prefix" of the programs that use etcd', "")
     .option("--replace", "replace the keys of the target, which must be empty otherwise", false)
-    .option("--leave-behind", "go on although the new store can't carry all state", false)
-    .addOption(URL_OPTION)
-    .addOption(CONFIG_OPTION)
-    .addOption(ONE_HOST_OPTION)
-    .addOption(POSTGRES_OPTION)
-    .addOption(SCHEMA_OPTION);
+    .option("--leave-behind", "go on although the new store can't carry all state", false);
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();

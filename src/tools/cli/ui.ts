@@ -2,28 +2,16 @@
 
 import type { Command } from "commander";
 import { serveLivePage } from "./page/server.ts";
-import {
-  CONFIG_OPTION,
-  connectByOptions,
-  ONE_HOST_OPTION,
-  POSTGRES_OPTION,
-  SCHEMA_OPTION,
-  URL_OPTION,
-} from "./processes/cluster.ts";
+import { connectByOptions, withClusterOptions } from "./processes/cluster.ts";
 import { exitCodeOf, integer, onStop } from "./processes/command.ts";
 
 export const define = (command: Command) =>
-  command
+  withClusterOptions(command)
     .description(
       "Serves a page on this computer that shows the cluster live: its leader, elections, log, members and " +
         "data. It can change the members if the key in CONCLAVE_KEY allows that. Without a key, every node serves " +
         "the same page itself, but without data and changes: http://HOST:PORT/ui.",
     )
-    .addOption(URL_OPTION)
-    .addOption(CONFIG_OPTION)
-    .addOption(ONE_HOST_OPTION)
-    .addOption(POSTGRES_OPTION)
-    .addOption(SCHEMA_OPTION)
     .option("--port <port>", "the port of the page; 0 for a free one", integer(0, 65_535), 0);
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {

@@ -1,7 +1,7 @@
 /** Default file names, process names and clients for a configuration. */
 
 import { existsSync } from "node:fs";
-import { Option } from "commander";
+import { type Command, Option } from "commander";
 import { connectToPostgres } from "../../../adapters/postgres/join.ts";
 import { DEFAULT_SCHEMA } from "../../../adapters/postgres/tables.ts";
 import { type Client, type ConnectOptions, connect } from "../../../client.ts";
@@ -72,17 +72,26 @@ export const URL_OPTION = new Option("-u, --url <url>", "a node, such as ws://10
   .conflicts("config");
 
 /** Names the node of a program that calls `join` on one host, instead of `CONFIG_OPTION`. */
-export const ONE_HOST_OPTION = new Option(
+const ONE_HOST_OPTION = new Option(
   "--data-dir <dir>",
   `the dataDir of a running program on one host (default without a configuration: "${DEFAULT_DATA_DIR}")`,
 ).conflicts(["config", "url"]);
 
 /** Names the node of a program that calls `join` with PostgreSQL, instead of `CONFIG_OPTION`. */
-export const POSTGRES_OPTION = new Option(
+const POSTGRES_OPTION = new Option(
   "--postgres <url>",
   "the database of a running program with the option storage. PGPASSWORD can have the password",
 ).conflicts(["config", "url", "dataDir"]);
-export const SCHEMA_OPTION = new Option("--schema <name>", `its schema (default: "${DEFAULT_SCHEMA}")`);
+const SCHEMA_OPTION = new Option("--schema <name>", `its schema (default: "${DEFAULT_SCHEMA}")`);
+
+/** Adds the options that `connectByOptions` reads. */
+export const withClusterOptions = (command: Command) =>
+  command
+    .addOption(URL_OPTION)
+    .addOption(CONFIG_OPTION)
+    .addOption(ONE_HOST_OPTION)
+    .addOption(POSTGRES_OPTION)
+    .addOption(SCHEMA_OPTION);
 
 interface ClusterValues {
   readonly postgres?: string | undefined;
