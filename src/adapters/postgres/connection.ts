@@ -3,6 +3,7 @@
  * otherwise use up its pool. It has no state, so a pooler may send each statement to another session.
  */
 
+import { abortedError } from "../../client/errors.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { Backoff } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
@@ -88,11 +89,11 @@ export class Connection {
 
   async #attempt<T>(signal: AbortSignal | null, use: (query: Query) => Promise<T>): Promise<T> {
     const { clock } = this.#environment;
-    if (signal?.aborted) throw aborted();
+    if (signal?.aborted) throw abortedError(signal);
     let giveUp: (error: Error) => void = () => {};
     const givenUp = new Promise<never>((_, reject) => (giveUp = reject));
     this.#giveUp = giveUp;
-    const stopListening = signal && onAbort(signal, () => giveUp(aborted()));
+    const stopListening = signal && onAbort(signal, () => giveUp(abortedError(signal)));
     const timer = clock.setTimer(this.#timeoutMs, () =>
       // If the event loop was blocked, the answer may have arrived.
       clock.defer(() => giveUp(new Timeout("it does not answer"))),
@@ -152,5 +153,3 @@ class Timeout extends Error {}
 
 const socketOf = (client: object) =>
   (client as { connection?: { stream?: { localAddress?: string; destroy(): void } } }).connection?.stream;
-
-const aborted = (): ConclaveError => new ConclaveError("ABORTED", "This process no longer waits for the database.");
