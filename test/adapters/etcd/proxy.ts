@@ -5,7 +5,7 @@ import { createServer, type IncomingMessage, request, type Server, type ServerRe
 import type { AddressInfo } from "node:net";
 
 export interface ProxiedRequest {
-  /** Such as `kv/txn`. */
+  /** The method of etcd, such as `kv/txn`. */
   readonly path: string;
   readonly body: string;
 }

@@ -1,4 +1,4 @@
-/** Real processes under load, through each kind of fault. `deployments/postgres.test.ts` has more, in random order. */
+/** Real processes under load, through each kind of fault. `deployments/postgres-faults.test.ts` has more. */
 
 import { PostgresServer } from "../../support/postgres.ts";
 import { suite } from "../../support/suite.ts";

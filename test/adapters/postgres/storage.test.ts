@@ -1,4 +1,4 @@
-/** What PostgreSQL adds to a node: the lock, the fence, and the errors. The features are in the suite of all backends. */
+/** The lock, the fence and the errors of the storage in PostgreSQL. The features are in the suite of all backends. */
 
 // Needs its own process: it listens for process warnings.
 
