@@ -90,9 +90,9 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/awake-actor.ts",
+        file: "features/actors/actor-store.ts",
         find: "    this.#pendingAnswers.push(ended);\n",
-        replace: "    this.#pendingAnswers.push(ended);\n    resolve(ended.answer);\n",
+        replace: "    this.#pendingAnswers.push(ended);\n    ended.resolve(ended.answer);\n",
       },
     ],
   },
@@ -105,7 +105,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/awake-actor.ts",
-        find: "      this.#state = decodeState(this.#bytes) as object;\n",
+        find: "      this.#store.undo();\n",
         replace: "",
       },
     ],
@@ -118,7 +118,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/awake-actor.ts",
+        file: "features/actors/actor-store.ts",
         find: "this.#hasChanged ||= hasChanged;",
         replace: "this.#hasChanged = hasChanged;",
       },
@@ -161,8 +161,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/awake-actor.ts",
-        find: "this.#timers.filter((other) => other !== timer),",
-        replace: "this.#timers,",
+        find: "this.#store.timers.filter((other) => other !== timer),",
+        replace: "this.timers,",
       },
     ],
   },
@@ -188,9 +188,9 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/awake-actor.ts",
-        find: "if (actor === null) this.#state = definition.state();",
-        replace: "if (actor === null || revision > 0) this.#state = definition.state();",
+        file: "features/actors/actor-store.ts",
+        find: "if (actor === null) this.state = definition.state();",
+        replace: "if (actor === null || revision > 0) this.state = definition.state();",
       },
     ],
   },
@@ -202,9 +202,9 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/awake-actor.ts",
+        file: "features/actors/actor-store.ts",
         find: "    const state = this.#bytes;",
-        replace: "    const state = this.#savedBytes;",
+        replace: "    const state = this.savedBytes;",
       },
     ],
   },
@@ -265,9 +265,9 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["resources-released"],
     edits: [
       {
-        file: "features/actors/awake-actor.ts",
-        find: "this.#timers = actor?.timers ?? [];",
-        replace: "this.#timers = [];",
+        file: "features/actors/actor-store.ts",
+        find: "this.timers = actor?.timers ?? [];",
+        replace: "this.timers = [];",
       },
     ],
   },

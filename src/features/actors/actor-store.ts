@@ -1,0 +1,241 @@
+/**
+ * The state of an awake actor: it is loaded once, and saved after the calls that change it.
+ *
+ * While a save is in progress, the next calls already run, and their changes are saved together. No caller gets an
+ * answer, and no subscriber a message, before everything that it depends on is saved.
+ */
+
+import type { ClientOf } from "../../client/machine-client.ts";
+import { Rejection } from "../../machine/typed/definition.ts";
+import { decodeState } from "../../platform/codec/value-codec.ts";
+import { ConclaveError, checkSize, hasCode } from "../../platform/errors.ts";
+import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
+import { keepBuiltIns } from "../../platform/runtime/built-ins.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { translateRejection } from "../shared/rejections.ts";
+import { encode } from "./call-context.ts";
+import type { MethodOutcome } from "./call-method.ts";
+import type { AnyActor } from "./definition.ts";
+import type { actors } from "./machine.ts";
+import { type ActorAnswer, type ActorCall, attemptOf, failed, MOVED } from "./messages.ts";
+import type { ActorTimer } from "./state.ts";
+
+export interface ActorStoreOptions {
+  readonly environment: ClientEnvironment;
+  readonly definition: AnyActor;
+  /** The type and the id, as in `room/lobby`. */
+  readonly name: string;
+  /** The fencing token of its slot. */
+  readonly token: number;
+  /** Aborted before another process can run the actor. */
+  readonly lease: AbortSignal;
+  machine(): ClientOf<typeof actors>;
+  /** Sends an encoded message to the subscribers. */
+  broadcast(message: Uint8Array): void;
+}
+
+interface StoreOwner {
+  /** Whether another process can run the actor, or this one runs it again. */
+  isLost(): boolean;
+  /** Stops the actor, because a save has failed. */
+  stop(): void;
+}
+
+/** A call that has ended, and waits until everything before it is saved. */
+export interface PendingAnswer {
+  /** Null for a timer. */
+  readonly call: ActorCall | null;
+  readonly answer: ActorAnswer;
+  readonly broadcasts: readonly Uint8Array[];
+  readonly resolve: (answer: ActorAnswer) => void;
+}
+
+/** The largest encoded state. */
+export const STATE_BYTES_MAX = 1024 * 1024;
+/** The largest encoded result of a call that changes the state. */
+const RESULT_BYTES_MAX = 256 * 1024;
+/** While more bytes of results wait for a save, the actor handles no other calls. */
+const UNSAVED_BYTES_MAX = 256 * 1024;
+/** A scheduled call that fails is repeated after 1 s. The delay doubles each time, up to an hour. */
+export const repeatDelayMs = (failures: number): number => Math.min(1_000 * 2 ** failures, 3_600_000);
+
+export class ActorStore {
+  readonly #options: ActorStoreOptions;
+  readonly #owner: StoreOwner;
+  /** The result of the last call, saved or not. */
+  state: object = {};
+  #bytes: Uint8Array = new Uint8Array();
+  timers: readonly ActorTimer[] = [];
+  #revision = 0;
+  /** The state as it was saved last, for methods that interleave. */
+  savedBytes: Uint8Array = new Uint8Array();
+  #hasChanged = false;
+  /** The account of the calls that are not saved yet. Each save has one, so that it fails only for its own share. */
+  account: string | null = null;
+  #isDestroyed = false;
+  #pendingAnswers: PendingAnswer[] = [];
+  #unsavedBytes = 0;
+  saving: Promise<void> | null = null;
+  hasLoaded = false;
+
+  constructor(options: ActorStoreOptions, owner: StoreOwner) {
+    this.#options = options;
+    this.#owner = owner;
+  }
+
+  /** The size of the encoded state. */
+  get byteLength(): number {
+    return this.#bytes.byteLength;
+  }
+
+  /** Whether the next call has to wait for the save. */
+  get isFull(): boolean {
+    return this.#unsavedBytes > UNSAVED_BYTES_MAX;
+  }
+
+  async load(): Promise<void> {
+    const { definition, name, environment, machine, lease: signal } = this.#options;
+    const { version = 1, upgrade } = definition;
+    const { actor, revision } = await retryUntilAvailable(
+      environment,
+      () => machine().load({ name }, { signal }),
+      signal,
+    );
+    this.#revision = revision;
+    if (actor === null) this.state = definition.state();
+    else if (actor.version === version) this.state = decodeState(actor.state) as object;
+    else if (actor.version < version && upgrade !== undefined) {
+      this.state = keepBuiltIns(() => upgrade(decodeState(actor.state) as never, actor.version));
+    } else {
+      const versions = `has saved its state with version ${actor.version}, and this process has version ${version}`;
+      throw new ConclaveError("MACHINE_MISSING", `"${name}" ${versions} without a matching \`upgrade\`.`);
+    }
+    this.#bytes = this.#encodeState(this.state);
+    this.state = decodeState(this.#bytes) as object; // The program may use the same object for several actors.
+    this.savedBytes = this.#bytes;
+    this.timers = actor?.timers ?? [];
+    this.hasLoaded = true;
+  }
+
+  /** Keeps the changes of a method that has returned. Returns whether its call is saved. @throws `TOO_LARGE` */
+  commit({ result, state: changed, effects }: MethodOutcome, mustSave: boolean): boolean {
+    const state = effects.isDestroyed ? this.#options.definition.state() : changed;
+    const bytes = this.#encodeState(state);
+    const hasChanged = mustSave || effects.hasTimers || effects.isDestroyed || !isSame(bytes, this.#bytes);
+    if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, RESULT_BYTES_MAX);
+    this.state = effects.isDestroyed ? (decodeState(bytes) as object) : state;
+    this.#bytes = bytes;
+    this.timers = effects.timers;
+    if (hasChanged) this.#isDestroyed = effects.isDestroyed;
+    this.#hasChanged ||= hasChanged;
+    if (hasChanged) this.#unsavedBytes += result.byteLength;
+    return hasChanged;
+  }
+
+  /** Undoes the changes of a method that has failed. */
+  undo(): void {
+    this.state = decodeState(this.#bytes) as object;
+  }
+
+  repeatLater(timer: ActorTimer): void {
+    const atMs = this.#options.environment.clock.timeMs() + repeatDelayMs(timer.failures);
+    const later = { ...timer, atMs, failures: timer.failures + 1 };
+    this.timers = this.timers.map((other) => (other === timer ? later : other));
+    this.#hasChanged = true;
+  }
+
+  /** Answers a call that has ended, as soon as everything before it is saved. */
+  answer(ended: PendingAnswer): void {
+    this.#pendingAnswers.push(ended);
+    this.#saveSoon();
+  }
+
+  /** Ends the calls whose save has not begun. */
+  stop(): void {
+    for (const { resolve } of this.#pendingAnswers.splice(0)) resolve(MOVED);
+  }
+
+  /** Whether a state has this encoding. @throws ConclaveError `TOO_LARGE` */
+  isEqual(state: object, bytes: Uint8Array): boolean {
+    return isSame(this.#encodeState(state), bytes);
+  }
+
+  /** Saves and answers the calls that have ended, unless that is in progress. */
+  #saveSoon(): void {
+    this.saving ??= this.#saveAndAnswer().finally(() => {
+      this.saving = null;
+      if (this.#pendingAnswers.length > 0) this.#saveSoon();
+    });
+  }
+
+  /** Saves the changes of all calls that have ended, and answers them. Repeats that for those that end in between. */
+  async #saveAndAnswer(): Promise<void> {
+    while (this.#pendingAnswers.length > 0) {
+      const ended = this.#pendingAnswers.splice(0);
+      if (this.#hasChanged) {
+        this.#hasChanged = false;
+        this.#unsavedBytes = 0;
+        try {
+          await this.#save(ended);
+        } catch (error) {
+          const isRepeated = error instanceof Rejection && ["LOST", "REPEATED"].includes(error.code);
+          const isLost = this.#owner.isLost() || isRepeated || hasCode(error, "CLOSED", "UNKNOWN_OUTCOME");
+          for (const { resolve } of ended) resolve(isLost ? MOVED : failed(translateRejection(error)));
+          this.#owner.stop();
+          return;
+        }
+      }
+      // A read, too, is only valid as long as no other process can have changed the actor.
+      const isValid = !this.#owner.isLost();
+      for (const { answer, broadcasts, resolve } of ended) {
+        const isFinal = isValid || (answer.type === "done" && answer.isSaved);
+        if (isFinal) for (const message of broadcasts) this.#options.broadcast(message);
+        resolve(isFinal ? answer : MOVED);
+      }
+    }
+  }
+
+  async #save(ended: readonly PendingAnswer[]): Promise<void> {
+    const { definition, name, token, environment, machine } = this.#options;
+    const state = this.#bytes;
+    const results = ended.flatMap(({ call, answer }) =>
+      call !== null && answer.type === "done" && answer.isSaved ? [[attemptOf(call), answer.result] as const] : [],
+    );
+    const actor = this.#isDestroyed ? null : { version: definition.version ?? 1, state, timers: this.timers };
+    const saveId = Math.floor(environment.random.next() * 2 ** 48);
+    const request = {
+      name,
+      token,
+      revision: this.#revision,
+      saveId,
+      actor,
+      results,
+      account: this.account,
+      timeMs: environment.clock.timeMs(),
+    };
+    const backoff = new Backoff(environment);
+    for (let unknown: unknown = null; ; ) {
+      try {
+        this.#revision = await machine().save(request);
+        this.savedBytes = state;
+        return;
+      } catch (error) {
+        // After an unknown outcome, the machine recognizes the same save.
+        if (hasCode(error, "UNKNOWN_OUTCOME")) unknown = error;
+        if (!isRetryable(error) || this.#owner.isLost()) throw unknown ?? error;
+        await backoff.wait(error);
+      }
+    }
+  }
+
+  /** @throws ConclaveError `TOO_LARGE` */
+  #encodeState(state: object): Uint8Array {
+    return encode(`state of "${this.#options.name}"`, state, STATE_BYTES_MAX);
+  }
+}
+
+function isSame(one: Uint8Array, other: Uint8Array): boolean {
+  if (one.byteLength !== other.byteLength) return false;
+  for (let i = 0; i < one.byteLength; i++) if (one[i] !== other[i]) return false;
+  return true;
+}

@@ -1,0 +1,47 @@
+/** Calls the function of a method, with checked arguments. */
+
+import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
+import { keepBuiltIns, noteArguments, restoreBuiltIns } from "../../platform/runtime/built-ins.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
+import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
+import { type CallContext, type CallEffects, encode } from "./call-context.ts";
+import { checkCall } from "./check-call.ts";
+import type { AnyActor } from "./definition.ts";
+import type { ActorCall } from "./messages.ts";
+
+/** The outcome of a method that has returned. */
+export interface MethodOutcome {
+  /** Encoded. */
+  readonly result: Uint8Array;
+  readonly state: object;
+  readonly effects: CallEffects;
+}
+
+export async function callMethod(
+  { definition, environment }: { readonly definition: AnyActor; readonly environment: ClientEnvironment },
+  call: ActorCall,
+  context: CallContext,
+  isScheduled = false,
+): Promise<MethodOutcome> {
+  const { name, method, traceparent, time } = call;
+  const startMs = environment.clock.nowMs();
+  let args: readonly unknown[];
+  try {
+    args = checkCall(definition, call, isScheduled);
+  } finally {
+    time?.charge(environment.clock.nowMs() - startMs);
+  }
+  const body = definition.methods[method] as (context: unknown, ...args: readonly unknown[]) => unknown;
+  noteArguments(call.args);
+  const run = async (): Promise<unknown> => keepBuiltIns(() => body(context, ...args));
+  const trace: TraceContexts["conclave.actor"] = { phase: "run", name, method, traceparent };
+  try {
+    const value = await tracing.actor.trace(trace, () => trace.around?.(run) ?? run()).finally(restoreBuiltIns);
+    const result = encode("result", value, ANSWER_BYTES_MAX);
+    time?.charge(result.byteLength / HANDLED_BYTES_PER_MS);
+    return { result, state: context.state, effects: context.effects };
+  } finally {
+    context.end();
+  }
+}
