@@ -36,8 +36,9 @@ export function environmentOf(options: EnvironmentOptions, config: Config, read?
   const hasOwnPort = server === undefined || config.directories.some(({ node }) => node === id);
   if (tls?.cert !== undefined && !hasOwnPort) throw invalidArgument(UNUSED_CERTIFICATE);
   // Not a copy of all properties: `security` of the real environment reads variables that `keys` replaces.
-  const { clock, random, network, disk, memoryBytes, resolver, warn } = options.environment ?? realEnvironment;
-  return { clock, random, network, disk, memoryBytes, resolver, security, warn };
+  const { clock, random, network, disk, memoryBytes, resolver, processName, warn } =
+    options.environment ?? realEnvironment;
+  return { clock, random, network, disk, memoryBytes, resolver, processName, security, warn };
 }
 
 /** @throws ConclaveError `KEY_INVALID`, `KEY_REQUIRED`, `INVALID_ARGUMENT` */

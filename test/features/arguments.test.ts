@@ -23,7 +23,7 @@ const timer = { id: "t", atMs: 5, method: "m", args: bytes, failures: 0 };
 /** Valid arguments with all optional fields, in an order in which the calls succeed. */
 const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   actors: {
-    join: { host: "h", types: [{ name: "room", version: 1, prefer: "z" }], zone: "z" },
+    join: { host: "h", types: [{ name: "room", version: 1, prefer: "z" }], zone: "z", process: "p" },
     save: {
       ...actor,
       token: slotOf("a") + 1,
@@ -47,12 +47,13 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   },
   barriers: { enter: { ...owner, parties: 2 }, withdraw: { ...owner, departures: 0 }, inspect: { name: "a" } },
   locks: {
-    acquire: { ...owner, permits: 1, value: "v", wait: true },
-    acquireFor: { ...owner, ttlMs: 100 },
+    acquire: { ...owner, permits: 1, value: "v", wait: true, process: "p" },
+    acquireFor: { ...owner, ttlMs: 100, process: "p" },
     extend: { ...owner, ttlMs: 100 },
     update: { ...owner, value: new Map([["a", 1]]) },
     inspect: { name: "a" },
     list: { name: "", ...page },
+    owners: { name: "", ...page, count: 1 },
     release: owner,
   },
   queues: {
@@ -96,7 +97,7 @@ function* wrongCopies(valid: unknown, path: string): Generator<readonly [path: s
     for (const [at, wrong] of wrongCopies(part, `${path}.${key}`)) {
       yield [at, isArray ? valid.with(Number(key), wrong) : { ...valid, [key]: wrong }];
     }
-    if (isArray || OPTIONAL.includes(`${path}.${key}`)) continue;
+    if (isArray || key === "process" || OPTIONAL.includes(`${path}.${key}`)) continue;
     yield [`${path} without ${key}`, Object.fromEntries(Object.entries(valid).filter(([other]) => other !== key))];
   }
   if (isArray) yield [`${path} with another element`, [...valid, 1]];

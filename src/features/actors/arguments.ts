@@ -12,6 +12,7 @@ import {
   matching,
   NAME,
   number,
+  PROCESS,
   text,
 } from "../shared/arguments.ts";
 import { isName } from "../shared/checks.ts";
@@ -52,6 +53,7 @@ export const ACTOR_ARGS = {
     host: NAME,
     types: list(fields({ name: TYPE, version: VERSION, prefer: v.nullable(NAME) }), TYPES_MAX),
     zone: v.nullable(NAME),
+    process: PROCESS,
   }),
   release: args({ host: NAME, slots: list(fields({ type: TYPE, slot: SLOT, token: COUNT }), TYPES_MAX * SLOTS) }),
   save: args({

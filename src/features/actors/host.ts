@@ -179,7 +179,8 @@ class Membership {
     const { environment, zone, machine } = this.#options;
     const types = definitions.map(({ name, version = 1, prefer = null }) => ({ name, version, prefer }));
     const options = { lease: this.#lease, signal: this.#lease.signal };
-    const join = () => translateRejections(machine().join({ host: this.id, types, zone }, options));
+    const process = environment.processName;
+    const join = () => translateRejections(machine().join({ host: this.id, types, zone, process }, options));
     return retryUntilAvailable(environment, join, options.signal);
   }
 

@@ -113,7 +113,7 @@ export const actors = machine({
   args: ACTOR_ARGS,
   commands: {
     /** Adds a host until the lease of the call ends, or changes its types. It gets its share of the slots. */
-    join(state, { host, types, zone }: HostRequest, context): void {
+    join(state, { host, types, zone, process }: HostRequest, context): void {
       context.useReserve();
       if (!state.hosts.has(host) && state.hosts.size >= HOSTS_MAX) throw full("hosts of actors", { hosts: HOSTS_MAX });
       for (const { name } of types) {
@@ -121,7 +121,7 @@ export const actors = machine({
         if (state.types.size >= TYPES_MAX) throw full("types of actors", { types: TYPES_MAX });
         state.types.set(name, newType());
       }
-      state.hosts.set(host, { types, zone });
+      state.hosts.set(host, { types, zone, process });
       context.attach(host, "leave", { host });
       placeSlots(state, context);
     },
@@ -247,7 +247,7 @@ export const actors = machine({
     },
 
     /** Returns the hosts. */
-    hosts: (state) => [...state.hosts].map(([host, { types, zone }]): HostRequest => ({ host, types, zone })),
+    hosts: (state) => [...state.hosts].map(([host, described]): HostRequest => ({ ...described, host })),
 
     /** Returns the number of saved actors of each type. */
     counts: (state) => countActors(state.types),

@@ -133,9 +133,12 @@ export interface AwakeActorStatus {
   readonly lastError: string | null;
 }
 
-/** Sorts actors by their waiting calls, and then by all of their calls. */
+const urgencyOf = ({ running, lastError }: AwakeActorStatus): number =>
+  running !== null ? 2 : lastError !== null ? 1 : 0;
+
+/** Sorts actors by their waiting calls. Those that are stuck or have failed come before those with many calls. */
 export const sortByWork = (all: readonly AwakeActorStatus[]): AwakeActorStatus[] =>
-  [...all].sort((a, b) => b.waiting - a.waiting || b.calls - a.calls);
+  [...all].sort((a, b) => b.waiting - a.waiting || urgencyOf(b) - urgencyOf(a) || b.calls - a.calls);
 
 /** The answer to `ask-host`. */
 export interface StatusAnswer {

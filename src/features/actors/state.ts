@@ -13,6 +13,8 @@ export interface HostedType {
 export interface Host {
   readonly types: readonly HostedType[];
   readonly zone: string | null;
+  /** Its `processName`. */
+  readonly process?: string | undefined;
 }
 
 /** A method that an actor has scheduled. */

@@ -15,12 +15,14 @@ import { SLOTS } from "./state.ts";
 export interface ActorProcess {
   /** A random id, which is new after each start. */
   readonly id: string;
+  /** Its host and process id, such as `web-1, pid 4711`; null in a browser. */
+  readonly name: string | null;
   readonly zone: string | null;
   /** The names of the types that it can run. */
   readonly types: readonly string[];
   /** The number of actors in its memory; null if it does not answer. */
   readonly awake: number | null;
-  /** The actors with the most waiting calls, and then with the most calls, up to 100. */
+  /** Up to 100 actors: those with the most waiting calls, then those that run, have failed, or had the most calls. */
   readonly busiest: readonly AwakeActorStatus[];
 }
 
@@ -58,9 +60,9 @@ export const actorsStatus = ({ environment, messenger, machine }: ActorsStatusOp
     checkOptions("actors.status", options, READ_OPTIONS);
     const hosts = await machine().hosts(undefined, options);
     const answers = await askHosts(environment, messenger, hosts);
-    return hosts.map(({ host: id, zone, types }) => {
+    return hosts.map(({ host: id, process: name = null, zone, types }) => {
       const { awake = null, busiest = [] } = answers.get(id) ?? {};
-      return { id, zone, types: types.map(({ name }) => name), awake, busiest };
+      return { id, name, zone, types: types.map(({ name }) => name), awake, busiest };
     });
   },
 });

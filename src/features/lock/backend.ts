@@ -40,8 +40,9 @@ export const machineLocks = (client: () => ClientOf<typeof locks>, environment: 
   async acquire(request, lease, signal) {
     const { name, wait } = request;
     const owner = environment.random.id();
+    const process = environment.processName;
     for (;;) {
-      const { token, revision } = await client().acquire({ ...request, owner }, { lease, signal });
+      const { token, revision } = await client().acquire({ ...request, owner, process }, { lease, signal });
       if (token !== null) return { name, owner, token };
       if (!wait) return null;
       const admitted = await nextChange(client(), joinNames(name, owner), revision, signal);
@@ -75,7 +76,7 @@ export const machineLocks = (client: () => ClientOf<typeof locks>, environment: 
     }
   },
 
-  acquireFor: (lock) => client().acquireFor(lock),
+  acquireFor: (lock) => client().acquireFor({ ...lock, process: environment.processName }),
   extend: (lock) => client().extend(lock),
   release: ({ name, owner }) => client().release({ name, owner }),
 });

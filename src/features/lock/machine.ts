@@ -8,7 +8,7 @@ import { type CommandContext, changesOf, machine } from "../../machine/typed/def
 import { stateCopy } from "../../machine/typed/draft.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import type { AccessRule } from "../../platform/security/rights.ts";
-import { args, BOOLEAN, integer, matching, NAME, PREFIX, TTL } from "../shared/arguments.ts";
+import { args, BOOLEAN, integer, matching, NAME, PREFIX, PROCESS, TTL } from "../shared/arguments.ts";
 import { full, invalid, joinNames, nameOf } from "../shared/checks.ts";
 import { PAGE, type PageRequest, pageOf } from "../shared/named-page.ts";
 
@@ -26,12 +26,30 @@ export interface Holder {
   readonly value: unknown;
 }
 
+/** The client behind an owner, for operators. */
+interface Requester {
+  /** Its `processName`, as it states it. */
+  readonly process?: string | undefined;
+}
+
+/** An owner that holds a lock or waits for it. It has nothing with which the lock can be released. */
+export interface OwnerDescription {
+  /** Null while it waits. */
+  readonly token: number | null;
+  readonly value: unknown;
+  readonly process: string | null;
+  /** The verified subject of its key. */
+  readonly caller: string | null;
+  /** The time of day at which it got the lock, or began to wait. */
+  readonly startedAt: number;
+}
+
 interface LockState {
   /** The most holders at the same time. */
   readonly permits: number;
-  readonly holders: Map<string, Holder>;
-  /** The values of the owners in the queue, in the order of their requests. */
-  readonly waiting: Map<string, unknown>;
+  readonly holders: Map<string, OwnerDescription & Holder>;
+  /** The owners in the queue, in the order of their requests. */
+  readonly waiting: Map<string, OwnerDescription>;
 }
 
 interface State {
@@ -50,7 +68,7 @@ export interface LockOwner {
   readonly owner: string;
 }
 
-export interface LockRequest extends LockOwner, Pick<Holder, "value">, Pick<LockState, "permits"> {
+export interface LockRequest extends LockOwner, Requester, Pick<Holder, "value">, Pick<LockState, "permits"> {
   /** If false, the owner does not enter the queue. */
   readonly wait: boolean;
 }
@@ -67,6 +85,8 @@ const WAITING_MAX = 10_000;
 const FULL_RETRY_MS = 2_000;
 /** The most holders of a lock in an answer. */
 const HOLDERS_SHOWN_MAX = 10;
+/** The most holders, and the most waiting owners, of a lock in an answer to an operator. */
+export const OWNERS_SHOWN_MAX = 1_000;
 /** Observers can decode the values of `HOLDERS_SHOWN_MAX` holders, however many objects they consist of. */
 const VALUE_BYTES_MAX = 16 * 1024;
 
@@ -94,17 +114,19 @@ export const locks = machine({
     inspect: ofLock("read", "write"),
     changes: ofLock("read", "write"),
     list: { verb: ["read", "write"], touches: "prefix" },
+    owners: { verb: "manage", touches: "prefix" },
   },
   partOf: ({ locks }, name) => locks.get(name),
   changes: changesOf<LockChange>({ countMax: 65_536 }),
   args: {
-    acquire: args({ ...OWNER, permits: integer(1, PERMITS_MAX), value: VALUE, wait: BOOLEAN }),
-    acquireFor: args({ ...OWNER, ttlMs: TTL }),
+    acquire: args({ ...OWNER, permits: integer(1, PERMITS_MAX), value: VALUE, wait: BOOLEAN, process: PROCESS }),
+    acquireFor: args({ ...OWNER, ttlMs: TTL, process: PROCESS }),
     extend: args({ ...OWNER, ttlMs: TTL }),
     release: args(OWNER),
     update: args({ ...OWNER, value: VALUE }),
     inspect: args({ name: NAME }),
     list: args({ name: PREFIX, ...PAGE }),
+    owners: args({ name: PREFIX, ...PAGE, count: integer(1, OWNERS_SHOWN_MAX) }),
   },
   commands: {
     /**
@@ -119,7 +141,7 @@ export const locks = machine({
     },
 
     /** Grants a free lock for a fixed time. Returns its token; null if it is not free. */
-    acquireFor(state, lock: TimedLock, context): number | null {
+    acquireFor(state, lock: TimedLock & Requester, context): number | null {
       const token = acquire(state, { ...lock, permits: 1, value: null, wait: false }, context);
       if (token !== null) releaseLater(lock, context);
       return token;
@@ -145,10 +167,10 @@ export const locks = machine({
     /** Changes the value for observers. False if the owner does not hold the lock. */
     update(state, { name, owner, value }: LockOwner & Pick<Holder, "value">, context): boolean {
       const lock = state.locks.get(name);
-      const token = lock?.holders.get(owner)?.token;
-      if (lock === undefined || token === undefined) return false;
-      lock.holders.set(owner, { token, value });
-      context.emit({ type: "updated", name, token, value }, name);
+      const holder = lock?.holders.get(owner);
+      if (lock === undefined || holder === undefined) return false;
+      lock.holders.set(owner, { ...holder, value });
+      context.emit({ type: "updated", name, token: holder.token, value }, name);
       return true;
     },
   },
@@ -165,6 +187,16 @@ export const locks = machine({
         const { permits, holders, waiting } = lock;
         return { name, permits, held: holders.size, holders: firstHolders(lock), waiting: waiting.size };
       }),
+
+    /** The same for operators: with the first `count` holders and waiting owners, and their processes. */
+    owners: (state, { name: prefix, count, ...request }: Pick<LockOwner, "name"> & PageRequest & { count: number }) =>
+      pageOf(state.locks, prefix, request, (name, { permits, holders, waiting }) => {
+        // The values are left out, except that of a leader: many of them would not fit into an answer.
+        const owners = [...firstOf(holders, count), ...firstOf(waiting, count)].map(
+          (owner, i): OwnerDescription => ({ ...owner, value: i === 0 ? owner.value : null }),
+        );
+        return { name, permits, held: holders.size, waiting: waiting.size, owners };
+      }),
   },
 });
 
@@ -179,14 +211,19 @@ function isStorable(value: unknown): boolean {
   }
 }
 
-function firstHolders(lock: LockState | undefined): Holder[] {
-  const first: Holder[] = [];
-  for (const holder of lock?.holders.values() ?? []) if (first.push(holder) === HOLDERS_SHOWN_MAX) break;
+function firstOf<Owner>(owners: ReadonlyMap<string, Owner> | undefined, count: number): Owner[] {
+  const first: Owner[] = [];
+  for (const owner of owners?.values() ?? []) if (first.push(owner) === count) break;
   return first;
 }
 
+/** Users who share a lock may read this, so it does not say who the holders are. */
+const firstHolders = (lock: LockState | undefined): Holder[] =>
+  firstOf(lock?.holders, HOLDERS_SHOWN_MAX).map(({ token, value }) => ({ token, value }));
+
 /** Returns the token of the owner; null if it does not hold the lock. */
-function acquire(state: State, { name, owner, permits, value, wait }: LockRequest, context: Context): number | null {
+function acquire(state: State, request: LockRequest, context: Context): number | null {
+  const { name, owner, permits, value, wait, process = null } = request;
   context.useReserve();
   const lock = state.locks.get(name) ?? newLock(state, name, permits);
   if (lock.permits !== permits) {
@@ -194,12 +231,13 @@ function acquire(state: State, { name, owner, permits, value, wait }: LockReques
   }
   const held = lock.holders.get(owner);
   if (held !== undefined) return held.token;
-  if (lock.holders.size < permits) return grant(lock, { name, owner }, value, context);
+  const described = { token: null, value, process, caller: context.caller, startedAt: context.timeMs };
+  if (lock.holders.size < permits) return grant(lock, { name, owner }, described, context);
   if (!wait || lock.waiting.has(owner)) return null;
   if (lock.waiting.size >= WAITING_MAX) {
     throw full("clients that wait for one lock", { waiting: WAITING_MAX, retryAfterMs: FULL_RETRY_MS });
   }
-  lock.waiting.set(owner, value);
+  lock.waiting.set(owner, described);
   return null;
 }
 
@@ -209,10 +247,10 @@ function leave(state: State, { name, owner }: LockOwner, context: Context): bool
   const held = lock?.holders.get(owner);
   if (lock === undefined || !(lock.holders.delete(owner) || lock.waiting.delete(owner))) return false;
   if (held !== undefined) context.emit({ type: "released", name, token: held.token }, name);
-  for (const [next, value] of lock.waiting) {
+  for (const [next, described] of lock.waiting) {
     if (lock.holders.size >= lock.permits) break;
     lock.waiting.delete(next);
-    const token = grant(lock, { name, owner: next }, value, context);
+    const token = grant(lock, { name, owner: next }, described, context);
     // On a topic of its own, so that the other waiting clients do not receive it.
     context.emit({ type: "admitted", token }, joinNames(name, next));
   }
@@ -226,9 +264,10 @@ function newLock(state: State, name: string, permits: number): LockState {
   return lock;
 }
 
-function grant(lock: LockState, { name, owner }: LockOwner, value: unknown, context: Context): number {
+function grant(lock: LockState, { name, owner }: LockOwner, described: OwnerDescription, context: Context): number {
+  const { value, process, caller } = described;
   const token = context.token();
-  lock.holders.set(owner, { token, value });
+  lock.holders.set(owner, { token, value, process, caller, startedAt: context.timeMs });
   context.emit({ type: "granted", name, token, value }, name);
   return token;
 }

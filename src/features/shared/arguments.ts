@@ -62,6 +62,8 @@ export const text = (lengthMax: number): Schema<string> =>
 export const NAME: Schema<string> = matching(isName, NAME_RULE);
 /** The start of names, or "" for all. */
 export const PREFIX: Schema<string> = text(NAME_LENGTH_MAX);
+/** The `processName` of a client, if it has one. */
+export const PROCESS: v.OptionalSchema<Schema<string>, undefined> = v.optional(NAME);
 export const COUNT: Schema<number> = integer(0, Number.MAX_SAFE_INTEGER);
 export const TTL: Schema<number> = number(TTL_MS_MIN, TTL_MS_MAX);
 export const BOOLEAN: Schema<boolean> = v.boolean("must be true or false");

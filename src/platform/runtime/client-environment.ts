@@ -9,6 +9,7 @@ import { checkToken, TokenAuthenticator } from "../security/token-authenticator.
 import { standardClock, standardRandom } from "./clock.ts";
 import type { ClientEnvironment } from "./environment.ts";
 import { network } from "./network.ts";
+import { PROCESS_NAME } from "./process-name.ts";
 
 interface ClientSecurityOptions extends Pick<SecurityOptions, "insecure" | "tls"> {
   readonly key?: string | (() => Promise<string>);
@@ -16,7 +17,8 @@ interface ClientSecurityOptions extends Pick<SecurityOptions, "insecure" | "tls"
 
 /** @throws ConclaveError `KEY_INVALID`, `INVALID_ARGUMENT`, and the errors of `key` */
 export async function createClientEnvironment(options: ClientSecurityOptions): Promise<ClientEnvironment> {
-  return { clock: standardClock, random: standardRandom, network, security: await securityOf(options) };
+  const security = await securityOf(options);
+  return { clock: standardClock, random: standardRandom, network, security, processName: PROCESS_NAME };
 }
 
 const loadSecurity = async (options: SecurityOptions): Promise<Security | undefined> =>

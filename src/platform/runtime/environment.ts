@@ -19,6 +19,8 @@ export interface Environment {
   readonly resolver?: Resolver | undefined;
   /** The keys and certificates of the process. Default: none, so that it only accepts its own host. */
   readonly security?: Security | undefined;
+  /** Shows operators which process holds a lock or runs actors. At most 512 characters. Default: none. */
+  readonly processName?: string | undefined;
   /** @internal Receives the warnings about the environment, such as a blocked event loop. Default: `warnOnce`. */
   readonly warn?: ((text: string, detail: string) => void) | undefined;
 }

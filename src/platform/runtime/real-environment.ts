@@ -9,6 +9,7 @@ import type { Environment } from "./environment.ts";
 import { getMemoryLimit } from "./memory-limit.ts";
 import { network } from "./network.ts";
 import { readOptionalVariable } from "./permissions.ts";
+import { PROCESS_NAME } from "./process-name.ts";
 
 /**
  * The real clock, random numbers, network and disk: the default of the option `environment`. The keys are
@@ -26,6 +27,7 @@ export const realEnvironment: Environment = {
   random: standardRandom,
   network,
   disk,
+  processName: PROCESS_NAME,
   get memoryBytes() {
     return getMemoryLimit();
   },

@@ -69,6 +69,7 @@ export interface InstanceView {
 
 /** A process that runs virtual actors. */
 export interface ActorProcessView {
+  readonly name: string | null;
   readonly id: string;
   readonly zone: string | null;
   readonly types: readonly string[];

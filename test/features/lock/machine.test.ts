@@ -65,4 +65,24 @@ test("locks are listed by prefix and in pages, without the secret ids of their o
   assert.throws(() => pageOf("", "", 0), /INVALID_ARGUMENT/);
 });
 
+test("only the query for operators names the processes that hold a lock and wait for it, and since when", () => {
+  const machine = new TestMachine(locks);
+  const startedAt = machine.timeMs;
+  for (const process of ["web-1", "web-2", "web-3"]) {
+    const owner = `secret of ${process}`;
+    machine.command("acquire", { name: "a", owner, value: null, permits: 1, wait: true, process }, process);
+  }
+  const page = { name: "", after: "", limit: 10 };
+  const owners = () => machine.query("owners", { ...page, count: 1 }).items[0]?.owners;
+  const of = (process: string, token: number | null, startedAt: number) => {
+    return { token, value: null, process, caller: null, startedAt };
+  };
+  assert.equal(owners(), [of("web-1", 1, startedAt), of("web-2", null, startedAt)]);
+  machine.timeMs += 500;
+  machine.endLease("web-1");
+  assert.equal(owners(), [of("web-2", 2, startedAt + 500), of("web-3", null, startedAt)]);
+  const forUsers = [machine.query("list", page), machine.query("inspect", { name: "a" }), machine.changes("a")];
+  assert.not.match(JSON.stringify(forUsers), /web/);
+});
+
 test.run();

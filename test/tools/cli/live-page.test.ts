@@ -89,7 +89,7 @@ withPage("the data has the processes that run actors, and the actors in their me
   const { actors } = await readData(url);
   const home = { name: "page/home", running: null, waiting: 0, calls: 1, lastError: null };
   assert.equal(
-    actors.items?.map(({ id: _, ...others }) => others),
+    actors.items?.map(({ id: _, name: _name, ...others }) => others),
     [{ zone: "eu", types: ["page"], awake: 1, busiest: [home] }],
   );
 });

@@ -58,7 +58,7 @@ const ARGS: Readonly<Record<string, object>> = {
     ...{ token: 1, revision: 0, saveId: 1, actor: null, timeMs: 0, results: [], account: null },
   },
   barriers: { owner: "a", parties: 2, departures: 0 },
-  locks: { ...PAGE, owner: "a", permits: 1, value: VALUE, wait: true, ttlMs: TTL_MS },
+  locks: { ...PAGE, owner: "a", permits: 1, value: VALUE, wait: true, ttlMs: TTL_MS, count: 10 },
   queues: {
     ...{ ...PAGE, id: "a", item: BYTES, delayMs: 0, itemsMax: 3, bytesMax: 1_000, from: 0, isPaused: true },
     ...{ taker: "a", token: 1, wait: false, visibleMs: TTL_MS, attemptsMax: 1, lastMs: 1, nextMs: 2 },
