@@ -37,6 +37,7 @@ import {
   type Lock,
   type LockOptions,
   Locks,
+  RUN_ON_LEADER_OPTIONS,
   SEMAPHORE_OPTIONS,
   type SemaphoreOptions,
   TRY_LOCK_OPTIONS,
@@ -77,7 +78,7 @@ export abstract class BaseClient implements KeyValueStore {
     this.#environment = environment;
     this.#store = store;
     this.lockBackend = locks;
-    this.#locks = new Locks(leases, locks);
+    this.#locks = new Locks(environment.clock, leases, locks);
     this.#registry = { environment, leases, store: space(SERVICES) };
   }
 
@@ -293,7 +294,7 @@ export abstract class BaseClient implements KeyValueStore {
    * if (!lock.signal.aborted) await client.put("invoices/7", `written with token ${lock.token}`);
    * ```
    *
-   * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if an argument is out of range
+   * @throws ConclaveError `TIMEOUT`, `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if an argument is out of range
    */
   lock(name: string, options: LockOptions = {}): Promise<Lock> {
     return rejectInvalid("lock", options, LOCK_OPTIONS) ?? this.#locks.lock(name, options);
@@ -321,7 +322,7 @@ export abstract class BaseClient implements KeyValueStore {
    * await using permit = await client.semaphore("downloads", { permits: 3 });
    * ```
    *
-   * @throws ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if other clients use another number of permits
+   * @throws ConclaveError `TIMEOUT`, `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if other clients use another number of permits
    */
   async semaphore(name: string, options: SemaphoreOptions): Promise<Lock> {
     checkOptions("semaphore", options, SEMAPHORE_OPTIONS);
@@ -337,9 +338,9 @@ export abstract class BaseClient implements KeyValueStore {
    * console.log(leadership.isHeld); // true
    * ```
    *
-   * @throws ConclaveError `ABORTED`, `CLOSED`
+   * @throws ConclaveError `TIMEOUT`, `ABORTED`, `CLOSED`
    */
-  elect(name: string, options: ElectOptions = {}): Promise<Leadership> {
+  elect(name: string, options: ElectOptions & Pick<LockOptions, "timeoutMs"> = {}): Promise<Leadership> {
     return rejectInvalid("elect", options, ELECT_OPTIONS) ?? this.#locks.elect(name, options);
   }
 
@@ -386,7 +387,7 @@ export abstract class BaseClient implements KeyValueStore {
     run: (context: LeaderContext) => Promise<T> | T,
     options: ElectOptions = {},
   ): Promise<T | undefined> {
-    return rejectInvalid("runOnLeader", options, ELECT_OPTIONS) ?? this.#locks.runOnLeader(name, run, options);
+    return rejectInvalid("runOnLeader", options, RUN_ON_LEADER_OPTIONS) ?? this.#locks.runOnLeader(name, run, options);
   }
 
   /**
@@ -406,7 +407,7 @@ export abstract class BaseClient implements KeyValueStore {
    * await client.once(`statistics ${today}`, job); // and in another.
    * ```
    *
-   * @throws any error of the job; ConclaveError `ABORTED`, `CLOSED`, `INVALID_ARGUMENT`
+   * @throws any error of the job; ConclaveError `TIMEOUT`, `ABORTED`, `CLOSED`, `INVALID_ARGUMENT`
    */
   once(name: string, run: (context: LeaderContext) => unknown, options: OnceOptions = {}): Promise<boolean> {
     const client = { environment: this.#environment, leases: this.leases, store: this.space(ONCE) };

@@ -2,10 +2,12 @@
 
 import type { Leases } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
+import { CALL_OPTIONS } from "../../client/options.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { joinNames } from "../shared/checks.ts";
 import { translateRejections } from "../shared/rejections.ts";
+import { withTimeout } from "../shared/waiting.ts";
 import { nextChange } from "../shared/watch-state.ts";
 import type { barriers, KnownParty } from "./machine.ts";
 
@@ -15,11 +17,13 @@ export interface BarrierOptions {
   readonly parties: number;
   /** A client that fails while it waits no longer counts after this time. From 10 ms to 24 hours; default 10,000 ms. */
   readonly ttlMs?: number;
+  /** Stops waiting after this time, with `TIMEOUT`. Default: no limit. */
+  readonly timeoutMs?: number;
   /** Stops waiting, with `ABORTED`. */
   readonly signal?: AbortSignal;
 }
 
-const BARRIER_OPTIONS: OptionTypes<BarrierOptions> = { parties: "number", ttlMs: "number?", signal: "AbortSignal?" };
+const BARRIER_OPTIONS: OptionTypes<BarrierOptions> = { parties: "number", ttlMs: "number?", ...CALL_OPTIONS };
 
 export interface BarrierClientOptions {
   readonly environment: ClientEnvironment;
@@ -33,7 +37,17 @@ export async function barrier(
   given: BarrierOptions,
 ): Promise<{ readonly token: number }> {
   checkOptions("barrier", given, BARRIER_OPTIONS);
-  const { parties, ttlMs, signal: callerSignal } = given;
+  const wait = (signal?: AbortSignal) => pass(client, name, given, signal);
+  return { token: await withTimeout(client.environment.clock, given, `the barrier "${name}"`, wait) };
+}
+
+/** Waits for the other parties, and returns the token of the round. */
+async function pass(
+  client: BarrierClientOptions,
+  name: string,
+  { parties, ttlMs }: BarrierOptions,
+  callerSignal: AbortSignal | undefined,
+): Promise<number> {
   const machine = client.machine();
   /** The party of the last attempt. It may have passed, and then must not count for a second round. */
   let party: KnownParty | null = null;
@@ -52,5 +66,5 @@ export async function barrier(
     lease.forget();
     return token;
   });
-  return { token: result };
+  return result;
 }

@@ -5,15 +5,17 @@
 import { abortedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
 import type { Leases } from "../../client/leases.ts";
-import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
+import { CALL_OPTIONS, type CallOptions, LEASE_OPTIONS } from "../../client/options.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { type OptionTypes, rejectInvalid } from "../../platform/options.ts";
-import { isAborted, onAbort } from "../../platform/runtime/abort.ts";
+import { isAborted } from "../../platform/runtime/abort.ts";
+import type { Clock } from "../../platform/runtime/environment.ts";
 import { tracing } from "../../platform/runtime/tracing.ts";
 import { checkNames } from "../shared/checks.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { translateRejection, translateRejections } from "../shared/rejections.ts";
 import { traceUntilAborted } from "../shared/trace.ts";
+import { rejectOnAbort, withTimeout } from "../shared/waiting.ts";
 import type { ElectedLeader, GrantedLock, LockBackend } from "./backend.ts";
 
 /** Options of `lock` and `tryLock`. */
@@ -23,6 +25,8 @@ export interface LockOptions {
    * `ttlMs` of the client, 10,000 ms.
    */
   readonly ttlMs?: number;
+  /** Stops waiting after this time, with `TIMEOUT`, and leaves the queue. By default, `lock` waits without a limit. */
+  readonly timeoutMs?: number;
   /** Stops waiting, with `ABORTED`. */
   readonly signal?: AbortSignal;
   /** This client can acquire the lock again while it holds it. The lock is released after the last `release`. */
@@ -31,7 +35,7 @@ export interface LockOptions {
 
 export const TRY_LOCK_OPTIONS: OptionTypes<Omit<LockOptions, "reentrant">> = {
   ttlMs: "number?",
-  signal: "AbortSignal?",
+  ...CALL_OPTIONS,
 };
 export const LOCK_OPTIONS: OptionTypes<LockOptions> = { ...TRY_LOCK_OPTIONS, reentrant: "boolean?" };
 
@@ -80,7 +84,12 @@ export interface ElectOptions {
   readonly signal?: AbortSignal;
 }
 
-export const ELECT_OPTIONS: OptionTypes<ElectOptions> = { value: "unknown?", ...TRY_LOCK_OPTIONS };
+export const RUN_ON_LEADER_OPTIONS: OptionTypes<ElectOptions> = { value: "unknown?", ...LEASE_OPTIONS };
+
+/** Only `elect` has a timeout: `runOnLeader` takes part again whenever it has lost the leadership. */
+export type TimedElectOptions = ElectOptions & Pick<LockOptions, "timeoutMs">;
+
+export const ELECT_OPTIONS: OptionTypes<TimedElectOptions> = { ...RUN_ON_LEADER_OPTIONS, timeoutMs: "number?" };
 
 /** The leadership of an election, until it is released. */
 export interface Leadership extends Lock {
@@ -113,31 +122,42 @@ interface HeldLock extends GrantedLock {
 }
 
 export class Locks {
+  readonly #clock: Clock;
   readonly #leases: Leases;
   readonly #backend: LockBackend;
   readonly #reentrant = new Map<string, ReentrantLock>();
 
-  constructor(leases: Leases, backend: LockBackend) {
+  constructor(clock: Clock, leases: Leases, backend: LockBackend) {
+    this.#clock = clock;
     this.#leases = leases;
     this.#backend = backend;
   }
 
-  async lock(name: string, options: LockOptions): Promise<Lock> {
-    if (options.reentrant === true) return this.#lockReentrant(name, options);
-    return toLock(await this.#acquire(keyOf("lock", name), 1, options), name);
+  lock(name: string, options: LockOptions): Promise<Lock> {
+    const { ttlMs, reentrant } = options;
+    return withTimeout(this.#clock, options, `the lock "${name}"`, async (signal) => {
+      if (reentrant === true) return this.#lockReentrant(name, { ttlMs, signal });
+      return toLock(await this.#acquire(keyOf("lock", name), 1, { ttlMs, signal }), name);
+    });
   }
 
   async tryLock(name: string, options: LockOptions): Promise<Lock | null> {
-    const held = await this.#request(keyOf("lock", name), 1, options, null, false);
+    const held = await withTimeout(this.#clock, options, `the lock "${name}"`, async (signal) =>
+      this.#request(keyOf("lock", name), 1, { ttlMs: options.ttlMs, signal }, null, false),
+    );
     return held === null ? null : toLock(held, name);
   }
 
-  async semaphore(name: string, { permits, ...options }: SemaphoreOptions): Promise<Lock> {
-    return toLock(await this.#acquire(keyOf("semaphore", name), permits, options), name);
+  async semaphore(name: string, { permits, ttlMs, ...options }: SemaphoreOptions): Promise<Lock> {
+    const key = keyOf("semaphore", name);
+    const acquire = (signal?: AbortSignal) => this.#acquire(key, permits, { ttlMs, signal });
+    return toLock(await withTimeout(this.#clock, options, `the semaphore "${name}"`, acquire), name);
   }
 
-  async elect(name: string, options: ElectOptions): Promise<Leadership> {
-    const held = await this.#elect(name, options);
+  async elect(name: string, options: TimedElectOptions): Promise<Leadership> {
+    const held = await withTimeout(this.#clock, options, `the election "${name}"`, async (signal) =>
+      this.#elect(name, options, signal),
+    );
     const update = async (value: unknown, callOptions: CallOptions = {}): Promise<void> => {
       if (await this.#backend.update({ name: held.name, owner: held.owner, value }, callOptions)) return;
       throw new ConclaveError("LOST", `"${held.name}" is no longer held.`);
@@ -147,7 +167,7 @@ export class Locks {
     return Object.assign(toLock(held, name), { proclaim });
   }
 
-  #elect(name: string, { value = null, ttlMs, signal }: ElectOptions): Promise<HeldLock> {
+  #elect(name: string, { value = null, ttlMs }: ElectOptions, signal: AbortSignal | undefined): Promise<HeldLock> {
     return this.#acquire(keyOf("election", name), 1, { ttlMs, signal }, value);
   }
 
@@ -164,7 +184,7 @@ export class Locks {
     for (;;) {
       let leadership: HeldLock;
       try {
-        leadership = await this.#elect(name, options);
+        leadership = await this.#elect(name, options, options.signal);
       } catch (error) {
         if (wasOpen && hasCode(error, "CLOSED")) return undefined;
         throw error;
@@ -201,7 +221,10 @@ export class Locks {
   ): Promise<HeldLock | null> {
     const { lease, result } = await tracing.lock.trace({ phase: "wait", name: key }, () =>
       this.#leases.acquire({ ttlMs, signal, wait, what: `The lock "${key}"` }, (handle, ended) =>
-        translateRejections(this.#backend.acquire({ name: key, permits, value, wait }, handle, ended)),
+        // The backend may wait for the opening of the lease, which has no signal.
+        translateRejections(
+          rejectOnAbort(this.#backend.acquire({ name: key, permits, value, wait }, handle, ended), signal),
+        ),
       ),
     );
     if (result === null) void lease.release();
@@ -209,7 +232,7 @@ export class Locks {
     return result && { ...result, lease };
   }
 
-  async #lockReentrant(name: string, options: LockOptions): Promise<Lock> {
+  async #lockReentrant(name: string, options: AcquireOptions): Promise<Lock> {
     const { signal } = options;
     if (isAborted(signal)) throw abortedError(signal);
     let shared = this.#reentrant.get(name);
@@ -268,15 +291,6 @@ function toLock({ token, lease }: HeldLock, name: string, release = lease.releas
     release,
     [Symbol.asyncDispose]: release,
   };
-}
-
-/** @throws ConclaveError `ABORTED` as soon as the signal is aborted, even if the promise is still pending */
-function rejectOnAbort<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
-  if (signal === undefined) return promise;
-  return new Promise((resolve, reject) => {
-    const removeListener = onAbort(signal, () => reject(abortedError(signal)));
-    promise.then(resolve, reject).finally(removeListener);
-  });
 }
 
 /** The key of a lock for the backend. @throws ConclaveError `INVALID_ARGUMENT` */

@@ -4,12 +4,14 @@
  */
 
 import { abortedError } from "../../client/errors.ts";
+import type { LeaseHandle } from "../../client/lease.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { prefixOf, type SpaceClientOptions } from "../key-value/spaces.ts";
 import type { LeaderContext } from "../lock/client.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
+import { rejectOnAbort, withTimeout } from "../shared/waiting.ts";
 import { watchPrefix } from "../shared/watch-state.ts";
 
 /** Options of `once`. */
@@ -18,6 +20,8 @@ export interface OnceOptions {
   readonly rememberMs?: number;
   /** If this process fails, another caller runs the job after this time. From 10 ms to 24 hours; default 10,000 ms. */
   readonly ttlMs?: number;
+  /** Stops waiting for another caller or the cluster after this time, with `TIMEOUT`. It does not limit the job. */
+  readonly timeoutMs?: number;
   /** Stops waiting, and aborts the signal of the job. */
   readonly signal?: AbortSignal;
 }
@@ -25,6 +29,7 @@ export interface OnceOptions {
 export const ONCE_OPTIONS: OptionTypes<OnceOptions> = {
   rememberMs: "number?",
   ttlMs: "number?",
+  timeoutMs: "number?",
   signal: "AbortSignal?",
 };
 
@@ -39,26 +44,25 @@ export async function once(
   client: SpaceClientOptions,
   name: string,
   run: (context: LeaderContext) => unknown,
-  { rememberMs = REMEMBER_MS, ttlMs, signal: callerSignal }: OnceOptions,
+  { rememberMs = REMEMBER_MS, ttlMs, timeoutMs, signal: callerSignal }: OnceOptions,
 ): Promise<boolean> {
-  const { environment, leases, store } = client;
+  const { environment, store } = client;
   const key = prefixOf(name);
   // Checked before the job runs, because the job would run again if the cluster rejected its mark.
   if (!(rememberMs > 0 && rememberMs <= Number.MAX_SAFE_INTEGER)) {
     throw invalidArgument(`rememberMs must be a positive number of milliseconds, not ${rememberMs}.`);
   }
   for (;;) {
-    const id = environment.random.id();
-    const { lease, result } = await leases.acquire({ ttlMs, signal: callerSignal, wait: true }, (lease, signal) =>
-      store.cas(key, { revision: 0 }, CLAIM + id, { lease, signal }),
+    const wait = (signal?: AbortSignal) => claim(client, key, ttlMs, signal);
+    const claimed = await withTimeout(
+      environment.clock,
+      { timeoutMs, signal: callerSignal },
+      `the job "${name}"`,
+      wait,
     );
-    if (!result.swapped) {
-      lease.forget();
-      if (await isDone(client, key, callerSignal)) return false;
-      continue;
-    }
+    if (claimed === null) return false;
+    const { id, lease, token } = claimed;
     const signal = linkExpiringSignal(lease.signal, callerSignal);
-    const token = result.revision;
     try {
       signal.throwIfAborted();
       await run({ signal, token });
@@ -79,6 +83,25 @@ export async function once(
     } finally {
       await lease.release();
     }
+  }
+}
+
+/** Waits until this caller may run the job. Returns null if it is done. */
+async function claim(
+  client: SpaceClientOptions,
+  key: string,
+  ttlMs: number | undefined,
+  signal: AbortSignal | undefined,
+): Promise<{ readonly id: string; readonly lease: LeaseHandle; readonly token: number } | null> {
+  const { environment, leases, store } = client;
+  for (;;) {
+    const id = environment.random.id();
+    const { lease, result } = await leases.acquire({ ttlMs, signal, wait: true }, (lease, ended) =>
+      rejectOnAbort(store.cas(key, { revision: 0 }, CLAIM + id, { lease, signal: ended }), signal),
+    );
+    if (result.swapped) return { id, lease, token: result.revision };
+    lease.forget();
+    if (await isDone(client, key, signal)) return null;
   }
 }
 

@@ -57,6 +57,30 @@ export const locks: Feature = {
       assert.is(await codeOf(a.semaphore("s", { permits: 0 })), "INVALID_ARGUMENT");
     });
 
+    test("a wait ends with TIMEOUT after `timeoutMs`, and leaves nothing held or queued", async ([a, b, c]) => {
+      const options = { ...LONG_TTL, timeoutMs: 200 };
+      const held = [await a.lock("door"), await a.semaphore("door", { permits: 1 }), await a.elect("door")];
+      const job = Promise.withResolvers<void>();
+      const started = Promise.withResolvers<void>();
+      const once = a.once("door", () => started.resolve() ?? job.promise, { timeoutMs: 60_000 });
+      await started.promise;
+      const waits = [
+        b.lock("door", options),
+        b.lock("door", { ...options, reentrant: true }),
+        b.semaphore("door", { ...options, permits: 1 }),
+        b.elect("door", options),
+        b.once("door", () => {}, options),
+      ];
+      assert.equal([...new Set(await Promise.all(waits.map(codeOf)))], ["TIMEOUT"]);
+      job.resolve();
+      assert.is(await once, true);
+      for (const lock of held) await lock.release();
+      const limit = { timeoutMs: 30_000 };
+      await Promise.all([c.lock("door", limit), c.semaphore("door", { ...limit, permits: 1 }), c.elect("door", limit)]);
+      assert.is(await codeOf(b.lock("door", { ...limit, signal: AbortSignal.abort() })), "ABORTED");
+      assert.is(await codeOf(b.lock("door", { timeoutMs: -1 })), "INVALID_ARGUMENT");
+    });
+
     test("a client that is closed releases its locks", async ([a, b]) => {
       const lock = await a.lock("door", { ttlMs: 60_000 });
       const next = b.lock("door");

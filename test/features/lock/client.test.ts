@@ -67,6 +67,36 @@ test("the signal of a disconnected holder is aborted before another client gets 
     await second.release();
   }));
 
+test("a lock that is granted around its timeout is either returned or free, and outlasts the timeout", () =>
+  withClients(async ([a, b]) => {
+    const outcomes = new Set<boolean>();
+    for (let timeoutMs = 0; outcomes.size < 2; timeoutMs += 0.25) {
+      const lock = await a.lock("door", { timeoutMs }).catch(() => null);
+      outcomes.add(lock === null);
+      await sleep(200);
+      const other = await b.tryLock("door");
+      assert.is(other === null, lock?.isHeld === true, `after ${timeoutMs} ms`);
+      await other?.release();
+    }
+  }));
+
+test("`timeoutMs` also ends a wait for the cluster, and the request is undone when that is back", () =>
+  withClients(async (_, cluster) => {
+    const client = await cluster.connect();
+    await client.put("connected", "yes");
+    cluster.partition(["client"], cluster.ids);
+    const options = { ttlMs: 3_600_000, timeoutMs: 300 };
+    const waits = [
+      client.lock("door", options),
+      client.tryLock("door", options),
+      client.barrier("door", { ...options, parties: 2 }),
+    ];
+    assert.equal(await Promise.all(waits.map(codeOf)), ["TIMEOUT", "TIMEOUT", "TIMEOUT"]);
+    cluster.heal();
+    await client.lock("door", { timeoutMs: 60_000 });
+    assert.is(await codeOf(client.barrier("door", { ...options, parties: 2 })), "TIMEOUT");
+  }));
+
 test("a lock is held across changes of the leader", () =>
   withClients(async ([a, b], cluster) => {
     const lock = await a.lock("door", { ttlMs: 2_000 });

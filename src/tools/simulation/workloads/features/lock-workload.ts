@@ -128,7 +128,9 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     const choice = prng.next();
     if (choice < 0.05) await checkOrder(worker, name);
     else if (choice < 0.15) await reenter(worker, options);
-    else if (choice < 0.35) await hold(worker, `${name}:lock`, await client.lock(name, options));
+    else if (choice < 0.2) {
+      await hold(worker, `${name}:lock`, await client.lock(name, { ttlMs, timeoutMs: prng.between(0, WAIT_MS_MAX) }));
+    } else if (choice < 0.35) await hold(worker, `${name}:lock`, await client.lock(name, options));
     else if (choice < 0.4) await holdForTime(worker, ttlMs);
     else if (choice < 0.5) await hold(worker, `${name}:lock`, await client.tryLock(name, options));
     else if (choice < 0.65) {
