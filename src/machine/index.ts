@@ -5,14 +5,14 @@
  * | file | contains |
  * | --- | --- |
  * | machine.ts | `StateMachine`, the interface that every machine implements |
- * | machines.ts | combines the key-value store with machines defined by `machine()`, so that they share one log |
+ * | machines.ts, machines-snapshot.ts | combines the key-value store with machines defined by `machine()`, so that they share one log |
  * | replica.ts, session.ts, client-sessions.ts | applies entries to the machine, each command of a client session once |
  * | replica-snapshot.ts, pieces.ts, snapshot-iterator.ts | snapshots of the machine and the sessions |
  * | cluster-time.ts, deadlines.ts | the time by the log, and the timers of all machines |
  * | quota.ts, size.ts, deferred-sizes.ts | the bound on the memory of the state, and the estimate of that memory |
  * | charges.ts | the part of that memory which each holder of a limited key has added |
  * | digest.ts | the hash of a snapshot, by which replicas compare their states |
- * | typed/definition.ts | `machine()`, which defines a machine by plain functions |
+ * | typed/definition.ts, typed/context.ts | `machine()`, which defines a machine by plain functions |
  * | typed/access.ts | what its calls touch, for limited keys |
  * | typed/typed-machine.ts, typed/command-effects.ts | runs such a machine |
  * | typed/plain-state.ts, typed/draft.ts | the state of such a machine, and its transactions |

@@ -2,7 +2,7 @@
 
 import type { FeedBounds, FeedQuery } from "../../machine/change-feed.ts";
 import type { ApplyContext, ChangeListener, QueryTime } from "../../machine/machine.ts";
-import type { NamedMachine } from "../../machine/machines.ts";
+import type { NamedMachine } from "../../machine/machines-snapshot.ts";
 import { OverQuota, type Quota, type Room } from "../../machine/quota.ts";
 import type { SnapshotLoader } from "../../machine/typed/typed-machine.ts";
 import { decodeFromUser, encodeValue } from "../../platform/codec/value-codec.ts";

@@ -1,0 +1,98 @@
+/** The contexts that commands and queries receive. */
+
+import type { TimerOptions } from "../machine.ts";
+
+/**
+ * The third argument of every command: time, random numbers, ids, changes, timers and leases. It is the same on every
+ * replica.
+ */
+export interface CommandContext<Change = unknown> extends Pick<QueryContext, "caller"> {
+  /** The index of the command's log entry. */
+  readonly index: number;
+  /**
+   * The time of day at the leader that received the command, in milliseconds since 1970, for display. It can jump
+   * forwards or backwards when the leader changes or a clock is set. To measure durations, subtract `elapsedMs`.
+   */
+  readonly timeMs: number;
+  /**
+   * The age of the cluster in milliseconds, including downtime. It never decreases, and does not jump when the leader
+   * changes or a clock is set. Only the time across a restart of all nodes is taken from their wall clocks.
+   */
+  readonly elapsedMs: number;
+  /** Returns a random number in [0, 1). Its seed is the command's position in the log. */
+  random(): number;
+  /**
+   * Returns a short text that is unique among all ids of this machine. It can be guessed, so do not use it as a secret.
+   */
+  id(): string;
+  /** Returns a number that is larger than every earlier one of this machine, for use as a fencing token. */
+  token(): number;
+  /** The revision of the last change before this command. Subscribe from `revision + 1` to receive all later ones. */
+  readonly revision: number;
+  /** Sends a change to the subscribers of this topic, and to those of all topics, if the command succeeds. */
+  emit(change: Change, topic?: string): void;
+  /**
+   * Applies a command of this machine once, when `elapsedMs` has grown by more than `delayMs`. Replaces a timer with
+   * the same id. Changes of the leader, restarts and downtime do not prolong the delay. If the command throws, the
+   * timer is gone all the same.
+   */
+  setTimer(id: string, delayMs: number, command: string, args?: unknown, options?: TimerOptions): void;
+  /** Clears a timer. Does nothing if it is not set. */
+  clearTimer(id: string): void;
+  /**
+   * Lets this command succeed although the quota has no room, if it makes the state grow only a little. Call it in
+   * commands that lead to deletions, such as taking a job. The reserve is a 32nd of the quota for each machine, and what
+   * the machine deletes refills it. Commands of timers always use it, and are delayed while it is used up.
+   *
+   * @example
+   * ```ts
+   * import { machine } from "conclave";
+   *
+   * const orders = machine({
+   *   name: "orders",
+   *   version: 1,
+   *   state: () => new Map<string, { packer?: string }>(),
+   *   commands: {
+   *     pack(state, { order, packer }: { order: string; packer: string }, context) {
+   *       context.useReserve();
+   *       if (state.has(order)) state.set(order, { packer });
+   *     },
+   *   },
+   * });
+   * ```
+   */
+  useReserve(): void;
+  /** @internal The account of the caller, if its key is limited. */
+  readonly account: string | null;
+  /** @internal Counts the growth of this command for another account than that of its caller. */
+  chargeTo(account: string | null): void;
+  /**
+   * @internal Counts the growth of data outside of `partOf` for an account. The data belongs to a group, and not to a key.
+   * Does nothing for the account null.
+   */
+  charge(group: string, account: string | null, growth: number): void;
+  /** @internal Gives all accounts their bytes in a group back. */
+  clearCharges(group: string): void;
+  /** @internal The memory that a record of recent events in the state may take. It is less than the reserve. */
+  readonly historyBytes: number;
+  /**
+   * Applies a command of this machine once, when the lease of the running command is released or expires. Replaces an
+   * attachment with the same id, also one of another lease.
+   *
+   * @throws Rejection `INVALID_ARGUMENT` if the client has not passed the option `lease`
+   */
+  attach(id: string, command: string, args?: unknown): void;
+  /** Removes an attachment without applying its command. Does nothing if there is none. */
+  detach(id: string): void;
+}
+
+/** The third argument of every query. */
+export interface QueryContext {
+  /**
+   * The subject of the caller's key, which the cluster has verified; for a limited key without one, its id. Null for
+   * other keys, and for the commands of timers and leases.
+   */
+  readonly caller: string | null;
+  /** The revision of the last change. Subscribe from `revision + 1` to receive all later ones. */
+  readonly revision: number;
+}
