@@ -211,7 +211,7 @@ export class Client extends BaseClient {
    *
    * @param options apply to each call; the default timeout is 30 seconds, and the longest one minute
    * @throws ConclaveError `INVALID_ARGUMENT`. Calls also throw every error of the method, `TIMEOUT`, `UNKNOWN_OUTCOME`, `BUSY`,
-   * `TOO_LARGE` and `CALL_CYCLE`
+   * `TOO_LARGE` and `CALL_CYCLE`. A call that fails has not changed this actor, but its calls of other actors stay
    */
   actor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions = {}): ActorClient<M> {
     checkOptions("actor", options, CALL_OPTIONS);

@@ -33,7 +33,11 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
       timeMs: 1,
       results: [[call, bytes]],
       account: "ann",
+      sent: [["room/b", "m", bytes]],
+      receipts: [],
     },
+    batch: { ...actor, id: "room/1", failures: 0 },
+    sentCounts: undefined,
     closeCall: { ...actor, call },
     release: { host: "h", slots: [{ type: "room", slot: 0, token: 1 }] },
     placement: actor,
@@ -82,7 +86,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   },
 };
 
-const OPTIONAL = ["push.priority", "ack.result", "nack.reason"];
+const OPTIONAL = ["push.priority", "ack.result", "nack.reason", "save.sent", "save.receipts"];
 const HUGE = "x".repeat(20_000);
 const WRONG = [new Date(0), 1n, HUGE, Number.NaN, -1, new Map(), { toString: 1 }];
 /** The value of a lock may be any plain data that the state can hold, and that observers can decode. */

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { actors } from "../../src/features/actors/machine.ts";
 import { GENERATION_MS } from "../../src/features/actors/saved-calls.ts";
-import { decodeSlots, type SlotChange, slotOf } from "../../src/features/actors/state.ts";
+import { type DueCall, decodeSlots, type SlotChange, slotOf } from "../../src/features/actors/state.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { locks } from "../../src/features/lock/machine.ts";
 import { queues } from "../../src/features/queue/machine.ts";
@@ -217,6 +217,13 @@ function startHost(fixture: Fixture) {
     "closed calls": ({ account }: Principal, lane: string) =>
       fixture.call(host, actors, "closeCall", { name: "room/a", call: callOf(account, lane) }),
     deletions: ({ account }: Principal, id: string) => save(account, id.padEnd(900), { actor: null }),
+    send: ({ account }: Principal) => save(account, "a", { sent: [["room/b", "m", new Uint8Array(20_000)]] }),
+    /** Runs the first one-way calls of the receiver. */
+    receive() {
+      const { entries } = fixture.query(actors, "dueCalls", { host: "h", after: "" }) as { entries: DueCall[] };
+      const calls = entries.flatMap(({ name, id }) => fixture.query(actors, "batch", { name, id, failures: 0 }));
+      save(null, "b", { receipts: (calls as DueCall[]).map(({ id }) => ({ id, failures: 0, repeatMs: null })) });
+    },
   };
 }
 
@@ -240,6 +247,19 @@ for (const kind of ["results", "closed calls", "deletions"] as const) {
     assert.ok(fillShare((i) => host[kind](EVE, `${i}`)) >= 0.9 * count);
   });
 }
+
+test("one-way calls count for the account that has caused them until they take effect", async () => {
+  const fixture = new Fixture();
+  const host = startHost(fixture);
+  host.send(ANN);
+  const count = fillShare(() => host.send(EVE));
+  assert.ok(count > 10 && count < 50, `${count} calls`);
+  host.send(ANN);
+  await fixture.restart();
+  host.receive();
+  host.receive();
+  assert.equal([await fixture.bytesOf(EVE), fixture.query(actors, "sentCounts", undefined)], [0, []]);
+});
 
 test("only the last result of a lane counts for its account, in whichever generation the one before is", async () => {
   const fixture = new Fixture();

@@ -24,7 +24,7 @@ export const describeTooLarge = (noun: string, reasons: ReadonlyMap<string, stri
 
 /** Returns a line for each thing. Locks, leases, registrations and barriers end with their processes, and have none. */
 export async function findLeftBehind(client: Client): Promise<string[]> {
-  const finders = [findQueues, findActors, findMachines, findReservedKeys, findSharedCounters];
+  const finders = [findQueues, findActors, findSentCalls, findMachines, findReservedKeys, findSharedCounters];
   return (await Promise.all(finders.map((find) => find(client)))).flat();
 }
 
@@ -52,6 +52,11 @@ const findActors = async (client: Client): Promise<string[]> =>
   (await client.machine(actors).counts())
     .filter(({ count }) => count > 0)
     .map(({ type, count }) => `actors of the type ${quote(type)}: ${count} with a saved state`);
+
+const findSentCalls = async (client: Client): Promise<string[]> =>
+  (await client.machine(actors).sentCounts()).map(
+    ({ type, count }) => `actors of the type ${quote(type)}: ${counted(count, "one-way call")} without effect so far`,
+  );
 
 const findMachines = async (client: Client): Promise<string[]> =>
   (await client.machines())

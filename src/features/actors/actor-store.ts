@@ -18,7 +18,8 @@ import type { MethodOutcome } from "./call-method.ts";
 import type { AnyActor } from "./definition.ts";
 import type { actors } from "./machine.ts";
 import { type ActorAnswer, type ActorCall, attemptOf, failed, MOVED } from "./messages.ts";
-import type { ActorTimer } from "./state.ts";
+import type { Receipt } from "./sent-calls.ts";
+import type { ActorTimer, SentCall } from "./state.ts";
 
 export interface ActorStoreOptions {
   readonly environment: ClientEnvironment;
@@ -54,7 +55,7 @@ export interface PendingAnswer {
 export const STATE_BYTES_MAX = 1024 * 1024;
 /** The largest encoded result of a call that changes the state. */
 const RESULT_BYTES_MAX = 256 * 1024;
-/** While more bytes of results wait for a save, the actor handles no other calls. */
+/** While more bytes of results and one-way calls wait for a save, the actor handles no other calls. */
 const UNSAVED_BYTES_MAX = 256 * 1024;
 /** A scheduled call that fails is repeated after 1 s. The delay doubles each time, up to an hour. */
 export const repeatDelayMs = (failures: number): number => Math.min(1_000 * 2 ** failures, 3_600_000);
@@ -74,6 +75,9 @@ export class ActorStore {
   account: string | null = null;
   #isDestroyed = false;
   #pendingAnswers: PendingAnswer[] = [];
+  /** The one-way calls that the actor has sent and run since its last save began. */
+  readonly #sent: SentCall[] = [];
+  readonly #receipts: Receipt[] = [];
   #unsavedBytes = 0;
   saving: Promise<void> | null = null;
   hasLoaded = false;
@@ -121,20 +125,28 @@ export class ActorStore {
   commit({ result, state: changed, effects }: MethodOutcome, mustSave: boolean): boolean {
     const state = effects.isDestroyed ? this.#options.definition.state() : changed;
     const bytes = this.#encodeState(state);
-    const hasChanged = mustSave || effects.hasTimers || effects.isDestroyed || !isSame(bytes, this.#bytes);
+    const hasEffects = effects.hasTimers || effects.isDestroyed || effects.sent.length > 0;
+    const hasChanged = mustSave || hasEffects || !isSame(bytes, this.#bytes);
     if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, RESULT_BYTES_MAX);
     this.state = effects.isDestroyed ? (decodeState(bytes) as object) : state;
     this.#bytes = bytes;
     this.timers = effects.timers;
     if (hasChanged) this.#isDestroyed = effects.isDestroyed;
     this.#hasChanged ||= hasChanged;
-    if (hasChanged) this.#unsavedBytes += result.byteLength;
+    if (hasChanged) this.#unsavedBytes += result.byteLength + effects.sentBytes;
+    for (const call of effects.sent) this.#sent.push(call);
     return hasChanged;
   }
 
   /** Undoes the changes of a method that has failed. */
   undo(): void {
     this.state = decodeState(this.#bytes) as object;
+  }
+
+  /** Saves the outcome of a one-way call that this actor has run. */
+  addReceipt({ id, failures }: ActorTimer, hasFailed: boolean): void {
+    this.#receipts.push({ id, failures, repeatMs: hasFailed ? repeatDelayMs(failures) : null });
+    this.#hasChanged = true;
   }
 
   repeatLater(timer: ActorTimer): void {
@@ -212,6 +224,8 @@ export class ActorStore {
       results,
       account: this.account,
       timeMs: environment.clock.timeMs(),
+      ...(this.#sent.length > 0 && { sent: this.#sent.splice(0) }),
+      ...(this.#receipts.length > 0 && { receipts: this.#receipts.splice(0) }),
     };
     const backoff = new Backoff(environment);
     for (let unknown: unknown = null; ; ) {

@@ -16,7 +16,7 @@ import {
   text,
 } from "../shared/arguments.ts";
 import { isName } from "../shared/checks.ts";
-import { SLOTS } from "./state.ts";
+import { type SentCall, SLOTS } from "./state.ts";
 
 export const TYPES_MAX = 100;
 /** The most scheduled calls of one actor. */
@@ -47,6 +47,9 @@ const CALL = fields({
 });
 const TIMER = fields({ id: NAME, atMs: TIME, method: NAME, args: BYTES, failures: COUNT });
 const RESULT = v.strictTuple([CALL, BYTES], "must be a call and its result");
+/** A host checks this in `send`, for the same reason as `CALLING_TIMER`. */
+export const SENT_CALL = v.strictTuple([ACTOR, NAME, BYTES], "must be an actor, a method and its arguments");
+const RECEIPT = fields({ id: NAME, failures: COUNT, repeatMs: v.nullable(TIME) });
 
 export const ACTOR_ARGS = {
   join: args({
@@ -65,6 +68,8 @@ export const ACTOR_ARGS = {
     timeMs: TIME,
     results: list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT),
     account: v.nullable(text(LANE_LENGTH_MAX)),
+    sent: v.optional(list<SentCall>(SENT_CALL)),
+    receipts: v.optional(list(RECEIPT)),
   }),
   closeCall: args({ name: ACTOR, call: CALL }),
   placement: args({ name: ACTOR }),
@@ -72,7 +77,9 @@ export const ACTOR_ARGS = {
   generation: args({ name: ACTOR }),
   status: args({ name: ACTOR, call: CALL }),
   dueCalls: args({ host: NAME, after: text(16) }),
+  batch: args({ name: ACTOR, id: NAME, failures: COUNT }),
   list: args({ name: ACTOR, slot: SLOT, skip: COUNT }),
   hosts: declare(v.undefined("there must be no arguments")),
+  sentCounts: declare(v.undefined("there must be no arguments")),
   counts: declare(v.undefined("there must be no arguments")),
 };

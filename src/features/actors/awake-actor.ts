@@ -6,6 +6,7 @@
 import type { CallOptions } from "../../client/options.ts";
 import { decodeState } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
@@ -15,7 +16,8 @@ import { callMethod } from "./call-method.ts";
 import { CallingMethod } from "./calling-method.ts";
 import type { Actor, ActorClient } from "./definition.ts";
 import { type ActorAnswer, type ActorCall, type AwakeActorStatus, failed, idOf, MOVED } from "./messages.ts";
-import type { ActorTimer, DueCall } from "./state.ts";
+import type { ReceivedCall } from "./sent-calls.ts";
+import { type ActorTimer, type DueCall, isSentCall } from "./state.ts";
 
 export interface AwakeActorOptions extends ActorStoreOptions {
   readonly id: string;
@@ -30,7 +32,11 @@ export interface AwakeActorOptions extends ActorStoreOptions {
   onStopped(): void;
 }
 
-type QueuedCall = ({ readonly call: ActorCall; readonly deadlineMs: number } | { readonly due: DueCall }) & {
+type QueuedCall = (
+  | { readonly call: ActorCall; readonly deadlineMs: number }
+  | { readonly due: DueCall }
+  | { readonly batch: readonly ReceivedCall[] }
+) & {
   readonly resolve: (answer: ActorAnswer) => void;
 };
 
@@ -46,12 +52,13 @@ export class AwakeActor {
   #controller: AbortController | null = null;
   #signal: AbortSignal | null = null;
   #hasStopped = false;
+  #isDraining = false;
   readonly #waiting: QueuedCall[] = [];
   readonly #store: ActorStore;
   #working: Promise<void> | null = null;
   #running: ActorCall | null = null;
   readonly #loading: Promise<void>;
-  /** 1 while it loads, and 1 for each call that interleaves. */
+  /** 1 for each read from the cluster, and for each call that interleaves. */
   #busy = 1;
   #idleTimer: Timer | null = null;
   #usedMs: number;
@@ -105,11 +112,23 @@ export class AwakeActor {
   /** Runs a scheduled call. Resolves with false if the actor has stopped, and its outcome may not be saved. */
   async handleDue(due: DueCall): Promise<boolean> {
     this.#usedMs = this.#options.environment.clock.nowMs();
+    const work = isSentCall(due.id) ? await this.#readBatch(due) : { due };
+    if (work === null) return false;
     await new Promise((resolve) => {
-      this.#waiting.push({ due, resolve });
+      this.#waiting.push({ ...work, resolve });
       this.#work();
     });
     return !this.#isLost;
+  }
+
+  /** Returns the one-way calls that a due call stands for; null if they can't run now. */
+  async #readBatch({ name, id, failures }: DueCall): Promise<{ readonly batch: readonly ReceivedCall[] } | null> {
+    const { environment, machine, lease: signal } = this.#options;
+    const read = () => machine().batch({ name, id, failures }, { signal });
+    this.#busy++;
+    const batch = await retryUntilAvailable(environment, read, signal).catch(() => null);
+    this.#busy--;
+    return batch === null || this.#isLost || this.#isDraining ? null : { batch };
   }
 
   /** Whether the method that runs waits for a call with this chain. */
@@ -119,6 +138,7 @@ export class AwakeActor {
 
   /** Ends the present call, and no others, and saves its changes. Afterwards another process can run the actor. */
   async drain(): Promise<void> {
+    this.#isDraining = true;
     this.#rejectWaiting();
     while (this.#working !== null || this.#store.saving !== null) await (this.#working ?? this.#store.saving);
     this.stop();
@@ -180,6 +200,7 @@ export class AwakeActor {
       this.#waiting.shift();
       const { resolve } = next;
       if ("due" in next) await this.#runDue(next.due, resolve);
+      else if ("batch" in next) await this.#runFirst(next.batch, resolve);
       else if (clock.nowMs() >= next.deadlineMs || !this.#payFor(next.call)) resolve(MOVED);
       else await this.#run(next.call, next.deadlineMs, null, resolve);
       if (this.#store.isFull) await this.#store.saving;
@@ -222,11 +243,12 @@ export class AwakeActor {
       if (this.#isLost) return resolve(MOVED);
       this.#lastError = shorten(`${call.method}: ${messageOf(error)}`, ERROR_LENGTH_MAX);
       this.#store.undo();
-      if (timer !== null) this.#store.repeatLater(timer);
+      if (timer !== null && !isSentCall(timer.id)) this.#store.repeatLater(timer);
       ended = { call: sent, answer: failed(error, `${this.#options.name}.${call.method}`), broadcasts: [], resolve };
     } finally {
       this.#running = null;
     }
+    if (timer !== null && isSentCall(timer.id)) this.#store.addReceipt(timer, ended.answer.type === "failed");
     this.#store.answer(ended);
   }
 
@@ -283,6 +305,17 @@ export class AwakeActor {
     while (find() === undefined && this.#store.saving !== null) await this.#store.saving;
     const timer = find();
     if (timer === undefined || this.#isLost) return resolve(MOVED);
+    await this.#runTimer(timer, resolve);
+  }
+
+  /** Runs the first of some one-way calls. The others take turns with the calls that wait. */
+  async #runFirst([first, ...batch]: readonly ReceivedCall[], resolve: (answer: ActorAnswer) => void): Promise<void> {
+    if (first === undefined || this.#isLost) return resolve(MOVED);
+    if (batch.length > 0) this.#waiting.push({ batch, resolve });
+    await this.#runTimer({ ...first, atMs: 0 }, batch.length > 0 ? () => {} : resolve);
+  }
+
+  async #runTimer(timer: ActorTimer, resolve: (answer: ActorAnswer) => void): Promise<void> {
     const { id, method, args, failures } = timer;
     const { name, token, definition } = this.#options;
     // It may have run before, in a process that has crashed.

@@ -1,13 +1,23 @@
 /** The first argument of a method. Collects its effects, which happen only if the method returns. */
 
+import * as v from "valibot";
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
+import { validateArgs } from "../../machine/typed/validate-args.ts";
+import { textBytes } from "../../platform/codec/bytes.ts";
 import { encodeValue, TooManyBytes } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
 import { checkOptions } from "../../platform/options.ts";
-import { TIME_MS_MAX, TIMERS_MAX } from "./arguments.ts";
-import type { Actor, ActorClient, ActorContext } from "./definition.ts";
-import type { ActorTimer } from "./state.ts";
+import { SENT_CALL, TIME_MS_MAX, TIMERS_MAX } from "./arguments.ts";
+import {
+  type Actor,
+  type ActorClient,
+  type ActorContext,
+  type AnyActor,
+  nameOfActor,
+  type OneWayClient,
+} from "./definition.ts";
+import type { ActorTimer, SentCall } from "./state.ts";
 
 export interface CallContextOptions {
   readonly id: string;
@@ -29,10 +39,19 @@ export interface CallEffects {
   readonly isDestroyed: boolean;
   /** Encoded. */
   readonly broadcasts: readonly Uint8Array[];
+  readonly sent: readonly SentCall[];
+  /** The size of `sent` in a save. */
+  readonly sentBytes: number;
 }
 
-/** The largest encoded arguments of a scheduled call. */
+type Receiver = Pick<AnyActor, "name" | "args">;
+
+/** The largest encoded arguments of a scheduled or one-way call. */
 const ARGS_BYTES_MAX = 32 * 1024;
+/** The largest size of the one-way calls of one method. They have to fit into its save, beside the state. */
+const SENT_BYTES_MAX = 256 * 1024;
+/** At least the bytes that a save adds to the names and arguments of a one-way call. */
+const SENT_OVERHEAD_BYTES = 32;
 /** The largest encoded message to subscribers. */
 const MESSAGE_BYTES_MAX = 1_000_000;
 
@@ -46,6 +65,8 @@ export class CallContext implements ActorContext<object> {
   readonly #broadcasts: Uint8Array[] = [];
   /** The room that is left for the messages of this call. */
   #bytesLeft = ANSWER_BYTES_MAX;
+  readonly #sent: SentCall[] = [];
+  #sentBytes = 0;
   #timers: readonly ActorTimer[];
   #hasTimers = false;
   #isDestroyed = false;
@@ -72,6 +93,8 @@ export class CallContext implements ActorContext<object> {
       hasTimers: this.#hasTimers,
       isDestroyed,
       broadcasts: this.#broadcasts,
+      sent: this.#sent,
+      sentBytes: this.#sentBytes,
     };
   }
 
@@ -119,6 +142,28 @@ export class CallContext implements ActorContext<object> {
     checkOptions("actor", options, CALL_OPTIONS);
     return this.#options.getActor(definition, id, options);
   };
+
+  readonly send = <State, M>(definition: Actor<State, M>, id: string): OneWayClient<M> => {
+    const name = nameOfActor(definition, id);
+    const client: Record<string, unknown> = {};
+    for (const method of Object.keys(definition.methods as object)) {
+      client[method] = (...args: readonly unknown[]) => this.#send(definition as Receiver, name, method, args);
+    }
+    return client as OneWayClient<M>;
+  };
+
+  #send(receiver: Receiver, name: string, method: string, args: readonly unknown[]): void {
+    this.#checkRunning();
+    if (this.#options.timers === null) throw invalidArgument("A method that interleaves can't send calls.");
+    const call = [name, method, encode("arguments of a one-way call", args, ARGS_BYTES_MAX)] as const;
+    if (!v.is(SENT_CALL, call)) throw invalidArgument(`"${name}" can't have a method "${method}".`);
+    // The receiver can't report invalid arguments to this method.
+    validateArgs(receiver, method, args);
+    const bytes = this.#sentBytes + SENT_OVERHEAD_BYTES + textBytes(name + method) + call[2].byteLength;
+    checkSize("list of one-way calls of one method", bytes, SENT_BYTES_MAX);
+    this.#sentBytes = bytes;
+    this.#sent.push(call);
+  }
 
   /** From now on, effects throw. */
   end(): void {

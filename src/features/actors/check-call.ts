@@ -5,6 +5,7 @@ import { decodeFromUser, decodeUntrusted } from "../../platform/codec/value-code
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import type { AnyActor } from "./definition.ts";
 import { type ActorCall, InvalidCall } from "./messages.ts";
+import { isSentCall } from "./state.ts";
 
 /** A function can't be called with many more. */
 const ARGS_MAX = 1_000;
@@ -21,7 +22,8 @@ export function checkCall(definition: AnyActor, call: ActorCall, isScheduled: bo
   }
   const args = decodeArgs(call);
   try {
-    return isScheduled ? args : (validateArgs(definition, method, args) as readonly unknown[]);
+    const isOwn = isScheduled && !isSentCall(call.lane);
+    return isOwn ? args : (validateArgs(definition, method, args) as readonly unknown[]);
   } catch (error) {
     throw hasCode(error, "INVALID_ARGUMENT") ? new InvalidCall(error.code, error.message) : error;
   }

@@ -4,14 +4,12 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
 import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
-import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { TOPIC_LENGTH_MAX } from "../../transport/protocol/topics.ts";
 import type { CallingMethod } from "./calling-method.ts";
 import { ActorCalls } from "./calls.ts";
-import type { Actor, ActorClient, AnyActor } from "./definition.ts";
+import { type Actor, type ActorClient, type AnyActor, nameOfActor } from "./definition.ts";
 import { ActorHost, type ActorHostOptions } from "./host.ts";
 import type { actors } from "./machine.ts";
 import { GAP, type Messenger } from "./messages.ts";
@@ -64,20 +62,13 @@ export class Actors {
     options: CallOptions,
     from: CallingMethod | null = null,
   ): ActorClient<M> {
-    const { name: type, version = 1, methods }: Partial<Actor<State, M>> = definition ?? {};
-    if (typeof type !== "string" || typeof methods !== "object" || methods === null || Array.isArray(methods)) {
-      throw invalidArgument('A type of actors must have a name and methods: { name: "room", methods: { say: null } }.');
-    }
-    const idLengthMax = TOPIC_LENGTH_MAX - `${type}/`.length;
-    if (typeof id !== "string" || id === "" || id.length > idLengthMax || !id.isWellFormed()) {
-      throw invalidArgument(`The id of an actor must be a valid string with 1 to ${idLengthMax} characters.`);
-    }
-    const name = `${type}/${id}`;
+    const name = nameOfActor(definition, id);
+    const { version = 1, methods } = definition;
     const client: Record<string, unknown> = {
       subscribe: (onMessage: (message: unknown) => void, subscribeOptions?: SubscribeOptions) =>
         this.#subscribe(name, onMessage, subscribeOptions),
     };
-    for (const method of Object.keys(methods)) {
+    for (const method of Object.keys(methods as object)) {
       client[method] = (...args: readonly unknown[]) =>
         this.#calls.call({ name, version, method, from }, args, options);
     }

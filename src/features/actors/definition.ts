@@ -5,6 +5,7 @@ import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
 import type { StandardSchema } from "../../machine/typed/definition.ts";
 import { type ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
+import { TOPIC_LENGTH_MAX } from "../../transport/protocol/topics.ts";
 
 /**
  * Defines a type of virtual actors. Each actor of the type has an id and a state of its own. It runs in one process at a time.
@@ -57,6 +58,19 @@ export function actor<State extends object, M extends ActorMethods<State>>(
   return options;
 }
 
+/** Returns the name of an actor, such as `room/lobby`. @throws ConclaveError `INVALID_ARGUMENT` */
+export function nameOfActor<State, M>(definition: Actor<State, M>, id: string): string {
+  const { name: type, methods }: Partial<Actor<State, M>> = definition ?? {};
+  if (typeof type !== "string" || typeof methods !== "object" || methods === null || Array.isArray(methods)) {
+    throw invalidArgument('A type of actors must have a name and methods: { name: "room", methods: { say: null } }.');
+  }
+  const idLengthMax = TOPIC_LENGTH_MAX - `${type}/`.length;
+  if (typeof id !== "string" || id === "" || id.length > idLengthMax || !id.isWellFormed()) {
+    throw invalidArgument(`The id of an actor must be a valid string with 1 to ${idLengthMax} characters.`);
+  }
+  return `${type}/${id}`;
+}
+
 const ACTOR_NAME = /^[A-Za-z][A-Za-z0-9_-]{0,62}$/;
 const VERSION_MAX = 2 ** 31;
 /** Names that a method can't have, because they mean something else on the client's object. */
@@ -104,7 +118,7 @@ export interface ActorContext<State = unknown> {
   readonly id: string;
   /**
    * The subject of the caller's key, which the cluster has verified; for a limited key without one, its id. Null for
-   * other keys, and for scheduled calls. If another actor calls, it is that of the process which runs that actor.
+   * other keys, and for scheduled and one-way calls. If another actor calls, it is that of the process which runs that actor.
    */
   readonly caller: string | null;
   /** Saved when the method returns, if it has changed. If the method throws, its changes are undone. */
@@ -129,10 +143,24 @@ export interface ActorContext<State = unknown> {
   destroy(): void;
   /**
    * Returns another actor. Calls through it fail with `CALL_CYCLE` instead of waiting for this actor, and wait no longer than the
-   * caller of this method. If this method runs again and makes the same calls, each of them takes effect once.
+   * caller of this method. If this method runs again and makes the same calls, each of them takes effect once. They are not
+   * undone if this method fails afterwards: for a transfer, use `send`.
    */
   actor<OtherState, M>(definition: Actor<OtherState, M>, id: string, options?: CallOptions): ActorClient<M>;
+  /**
+   * Returns an actor for one-way calls, as in `send(account, to).add(10)`. Such a call is saved with the state, so it is
+   * not sent if this method throws. It then takes effect once, after the earlier ones of this actor to the same one. If
+   * its method throws, it is called again after a growing delay, and later calls do not wait for that.
+   */
+  send<OtherState, M>(definition: Actor<OtherState, M>, id: string): OneWayClient<M>;
 }
+
+/** The methods of an actor for one-way calls. */
+export type OneWayClient<M> = {
+  readonly [K in keyof M]: M[K] extends (context: never, ...args: infer Args) => unknown
+    ? (...args: Args) => void
+    : never;
+};
 
 export type ActorMethods<State> = Readonly<Record<string, (context: ActorContext<State>, ...args: never[]) => unknown>>;
 

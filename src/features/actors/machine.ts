@@ -24,6 +24,7 @@ import {
   statusOf,
 } from "./saved-calls.ts";
 import { addDueCall, dueCallsOf, updateTimers } from "./scheduled-calls.ts";
+import { addSentCalls, batchOf, type Receipt, saveReceipts } from "./sent-calls.ts";
 import { placeSlots, releaseSlot } from "./slots.ts";
 import {
   type DueCall,
@@ -34,6 +35,7 @@ import {
   newType,
   type OwnedSlot,
   type SavedActor,
+  type SentCall,
   type SlotChange,
   type State,
   slotOf,
@@ -61,6 +63,10 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   readonly account: string | null;
   /** The calls that have made the changes, with their encoded results. */
   readonly results: readonly (readonly [call: CallAttempt, result: Uint8Array])[];
+  /** The one-way calls that they have sent, in their order. */
+  readonly sent?: readonly SentCall[] | undefined;
+  /** The one-way calls that the actor has run. */
+  readonly receipts?: readonly Receipt[] | undefined;
 }
 
 interface CallRequest extends Pick<SaveRequest, "name"> {
@@ -85,6 +91,8 @@ export const actors = machine({
     old: newGeneration(0),
     timerCalls: new Map(),
     dueCalls: new Map(),
+    sentCalls: new Map(),
+    inboxes: new Map(),
   }),
   key: "name",
   access: {
@@ -95,6 +103,8 @@ export const actors = machine({
     load: HOSTING,
     status: HOSTING,
     dueCalls: HOSTING,
+    batch: HOSTING,
+    sentCounts: HOSTING,
     hosts: HOSTING,
     counts: HOSTING,
     generation: { verb: ["write", "host"] },
@@ -103,9 +113,10 @@ export const actors = machine({
     changes: placementAccess,
   },
   partOf: findActor,
-  shareOf({ types, young, old }, actor) {
+  shareOf({ types, young, old, sentCalls }, actor) {
     const [name] = splitName(actor);
-    return { name, parts: [types, young.calls, young.deleted, old.calls, old.deleted].map((map) => map.get(name)) };
+    const maps = [types, young.calls, young.deleted, old.calls, old.deleted, sentCalls];
+    return { name, parts: maps.map((map) => map.get(name)) };
   },
   timerCommands: ["callDue", "forgetCalls", "leave"],
   changes: changesOf<SlotChange | DueCall>({ countMax: 65_536 }),
@@ -157,7 +168,7 @@ export const actors = machine({
      * of the calls is not new.
      */
     save(state, request: SaveRequest, context): number {
-      const { name, token, revision, saveId, actor, results } = request;
+      const { name, token, revision, saveId, actor, results, sent, receipts } = request;
       const [type, id] = splitName(name);
       const number = slotOf(id);
       const { slots, owners, tokens } = state.types.get(type) ?? {};
@@ -179,7 +190,9 @@ export const actors = machine({
         if (status !== "new") throw new Rejection("REPEATED", undefined, `A call of "${name}" is ${status}.`);
         saveCall(state, name, call, result, context);
       }
-      if (sizeOf(actor) <= sizeOf(before)) context.useReserve(); // For the results.
+      if (receipts !== undefined) saveReceipts(state, name, receipts, context);
+      if (sent !== undefined) addSentCalls(state, name, sent, context);
+      else if (sizeOf(actor) <= sizeOf(before)) context.useReserve(); // For the results.
       updateTimers(state, request, before?.timers ?? [], actor?.timers ?? [], context);
       const save = { revision: revision + 1, saveId };
       if (actor === null) {
@@ -230,6 +243,12 @@ export const actors = machine({
       revision,
     }),
 
+    /** Returns the one-way calls that a due call stands for. */
+    batch: (state, due: Pick<DueCall, "name" | "id" | "failures">) => batchOf(state, due),
+
+    /** Returns the number of one-way calls that have not taken effect, by the type of the sender. */
+    sentCounts: (state) => countSent(state.sentCalls),
+
     /** Returns the saved actors whose names begin with `name`, such as `room/`: those in `slot`, after the first `skip`. */
     list(
       state,
@@ -252,7 +271,7 @@ export const actors = machine({
     /** Returns the number of saved actors of each type. */
     counts: (state) => countActors(state.types),
   },
-  metrics: ({ hosts, types }): readonly Metric[] => [
+  metrics: ({ hosts, types, sentCalls }): readonly Metric[] => [
     {
       name: "conclave_actor_hosts",
       type: "gauge",
@@ -265,6 +284,12 @@ export const actors = machine({
       help: "Virtual actors that have saved their state, awake or not.",
       samples: countActors(types).map(({ type, count }) => ({ labels: { type }, value: count })),
     },
+    {
+      name: "conclave_actor_sent_calls",
+      type: "gauge",
+      help: "One-way calls of actors that have not taken effect, by the type of the sender.",
+      samples: countSent(sentCalls).map(({ type, count }) => ({ labels: { type }, value: count })),
+    },
   ],
 });
 
@@ -273,6 +298,9 @@ const countActors = (types: State["types"]): readonly { readonly type: string; r
     type,
     count: [...slots.values()].reduce((sum, slot) => sum + slot.actors.size, 0),
   }));
+
+const countSent = (sentCalls: State["sentCalls"]): ReturnType<typeof countActors> =>
+  [...sentCalls].map(([type, calls]) => ({ type, count: calls.size }));
 
 const forgetCallsLater = (context: CommandContext<never>): void =>
   context.setTimer("forget calls", GENERATION_MS / 2, "forgetCalls");

@@ -7,13 +7,22 @@
  * forgotten is rejected as well.
  *
  * A scheduled method can be repeated at any later time, so its calls enter a generation only when its timer is deleted.
+ * The same holds for the method of a one-way call.
  *
  * The calls and deletions of an account count for its share of the quota until their generation is forgotten.
  */
 
 import { sizeOf, sizeOfKey } from "../../machine/size.ts";
 import type { CommandContext } from "../../machine/typed/definition.ts";
-import { findActor, type Generation, type LastSave, type SavedCall, type State, splitName } from "./state.ts";
+import {
+  findActor,
+  findSentCall,
+  type Generation,
+  type LastSave,
+  type SavedCall,
+  type State,
+  splitName,
+} from "./state.ts";
 
 /** The scheduled method that has made a call, directly or through other actors. */
 export interface CallingTimer {
@@ -147,4 +156,6 @@ export function setIn<Value>(maps: Map<string, Map<string, Value>>, outer: strin
 }
 
 const isScheduled = (state: State, timer: CallingTimer | null): boolean =>
-  timer !== null && findActor(state, timer.name)?.timers.some(({ id }) => id === timer.id) === true;
+  timer !== null &&
+  (findSentCall(state, timer.id) ?? findActor(state, timer.name)?.timers.find(({ id }) => id === timer.id)) !==
+    undefined;

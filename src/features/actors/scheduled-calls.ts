@@ -14,7 +14,7 @@ export const DUE_PAGE_MAX = 1_000;
 /** The topic of the due calls of a host. No type of actors has this prefix. */
 export const dueTopic = (host: string): string => `/${host}`;
 
-const timerOf = (name: string, id: string): string => `call ${joinNames(name, id)}`;
+export const timerOf = (name: string, id: string): string => `call ${joinNames(name, id)}`;
 
 /**
  * Sets and clears the timers for a save.

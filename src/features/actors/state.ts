@@ -37,6 +37,17 @@ export interface DueCall extends Pick<ActorTimer, "id" | "failures"> {
   readonly key: string;
 }
 
+/** A one-way call as its sender saves it: the type and the id of the receiver, and the encoded arguments. */
+export type SentCall = readonly [name: string, method: string, args: Uint8Array];
+
+/** A one-way call that has not taken effect yet. */
+export interface PendingCall extends Pick<ActorTimer, "method" | "args" | "failures"> {
+  /** The type and the id of the receiver. */
+  readonly name: string;
+  /** The account for whose share it counts. */
+  readonly account: string | null;
+}
+
 /** The last save of an actor. */
 export interface LastSave {
   /** Increases by one with each save. */
@@ -99,6 +110,10 @@ export interface State {
   readonly timerCalls: Map<string, Map<string, SavedCall>>;
   /** By the id of the timer that has fired, in the order of their keys. */
   readonly dueCalls: Map<string, DueCall>;
+  /** By the type of the sender, and then by id. An id is that type, "/" and a number. */
+  readonly sentCalls: Map<string, Map<string, PendingCall>>;
+  /** The ids of the one-way calls that have not run yet, oldest first, by the name of the receiver. */
+  readonly inboxes: Map<string, Set<string>>;
 }
 
 export interface SlotOwner {
@@ -164,6 +179,12 @@ export function findActor({ types }: State, name: string): SavedActor | undefine
   const [type, id] = splitName(name);
   return types.get(type)?.slots.get(slotOf(id))?.actors.get(id);
 }
+
+/** Whether an id is that of a one-way call, and not of a scheduled one. */
+export const isSentCall = (id: string): boolean => id.includes("/");
+
+export const findSentCall = ({ sentCalls }: State, id: string): PendingCall | undefined =>
+  isSentCall(id) ? sentCalls.get(splitName(id)[0])?.get(id) : undefined;
 
 /** Returns the slot of an actor: the FNV-1a hash of its id. */
 export function slotOf(id: string): number {

@@ -56,6 +56,7 @@ const ARGS: Readonly<Record<string, object>> = {
     ...{ host: VALUE, types: [{ name: USER_TYPE, version: 2, prefer: null }], zone: null, slots: [], after: "" },
     ...{ call: ATTEMPT, slot: slotOf(idOf(`${VICTIMS[0]}/${SECRET}`)), skip: 0 },
     ...{ token: 1, revision: 0, saveId: 1, actor: null, timeMs: 0, results: [], account: null },
+    ...{ id: `${USER_TYPE}/1`, failures: 0, sent: [], receipts: [] },
   },
   barriers: { owner: "a", parties: 2, departures: 0 },
   locks: { ...PAGE, owner: "a", permits: 1, value: VALUE, wait: true, ttlMs: TTL_MS, count: 10 },
