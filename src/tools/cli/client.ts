@@ -12,6 +12,7 @@ import {
   errorText,
   helpText,
   leaderText,
+  ownIdentity,
   runCommand,
   splitLine,
   startRepl,
@@ -39,7 +40,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   });
   const { client, config } = await connectByOptions(values);
   const nodes = config?.nodes.map(({ id }) => id) ?? [];
-  const context = { client, clock: standardClock, disk: realEnvironment.disk, nodes };
+  const context = { client, identity: ownIdentity(), clock: standardClock, disk: realEnvironment.disk, nodes };
   if (words.length === 0 && process.stdin.isTTY === true) {
     await runPrompt(client, context, stopping.signal);
   } else {

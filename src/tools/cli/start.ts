@@ -6,7 +6,15 @@ import type { Client } from "../../client.ts";
 import { type Config, readConfig } from "../../platform/config/index.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { type ConsoleCommand, formatLog, type LogEntry, logEntry, type Repl, startRepl } from "./console/index.ts";
+import {
+  type ConsoleCommand,
+  formatLog,
+  type LogEntry,
+  logEntry,
+  ownIdentity,
+  type Repl,
+  startRepl,
+} from "./console/index.ts";
 import type { LocalServer } from "./page/local-server.ts";
 import { serveLivePage } from "./page/server.ts";
 import { DEMO_CONFIG, prepareDataDirs, writeDemoConfig } from "./prepare.ts";
@@ -86,6 +94,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   repl = startRepl({
     context: {
       client,
+      identity: ownIdentity(),
       clock: standardClock,
       disk: realEnvironment.disk,
       nodes: config.nodes.map(({ id }) => id),

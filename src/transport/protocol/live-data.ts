@@ -1,5 +1,6 @@
 /** The answers of `conclave ui` and `conclave start` to the live page (`src/server/ui`), as JSON. Nodes do not serve them. */
 
+import type { CommandWords } from "./listing.ts";
 import type { MachineDescription } from "./machine-calls.ts";
 
 /** The answer of `GET /ui/access`. */
@@ -25,11 +26,8 @@ export type Part<Item> =
 /** The answer of `GET /ui/data?prefix=TEXT&after=KEY`. All values are texts for display, and shortened. */
 export interface LiveData {
   readonly keys: Part<KeyView>;
-  readonly locks: Part<LockView>;
-  readonly queues: Part<QueueView>;
   readonly instances: Part<InstanceView>;
   readonly machines: Part<MachineDescription>;
-  readonly actors: Part<ActorProcessView>;
 }
 
 export interface KeyView {
@@ -40,26 +38,6 @@ export interface KeyView {
   readonly isLeased?: true;
 }
 
-export interface LockView {
-  /** The name with the kind, such as `invoices:lock` or `reporter:election`. */
-  readonly name: string;
-  readonly permits: number;
-  readonly held: number;
-  /** The first holders. */
-  readonly holders: readonly { readonly token: number; readonly value: string | null }[];
-  readonly waiting: number;
-}
-
-export interface QueueView {
-  readonly name: string;
-  readonly ready: number;
-  readonly taken: number;
-  readonly delayed: number;
-  readonly dead: number;
-  /** The first dead letters. */
-  readonly deadJobs: readonly { readonly id: string; readonly item: string; readonly attempts: number }[];
-}
-
 export interface InstanceView {
   readonly service: string;
   readonly id: string;
@@ -67,25 +45,10 @@ export interface InstanceView {
   readonly meta: string | null;
 }
 
-/** A process that runs virtual actors. */
-export interface ActorProcessView {
-  readonly name: string | null;
-  readonly id: string;
-  readonly zone: string | null;
-  readonly types: readonly string[];
-  /** The number of actors in its memory; null if it does not answer. */
-  readonly awake: number | null;
-  readonly busiest: readonly {
-    readonly name: string;
-    readonly running: string | null;
-    readonly waiting: number;
-    readonly calls: number;
-    readonly lastError: string | null;
-  }[];
-}
-
 /** The body of `POST /ui/actions`. */
-export type PageAction =
+export type PageAction = NodeAction | { readonly type: "command"; readonly command: CommandWords };
+
+export type NodeAction =
   | { readonly type: "add"; readonly id: string; readonly url: string }
   | { readonly type: (typeof NODE_ACTIONS)[number]; readonly id: string };
 

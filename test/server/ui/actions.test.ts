@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { describeConsequence, processActions, whyReadOnly } from "../../../src/server/ui/browser/actions.ts";
 import { momentAt } from "../../../src/server/ui/browser/moment.ts";
-import type { Access, PageAction } from "../../../src/transport/protocol/live-data.ts";
+import type { Access, NodeAction } from "../../../src/transport/protocol/live-data.ts";
 import { suite } from "../../support/suite.ts";
 import { healthyCluster, START_MS } from "./recordings.ts";
 
@@ -14,7 +14,7 @@ const healthy = momentAt(healthyCluster(), START_MS + 500);
 const down = healthy.nodes.map((node) => (node.id === "n3" ? { ...node, contact: "down" as const } : node));
 const withoutN3 = { ...healthy, nodes: down, voters: down };
 
-const consequences: readonly [string, PageAction, typeof healthy, RegExp][] = [
+const consequences: readonly [string, NodeAction, typeof healthy, RegExp][] = [
   [
     "removing one of three",
     { type: "remove", id: "n3" },

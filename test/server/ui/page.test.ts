@@ -87,18 +87,17 @@ function adversarialAnswers(value: unknown): Readonly<Record<string, object>> {
     .slice(0, 1)
     .map((member) => ({ ...member, id: MARKUP, url: MARKUP, recordingUrl: "recording" }));
   const records = [state(0, { role: "leader", leader: MARKUP }), event(1_500, "snapshot-failed", { reason: value })];
-  const busiest = [{ name: MARKUP, running: MARKUP, waiting: 0, calls: 1, lastError: value }];
-  const deadJobs = [{ id: MARKUP, item: MARKUP, attempts: 1 }];
+  const cells = [{ text: MARKUP, link: ["javascript:alert(1)", MARKUP] }, { text: value }];
+  const buttons = [{ label: "Retry", question: MARKUP, consequence: MARKUP, command: [] }];
+  const table = { title: MARKUP, columns: [MARKUP], rows: [{ cells, buttons }], note: MARKUP, next: [MARKUP] };
   return {
+    "/ui/listing": { tables: [table], search: { label: MARKUP, text: MARKUP, command: [null] } },
     "/ui/recording": recording(MARKUP, records, { cluster: MARKUP, members, endMs: START_MS + 2_300 }),
     "/ui/access": { isAdmin: true, processes: null },
     "/ui/data": {
       keys: part({ key: MARKUP, value, revision: 1 }),
-      locks: part({ name: `${MARKUP}:election`, held: 1, holders: [{ token: 1, value }], waiting: 0 }),
-      queues: part({ name: MARKUP, ready: 0, taken: 0, delayed: 0, dead: 1, deadJobs }),
       instances: part({ service: MARKUP, id: MARKUP, address: MARKUP, meta: value }),
       machines: part({ name: MARKUP, version: 1, queries: [MARKUP] }),
-      actors: part({ id: MARKUP, zone: MARKUP, types: [MARKUP], awake: 1, busiest }),
     },
   };
 }
@@ -130,14 +129,19 @@ inBrowser("names and values from a cluster or a recording never become elements,
     await seeText("details");
     await page.getByRole("link", { name: "Members" }).click();
     await seeText("member-rows");
+    await page.getByRole("link", { name: "Queues" }).click();
+    await page.getByRole("button", { name: "Retry" }).click();
+    await seeText("tables", "question", "consequence");
+    assert.is(await page.locator('a:not([href^="#"])').count(), 0);
+    await page.getByRole("button", { name: "Cancel" }).click();
     await page.getByRole("link", { name: "Data" }).click();
-    await seeText("key-rows", "locks", "queues", "instances", "machines", "query", "actors");
+    await seeText("key-rows", "instances", "machines", "query");
     for (const forged of FORGED) {
       answers = adversarialAnswers(forged);
       await page.reload();
       await seeText("key-rows", "machines");
       const text = JSON.stringify(Array.isArray(forged) ? forged[0] : forged);
-      for (const id of ["key-rows", "locks", "instances", "actors"]) {
+      for (const id of ["key-rows", "instances"]) {
         assert.match((await page.locator(`#${id}`).textContent()) ?? "", text, id);
       }
     }

@@ -2,12 +2,13 @@
 
 import { request } from "node:http";
 import * as assert from "uvu/assert";
-import { actor, machine } from "../../../src/index.ts";
+import { machine } from "../../../src/index.ts";
 import { identityOf } from "../../../src/platform/security/grant.ts";
 import type { Grant } from "../../../src/platform/security/rights.ts";
-import { readablePrefixes } from "../../../src/tools/cli/page/identity.ts";
+import { readablePrefixes } from "../../../src/tools/cli/console/identity.ts";
 import { serveLivePage } from "../../../src/tools/cli/page/server.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
+import type { Listing } from "../../../src/transport/protocol/listing.ts";
 import type { LiveData } from "../../../src/transport/protocol/live-data.ts";
 import type { Recording } from "../../../src/transport/protocol/recording.ts";
 import { suite } from "../../support/suite.ts";
@@ -41,57 +42,34 @@ const withPage = (
 const readData = async (url: string, query = ""): Promise<LiveData> =>
   (await (await fetch(`${url}/data?${query}`)).json()) as LiveData;
 
-withPage(
-  "the data has keys, locks, elections, queues with dead letters, services and machines",
-  async (url, { client }) => {
-    await client.put("a/text", "hello");
-    await client.put("a/bytes", Uint8Array.of(1, 255));
-    const lock = await client.lock("invoices");
-    const leadership = await client.elect("reporter", { value: { host: "h1" } });
-    const mails = client.queue("mails", { attemptsMax: 1 });
-    await mails.push({ to: "ann" });
-    await (await mails.take()).nack();
-    const lease = await client.lease();
-    await client.put("workers/1", "idle", { lease });
-    await client.put("workers/2", "gone", { ttlMs: 60_000 });
-    await client.register("search", { id: "1", address: "ws://one", meta: { zone: "a" } });
+withPage("the data has keys, services and machines", async (url, { client }) => {
+  await client.put("a/text", "hello");
+  await client.put("a/bytes", Uint8Array.of(1, 255));
+  const lease = await client.lease();
+  await client.put("workers/1", "idle", { lease });
+  await client.put("workers/2", "gone", { ttlMs: 60_000 });
+  await client.register("search", { id: "1", address: "ws://one", meta: { zone: "a" } });
 
-    const { keys, locks, queues, instances, machines } = await readData(url);
-    assert.equal(
-      keys.items?.map(
-        ({ key, value, ttlMs, isLeased }) => `${key} ${value}${ttlMs ? " ttl" : isLeased ? " lease" : ""}`,
-      ),
-      ["a/bytes 0x01ff", "a/text hello", "workers/1 idle lease", "workers/2 gone ttl"],
-    );
-    assert.equal(
-      locks.items?.map(({ name, holders }) => [name, holders]),
-      [
-        ["invoices:lock", [{ token: lock.token, value: null }]],
-        ["reporter:election", [{ token: leadership.token, value: "{ host: 'h1' }" }]],
-      ],
-    );
-    const [queue] = queues.items ?? [];
-    assert.equal([queue?.name, queue?.dead, queue?.deadJobs[0]?.item], ["mails", 1, "{ to: 'ann' }"]);
-    assert.equal(instances.items, [{ service: "search", id: "1", address: "ws://one", meta: "{ zone: 'a' }" }]);
-    assert.equal(machines.items, [
-      { name: "tally", version: 2, queries: ["count", "all"], key: "name", isEmpty: true },
-    ]);
-
-    const filtered = await readData(url, "prefix=in");
-    assert.equal([filtered.keys.items, filtered.queues.items, filtered.locks.items?.length], [[], [], 1]);
-  },
-);
-
-withPage("the data has the processes that run actors, and the actors in their memory", async (url, cluster) => {
-  const page = actor({ name: "page", state: () => ({ visits: 0 }), methods: { visit: ({ state }) => ++state.visits } });
-  const host = await cluster.connect({ actors: [page], zone: "eu" });
-  await host.actor(page, "home").visit();
-  const { actors } = await readData(url);
-  const home = { name: "page/home", running: null, waiting: 0, calls: 1, lastError: null };
+  const { keys, instances, machines } = await readData(url);
   assert.equal(
-    actors.items?.map(({ id: _, name: _name, ...others }) => others),
-    [{ zone: "eu", types: ["page"], awake: 1, busiest: [home] }],
+    keys.items?.map(({ key, value, ttlMs, isLeased }) => `${key} ${value}${ttlMs ? " ttl" : isLeased ? " lease" : ""}`),
+    ["a/bytes 0x01ff", "a/text hello", "workers/1 idle lease", "workers/2 gone ttl"],
   );
+  assert.equal(instances.items, [{ service: "search", id: "1", address: "ws://one", meta: "{ zone: 'a' }" }]);
+  assert.equal(machines.items, [{ name: "tally", version: 2, queries: ["count", "all"], key: "name", isEmpty: true }]);
+
+  const filtered = await readData(url, "prefix=se");
+  assert.equal([filtered.keys.items, filtered.instances.items?.length], [[], 1]);
+});
+
+withPage("a request for a listing runs no command that changes something", async (url, { client }) => {
+  const read = (command: unknown) => fetch(`${url}/listing?command=${encodeURIComponent(JSON.stringify(command))}`);
+  await client.lock("invoices");
+  const { tables } = (await (await read(["locks"])).json()) as Listing;
+  assert.equal(tables[0]?.rows[0]?.cells[0], { text: "invoices", link: ["holders", "invoices"] });
+  for (const command of [["put", "a", "b"], ["pause-queue", "mails"], [], ["locks", 1], "locks"]) {
+    assert.is(await (await read(command)).text(), "This is not a listing.");
+  }
 });
 
 withPage("keys are read in pages", async (url, { client }) => {
@@ -128,6 +106,7 @@ withPage(
     }
     assert.match(await post(origin, "{}"), /^502 This is not an action/);
     assert.match(await post(origin, '{"type":"kill","id":"n1"}'), /^502 Only "conclave start" can kill a node/);
+    assert.match(await post(origin, '{"type":"command","command":["backup","a"]}'), /^502 Unknown command/);
     assert.match(await post(origin, " ".repeat(70_000)), /^413 /);
     assert.is((await fetch(`${url}/actions`)).status, 405);
     assert.is((await client.cluster.members()).length, 3);
@@ -148,7 +127,7 @@ withPage("a web site that gives its own name the address of this computer reads 
       });
       sent.on("error", reject).end();
     });
-  for (const path of ["/ui", "/ui/data", "/ui/access", "/ui/recording", "/ui/actions"]) {
+  for (const path of ["/ui", "/ui/data", "/ui/listing", "/ui/access", "/ui/recording", "/ui/actions"]) {
     const method = path === "/ui/actions" ? "POST" : "GET";
     assert.is(await statusOf("evil.example", method, path), 403, path);
     assert.is.not(await statusOf("localhost", method, path), 403, path);
@@ -156,7 +135,7 @@ withPage("a web site that gives its own name the address of this computer reads 
 });
 
 withPage("no other web site can load an answer as a script", async (url) => {
-  for (const path of ["", "/data", "/access", "/query?machine=tally&query=all"]) {
+  for (const path of ["", "/data", "/listing", "/access", "/query?machine=tally&query=all"]) {
     const { headers } = await fetch(url + path);
     const values = ["cross-origin-resource-policy", "x-content-type-options"].map((name) => headers.get(name));
     assert.equal(values, ["same-origin", "nosniff"], path);

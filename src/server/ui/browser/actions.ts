@@ -1,10 +1,10 @@
 /** The actions on nodes: whether the page may run them, and what follows from them. */
 
-import type { Access, PageAction } from "../../../transport/protocol/live-data.ts";
+import type { Access, NodeAction } from "../../../transport/protocol/live-data.ts";
 import { isUp, type Moment, type NodeView } from "./moment.ts";
 import { verb } from "./text.ts";
 
-type ActionType = PageAction["type"];
+type ActionType = NodeAction["type"];
 
 export const LABELS: Readonly<Record<ActionType, string>> = {
   add: "Add",
@@ -34,7 +34,7 @@ export function processActions(access: Access | null, id: string): readonly Acti
 }
 
 /** Returns what follows from an action, for the question before it. */
-export function describeConsequence({ type, id }: PageAction, moment: Moment): string {
+export function describeConsequence({ type, id }: NodeAction, moment: Moment): string {
   const { voters, leader } = moment;
   const others = voters.filter((node) => node.id !== id);
   const election = leader?.id === id ? " The others elect a new leader." : "";

@@ -1,11 +1,22 @@
 /** Keyboard, pointer and address of the page. */
 
+import type { CommandWords } from "../../../transport/protocol/listing.ts";
 import { element } from "./dom.ts";
 import type { Playback } from "./playback.ts";
 import type { Range } from "./timeline.ts";
 
-export const VIEWS = ["cluster", "data", "members"] as const;
+export const VIEWS = ["cluster", "data", "listing", "members"] as const;
 export type View = (typeof VIEWS)[number];
+
+/** The link at the top of the page to which each listing belongs. */
+const TABS = new Map([
+  ["queues", "queues"],
+  ["jobs", "queues"],
+  ["job", "queues"],
+  ["locks", "locks"],
+  ["holders", "locks"],
+  ["actors", "actors"],
+]);
 
 const STEP_MS = 1_000;
 const SMALL_STEP_MS = 5;
@@ -20,17 +31,34 @@ export interface Page {
   /** The times of all sentences, oldest first. */
   readonly events: () => readonly number[];
   readonly select: (node: string | null) => void;
-  readonly showView: (view: View) => void;
+  readonly showView: (address: Address) => void;
   /** The moment, the speed or the selection has changed. */
   readonly changed: () => void;
 }
 
-/** Returns the view and the moment of an address such as `#cluster@1766510000000`. */
-export function parseAddress(hash: string): { readonly view: View; readonly atMs: number | null } {
-  const [name, at] = hash.replace("#", "").split("@");
-  const atMs = Number(at);
-  return { view: VIEWS.find((view) => view === name) ?? "cluster", atMs: atMs > 0 ? atMs : null };
+export interface Address {
+  readonly view: View;
+  readonly tab: string;
+  /** The listing that is shown, if any. */
+  readonly command: CommandWords | null;
+  readonly atMs: number | null;
 }
+
+/** Parses an address such as `#cluster@1766510000000` or `#jobs/mails/failed`. */
+export function parseAddress(hash: string): Address {
+  const [path = "", at] = hash.replace("#", "").split("@");
+  // Unlike `decodeURIComponent`, this accepts any text.
+  const words = path.split("/").map((word) => new URLSearchParams(`w=${word}`).get("w") ?? "");
+  const [name = ""] = words;
+  const atMs = Number(at) > 0 ? Number(at) : null;
+  const tab = TABS.get(name);
+  if (tab !== undefined) return { view: "listing", tab, command: words, atMs };
+  const view = name === "data" || name === "members" ? name : "cluster";
+  return { view, tab: view, command: null, atMs };
+}
+
+export const addressOf = (command: CommandWords): string =>
+  `#${command.map((word) => encodeURIComponent(word.toWellFormed())).join("/")}`;
 
 export function connectControls(page: Page): void {
   connectKeys(page);
@@ -114,8 +142,8 @@ function connectClicks(page: Page): void {
     playback.slowsElections = (target as HTMLInputElement).checked;
   });
   addEventListener("hashchange", () => {
-    const { view, atMs } = parseAddress(location.hash);
-    showView(view);
-    if (atMs !== null) show(page, atMs);
+    const address = parseAddress(location.hash);
+    showView(address);
+    if (address.atMs !== null) show(page, address.atMs);
   });
 }

@@ -1,18 +1,11 @@
-/** Draws the data of the cluster: keys, locks, elections, queues, services, machines and virtual actors. */
+/** Draws the data of the cluster: keys, services and machines. */
 
-import type {
-  ActorProcessView,
-  InstanceView,
-  LiveData,
-  LockView,
-  Part,
-  QueueView,
-} from "../../../transport/protocol/live-data.ts";
+import type { InstanceView, LiveData, Part } from "../../../transport/protocol/live-data.ts";
 import { element, setText } from "./dom.ts";
 import { KeyChanges } from "./key-changes.ts";
 import type { Server } from "./server.ts";
 import { html, nothing, render, type TemplateResult } from "./template.ts";
-import { clock, duration, verb } from "./text.ts";
+import { clock, duration } from "./text.ts";
 
 const POLL_MS = 1_000;
 
@@ -69,7 +62,7 @@ export function connectData(server: Server, isActive: () => boolean): void {
 }
 
 function drawData(data: LiveData, changes: KeyChanges, isLater: boolean): void {
-  const { keys, locks, queues, instances, machines, actors } = data;
+  const { keys, instances, machines } = data;
   const nowMs = Date.now();
   const rows = (keys.items ?? []).map(({ key, value, revision, ttlMs, isLeased }) => {
     const changedMs = changes.changedMs(key);
@@ -87,10 +80,7 @@ function drawData(data: LiveData, changes: KeyChanges, isLater: boolean): void {
   render(rows.length > 0 ? rows : empty, element("key-rows"));
   element("first-keys").hidden = !isLater;
   element("next-keys").hidden = keys.more !== true;
-  drawPart("locks", locks, "No locks and elections.", drawLock);
-  drawPart("queues", queues, "No queues.", drawQueue);
   drawPart("instances", instances, "No registered instances.", drawInstance);
-  drawPart("actors", actors, "No process runs actors.", drawActors);
   const changed = changes.changes.map(({ atMs, key, value }) => {
     return html`<li><b>${key}</b> ${value === null ? "was deleted" : `= ${value}`}<time>${clock(atMs)}</time></li>`;
   });
@@ -109,53 +99,6 @@ function drawPart<Item>(id: string, part: Part<Item>, empty: string, draw: (item
   const more = part.more === true ? "There are more. A prefix shows fewer." : null;
   const note = part.items === null ? part.reason : items.length === 0 ? empty : more;
   render([items, note === null ? nothing : html`<li class="minor">${note}</li>`], element(id));
-}
-
-/** The name ends with the kind: `lock`, `semaphore` or `election`. */
-function drawLock({ name, permits, held, holders, waiting }: LockView): TemplateResult {
-  const end = name.lastIndexOf(":");
-  const kind = name.slice(end + 1);
-  const [first] = holders;
-  const queue = `${waiting} ${verb(waiting, "client waits", "clients wait")}.`;
-  const token = `fencing token ${first?.token}`;
-  const state =
-    kind === "semaphore"
-      ? html`${held} of ${permits} permits are held.`
-      : kind === "election"
-        ? html`<b>${first?.value ?? "A client"}</b> leads, with ${token}.`
-        : html`Held by the client with <b>${token}</b>.`;
-  return html`<li><b>${name.slice(0, end)}</b> <span class="minor">${kind}</span><p>${state} ${queue}</p></li>`;
-}
-
-function drawQueue({ name, ready, taken, delayed, dead, deadJobs }: QueueView): TemplateResult {
-  const items = deadJobs.map(({ id, item, attempts }) => {
-    const tries = `${attempts} ${verb(attempts, "attempt", "attempts")}`;
-    return html`<p class="minor">Dead letter <code>${id}</code> after ${tries}: ${item}</p>`;
-  });
-  return html`<li>
-    <b>${name}</b>
-    <p>
-      ${ready} ready, ${taken} taken, ${delayed} delayed, <span class="${dead > 0 ? "bad" : ""}">${dead} dead</span>
-    </p>
-    ${items}
-  </li>`;
-}
-
-function drawActors({ id, zone, types, awake, busiest }: ActorProcessView): TemplateResult {
-  const state = awake === null ? html`<span class="bad">does not answer</span>` : html`${awake} in memory`;
-  const items = busiest.map(({ name, running, waiting, calls, lastError }) => {
-    const work = running === null ? "" : `, runs ${running}`;
-    const queue = waiting === 0 ? "" : `, ${waiting} ${verb(waiting, "call waits", "calls wait")}`;
-    const error = lastError === null ? nothing : html` <span class="bad">${lastError}</span>`;
-    return html`<p class="minor">
-      <code>${name}</code> ${calls} ${verb(calls, "call", "calls")}${work}${queue}${error}
-    </p>`;
-  });
-  return html`<li>
-    <b>${types.join(", ")}</b> <span class="minor">process ${id.slice(0, 6)}${zone === null ? "" : ` in ${zone}`}</span>
-    <p>${state}</p>
-    ${items}
-  </li>`;
 }
 
 function drawInstance({ service, id, address, meta }: InstanceView): TemplateResult {

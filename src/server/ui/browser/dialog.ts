@@ -1,47 +1,64 @@
 /** Asks before an action, says what follows from it, and runs it. */
 
-import type { PageAction } from "../../../transport/protocol/live-data.ts";
+import type { Button } from "../../../transport/protocol/listing.ts";
+import type { NodeAction, PageAction } from "../../../transport/protocol/live-data.ts";
 import { describeConsequence, LABELS } from "./actions.ts";
 import { element, setText } from "./dom.ts";
 import type { Moment } from "./moment.ts";
 import type { Server } from "./server.ts";
 
-/** Buttons with `data-action` and `data-id`, and the form that adds a node, open the dialog. */
-export function connectDialog(server: Server, present: () => Moment): void {
+interface Question {
+  readonly action: PageAction;
+  /** Gets the answer of the server. */
+  onDone(answer: string): void;
+}
+
+/**
+ * Buttons with `data-action` and `data-id`, and the form that adds a node, open the dialog.
+ *
+ * @returns a function that opens it for the button of a listing, and resolves only if its command succeeds
+ */
+export function connectDialog(server: Server, present: () => Moment): (button: Button) => Promise<string> {
   const dialog = element<HTMLDialogElement>("dialog");
   const confirm = element<HTMLButtonElement>("confirm");
-  let asked: PageAction | null = null;
+  let asked: Question | null = null;
 
-  const ask = (action: PageAction): void => {
-    asked = action;
+  const ask = (action: PageAction, { label, question, consequence }: Omit<Button, "command">): Promise<string> =>
+    new Promise((onDone) => {
+      asked = { action, onDone };
+      setText("question", question);
+      setText("consequence", consequence);
+      setText("failure", "");
+      setText("confirm", label);
+      confirm.disabled = false;
+      dialog.showModal();
+    });
+  const askForNode = (action: NodeAction): void => {
     const label = LABELS[action.type];
-    setText("question", action.type === "transfer" ? `Make ${action.id} the leader?` : `${label} ${action.id}?`);
-    setText("consequence", describeConsequence(action, present()));
-    setText("failure", "");
-    setText("confirm", label);
-    confirm.disabled = false;
-    dialog.showModal();
+    const question = action.type === "transfer" ? `Make ${action.id} the leader?` : `${label} ${action.id}?`;
+    void ask(action, { label, question, consequence: describeConsequence(action, present()) });
   };
-  const run = async (action: PageAction): Promise<void> => {
+  const run = async (question: Question): Promise<void> => {
     confirm.disabled = true;
     try {
-      await server.act(action);
-      if (asked === action) dialog.close();
+      question.onDone(await server.act(question.action));
+      if (asked === question) dialog.close();
     } catch (error) {
-      if (asked !== action) return;
+      if (asked !== question) return;
       setText("failure", (error as Error).message);
       confirm.disabled = false;
     }
   };
   addEventListener("click", ({ target }) => {
     const { action, id } = (target as Element).closest<HTMLElement>("[data-action]")?.dataset ?? {};
-    if (action !== undefined && id !== undefined) ask({ type: action, id } as PageAction);
+    if (action !== undefined && id !== undefined) askForNode({ type: action, id } as NodeAction);
   });
   element("add").addEventListener("submit", (event) => {
     event.preventDefault();
     const [id, url] = ["add-id", "add-url"].map((field) => element<HTMLInputElement>(field).value.trim());
-    if (id && url) ask({ type: "add", id, url });
+    if (id && url) askForNode({ type: "add", id, url });
   });
   confirm.addEventListener("click", () => asked !== null && void run(asked));
   element("cancel").addEventListener("click", () => dialog.close());
+  return (button) => ask({ type: "command", command: button.command }, button);
 }

@@ -1,6 +1,6 @@
 /** Connects the recordings with the views, and draws them. */
 
-import { connectControls, parseAddress, VIEWS, type View } from "./controls.ts";
+import { type Address, addressOf, connectControls, parseAddress, VIEWS, type View } from "./controls.ts";
 import { connectData } from "./data.ts";
 import { drawDetails } from "./details.ts";
 import { connectDialog } from "./dialog.ts";
@@ -9,6 +9,7 @@ import { electionAt, findElections } from "./elections.ts";
 import { drawEvents } from "./events.ts";
 import { explain, timeOfStep } from "./explanation.ts";
 import { HISTORY_MS } from "./history.ts";
+import { connectListing } from "./listing.ts";
 import { drawLog } from "./log.ts";
 import { drawMembers } from "./members.ts";
 import { type Moment, momentAt } from "./moment.ts";
@@ -118,7 +119,8 @@ function drawFrame(nowMs: number): void {
 function showDataOnly(): void {
   document.body.className = "data-only";
   drawVerdict(DATA_ONLY, null);
-  showView("data");
+  setText("access", "");
+  showView(parseAddress(location.hash));
 }
 
 function showRequested(): void {
@@ -155,8 +157,8 @@ function drawText(moment: Moment, newestMs: number): void {
     const changes = sentences.filter((each) => each.isMembership && each.atMs <= atMs);
     drawMembers(history, moment, { changes, access, isPast: !isAtNewest });
   }
-  element("data-now").hidden = isAtNewest;
-  setText("access", access === null ? "Read-only" : "Can change members");
+  for (const id of ["data-now", "listing-now"]) element(id).hidden = isAtNewest;
+  setText("access", access === null ? "Read-only" : "Can make changes");
 
   document.title = `${history.cluster} – Conclave`;
   setText("cluster-name", history.cluster);
@@ -195,20 +197,20 @@ function drawCluster(moment: Moment, isAtNewest: boolean): void {
   drawEvents(sentences, moment.atMs, isAtNewest);
 }
 
-function showView(next: View): void {
-  view = isDataOnly() ? "data" : next;
-  for (const each of VIEWS) {
-    element(`view-${each}`).hidden = each !== view;
-    const link = document.querySelector(`[data-view="${each}"]`);
-    if (each === view) link?.setAttribute("aria-current", "page");
-    else link?.removeAttribute("aria-current");
+function showView(next: Address): void {
+  const shown = isDataOnly() && next.view !== "listing" ? parseAddress("#data") : next;
+  view = shown.view;
+  for (const each of VIEWS) element(`view-${each}`).hidden = each !== view;
+  for (const link of document.querySelectorAll<HTMLAnchorElement>("nav a")) {
+    link.ariaCurrent = link.hash === `#${shown.tab}` ? "page" : null;
   }
 }
 
 /** Writes the view and the moment to the address, which can be sent to a colleague. */
 function writeAddress(): void {
   const isPast = !playback.isLive && !playback.isPlaying;
-  globalThis.history.replaceState(null, "", `#${view}${isPast ? `@${Math.round(playback.atMs)}` : ""}`);
+  const path = addressOf(parseAddress(location.hash).command ?? [view]);
+  globalThis.history.replaceState(null, "", `${path}${isPast ? `@${Math.round(playback.atMs)}` : ""}`);
 }
 
 connectControls({
@@ -238,11 +240,13 @@ element("range").addEventListener("change", ({ target }) => {
   rangeMs = Number((target as HTMLSelectElement).value);
 });
 connectTheme();
-showView(view);
+showView(address);
 const isVisible = (): boolean => document.visibilityState === "visible";
 recordings.start(() => isVisible() && !isDataOnly());
-connectDialog(server, () => momentAt(history, newest()));
+const ask = connectDialog(server, () => momentAt(history, newest()));
 void server.start(isVisible).then(() => {
-  if (server.access !== null) connectData(server, () => isVisible() && view === "data");
+  if (server.access === null) return;
+  connectData(server, () => isVisible() && view === "data");
+  connectListing(server, isVisible, ask);
 });
 requestAnimationFrame(drawFrame);

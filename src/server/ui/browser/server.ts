@@ -1,5 +1,6 @@
 /** Requests to the server of the page, if that is `conclave ui` or `conclave start`. Nodes serve no data and no actions. */
 
+import type { CommandWords, Listing } from "../../../transport/protocol/listing.ts";
 import type { Access, LiveData, PageAction } from "../../../transport/protocol/live-data.ts";
 
 const POLL_MS = 1_000;
@@ -24,15 +25,21 @@ export class Server {
     return (await this.#request("data", { prefix, after })).json();
   }
 
+  /** @throws Error with the reason */
+  async readListing(command: CommandWords): Promise<Listing> {
+    return (await this.#request("listing", { command: JSON.stringify(command) })).json();
+  }
+
   /** Returns the result as text. @throws Error with the reason */
   async runQuery(machine: string, query: string, args: string): Promise<string> {
     return (await this.#request("query", { machine, query, args })).text();
   }
 
-  /** Resolves when the action has taken effect. @throws Error with the reason */
-  async act(action: PageAction): Promise<void> {
-    await this.#request("actions", {}, { method: "POST", body: JSON.stringify(action) });
+  /** Resolves when the action has taken effect, with the text of its command. @throws Error with the reason */
+  async act(action: PageAction): Promise<string> {
+    const response = await this.#request("actions", {}, { method: "POST", body: JSON.stringify(action) });
     await this.#loadAccess();
+    return response.text();
   }
 
   async #loadAccess(): Promise<void> {

@@ -1,17 +1,10 @@
 /** Texts for names, durations and times. */
 
+export { duration } from "../../../platform/duration.ts";
+
 /** Returns `n1, n2 and n3`. */
 export const list = (names: readonly string[]): string =>
   names.length < 2 ? names.join("") : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
-
-export function duration(ms: number): string {
-  if (ms < 10) return `${Math.max(0, ms).toFixed(1)} ms`;
-  if (ms < 950) return `${Math.round(ms)} ms`;
-  const seconds = Math.round(ms / 1_000);
-  if (seconds < 60) return `${seconds} s`;
-  if (seconds < 3_600) return `${Math.floor(seconds / 60)} min ${seconds % 60} s`;
-  return `${Math.floor(seconds / 3_600)} h ${Math.floor((seconds % 3_600) / 60)} min`;
-}
 
 const two = (value: number): string => String(value).padStart(2, "0");
 

@@ -4,6 +4,7 @@ import type { Client } from "../../../client.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { nearestName } from "../../../platform/options.ts";
 import type { Clock, Disk } from "../../../platform/runtime/environment.ts";
+import type { Identity } from "../../../platform/security/rights.ts";
 
 export interface ConsoleCommand {
   readonly name: string;
@@ -15,6 +16,8 @@ export interface ConsoleCommand {
   readonly words: readonly [min: number, max: number];
   /** The options, such as `--node`. Each has a description of its value, or null if it is a flag. */
   readonly options?: Readonly<Record<string, string | null>>;
+  /** Returns the names that the Tab key offers for the last of the arguments. */
+  complete?(words: readonly string[], context: ConsoleContext): Promise<readonly string[]>;
   /** @returns the result for `--json`, or undefined if everything went to `context.emit` */
   run(args: Arguments, context: ConsoleContext): Promise<unknown>;
 }
@@ -28,6 +31,8 @@ export interface Arguments {
 /** The client and the terminal for a command. */
 export interface ConsoleContext {
   readonly client: Client;
+  /** The rights of its key. Default: all. */
+  readonly identity?: Identity;
   readonly clock: Clock;
   /** For the files that commands read and write. */
   readonly disk: Disk;
@@ -42,6 +47,9 @@ export interface ConsoleContext {
   /** Aborted when the user presses Ctrl-C. */
   readonly signal: AbortSignal;
 }
+
+export const findCommand = <Command extends ConsoleCommand>(commands: readonly Command[], name: string) =>
+  commands.find((known) => known.name === name || known.aliases?.includes(name));
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function parseInteger(text: string, name: string): number {
@@ -90,6 +98,10 @@ export function splitLine(line: string): string[] {
   if (openQuote === null) return words;
   throw invalidArgument(`The quote ${openQuote} is not closed. To write the character itself, type \\${openQuote}.`);
 }
+
+/** Returns the line that `splitLine` splits into these words. */
+export const joinLine = (words: readonly string[]): string =>
+  words.map((word) => word.replace(/[ \t"'\\]/g, "\\$&") || '""').join(" ");
 
 /** A backslash before any other character is part of the word, as in a path of Windows. */
 const ESCAPED = /^[ \t"'\\]/;

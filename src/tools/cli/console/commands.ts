@@ -2,12 +2,25 @@
 
 import { invalidArgument, messageOf } from "../../../platform/errors.ts";
 import { nearestName } from "../../../platform/options.ts";
+import { ACTOR_LISTINGS } from "./actor-commands.ts";
 import { CLUSTER_COMMANDS } from "./cluster-commands.ts";
-import { type ConsoleCommand, type ConsoleContext, parseArguments } from "./command.ts";
+import { type ConsoleCommand, type ConsoleContext, findCommand, parseArguments } from "./command.ts";
 import { KEY_VALUE_COMMANDS } from "./key-value-commands.ts";
+import type { ListingCommand } from "./listing.ts";
+import { LOCK_LISTINGS } from "./lock-commands.ts";
 import { colours, errorColours, onOneLine } from "./text.ts";
 
-export const CLIENT_COMMANDS: readonly ConsoleCommand[] = [...KEY_VALUE_COMMANDS, ...CLUSTER_COMMANDS];
+/** The live page shows these, too. */
+export const LISTINGS: readonly ListingCommand[] = [...LOCK_LISTINGS, ...ACTOR_LISTINGS];
+/** The only commands that the buttons of the live page can run. */
+export const BUTTON_COMMANDS: readonly ConsoleCommand[] = [];
+
+export const CLIENT_COMMANDS: readonly ConsoleCommand[] = [
+  ...KEY_VALUE_COMMANDS,
+  ...LOCK_LISTINGS,
+  ...ACTOR_LISTINGS,
+  ...CLUSTER_COMMANDS,
+];
 
 const HOW_TO_RESTORE =
   "A backup is not restored into a running cluster. Stop all nodes, move their data directories aside, and start them " +
@@ -24,7 +37,7 @@ export async function runCommand(
     context.print(helpText(commands));
     return undefined;
   }
-  const command = commands.find((known) => known.name === name || known.aliases?.includes(name));
+  const command = findCommand(commands, name);
   if (command !== undefined) return command.run(parseArguments(command, args), context);
   if (name === "restore") throw invalidArgument(HOW_TO_RESTORE);
   const nearest = nearestName(

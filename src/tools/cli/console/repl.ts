@@ -4,8 +4,9 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as readline from "node:readline";
-import { type ConsoleCommand, type ConsoleContext, splitLine, splitPartialLine } from "./command.ts";
+import { type ConsoleCommand, type ConsoleContext, splitLine } from "./command.ts";
 import { CLIENT_COMMANDS, errorText, runCommand } from "./commands.ts";
+import { complete } from "./completion.ts";
 
 const PROMPT = "conclave> ";
 /** Shown while a command runs. Lines that are typed now run after it. */
@@ -44,7 +45,8 @@ export function startRepl(options: ReplOptions): Repl {
     history: [...history],
     historySize: HISTORY_LINES_MAX,
     removeHistoryDuplicates: true,
-    completer: (line: string) => complete(commands, processes, line),
+    completer: (line: string, done: (error: null, result: [string[], string]) => void) =>
+      void complete(commands, processes, line, { ...context, print }).then((result) => done(null, result)),
   });
   /** Lines that were typed while a command was running. */
   const queue: string[] = [];
@@ -125,15 +127,6 @@ export function startRepl(options: ReplOptions): Repl {
   });
   input.prompt();
   return { print, closed, close: () => input.close() };
-}
-
-/** @returns the possible completions, and the part of the line that they replace */
-function complete(commands: readonly ConsoleCommand[], processes: readonly string[], line: string): [string[], string] {
-  const { words } = splitPartialLine(line);
-  const isCommand = words.length <= 1 && !line.endsWith(" ");
-  const part = line.endsWith(" ") ? "" : (words.at(-1) ?? "");
-  const names = isCommand ? [...commands.map(({ name }) => name), "help", "quit"] : processes;
-  return [names.filter((name) => name.startsWith(part)).map((name) => `${name} `), part];
 }
 
 const historyFile = (): string => process.env["CONCLAVE_HISTORY"] ?? path.join(os.homedir(), ".conclave_history");

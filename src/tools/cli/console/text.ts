@@ -28,10 +28,14 @@ export const escapeControls = (text: string): string =>
     char === "\n" || char === "\t" ? char : `\\x${char.charCodeAt(0).toString(16).padStart(2, "0")}`,
   );
 
-/** The same for text that has to stay on one line. */
-export const onOneLine = (text: string): string => escapeControls(text).replaceAll("\n", "\\n").replaceAll("\t", " ");
+/** The same for text that has to stay on one line, and must not reverse the direction of the rest of it. */
+export const onOneLine = (text: string): string =>
+  escapeControls(text)
+    .replaceAll("\n", "\\n")
+    .replaceAll("\t", " ")
+    .replace(/[\u2028-\u202e\u2066-\u2069]/g, (char) => `\\u${char.charCodeAt(0).toString(16)}`);
 
-/** Aligns columns. The first row is the header. Cells may have colours. */
+/** Aligns columns. The first row is the header, unless it is empty. Cells may have colours. */
 export function table(rows: readonly (readonly string[])[]): string {
   const widths: number[] = [];
   for (const row of rows) for (const [i, cell] of row.entries()) widths[i] = Math.max(widths[i] ?? 0, widthOf(cell));
@@ -42,7 +46,7 @@ export function table(rows: readonly (readonly string[])[]): string {
       .trimEnd(),
   );
   const [header = "", ...body] = lines;
-  return [colours.dim(header), ...body].join("\n");
+  return [...(header === "" ? [] : [colours.dim(header)]), ...body].join("\n");
 }
 
 const widthOf = (text: string): number => stripVTControlCharacters(text).length;

@@ -1,15 +1,20 @@
 /** The live page with the data of a running cluster, and with actions. It uses the key of this process. */
 
+import * as v from "valibot";
 import type { Client } from "../../../client.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import type { Page, PageContent, PageRequest } from "../../../platform/runtime/environment.ts";
+import { realEnvironment } from "../../../platform/runtime/real-environment.ts";
 import { hasRight } from "../../../platform/security/rights.ts";
+import type { Listing } from "../../../transport/protocol/listing.ts";
 import type { Access } from "../../../transport/protocol/live-data.ts";
 import type { Recording } from "../../../transport/protocol/recording.ts";
+import { type ConsoleContext, findCommand, parseArguments } from "../console/command.ts";
+import { LISTINGS } from "../console/commands.ts";
+import { ownIdentity } from "../console/identity.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
-import { runAction } from "./actions.ts";
+import { COMMAND_WORDS, runAction } from "./actions.ts";
 import { readData, reasonOf, runQuery } from "./data.ts";
-import { ownIdentity } from "./identity.ts";
 import { json, type LocalServer, servePage, withLocalUrls } from "./local-server.ts";
 
 interface LivePageOptions {
@@ -25,6 +30,10 @@ interface LivePageOptions {
 export function serveLivePage({ client, urls, port = 0, supervisor }: LivePageOptions): Promise<LocalServer> {
   const identity = ownIdentity();
   const readRecording = recordingReader(client, urls);
+  const { clock, disk } = realEnvironment;
+  const contextWith = (print: ConsoleContext["print"]): ConsoleContext => {
+    return { client, identity, clock, disk, nodes: [], print, signal: new AbortController().signal };
+  };
   return servePage(port, {
     "/ui/recording": page(({ query }) => readRecording(query.get("node"), Number(query.get("after")))),
     "/ui/access": page(() => {
@@ -35,6 +44,14 @@ export function serveLivePage({ client, urls, port = 0, supervisor }: LivePageOp
       const request = { prefix: query.get("prefix") ?? "", after: query.get("after") ?? "" };
       return json(await readData(client, identity, request));
     }),
+    "/ui/listing": page(async ({ query }) =>
+      json(
+        await readListing(
+          query.get("command") ?? "",
+          contextWith(() => {}),
+        ),
+      ),
+    ),
     "/ui/query": page(async ({ query }) => {
       const [name = "", method = "", args = ""] = ["machine", "query", "args"].map((field) => query.get(field) ?? "");
       return { body: await runQuery(client, name, method, args) };
@@ -44,11 +61,26 @@ export function serveLivePage({ client, urls, port = 0, supervisor }: LivePageOp
       ...page(async ({ body, host, origin }) => {
         // Other web sites can send requests to this address, too.
         if (origin !== `http://${host}`) return { status: 403, body: "Only this page may send actions.\n" };
-        await runAction(body, client, supervisor);
-        return { body: "" };
+        const lines: string[] = [];
+        await runAction(
+          body,
+          contextWith((line) => lines.push(line)),
+          supervisor,
+        );
+        return { body: lines.join("\n") };
       }),
     },
   });
+}
+
+/** @throws ConclaveError `INVALID_ARGUMENT` unless the command only reads */
+async function readListing(json: string, context: ConsoleContext): Promise<Listing> {
+  const parsed = v.safeParse(v.pipe(v.string(), v.parseJson(), COMMAND_WORDS), json);
+  const [name = "", ...args] = parsed.success ? parsed.output : [];
+  const command = findCommand(LISTINGS, name);
+  if (command === undefined) throw invalidArgument("This is not a listing.");
+  const { result: _, ...listing } = await command.read(parseArguments(command, args), context);
+  return listing;
 }
 
 /** Answers an expected error with its message. */

@@ -1,0 +1,92 @@
+/** Draws the listings of queues, locks and actors. The server describes their tables, as it does for the prompt. */
+
+import type { Button, Cell, CommandWords, Listing, Table } from "../../../transport/protocol/listing.ts";
+import { addressOf, parseAddress } from "./controls.ts";
+import { element, setText } from "./dom.ts";
+import type { Server } from "./server.ts";
+import { html, nothing, render, type TemplateResult } from "./template.ts";
+
+const POLL_MS = 1_000;
+
+/**
+ * Shows the listing that the address names, and requests it every second while `isActive` returns true.
+ *
+ * @param ask opens the question of a button, and resolves with the answer of its command
+ */
+export function connectListing(
+  server: Server,
+  isActive: () => boolean,
+  ask: (button: Button) => Promise<string>,
+): void {
+  const field = element<HTMLInputElement>("search-text");
+  let search: Listing["search"];
+  let requests = 0;
+  let timer: ReturnType<typeof setTimeout> | undefined;
+
+  const press = (button: Button): void =>
+    void ask(button).then((answer) => {
+      setText("listing-result", answer);
+      return load();
+    });
+  const draw = (listing: Listing): void => {
+    if (listing.search?.text !== search?.text) field.value = listing.search?.text ?? "";
+    search = listing.search;
+    element("search").hidden = search === undefined;
+    field.placeholder = field.ariaLabel = search?.label ?? "";
+    render(
+      listing.tables.map((table) => drawTable(table, press)),
+      element("tables"),
+    );
+  };
+  const load = async (): Promise<void> => {
+    const request = ++requests;
+    const { command } = parseAddress(location.hash);
+    clearTimeout(timer);
+    if (isActive() && command !== null) {
+      const answer = await server.readListing(command).catch(({ message }: Error) => message);
+      if (request !== requests) return;
+      const hasFailed = typeof answer === "string";
+      setText("listing-failure", hasFailed ? answer : "");
+      element("tables").classList.toggle("stale", hasFailed);
+      if (!hasFailed) draw(answer);
+    }
+    timer = setTimeout(load, POLL_MS);
+  };
+  element("search").addEventListener("submit", (event) => {
+    event.preventDefault();
+    if (search !== undefined) location.hash = addressOf(search.command.map((word) => word ?? field.value));
+  });
+  addEventListener("hashchange", () => {
+    // The buttons of the listing before must not appear to belong to this one.
+    render(nothing, element("tables"));
+    setText("listing-result", "");
+    void load();
+  });
+  void load();
+  element("no-listing").hidden = true;
+  element("listing").hidden = false;
+}
+
+function drawTable({ title, columns, rows, note, next }: Table, press: (button: Button) => void): TemplateResult {
+  const body = rows.map(({ cells: [first, ...others], buttons = [] }) => {
+    const drawn = buttons.map((one) => html`<button type="button" @click="${() => press(one)}">${one.label}</button>`);
+    return html`<tr>
+      <th scope="row">${first && drawCell(first)}</th>
+      ${others.map((cell) => html`<td>${drawCell(cell)}</td>`)}
+      <td class="actions">${drawn}</td>
+    </tr>`;
+  });
+  const head = html`<thead><tr>${columns.map((column) => html`<th>${column}</th>`)}</tr></thead>`;
+  const table = html`<table class="${columns.length > 0 ? "" : "fields"}">${head}<tbody>${body}</tbody></table>`;
+  return html`<section>
+    <h2>${title}</h2>
+    <div class="scroll">${rows.length > 0 ? table : nothing}</div>
+    <p class="minor">${note} ${next === undefined ? nothing : drawLink("Next page", next)}</p>
+  </section>`;
+}
+
+const drawCell = ({ text, link, isBad }: Cell): TemplateResult =>
+  html`<span class="${isBad === true ? "bad" : ""}">${link === undefined ? text : drawLink(text, link)}</span>`;
+
+const drawLink = (text: string, command: CommandWords): TemplateResult =>
+  html`<a href="${addressOf(command)}">${text}</a>`;

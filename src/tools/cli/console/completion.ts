@@ -1,0 +1,39 @@
+/** Completes a line at the Tab key: commands, their options, and the names of things in the cluster. */
+
+import { type ConsoleCommand, type ConsoleContext, findCommand, joinLine, splitPartialLine } from "./command.ts";
+import { onOneLine } from "./text.ts";
+
+/** The prompt takes no keys while it waits for names. */
+const NAMES_TIMEOUT_MS = 1_000;
+
+/**
+ * @param processes the arguments of commands that have no completion of their own
+ * @returns the possible completions, and the end of the line that they replace. Never rejects
+ */
+export async function complete(
+  commands: readonly ConsoleCommand[],
+  processes: readonly string[],
+  line: string,
+  context: Omit<ConsoleContext, "signal">,
+): Promise<[string[], string]> {
+  // With another character, the last word exists even if nothing of it was typed.
+  const { words, openQuote } = splitPartialLine(`${line}_`);
+  const part = words.pop()?.slice(0, -1) ?? "";
+  const typed = part === "" ? "" : joinLine([part]);
+  if (openQuote !== null || !line.endsWith(typed)) return [[], ""];
+  const [name, ...given] = words;
+  const command = findCommand(commands, name ?? "");
+  const { options = {} } = command ?? {};
+  const isValue = (i: number): boolean => typeof options[given[i - 1] ?? ""] === "string";
+  let names = processes;
+  if (name === undefined) names = [...commands.map((one) => one.name), "help", "quit"];
+  else if (part.startsWith("--")) names = Object.keys(options);
+  else if (command?.complete !== undefined) {
+    const plain = [...given.filter((word, i) => !word.startsWith("--") && !isValue(i)), part];
+    const signal = AbortSignal.timeout(NAMES_TIMEOUT_MS);
+    names = isValue(given.length) ? [] : await command.complete(plain, { ...context, signal }).catch(() => []);
+  }
+  // A name with control characters would be typed into the terminal.
+  const found = [...new Set(names)].filter((one) => one.startsWith(part) && onOneLine(one) === one);
+  return [found.map((one) => `${joinLine([one])} `), typed];
+}

@@ -1,0 +1,153 @@
+/** Commands that list things. Each describes its tables once: the prompt prints them, and the live page draws them. */
+
+import { inspect } from "node:util";
+import { duration } from "../../../platform/duration.ts";
+import { ConclaveError, invalidArgument, shorten } from "../../../platform/errors.ts";
+import { UNRESTRICTED } from "../../../platform/security/rights.ts";
+import type { Cell, CommandWords, Listing, Row, Table } from "../../../transport/protocol/listing.ts";
+import { type Arguments, type ConsoleCommand, type ConsoleContext, joinLine, parseInteger } from "./command.ts";
+import { readablePrefixes } from "./identity.ts";
+import { colours, onOneLine, table } from "./text.ts";
+
+export interface ListingCommand extends ConsoleCommand {
+  /** @returns the tables, and the result for `--json` */
+  read(args: Arguments, context: ConsoleContext): Promise<Listing & { readonly result: unknown }>;
+}
+
+export const listingCommand = (command: Omit<ListingCommand, "run">): ListingCommand => ({
+  ...command,
+  run: async (args, context) => {
+    const { tables, result } = await command.read(args, context);
+    context.print(tables.map((one) => tableText(one, tables.length > 1)).join("\n\n"));
+    return toJson(result);
+  },
+});
+
+function tableText({ title, columns, rows, note, next }: Table, hasTitle: boolean): string {
+  const texts = rows.map(({ cells }) =>
+    cells.map(({ text, isBad }) => (isBad ? colours.red : String)(onOneLine(text))),
+  );
+  const notes = [note, next && `The next ones: ${joinLine(next)}`].filter((text) => text !== undefined);
+  return [
+    ...(hasTitle ? [colours.bold(onOneLine(title))] : []),
+    ...(rows.length > 0 ? [table([columns, ...texts])] : []),
+    ...notes.map((text) => colours.dim(onOneLine(text))),
+  ].join("\n");
+}
+
+/** Converts the values that JSON lacks, such as those in the data of a job. */
+function toJson(value: unknown): unknown {
+  if (typeof value === "bigint") return String(value);
+  if (typeof value !== "object" || value === null || value instanceof Date) return value;
+  if (value instanceof ArrayBuffer) return toJson(new Uint8Array(value));
+  if (ArrayBuffer.isView(value)) {
+    return { base64: Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString("base64") };
+  }
+  if (Array.isArray(value) || value instanceof Map || value instanceof Set) return [...value].map(toJson);
+  return Object.fromEntries(Object.entries(value).map(([key, part]) => [key, toJson(part)]));
+}
+
+/** Returns the words of a command, whatever its arguments begin with. Options without a value are left out. */
+export function commandOf(
+  name: string,
+  words: readonly string[],
+  options: Readonly<Record<string, string | undefined>> = {},
+): CommandWords {
+  const given = Object.entries(options).flatMap(([option, value]) => (value === undefined ? [] : [option, value]));
+  return words.some((word) => word.startsWith("--")) ? [name, ...given, "--", ...words] : [name, ...words, ...given];
+}
+
+export const row = (cells: readonly (Cell | string | number)[], buttons: Row["buttons"] = []): Row => ({
+  cells: cells.map((cell) => (typeof cell === "object" ? cell : { text: String(cell) })),
+  buttons,
+});
+
+export const NOTHING = "–";
+const CELL_LENGTH_MAX = 80;
+
+/** Returns a value as a short text: bytes as hexadecimal digits, objects as JavaScript shows them. */
+export function textOf(value: unknown, lengthMax = CELL_LENGTH_MAX): string {
+  const oneLine = { breakLength: Number.POSITIVE_INFINITY, compact: true, depth: 8, maxStringLength: lengthMax };
+  const text =
+    value instanceof Uint8Array
+      ? `0x${Buffer.from(value.subarray(0, lengthMax)).toString("hex")}`
+      : typeof value === "string"
+        ? value
+        : inspect(value, oneLine);
+  return shorten(text, lengthMax);
+}
+
+/** Returns `3 s ago` or `in 3 s`, by the clock of this host. */
+export function agoText(atMs: number, { clock }: ConsoleContext): string {
+  const ms = clock.timeMs() - atMs;
+  return Math.abs(ms) < 1_000 ? "now" : ms < 0 ? `in ${duration(-ms)}` : `${duration(ms)} ago`;
+}
+
+/** Returns a moment in UTC, by which it can be found in logs. */
+export const timeText = (atMs: number, context: ConsoleContext): string =>
+  `${new Date(atMs).toJSON()} (${agoText(atMs, context)})`;
+
+const LIMIT = 50;
+const LIMIT_MAX = 1_000;
+export const LIMIT_OPTION = { "--limit": "a number" } as const;
+export const PAGE_OPTIONS = { ...LIMIT_OPTION, "--after": "the last name of the page before" } as const;
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+export function limitOf({ options }: Arguments): number {
+  const limit = parseInteger(options.get("--limit") ?? String(LIMIT), "--limit");
+  if (limit < 1 || limit > LIMIT_MAX) throw invalidArgument(`--limit has to be from 1 to ${LIMIT_MAX}.`);
+  return limit;
+}
+
+export interface Page<Item> {
+  readonly items: readonly Item[];
+  readonly more: boolean;
+}
+
+/**
+ * Reads the first items whose names start with one of the prefixes, which are sorted.
+ *
+ * @throws ConclaveError `FORBIDDEN` if there are no prefixes
+ */
+export async function readPrefixes<Item>(
+  prefixes: readonly string[],
+  limit: number,
+  read: (prefix: string, limit: number) => Promise<Page<Item>>,
+): Promise<Page<Item>> {
+  if (prefixes.length === 0) throw new ConclaveError("FORBIDDEN", "The key does not allow to list them.");
+  const items: Item[] = [];
+  for (const [i, prefix] of prefixes.entries()) {
+    const page = await read(prefix, limit - items.length);
+    items.push(...page.items);
+    if (page.more || items.length >= limit) return { items, more: page.more || i < prefixes.length - 1 };
+  }
+  return { items, more: false };
+}
+
+/** The named things of a machine, such as its locks, for a command with a prefix and `PAGE_OPTIONS`. */
+export interface Names<Item> {
+  /** The name of the machine, and of the command. */
+  readonly machine: string;
+  /** The key needs one of them. */
+  readonly verbs: readonly string[];
+  read(prefix: string, page: { readonly after: string; readonly limit: number }): Promise<Page<Item>>;
+}
+
+/** Reads one page of the names that the key may list. */
+export async function readNames<Item extends { readonly name: string }>(
+  args: Arguments,
+  { identity = UNRESTRICTED }: ConsoleContext,
+  { machine, verbs, read }: Names<Item>,
+): Promise<Page<Item> & Pick<Table, "next"> & Required<Pick<Listing, "search">>> {
+  const { words, options } = args;
+  const [text = ""] = words;
+  const after = options.get("--after") ?? "";
+  const prefixes = readablePrefixes(identity, machine, text, verbs);
+  const page = await readPrefixes(prefixes, limitOf(args), (prefix, limit) => read(prefix, { after, limit }));
+  const rest = { "--limit": options.get("--limit"), "--after": page.items.at(-1)?.name };
+  const next = page.more ? commandOf(machine, words, rest) : undefined;
+  return { ...page, next, search: { label: "Start of the name", text, command: [machine, "--", null] } };
+}
+
+/** The arguments of a listing of the names that start with a text. */
+export const startingWith = (text: string): Arguments => ({ words: [text], options: new Map() });

@@ -1,0 +1,116 @@
+/** The commands of the prompt that show locks and actors. */
+
+import * as assert from "uvu/assert";
+import { locks } from "../../../../src/features/lock/machine.ts";
+import { actor, Rejection } from "../../../../src/index.ts";
+import { outcomeOf, tokenFor } from "../../../support/keyed-cluster.ts";
+import { virtualSuite } from "../../../support/suite.ts";
+import { sleep } from "../../../support/virtual-time.ts";
+import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";
+
+const test = virtualSuite("console: locks and actors");
+const LOCK_COLUMNS = "name | kind | held by | since | fencing token | waiting";
+
+test("locks shows which process holds each lock since when, and holders also shows those that wait", () =>
+  withPrompt(async ({ client, run }, connect) => {
+    assert.equal(await run("locks"), ["No locks are held."]);
+    const ann = await connect({ key: tokenFor("ann", { locks: ["invoices"] }) });
+    const lock = await client.lock("invoices");
+    await client.elect("reporter", { value: { port: 80 } });
+    for (let i = 0; i < 2; i++) await client.semaphore("uploads", { permits: 3 });
+    await sleep(3_000);
+    const waiting = ann.client.lock("invoices");
+    await sleep(2_000);
+    assert.equal(await run("locks"), [
+      LOCK_COLUMNS,
+      "invoices | lock | PROCESS | 5 s ago | 1 | 1",
+      "reporter | election | PROCESS, value { port: 80 } | 5 s ago | 2 | 0",
+      "uploads | semaphore, 2 of 3 | PROCESS and 1 more | 5 s ago | 3 | 0",
+    ]);
+    const holders = async (line: string) => (await run(line)).slice(1).map((text) => text.replace(/\S+Z /, ""));
+    assert.equal(await holders("holders invoices"), [
+      "holds | PROCESS | (5 s ago) | 1",
+      "waits | PROCESS, key of ann | (2 s ago) | –",
+    ]);
+    assert.is((await holders("holders uploads --limit 1"))[1], "In all, 2 hold it and 0 wait.");
+    await lock.release();
+    await waiting;
+    assert.equal(await holders("holders invoices"), ["holds | PROCESS, key of ann | (now) | 5"]);
+    assert.equal(await run("holders invoice"), ['No process holds "invoice".']);
+  }));
+
+test("a token sees the processes of holders only with the verb manage, and only its own names", () =>
+  withPrompt(async ({ client }, connect) => {
+    for (const name of ["a/1", "b/1", "c/1"]) await client.lock(name);
+    const user = await connect({ key: tokenFor("ann", { locks: { write: ["a/"], manage: ["b/"] } }) });
+    assert.equal(await user.run("locks"), [
+      LOCK_COLUMNS,
+      'a/1 | lock | needs the verb "manage" | – | 1 | 0',
+      "b/1 | lock | PROCESS | now | 2 | 0",
+    ]);
+    const request = { name: "a/", after: "", limit: 1, count: 1 };
+    assert.is(await outcomeOf(user.client.machine(locks).owners(request)), "FORBIDDEN");
+    assert.equal(await user.run("locks c/"), ["FORBIDDEN The key does not allow to list them."]);
+  }));
+
+test("a page ends with the command for the next one, whatever characters the names have", () =>
+  withPrompt(async ({ client, run }) => {
+    for (const name of ["--a 'b", '--c\\"', `--d${ESCAPES}`]) await client.lock(name);
+    const names: string[] = [];
+    for (let line: string | undefined = "locks --limit 1 -- --"; line !== undefined; ) {
+      const [, first = "", next]: (string | undefined)[] = await run(line);
+      names.push(first.split(" | ")[0] ?? "");
+      line = next?.replace("The next ones: ", "");
+    }
+    assert.equal(names, ["--a 'b", '--c\\"', `--d${ESCAPED}`]);
+    assert.equal(await run("locks --limit 0"), ["INVALID_ARGUMENT --limit has to be from 1 to 1000."]);
+  }));
+
+const room = actor({
+  name: "room",
+  state: () => ({ count: 0 }),
+  methods: {
+    add: ({ state }) => ++state.count,
+    wait: () => sleep(5_000),
+    fail: (_, text: string) => Promise.reject(new Rejection("BAD", undefined, text)),
+  },
+});
+
+test("actors shows the types, the processes, and the actors that are stuck or have failed among many busier ones", () =>
+  withPrompt(async ({ client, run, json }, connect) => {
+    await connect({ actors: [room], zone: "eu" });
+    const add = (id: string) => client.actor(room, id).add();
+    await Promise.all(Array.from({ length: 202 }, (_, i) => add(`r${i % 101}`)));
+    await outcomeOf(client.actor(room, "bad").fail(ESCAPES));
+    const stuck = outcomeOf(client.actor(room, "stuck").wait());
+    await sleep(100);
+    assert.equal(await run("actors --limit 2"), [
+      ...["Types", "type | saved actors | processes", "room | 101 | 1", ""],
+      ...["Processes", "process | zone | types | in memory", "PROCESS | eu | room | 103", ""],
+      ...["Busiest actors in memory", "actor | process | runs | waiting | calls | last error"],
+      "room/stuck | PROCESS | wait | 0 | 1 | –",
+      `room/bad | PROCESS | – | 0 | 1 | fail: ${ESCAPED}`,
+    ]);
+    assert.equal((await run("actors room/r10")).slice(-4), ["Saved actors", "actor", "room/r10", "room/r100"]);
+    const { ids, more } = (await json("actors room")) as { ids: string[]; more: boolean };
+    assert.equal([ids.length, more], [50, true]);
+    assert.equal(await run("actors rom"), ['INVALID_ARGUMENT There is no type "rom". "actors" lists them.']);
+    await stuck;
+  }));
+
+test("the Tab key completes commands, options and names, but no name with control characters", () =>
+  withPrompt(async ({ client, complete }, connect) => {
+    for (const name of ["a b", "a c", "b", `a${ESCAPES}`]) await client.lock(name);
+    await (await connect({ actors: [room] })).client.actor(room, "a").add();
+    assert.equal(await complete("hol"), ["holders "]);
+    assert.equal(await complete("holders --l"), ["--limit "]);
+    assert.equal(await complete("holders --limit "), []);
+    assert.equal(await complete("holders --limit 3 a"), ["a\\ b ", "a\\ c "]);
+    assert.equal(await complete("holders a\\ "), ["a\\ b ", "a\\ c "]);
+    assert.equal(await complete("holders b "), []);
+    assert.equal(await complete("actors "), ["room "]);
+    const user = await connect({ key: tokenFor("ann", { keys: ["a"] }) });
+    assert.equal(await user.complete("holders "), []);
+  }));
+
+test.run();

@@ -1,0 +1,53 @@
+/** Runs commands of the prompt against a cluster with a key. */
+
+import { stripVTControlCharacters } from "node:util";
+import type { Client, ConnectOptions } from "../../../../src/client.ts";
+import { standardClock } from "../../../../src/platform/runtime/clock.ts";
+import { MemoryDisk } from "../../../../src/platform/runtime/memory-disk.ts";
+import { identityOf, parseGrant } from "../../../../src/platform/security/grant.ts";
+import { parseKey } from "../../../../src/platform/security/key.ts";
+import { complete } from "../../../../src/tools/cli/console/completion.ts";
+import { CLIENT_COMMANDS, runCommand, splitLine } from "../../../../src/tools/cli/console/index.ts";
+import { KEY, withKeyedCluster } from "../../../support/keyed-cluster.ts";
+
+export interface Prompt {
+  readonly client: Client;
+  /** Returns the printed lines, with " | " between columns; or the code and the message of the error. */
+  run(line: string): Promise<string[]>;
+  /** Returns the result as `--json` prints it. */
+  json(line: string): Promise<unknown>;
+  complete(line: string): Promise<string[]>;
+}
+
+/** Sets the title of the terminal, clears it, and reverses the rest of the line. */
+export const ESCAPES = "\u001b]0;x\u0007\u009b2J\r\n\u202e";
+export const ESCAPED = "\\x1b]0;x\\x07\\x9b2J\\x0d\\n\\u202e";
+const THIS_PROCESS = new RegExp(`\\S+( host)?, pid ${process.pid}`, "g");
+
+type Connect = (options?: ConnectOptions & { readonly key?: string }) => Promise<Prompt>;
+
+export const withPrompt = (body: (prompt: Prompt, connect: Connect) => Promise<void>): Promise<void> =>
+  withKeyedCluster(1, async (cluster) => {
+    await cluster.start("n1");
+    const connect: Connect = async ({ key = KEY, ...options } = {}) => {
+      const client = await cluster.connect({ key, ...options });
+      const identity = identityOf(parseKey(key).grants.map(parseGrant));
+      const { signal } = new AbortController();
+      const context = { client, identity, clock: standardClock, disk: new MemoryDisk(), nodes: [], signal, print() {} };
+      return {
+        client,
+        run: async (line) => {
+          const texts: string[] = [];
+          // Only colours are removed: other escape sequences have to be visible to the tests.
+          const print = (text: string) => texts.push(text.replace(/\p{Cc}\[\d+m/gu, stripVTControlCharacters));
+          await runCommand(CLIENT_COMMANDS, splitLine(line), { ...context, print }).catch(({ code, message }) =>
+            texts.push(`${code} ${message}`),
+          );
+          return texts.join("\n").replace(THIS_PROCESS, "PROCESS").replace(/ {2,}/g, " | ").split("\n");
+        },
+        json: async (line) => JSON.parse(JSON.stringify(await runCommand(CLIENT_COMMANDS, splitLine(line), context))),
+        complete: async (line) => (await complete(CLIENT_COMMANDS, [], line, context))[0],
+      };
+    };
+    await body(await connect(), connect);
+  });
