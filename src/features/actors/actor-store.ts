@@ -3,10 +3,14 @@
  *
  * While a save is in progress, the next calls already run, and their changes are saved together. No caller gets an
  * answer, and no subscriber a message, before everything that it depends on is saved.
+ *
+ * Each call gets a copy of the state that equals the decoded one, and that no earlier call can reach. So a method can't
+ * tell whether its actor has slept.
  */
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
+import { copyOfPlain } from "../../platform/codec/plain-value.ts";
 import { decodeState } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, hasCode } from "../../platform/errors.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
@@ -63,17 +67,18 @@ export const repeatDelayMs = (failures: number): number => Math.min(1_000 * 2 **
 export class ActorStore {
   readonly #options: ActorStoreOptions;
   readonly #owner: StoreOwner;
-  /** The result of the last call, saved or not. */
-  state: object = {};
+  /** The result of the last call, saved or not. Null if it has to be decoded. */
+  #state: object | null = null;
   #bytes: Uint8Array = new Uint8Array();
   timers: readonly ActorTimer[] = [];
   #revision = 0;
-  /** The state as it was saved last, for methods that interleave. */
-  savedBytes: Uint8Array = new Uint8Array();
+  /** The state as it was saved last, for methods that interleave. Null if the actor has none. */
+  #savedBytes: Uint8Array | null = null;
   #hasChanged = false;
   /** The account of the calls that are not saved yet. Each save has one, so that it fails only for its own share. */
   account: string | null = null;
-  #isDestroyed = false;
+  /** The actor has no state: no call has changed it, or the last change was `destroy`. */
+  #isDestroyed = true;
   #pendingAnswers: PendingAnswer[] = [];
   /** The one-way calls that the actor has sent and run since its last save began. */
   readonly #sent: SentCall[] = [];
@@ -92,6 +97,11 @@ export class ActorStore {
     return this.#bytes.byteLength;
   }
 
+  /** The encoded state for a method that interleaves. */
+  get savedBytes(): Uint8Array {
+    return this.#savedBytes ?? this.#encodeState(this.#options.definition.state());
+  }
+
   /** Whether the next call has to wait for the save. */
   get isFull(): boolean {
     return this.#unsavedBytes > UNSAVED_BYTES_MAX;
@@ -106,41 +116,43 @@ export class ActorStore {
       signal,
     );
     this.#revision = revision;
-    if (actor === null) this.state = definition.state();
-    else if (actor.version === version) this.state = decodeState(actor.state) as object;
+    this.#isDestroyed = actor === null;
+    if (actor === null) this.#savedBytes = null;
+    else if (actor.version === version) this.#savedBytes = actor.state;
     else if (actor.version < version && upgrade !== undefined) {
-      this.state = keepBuiltIns(() => upgrade(decodeState(actor.state) as never, actor.version));
+      const state = keepBuiltIns(() => upgrade(decodeState(actor.state) as never, actor.version));
+      this.#savedBytes = this.#encodeState(state);
     } else {
       const versions = `has saved its state with version ${actor.version}, and this process has version ${version}`;
       throw new ConclaveError("MACHINE_MISSING", `"${name}" ${versions} without a matching \`upgrade\`.`);
     }
-    this.#bytes = this.#encodeState(this.state);
-    this.state = decodeState(this.#bytes) as object; // The program may use the same object for several actors.
-    this.savedBytes = this.#bytes;
+    this.#bytes = this.#savedBytes ?? this.#bytes;
     this.timers = actor?.timers ?? [];
     this.hasLoaded = true;
   }
 
+  /** Returns the state for the next method. Its changes are dropped, unless `commit` follows. */
+  takeState(): object {
+    if (this.#isDestroyed) this.#bytes = this.#encodeState(this.#options.definition.state());
+    const state = this.#state ?? (decodeState(this.#bytes) as object);
+    this.#state = null;
+    return state;
+  }
+
   /** Keeps the changes of a method that has returned. Returns whether its call is saved. @throws `TOO_LARGE` */
-  commit({ result, state: changed, effects }: MethodOutcome, mustSave: boolean): boolean {
-    const state = effects.isDestroyed ? this.#options.definition.state() : changed;
-    const bytes = this.#encodeState(state);
+  commit({ result, state, effects }: MethodOutcome, mustSave: boolean): boolean {
+    const bytes = effects.isDestroyed ? new Uint8Array() : this.#encodeState(state);
     const hasEffects = effects.hasTimers || effects.isDestroyed || effects.sent.length > 0;
     const hasChanged = mustSave || hasEffects || !isSame(bytes, this.#bytes);
     if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, RESULT_BYTES_MAX);
-    this.state = effects.isDestroyed ? (decodeState(bytes) as object) : state;
     this.#bytes = bytes;
     this.timers = effects.timers;
     if (hasChanged) this.#isDestroyed = effects.isDestroyed;
+    if (!this.#isDestroyed) this.#state = copyOfPlain(state) as object;
     this.#hasChanged ||= hasChanged;
     if (hasChanged) this.#unsavedBytes += result.byteLength + effects.sentBytes;
     for (const call of effects.sent) this.#sent.push(call);
     return hasChanged;
-  }
-
-  /** Undoes the changes of a method that has failed. */
-  undo(): void {
-    this.state = decodeState(this.#bytes) as object;
   }
 
   /** Saves the outcome of a one-way call that this actor has run. */
@@ -231,7 +243,7 @@ export class ActorStore {
     for (let unknown: unknown = null; ; ) {
       try {
         this.#revision = await machine().save(request);
-        this.savedBytes = state;
+        this.#savedBytes = actor === null ? null : state;
         return;
       } catch (error) {
         // After an unknown outcome, the machine recognizes the same save.

@@ -224,14 +224,10 @@ export class AwakeActor {
     this.#calls++;
     this.#running = call;
     const from = new CallingMethod(call, deadlineMs, sent?.sinceMs ?? null, () => this.#getSignal());
-    const context = this.#contextOf(
-      call,
-      from,
-      this.#store.state,
-      this.#store.timers.filter((other) => other !== timer),
-    );
     let ended: PendingAnswer;
     try {
+      const timers = this.#store.timers.filter((other) => other !== timer);
+      const context = this.#contextOf(call, from, this.#store.takeState(), timers);
       const outcome = await callMethod(this.#options, call, context, timer !== null);
       const { result, effects } = outcome;
       if (this.#isLost) return resolve(MOVED);
@@ -242,7 +238,6 @@ export class AwakeActor {
     } catch (error) {
       if (this.#isLost) return resolve(MOVED);
       this.#lastError = shorten(`${call.method}: ${messageOf(error)}`, ERROR_LENGTH_MAX);
-      this.#store.undo();
       if (timer !== null && !isSentCall(timer.id)) this.#store.repeatLater(timer);
       ended = { call: sent, answer: failed(error, `${this.#options.name}.${call.method}`), broadcasts: [], resolve };
     } finally {

@@ -84,10 +84,10 @@ export interface ActorOptions<State, M> {
   readonly version?: number;
   /**
    * Returns the state of an actor that has saved none: an object, array, `Map` or `Set`. It may contain these, text, numbers,
-   * `bigint`, `Date` and typed arrays.
+   * `bigint`, `Date` and typed arrays. It is called for each call, until one changes the state.
    */
   readonly state: () => State;
-  /** Converts the state that an earlier version has saved. */
+  /** Converts the state that an earlier version has saved. It runs each time the actor wakes, until a call changes the state. */
   readonly upgrade?: (old: never, version: number) => NoInfer<State>;
   /**
    * Functions of a context and the arguments of the call. They may be asynchronous, and do anything. A method runs again if its
@@ -121,7 +121,10 @@ export interface ActorContext<State = unknown> {
    * other keys, and for scheduled and one-way calls. If another actor calls, it is that of the process which runs that actor.
    */
   readonly caller: string | null;
-  /** Saved when the method returns, if it has changed. If the method throws, its changes are undone. */
+  /**
+   * A copy of the state for this call. Saved when the method returns, if it has changed: an object that it contains twice
+   * becomes two. Changes have no effect if the method throws, or after it has returned.
+   */
   state: State;
   /**
    * Aborted before another process can run this actor: the method should stop. Check `signal.aborted` before each step: it reads

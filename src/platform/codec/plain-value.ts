@@ -187,6 +187,30 @@ export function copyOfLeaf(leaf: Leaf): Leaf {
   return view;
 }
 
+/**
+ * Copies a value that is known to be plain, for example because it was encoded. The copy equals the decoded value, and
+ * takes a fraction of the time.
+ */
+export function copyOfPlain(value: unknown): unknown {
+  if (!isObject(value)) return value;
+  if (Array.isArray(value)) {
+    const copy: unknown[] = [];
+    for (let i = 0; i < value.length; i++) copy.push(copyOfPlain(value[i]));
+    return copy;
+  }
+  if (isPlainObject(value)) {
+    const copy = { ...value };
+    for (const key of Object.keys(copy)) if (isObject(copy[key])) setProperty(copy, key, copyOfPlain(copy[key]));
+    return copy;
+  }
+  if (isMap(value)) {
+    const copy = new Map<unknown, unknown>();
+    for (const [key, item] of value) copy.set(copyOfPlain(key), copyOfPlain(item));
+    return copy;
+  }
+  return isSet(value) ? new Set(Array.from(value, copyOfPlain)) : copyOfLeaf(value as Leaf);
+}
+
 export const isFloats = (view: ArrayBufferView): view is Float64Array =>
   view instanceof Float64Array || view instanceof Float32Array;
 

@@ -83,30 +83,6 @@ test("a method that throws changes nothing, and its caller gets the message", ()
     assert.equal(heard, ["one", "three"]);
   }));
 
-test("an idle actor leaves the memory, and its next call finds the saved state", async () => {
-  let created = 0;
-  const note = actor({
-    name: "note",
-    state: () => ({ text: `${++created}` }),
-    methods: {
-      set: ({ state }, text: string) => {
-        state.text = text;
-      },
-      get: ({ state }) => state.text,
-    },
-    idleAfterMs: 10,
-  });
-  await withNode({ actors: [note] }, async (client) => {
-    assert.is(await client.actor(note, "a").get(), "1");
-    for (let text = "1"; text === "1"; text = await client.actor(note, "a").get()) {
-      await new Promise((resolve) => setTimeout(resolve, 20));
-    }
-    await client.actor(note, "a").set("saved");
-    await new Promise((resolve) => setTimeout(resolve, 50));
-    assert.is(await client.actor(note, "a").get(), "saved");
-  });
-});
-
 test("an actor whose state has many small objects can be loaded again", async () => {
   const grid = actor({
     name: "grid",

@@ -104,9 +104,9 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/awake-actor.ts",
-        find: "      this.#store.undo();\n",
-        replace: "",
+        file: "features/actors/actor-store.ts",
+        find: "    this.#state = null;\n",
+        replace: "    this.#state = state;\n",
       },
     ],
   },
@@ -161,8 +161,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/awake-actor.ts",
-        find: "this.#store.timers.filter((other) => other !== timer),",
-        replace: "this.timers,",
+        find: "this.#store.timers.filter((other) => other !== timer);",
+        replace: "this.#store.timers;",
       },
     ],
   },
@@ -189,8 +189,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/actor-store.ts",
-        find: "if (actor === null) this.state = definition.state();",
-        replace: "if (actor === null || revision > 0) this.state = definition.state();",
+        find: "this.#isDestroyed = actor === null;",
+        replace: "this.#isDestroyed = actor === null || revision > 0;",
       },
     ],
   },

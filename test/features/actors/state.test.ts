@@ -1,0 +1,186 @@
+/** The state of an actor behaves the same whether or not the actor has slept. So does that of a machine with snapshots. */
+
+import * as fc from "fast-check";
+import * as assert from "uvu/assert";
+import { actor, Rejection } from "../../../src/index.ts";
+import { PlainStateReader } from "../../../src/machine/typed/plain-snapshot.ts";
+import { PlainState } from "../../../src/machine/typed/plain-state.ts";
+import { copyOfPlain, isObject } from "../../../src/platform/codec/plain-value.ts";
+import { decodeValue, encodeValue } from "../../../src/platform/codec/value-codec.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
+import { formatValue, plainValue } from "../../platform/codec/plain-values.ts";
+import { runs, virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+
+const test = virtualSuite("actors: state");
+
+type Bag = Record<string, unknown>;
+/** Variables of the program, which outlast its calls. */
+type Kept = { value: Bag };
+type Change = (state: Bag, kept: Kept, key: string, other: string) => unknown;
+
+const put =
+  (create: (state: Bag, kept: Kept, other: string) => unknown): Change =>
+  (state, kept, key, other) =>
+    Object.assign(state, { [key]: create(state, kept, other) });
+
+/** Changes a value in place. */
+function touch(value: unknown): void {
+  if (value instanceof Date) value.setTime(value.getTime() + 1);
+  else if (value instanceof Uint8Array) value.fill((value[0] ?? 0) + 1);
+  else if (value instanceof Map) value.set(value.size, 0);
+  else if (value instanceof Set) value.add(value.size);
+  else if (Array.isArray(value)) value.push(0);
+  else if (isObject(value)) Object.assign(value, { count: Number((value as Bag)["count"] ?? 0) + 1 });
+}
+
+const CHANGES: Readonly<Record<string, Change>> = {
+  object: put(() => ({ b: 1, 2: undefined, a: -0, 1: Number.NaN })),
+  alias: put((state, _, other) => state[other]),
+  twice: put(() => new Array(2).fill({})),
+  inMap: put((state, _, other) => new Map([[-0, state[other]]])),
+  asMember: put((state, _, other) => new Set([state[other]])),
+  cycle: put((state) => [state]),
+  instance: put(() => new URLSearchParams()),
+  getter: put(() => Object.defineProperty({}, "now", { get: () => 1, enumerable: true })),
+  hidden: put(() => Object.defineProperty({}, "hidden", { value: 1 })),
+  readOnly: put(() => Object.defineProperty({}, "count", { value: 1, enumerable: true })),
+  bare: put(() => Object.create(null)),
+  ownProto: put(() => JSON.parse('{ "__proto__": { "a": [] } }')),
+  sparse: put(() => new Array(2)),
+  match: put(() => /a/.exec("a")),
+  mapProperty: put(() => Object.assign(new Map(), { extra: 1 })),
+  frozen: put(() => Object.freeze([Object.freeze({})])),
+  buffer: put(() => Buffer.from("text")),
+  view: put((state, _, other) => (state[other] instanceof Uint8Array ? state[other].subarray(1) : new Uint8Array(3))),
+  date: put(() => new Date(0)),
+  variable: put((_, kept) => kept.value),
+  keep: (state, kept) => Object.assign(kept, { value: state }),
+  keepPart: (state, kept, key) => Object.assign(kept, { value: state[key] }),
+  touch: (state, _, key) => touch(state[key]),
+  touchKept: (_, kept) => touch(kept.value),
+  delete: (state, _, key) => delete state[key],
+};
+
+/** Describes all that a method can find out about a value: types, attributes of properties, and shared parts. */
+function describe(value: unknown, seen: unknown[] = []): string {
+  if (!isObject(value)) return formatValue(value);
+  if (seen.includes(value)) return `#${seen.indexOf(value)}`;
+  seen.push(value);
+  const properties = Object.entries(Object.getOwnPropertyDescriptors(value)).map(
+    ([key, { value: item, ...attributes }]) => `${key}${Object.values(attributes)}:${describe(item, seen)}`,
+  );
+  const items = value instanceof Map || value instanceof Set ? [...value] : ArrayBuffer.isView(value) && value.buffer;
+  const content = value instanceof Date || value instanceof ArrayBuffer ? formatValue(value) : describe(items, seen);
+  return `${Object.getPrototypeOf(value)?.constructor.name}(${Object.isExtensible(value)} ${properties} ${content})`;
+}
+
+const key = fc.constantFrom("a", "b", "c");
+const step = fc.tuple(fc.constantFrom(...Object.keys(CHANGES)), key, key);
+type Step = readonly [change: string, key: string, other: string];
+/** Calls with some steps each. */
+const program = fc.array(fc.array(step, { maxLength: 3 }), { minLength: 3, maxLength: 8 });
+
+function apply(state: Bag, kept: Kept, steps: readonly Step[]): void {
+  for (const [change, key, other] of steps) CHANGES[change]?.(state, kept, key, other);
+}
+
+test("calls have the same outcomes whether their actor stays awake, sleeps, or has a failed call in between", async () => {
+  const variables = new Map<string, Kept>();
+  const bag = actor({
+    name: "bag",
+    state: (): Bag => ({}),
+    methods: {
+      run({ state, id }, steps: readonly Step[]) {
+        const before = describe(state);
+        const kept = variables.get(id) ?? { value: {} };
+        variables.set(id, kept);
+        try {
+          apply(state, kept, steps);
+        } catch {
+          throw new Rejection("THROWN", undefined, before);
+        }
+        setTimeout(() => Object.assign(state, { late: true }));
+        return before;
+      },
+      fail({ state }) {
+        touch(state);
+        throw new Rejection("NO");
+      },
+    },
+    idleAfterMs: 100,
+  });
+  await using cluster = await testCluster({ nodes: 1, actors: [bag] });
+  let ids = 0;
+  const run = async (calls: readonly Step[][], between: "nothing" | "sleep" | "failure"): Promise<string[]> => {
+    const one = cluster.client.actor(bag, `${++ids}`);
+    const outcomes: string[] = [];
+    for (const steps of [...calls, []]) {
+      outcomes.push(await one.run(steps).catch(({ message }) => message.replace(/^bag\/\d+/, "")));
+      await sleep(between === "sleep" ? 250 : 5);
+      if (between === "failure") await one.fail().catch(() => {});
+    }
+    return outcomes;
+  };
+  const property = fc.asyncProperty(program, async (calls) => {
+    const [awake, ...others] = await Promise.all([run(calls, "nothing"), run(calls, "sleep"), run(calls, "failure")]);
+    assert.equal(others, [awake, awake]);
+  });
+  await fc.assert(property, { numRuns: runs(150), endOnFailure: true });
+});
+
+test("an actor that has saved nothing gets a new state for each call, as it would after a sleep", async () => {
+  let created = 0;
+  const note = actor({
+    name: "note",
+    state: () => ({ number: ++created, isKept: false }),
+    methods: {
+      get: ({ state }) => state.number,
+      peek: ({ state }) => state.number,
+      keep: ({ state }) => Object.assign(state, { isKept: true }).number,
+      end: ({ destroy }) => destroy(),
+    },
+    interleave: ["peek"],
+    idleAfterMs: 10,
+  });
+  await using cluster = await testCluster({ nodes: 1, actors: [note] });
+  const one = cluster.client.actor(note, "a");
+  assert.equal([await one.get(), await one.peek(), await one.keep(), await one.get()], [1, 2, 3, 3]);
+  while ((await cluster.client.actors.status()).some(({ awake }) => awake !== 0)) await sleep(10);
+  assert.equal([await one.get(), await one.peek(), await one.end(), await one.peek()], [3, 3, undefined, 4]);
+});
+
+test("the copy of a plain value equals its decoded encoding", () =>
+  fc.assert(
+    fc.property(plainValue, (value) =>
+      assert.is(describe(copyOfPlain(value)), describe(decodeValue(encodeValue(value)))),
+    ),
+    { numRuns: runs(300) },
+  ));
+
+test("commands of a machine have the same outcomes with and without snapshots in between", () => {
+  const run = (calls: readonly Step[][], hasSnapshots: boolean): string[] => {
+    let state = new PlainState<Bag>({});
+    const kept = { value: {} };
+    return calls.map((steps) => {
+      let outcome = "done";
+      try {
+        state.change((draft) => apply(draft, kept, steps));
+      } catch (error) {
+        outcome = `${error}`;
+      }
+      if (hasSnapshots) {
+        const reader = new PlainStateReader();
+        for (const piece of state.snapshot()) reader.add(piece);
+        state = new PlainState(reader.finish() as Bag);
+      }
+      return `${outcome} ${state.bytes} ${describe(state.root)}`;
+    });
+  };
+  fc.assert(
+    fc.property(program, (calls) => assert.equal(run(calls, true), run(calls, false))),
+    { numRuns: runs(500) },
+  );
+});
+
+test.run();
