@@ -33,7 +33,7 @@ export {
   actor,
 } from "./features/actors/definition.ts";
 export type { AwakeActorStatus } from "./features/actors/messages.ts";
-export type { ActorProcess, ActorsStatus } from "./features/actors/status.ts";
+export type { ActorProcess, ActorsStatus, SetAsideCall } from "./features/actors/status.ts";
 export type { BarrierOptions } from "./features/barrier/client.ts";
 export * from "./features/base-exports.ts";
 export type { Client } from "./features/client.ts";

@@ -219,7 +219,7 @@ export class Client extends BaseClient {
   }
 
   /**
-   * The existing actors, and the processes that run them.
+   * The existing actors, the processes that run them, and their scheduled calls that are set aside.
    *
    * @example
    * ```ts

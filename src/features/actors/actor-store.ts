@@ -23,7 +23,7 @@ import type { AnyActor } from "./definition.ts";
 import type { actors } from "./machine.ts";
 import { type ActorAnswer, type ActorCall, attemptOf, failed, MOVED } from "./messages.ts";
 import type { Receipt } from "./sent-calls.ts";
-import type { ActorTimer, SentCall } from "./state.ts";
+import { type ActorTimer, isSentCall, type SentCall } from "./state.ts";
 
 export interface ActorStoreOptions {
   readonly environment: ClientEnvironment;
@@ -62,7 +62,7 @@ const RESULT_BYTES_MAX = 256 * 1024;
 /** While more bytes of results and one-way calls wait for a save, the actor handles no other calls. */
 const UNSAVED_BYTES_MAX = 256 * 1024;
 /** A scheduled call that fails is repeated after 1 s. The delay doubles each time, up to an hour. */
-export const repeatDelayMs = (failures: number): number => Math.min(1_000 * 2 ** failures, 3_600_000);
+const repeatDelayMs = (failures: number): number => Math.min(1_000 * 2 ** failures, 3_600_000);
 
 export class ActorStore {
   readonly #options: ActorStoreOptions;
@@ -166,6 +166,15 @@ export class ActorStore {
     const later = { ...timer, atMs, failures: timer.failures + 1 };
     this.timers = this.timers.map((other) => (other === timer ? later : other));
     this.#hasChanged = true;
+  }
+
+  /** Deletes a scheduled or one-way call that has not run. */
+  discard(timer: ActorTimer, resolve: PendingAnswer["resolve"]): void {
+    if (isSentCall(timer.id)) this.addReceipt(timer, false);
+    this.timers = this.timers.filter((other) => other !== timer);
+    this.#hasChanged = true;
+    const answer = { type: "done", result: new Uint8Array(), isSaved: true } as const;
+    this.answer({ call: null, answer, broadcasts: [], resolve });
   }
 
   /** Answers a call that has ended, as soon as everything before it is saved. */

@@ -3,6 +3,7 @@
 import * as v from "valibot";
 import {
   args,
+  BOOLEAN,
   BYTES,
   COUNT,
   declare,
@@ -16,6 +17,7 @@ import {
   text,
 } from "../shared/arguments.ts";
 import { isName } from "../shared/checks.ts";
+import { TAKEN_CALLS_MAX } from "./due-actors.ts";
 import { type SentCall, SLOTS } from "./state.ts";
 
 export const TYPES_MAX = 100;
@@ -76,8 +78,10 @@ export const ACTOR_ARGS = {
   load: args({ name: ACTOR }),
   generation: args({ name: ACTOR }),
   status: args({ name: ACTOR, call: CALL }),
-  dueCalls: args({ host: NAME, after: text(16) }),
-  batch: args({ name: ACTOR, id: NAME, failures: COUNT }),
+  takeCalls: args({ host: NAME }),
+  returnCalls: args({ host: NAME, name: ACTOR, ids: list(NAME, TAKEN_CALLS_MAX) }),
+  resumeSetAside: args({ id: NAME, isDiscarded: BOOLEAN }),
+  setAside: args({ skip: COUNT }),
   list: args({ name: ACTOR, slot: SLOT, skip: COUNT }),
   hosts: declare(v.undefined("there must be no arguments")),
   sentCounts: declare(v.undefined("there must be no arguments")),

@@ -6,7 +6,6 @@
 import type { CallOptions } from "../../client/options.ts";
 import { decodeState } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
@@ -16,8 +15,7 @@ import { callMethod } from "./call-method.ts";
 import { CallingMethod } from "./calling-method.ts";
 import type { Actor, ActorClient } from "./definition.ts";
 import { type ActorAnswer, type ActorCall, type AwakeActorStatus, failed, idOf, MOVED } from "./messages.ts";
-import type { ReceivedCall } from "./sent-calls.ts";
-import { type ActorTimer, type DueCall, isSentCall } from "./state.ts";
+import { type ActorTimer, isSentCall, type TakenCall } from "./state.ts";
 
 export interface AwakeActorOptions extends ActorStoreOptions {
   readonly id: string;
@@ -32,11 +30,14 @@ export interface AwakeActorOptions extends ActorStoreOptions {
   onStopped(): void;
 }
 
-type QueuedCall = (
-  | { readonly call: ActorCall; readonly deadlineMs: number }
-  | { readonly due: DueCall }
-  | { readonly batch: readonly ReceivedCall[] }
-) & {
+interface QueuedDue {
+  /** Scheduled and one-way calls, in their order. */
+  readonly due: readonly TakenCall[];
+  /** Returns null if such a call can start now. */
+  readonly waitForTurn: () => Promise<void> | null;
+}
+
+type QueuedCall = ({ readonly call: ActorCall; readonly deadlineMs: number } | QueuedDue) & {
   readonly resolve: (answer: ActorAnswer) => void;
 };
 
@@ -58,7 +59,7 @@ export class AwakeActor {
   #working: Promise<void> | null = null;
   #running: ActorCall | null = null;
   readonly #loading: Promise<void>;
-  /** 1 for each read from the cluster, and for each call that interleaves. */
+  /** 1 while it loads, and 1 for each call that interleaves. */
   #busy = 1;
   #idleTimer: Timer | null = null;
   #usedMs: number;
@@ -109,26 +110,15 @@ export class AwakeActor {
     });
   }
 
-  /** Runs a scheduled call. Resolves with false if the actor has stopped, and its outcome may not be saved. */
-  async handleDue(due: DueCall): Promise<boolean> {
+  /** Runs scheduled and one-way calls. Resolves with false if some may not have run, or may not be saved. */
+  async handleDue(due: QueuedDue["due"], waitForTurn: QueuedDue["waitForTurn"]): Promise<boolean> {
     this.#usedMs = this.#options.environment.clock.nowMs();
-    const work = isSentCall(due.id) ? await this.#readBatch(due) : { due };
-    if (work === null) return false;
-    await new Promise((resolve) => {
-      this.#waiting.push({ ...work, resolve });
+    const answer = await new Promise((resolve) => {
+      this.#waiting.push({ due, waitForTurn, resolve });
       this.#work();
     });
-    return !this.#isLost;
-  }
-
-  /** Returns the one-way calls that a due call stands for; null if they can't run now. */
-  async #readBatch({ name, id, failures }: DueCall): Promise<{ readonly batch: readonly ReceivedCall[] } | null> {
-    const { environment, machine, lease: signal } = this.#options;
-    const read = () => machine().batch({ name, id, failures }, { signal });
-    this.#busy++;
-    const batch = await retryUntilAvailable(environment, read, signal).catch(() => null);
-    this.#busy--;
-    return batch === null || this.#isLost || this.#isDraining ? null : { batch };
+    if (answer === MOVED) await this.#store.saving; // The calls that have run must not be taken again.
+    return answer !== MOVED && !this.#isLost;
   }
 
   /** Whether the method that runs waits for a call with this chain. */
@@ -199,8 +189,7 @@ export class AwakeActor {
       this.#store.account = account;
       this.#waiting.shift();
       const { resolve } = next;
-      if ("due" in next) await this.#runDue(next.due, resolve);
-      else if ("batch" in next) await this.#runFirst(next.batch, resolve);
+      if ("due" in next) await this.#runDue(next, resolve);
       else if (clock.nowMs() >= next.deadlineMs || !this.#payFor(next.call)) resolve(MOVED);
       else await this.#run(next.call, next.deadlineMs, null, resolve);
       if (this.#store.isFull) await this.#store.saving;
@@ -293,21 +282,26 @@ export class AwakeActor {
     }
   }
 
-  /** Runs a scheduled call, unless it was cancelled, or has run since it was reported. */
-  async #runDue(due: DueCall, resolve: (answer: ActorAnswer) => void): Promise<void> {
-    const find = () => this.#store.timers.find(({ id, failures }) => id === due.id && failures === due.failures);
+  /** Runs the first of some due calls, unless it was cancelled. The others take turns with the calls that wait. */
+  async #runDue({ due: [first, ...due], waitForTurn }: QueuedDue, resolve: PendingAnswer["resolve"]): Promise<void> {
+    if (first === undefined) return resolve(MOVED);
+    const { id, failures, sent, isDiscarded } = first;
+    const find = (): ActorTimer | undefined =>
+      sent === null
+        ? this.#store.timers.find((timer) => timer.id === id && timer.failures === failures)
+        : { ...sent, id, failures, atMs: 0 };
     // If the save of its cancellation fails, the call is still due.
     while (find() === undefined && this.#store.saving !== null) await this.#store.saving;
+    for (let turn = waitForTurn(); turn !== null; turn = waitForTurn()) await turn;
+    if (this.#isLost) return resolve(MOVED);
     const timer = find();
-    if (timer === undefined || this.#isLost) return resolve(MOVED);
-    await this.#runTimer(timer, resolve);
-  }
-
-  /** Runs the first of some one-way calls. The others take turns with the calls that wait. */
-  async #runFirst([first, ...batch]: readonly ReceivedCall[], resolve: (answer: ActorAnswer) => void): Promise<void> {
-    if (first === undefined || this.#isLost) return resolve(MOVED);
-    if (batch.length > 0) this.#waiting.push({ batch, resolve });
-    await this.#runTimer({ ...first, atMs: 0 }, batch.length > 0 ? () => {} : resolve);
+    const onSaved = due.length === 0 ? resolve : () => {};
+    if (timer === undefined) onSaved(MOVED);
+    else if (isDiscarded) this.#store.discard(timer, onSaved);
+    else await this.#runTimer(timer, onSaved);
+    if (due.length === 0) return;
+    if (this.#isDraining) resolve(MOVED);
+    else this.#waiting.push({ due, waitForTurn, resolve });
   }
 
   async #runTimer(timer: ActorTimer, resolve: (answer: ActorAnswer) => void): Promise<void> {

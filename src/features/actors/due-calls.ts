@@ -1,82 +1,128 @@
-/** Runs the scheduled calls that the cluster reports as due for a host. See also `scheduled-calls.ts`. */
+/** Takes the scheduled calls that are due for a host, and runs them. See `due-actors.ts` for the machine's side. */
 
 import type { ClientOf } from "../../client/machine-client.ts";
-import { Backoff } from "../../platform/retry.ts";
-import { sleep } from "../../platform/runtime/abort.ts";
+import { Backoff, mayHaveEffect } from "../../platform/retry.ts";
+import { linkAbort, onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { watchState } from "../shared/watch-state.ts";
-import { repeatDelayMs } from "./actor-store.ts";
+import { warnOnce } from "../../platform/runtime/warning.ts";
+import { nextChange } from "../shared/watch-state.ts";
 import type { AwakeActor } from "./awake-actor.ts";
+import { dueTopic, TAKEN_ACTORS_MAX } from "./due-actors.ts";
 import type { actors } from "./machine.ts";
-import { dueTopic } from "./scheduled-calls.ts";
-import type { DueCall } from "./state.ts";
+import type { TakenCall } from "./state.ts";
 
 export interface DueCallsOptions {
   readonly environment: ClientEnvironment;
   readonly host: string;
+  /** Its end takes back all calls of the host. */
+  readonly lease: { readonly signal: AbortSignal; release(): Promise<void> };
   machine(): ClientOf<typeof actors>;
   /** Returns an actor, or null if this host may not run it. */
   wake(name: string): AwakeActor | null;
 }
 
+/** Scheduled calls start only in the first milliseconds of a turn, so that renewals and other calls get theirs. */
+const TURN_MS_MAX = 10;
+const WARNED_MAX = 5;
+
 export class DueCalls {
   readonly #options: DueCallsOptions;
-  /** The keys of the calls that run, or wait for another attempt. */
-  readonly #running = new Set<string>();
-  readonly #stopping = new AbortController();
-  #watching: AbortController | null = null;
+  /** The number of actors whose calls run. */
+  #running = 0;
+  /** Aborted when the calls of an actor have ended. */
+  #ended = new AbortController();
+  #turn: { readonly startMs: number; readonly ended: Promise<void> } | null = null;
+  #setAsideCount = 0;
 
   constructor(options: DueCallsOptions) {
     this.#options = options;
   }
 
-  /** Runs the calls that are due now, and all later ones. Has to be called whenever the host has got more slots. */
-  watch(): void {
-    this.#watching?.abort();
-    this.#watching = new AbortController();
-    void this.#watch(this.#watching.signal);
-  }
-
-  stop(): void {
-    this.#watching?.abort();
-    this.#stopping.abort();
-  }
-
-  async #watch(signal: AbortSignal): Promise<void> {
-    const { environment, host, machine } = this.#options;
+  /** Takes and runs calls until the lease ends. */
+  async run(): Promise<void> {
+    const { environment, host, lease, machine } = this.#options;
     const backoff = new Backoff(environment);
-    while (!signal.aborted) {
-      const updates = watchState({
-        environment,
-        signal,
-        page: (after) => machine().dueCalls({ host, after }, { signal }),
-        changes: async function* (fromRevision) {
-          for await (const { revision, change } of machine().changes({ topic: dueTopic(host), fromRevision, signal })) {
-            if ("key" in change) yield { revision, change };
-          }
-        },
-      });
+    while (!lease.signal.aborted) {
+      if (this.#ended.signal.aborted) this.#ended = new AbortController();
       try {
-        for await (const update of updates) {
-          for (const call of update.type === "current" ? update.entries : [update.change]) void this.#run(call);
-        }
+        const { actors, more, revision, setAsideCount } = await this.#send((options) =>
+          machine().takeCalls({ host }, options),
+        );
+        for (const calls of actors) void this.#runCalls(calls);
+        if (setAsideCount > this.#setAsideCount) this.#warnOfSetAside(setAsideCount).catch(() => {});
+        this.#setAsideCount = setAsideCount;
+        if (more !== "now") await this.#waitForCalls(more !== null, revision);
       } catch (error) {
-        await backoff.wait(error, signal);
+        await backoff.wait(error, lease.signal);
       }
     }
   }
 
-  /** An actor stops if it can't load or save its state. The call is then still due, and is not reported again. */
-  async #run(call: DueCall): Promise<void> {
-    const { environment, wake } = this.#options;
-    const { signal } = this.#stopping;
-    if (this.#running.has(call.key)) return;
-    this.#running.add(call.key);
-    for (let failures = 0; !signal.aborted; failures++) {
-      const actor = wake(call.name);
-      if (actor === null || (await actor.handleDue(call))) break;
-      await sleep(environment.clock, repeatDelayMs(failures), signal);
+  /** Waits until the host can take further calls. */
+  async #waitForCalls(more: boolean, revision: number): Promise<void> {
+    const { host, lease, machine } = this.#options;
+    const waiting = new AbortController();
+    const signal = linkAbort(waiting, lease.signal, more ? this.#ended.signal : undefined);
+    try {
+      if (signal.aborted) return;
+      if (more && this.#running >= TAKEN_ACTORS_MAX) await new Promise<void>((resolve) => onAbort(signal, resolve));
+      else await nextChange(machine(), dueTopic(host), revision, signal);
+    } catch (error) {
+      if (!signal.aborted) throw error;
+    } finally {
+      waiting.abort();
     }
-    this.#running.delete(call.key);
+  }
+
+  /** An actor does not run its calls if it moves, or if it can't load or save its state. */
+  async #runCalls(calls: readonly TakenCall[]): Promise<void> {
+    const { environment, host, lease, machine, wake } = this.#options;
+    const name = calls[0]?.name ?? "";
+    this.#running++;
+    const haveRun = (await wake(name)?.handleDue(calls, this.#waitForTurn)) === true;
+    const ids = calls.map(({ id }) => id);
+    for (const backoff = new Backoff(environment); !haveRun && !lease.signal.aborted; ) {
+      try {
+        await this.#send((options) => machine().returnCalls({ host, name, ids }, options));
+        break;
+      } catch (error) {
+        await backoff.wait(error, lease.signal);
+      }
+    }
+    this.#running--;
+    this.#ended.abort();
+  }
+
+  /** Sends a command that the host needs the outcome of. Only the end of a session leaves that unknown. */
+  async #send<T>(command: (options: { signal: AbortSignal; timeoutMs: number }) => Promise<T>): Promise<T> {
+    const { lease } = this.#options;
+    try {
+      return await command({ signal: lease.signal, timeoutMs: Number.POSITIVE_INFINITY });
+    } catch (error) {
+      if (mayHaveEffect(error)) void lease.release();
+      throw error;
+    }
+  }
+
+  /** Returns null if a call can start now, and otherwise the end of this turn of the event loop. */
+  readonly #waitForTurn = (): Promise<void> | null => {
+    const { clock } = this.#options.environment;
+    this.#turn ??= {
+      startMs: clock.nowMs(),
+      ended: new Promise<void>((resolve) => clock.defer(resolve)).then(() => {
+        this.#turn = null;
+      }),
+    };
+    return clock.nowMs() - this.#turn.startMs < TURN_MS_MAX ? null : this.#turn.ended;
+  };
+
+  async #warnOfSetAside(count: number): Promise<void> {
+    const { environment, machine } = this.#options;
+    const { warn = warnOnce } = environment;
+    const { calls } = await machine().setAside({ skip: Math.max(0, count - WARNED_MAX) });
+    for (const { id, actor, method, crashes } of calls) {
+      const remedy = `Correct the method, and call \`client.actors.retry("${id}")\`, or \`discard\`.`;
+      warn(`The call ${actor}.${method} is set aside: ${crashes} processes have ended while it ran.`, remedy);
+    }
   }
 }

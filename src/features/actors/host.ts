@@ -135,7 +135,7 @@ class Membership {
       const slot = this.#findSlot(name);
       return slot && this.#wake(name, slot);
     };
-    this.#dueCalls = new DueCalls({ environment, host: this.id, machine, wake });
+    this.#dueCalls = new DueCalls({ environment, host: this.id, lease: this.#lease, machine, wake });
     this.#definitions = new Map(options.definitions.map((definition) => [definition.name, definition]));
   }
 
@@ -155,6 +155,7 @@ class Membership {
       await this.#join(definitions);
       const stopWatching = placement.onChange(() => this.#updateSlots());
       this.#updateSlots();
+      void this.#dueCalls.run();
       if (!signal.aborted) await new Promise<void>((resolve) => onAbort(signal, resolve));
       stopWatching();
     } catch (thrown) {
@@ -187,7 +188,6 @@ class Membership {
   /** Stops all actors, without waiting for their calls. */
   #stop(): void {
     this.#attempts.stop();
-    this.#dueCalls.stop();
     for (const { actors } of this.#slots.values()) for (const actor of [...actors.values()]) actor.stop();
   }
 
@@ -295,7 +295,6 @@ class Membership {
 
   /** Takes the slots that the log has assigned to this process, and releases those that other processes should get. */
   #updateSlots(): void {
-    let hasNew = false;
     const moving: RunningSlot[] = [];
     const { definitions, placement } = this.#options;
     const present = definitions.flatMap(({ name: type }) =>
@@ -308,12 +307,10 @@ class Membership {
       if (slot === undefined || token > slot.token) {
         slot = { type, slot: number, token, actors: new Map(), replies: new Set(), drained: null, isDrained: false };
         this.#slots.set(key, slot);
-        hasNew = true;
       }
       if (token === slot.token && (isMoving || this.#isLeaving)) moving.push(slot);
     }
     void this.#release(moving);
-    if (hasNew) this.#dueCalls.watch();
   }
 
   /** Gives slots to other processes: at once, or after the present calls of their actors. Resolves after those. */

@@ -13,6 +13,15 @@ import { ACTORS, HOSTING } from "../../transport/protocol/topics.ts";
 import { full } from "../shared/checks.ts";
 import { ACTOR_ARGS, TYPES_MAX } from "./arguments.ts";
 import {
+  addDueCall,
+  countCrashes,
+  resumeSetAside,
+  returnDueCalls,
+  takeBackCalls,
+  takeDueCalls,
+  updateActor,
+} from "./due-actors.ts";
+import {
   accountOf,
   type CallAttempt,
   type CallStatus,
@@ -23,11 +32,12 @@ import {
   saveDeletion,
   statusOf,
 } from "./saved-calls.ts";
-import { addDueCall, dueCallsOf, updateTimers } from "./scheduled-calls.ts";
-import { addSentCalls, batchOf, type Receipt, saveReceipts } from "./sent-calls.ts";
+import { listSetAside, updateTimers } from "./scheduled-calls.ts";
+import { addSentCalls, type Receipt, saveReceipts } from "./sent-calls.ts";
 import { placeSlots, releaseSlot } from "./slots.ts";
 import {
   type DueCall,
+  type DueNotice,
   encodeSlots,
   findActor,
   type Host,
@@ -90,9 +100,12 @@ export const actors = machine({
     young: newGeneration(0),
     old: newGeneration(0),
     timerCalls: new Map(),
-    dueCalls: new Map(),
     sentCalls: new Map(),
-    inboxes: new Map(),
+    due: new Map(),
+    ready: new Map(),
+    suspects: new Set(),
+    taken: new Map(),
+    setAside: new Map(),
   }),
   key: "name",
   access: {
@@ -102,9 +115,11 @@ export const actors = machine({
     closeCall: HOSTING,
     load: HOSTING,
     status: HOSTING,
-    dueCalls: HOSTING,
-    batch: HOSTING,
     sentCounts: HOSTING,
+    takeCalls: HOSTING,
+    returnCalls: HOSTING,
+    resumeSetAside: HOSTING,
+    setAside: HOSTING,
     hosts: HOSTING,
     counts: HOSTING,
     generation: { verb: ["write", "host"] },
@@ -118,8 +133,8 @@ export const actors = machine({
     const maps = [types, young.calls, young.deleted, old.calls, old.deleted, sentCalls];
     return { name, parts: maps.map((map) => map.get(name)) };
   },
-  timerCommands: ["callDue", "forgetCalls", "leave"],
-  changes: changesOf<SlotChange | DueCall>({ countMax: 65_536 }),
+  timerCommands: ["callDue", "resumeCalls", "forgetCalls", "leave"],
+  changes: changesOf<SlotChange | DueNotice>({ countMax: 65_536 }),
   sharesLeaves: true,
   args: ACTOR_ARGS,
   commands: {
@@ -133,6 +148,7 @@ export const actors = machine({
         state.types.set(name, newType());
       }
       state.hosts.set(host, { types, zone, process });
+      if (!state.taken.has(host)) state.taken.set(host, new Map());
       context.attach(host, "leave", { host });
       placeSlots(state, context);
     },
@@ -145,12 +161,15 @@ export const actors = machine({
     ): void {
       context.useReserve();
       for (const slot of slots) releaseSlot(state, host, slot);
+      takeBackCalls(state, host);
       placeSlots(state, context);
     },
 
     /** Removes a host whose lease has ended. Others get its slots at once. */
     leave(state, { host }: Pick<HostRequest, "host">, context): void {
+      if (state.hosts.get(host)?.types.length !== 0) countCrashes(state, host, context);
       state.hosts.delete(host);
+      takeBackCalls(state, host);
       placeSlots(state, context);
       for (const type of [...state.types.keys()]) deleteIfUnused(state, type);
     },
@@ -203,7 +222,28 @@ export const actors = machine({
     },
 
     /** The time of a scheduled call has come. */
-    callDue: (state, call: Omit<DueCall, "key">, context) => addDueCall(state, call, context),
+    callDue: (state, call: Pick<DueCall, "name" | "id" | "failures">, context) => addDueCall(state, call, context),
+
+    /** Gives a host due calls to run. Its `dueTopic` has a change after `revision` when there are further ones. */
+    takeCalls(state, { host }: Pick<HostRequest, "host">, context) {
+      context.useReserve();
+      return { ...takeDueCalls(state, host), revision: context.revision, setAsideCount: state.setAside.size };
+    },
+
+    /** Takes back the calls of an actor, because the host could not run some of them. */
+    returnCalls(state, request: Parameters<typeof returnDueCalls>[1], context): void {
+      context.useReserve();
+      returnDueCalls(state, request, context);
+    },
+
+    /** The calls that a host has returned can be taken again. */
+    resumeCalls: (state, { name }: Pick<DueCall, "name">, context) => updateActor(state, name, context),
+
+    /** Retries or discards a call that is set aside. Returns false if there is none. */
+    resumeSetAside(state, { id, isDiscarded }: Pick<DueCall, "id" | "isDiscarded">, context): boolean {
+      context.useReserve();
+      return resumeSetAside(state, id, isDiscarded, context);
+    },
 
     /**
      * Returns the status of a call that has changed nothing. If it is new, this attempt and earlier ones can no longer
@@ -237,14 +277,8 @@ export const actors = machine({
     /** Returns whether an attempt of a call may run. */
     status: (state, { name, call }: CallRequest): CallStatus => statusOf(state, name, call),
 
-    /** Returns the due calls of a host, after a key. Further ones follow after `revision`, on its `dueTopic`. */
-    dueCalls: (state, { host, after }: Pick<HostRequest, "host"> & { readonly after: string }, { revision }) => ({
-      ...dueCallsOf(state, host, after),
-      revision,
-    }),
-
-    /** Returns the one-way calls that a due call stands for. */
-    batch: (state, due: Pick<DueCall, "name" | "id" | "failures">) => batchOf(state, due),
+    /** Returns a page of the calls that are set aside. */
+    setAside: (state, { skip }: { readonly skip: number }) => listSetAside(state, skip),
 
     /** Returns the number of one-way calls that have not taken effect, by the type of the sender. */
     sentCounts: (state) => countSent(state.sentCalls),
@@ -271,7 +305,7 @@ export const actors = machine({
     /** Returns the number of saved actors of each type. */
     counts: (state) => countActors(state.types),
   },
-  metrics: ({ hosts, types, sentCalls }): readonly Metric[] => [
+  metrics: ({ hosts, types, sentCalls, setAside }): readonly Metric[] => [
     {
       name: "conclave_actor_hosts",
       type: "gauge",
@@ -289,6 +323,12 @@ export const actors = machine({
       type: "gauge",
       help: "One-way calls of actors that have not taken effect, by the type of the sender.",
       samples: countSent(sentCalls).map(({ type, count }) => ({ labels: { type }, value: count })),
+    },
+    {
+      name: "conclave_actor_calls_set_aside",
+      type: "gauge",
+      help: "Scheduled and one-way calls that no longer run, because they have ended their processes.",
+      samples: [{ value: setAside.size }],
     },
   ],
 });

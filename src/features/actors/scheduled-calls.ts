@@ -1,18 +1,16 @@
 /**
  * The scheduled calls of actors, in the machine. Each has a timer of the cluster. When that fires, the call is due
- * until the actor saves its outcome, and the host of the actor is notified. See `due-calls.ts` for the host's side.
+ * until the actor saves its outcome: see `due-actors.ts`.
  */
 
 import type { CommandContext } from "../../machine/typed/definition.ts";
 import { joinNames } from "../shared/checks.ts";
+import { removeDueCalls } from "./due-actors.ts";
 import { releaseTimerCalls } from "./saved-calls.ts";
-import { type ActorTimer, type DueCall, type State, slotOf, splitName } from "./state.ts";
+import { type ActorTimer, findActor, findSentCall, type State } from "./state.ts";
 
-/** The most due calls in one answer. */
-export const DUE_PAGE_MAX = 1_000;
-
-/** The topic of the due calls of a host. No type of actors has this prefix. */
-export const dueTopic = (host: string): string => `/${host}`;
+/** Their arguments have to fit into one answer. */
+const SET_ASIDE_PAGE_MAX = 100;
 
 export const timerOf = (name: string, id: string): string => `call ${joinNames(name, id)}`;
 
@@ -30,40 +28,30 @@ export function updateTimers(
 ): void {
   if (before.length + after.length === 0) return;
   const failuresBefore = new Map(before.map(({ id, failures }) => [id, failures]));
+  const ended: string[] = [];
   // Calls whose times have passed all get the same delay, and then run in this order.
   for (const { id, failures, atMs } of after.toSorted((a, b) => a.atMs - b.atMs)) {
     const isSet = failuresBefore.get(id) === failures;
     failuresBefore.delete(id);
     if (isSet) continue;
-    state.dueCalls.delete(timerOf(name, id));
+    ended.push(id);
     context.setTimer(timerOf(name, id), Math.max(0, atMs - timeMs), "callDue", { name, id, failures });
   }
   for (const id of failuresBefore.keys()) {
-    state.dueCalls.delete(timerOf(name, id));
+    ended.push(id);
     context.clearTimer(timerOf(name, id));
     releaseTimerCalls(state, id);
   }
+  removeDueCalls(state, name, ended, context);
 }
 
-export function addDueCall(state: State, call: Omit<DueCall, "key">, context: CommandContext<DueCall>): void {
-  const due = { ...call, key: String(context.token()).padStart(16, "0") };
-  state.dueCalls.set(timerOf(call.name, call.id), due);
-  const host = ownerOf(state, call.name);
-  if (host !== null) context.emit(due, dueTopic(host));
-}
-
-/** Returns the due calls in the slots of a host, after a key. */
-export function dueCallsOf(state: State, host: string, after: string): { entries: DueCall[]; more: boolean } {
-  const entries: DueCall[] = [];
-  for (const call of state.dueCalls.values()) {
-    if (call.key <= after || ownerOf(state, call.name) !== host) continue;
-    if (entries.length === DUE_PAGE_MAX) return { entries, more: true };
-    entries.push(call);
-  }
-  return { entries, more: false };
-}
-
-function ownerOf({ types }: State, name: string): string | null {
-  const [type, id] = splitName(name);
-  return types.get(type)?.owners.get(slotOf(id)) ?? null;
+/** Returns the calls that are set aside, oldest first, after the first `skip`. */
+export function listSetAside(state: State, skip: number) {
+  const page = [...state.setAside.values()].slice(skip, skip + SET_ASIDE_PAGE_MAX);
+  const calls = page.map(({ call: { id, name, crashes }, setAsideAt }) => {
+    const call = findSentCall(state, id) ?? findActor(state, name)?.timers.find((timer) => timer.id === id);
+    const { method = "", args = null } = call ?? {};
+    return { id, actor: name, method, args, crashes, setAsideAt };
+  });
+  return { calls, more: skip + calls.length < state.setAside.size };
 }

@@ -1,7 +1,8 @@
 /** Decides which host owns which slots. */
 
 import type { CommandContext } from "../../machine/typed/definition.ts";
-import { encodeSlots, type OwnedSlot, type SlotChange, type State } from "./state.ts";
+import { notifyOwners } from "./due-actors.ts";
+import { type DueNotice, encodeSlots, type OwnedSlot, type SlotChange, type State } from "./state.ts";
 
 /** The most slots of a type that move at a time, unless their owner has stopped. */
 const MOVES_MAX = 16;
@@ -13,7 +14,7 @@ export function releaseSlot(state: State, host: string, { type, slot, token }: O
 }
 
 /** Gives slots without an owner to hosts, and asks hosts with too many slots to release some. */
-export function placeSlots(state: State, context: CommandContext<SlotChange>): void {
+export function placeSlots(state: State, context: CommandContext<SlotChange | DueNotice>): void {
   for (const [name, type] of state.types) {
     const { owners, tokens, moving } = type;
     const changed = new Set<number>();
@@ -45,6 +46,7 @@ export function placeSlots(state: State, context: CommandContext<SlotChange>): v
     }
     if (changed.size > 0) context.emit(encodeSlots(type, changed), `${name}/`);
   }
+  notifyOwners(state, context);
 }
 
 /** Returns the hosts that may run actors of a type. */

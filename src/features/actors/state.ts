@@ -29,12 +29,27 @@ export interface ActorTimer {
   readonly failures: number;
 }
 
-/** A scheduled call whose time has come. */
+/** A scheduled call whose time has come, or a one-way call. */
 export interface DueCall extends Pick<ActorTimer, "id" | "failures"> {
   /** The type and the id of the actor. */
   readonly name: string;
-  /** Sorts after that of every call that fell due before. */
-  readonly key: string;
+  /** How many processes have ended while it ran. */
+  readonly crashes: number;
+  /** How many times a host has taken it, and could not run it. */
+  readonly returns: number;
+  /** Its actor deletes it without calling the method. */
+  readonly isDiscarded: boolean;
+}
+
+/** A due call as its host gets it. */
+export interface TakenCall extends Pick<DueCall, "name" | "id" | "failures" | "isDiscarded"> {
+  /** Null for a scheduled call, which is among the timers of its actor. */
+  readonly sent: Pick<ActorTimer, "method" | "args"> | null;
+}
+
+/** Tells a host that it can take due calls. */
+export interface DueNotice {
+  readonly isDue: true;
 }
 
 /** A one-way call as its sender saves it: the type and the id of the receiver, and the encoded arguments. */
@@ -108,12 +123,18 @@ export interface State {
   old: Generation;
   /** The calls of scheduled methods that may run again, by the id of the timer, and then by `type/lane`. */
   readonly timerCalls: Map<string, Map<string, SavedCall>>;
-  /** By the id of the timer that has fired, in the order of their keys. */
-  readonly dueCalls: Map<string, DueCall>;
   /** By the type of the sender, and then by id. An id is that type, "/" and a number. */
   readonly sentCalls: Map<string, Map<string, PendingCall>>;
-  /** The ids of the one-way calls that have not run yet, oldest first, by the name of the receiver. */
-  readonly inboxes: Map<string, Set<string>>;
+  /** By the name of the actor and the id, in the order in which they fell due. */
+  readonly due: Map<string, Map<string, DueCall>>;
+  /** The names of the actors whose due calls wait for their host, by `type/slot`. */
+  readonly ready: Map<string, Set<string>>;
+  /** The names of the actors that wait like those in `ready`, and whose first call is a suspect. */
+  readonly suspects: Set<string>;
+  /** The ids of the due calls that each host runs, by the name of the actor. */
+  readonly taken: Map<string, Map<string, Set<string>>>;
+  /** By id, oldest first. They stay among the timers of their actors. */
+  readonly setAside: Map<string, { readonly call: DueCall; readonly setAsideAt: number }>;
 }
 
 export interface SlotOwner {

@@ -1,7 +1,8 @@
-/** Lists saved actors, and asks the processes that run actors what these do. */
+/** Lists saved actors and calls that are set aside, and asks the processes that run actors what these do. */
 
 import type { ClientOf } from "../../client/machine-client.ts";
-import { READ_OPTIONS, type ReadOptions } from "../../client/options.ts";
+import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../client/options.ts";
+import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
@@ -26,12 +27,35 @@ export interface ActorProcess {
   readonly busiest: readonly AwakeActorStatus[];
 }
 
+/** A scheduled or one-way call that no longer runs, because it has ended its process again and again. */
+export interface SetAsideCall {
+  /** For a scheduled call, the id that `schedule` has returned. */
+  readonly id: string;
+  /** The type and the id of its actor, such as `order/7`. */
+  readonly actor: string;
+  readonly method: string;
+  readonly args: readonly unknown[];
+  /** How many processes have ended while it ran. */
+  readonly crashes: number;
+  /** When it was set aside, in milliseconds since 1970. */
+  readonly setAsideAt: number;
+}
+
 /** The existing actors and their present work, as returned by `client.actors`. */
 export interface ActorsStatus {
   /** Yields the ids of all actors of a type that have saved their state, in no particular order. */
   list<State, M>(definition: Actor<State, M>, options?: ReadOptions): AsyncGenerator<string, void, undefined>;
   /** Returns the processes that run actors, with the actors that are awake. A limited key needs the verb `host`. */
   status(options?: ReadOptions): Promise<readonly ActorProcess[]>;
+  /** Yields the calls that are set aside, oldest first. A limited key needs the verb `host`. */
+  listSetAside(options?: ReadOptions): AsyncGenerator<SetAsideCall, void, undefined>;
+  /**
+   * Runs a call that is set aside again. If its process ends once more, it is set aside again. Returns false if no call
+   * with this id is set aside.
+   */
+  retry(id: string, options?: CallOptions): Promise<boolean>;
+  /** Deletes a call that is set aside, without running it. Returns false if no call with this id is set aside. */
+  discard(id: string, options?: CallOptions): Promise<boolean>;
 }
 
 export interface ActorsStatusOptions {
@@ -65,7 +89,37 @@ export const actorsStatus = ({ environment, messenger, machine }: ActorsStatusOp
       return { id, name, zone, types: types.map(({ name }) => name), awake, busiest };
     });
   },
+
+  async *listSetAside(options = {}) {
+    checkOptions("actors.listSetAside", options, READ_OPTIONS);
+    for (let skip = 0, more = true; more; ) {
+      const page = await machine().setAside({ skip }, options);
+      for (const call of page.calls) yield { ...call, args: decodeArgs(call.args) };
+      skip += page.calls.length;
+      more = page.more;
+    }
+  },
+
+  retry: async (id, options = {}) => {
+    checkOptions("actors.retry", options, CALL_OPTIONS);
+    return machine().resumeSetAside({ id, isDiscarded: false }, options);
+  },
+
+  discard: async (id, options = {}) => {
+    checkOptions("actors.discard", options, CALL_OPTIONS);
+    return machine().resumeSetAside({ id, isDiscarded: true }, options);
+  },
 });
+
+/** Returns no arguments if they can't be read, so that the call can still be found and discarded. */
+function decodeArgs(bytes: Uint8Array | null): readonly unknown[] {
+  try {
+    const args = bytes && decodeUntrusted(bytes);
+    return Array.isArray(args) ? args : [];
+  } catch {
+    return [];
+  }
+}
 
 /** Returns the answers that arrive in time, by host. */
 async function askHosts(

@@ -1,9 +1,9 @@
 /** The state machine that places and stores virtual actors. */
 
 import * as assert from "uvu/assert";
+import { dueTopic, TAKEN_ACTORS_MAX } from "../../../src/features/actors/due-actors.ts";
 import { actors, type SaveRequest } from "../../../src/features/actors/machine.ts";
 import { type CallAttempt, GENERATION_MS } from "../../../src/features/actors/saved-calls.ts";
-import { DUE_PAGE_MAX, dueTopic } from "../../../src/features/actors/scheduled-calls.ts";
 import { decodeSlots, SLOTS, type SlotOwner, slotOf } from "../../../src/features/actors/state.ts";
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
@@ -201,35 +201,88 @@ const timerAt = (atMs: number, failures = 0) => ({
 });
 const withTimers = (...timers: ReturnType<typeof timerAt>[]) => ({ version: 1, state: Uint8Array.of(1), timers });
 
+/** Returns the ids of the calls that a host takes. */
+const take = (machine: Machine, host: string): string[] =>
+  machine.command("takeCalls", { host }).actors.flatMap((calls) => calls.map(({ id }) => id));
+
+/** Saves an actor with calls that are due, or with none. The id of each call is its number. */
+function saveDue(machine: Machine, id: string, ...numbers: number[]): void {
+  const name = `room/${id}`;
+  const [{ revision }, { token }] = [machine.query("load", { name }), ownerOf(machine, id)];
+  const actor = withTimers(...numbers.map((atMs) => timerAt(atMs)));
+  machine.command("save", saveRequest(machine, { name, token, revision, actor, timeMs: 10_000 }));
+  machine.advance(0);
+}
+
+/** Ends the lease of the host "a", lets it join again, and returns the calls that it takes. */
+function crash(machine: Machine): string[] {
+  machine.endLease("a");
+  join(machine, "a");
+  return take(machine, "a");
+}
+
+const setAsideOf = (machine: Machine) => machine.query("setAside", { skip: 0 }).calls.map(({ id }) => id);
+
 test("a scheduled call is due after its delay by the clock of its host, until the actor saves its outcome", () => {
   const machine = newMachine();
   join(machine, "a");
-  const due = (host = "a") => machine.query("dueCalls", { host, after: "" }).entries.map(({ id }) => id);
   save(machine, [], { actor: withTimers(timerAt(1_100), timerAt(1_050), timerAt(7), timerAt(5)), timeMs: 1_000 });
   machine.advance(49);
-  assert.equal([due(), due("b")], [["5", "7"], []]);
+  assert.equal([take(machine, "b"), take(machine, "a"), take(machine, "a")], [[], ["5", "7"], []]);
   save(machine, [], { actor: withTimers(timerAt(1_100), timerAt(7), { ...timerAt(5, 1), atMs: 60 }), timeMs: 0 });
-  machine.advance(50);
-  assert.equal(due(), ["7"]);
-  machine.advance(10);
-  assert.equal([due(), machine.changes(dueTopic("a")).length], [["7", "1100", "5"], 4]);
+  machine.advance(60);
+  assert.equal([take(machine, "a"), machine.changes(dueTopic("a")).length], [[], 1]);
+  save(machine, [], { actor: withTimers(timerAt(1_100), timerAt(5, 1)) });
+  assert.equal([take(machine, "a"), machine.changes(dueTopic("a")).length], [["1100", "5"], 2]);
   save(machine, [], { actor: null });
-  assert.equal([due(), machine.timers], [[], 1]);
+  assert.equal([crash(machine), machine.timers], [[], 1]);
 });
 
-test("a host that gets a slot reads the calls that fell due without a host, page by page", () => {
+test("a host takes the due calls of a limited number of actors, also those that fell due without a host", () => {
   const machine = newMachine();
   join(machine, "a");
-  for (let i = 0; i <= DUE_PAGE_MAX / 100; i++) {
-    const actor = withTimers(...Array.from({ length: 100 }, (_, atMs) => timerAt(atMs)));
-    machine.command("save", saveRequest(machine, { name: `room/${i}`, token: ownerOf(machine, `${i}`).token, actor }));
+  for (let i = 0; i < TAKEN_ACTORS_MAX + 2; i++) saveDue(machine, `${i}`, i);
+  const [first = ""] = crash(machine);
+  assert.equal(take(machine, "a"), []);
+  saveDue(machine, first);
+  assert.is(take(machine, "a").length, 1);
+});
+
+test("of the calls that ran in crashed processes, only the one that ran alone in the third is set aside", () => {
+  const machine = newMachine();
+  join(machine, "a");
+  saveDue(machine, "x", 1, 2, 3);
+  assert.equal([take(machine, "a"), crash(machine), crash(machine)], [["1", "2", "3"], ["1", "2", "3"], ["1"]]);
+  saveDue(machine, "x", 2, 3);
+  assert.equal([take(machine, "a"), crash(machine), setAsideOf(machine)], [["2"], ["3"], ["2"]]);
+  assert.is(machine.metrics["conclave_actor_calls_set_aside"], 1);
+  saveDue(machine, "x");
+  assert.equal(setAsideOf(machine), []);
+});
+
+test("a suspect that has crashed beside other calls runs alone before it is set aside", () => {
+  const machine = newMachine();
+  join(machine, "a");
+  saveDue(machine, "x", 1);
+  assert.equal([take(machine, "a"), crash(machine), crash(machine)], [["1"], ["1"], ["1"]]);
+  saveDue(machine, "y", 2);
+  assert.equal([take(machine, "a"), crash(machine), take(machine, "a")], [["2"], ["1"], []]);
+  assert.equal([setAsideOf(machine), crash(machine), setAsideOf(machine)], [[], ["2"], ["1"]]);
+});
+
+test("calls that are only due, or that a host has returned, are not blamed for crashes", () => {
+  const machine = newMachine();
+  join(machine, "a");
+  saveDue(machine, "x", 1);
+  for (let i = 0; i < 5; i++) {
+    machine.endLease("a");
+    join(machine, "a");
+    assert.equal(take(machine, "a"), ["1"]);
+    machine.command("returnCalls", { host: "a", name: "room/x", ids: ["1"] });
+    assert.equal(crash(machine), []);
+    machine.advance(60_000);
   }
-  machine.endLease("a");
-  machine.advance(100);
-  join(machine, "b");
-  const first = machine.query("dueCalls", { host: "b", after: "" });
-  const second = machine.query("dueCalls", { host: "b", after: first.entries.at(-1)?.key ?? "" });
-  assert.equal([first.more, second.more, second.entries.length], [true, false, 100]);
+  assert.equal(setAsideOf(machine), []);
 });
 
 test("only hosts with the newest version of a type get its slots", () => {

@@ -254,7 +254,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     profile: "faulty",
     features: ["actors"],
     faultKinds: ["client-crash", "client-pause", "kill"],
-    edits: [{ file: "features/actors/due-calls.ts", find: "? update.entries :", replace: "? [] :" }],
+    edits: [{ file: "features/actors/slots.ts", find: "  notifyOwners(state, context);\n", replace: "" }],
   },
   {
     name: "scheduled-calls-lost-in-move",

@@ -1,0 +1,240 @@
+/**
+ * The actors with due calls, in the machine. A host takes their calls in batches, and has them until the actor saves
+ * their outcomes. So the cluster knows which calls ran when a host ends without leaving, and counts a crash for each.
+ *
+ * Most hosts end for other reasons, so the first crash changes nothing. After the second one a call is a suspect, and
+ * each host runs one suspect at a time. From the third one on a call is set aside if its host ran no other scheduled
+ * call. Otherwise it runs alone next time.
+ */
+
+import type { CommandContext } from "../../machine/typed/definition.ts";
+import { setIn } from "./saved-calls.ts";
+import { type DueCall, type DueNotice, findSentCall, type State, slotOf, splitName, type TakenCall } from "./state.ts";
+
+type Context = CommandContext<DueNotice>;
+
+/** The most actors whose scheduled calls one host runs at a time. */
+export const TAKEN_ACTORS_MAX = 256;
+/** No further actor is added to an answer of about this size. */
+const TAKEN_BYTES_MAX = 1024 * 1024;
+/** The most calls of one actor in a batch. With the largest arguments, they fit into one answer. */
+export const TAKEN_CALLS_MAX = 100;
+const TAKEN_CALL_BYTES = 200;
+const CRASHES_OF_SUSPECT = 2;
+const CRASHES_MAX = 3;
+const POSTPONED_MS_MAX = 60_000;
+
+/** The topic that tells a host to take due calls. No type of actors has this prefix. */
+export const dueTopic = (host: string): string => `/${host}`;
+
+export interface TakenCalls {
+  /** For each actor, its calls in their order. */
+  readonly actors: readonly (readonly TakenCall[])[];
+  /** When the host can take further calls, without being told: at once, or when one of its calls has ended. */
+  readonly more: "now" | "later" | null;
+}
+
+/** The time of a call has come. */
+export function addDueCall(state: State, call: Pick<DueCall, "name" | "id" | "failures">, context: Context): void {
+  setIn(state.due, call.name, call.id, { crashes: 0, returns: 0, isDiscarded: false, ...call });
+  updateActor(state, call.name, context);
+}
+
+/** Removes calls of an actor that are due or set aside. Others among the ids are ignored. */
+export function removeDueCalls(state: State, name: string, ids: readonly string[], context: Context): void {
+  for (const id of ids) state.setAside.delete(id);
+  const calls = state.due.get(name);
+  if (calls === undefined) return;
+  const ofHost = takenByOwner(state, name);
+  const taken = ofHost?.get(name);
+  for (const id of ids) {
+    calls.delete(id);
+    taken?.delete(id);
+  }
+  if (taken?.size === 0) ofHost?.delete(name);
+  if (calls.size === 0) state.due.delete(name);
+  updateActor(state, name, context);
+}
+
+/** Gives a host due calls of its actors. The slots take turns. */
+export function takeDueCalls(state: State, host: string): TakenCalls {
+  const taken = state.taken.get(host);
+  const actors: TakenCall[][] = [];
+  if (taken === undefined) return { actors, more: null };
+  let bytes = 0;
+  const isFull = (): boolean => taken.size >= TAKEN_ACTORS_MAX || bytes >= TAKEN_BYTES_MAX;
+  const take = (name: string, calls: DueCall[]): void => {
+    removeWaiting(state, name);
+    taken.set(name, new Set(calls.map(({ id }) => id)));
+    const batch = calls.map((call) => toTakenCall(state, call));
+    for (const { sent } of batch) bytes += TAKEN_CALL_BYTES + name.length + (sent?.args.byteLength ?? 0);
+    actors.push(batch);
+  };
+  const suspects = [...state.suspects].filter((name) => mayTake(state, host, name));
+  if (suspects.length > 0 && mostCrashes(state, taken) < CRASHES_OF_SUSPECT) {
+    const [name = ""] = suspects;
+    const calls = firstCalls(state, name);
+    const mustRunAlone = calls.some(({ crashes }) => crashes >= CRASHES_MAX);
+    if (mustRunAlone && taken.size > 0) return { actors, more: "later" };
+    take(name, calls);
+  }
+  if (mostCrashes(state, taken) >= CRASHES_MAX) return { actors, more: "later" };
+  for (const key of [...state.ready.keys()]) {
+    const names = state.ready.get(key) ?? new Set();
+    const [first = ""] = names;
+    if (!mayTake(state, host, first)) continue;
+    for (const name of names) {
+      if (isFull()) break;
+      take(name, firstCalls(state, name));
+    }
+    if (!isFull()) continue;
+    if (state.ready.delete(key)) state.ready.set(key, names);
+    return { actors, more: taken.size < TAKEN_ACTORS_MAX ? "now" : "later" };
+  }
+  return { actors, more: suspects.length > 0 ? "later" : null };
+}
+
+function toTakenCall(state: State, { name, id, failures, isDiscarded }: DueCall): TakenCall {
+  const sent = findSentCall(state, id);
+  return {
+    name,
+    id,
+    failures,
+    isDiscarded,
+    sent: sent === undefined ? null : { method: sent.method, args: sent.args },
+  };
+}
+
+/** Takes back calls that a host could not run. If that happens again, they wait for a growing time. */
+export function returnDueCalls(
+  state: State,
+  { host, name, ids }: { readonly host: string; readonly name: string; readonly ids: readonly string[] },
+  context: Context,
+): void {
+  const taken = state.taken.get(host);
+  const call = state.due.get(name)?.get(ids.find((id) => taken?.get(name)?.has(id)) ?? "");
+  if (call === undefined) return;
+  taken?.delete(name);
+  const { returns } = call;
+  setIn(state.due, name, call.id, { ...call, returns: returns + 1 });
+  const delayMs = returns === 0 ? 0 : Math.min(500 * 2 ** returns, POSTPONED_MS_MAX);
+  context.setTimer(`resume ${name}`, delayMs, "resumeCalls", { name });
+}
+
+/** Counts a crash for each call that a host has taken. */
+export function countCrashes(state: State, host: string, context: Context): void {
+  const taken = state.taken.get(host) ?? new Map<string, Set<string>>();
+  for (const [name, ids] of [...taken]) {
+    const isAlone = taken.size === 1 && ids.size === 1;
+    for (const id of [...ids]) countCrash(state, { name, id }, { count: 1, isAlone }, context);
+  }
+}
+
+/** @param isAlone no other scheduled call can be the cause */
+function countCrash(
+  state: State,
+  { name, id }: Pick<DueCall, "name" | "id">,
+  { count, isAlone }: { readonly count: number; readonly isAlone: boolean },
+  context: Context,
+): void {
+  const before = state.due.get(name)?.get(id);
+  if (before === undefined) return;
+  const call = { ...before, crashes: before.crashes + count };
+  if (isAlone && call.crashes >= CRASHES_MAX) {
+    removeDueCalls(state, name, [id], context);
+    state.setAside.set(id, { call, setAsideAt: context.timeMs });
+  } else setIn(state.due, name, id, call);
+}
+
+/** Makes a call that was set aside due again. Returns false if there is none with this id. */
+export function resumeSetAside(state: State, id: string, isDiscarded: boolean, context: Context): boolean {
+  const call = state.setAside.get(id)?.call;
+  if (call === undefined) return false;
+  state.setAside.delete(id);
+  const resumed: DueCall = { ...call, isDiscarded };
+  addDueCall(state, resumed, context);
+  return true;
+}
+
+/** Takes back the calls of actors that a host has released, or of all if it has ended. */
+export function takeBackCalls(state: State, host: string): void {
+  const taken = state.taken.get(host);
+  const hasEnded = !state.hosts.has(host);
+  for (const name of [...(taken?.keys() ?? [])]) {
+    if (!hasEnded && ownerOf(state, name) === host) continue;
+    taken?.delete(name);
+    addWaiting(state, name);
+  }
+  if (hasEnded) state.taken.delete(host);
+}
+
+/** Tells the hosts of all actors that wait. Has to be called when slots have new owners. */
+export function notifyOwners(state: State, context: Context): void {
+  const owners = new Set([...state.suspects].map((name) => ownerOf(state, name)));
+  for (const [first = ""] of state.ready.values()) owners.add(ownerOf(state, first));
+  for (const owner of owners) if (owner !== null) context.emit(NOTICE, dueTopic(owner));
+}
+
+/** Lets the owner of an actor take its due calls, unless it has taken some. */
+export function updateActor(state: State, name: string, context: Context): void {
+  if (takenByOwner(state, name)?.has(name) === true) return;
+  const owner = ownerOf(state, name);
+  if (!state.due.has(name)) removeWaiting(state, name);
+  else if (addWaiting(state, name) && owner !== null) context.emit(NOTICE, dueTopic(owner));
+}
+
+const NOTICE: DueNotice = { isDue: true };
+
+/** Returns false if the actor has waited before. */
+function addWaiting(state: State, name: string): boolean {
+  const [first] = state.due.get(name)?.values() ?? [];
+  const isSuspect = first !== undefined && first.crashes >= CRASHES_OF_SUSPECT;
+  const key = slotKeyOf(name);
+  if ((isSuspect ? state.suspects : state.ready.get(key))?.has(name) === true) return false;
+  removeWaiting(state, name);
+  const names = isSuspect ? state.suspects : state.ready.get(key);
+  if (names === undefined) state.ready.set(key, new Set([name]));
+  else names.add(name);
+  return true;
+}
+
+function removeWaiting({ ready, suspects }: State, name: string): void {
+  const key = slotKeyOf(name);
+  suspects.delete(name);
+  if (ready.get(key)?.delete(name) === true && ready.get(key)?.size === 0) ready.delete(key);
+}
+
+/** Returns the next calls of an actor: one suspect, or those before the first suspect. */
+function firstCalls({ due }: State, name: string): DueCall[] {
+  const calls: DueCall[] = [];
+  for (const call of due.get(name)?.values() ?? []) {
+    if (call.crashes >= CRASHES_OF_SUSPECT) return calls.length === 0 ? [call] : calls;
+    if (calls.push(call) === TAKEN_CALLS_MAX) break;
+  }
+  return calls;
+}
+
+/** Returns the most crashes of the calls that a host has taken. A suspect is the only taken call of its actor. */
+function mostCrashes({ due }: State, taken: ReadonlyMap<string, ReadonlySet<string>>): number {
+  let most = 0;
+  for (const [name, [id = ""]] of taken) most = Math.max(most, due.get(name)?.get(id)?.crashes ?? 0);
+  return most;
+}
+
+function mayTake(state: State, host: string, name: string): boolean {
+  const [type, id] = splitName(name);
+  const isMoving = state.types.get(type)?.moving.has(slotOf(id)) === true;
+  return ownerOf(state, name) === host && !isMoving && state.hosts.get(host)?.types.length !== 0;
+}
+
+const takenByOwner = (state: State, name: string) => state.taken.get(ownerOf(state, name) ?? "");
+
+function slotKeyOf(name: string): string {
+  const [type, id] = splitName(name);
+  return `${type}/${slotOf(id)}`;
+}
+
+function ownerOf({ types }: State, name: string): string | null {
+  const [type, id] = splitName(name);
+  return types.get(type)?.owners.get(slotOf(id)) ?? null;
+}
