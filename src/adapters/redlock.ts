@@ -22,9 +22,9 @@ import { ExpiringSignal } from "../features/shared/expiring-signal.ts";
 import { brandClass } from "../platform/brand.ts";
 import { hasCode, invalidArgument, messageOf } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
+import { retryUntilAvailable } from "../platform/retry.ts";
 import { sleep } from "../platform/runtime/abort.ts";
 import { standardClock, standardRandom } from "../platform/runtime/clock.ts";
-import { TTL_MS_MAX, TTL_MS_MIN } from "../transport/protocol/leases.ts";
 
 /** `using` extends a lock no more often than this, whatever its threshold. */
 const EXTEND_EVERY_MS_MIN = 50;
@@ -139,6 +139,8 @@ export class Lock {
   expiration = 0;
   /** @internal When the lock expires, by the clock of this process. */
   expiresAtMs = 0;
+  /** @internal Called when an extension has changed `expiresAtMs`. */
+  onRestart: (() => void) | null = null;
   /** @internal */
   readonly owners: readonly LockOwner[];
 
@@ -222,7 +224,7 @@ export class Redlock extends EventEmitter {
   /**
    * Locks all resources, or none of them.
    *
-   * @param duration milliseconds until the lock expires, at most 24 hours
+   * @param duration milliseconds until the lock expires, from 1 to `Number.MAX_SAFE_INTEGER`
    * @throws ExecutionError if another process holds one of them during all attempts
    */
   async acquire(resources: string[], duration: number, settings: Partial<Settings> = {}): Promise<Lock> {
@@ -244,8 +246,13 @@ export class Redlock extends EventEmitter {
         const lock = new Lock(this, resources, owners, Math.max(0, ...(await Promise.all(requests))));
         return this.#restart(lock, startMs, ttlMs, settings);
       } catch (error) {
-        await Promise.allSettled(requests);
-        const released = Promise.allSettled([...acquired].map((owner) => lockBackend.release(owner)));
+        const results = await Promise.allSettled(requests);
+        // A lock that no caller has must not stay for its whole duration, so its release is repeated.
+        const mayHold = results.some((one) => one.status === "fulfilled" || hasCode(one.reason, "UNKNOWN_OUTCOME"));
+        const release = () => Promise.all([...acquired].map((owner) => lockBackend.release(owner)));
+        const released = release().catch(
+          () => mayHold && void retryUntilAvailable(environment, release).catch(() => {}),
+        );
         if (error instanceof ResourceLockedError) await released; // Otherwise the cluster does not answer.
         throw error;
       }
@@ -296,7 +303,7 @@ export class Redlock extends EventEmitter {
   ): Promise<T> {
     const [settings, routine] = rest.length === 1 ? [{}, rest[0]] : rest;
     const { automaticExtensionThreshold } = merge(this.settings, settings);
-    if (automaticExtensionThreshold > duration - 100) {
+    if (automaticExtensionThreshold > ttlOf(duration) - 100) {
       throw new RangeError("The duration must be at least 100 ms longer than `automaticExtensionThreshold`.");
     }
     const lock = await this.acquire(resources, duration, settings);
@@ -304,15 +311,19 @@ export class Redlock extends EventEmitter {
     const ended = new AbortController();
     const extend = async (): Promise<void> => {
       while (!expiring.hasExpired) {
+        // The function can extend the lock too, to a longer or shorter time.
+        const restarted = new AbortController();
+        lock.onRestart = () => {
+          expiring.expireAt(lock.expiresAtMs);
+          restarted.abort();
+        };
         const delayMs = Math.max(EXTEND_EVERY_MS_MIN, expiring.remainingMs - automaticExtensionThreshold);
-        await sleep(environment.clock, delayMs, ended.signal);
+        await sleep(environment.clock, delayMs, ended.signal, restarted.signal);
         ended.signal.throwIfAborted();
-        await this.extend(lock, duration, { ...settings, retryCount: 0 }).then(
-          () => expiring.extend(lock.expiresAtMs),
-          ({ cause }) => {
-            if (cause instanceof LostError) expiring.abort(cause);
-          },
-        );
+        if (restarted.signal.aborted) continue;
+        await this.extend(lock, duration, { ...settings, retryCount: 0 }).catch(({ cause }) => {
+          if (cause instanceof LostError) expiring.abort(cause);
+        });
       }
     };
     const extending = extend().catch(() => {}); // Rejects when the routine has ended.
@@ -340,6 +351,7 @@ export class Redlock extends EventEmitter {
   #restart(lock: Lock, startMs: number, ttlMs: number, settings: Partial<Settings>): Lock {
     const { driftFactor } = merge(this.settings, settings);
     lock.expiresAtMs = startMs + ttlMs * (1 - driftFactor);
+    lock.onRestart?.();
     const leftMs = lock.expiresAtMs - environment.clock.nowMs();
     if (leftMs <= 0) throw new Error("The answer of the cluster came after the lock had expired.");
     lock.expiration = environment.clock.timeMs() + Math.floor(leftMs);
@@ -394,5 +406,6 @@ function merge(settings: Settings, others: Partial<Settings>): Settings {
 
 function ttlOf(duration: number): number {
   if (!Number.isInteger(duration)) throw new TypeError("Duration must be an integer value in milliseconds.");
-  return Math.min(Math.max(duration, TTL_MS_MIN), TTL_MS_MAX);
+  if (duration >= 1 && duration <= Number.MAX_SAFE_INTEGER) return duration;
+  throw new RangeError(`Duration must be from 1 to ${Number.MAX_SAFE_INTEGER} milliseconds, not ${duration}.`);
 }

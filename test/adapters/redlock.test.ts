@@ -6,7 +6,8 @@
 import { Redis } from "ioredis";
 import * as assert from "uvu/assert";
 import { connect } from "../../src/adapters/etcd/index.ts";
-import { ExecutionError, Redlock, ResourceLockedError, type Settings } from "../../src/adapters/redlock.ts";
+import { ExecutionError, type Lock, Redlock, ResourceLockedError, type Settings } from "../../src/adapters/redlock.ts";
+import { timeoutError, unknownOutcome } from "../../src/client/errors.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -119,7 +120,7 @@ addTests("Conclave", test, async (body) => {
 
 if (NO_ETCD !== null) test.skip("redlock's calls work with etcd", NO_ETCD);
 else {
-  test.slow("etcd: locks are exclusive, and last at most as long as their first duration", async () => {
+  test.slow("etcd: locks are exclusive, and durations that it would change are rejected", async () => {
     const etcd = await EtcdCluster.start(1);
     await using client = await connect({ nodes: etcd.urls });
     const redlock = new Redlock(client, { retryCount: 0 });
@@ -127,6 +128,8 @@ else {
     assert.instance(await errorOf(redlock.acquire(["b"], 10_000)), ExecutionError);
     await lock.extend(10_000);
     assert.match(String(await errorOf(lock.extend(60_000))), "etcd has granted 10000 ms");
+    assert.match(String(await errorOf(lock.extend(5_000))), "etcd has granted 10000 ms");
+    for (const ms of [1_000, 2_500]) assert.match(String(await errorOf(redlock.acquire(["c"], ms))), "whole seconds");
     await lock.release();
     assert.is(await redlock.using(["b", "a"], 5_000, async () => "result"), "result");
     await etcd.close();
@@ -148,6 +151,56 @@ if (REDIS_PORT !== undefined) {
     });
   });
 }
+
+test("a lock lasts as long as `acquire`, `extend` or `using` say, also for more than a day", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const redlock = new Redlock(cluster.client, { retryCount: 0, driftFactor: 0 });
+  const assertLeft = ({ expiration }: Lock, ms: number): void =>
+    assert.ok(Math.abs(expiration - Date.now() - ms) < 200);
+  for (const ms of [7 * 86_400_000, Math.floor(Number.MAX_SAFE_INTEGER / 10)]) {
+    const lock = await redlock.acquire(["long"], ms);
+    assertLeft(lock, ms);
+    assertLeft(await lock.extend(3 * ms), 3 * ms);
+    await lock.release();
+    await redlock.using(["long"], ms, async (_, { lock }) => assertLeft(lock, ms));
+  }
+  for (const ms of [0, -1, 2 ** 53]) assert.instance(await errorOf(redlock.acquire(["invalid"], ms)), RangeError);
+  const short = await redlock.acquire(["short"], 9);
+  assert.ok(short.expiresAtMs - performance.now() < 9);
+});
+
+test("`using` follows an extension by its function, to a longer or a shorter time", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const redlock = new Redlock(await cluster.connect({ timeoutMs: 300 }), { retryCount: 0 });
+  await redlock.using(["a"], 1_000, async (signal, { lock }) => {
+    await lock.extend(60_000);
+    await sleep(2_000);
+    assert.ok(!signal.aborted && lock.expiration > Date.now() + 50_000);
+  });
+  let isAborted = false;
+  const using = redlock.using(["a"], 60_000, async (signal, { lock }) => {
+    await lock.extend(1_000);
+    cluster.kill("n1");
+    await sleep(1_000);
+    isAborted = signal.aborted;
+  });
+  await errorOf(using);
+  assert.ok(isAborted);
+});
+
+test("a long lock whose answer was lost is released when the cluster answers again", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const { client } = cluster;
+  let failures = 3;
+  const lockBackend: typeof client.lockBackend = {
+    ...client.lockBackend,
+    acquireFor: (lock) => client.lockBackend.acquireFor(lock).then(() => Promise.reject(unknownOutcome("lost"))),
+    release: (owner) => (failures-- > 0 ? Promise.reject(timeoutError(1)) : client.lockBackend.release(owner)),
+  };
+  const redlock = new Redlock({ lockBackend, close: client.close, lock: client.lock }, { retryCount: 0 });
+  assert.instance(await errorOf(redlock.acquire(["a"], 86_400_000)), ExecutionError);
+  await client.lock("a", { timeoutMs: 10_000 });
+});
 
 test("the signal of `using` is aborted when the lock can no longer be extended, and the call fails", async () => {
   await using cluster = await testCluster({ nodes: 1 });

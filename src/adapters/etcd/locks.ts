@@ -139,7 +139,13 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
       }),
 
     async acquireFor({ ttlMs, ...owner }) {
-      await leases.open(owner.owner, leases.roundTtlMs(ttlMs));
+      const nearestMs = leases.roundTtlMs(ttlMs);
+      if (nearestMs !== ttlMs) {
+        throw invalidArgument(
+          `etcd locks for whole seconds, at least 2, and not for ${ttlMs} ms. Use ${nearestMs} ms.`,
+        );
+      }
+      await leases.open(owner.owner, ttlMs);
       const entered = await enter({ ...owner, permits: 1, value: null, wait: false }, {});
       if (entered === null) await leases.end(owner.owner);
       return entered?.token ?? null;
@@ -147,8 +153,8 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
 
     async extend({ ttlMs, ...owner }) {
       const [grantedMs, exists] = await Promise.all([leases.keepAlive(owner.owner, {}), hasRecord(owner)]);
-      if (grantedMs > 0 && grantedMs < ttlMs) {
-        throw invalidArgument(`etcd has granted ${grantedMs} ms, and can't extend that to ${ttlMs} ms.`);
+      if (grantedMs > 0 && grantedMs !== ttlMs) {
+        throw invalidArgument(`etcd has granted ${grantedMs} ms, and can't extend by ${ttlMs} ms. Use the same time.`);
       }
       return grantedMs > 0 && exists;
     },

@@ -8,7 +8,7 @@ import { type CommandContext, changesOf, machine } from "../../machine/typed/def
 import { stateCopy } from "../../machine/typed/draft.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import type { AccessRule } from "../../platform/security/rights.ts";
-import { args, BOOLEAN, integer, matching, NAME, PREFIX, PROCESS, TTL } from "../shared/arguments.ts";
+import { args, BOOLEAN, integer, matching, NAME, PREFIX, PROCESS } from "../shared/arguments.ts";
 import { full, invalid, joinNames, nameOf } from "../shared/checks.ts";
 import { PAGE, type PageRequest, pageOf } from "../shared/named-page.ts";
 
@@ -91,6 +91,8 @@ export const OWNERS_SHOWN_MAX = 1_000;
 const VALUE_BYTES_MAX = 16 * 1024;
 
 const OWNER = { name: NAME, owner: NAME };
+/** The time of a lock without a lease. Nothing renews it, so the limits of leases do not apply. */
+const DURATION = integer(1, Number.MAX_SAFE_INTEGER);
 const VALUE = matching<unknown>(isStorable, `plain data of at most ${VALUE_BYTES_MAX} bytes`);
 
 /** The rights to a name include its lock, its semaphore and its election. */
@@ -120,8 +122,8 @@ export const locks = machine({
   changes: changesOf<LockChange>({ countMax: 65_536 }),
   args: {
     acquire: args({ ...OWNER, permits: integer(1, PERMITS_MAX), value: VALUE, wait: BOOLEAN, process: PROCESS }),
-    acquireFor: args({ ...OWNER, ttlMs: TTL, process: PROCESS }),
-    extend: args({ ...OWNER, ttlMs: TTL }),
+    acquireFor: args({ ...OWNER, ttlMs: DURATION, process: PROCESS }),
+    extend: args({ ...OWNER, ttlMs: DURATION }),
     release: args(OWNER),
     update: args({ ...OWNER, value: VALUE }),
     inspect: args({ name: NAME }),

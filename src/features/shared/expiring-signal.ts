@@ -42,6 +42,15 @@ export class ExpiringSignal {
     if (expiresAtMs > this.#expiresAtMs) this.#expiresAtMs = expiresAtMs;
   }
 
+  /** Moves the expiry, also to an earlier time. Has no effect after it. */
+  expireAt(expiresAtMs: number): void {
+    this.#check();
+    if (this.#hasEnded) return;
+    this.#expiresAtMs = expiresAtMs;
+    this.#timer?.cancel();
+    this.#setTimer();
+  }
+
   /** Aborts the signal before it expires. */
   abort(reason: Error): void {
     if (this.#hasEnded) return;
