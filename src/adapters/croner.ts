@@ -14,7 +14,6 @@
 import type { Client } from "../client.ts";
 import {
   canHaveMissed,
-  isIntervalDue,
   ONE_PROCESS_OPTIONS,
   type OneProcessOptions,
   ScheduledJob,
@@ -60,7 +59,7 @@ export interface CronerJob {
  *
  * @param run gets the arguments that `croner` passes, and the run
  * @returns the job
- * @throws ConclaveError `INVALID_ARGUMENT` if the job has no name
+ * @throws ConclaveError `INVALID_ARGUMENT` if the job has no name, or an `interval` together with `missed` or `repeat`
  */
 export function runInOneProcess<Job extends CronerJob>(
   client: Client | EtcdClient,
@@ -70,8 +69,11 @@ export function runInOneProcess<Job extends CronerJob>(
 ): Job {
   checkOptions("runInOneProcess", options, ONE_PROCESS_OPTIONS);
   const { name } = job;
-  if (name === undefined) throw invalidArgument("A job that runs in one process needs a name.");
+  if (name === undefined || name === "") throw invalidArgument("A job that runs in one process needs a name.");
   const { context, interval = 0, protect } = job.options;
+  if (interval > 0 && canHaveMissed(options)) {
+    throw invalidArgument("`missed` and `repeat` need fixed times. Remove them, or the option `interval` of the job.");
+  }
   const scheduled = new ScheduledJob({
     client,
     name,
@@ -88,10 +90,10 @@ export function runInOneProcess<Job extends CronerJob>(
   job.schedule(async () => {
     const nowMs = job.currentRun()?.getTime() ?? 0;
     if (reason === "triggered") return runNow(nowMs);
-    if (interval > 0) return (await isIntervalDue(client, name, interval * 1_000)) ? runNow(nowMs) : undefined;
+    if (interval > 0) return scheduled.runInterval(interval * 1_000);
     const [latest] = job.previousRuns(1, toDate(nowMs + 1));
-    if (latest === undefined) return;
-    await (reason === "started" ? scheduled.runMissed(latest.getTime()) : scheduled.runDue(latest.getTime()));
+    if (reason === "due") await scheduled.runDue(latest?.getTime() ?? nowMs - (nowMs % 1_000));
+    else if (latest !== undefined) await scheduled.runMissed(latest.getTime());
   });
   const trigger = job.trigger.bind(job);
   const triggerFor = (given: typeof reason): Promise<void> => {
@@ -101,6 +103,6 @@ export function runInOneProcess<Job extends CronerJob>(
     return ended;
   };
   job.trigger = () => triggerFor("triggered");
-  if (canHaveMissed(options) && interval === 0 && job.isRunning()) void triggerFor("started");
+  if (canHaveMissed(options) && job.isRunning()) void triggerFor("started");
   return job;
 }

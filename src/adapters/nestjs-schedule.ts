@@ -7,7 +7,7 @@
  * import { oneProcessModule } from "conclave/adapters/nestjs-schedule";
  *
  * // For `@Module` of the application:
- * const imports = [ScheduleModule.forRoot(), oneProcessModule({ client, registry: SchedulerRegistry })];
+ * const imports = [ScheduleModule.forRoot(), oneProcessModule({ application: "shop", client, registry: SchedulerRegistry })];
  * ```
  */
 
@@ -15,12 +15,13 @@ import type { Client } from "../client.ts";
 import {
   canHaveMissed,
   findLatest,
-  isIntervalDue,
   ONE_PROCESS_OPTIONS,
   type OneProcessOptions,
   ScheduledJob,
+  type ScheduledJobOptions,
   type ScheduledRun,
 } from "../features/schedule/client.ts";
+import { isName } from "../features/shared/checks.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { sleep } from "../platform/runtime/abort.ts";
@@ -48,7 +49,12 @@ export interface NestRegistry {
 }
 
 /** The options of `oneProcessModule`. */
-export interface OneProcessModuleOptions {
+export interface OneProcessModuleOptions extends Pick<OneProcessOptions, "onError"> {
+  /**
+   * The name of the application: the same in all its processes and versions, and in no other application of the
+   * cluster. The names of its jobs in the cluster start with it, as in `shop/Reports.send`.
+   */
+  readonly application: string;
   /** Close it when the application has shut down. */
   readonly client: Client | EtcdClient | Promise<Client | EtcdClient>;
   /** The class `SchedulerRegistry` of `@nestjs/schedule`. */
@@ -77,18 +83,29 @@ class OneProcessModule {}
  * import { oneProcessModule } from "conclave/adapters/nestjs-schedule";
  *
  * // For `@Module` of the application:
- * const imports = [ScheduleModule.forRoot(), oneProcessModule({ client, registry: SchedulerRegistry })];
+ * const imports = [ScheduleModule.forRoot(), oneProcessModule({ application: "shop", client, registry: SchedulerRegistry })];
  * ```
  */
 export function oneProcessModule(options: OneProcessModuleOptions): NestModule {
-  checkOptions("oneProcessModule", options, { client: "object or Promise", registry: "function" });
-  const { client, registry } = options;
-  const useFactory = async (jobs: NestRegistry) => new OneProcessScheduler(await client, jobs);
+  checkOptions<Partial<OneProcessModuleOptions> & Pick<OneProcessModuleOptions, "client" | "registry">>(
+    "oneProcessModule",
+    options,
+    { application: "string?", client: "object or Promise", registry: "function", onError: "function?" },
+  );
+  const { application, client, registry } = options;
+  const useFactory = async (jobs: NestRegistry): Promise<OneProcessScheduler> => {
+    // At the start of the application, where NestJS reports errors of the configuration.
+    if (isName(application)) return new OneProcessScheduler(options, await client, jobs);
+    throw invalidArgument(
+      "oneProcessModule needs a name for the application, so that two applications with equal class names do not " +
+        'share their jobs. Add the option `application`, such as "shop", with the same name in all its processes.',
+    );
+  };
   const provider = { provide: OneProcessScheduler, inject: [registry], useFactory };
   return { module: OneProcessModule, global: true, providers: [provider], exports: [OneProcessScheduler] };
 }
 
-type Method = (this: object, run: ScheduledRun) => unknown;
+type Method = (run: ScheduledRun) => unknown;
 
 interface CronOptions {
   readonly initialDelay?: number;
@@ -103,8 +120,6 @@ const CRON = "SCHEDULE_CRON_OPTIONS";
 const INTERVAL = "SCHEDULE_INTERVAL_OPTIONS";
 /** The name under which NestJS finds the properties of a class that it has to inject. */
 const INJECTED = "self:properties_metadata";
-/** The property of an instance for the injected scheduler. */
-const SCHEDULER = "oneProcessModule";
 
 /** The functions that the package `reflect-metadata` adds to `Reflect`. NestJS imports it. */
 const metadata = Reflect as unknown as {
@@ -116,10 +131,12 @@ const metadata = Reflect as unknown as {
 /**
  * A decorator for a method with `@Cron` or `@Interval`, which must stand below it: each run happens in only one of the processes
  * that run the application, also if their clocks differ or they restart. The method gets a `ScheduledRun`. Other code can still call
- * the method directly, and then it runs at once; `fireOnTick` of its job has no effect.
+ * the method directly, and then it runs at once; `fireOnTick` of its job has no effect. Each subclass has a job of
+ * its own, which calls its override of the method, if it has one.
  *
  * A process that can't reach the cluster makes the run later, unless the next one is due by then. With the option
- * `waitForCompletion` of `@Cron`, a run is also skipped while another process still makes the previous one. `@Interval` has no options.
+ * `waitForCompletion` of `@Cron`, a run is also skipped while another process still makes the previous one. `@Interval` has only
+ * the option `onError`.
  *
  * @example
  * ```ts
@@ -143,61 +160,84 @@ export const InOneProcess = (options: OneProcessOptions = {}): MethodDecorator =
     if (cron === undefined && interval === undefined) {
       throw invalidArgument(`${title}: @InOneProcess must stand above @Cron or @Interval.`);
     }
-    const name = (metadata.getMetadata(NAME, method) as string | undefined) ?? title;
-
-    // `@nestjs/schedule` calls this method instead, so that the original one can still be called directly.
-    async function runScheduled(this: { readonly [SCHEDULER]: OneProcessScheduler }): Promise<void> {
-      const run = (one: ScheduledRun): unknown => method.call(this, one);
-      if (interval !== undefined) await this[SCHEDULER].runInterval(name, interval.timeout, run);
-      else await this[SCHEDULER].runCron(name, run, { ...cron, ...options });
+    if (interval !== undefined && canHaveMissed(options)) {
+      throw invalidArgument(
+        `${title}: \`missed\` and \`repeat\` need the fixed times of @Cron. Use that, not @Interval.`,
+      );
     }
-    Object.defineProperty(prototype, `${String(key)} in one process`, { value: runScheduled });
-    metadata.defineMetadata(TYPE, metadata.getMetadata(TYPE, method), runScheduled);
+    const givenName = metadata.getMetadata(NAME, method) as string | undefined;
+    const type = metadata.getMetadata(TYPE, method);
     metadata.deleteMetadata(TYPE, method);
-    metadata.defineMetadata(NAME, name, runScheduled);
-    metadata.defineMetadata(INTERVAL, interval, runScheduled);
-    const runOnInit = canHaveMissed(options) && cron?.disabled !== true;
-    metadata.defineMetadata(CRON, { ...cron, name, runOnInit }, runScheduled);
+    /** Lets `@nestjs/schedule` call a function in place of the method, which can still be called directly. */
+    const schedule = (target: object, name: string, runOnInit: boolean, value: () => unknown): void => {
+      metadata.defineMetadata(TYPE, type, value);
+      metadata.defineMetadata(NAME, name, value);
+      metadata.defineMetadata(INTERVAL, interval, value);
+      metadata.defineMetadata(CRON, { ...cron, name, runOnInit: runOnInit && cron?.disabled !== true }, value);
+      Object.defineProperty(target, `${String(key)} in one process`, { value, configurable: true });
+    };
+    // An instance replaces this function when it gets its scheduler.
+    schedule(prototype, givenName ?? title, true, () => {
+      const remedy = "Provide the class itself, with the default scope, and not with `useFactory` or `useValue`.";
+      throw invalidArgument(`${title} never runs, because NestJS has not injected its properties. ${remedy}`);
+    });
 
+    function setScheduler(this: Record<string | symbol, Method>, scheduler: OneProcessScheduler): void {
+      // Each subclass has a job of its own. Its override of the method runs, unless that has its own schedule.
+      const name = givenName ?? `${this.constructor.name}.${String(key)}`;
+      const run = (one: ScheduledRun): unknown => this[key]?.(one);
+      if (this[key] !== method && metadata.getMetadata(TYPE, this[key]) !== undefined) {
+        Object.defineProperty(this, `${String(key)} in one process`, { value: () => {} });
+      } else if (interval === undefined) {
+        schedule(this, name, canHaveMissed(options), scheduler.addCron(name, run, options, cron ?? {}));
+      } else schedule(this, name, false, scheduler.addInterval(name, run, options, interval.timeout));
+    }
+    const schedulerKey = `oneProcessModule for ${String(key)}`;
+    Object.defineProperty(prototype, schedulerKey, { set: setScheduler });
     const injected = (metadata.getMetadata(INJECTED, prototype.constructor) ?? []) as readonly { key: string }[];
-    const others = injected.filter((property) => property.key !== SCHEDULER);
-    const property = { key: SCHEDULER, type: OneProcessScheduler };
+    const others = injected.filter((property) => property.key !== schedulerKey);
+    const property = { key: schedulerKey, type: OneProcessScheduler };
     metadata.defineMetadata(INJECTED, [...others, property], prototype.constructor);
   };
 };
 
-/** Makes the runs of one application. */
+/** Makes the runs of one application. Its methods return the function that `@nestjs/schedule` calls for a job. */
 class OneProcessScheduler {
+  readonly #module: OneProcessModuleOptions;
   readonly #client: Client | EtcdClient;
   readonly #registry: NestRegistry;
-  readonly #jobs = new Map<string, ScheduledJob>();
 
-  constructor(client: Client | EtcdClient, registry: NestRegistry) {
+  constructor(module: OneProcessModuleOptions, client: Client | EtcdClient, registry: NestRegistry) {
+    this.#module = module;
     this.#client = client;
     this.#registry = registry;
   }
 
-  async runInterval(name: string, intervalMs: number, run: (run: ScheduledRun) => unknown): Promise<void> {
-    if (!(await isIntervalDue(this.#client, name, intervalMs))) return;
-    await run({ timeMs: standardClock.timeMs(), signal: new AbortController().signal });
+  addInterval(name: string, run: Method, options: OneProcessOptions, intervalMs: number): () => Promise<void> {
+    const scheduled = this.#createJob(name, { next: () => null, run, ...options });
+    return () => scheduled.runInterval(intervalMs);
   }
 
-  async runCron(
-    name: string,
-    run: (run: ScheduledRun) => unknown,
-    { initialDelay = 0, waitForCompletion = false, ...options }: CronOptions & OneProcessOptions,
-  ): Promise<void> {
-    // The option `runOnInit` calls this before the job is registered.
-    const hasStarted = this.#registry.doesExist("cron", name);
-    if (!hasStarted) await sleep(standardClock, initialDelay);
-    const job = this.#registry.getCronJob(name);
-    const next = nextOf(job);
-    const scheduled =
-      this.#jobs.get(name) ??
-      new ScheduledJob({ client: this.#client, name, next, run, mayOverlap: !waitForCompletion, ...options });
-    this.#jobs.set(name, scheduled);
-    const latestMs = findLatest(next, job.lastDate()?.getTime() ?? standardClock.timeMs());
-    if (latestMs !== null) await (hasStarted ? scheduled.runDue(latestMs) : scheduled.runMissed(latestMs));
+  addCron(name: string, run: Method, options: OneProcessOptions, cron: CronOptions): () => Promise<void> {
+    const { initialDelay = 0, waitForCompletion = false } = cron;
+    let next: ScheduledJobOptions["next"] = () => null;
+    const mayOverlap = !waitForCompletion;
+    const scheduled = this.#createJob(name, { next: (afterMs) => next(afterMs), run, mayOverlap, ...options });
+    return async () => {
+      // The option `runOnInit` calls this before the job is registered.
+      const hasStarted = this.#registry.doesExist("cron", name);
+      if (!hasStarted) await sleep(standardClock, initialDelay);
+      const job = this.#registry.getCronJob(name);
+      next = nextOf(job); // `setTime` changes the times of a job.
+      const latestMs = findLatest(next, job.lastDate()?.getTime() ?? standardClock.timeMs());
+      if (latestMs !== null) await (hasStarted ? scheduled.runDue(latestMs) : scheduled.runMissed(latestMs));
+    };
+  }
+
+  #createJob(name: string, options: Omit<ScheduledJobOptions, "client" | "name">): ScheduledJob {
+    const { application, onError } = this.#module;
+    const job = { client: this.#client, name: `${application}/${name}` };
+    return new ScheduledJob({ ...job, ...(onError && { onError }), ...options });
   }
 }
 

@@ -109,6 +109,7 @@ class CoordinatedTask {
   readonly #starts = new Map<number, () => void>();
   /** Functions that end a run, by its time. */
   readonly #ends = new Map<number, () => void>();
+  readonly #needsTask: boolean;
   #task: CronTask | null = null;
 
   constructor(client: Client | EtcdClient, name: string, { noOverlap = false, ...options }: CronCoordinatorOptions) {
@@ -121,13 +122,16 @@ class CoordinatedTask {
       client,
       name,
       next,
+      knowsTimes: false,
       run: (run) => this.#run(run),
       mayOverlap: !noOverlap,
       ...options,
     });
+    this.#needsTask = (options.missed ?? "skip") !== "skip";
   }
 
   shouldRun(timeMs: number): Promise<boolean> {
+    if (this.#needsTask && this.#task === null) this.#job.report("unknownTask", timeMs);
     return new Promise((resolve, reject) => {
       this.#starts.set(timeMs, () => resolve(true));
       this.#job

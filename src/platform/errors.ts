@@ -30,6 +30,7 @@ export const ERROR_CODES = {
   TRANSFER_FAILED: "The leader has not changed: the transfer target can't be reached, or did not take over in time.",
   INVALID_ARGUMENT: "An argument has the wrong type, or is out of range. Nothing was changed.",
   JOB_FAILED: "The job has failed too often, or is unknown: it was discarded, or done too long ago.",
+  RUN_MISSED: "A run of a cron job is late, was skipped, or has not ended. The message says why.",
   NOT_A_NUMBER: "The value is not an integer, or the sum is not a safe integer. Nothing was changed.",
   WRONG_TYPE: "Text can't be appended to bytes, nor bytes to text. Nothing was changed.",
   NOT_SUPPORTED: "The backend of this client does not have this feature. Nothing was changed.",

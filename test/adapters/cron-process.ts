@@ -45,7 +45,10 @@ const START: Readonly<Record<string, () => Promise<unknown>>> = {
     const descriptor = Object.getOwnPropertyDescriptor(Reports.prototype, "send") ?? {};
     Cron("* * * * * *")(Reports.prototype, "send", descriptor);
     InOneProcess()(Reports.prototype, "send", descriptor);
-    const imports = [ScheduleModule.forRoot(), oneProcessModule({ client, registry: SchedulerRegistry })];
+    const imports = [
+      ScheduleModule.forRoot(),
+      oneProcessModule({ application: "shop", client, registry: SchedulerRegistry }),
+    ];
     class Application {}
     Module({ imports, providers: [Reports] })(Application);
     return NestFactory.createApplicationContext(Application, { logger: ["error"] });

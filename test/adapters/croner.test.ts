@@ -60,6 +60,21 @@ test("a job with a minimum interval keeps it in the whole cluster", () =>
     assert.ok((runs[1] ?? 0) - (runs[0] ?? 0) > 1_500);
   }));
 
+test("without `onError`, a job whose client is closed causes a warning, but not one for each run", () =>
+  withClients(async ([client]) => {
+    const warnings: string[] = [];
+    const { emitWarning } = process;
+    process.emitWarning = (text) => void warnings.push(String(text));
+    try {
+      await client.close();
+      const job = runInOneProcess(client, createJob("* * * * * *", { catch: true, maxRuns: 3 }), () => {});
+      await eventually("three runs", () => !job.isRunning() && !job.isBusy());
+    } finally {
+      process.emitWarning = emitWarning;
+    }
+    assert.is(warnings.filter((text) => /"report".*client is closed/.test(text)).length, 1);
+  }));
+
 test("a job without a name is an error", () =>
   withClients(async ([client]) => {
     assert.throws(() => runInOneProcess(client, new Cron("* * * * * *"), () => {}), /needs a name/);

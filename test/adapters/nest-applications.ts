@@ -29,7 +29,10 @@ export async function withApplications(
   const applications = await Promise.all(
     clients.map((client) => {
       class Application {}
-      const imports = [ScheduleModule.forRoot(), oneProcessModule({ client, registry: SchedulerRegistry })];
+      const imports = [
+        ScheduleModule.forRoot(),
+        oneProcessModule({ application: "shop", client, registry: SchedulerRegistry }),
+      ];
       Module({ imports, providers: [service, { provide: "LOG", useValue: "injected" }] })(Application);
       return NestFactory.createApplicationContext(Application, { logger });
     }),

@@ -1,16 +1,19 @@
 /** The adapter for `@nestjs/schedule`, with several applications that use one cluster. */
 
 import "reflect-metadata";
-import type { INestApplicationContext } from "@nestjs/common";
-import { Cron, Interval, SchedulerRegistry } from "@nestjs/schedule";
+import { type INestApplicationContext, type LoggerService, Module, type Provider } from "@nestjs/common";
+import { NestFactory } from "@nestjs/core";
+import { Cron, Interval, ScheduleModule, SchedulerRegistry } from "@nestjs/schedule";
 import { CronTime } from "cron";
 import * as assert from "uvu/assert";
-import { InOneProcess, type ScheduledRun } from "../../src/adapters/nestjs-schedule.ts";
+import { InOneProcess, oneProcessModule, type ScheduledRun } from "../../src/adapters/nestjs-schedule.ts";
 import { findLatest } from "../../src/features/schedule/client.ts";
 import { schedules } from "../../src/features/schedule/machine.ts";
+import type { Client } from "../../src/index.ts";
 import { withClients } from "../features/clients.ts";
 import { eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { decorate, withApplications } from "./nest-applications.ts";
 
 const test = virtualSuite("adapters: @nestjs/schedule");
@@ -58,7 +61,7 @@ test("missed runs are made when the first application starts", () =>
     }
     const thisYear = new Date().getUTCFullYear();
     decorate(Reports, "send", InOneProcess({ missed: "all" }), Cron("0 0 1 1 *", { timeZone: "UTC" }));
-    await clients[0].machine(schedules).finish({ name: "Reports.send", timeMs: Date.UTC(thisYear - 3, 0, 1) });
+    await clients[0].machine(schedules).finish({ name: "shop/Reports.send", timeMs: Date.UTC(thisYear - 3, 0, 1) });
     await withApplications(Reports, clients, async ([application]) => {
       await eventually("the runs of three years", () => years.length === 3);
       // `cron` also calls this twice for one run if the event loop was blocked.
@@ -79,6 +82,81 @@ test.virtual.slow("processes find the same time for a run, also if daylight savi
     }
   }
 });
+
+function start(client: Client, application: string, providers: Provider[], logger: LoggerService | false = false) {
+  class Application {}
+  const imports = [ScheduleModule.forRoot(), oneProcessModule({ application, client, registry: SchedulerRegistry })];
+  Module({ imports, providers })(Application);
+  return NestFactory.createApplicationContext(Application, { logger, abortOnError: false });
+}
+
+test("applications with equal class names share a job only if they have the same name, which they must have", () =>
+  withClients(async ([client]) => {
+    const runs: string[] = [];
+    const applications: INestApplicationContext[] = [];
+    for (const name of ["billing", "mail", "mail"]) {
+      class Tasks {
+        run({ timeMs }: ScheduledRun): void {
+          runs.push(`${timeMs} ${name}`);
+        }
+      }
+      decorate(Tasks, "run", InOneProcess(), Cron("* * * * * *"));
+      applications.push(await start(client, name, [Tasks]));
+    }
+    const isInBoth = (run: string): boolean => run.endsWith("mail") && runs.includes(run.replace("mail", "billing"));
+    await eventually("two runs in both applications", () => runs.filter(isInBoth).length > 1);
+    for (const application of applications) await application.close();
+    assert.is(new Set(runs).size, runs.length);
+    assert.match(await start(client, undefined as never, []).then(String, String), "a name for the application");
+  }));
+
+test("each subclass has its own job for an inherited method, which calls its override", () =>
+  withClients(async ([client]) => {
+    const runs = new Set<string>();
+    class Base {
+      run(): void {
+        runs.add(`Base.run of ${this.constructor.name}`);
+      }
+      poll(): void {
+        runs.add(`Base.poll of ${this.constructor.name}`);
+      }
+    }
+    decorate(Base, "run", InOneProcess(), Cron("* * * * * *"));
+    decorate(Base, "poll", InOneProcess(), Interval(500));
+    class A extends Base {}
+    class B extends Base {
+      override run(): void {
+        runs.add("B.run");
+      }
+    }
+    class C extends Base {
+      override run(): void {
+        runs.add("C.run, every year");
+      }
+      override poll(): void {
+        runs.add("C.poll, every day");
+      }
+    }
+    decorate(C, "run", InOneProcess(), Cron("0 0 1 1 *"));
+    decorate(C, "poll", Interval(86_400_000));
+    const application = await start(client, "shop", [A, B, C]);
+    await sleep(2_500);
+    await application.close();
+    assert.equal([...runs].sort(), ["B.run", "Base.poll of A", "Base.poll of B", "Base.run of A"]);
+  }));
+
+test("a provider from a factory, whose method can't run, is reported at the start", () =>
+  withClients(async ([client]) => {
+    class Reports {
+      send(): void {}
+    }
+    decorate(Reports, "send", InOneProcess(), Cron("0 0 1 1 *"));
+    const errors: unknown[] = [];
+    const logger = { log() {}, warn() {}, error: (error: unknown) => errors.push(error) };
+    const application = await start(client, "shop", [{ provide: Reports, useFactory: () => new Reports() }], logger);
+    await application.close();
+    assert.match(String(errors), /Reports\.send never runs.*useFactory/);
+  }));
 
 test("@InOneProcess below @Cron is an error, because the method would run in all processes", () => {
   class Reports {

@@ -3,7 +3,7 @@
  * the job, and `runMissed` when the process starts.
  */
 
-import { hasCode } from "../../platform/errors.ts";
+import { type ConclaveError, hasCode } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
@@ -15,6 +15,7 @@ import type { RateLimit } from "../rate-limit/machine.ts";
 import type { RunBackend } from "./backend.ts";
 import { MISSED_RUNS, type MissedRuns } from "./last-runs.ts";
 import type { Claim } from "./machine.ts";
+import { type Problem, Reporter } from "./reporter.ts";
 
 /** Options of a job that several processes have scheduled, and that only one of them runs. */
 export interface OneProcessOptions {
@@ -29,11 +30,17 @@ export interface OneProcessOptions {
    * client, or another process repeats it. Default: false, so that no run starts twice.
    */
   readonly repeat?: boolean;
+  /**
+   * Gets an error `RUN_MISSED` for each run that is late, is skipped, or has not ended. Errors of the job itself go to
+   * its package. Default: a process warning, at most one in a minute for each reason.
+   */
+  readonly onError?: (error: ConclaveError) => unknown;
 }
 
 export const ONE_PROCESS_OPTIONS: OptionTypes<OneProcessOptions> = {
   missed: MISSED_RUNS,
   repeat: "boolean?",
+  onError: "function?",
 };
 
 /** A run of a scheduled job. */
@@ -59,6 +66,8 @@ export interface ScheduledJobOptions extends OneProcessOptions {
   readonly name: string;
   /** Returns the first time after this one at which the job is due; null if there is none. */
   next(afterMs: number): number | null;
+  /** False if `next` knows only some of the times. Default: true. */
+  readonly knowsTimes?: boolean;
   run(run: ScheduledRun): unknown;
   /** If false, a run is skipped while another one lasts, in whichever process. Default: true. */
   readonly mayOverlap?: boolean;
@@ -79,17 +88,6 @@ const INTERVAL_TOLERANCE = 0.1;
 export const canHaveMissed = ({ missed = "skip", repeat = false }: OneProcessOptions): boolean =>
   missed !== "skip" || repeat;
 
-/** Returns true in one of the processes that call this every `intervalMs`. Their timers need not tick at the same time. */
-export async function isIntervalDue(client: ScheduleClient, name: string, intervalMs: number): Promise<boolean> {
-  const perMs = Math.ceil(intervalMs * (1 - INTERVAL_TOLERANCE));
-  try {
-    return (await client.rateLimiter(`${name}:schedule`, { limit: 1, perMs }).take()).allowed;
-  } catch (error) {
-    if (isRetryable(error) || hasCode(error, "CLOSED")) return false;
-    throw error;
-  }
-}
-
 /** Finds the last time up to `untilMs` at which a job is due, if only the next one after a time is known. */
 export function findLatest(next: ScheduledJobOptions["next"], untilMs: number): number | null {
   let found: number | null = null;
@@ -107,11 +105,14 @@ export function findLatest(next: ScheduledJobOptions["next"], untilMs: number): 
   }
 }
 
+const DONE: Claim = { type: "done" };
+
 const lockName = (name: string): string => `${name}:schedule`;
 
 export class ScheduledJob {
   readonly #options: ScheduledJobOptions;
   readonly #environment: { readonly clock: Clock; readonly random: Random };
+  readonly #reporter: Reporter;
   /** The last run for which `runDue` was called. */
   #latestMs = Number.NEGATIVE_INFINITY;
   /** The last run that `#runInTurn` has to make. */
@@ -123,11 +124,33 @@ export class ScheduledJob {
   constructor(options: ScheduledJobOptions) {
     this.#options = options;
     this.#environment = { clock: options.clock ?? standardClock, random: options.random ?? standardRandom };
+    this.#reporter = new Reporter(options.name, this.#environment.clock, options.onError);
+  }
+
+  report(problem: Problem, timeMs: number, cause?: unknown): void {
+    this.#reporter.report(problem, timeMs, cause);
+  }
+
+  /**
+   * Makes a run in one of the processes that call this every `intervalMs`. Their timers need not tick at the same time.
+   *
+   * @throws like `runDue`
+   */
+  async runInterval(intervalMs: number): Promise<void> {
+    const { client, name, run } = this.#options;
+    const timeMs = this.#environment.clock.timeMs();
+    const perMs = Math.ceil(intervalMs * (1 - INTERVAL_TOLERANCE));
+    try {
+      if (!(await client.rateLimiter(lockName(name), { limit: 1, perMs }).take()).allowed) return;
+    } catch (error) {
+      return isRetryable(error) ? this.report("unanswered", timeMs, error) : this.#giveUp(timeMs, error);
+    }
+    await run({ timeMs, signal: new AbortController().signal });
   }
 
   /**
    * Makes the run that is scheduled for this time, unless another process makes it. If the cluster can't be reached, waits for it
-   * until the next run is due. If the client is closed, makes no run.
+   * until the next run is due. If the client is closed, makes no run. Reports all of that.
    *
    * @throws any error of the job; ConclaveError `INVALID_ARGUMENT`, `FORBIDDEN`
    */
@@ -147,27 +170,54 @@ export class ScheduledJob {
     const claim = await this.#claim(timeMs, isInTurn ? null : this.#environment.random.id(), mayBeFirst);
     if (claim.type !== "due") return;
     if (isInTurn) {
+      if (this.#turn !== null && timeMs > this.#dueMs) this.report("waiting", timeMs);
       this.#dueMs = Math.max(this.#dueMs, timeMs);
       await this.#runInTurn();
       return;
     }
-    const lock = mayOverlap ? null : await this.#retry(() => client.tryLock(lockName(name)));
-    if (lock === null && !mayOverlap) return;
+    const lock = mayOverlap ? null : await this.#retry(timeMs, () => client.tryLock(lockName(name)));
+    if (lock === undefined) return;
     try {
+      if (lock === null && !mayOverlap) return this.report("overlap", timeMs);
+      this.#checkLastRun(claim, timeMs);
       await run({ timeMs, signal: lock?.signal ?? new AbortController().signal });
     } finally {
+      this.#recordEnd(timeMs);
       await lock?.release();
     }
   }
 
-  /** Repeats a call until the cluster answers. Returns null if the client is closed. */
-  async #retry<T>(call: () => Promise<T>): Promise<T | null> {
+  /** Reports what the record of the job shows about the runs before this one, in whichever process. */
+  #checkLastRun({ doneMs, isUnfinished }: Claim & { type: "due" }, timeMs: number): void {
+    const { next, knowsTimes = true } = this.#options;
+    if (isUnfinished) this.report("unfinished", doneMs);
+    const nextMs = knowsTimes ? next(doneMs) : null;
+    if (nextMs === null) return;
+    // The record of a new job has the millisecond before its first run.
+    if (nextMs !== doneMs + 1 && doneMs !== timeMs - 1 && next(doneMs - 1) !== doneMs) this.report("foreign", doneMs);
+    else if (nextMs < timeMs && !canHaveMissed(this.#options)) this.report("missed", nextMs);
+  }
+
+  /** If this fails, the next run reports that this one has not ended. */
+  #recordEnd(timeMs: number): void {
+    const { client, name } = this.#options;
+    client.runBackend.finish({ name, timeMs }).catch(() => {});
+  }
+
+  /** Reports an error after which a request is not repeated. @throws the error, unless the client is closed */
+  #giveUp(timeMs: number, error: unknown): undefined {
+    if (hasCode(error, "CLOSED")) return void this.report("closed", timeMs);
+    this.report("rejected", timeMs, error);
+    throw error;
+  }
+
+  /** Repeats a call for a run until the cluster answers. Returns undefined if the client is closed. */
+  async #retry<T>(timeMs: number, call: () => Promise<T>): Promise<T | undefined> {
     try {
       return await retryUntilAvailable(this.#environment, call);
     } catch (error) {
-      if (hasCode(error, "CLOSED")) return null;
-      if (hasCode(error, "LOST")) return this.#retry(call); // The leases of `tryLock` have expired before its answer.
-      throw error;
+      // The leases of `tryLock` have expired before its answer.
+      return hasCode(error, "LOST") ? this.#retry(timeMs, call) : this.#giveUp(timeMs, error);
     }
   }
 
@@ -175,18 +225,29 @@ export class ScheduledJob {
   async #claim(timeMs: number, owner: string | null, mayBeFirst: boolean): Promise<Claim> {
     const { client, name } = this.#options;
     const backoff = new Backoff(this.#environment);
+    let isReported = false;
+    const reportDelay = (problem: Problem, cause?: unknown): void => {
+      if (!isReported) this.report(problem, timeMs, cause);
+      isReported = true;
+    };
     for (;;) {
       try {
         const claim = await client.runBackend.claim({ name, timeMs, owner, mayBeFirst });
+        if (claim.type === "done" && claim.futureMs !== undefined) this.report("future", claim.futureMs);
         if (claim.type !== "early") return claim;
-        if (this.#earlyCount >= EARLY_MAX) return { type: "done" };
+        if (this.#earlyCount >= EARLY_MAX || claim.leftMs > EARLY_WAIT_MS_MAX) reportDelay("early");
+        if (this.#earlyCount >= EARLY_MAX) return DONE;
         this.#earlyCount++;
         await sleep(this.#environment.clock, Math.min(claim.leftMs, EARLY_WAIT_MS_MAX));
         this.#earlyCount--;
       } catch (error) {
+        if (!isRetryable(error)) return this.#giveUp(timeMs, error) ?? DONE;
         // The next run replaces this one.
-        if (hasCode(error, "CLOSED") || (isRetryable(error) && timeMs < this.#latestMs)) return { type: "done" };
-        if (!isRetryable(error)) throw error;
+        if (timeMs < this.#latestMs) {
+          this.report("unanswered", timeMs, error);
+          return DONE;
+        }
+        reportDelay("late", error);
         await backoff.wait(error);
       }
     }
@@ -194,7 +255,7 @@ export class ScheduledJob {
 
   /** Makes all runs that are due, one after the other. Other processes wait until this one has finished or has died. */
   #runInTurn(): Promise<void> {
-    // The loop in `#takeTurns` also makes runs that become due during it. Its first caller reports the errors.
+    // The loop in `#takeTurns` also makes runs that become due during it. Its first caller gets the errors.
     if (this.#turn !== null) return this.#turn.catch(() => {});
     this.#turn = this.#takeTurns();
     return this.#turn;
@@ -202,21 +263,31 @@ export class ScheduledJob {
 
   async #takeTurns(): Promise<void> {
     const { client, name } = this.#options;
-    const errors: unknown[] = [];
+    const failures = new Map<number, unknown>();
+    /** Errors must not wait for the end of a loop that goes on, nor be replaced by that of a request. */
+    const reportFailures = (): void => {
+      for (const [timeMs, error] of failures) this.report("failed", timeMs, error);
+      failures.clear();
+    };
     try {
       for (let doneMs = Number.NEGATIVE_INFINITY; doneMs < this.#dueMs; ) {
-        const lock = await this.#retry(() => client.lock(lockName(name)));
-        if (lock === null) break;
+        reportFailures();
+        const lock = await this.#retry(this.#dueMs, () => client.lock(lockName(name)));
+        if (lock === undefined) break;
         try {
           const untilMs = this.#dueMs;
-          if (await this.#runUntil(untilMs, lock.signal, errors)) doneMs = untilMs;
+          if (await this.#runUntil(untilMs, lock.signal, failures)) doneMs = untilMs;
         } finally {
           await lock.release();
         }
       }
+    } catch (error) {
+      reportFailures();
+      throw error;
     } finally {
       this.#turn = null;
     }
+    const errors = [...failures.values()];
     if (errors.length > 1) throw new AggregateError(errors, `${errors.length} runs of "${name}" have failed.`);
     if (errors.length === 1) throw errors[0];
   }
@@ -224,28 +295,33 @@ export class ScheduledJob {
   /**
    * Returns false if the lock was lost before a run began: there may be no other process to continue.
    *
-   * @param errors receives the errors of the job
+   * @param failures receives the errors of the job, by the times of their runs
    */
-  async #runUntil(untilMs: number, signal: AbortSignal, errors: unknown[]): Promise<boolean> {
+  async #runUntil(untilMs: number, signal: AbortSignal, failures: Map<number, unknown>): Promise<boolean> {
     const { client, name, next, run, missed, repeat = false } = this.#options;
     const claim = await this.#claim(untilMs, null, true);
     if (claim.type !== "due") return true;
+    this.#checkLastRun(claim, untilMs);
     /** Both return false if another process may have continued. */
     const begin = async (timeMs: number): Promise<boolean> => {
       const request = { name, timeMs, owner: this.#environment.random.id(), mayBeFirst: true };
-      return !signal.aborted && (await this.#retry(() => client.runBackend.claim(request)))?.type === "due";
+      return !signal.aborted && (await this.#retry(timeMs, () => client.runBackend.claim(request)))?.type === "due";
     };
-    const finish = async (timeMs: number): Promise<boolean> =>
-      !signal.aborted && (await this.#retry(() => client.runBackend.finish({ name, timeMs }))) !== null;
-    let timeMs = missed === "all" ? next(claim.doneMs) : untilMs;
-    for (; timeMs !== null && timeMs <= untilMs; timeMs = next(timeMs)) {
+    const finish = async (timeMs: number): Promise<boolean> => {
+      const record = () => client.runBackend.finish({ name, timeMs }).then(() => true);
+      return !signal.aborted && (await this.#retry(timeMs, record)) === true;
+    };
+    for (let timeMs = claim.doneMs; timeMs < untilMs; ) {
+      // A package knows no further times during the last run of a job.
+      timeMs = missed === "all" ? Math.min(next(timeMs) ?? untilMs, untilMs) : untilMs;
       if (repeat ? signal.aborted : !(await begin(timeMs))) return !signal.aborted;
       try {
         await run({ timeMs, signal });
       } catch (error) {
-        errors.push(error);
+        failures.set(timeMs, error);
       }
-      if (repeat && !(await finish(timeMs))) break;
+      if (!repeat) this.#recordEnd(timeMs);
+      else if (!(await finish(timeMs))) break;
     }
     return true;
   }

@@ -18,7 +18,7 @@ export type MissedRuns = (typeof MISSED_RUNS)[number];
 export interface LastRun {
   /** Runs up to this time are done, in milliseconds since 1970. */
   readonly doneMs: number;
-  /** The process that has claimed the run; null if none has. */
+  /** The process that has claimed the run; null if none has, or the run has ended. */
   readonly owner: string | null;
 }
 

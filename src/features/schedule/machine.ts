@@ -20,11 +20,15 @@ export interface ClaimRequest extends RunRequest {
 }
 
 export type Claim =
-  /** Runs after `doneMs` up to the requested time are due. */
-  | { readonly type: "due"; readonly doneMs: number }
-  | { readonly type: "done" }
+  /** Runs after `doneMs` up to the requested time are due. The run for `doneMs` may not have ended. */
+  | { readonly type: "due"; readonly doneMs: number; readonly isUnfinished?: true }
+  /** `futureMs`: runs are done up to this time, which has not come yet. A clock was wrong. */
+  | { readonly type: "done"; readonly futureMs?: number }
   /** The client's clock is ahead of the leader's. The run is due after this time. */
   | { readonly type: "early"; readonly leftMs: number };
+
+/** The clocks of two leaders, or of two clients of etcd, may differ this much without a report. */
+const CLOCK_SKEW_MS_MAX = 60_000;
 
 /**
  * Decides whether a run is due. All backends use this rule. `next` replaces the record of the job.
@@ -43,15 +47,17 @@ export function claimRun(
   if (owner !== null && job?.owner === owner) return { result: { type: "due", doneMs: timeMs - 1 } };
   const doneMs = job?.doneMs ?? Math.max(mayBeFirst ? timeMs - 1 : timeMs, forgottenMs);
   const isDue = timeMs > doneMs;
-  const result: Claim = isDue ? { type: "due", doneMs } : { type: "done" };
+  const result: Claim = isDue
+    ? { type: "due", doneMs, ...(job?.owner ? { isUnfinished: true } : {}) }
+    : { type: "done", ...(doneMs > nowMs + CLOCK_SKEW_MS_MAX ? { futureMs: doneMs } : {}) };
   if (isDue && owner !== null) return { result, next: { doneMs: timeMs, owner } };
   return job === undefined ? { result, next: { doneMs, owner: null } } : { result };
 }
 
-/** Returns the record of a job after a run. */
+/** Returns the record of a job after a run. The owner of a later run stays: it may still repeat its claim. */
 export const finishRun = (job: LastRun | undefined, timeMs: number): LastRun => ({
   doneMs: Math.max(timeMs, job?.doneMs ?? 0),
-  owner: null,
+  owner: job !== undefined && job.doneMs > timeMs ? job.owner : null,
 });
 
 /** The state machine of scheduled jobs. */
@@ -78,7 +84,7 @@ export const schedules = machine({
       return result;
     },
 
-    /** Records that a run is done, for a client that holds a lock while it runs the job. Returns the time up to which runs are done. */
+    /** Records that a run has ended. Returns the time up to which runs are done. */
     finish(state, { name, timeMs }: RunRequest, context): number {
       context.useReserve();
       const next = finishRun(findRun(state, name), timeMs);

@@ -14,5 +14,10 @@ export function warnOnce(fullText: string, detail = ""): void {
   const text = shorten(fullText, TEXT_LENGTH_MAX);
   if (warnings.has(text) || warnings.size >= WARNINGS_MAX) return;
   warnings.add(text);
+  warn(text, detail);
+}
+
+/** Emits a process warning. The caller limits their rate. */
+export function warn(text: string, detail = ""): void {
   globalThis.process?.emitWarning?.(text, { type: "ConclaveWarning", detail: shorten(detail, TEXT_LENGTH_MAX) });
 }

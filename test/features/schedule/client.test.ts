@@ -3,9 +3,9 @@
 import * as assert from "uvu/assert";
 import { findLatest, ScheduledJob, type ScheduledJobOptions } from "../../../src/features/schedule/client.ts";
 import { schedules } from "../../../src/features/schedule/machine.ts";
-import type { Client } from "../../../src/index.ts";
+import type { Client, ConclaveError } from "../../../src/index.ts";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
-import { eventually } from "../../support/network.ts";
+import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { whenAborted, withClients } from "../clients.ts";
 
@@ -20,7 +20,7 @@ const nextHour = (afterMs: number): number => (Math.floor(afterMs / HOUR_MS) + 1
 /** A job that a process has scheduled for each hour. `hours` receives those in which it has run. */
 function scheduleHourly(client: Client, hours: number[], options: Partial<ScheduledJobOptions> = {}): ScheduledJob {
   const run = ({ timeMs }: { readonly timeMs: number }): void => void hours.push((timeMs - START_MS) / HOUR_MS);
-  return new ScheduledJob({ client, name: "report", next: nextHour, run, ...options });
+  return new ScheduledJob({ client, name: "report", next: nextHour, run, onError() {}, ...options });
 }
 
 test("each run happens in one process, although their clocks differ and processes restart", () =>
@@ -214,6 +214,77 @@ test("a run that is due while the cluster can't be reached is made when it is ba
     cluster.heal();
     await runs[1];
     assert.equal(hours, [1, 3]);
+  }));
+
+/** Returns an `onError` that records the reason and the hour of each report. */
+function recordReports(): { readonly reports: string[]; onError(error: ConclaveError): void } {
+  const reports: string[] = [];
+  const onError = ({ details: { problem, timeMs } }: ConclaveError): void =>
+    void reports.push(`${problem} ${(Number(timeMs) - START_MS) / HOUR_MS}`);
+  return { reports, onError };
+}
+
+test("a process reports the runs that it can't make, because of the cluster or its client", () =>
+  withClients(async (_, cluster) => {
+    const { reports, onError } = recordReports();
+    const client = await cluster.connect({ timeoutMs: 50 });
+    const job = scheduleHourly(client, [], { onError });
+    await job.runDue(hour(1));
+    cluster.partition(["client"], cluster.ids);
+    const runs = [job.runDue(hour(2))];
+    await eventually("a report", () => reports.length > 0);
+    runs.push(job.runDue(hour(3)));
+    await eventually("three reports", () => reports.length > 2);
+    await job.runInterval(1_000);
+    assert.match(reports.pop() ?? "", "unanswered");
+    await client.close();
+    await Promise.all(runs);
+    assert.equal(reports.splice(0).sort(), ["closed 3", "late 2", "late 3", "unanswered 2"]);
+    cluster.heal();
+    const invalid = scheduleHourly(cluster.client, [], { onError, name: "\0" });
+    assert.is(await codeOf(invalid.runDue(hour(1))), "INVALID_ARGUMENT");
+    assert.equal(reports, ["rejected 1"]);
+  }));
+
+test("the next run reports one that was skipped, has not ended, or belongs to other times, and nothing else", () =>
+  withClients(async ([first, second]) => {
+    const { reports, onError } = recordReports();
+    const job = scheduleHourly(first, [], { onError });
+    for (const count of [1, 2, 4]) await job.runDue(hour(count));
+    await second.runBackend.claim({ name: "report", timeMs: hour(5), owner: "dies", mayBeFirst: true });
+    await job.runDue(hour(6));
+    await scheduleHourly(second, []).runDue(hour(6.5));
+    await second.put("after the end of its run", "");
+    await job.runDue(hour(7));
+    assert.equal(reports.splice(0), ["missed 3", "unfinished 5", "foreign 6.5"]);
+    await second.runBackend.finish({ name: "report", timeMs: hour(1_000_000) });
+    await job.runDue(hour(8));
+    assert.equal(reports, ["future 1000000"]);
+  }));
+
+test("a run that does not end is reported by those that it holds up, and so are errors while runs keep coming", () =>
+  withClients(async ([client]) => {
+    const { reports, onError } = recordReports();
+    for (const options of [{ mayOverlap: false }, { repeat: true }]) {
+      const ends: ((error: Error) => void)[] = [];
+      const run = (): Promise<void> => new Promise((_, reject) => ends.push(reject));
+      const job = scheduleHourly(client, [], { ...options, name: Object.keys(options).join(), run, onError });
+      job.runDue(hour(1)).catch(() => {});
+      await eventually("the start of the run", () => ends.length > 0);
+      job.runDue(hour(2)).catch(() => {});
+      await eventually("a report", () => reports.length > 0);
+      assert.equal(reports.splice(0), [options.repeat ? "waiting 2" : "overlap 2"]);
+      ends[0]?.(new Error("no paper"));
+    }
+    await eventually("a report", () => reports.length > 0);
+    assert.equal(reports, ["failed 1"]);
+  }));
+
+test("the last run of a job is made, although its package knows no further times", () =>
+  withClients(async ([client]) => {
+    const hours: number[] = [];
+    await scheduleHourly(client, hours, { missed: "all", next: () => null }).runDue(hour(1));
+    assert.equal(hours, [1]);
   }));
 
 test("the last time before another one is found from the next times alone", () => {

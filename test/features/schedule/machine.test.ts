@@ -20,13 +20,21 @@ test("each run is given to the first process that claims it, and earlier runs to
   assert.equal(claim(2_000, "a"), { type: "due", doneMs: 1_999 });
   assert.equal(claim(2_000, "b"), { type: "done" });
   assert.equal(claim(1_000, "b"), { type: "done" });
-  assert.equal(claim(5_000, "b"), { type: "due", doneMs: 2_000 });
+  assert.equal(claim(5_000, "b"), { type: "due", doneMs: 2_000, isUnfinished: true });
   assert.equal(claim(5_000, "a", true, "another job"), { type: "due", doneMs: 4_999 });
 });
 
 test("a process that has not received the answer to its claim gets the run when it asks again", () => {
   const { claim } = createMachine();
   for (let i = 0; i < 2; i++) assert.is(claim(2_000, "a").type, "due");
+});
+
+test("the end of an earlier run does not take a later run from a process that asks again", () => {
+  const { machine, claim } = createMachine();
+  claim(1_000, "a");
+  claim(2_000, "b");
+  machine.command("finish", { name: "report", timeMs: 1_000 });
+  assert.is(claim(2_000, "b").type, "due");
 });
 
 test("a name that is too long is rejected, because it would displace the records of other jobs", () => {

@@ -223,6 +223,20 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "cron-skip-not-reported",
+    rule: "The next run of a scheduled job reports one that no process has made.",
+    profile: "calm",
+    features: ["cron"],
+    caughtBy: ["schedule-exact"],
+    edits: [
+      {
+        file: "features/schedule/client.ts",
+        find: "nextMs < timeMs && !canHaveMissed(this.#options)",
+        replace: "nextMs < timeMs && canHaveMissed(this.#options)",
+      },
+    ],
+  },
+  {
     name: "set-draft-not-cleared",
     rule: "A Set that a command has cleared is empty afterwards.",
     profile: "calm",

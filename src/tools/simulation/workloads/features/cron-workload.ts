@@ -1,6 +1,7 @@
 /** Processes that have scheduled the same jobs, as the adapters for cron packages do. One of them makes each run. */
 
-import { findLatest, isIntervalDue, ScheduledJob, type ScheduledRun } from "../../../../features/schedule/client.ts";
+import { findLatest, ScheduledJob, type ScheduledRun } from "../../../../features/schedule/client.ts";
+import type { ConclaveError } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { type CreateFeatureWorkload, hasAllowedClock, runInBackground } from "./feature.ts";
 
@@ -28,6 +29,8 @@ interface ObservedJob {
   dueMs: number;
   /** The times of the runs that have started. */
   readonly started: Set<number>;
+  /** The times of the runs that were reported as skipped. */
+  readonly missed: Set<number>;
   /** The run that has started last while its signal had not fired. */
   newest: ScheduledRun | null;
 }
@@ -45,7 +48,12 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
   let tickMs = Number.NEGATIVE_INFINITY;
 
   const getObserved = (name: JobName): ObservedJob => {
-    const job = observed.get(name) ?? { dueMs: 10_000, started: new Set<number>(), newest: null };
+    const job = observed.get(name) ?? {
+      dueMs: 10_000,
+      started: new Set<number>(),
+      missed: new Set<number>(),
+      newest: null,
+    };
     observed.set(name, job);
     return job;
   };
@@ -55,6 +63,7 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
     const job = getObserved(name);
     if (timeMs > (name === "early" ? log.latestTimeMs : job.dueMs)) report(name, `runs before its time, ${timeMs}`);
     if (job.started.has(timeMs) && name !== "repeated") report(name, `runs twice for ${timeMs}`);
+    if (job.missed.has(timeMs)) report(name, `runs for ${timeMs}, which was reported as skipped`);
     job.started.add(timeMs);
     const isExclusive = ["all", "repeated", "exclusive"].includes(name) && hasAllowedClock(context, worker);
     const holdsLock = (): boolean => isExclusive && !signal.aborted;
@@ -69,13 +78,30 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
     }
   };
 
+  /** All processes have the same times, and a run that is reported as skipped does not happen. */
+  const checkReport = (name: JobName, { details, message }: ConclaveError): void => {
+    const { problem, timeMs } = details;
+    if (problem === "foreign") report(name, `has a false report: ${message}`);
+    if (problem === "missed") getObserved(name).missed.add(Number(timeMs));
+    if (problem === "missed" && getObserved(name).started.has(Number(timeMs))) report(name, `has run: ${message}`);
+  };
+
   const getJob = (worker: Worker, options: (typeof JOBS)[number]): ScheduledJob => {
     const { client, process } = worker;
     const { clock, random } = process.environment;
     const jobs = jobsOfClients.get(client) ?? new Map<JobName, ScheduledJob>();
+    const onError = (error: ConclaveError): void => checkReport(options.name, error);
     const job =
       jobs.get(options.name) ??
-      new ScheduledJob({ ...options, client, next, clock, random, run: (one) => run(worker, options.name, one) });
+      new ScheduledJob({
+        ...options,
+        client,
+        next,
+        clock,
+        random,
+        onError,
+        run: (one) => run(worker, options.name, one),
+      });
     jobsOfClients.set(client, jobs.set(options.name, job));
     return job;
   };
@@ -97,12 +123,24 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
     await Promise.race([call, sleep(WAIT_MS_MAX)]);
   };
 
+  /** A time for which no process calls is reported by the next run. */
+  const checkSkip = async (worker: Worker, options: (typeof JOBS)[number]): Promise<void> => {
+    const job = getObserved(options.name);
+    const skippedMs = next(job.dueMs);
+    job.dueMs = next(skippedMs);
+    await getJob(worker, options).runDue(job.dueMs);
+    if (!job.missed.has(skippedMs)) report(options.name, `has skipped ${skippedMs} without a report`);
+  };
+
   /** The timers of all processes tick, and the job runs about once in each interval. */
-  const tick = async ({ client }: Worker): Promise<void> => {
+  const tick = async ({ client, process }: Worker): Promise<void> => {
+    const { clock, random } = process.environment;
     const [startMs, lastMs] = [log.elapsedMs, tickMs];
-    if (!(await isIntervalDue(client, "interval", TICK_MS))) return;
-    if (log.elapsedMs - lastMs < TICK_MS / 2) report("interval", `runs again after ${log.elapsedMs - lastMs} ms`);
-    tickMs = Math.max(tickMs, startMs);
+    const run = (): void => {
+      if (log.elapsedMs - lastMs < TICK_MS / 2) report("interval", `runs again after ${log.elapsedMs - lastMs} ms`);
+      tickMs = Math.max(tickMs, startMs);
+    };
+    await new ScheduledJob({ client, name: "interval", next, clock, random, run, onError() {} }).runInterval(TICK_MS);
   };
 
   return {
@@ -114,6 +152,7 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
         const job = getObserved(options.name);
         job.dueMs += INTERVAL_MS;
         await getJob(worker, options).runDue(job.dueMs);
+        if (options.name === "skip") await checkSkip(worker, options);
         const firstMs = options.name === "repeated" ? Math.min(job.dueMs, ...job.started) : job.dueMs;
         for (let timeMs = firstMs; timeMs <= job.dueMs; timeMs = next(timeMs)) {
           if (!job.started.has(timeMs)) report(options.name, `has not run for ${timeMs}`);

@@ -1,0 +1,67 @@
+/** Tells the program about each run of a scheduled job that is late, is skipped, or has not ended. */
+
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { formatTime } from "../../platform/runtime/clock.ts";
+import type { Clock } from "../../platform/runtime/environment.ts";
+import { warn } from "../../platform/runtime/warning.ts";
+
+/** Each continues "The run of the job for a time". */
+const PROBLEMS = {
+  late: "is late in this process, because the cluster does not answer.",
+  unanswered: "is skipped in this process, because the cluster has not answered.",
+  closed: "is skipped in this process, because its client is closed. Stop the job before you close the client.",
+  rejected: "is skipped in this process, because the cluster has rejected a request.",
+  early: "is late or skipped in this process, whose clock is ahead of the cluster's. Correct the clocks.",
+  future: "is recorded as done, although that time has not come. Earlier runs are skipped. Give the job another name.",
+  overlap: "is skipped, because an earlier run has not ended, and runs must not overlap.",
+  waiting: "is late, because an earlier run has not ended.",
+  unfinished: "has not ended before the next one. Either it still lasts, or its process has stopped during the run.",
+  missed:
+    "was skipped: no process had the job, or none reached the cluster. The option `missed` makes such runs later.",
+  foreign:
+    "was made by a process with another expression or time zone. Unless you have just changed them, give each job a " +
+    "name of its own, and set the time zone in its options.",
+  unknownTask: "may follow missed runs, which are only made if you pass the task to `coordinator.runMissed`.",
+  failed: "has failed.",
+} as const;
+
+export type Problem = keyof typeof PROBLEMS;
+
+/** A job that runs every second must not flood the log. */
+const WARNING_INTERVAL_MS = 60_000;
+/** Dates end here. A record of a run can have any time. */
+const TIME_MS_MAX = 8.64e15;
+
+export class Reporter {
+  readonly #name: string;
+  readonly #clock: Pick<Clock, "nowMs">;
+  readonly #onError: ((error: ConclaveError) => unknown) | undefined;
+  readonly #warnedMs = new Map<Problem, number>();
+
+  constructor(name: string, clock: Pick<Clock, "nowMs">, onError?: (error: ConclaveError) => unknown) {
+    this.#name = name;
+    this.#clock = clock;
+    this.#onError = onError;
+  }
+
+  /** Never throws. */
+  report(problem: Problem, timeMs: number, cause?: unknown): void {
+    const name = this.#name;
+    const run = `The run of the job "${name}" for ${formatTime(Math.min(timeMs, TIME_MS_MAX))}`;
+    const message = `${run} ${PROBLEMS[problem]}${cause === undefined ? "" : ` ${messageOf(cause)}`}`;
+    const error = new ConclaveError("RUN_MISSED", message, { cause, details: { name, timeMs, problem } });
+    const onError = this.#onError;
+    if (onError === undefined) this.#warn(problem, message);
+    else {
+      const call = async (): Promise<unknown> => onError(error);
+      call().catch((thrown: unknown) => this.#warn(problem, message, `\`onError\` threw: ${messageOf(thrown)}`));
+    }
+  }
+
+  #warn(problem: Problem, message: string, detail?: string): void {
+    const nowMs = this.#clock.nowMs();
+    if (nowMs < (this.#warnedMs.get(problem) ?? Number.NEGATIVE_INFINITY) + WARNING_INTERVAL_MS) return;
+    this.#warnedMs.set(problem, nowMs);
+    warn(message, detail);
+  }
+}
