@@ -228,7 +228,12 @@ export class Client extends BaseClient {
    */
   get actors(): ActorsStatus {
     const { messenger } = this;
-    return actorsStatus({ environment: this.#environment, messenger, machine: () => this.machine(actors) });
+    return actorsStatus({
+      environment: this.#environment,
+      messenger,
+      machine: () => this.machine(actors),
+      abort: (...args) => this.#actors.abort(...args),
+    });
   }
 
   /**

@@ -17,7 +17,8 @@ export const ERROR_CODES = {
   TIMEOUT: "The deadline passed. The call has changed nothing, and will not change anything later.",
   UNKNOWN_OUTCOME: "The command was sent, but no answer arrived. It may or may not have taken effect.",
   NO_LEADER: "The deadline passed before a leader was found. Nothing was changed.",
-  ABORTED: "The caller's AbortSignal fired before the command was sent. Nothing was changed.",
+  ABORTED:
+    "The caller's AbortSignal fired before the command was sent, or a method of an actor was aborted. Nothing was changed.",
   BUSY: "A limit was reached. Nothing was changed. Retry later: after `details.retryAfterMs`, if the error has it.",
   TOO_LARGE: "A key, value, command or message exceeds its limit. Nothing was changed.",
   QUOTA_EXCEEDED:

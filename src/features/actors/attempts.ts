@@ -8,6 +8,7 @@ import { ConclaveError } from "../../platform/errors.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import type { actors } from "./machine.ts";
 import { type ActorAnswer, type ActorCall, attemptOf, failed, idOf, MOVED } from "./messages.ts";
+import { givenUpError } from "./method-run.ts";
 import { RecentAnswers } from "./recent-answers.ts";
 import type { CallStatus } from "./saved-calls.ts";
 
@@ -16,6 +17,8 @@ export interface AttemptsOptions {
   machine(): ClientOf<typeof actors>;
   /** Runs the method. Never rejects. */
   run(call: ActorCall): Promise<ActorAnswer>;
+  /** Ends a call that waits or runs. */
+  cancel(call: ActorCall): void;
 }
 
 /** The most repeated calls that a host knows by their ids. */
@@ -54,8 +57,10 @@ export class Attempts {
   #answer(call: ActorCall): Promise<ActorAnswer> {
     const id = idOf(call);
     const recent = this.#recentAnswers.get(call);
+    if (call.kind === "cancel" && this.#running.has(id)) this.#options.cancel(call);
     const present = recent === null ? this.#running.get(id) : Promise.resolve(recent);
     if (present !== undefined) return present;
+    if (call.kind === "cancel") return Promise.resolve(failed(givenUpError(call)));
     const isFirst = call.attempt === 1 && call.account === null; // A user can state any attempt.
     const mayHaveRun = !isFirst || this.#repeated.has(id) || call.sinceMs <= this.#forgottenMs;
     const answered = (mayHaveRun ? this.#runIfNew(call) : this.#options.run(call)).then((answer) => {

@@ -12,20 +12,23 @@ import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { ActorStore, type ActorStoreOptions, type PendingAnswer } from "./actor-store.ts";
 import { CallContext } from "./call-context.ts";
 import { callMethod } from "./call-method.ts";
-import { CallingMethod } from "./calling-method.ts";
 import type { Actor, ActorClient } from "./definition.ts";
-import { type ActorAnswer, type ActorCall, type AwakeActorStatus, failed, idOf, MOVED } from "./messages.ts";
+import {
+  type ActorAnswer,
+  type ActorCall,
+  type AwakeActorStatus,
+  failed,
+  InvalidCall,
+  idOf,
+  MOVED,
+} from "./messages.ts";
+import { givenUpError, MethodRun, type RunOwner } from "./method-run.ts";
 import { type ActorTimer, isSentCall, type TakenCall } from "./state.ts";
 
 export interface AwakeActorOptions extends ActorStoreOptions {
   readonly id: string;
   /** Returns another actor for a method of this one. */
-  getActor<State, M>(
-    definition: Actor<State, M>,
-    id: string,
-    options: CallOptions,
-    from: CallingMethod,
-  ): ActorClient<M>;
+  getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions, from: MethodRun): ActorClient<M>;
   /** The actor has stopped: it was idle, or is lost. */
   onStopped(): void;
 }
@@ -49,6 +52,9 @@ const IDLE_CHECK_MS_MIN = 10;
 
 export class AwakeActor {
   readonly #options: AwakeActorOptions;
+  readonly #runOwner: RunOwner;
+  /** The method that runs, and those that interleave. */
+  readonly #runs = new Set<MethodRun>();
   /** Created when a method uses its signal. */
   #controller: AbortController | null = null;
   #signal: AbortSignal | null = null;
@@ -68,6 +74,8 @@ export class AwakeActor {
 
   constructor(options: AwakeActorOptions) {
     this.#options = options;
+    const { environment, definition } = options;
+    this.#runOwner = { clock: environment.clock, definition, getLostSignal: () => this.#getSignal() };
     this.#usedMs = options.environment.clock.nowMs();
     this.#store = new ActorStore(options, { isLost: () => this.#isLost, stop: () => this.stop() });
     this.#loading = this.#store.load();
@@ -126,6 +134,21 @@ export class AwakeActor {
     return this.#running !== null && chain.includes(idOf(this.#running));
   }
 
+  /** Ends a call that waits or runs, because its caller no longer waits. */
+  cancel(call: ActorCall): void {
+    const isSame = ({ lane, number }: ActorCall): boolean => number === call.number && lane === call.lane;
+    for (const run of this.#runs) if (isSame(run.call)) run.cancel();
+    const index = this.#waiting.findIndex((queued) => "call" in queued && isSame(queued.call));
+    if (index >= 0) this.#waiting.splice(index, 1)[0]?.resolve(failed(givenUpError(call)));
+  }
+
+  /** Aborts the methods that run, for an operator. Returns their number. */
+  abort(): number {
+    const abort = (run: MethodRun): boolean =>
+      run.abort(new InvalidCall("ABORTED", `An operator has aborted ${run.call.name}.${run.call.method}.`));
+    return [...this.#runs].filter(abort).length;
+  }
+
   /** Ends the present call, and no others, and saves its changes. Afterwards another process can run the actor. */
   async drain(): Promise<void> {
     this.#isDraining = true;
@@ -139,6 +162,7 @@ export class AwakeActor {
     if (this.#hasStopped) return;
     this.#hasStopped = true;
     this.#controller?.abort(this.#lostError());
+    for (const run of this.#runs) run.abort(this.#lostError());
     this.#idleTimer?.cancel();
     this.#rejectWaiting();
     this.#store.stop();
@@ -190,7 +214,8 @@ export class AwakeActor {
       this.#waiting.shift();
       const { resolve } = next;
       if ("due" in next) await this.#runDue(next, resolve);
-      else if (clock.nowMs() >= next.deadlineMs || !this.#payFor(next.call)) resolve(MOVED);
+      else if (clock.nowMs() >= next.deadlineMs) resolve(failed(givenUpError(next.call)));
+      else if (!this.#payFor(next.call)) resolve(MOVED);
       else await this.#run(next.call, next.deadlineMs, null, resolve);
       if (this.#store.isFull) await this.#store.saving;
     }
@@ -212,12 +237,13 @@ export class AwakeActor {
     const sent = timer === null ? call : null;
     this.#calls++;
     this.#running = call;
-    const from = new CallingMethod(call, deadlineMs, sent?.sinceMs ?? null, () => this.#getSignal());
+    const from = new MethodRun(this.#runOwner, call, deadlineMs, sent?.sinceMs ?? null);
+    this.#runs.add(from);
     let ended: PendingAnswer;
     try {
       const timers = this.#store.timers.filter((other) => other !== timer);
       const context = this.#contextOf(call, from, this.#store.takeState(), timers);
-      const outcome = await callMethod(this.#options, call, context, timer !== null);
+      const outcome = await callMethod(this.#options, from, context, timer !== null);
       const { result, effects } = outcome;
       if (this.#isLost) return resolve(MOVED);
       // A user could repeat a call that is not saved, and only some of the method's calls would take effect again.
@@ -231,17 +257,13 @@ export class AwakeActor {
       ended = { call: sent, answer: failed(error, `${this.#options.name}.${call.method}`), broadcasts: [], resolve };
     } finally {
       this.#running = null;
+      this.#runs.delete(from);
     }
     if (timer !== null && isSentCall(timer.id)) this.#store.addReceipt(timer, ended.answer.type === "failed");
     this.#store.answer(ended);
   }
 
-  #contextOf(
-    { caller }: ActorCall,
-    from: CallingMethod,
-    state: object,
-    timers: readonly ActorTimer[] | null,
-  ): CallContext {
+  #contextOf({ caller }: ActorCall, from: MethodRun, state: object, timers: readonly ActorTimer[] | null): CallContext {
     const { id, token, definition, environment, getActor } = this.#options;
     return new CallContext({
       id,
@@ -250,7 +272,7 @@ export class AwakeActor {
       state,
       timers,
       methods: definition.methods,
-      getSignal: from.getSignal,
+      run: from,
       createId: () => environment.random.id(),
       getActor: (other, otherId, options) => getActor(other, otherId, options, from),
     });
@@ -258,14 +280,15 @@ export class AwakeActor {
 
   /** Runs a method that can't change the state, beside others. */
   async #interleave(call: ActorCall): Promise<ActorAnswer> {
-    const from = new CallingMethod(call, this.#usedMs + call.timeoutMs, call.sinceMs, () => this.#getSignal());
+    const from = new MethodRun(this.#runOwner, call, this.#usedMs + call.timeoutMs, call.sinceMs);
+    this.#runs.add(from);
     this.#busy++;
     try {
       await this.#loading;
       if (!this.#payFor(call)) return MOVED;
       const saved = this.#store.savedBytes;
       const context = this.#contextOf(call, from, decodeState(saved) as object, null);
-      const { result, state, effects } = await callMethod(this.#options, call, context);
+      const { result, state, effects } = await callMethod(this.#options, from, context);
       if (this.#isLost) return MOVED;
       if (!this.#store.isEqual(state, saved)) {
         const why = "it interleaves, so it can't change the state. Call another method for that";
@@ -279,6 +302,7 @@ export class AwakeActor {
       return failed(error, `${this.#options.name}.${call.method}`);
     } finally {
       this.#busy--;
+      this.#runs.delete(from);
     }
   }
 
@@ -311,7 +335,12 @@ export class AwakeActor {
     const attempt = { lane: id, number: 0, attempt: 2, sinceMs: 0, timer: { name, id, failures } };
     const call = { ...attempt, method, args, timeoutMs: 0, chain: [], traceparent: null, caller: null, account: null };
     const deadlineMs = Number.POSITIVE_INFINITY;
-    await this.#run({ ...call, name, version: definition.version ?? 1, token }, deadlineMs, timer, resolve);
+    await this.#run(
+      { ...call, kind: "call", name, version: definition.version ?? 1, token },
+      deadlineMs,
+      timer,
+      resolve,
+    );
   }
 
   /** Stops the actor if it had no calls for some time. */

@@ -17,6 +17,7 @@ import {
   nameOfActor,
   type OneWayClient,
 } from "./definition.ts";
+import type { MethodRun } from "./method-run.ts";
 import type { ActorTimer, SentCall } from "./state.ts";
 
 export interface CallContextOptions {
@@ -27,7 +28,7 @@ export interface CallContextOptions {
   /** Null if the method can't schedule calls. */
   readonly timers: readonly ActorTimer[] | null;
   readonly methods: Readonly<Record<string, unknown>>;
-  getSignal(): AbortSignal;
+  readonly run: Pick<MethodRun, "signal" | "isAborted">;
   createId(): string;
   getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions): ActorClient<M>;
 }
@@ -81,9 +82,8 @@ export class CallContext implements ActorContext<object> {
     this.#timers = options.timers ?? [];
   }
 
-  /** Created when it is first used, because most methods do not need it. */
   get signal(): AbortSignal {
-    return this.#options.getSignal();
+    return this.#options.run.signal;
   }
 
   get effects(): CallEffects {
@@ -99,14 +99,14 @@ export class CallContext implements ActorContext<object> {
   }
 
   readonly broadcast = (message: unknown): void => {
-    this.#checkRunning();
+    if (!this.#checkRunning()) return;
     const bytes = encode("message", message, Math.min(MESSAGE_BYTES_MAX, this.#bytesLeft));
     this.#bytesLeft -= bytes.byteLength;
     this.#broadcasts.push(bytes);
   };
 
   readonly schedule = (at: { valueOf(): number }, method: string, ...args: readonly unknown[]): string => {
-    this.#checkRunning();
+    if (!this.#checkRunning()) return "";
     const atMs = Number(at);
     if (this.#options.timers === null) throw invalidArgument("A method that interleaves can't schedule calls.");
     if (!(atMs >= 0 && atMs <= TIME_MS_MAX))
@@ -124,7 +124,7 @@ export class CallContext implements ActorContext<object> {
   };
 
   readonly cancel = (id: string): boolean => {
-    this.#checkRunning();
+    if (!this.#checkRunning()) return false;
     const left = this.#timers.filter((timer) => timer.id !== id);
     const existed = left.length < this.#timers.length;
     this.#timers = left;
@@ -133,7 +133,7 @@ export class CallContext implements ActorContext<object> {
   };
 
   readonly destroy = (): void => {
-    this.#checkRunning();
+    if (!this.#checkRunning()) return;
     if (this.#options.timers === null) throw invalidArgument("A method that interleaves can't destroy the actor.");
     this.#isDestroyed = true;
   };
@@ -153,7 +153,7 @@ export class CallContext implements ActorContext<object> {
   };
 
   #send(receiver: Receiver, name: string, method: string, args: readonly unknown[]): void {
-    this.#checkRunning();
+    if (!this.#checkRunning()) return;
     if (this.#options.timers === null) throw invalidArgument("A method that interleaves can't send calls.");
     const call = [name, method, encode("arguments of a one-way call", args, ARGS_BYTES_MAX)] as const;
     if (!v.is(SENT_CALL, call)) throw invalidArgument(`"${name}" can't have a method "${method}".`);
@@ -170,8 +170,11 @@ export class CallContext implements ActorContext<object> {
     this.#hasEnded = true;
   }
 
-  #checkRunning(): void {
+  /** Returns false if the method was aborted. It can't expect an error, which in a callback would end the process. */
+  #checkRunning(): boolean {
+    if (this.#options.run.isAborted) return false;
     if (this.#hasEnded) throw new TypeError("The context can't be used after the method has returned.");
+    return true;
   }
 }
 

@@ -8,7 +8,7 @@ import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import { type CallContext, type CallEffects, encode } from "./call-context.ts";
 import { checkCall } from "./check-call.ts";
 import type { AnyActor } from "./definition.ts";
-import type { ActorCall } from "./messages.ts";
+import type { MethodRun } from "./method-run.ts";
 
 /** The outcome of a method that has returned. */
 export interface MethodOutcome {
@@ -20,11 +20,13 @@ export interface MethodOutcome {
 
 export async function callMethod(
   { definition, environment }: { readonly definition: AnyActor; readonly environment: ClientEnvironment },
-  call: ActorCall,
+  from: MethodRun,
   context: CallContext,
   isScheduled = false,
 ): Promise<MethodOutcome> {
+  const { call } = from;
   const { name, method, traceparent, time } = call;
+  from.throwIfAborted();
   const startMs = environment.clock.nowMs();
   let args: readonly unknown[];
   try {
@@ -34,7 +36,7 @@ export async function callMethod(
   }
   const body = definition.methods[method] as (context: unknown, ...args: readonly unknown[]) => unknown;
   noteArguments(call.args);
-  const run = async (): Promise<unknown> => keepBuiltIns(() => body(context, ...args));
+  const run = async (): Promise<unknown> => from.waitFor(keepBuiltIns(() => body(context, ...args)));
   const trace: TraceContexts["conclave.actor"] = { phase: "run", name, method, traceparent };
   try {
     const value = await tracing.actor.trace(trace, () => trace.around?.(run) ?? run()).finally(restoreBuiltIns);
@@ -42,6 +44,7 @@ export async function callMethod(
     time?.charge(result.byteLength / HANDLED_BYTES_PER_MS);
     return { result, state: context.state, effects: context.effects };
   } finally {
+    from.end();
     context.end();
   }
 }

@@ -25,21 +25,21 @@ export class CallingMethod {
   readonly sinceMs: number | null;
   readonly timer: CallingTimer | null;
   /** Returns the signal that is aborted before the method can run elsewhere, where it continues its calls. */
-  readonly getSignal: () => AbortSignal;
-  readonly #call: ActorCall;
+  readonly getLostSignal: () => AbortSignal;
+  readonly call: ActorCall;
   /** Of the id and the content of the call: a user can send other arguments with the same id. */
   #hash: string | null = null;
   /** How often this method has made each call, by its content. */
   readonly #counts = new Map<string, number>();
 
-  constructor(call: ActorCall, deadlineMs: number, sinceMs: number | null, getSignal: () => AbortSignal) {
-    this.#call = call;
+  constructor(call: ActorCall, deadlineMs: number, sinceMs: number | null, getLostSignal: () => AbortSignal) {
+    this.call = call;
     this.chain = [...call.chain, idOf(call)];
     this.attempt = call.attempt;
     this.deadlineMs = call.account === null ? deadlineMs : Number.POSITIVE_INFINITY;
     this.sinceMs = sinceMs;
     this.timer = call.timer;
-    this.getSignal = getSignal;
+    this.getLostSignal = getLostSignal;
   }
 
   get hasCalled(): boolean {
@@ -48,7 +48,7 @@ export class CallingMethod {
 
   /** Returns the place of a call of this method: a lane of its own, because each run of the method needs the result. */
   placeOf(name: string, method: string, args: Uint8Array): Pick<CallAttempt, "lane" | "number"> {
-    const call = this.#call;
+    const call = this.call;
     this.#hash ??= hashOf(idOf(call), call.name, call.method, call.args);
     const hash = hashOf(this.#hash, name, method, args);
     const count = (this.#counts.get(hash) ?? 0) + 1;

@@ -1,6 +1,6 @@
 /** Calls of actors. Each is sent to the process that runs the actor, and again to the next one if that has changed. */
 
-import { type CallStart, Calls, OpenCall } from "../../client/call.ts";
+import { type CallStart, Calls } from "../../client/call.ts";
 import { abortedError, toConclaveError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
@@ -13,7 +13,6 @@ import { Alarm } from "../../platform/runtime/alarm.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
 import { ANSWERS } from "../../transport/protocol/topics.ts";
-import type { CallingMethod } from "./calling-method.ts";
 import type { ActorHost } from "./host.ts";
 import { Lanes } from "./lanes.ts";
 import type { actors } from "./machine.ts";
@@ -22,13 +21,15 @@ import {
   type ActorCall,
   type AnswerMessage,
   type CallMessage,
+  DEFAULT_TIMEOUT_MS,
   type FailedCall,
-  idOf,
   isAnswerMessage,
   type Messenger,
   REPEAT_MS,
   type Sending,
 } from "./messages.ts";
+import type { MethodRun } from "./method-run.ts";
+import { Call, type CallOwner } from "./open-call.ts";
 import type { Placement } from "./placement.ts";
 import { GENERATION_MS } from "./saved-calls.ts";
 import { splitName } from "./state.ts";
@@ -42,83 +43,11 @@ export interface ActorCallsOptions {
   machine(): ClientOf<typeof actors>;
 }
 
-interface Method extends Pick<ActorCall, "name" | "version" | "method"> {
+interface Method extends Pick<ActorCall, "kind" | "name" | "version" | "method"> {
   /** The method that makes the call; null if none does. */
-  readonly from: CallingMethod | null;
+  readonly from: MethodRun | null;
 }
 
-/** The fields that all attempts of a call share. */
-type CallFields = Omit<ActorCall, "caller" | "account" | "attempt" | "sinceMs" | "token" | "timeoutMs">;
-
-interface CallOwner {
-  /** The error of a call that has not reached an actor before its deadline. */
-  timeoutError(call: Call): ConclaveError;
-  remove(call: Call): void;
-}
-
-class Call extends OpenCall<unknown> {
-  readonly id: string;
-  readonly fields: CallFields;
-  /** That of the options, and that of the method that makes the call. */
-  readonly signals: readonly AbortSignal[];
-  readonly #owner: CallOwner;
-  readonly #removeListener: (() => void) | undefined;
-  attempt: number;
-  /** Null until the first attempt. */
-  sinceMs: number | null;
-  /** The fencing token of the owner that has the last attempt; null without one. */
-  token: number | null = null;
-  /** When the call is sent again. */
-  repeatMs = Number.POSITIVE_INFINITY;
-  /** Delays the attempts while the owner does not run the actor. Each owner and leader starts with a new one. */
-  backoff: Backoff | null = null;
-  /** The host that has not received the last attempt; otherwise null. */
-  deadHost: string | null = null;
-  /** The number of attempts that may have reached an actor. */
-  sent = 0;
-  /** Ends the publication of the last attempt, if that is still open. */
-  withdraw: (() => void) | null = null;
-
-  constructor(
-    start: CallStart<unknown>,
-    owner: CallOwner,
-    fields: CallFields,
-    from: CallingMethod | null,
-    signal: AbortSignal | undefined,
-  ) {
-    super(start);
-    this.id = idOf(fields);
-    this.fields = fields;
-    this.#owner = owner;
-    // If the calling method runs again, the cluster may know the result.
-    this.attempt = (from?.attempt ?? 1) - 1;
-    this.sinceMs = from?.sinceMs ?? null;
-    const ended = from?.getSignal();
-    this.signals = [signal, ended].filter((one) => one !== undefined);
-    this.#removeListener = ended && onAbort(ended, () => this.cancel(abortedError(ended)));
-  }
-
-  cancel(reason: ConclaveError | "expired"): void {
-    this.withdraw?.();
-    if (this.sent === 0) this.reject(reason === "expired" ? this.#owner.timeoutError(this) : reason);
-    else if (reason === "expired") this.rejectAsUnknown(`there was no answer within ${Math.round(this.timeoutMs)} ms`);
-    else this.rejectAsUnknown(`it has ended without an answer (${reason.code})`, reason);
-  }
-
-  rejectAsUnknown(why: string, cause?: unknown): void {
-    const { name, method } = this.fields;
-    const message = `${name}.${method} was sent, but ${why}. It may take effect or not.`;
-    this.reject(new ConclaveError("UNKNOWN_OUTCOME", message, { cause }));
-  }
-
-  protected onEnd(): void {
-    this.withdraw?.();
-    this.#removeListener?.();
-    this.#owner.remove(this);
-  }
-}
-
-const DEFAULT_TIMEOUT_MS = 30_000;
 /** The cluster has to know the result for as long as the caller may repeat the call. */
 const TIMEOUT_MS_MAX = GENERATION_MS / 2;
 /** Calls that are due within this time are repeated together. */
@@ -149,20 +78,23 @@ export class ActorCalls implements CallOwner {
   }
 
   /** Runs a method of an actor, wherever that is. */
-  async call(called: Method, args: readonly unknown[], options: CallOptions): Promise<unknown> {
-    const { name, method } = called;
+  call(called: Method, args: readonly unknown[], options: CallOptions): Promise<unknown> {
+    const { name, method, from } = called;
     const trace: TraceContexts["conclave.actor"] = { phase: "call", name, method, traceparent: null };
-    return tracing.actor.trace(trace, () => this.#call({ ...called, ...trace }, args, options));
+    const result = tracing.actor.trace(trace, () => this.#call({ ...called, ...trace }, args, options));
+    // A method that is aborted may never look at its calls.
+    if (from !== null) result.catch(() => {});
+    return result;
   }
 
   async #call(
-    { name, version, method, from, traceparent }: Method & Pick<ActorCall, "traceparent">,
+    { kind, name, version, method, from, traceparent }: Method & Pick<ActorCall, "traceparent">,
     given: readonly unknown[],
     { timeoutMs: requestedMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
   ): Promise<unknown> {
     const nowMs = this.#options.environment.clock.nowMs();
     const timeoutMs = Math.min(requestedMs, Math.max(0, (from?.deadlineMs ?? Number.POSITIVE_INFINITY) - nowMs));
-    if (from?.getSignal().aborted === true) throw abortedError(from.getSignal());
+    if (from?.signal.aborted === true) throw abortedError(from.signal);
     if (!(timeoutMs >= 0 && timeoutMs <= TIMEOUT_MS_MAX)) {
       throw invalidArgument(
         `The timeout of a call to an actor must be from 0 to ${TIMEOUT_MS_MAX} ms, not ${timeoutMs}.`,
@@ -172,9 +104,9 @@ export class ActorCalls implements CallOwner {
     const create = (start: CallStart<unknown>): Call => {
       const { lane, number } = from?.placeOf(name, method, args) ?? this.#lanes.take();
       const timer = from?.timer ?? null;
-      const fields = { lane, number, timer, name, version, method, args, chain: from?.chain ?? [], traceparent };
+      const fields = { kind, lane, number, timer, name, version, method, args, chain: from?.chain ?? [], traceparent };
       const call = new Call(start, this, fields, from, signal);
-      this.#open.get(call.id)?.rejectAsUnknown("the method that has made the call runs again");
+      this.#open.get(call.id)?.supersede();
       this.#open.set(call.id, call);
       return call;
     };
@@ -183,7 +115,12 @@ export class ActorCalls implements CallOwner {
 
   close(): void {
     this.#calls.close();
+    for (const call of [...this.#open.values()]) call.release();
     this.#alarm.cancel();
+  }
+
+  sendCancel(call: Call): void {
+    this.#restart(call);
   }
 
   remove(call: Call): void {
@@ -223,7 +160,7 @@ export class ActorCalls implements CallOwner {
     call.deadHost = null;
     call.repeatMs = Number.POSITIVE_INFINITY;
     // After a pause the event of a signal is late, and another process may have made this call minutes ago.
-    if (owner === null || call.signals.some(({ aborted }) => aborted) || call.hasEnded) return;
+    if (owner === null || !call.canBeSent) return;
     call.sinceMs ??= this.#lanes.sinceMs;
     const isLocal = host?.id === owner;
     if (call.sinceMs === null) {
@@ -314,7 +251,7 @@ export class ActorCalls implements CallOwner {
   #notReceived(call: Call, host: string): void {
     call.deadHost = host;
     const probe = this.#probes.get(host) ?? call;
-    if (probe !== call && !probe.hasEnded) return;
+    if (probe !== call && !probe.isReleased) return;
     this.#probes.set(host, call);
     this.#repeatSoon(call, call.attempt);
   }
@@ -333,6 +270,10 @@ export class ActorCalls implements CallOwner {
       return;
     }
     if (chain.length === 0) this.#lanes.free(lane);
+    if (call.hasEnded) {
+      call.release();
+      return;
+    }
     try {
       call.resolve(readAnswer(answer));
     } catch (error) {
@@ -343,7 +284,7 @@ export class ActorCalls implements CallOwner {
 
   /** Sends the calls again whose actors have new owners. */
   #ownersChanged(): void {
-    for (const [host, probe] of this.#probes) if (probe.hasEnded) this.#probes.delete(host);
+    for (const [host, probe] of this.#probes) if (probe.isReleased) this.#probes.delete(host);
     for (const call of [...this.#open.values()]) {
       const present = this.#options.placement.find(call.fields.name);
       if (present !== null && present.owner !== null && present.token !== call.token) this.#restart(call);
@@ -356,7 +297,7 @@ export class ActorCalls implements CallOwner {
   }
 
   #repeatSoon(call: Call, attempt: number): void {
-    if (call.attempt !== attempt || call.hasEnded) return;
+    if (call.attempt !== attempt || call.isReleased) return;
     const { environment } = this.#options;
     call.backoff ??= new Backoff(environment);
     call.backoff.fail(null);
@@ -372,7 +313,7 @@ export class ActorCalls implements CallOwner {
     const nowMs = this.#options.environment.clock.nowMs();
     for (const call of [...this.#open.values()]) {
       if (call.repeatMs > nowMs) this.#repeatAt(call, call.repeatMs);
-      else if (nowMs < call.deadlineMs) this.#send(call);
+      else if (nowMs < call.deadlineMs || call.hasEnded) this.#send(call);
     }
   }
 }

@@ -7,12 +7,12 @@ import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import type { CallingMethod } from "./calling-method.ts";
 import { ActorCalls } from "./calls.ts";
 import { type Actor, type ActorClient, type AnyActor, nameOfActor } from "./definition.ts";
 import { ActorHost, type ActorHostOptions } from "./host.ts";
 import type { actors } from "./machine.ts";
 import { GAP, type Messenger } from "./messages.ts";
+import type { MethodRun } from "./method-run.ts";
 import { Placement } from "./placement.ts";
 
 export interface ActorsOptions extends Pick<ActorHostOptions, "leases" | "ttlMs"> {
@@ -60,7 +60,7 @@ export class Actors {
     definition: Actor<State, M>,
     id: string,
     options: CallOptions,
-    from: CallingMethod | null = null,
+    from: MethodRun | null = null,
   ): ActorClient<M> {
     const name = nameOfActor(definition, id);
     const { version = 1, methods } = definition;
@@ -70,9 +70,17 @@ export class Actors {
     };
     for (const method of Object.keys(methods as object)) {
       client[method] = (...args: readonly unknown[]) =>
-        this.#calls.call({ name, version, method, from }, args, options);
+        this.#calls.call({ kind: "call", name, version, method, from }, args, options);
     }
     return client as ActorClient<M>;
+  }
+
+  /** See `ActorsStatus.abort`. */
+  async abort(type: string, id: string, options: CallOptions): Promise<number> {
+    const name = nameOfActor({ name: type, methods: {} } as never, id);
+    return Number(
+      await this.#calls.call({ kind: "abort", name, version: 1, method: "abort", from: null }, [], options),
+    );
   }
 
   /** Subscribes to the messages of an actor. If another process runs it now, the last ones may have been lost. */

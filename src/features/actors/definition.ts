@@ -35,7 +35,7 @@ export function actor<State extends object, M extends ActorMethods<State>>(
   options: ActorOptions<State, M>,
 ): Actor<State, M> {
   checkOptions<AnyActor>("actor", options, ACTOR_OPTIONS);
-  const { name, version = 1, methods, interleave = [], args = {}, idleAfterMs = 1 } = options;
+  const { name, version = 1, methods, interleave = [], args = {}, idleAfterMs = 1, maxRunMs = 1 } = options;
   const invalid = (why: string): ConclaveError => invalidArgument(`The type of actors "${name}" ${why}.`);
   if (!ACTOR_NAME.test(name)) {
     throw invalid('needs a name that starts with a letter and has at most 63 letters, digits, "-" and "_"');
@@ -44,6 +44,7 @@ export function actor<State extends object, M extends ActorMethods<State>>(
     throw invalid("needs a whole number from 1 on as its version");
   }
   if (!(idleAfterMs >= 0)) throw invalid("needs an `idleAfterMs` of at least 0");
+  if (!(maxRunMs > 0)) throw invalid("needs a `maxRunMs` above 0");
   for (const method of Object.keys(methods)) {
     if (RESERVED_NAMES.includes(method)) throw invalid(`can't have a method named "${method}"`);
   }
@@ -108,6 +109,11 @@ export interface ActorOptions<State, M> {
   readonly args?: { readonly [_ in keyof NoInfer<M>]?: StandardSchema<unknown, readonly unknown[]> };
   /** An actor without calls for this time leaves the memory, until the next call or timer. Default 60,000 ms. */
   readonly idleAfterMs?: number;
+  /**
+   * A method that runs for longer is aborted, and fails with `TIMEOUT`. Default: 30,000 ms, or the `timeoutMs` of the
+   * call if that is longer, which for a user with a token counts up to 5 minutes.
+   */
+  readonly maxRunMs?: number;
   /** The `zone` of the processes that run these actors, as long as there are any. */
   readonly prefer?: string;
 }
@@ -127,8 +133,9 @@ export interface ActorContext<State = unknown> {
    */
   state: State;
   /**
-   * Aborted before another process can run this actor: the method should stop. Check `signal.aborted` before each step: it reads
-   * the clock, while the `abort` event is late after a pause of the process.
+   * Aborted if the caller cancels or gives up, after `maxRunMs`, by `client.actors.abort`, and before another process
+   * can run this actor. The method should then stop: its changes are undone, and the actor continues without it. Check
+   * `signal.aborted` before each step: it reads the clock, while the `abort` event is late after a pause of the process.
    */
   readonly signal: AbortSignal;
   /** A fencing token: larger than that of every process that has run this actor before. */
@@ -194,6 +201,7 @@ export const ACTOR_OPTIONS: OptionTypes<AnyActor> = {
   private: "string[]?",
   args: "object?",
   idleAfterMs: "number?",
+  maxRunMs: "number?",
   prefer: "string?",
 };
 

@@ -3,6 +3,7 @@
 import type { LeaseHandle } from "../../client/lease.ts";
 import type { Leases } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
+import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import { onAbort, sleep } from "../../platform/runtime/abort.ts";
@@ -129,7 +130,8 @@ class Membership {
     this.#lease = options.leases.create(options.ttlMs, "The right of this process to run actors");
     this.id = options.environment.random.id();
     const { environment, machine } = options;
-    this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call) });
+    const cancel = (call: ActorCall): void => this.#findAwake(call.name)?.cancel(call);
+    this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call), cancel });
     this.#remoteCalls = new RemoteCalls(environment.clock, (call) => this.#attempts.handle(call));
     const wake = (name: string): AwakeActor | null => {
       const slot = this.#findSlot(name);
@@ -208,9 +210,22 @@ class Membership {
   }
 
   async #run(call: ActorCall): Promise<ActorAnswer> {
+    if (call.kind === "abort") return this.#abort(call);
     const slot = this.#findSlot(call.name, call.chain);
     if (slot === null || slot.token !== call.token) return MOVED;
     return this.#wake(call.name, slot).handle(call);
+  }
+
+  /** Aborts the methods that an actor runs, also while it moves. Answers with their number. */
+  #abort({ name, token }: ActorCall): ActorAnswer {
+    const [type, id] = splitName(name);
+    if (this.#slots.get(`${type}/${slotOf(id)}`)?.token !== token) return MOVED;
+    return { type: "done", result: encodeValue(this.#findAwake(name)?.abort() ?? 0), isSaved: false };
+  }
+
+  #findAwake(name: string): AwakeActor | undefined {
+    const [type, id] = splitName(name);
+    return this.#slots.get(`${type}/${slotOf(id)}`)?.actors.get(id);
   }
 
   async #receive(forwarded: Forwarded): Promise<void> {

@@ -36,6 +36,8 @@ export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "acco
 
 /** The parts of a call that its caller states. */
 export interface CallMessage extends CallAttempt {
+  /** `cancel`: the caller no longer waits for this call. `abort`: an operator aborts the methods that the actor runs. */
+  readonly kind: "call" | "cancel" | "abort";
   /** The version of the caller's definition. */
   readonly version: number;
   readonly method: string;
@@ -146,6 +148,8 @@ export interface StatusAnswer {
   readonly awake: number;
   readonly busiest: readonly AwakeActorStatus[];
 }
+
+export const DEFAULT_TIMEOUT_MS = 30_000;
 
 /** Messages may be lost, so a call without an answer is sent again after this time. */
 export const REPEAT_MS = 1_000;

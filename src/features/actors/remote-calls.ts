@@ -12,7 +12,7 @@ import { isTraceparent } from "../../transport/protocol/entry.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT, list, number, text } from "../shared/arguments.ts";
 import { CALLING_TIMER } from "./arguments.ts";
-import { type ActorAnswer, type ActorCall, type CallMessage, MOVED } from "./messages.ts";
+import { type ActorAnswer, type ActorCall, type CallMessage, failed, InvalidCall, MOVED } from "./messages.ts";
 import { GENERATION_MS, laneOf } from "./saved-calls.ts";
 
 /** The most calls that wait for one call. */
@@ -27,6 +27,7 @@ const LANE_BYTES = 1_024;
 const ACTOR_BYTES = 2_048;
 
 const callSchema = v.object({
+  kind: v.picklist(["call", "cancel", "abort"]),
   lane: text(64),
   number: COUNT,
   attempt: COUNT,
@@ -76,11 +77,14 @@ export class RemoteCalls {
   async handle(call: ActorCall): Promise<ActorAnswer> {
     const { account, name, args } = call;
     if (account === null) return this.#run(call);
+    if (call.kind === "abort") return failed(new InvalidCall("FORBIDDEN", "Aborting methods needs the verb `host`."));
     const lane = laneOf(account, call.lane);
     const open = this.#open.get(account) ?? { count: 0, bytes: 0 };
     const kept = this.#keptBy(account);
     // The caller tries again. An error would tell it that its earlier attempts have changed nothing.
-    if (open.count >= OPEN_CALLS_MAX || open.bytes >= OPEN_BYTES_MAX || kept.bytes >= KEPT_BYTES_MAX) return MOVED;
+    const share = call.kind === "cancel" ? 2 : 1; // A user can cancel the calls that fill its share.
+    const used = Math.max(open.count / OPEN_CALLS_MAX, open.bytes / OPEN_BYTES_MAX, kept.bytes / KEPT_BYTES_MAX);
+    if (used >= share) return MOVED;
     if (!kept.actors.has(name)) kept.bytes += ACTOR_BYTES;
     kept.actors.add(name);
     this.#addOpen(account, 1, args.byteLength);

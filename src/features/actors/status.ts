@@ -56,18 +56,29 @@ export interface ActorsStatus {
   retry(id: string, options?: CallOptions): Promise<boolean>;
   /** Deletes a call that is set aside, without running it. Returns false if no call with this id is set aside. */
   discard(id: string, options?: CallOptions): Promise<boolean>;
+  /**
+   * Aborts the methods that an actor runs now, and returns their number. Their calls fail, and a scheduled
+   * call is repeated later. A limited key needs the verb `host`.
+   */
+  abort<State, M>(definition: Actor<State, M>, id: string, options?: CallOptions): Promise<number>;
 }
 
 export interface ActorsStatusOptions {
   readonly environment: ClientEnvironment;
   readonly messenger: Messenger;
+  abort(type: string, id: string, options: CallOptions): Promise<number>;
   machine(): ClientOf<typeof actors>;
 }
 
 /** Processes that answer later count as unreachable. */
 const ANSWER_MS_MAX = 1_000;
 
-export const actorsStatus = ({ environment, messenger, machine }: ActorsStatusOptions): ActorsStatus => ({
+export const actorsStatus = ({ environment, messenger, machine, abort }: ActorsStatusOptions): ActorsStatus => ({
+  async abort(definition, id, options = {}) {
+    checkOptions("actors.abort", options, CALL_OPTIONS);
+    return abort(definition?.name, id, options);
+  },
+
   async *list({ name }, options = {}) {
     checkOptions("actors.list", options, READ_OPTIONS);
     for (let slot = 0; slot < SLOTS; slot++) {

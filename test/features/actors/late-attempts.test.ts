@@ -199,17 +199,15 @@ test(
   LONG,
 );
 
-test("a call whose caller has given up is still saved after the next call of that caller", async () => {
-  const slow = actor({
-    name: "slow",
-    state: () => ({ sum: 0 }),
-    methods: { add: ({ state }, ms: number) => sleep(ms).then(() => ++state.sum) },
-  });
-  await using cluster = await testCluster({ nodes: 1, actors: [slow] });
-  await cluster.client.actor(slow, "a").add(0);
-  assert.is(await codeOf(cluster.client.actor(slow, "a", { timeoutMs: 100 }).add(500)), "UNKNOWN_OUTCOME");
-  await cluster.client.actor(slow, "b").add(0);
-  assert.is(await cluster.client.actor(slow, "a").add(0), 3);
+test("a call whose caller has given up does not take effect when its first attempt arrives", async () => {
+  const { counter, seen } = createCounter();
+  await using cluster = await testCluster({ nodes: 1, actors: [counter] });
+  await cluster.client.actor(counter, "a").sum();
+  const { caller, deliver } = await createDelayedCaller(cluster.client);
+  assert.is(await codeOf(caller.get(counter, "a", { timeoutMs: 100 }).add()), "UNKNOWN_OUTCOME");
+  assert.is(await caller.get(counter, "a", {}).add(), 1);
+  await deliver();
+  assert.equal([await cluster.client.actor(counter, "a").sum(), seen.runs], [1, 1]);
 });
 
 test("a call that can't be repeated has an unknown outcome, because its first attempt may still arrive", async () => {
@@ -229,6 +227,7 @@ test("a host that has forgotten a repeated call still does not run its first att
   const attempts = new Attempts({
     clock: standardClock,
     machine: () => ({ status: async () => ({ type: "saved", result }) }) as never,
+    cancel: () => {},
     run: async () => ({ type: "done", result, isSaved: false }),
   });
   const handle = (number: number, attempt: number, sinceMs = 0) =>

@@ -128,6 +128,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "QueueWorker.close(options)": (o) => worker.close(o),
     "ActorClient.subscribe(options)": (o) => client.actor(relay, "a").subscribe(run, o),
     "ActorContext.actor(options)": (o) => client.actor(relay, "a").pass(o),
+    "ActorsStatus.abort(options)": (o) => client.actors.abort(relay, "a", o),
     "ActorsStatus.list(options)": (o) => client.actors.list(relay, o).next(),
     "ActorsStatus.listSetAside(options)": (o) => client.actors.listSetAside(o).next(),
     "ActorsStatus.retry(options)": (o) => client.actors.retry("a", o),

@@ -190,6 +190,7 @@ export function createTopicRequest(prng: Prng, { term, find }: Knowledge): Topic
 export function callOf(name: string, { sinceMs, find }: Knowledge, changes: object): TopicRequest {
   const { owner, token } = find(name) ?? { owner: null, token: 0 };
   const call: CallMessage = {
+    kind: "call",
     ...{ ...ATTEMPT, sinceMs, token, version: 1, method: "read", args: encodeValue([VALUE]) },
     ...{ timeoutMs: 3_000, chain: [], traceparent: null },
   };
@@ -204,6 +205,7 @@ export function createActorCall(prng: Prng, knowledge: Knowledge): TopicRequest 
     { caller: victim, account: prng.pick([victim, null]), replyTo: `${knowledge.term}.1` },
     { name: victim, token: knowledge.find(victim)?.token },
     { lane: prng.chance(0.5) ? lane : lane.replace(/^\d+:user\/(10|2)/, ""), number, attempt: 2 },
+    { kind: prng.pick(["cancel", "abort"]) },
     { chain: ["a.1"] },
     { timer: { name: victim, id: "a", failures: 0 } },
   ].filter(() => prng.chance(0.3));

@@ -91,7 +91,8 @@ class ActorWorkload implements FeatureWorkload {
   readonly #hostCount: number;
   readonly #ttlMs: number;
   readonly #ids: readonly string[];
-  readonly #observedSignals = new WeakSet<AbortSignal>();
+  /** The signal of one run, for each owner of each actor. */
+  readonly #observedSignals = new Map<string, AbortSignal>();
   readonly #members = new Map<Worker["client"], Member>();
   readonly #followers: Follower[] = [];
   #created = 0;
@@ -196,11 +197,12 @@ class ActorWorkload implements FeatureWorkload {
       version,
       onRun: ({ id, token, signal }, call) => {
         const grant = { name: nameOf(id), token, signal };
-        if (!this.#observedSignals.has(signal)) {
+        const owner = `${worker.name} ${id} ${token}`;
+        if (this.#observedSignals.get(owner)?.aborted !== false) {
+          this.#observedSignals.set(owner, signal);
           this.#grants.granted(worker, grant);
           this.#grants.write(worker, grant);
         }
-        this.#observedSignals.add(signal);
         this.#runs.set(call, (this.#runs.get(call) ?? 0) + 1);
         // A former owner can't know of a save, nor can an actor that a former owner calls.
         const mayBeSaved = !this.#log.isHolder(grant.name, token) || this.#forwarded.has(call);

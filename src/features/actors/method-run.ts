@@ -1,0 +1,147 @@
+/**
+ * One run of a method, with its signal and its deadline. JavaScript can't stop a function, so a run that is aborted is
+ * abandoned: its actor no longer waits for it, and ignores all that it does.
+ */
+
+import { ConclaveError } from "../../platform/errors.ts";
+import { checkBeforeRead } from "../../platform/runtime/abort.ts";
+import { restoreBuiltIns } from "../../platform/runtime/built-ins.ts";
+import type { Clock, Timer } from "../../platform/runtime/environment.ts";
+import { CallingMethod } from "./calling-method.ts";
+import type { AnyActor } from "./definition.ts";
+import { type ActorCall, DEFAULT_TIMEOUT_MS, InvalidCall } from "./messages.ts";
+
+/** The actor of a run. */
+export interface RunOwner {
+  readonly clock: Clock;
+  readonly definition: AnyActor;
+  /** Returns the signal that is aborted before another process can run the actor. */
+  getLostSignal(): AbortSignal;
+}
+
+/** The timeout of a user extends the default deadline of a method up to this time. */
+const USER_RUN_MS_MAX = 300_000;
+
+/**
+ * The error of a call whose caller no longer waits. It is the same as at the caller's own deadline, and an earlier run
+ * may have called other actors.
+ */
+export const givenUpError = ({ name, method }: ActorCall): ConclaveError =>
+  new InvalidCall("UNKNOWN_OUTCOME", `${name}.${method} was ended, because its caller has cancelled it or timed out.`);
+
+export class MethodRun extends CallingMethod {
+  readonly #owner: RunOwner;
+  /** The longest time that the method may run. */
+  readonly #limitMs: number;
+  readonly #endsAtMs: number;
+  /** When the caller no longer waits. */
+  #expiresAtMs: number;
+  /** Created when the signal is first used, because most methods do not need it. */
+  #controller: AbortController | null = null;
+  #reason: ConclaveError | null = null;
+  /** The error of the call, once the run is aborted. */
+  #error: ConclaveError | null = null;
+  #timer: Timer | null = null;
+  #abandon: ((reason: ConclaveError) => void) | null = null;
+  #hasEnded = false;
+
+  /** @param expiresAtMs when the caller no longer waits; infinite if there is no caller */
+  constructor(owner: RunOwner, call: ActorCall, expiresAtMs: number, sinceMs: number | null) {
+    super(call, expiresAtMs, sinceMs, owner.getLostSignal);
+    this.#owner = owner;
+    this.#expiresAtMs = expiresAtMs;
+    const requestedMs = call.account === null ? call.timeoutMs : Math.min(call.timeoutMs, USER_RUN_MS_MAX);
+    this.#limitMs = owner.definition.maxRunMs ?? Math.max(DEFAULT_TIMEOUT_MS, requestedMs);
+    this.#endsAtMs = owner.clock.nowMs() + this.#limitMs;
+  }
+
+  get isAborted(): boolean {
+    return this.#reason !== null;
+  }
+
+  /** Reading it checks the clock, because timers are late after a pause or a long computation. */
+  get signal(): AbortSignal {
+    if (this.#controller !== null) return this.#controller.signal;
+    const controller = new AbortController();
+    this.#controller = controller;
+    if (this.#reason !== null) controller.abort(this.#reason);
+    const lost = this.getLostSignal();
+    return checkBeforeRead(controller.signal, () => {
+      if (this.#reason === null && lost.aborted) this.#abort(lost.reason);
+      this.#checkTime();
+    });
+  }
+
+  throwIfAborted(): void {
+    if (this.#error !== null) throw this.#error;
+  }
+
+  /** Returns the result of the method, or a promise for it. Fails as soon as the run is aborted. */
+  waitFor(result: unknown): unknown {
+    if (!isThenable(result)) {
+      this.throwIfAborted();
+      return result;
+    }
+    return new Promise((resolve, reject) => {
+      const settled = Promise.resolve(result);
+      const restore = (): void => void (this.isAborted && restoreBuiltIns());
+      void settled.then(resolve, reject).then(restore);
+      this.#abandon = reject;
+      if (this.#error !== null) reject(this.#error);
+      else if (this.#timer === null) this.#setTimer();
+    });
+  }
+
+  /** Aborts the run for its caller. A user can't stop a method between two calls of other actors. */
+  cancel(): void {
+    this.#expiresAtMs = Number.POSITIVE_INFINITY;
+    if (this.#hasEnded || (this.call.account !== null && this.hasCalled)) return;
+    this.#abort(
+      new ConclaveError("ABORTED", "The caller has cancelled the call or timed out."),
+      givenUpError(this.call),
+    );
+  }
+
+  /** Returns false if the run has ended before. */
+  abort(reason: ConclaveError): boolean {
+    if (this.#hasEnded) return false;
+    const unknown = `${reason.message} It has not changed its actor, but its calls of others may take effect.`;
+    this.#abort(reason, this.hasCalled ? new InvalidCall("UNKNOWN_OUTCOME", unknown) : reason);
+    return true;
+  }
+
+  /** From now on, the run can't be aborted. */
+  end(): void {
+    this.#hasEnded = true;
+    this.#timer?.cancel();
+  }
+
+  #abort(reason: ConclaveError, error = reason): void {
+    this.#reason = reason; // First, because some runtimes read `signal.aborted` while they abort it.
+    this.#error = error;
+    this.end();
+    this.#abandon?.(error);
+    this.#controller?.abort(reason);
+  }
+
+  #checkTime(): void {
+    if (this.#hasEnded) return;
+    const nowMs = this.#owner.clock.nowMs();
+    if (nowMs >= this.#expiresAtMs) this.cancel();
+    if (nowMs < this.#endsAtMs) return;
+    const what = `${this.call.name}.${this.call.method} was aborted after ${Math.round(this.#limitMs)} ms`;
+    this.abort(new InvalidCall("TIMEOUT", `${what}. If it needs more time, raise \`maxRunMs\` of its type.`));
+  }
+
+  #setTimer(): void {
+    const { clock } = this.#owner;
+    const delayMs = Math.min(this.#expiresAtMs, this.#endsAtMs) - clock.nowMs();
+    if (delayMs === Number.POSITIVE_INFINITY) return;
+    this.#timer = clock.setTimer(Math.max(0, delayMs), () => {
+      this.#checkTime();
+      if (!this.#hasEnded) this.#setTimer();
+    });
+  }
+}
+
+const isThenable = (value: unknown): boolean => typeof (value as PromiseLike<unknown> | null)?.then === "function";

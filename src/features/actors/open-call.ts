@@ -1,0 +1,124 @@
+/**
+ * A call of an actor in its caller. If the caller gives up after an attempt was sent, the call stays, as a request to
+ * cancel it. Once that is answered, the method has ended, and no attempt can take effect any more.
+ */
+
+import { type CallStart, OpenCall } from "../../client/call.ts";
+import { abortedError } from "../../client/errors.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import type { Backoff } from "../../platform/retry.ts";
+import { onAbort } from "../../platform/runtime/abort.ts";
+import { type ActorCall, idOf } from "./messages.ts";
+import type { MethodRun } from "./method-run.ts";
+
+/** The fields that all attempts of a call share. */
+type CallFields = Omit<ActorCall, "caller" | "account" | "attempt" | "sinceMs" | "token" | "timeoutMs">;
+
+export interface CallOwner {
+  /** The error of a call that has not reached an actor before its deadline. */
+  timeoutError(call: Call): ConclaveError;
+  sendCancel(call: Call): void;
+  remove(call: Call): void;
+}
+
+export class Call extends OpenCall<unknown> {
+  readonly id: string;
+  fields: CallFields;
+  readonly #owner: CallOwner;
+  readonly #signal: AbortSignal | undefined;
+  readonly #from: MethodRun | null;
+  readonly #removeListeners: readonly (() => void)[] | null;
+  /** It has ended, and is no longer sent. */
+  isReleased = false;
+  attempt: number;
+  /** Null until the first attempt. */
+  sinceMs: number | null;
+  /** The fencing token of the owner that has the last attempt; null without one. */
+  token: number | null = null;
+  /** When the call is sent again. */
+  repeatMs = Number.POSITIVE_INFINITY;
+  /** Delays the attempts while the owner does not run the actor. Each owner and leader starts with a new one. */
+  backoff: Backoff | null = null;
+  /** The host that has not received the last attempt; otherwise null. */
+  deadHost: string | null = null;
+  /** The number of attempts that may have reached an actor. */
+  sent = 0;
+  /** Ends the publication of the last attempt, if that is still open. */
+  withdraw: (() => void) | null = null;
+
+  constructor(
+    start: CallStart<unknown>,
+    owner: CallOwner,
+    fields: CallFields,
+    from: MethodRun | null,
+    signal: AbortSignal | undefined,
+  ) {
+    super(start);
+    this.id = idOf(fields);
+    this.fields = fields;
+    this.#owner = owner;
+    this.#signal = signal;
+    this.#from = from;
+    // If the calling method runs again, the cluster may know the result.
+    this.attempt = (from?.attempt ?? 1) - 1;
+    this.sinceMs = from?.sinceMs ?? null;
+    this.#removeListeners =
+      from && [from.getLostSignal(), from.signal].map((ended) => onAbort(ended, () => this.#abort(ended)));
+  }
+
+  /** After a pause the event of a signal is late, and another process may have made this call minutes ago. */
+  get canBeSent(): boolean {
+    if (this.isReleased || this.#isLost) return false;
+    return this.hasEnded || !(this.#signal?.aborted === true || this.#from?.isAborted === true);
+  }
+
+  /** The method that makes the call may run again elsewhere, and make it again. */
+  get #isLost(): boolean {
+    return this.#from?.getLostSignal().aborted === true;
+  }
+
+  cancel(reason: ConclaveError | "expired"): void {
+    if (this.hasEnded) {
+      this.release();
+      return;
+    }
+    this.withdraw?.();
+    if (this.sent === 0) {
+      this.reject(reason === "expired" ? this.#owner.timeoutError(this) : reason);
+      return;
+    }
+    const hasGivenUp = (reason === "expired" || reason.code === "ABORTED") && !this.#isLost;
+    if (hasGivenUp) this.fields = { ...this.fields, kind: "cancel", args: new Uint8Array() };
+    if (reason === "expired") this.rejectAsUnknown(`there was no answer within ${Math.round(this.timeoutMs)} ms`);
+    else this.rejectAsUnknown(`it has ended without an answer (${reason.code})`, reason);
+  }
+
+  /** Ends the call, because its method runs again and makes the same one. */
+  supersede(): void {
+    this.rejectAsUnknown("the method that has made the call runs again");
+    this.release();
+  }
+
+  rejectAsUnknown(why: string, cause?: unknown): void {
+    const { name, method } = this.fields;
+    const message = `${name}.${method} was sent, but ${why}. It may take effect or not.`;
+    this.reject(new ConclaveError("UNKNOWN_OUTCOME", message, { cause }));
+  }
+
+  release(): void {
+    if (this.isReleased) return;
+    this.isReleased = true;
+    this.withdraw?.();
+    for (const removeListener of this.#removeListeners ?? []) removeListener();
+    this.#owner.remove(this);
+  }
+
+  protected onEnd(): void {
+    if (this.fields.kind === "cancel") this.#owner.sendCancel(this);
+    else this.release();
+  }
+
+  #abort(signal: AbortSignal): void {
+    if (!this.hasEnded || this.#isLost) this.cancel(abortedError(signal));
+  }
+}

@@ -1,0 +1,123 @@
+/** Methods that are aborted: by their callers, at their deadlines, and by operators. */
+
+import * as assert from "uvu/assert";
+import { type ActorContext, actor } from "../../../src/index.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
+import { codeOf } from "../../platform/runtime/code-of.ts";
+import { outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+
+const test = virtualSuite("actors: aborted methods");
+
+/** Returns a type whose method `hang` ignores its signal, and the contexts of its runs. */
+function createStuck(options: { maxRunMs?: number } = {}) {
+  const runs: ActorContext<{ count: number }>[] = [];
+  const hang = (context: ActorContext<{ count: number }>): Promise<void> => {
+    runs.push(context);
+    return new Promise(() => {});
+  };
+  const stuck = actor({
+    name: "stuck",
+    state: () => ({ count: 0 }),
+    methods: {
+      hang(context) {
+        context.state.count++;
+        return hang(context);
+      },
+      hangBeside: hang,
+      hangLater: ({ schedule }) => void schedule(0, "hang"),
+      async payAndHang(context): Promise<void> {
+        await context.actor(stuck, "bank").add();
+        await hang(context);
+      },
+      hangInOther: (context): Promise<void> => context.actor(stuck, "other").hang(),
+      add: ({ state }) => ++state.count,
+    },
+    interleave: ["hangBeside"],
+    ...options,
+  });
+  const reasons = (): unknown[] => runs.map(({ signal }) => signal.reason?.code);
+  return { stuck, runs, reasons };
+}
+
+test("a method is aborted when its caller gives up, and nothing that it does later has an effect", async () => {
+  const { stuck, runs } = createStuck();
+  await using cluster = await testCluster({ nodes: 1, actors: [stuck] });
+  const one = cluster.client.actor(stuck, "1");
+  const heard: unknown[] = [];
+  await one.subscribe((message) => heard.push(message));
+  await one.add();
+  assert.is(await codeOf(cluster.client.actor(stuck, "1", { timeoutMs: 100 }).hang()), "UNKNOWN_OUTCOME");
+  assert.is(await one.add(), 2);
+  const [late] = runs;
+  assert.ok(late?.signal.aborted);
+  late.state.count = 100;
+  for (let i = 0; i < 200; i++) late.schedule(0, "add");
+  late.broadcast("late");
+  late.send(stuck, "1").add();
+  late.destroy();
+  void late.actor(stuck, "1").add();
+  await sleep(100);
+  assert.equal([await one.add(), heard], [3, []]);
+});
+
+test("a signal cancels one call: while it runs, while it waits, and in the actors that its method calls", async () => {
+  const { stuck, reasons } = createStuck();
+  await using cluster = await testCluster({ nodes: 1, actors: [stuck] });
+  await cluster.client.actor(stuck, "1").add();
+  const controller = new AbortController();
+  const one = cluster.client.actor(stuck, "1", { signal: controller.signal });
+  const cancelled = [one.hangInOther(), one.hang(), one.hangBeside()].map(codeOf);
+  const kept = cluster.client.actor(stuck, "1", { timeoutMs: 1_000 }).add();
+  await sleep(100);
+  controller.abort();
+  assert.equal(new Set(await Promise.all(cancelled)), new Set(["UNKNOWN_OUTCOME"]));
+  assert.is(await kept, 2);
+  assert.is(await cluster.client.actor(stuck, "other", { timeoutMs: 1_000 }).add(), 1);
+  assert.equal(new Set(reasons()), new Set(["ABORTED"]));
+});
+
+test("a method fails after `maxRunMs`, and a scheduled one is then repeated", async () => {
+  const { stuck, reasons } = createStuck({ maxRunMs: 200 });
+  await using cluster = await testCluster({ nodes: 1, actors: [stuck] });
+  const one = cluster.client.actor(stuck, "1");
+  assert.match(String(await one.hang().catch(({ code, message }) => `${code} ${message}`)), /^TIMEOUT .*maxRunMs/);
+  assert.is(await codeOf(one.payAndHang()), "UNKNOWN_OUTCOME");
+  await one.hangLater();
+  await sleep(1_600);
+  assert.equal([await one.add(), reasons()], [1, Array(4).fill("TIMEOUT")]);
+});
+
+test("an operator aborts the methods of an actor, and a user can't", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    const { stuck } = createStuck();
+    const { client } = await start("n1", { actors: [stuck] });
+    const eve = await connect({ key: tokenFor("eve", { actors: ["stuck/"] }) });
+    const one = client.actor(stuck, "1");
+    await one.add();
+    const calls = [one.hang(), one.hangBeside(), one.add()].map(outcomeOf);
+    await sleep(100);
+    assert.is(await outcomeOf(eve.actors.abort(stuck, "1")), "FORBIDDEN");
+    assert.equal([await client.actors.abort(stuck, "1"), await client.actors.abort(stuck, "2")], [2, 0]);
+    assert.equal(await Promise.all(calls), ["ABORTED", "ABORTED", "done"]);
+  }));
+
+test("a user can cancel a method only until it calls another actor", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    const { stuck, reasons } = createStuck({ maxRunMs: 1_000 });
+    await start("n1", { actors: [stuck] });
+    const eve = await connect({ key: tokenFor("eve", { actors: ["stuck/"] }) });
+    await eve.actor(stuck, "1").add();
+    for (const method of ["hang", "payAndHang"] as const) {
+      const controller = new AbortController();
+      void sleep(100).then(() => controller.abort());
+      await outcomeOf(eve.actor(stuck, "1", { signal: controller.signal, timeoutMs: 200 })[method]());
+    }
+    await sleep(500);
+    assert.equal(reasons(), ["ABORTED", undefined]);
+    await eve.actor(stuck, "1").add();
+    assert.equal(reasons(), ["ABORTED", "TIMEOUT"]);
+  }));
+
+test.run();
