@@ -3,7 +3,6 @@
 import type { FeedBounds } from "../machine/change-feed.ts";
 import { type AnyMachine, Machines, type StateMachine } from "../machine/index.ts";
 import type { BuiltInMachine } from "../machine/machines.ts";
-import { isProduction } from "../platform/runtime/real-environment.ts";
 import { actors } from "./actors/machine.ts";
 import { barriers } from "./barrier/machine.ts";
 import { KeyValueMachine, type Space } from "./key-value/machine.ts";
@@ -41,11 +40,7 @@ interface ProgramOptions {
 }
 
 /** Returns the combined state machines of a node: those of the features, and those of its program. */
-export const machineOf = ({
-  machine,
-  machines = [],
-  checkDeterminism = !isProduction(),
-}: ProgramOptions): StateMachine =>
+export const machineOf = ({ machine, machines = [], checkDeterminism = true }: ProgramOptions): StateMachine =>
   new Machines(machine ?? new KeyValueMachine(), [...BUILT_IN_MACHINES, ...machines], {
     checkDeterminism,
     trusted: BUILT_IN_MACHINES,

@@ -39,7 +39,7 @@ import {
 import { keyOf, validateArgs } from "./validate-args.ts";
 
 export interface TypedMachineOptions {
-  /** If true, clocks, random numbers and I/O throw while a command runs. For development. */
+  /** If true, clocks, random numbers and I/O throw while a command runs. */
   readonly checkDeterminism: boolean;
   /** If true, the functions are known not to write to built-in objects, so that is not checked. */
   readonly isTrusted?: boolean;
