@@ -43,5 +43,6 @@ interface ProgramOptions {
 export const machineOf = ({ machine, machines = [], checkDeterminism = true }: ProgramOptions): StateMachine =>
   new Machines(machine ?? new KeyValueMachine(), [...BUILT_IN_MACHINES, ...machines], {
     checkDeterminism,
+    checkOutcomes: true,
     trusted: BUILT_IN_MACHINES,
   });

@@ -39,6 +39,8 @@ export async function startOnThisThread(
     forceNewCluster: options.forceNewCluster,
     restore: options.restore,
     clockOffsetMs: options.clockOffsetMs,
+    acceptReplay: options.acceptReplay,
+    skipCommands: options.skipCommands,
     dataDir: options.dataDir,
     environment,
     createNetwork: (url) =>

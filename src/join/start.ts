@@ -18,6 +18,8 @@ type PassedOptions =
   | "shared"
   | "environment"
   | "machine"
+  | "acceptReplay"
+  | "skipCommands"
   | "onEvent"
   | "onFatal"
   | "onTurn"

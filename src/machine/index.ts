@@ -13,6 +13,7 @@
  * | charges.ts | the part of that memory which each holder of a limited key has added |
  * | digest.ts | the hash of a snapshot, by which replicas compare their states |
  * | typed/definition.ts, typed/context.ts | `machine()`, which defines a machine by plain functions |
+ * | outcomes.ts, typed/command-outcome.ts, typed/change-hash.ts | checks that commands have the outcomes that the log records |
  * | typed/access.ts | what its calls touch, for limited keys |
  * | typed/typed-machine.ts, typed/command-effects.ts | runs such a machine |
  * | typed/plain-state.ts, typed/draft.ts | the state of such a machine, and its transactions |
@@ -33,6 +34,15 @@ export type {
   Timers,
 } from "./machine.ts";
 export { Machines } from "./machines.ts";
+export {
+  type CommandRun,
+  describeKeptState,
+  describeOtherOutcomes,
+  describeResumed,
+  idOfRun,
+  isIdOfRun,
+  type ReplayOptions,
+} from "./outcomes.ts";
 export { type Quota, WARNING_SHARE } from "./quota.ts";
 export { Replica } from "./replica.ts";
 export { checkProtocolVersion } from "./replica-snapshot.ts";

@@ -5,6 +5,7 @@ import type { Limits } from "../platform/limits.ts";
 import { KEY_VALUE_STORE, type Principal, type Scope, scopeOf } from "../platform/security/rights.ts";
 import { decodeBytesCall, type Target } from "../transport/protocol/target.ts";
 import type { DeferredSizes } from "./deferred-sizes.ts";
+import type { Outcomes } from "./outcomes.ts";
 import type { Quota, Room } from "./quota.ts";
 
 /**
@@ -53,6 +54,8 @@ export interface StateMachine {
   readonly bytes?: number;
   /** @internal The memory that evicting all caches would free, with that of their timers. */
   readonly cacheBytes?: number;
+  /** @internal Whether it has machines that use `ApplyContext.outcomes`. */
+  readonly hasOutcomes?: boolean;
   /** @internal Drops old changes, and evicts from caches, until they fit. Called after every entry. */
   trim?(room: Room, getContext: (machine: string) => ApplyContext): void;
   /** Applies one command and returns its result. Must not throw: return a result that describes the error instead. */
@@ -174,6 +177,8 @@ export interface ApplyContext extends Sender {
   readonly timers: Timers;
   /** Attaches things to the lease of the command. */
   readonly attachments: Attachments;
+  /** @internal Receives the outcomes of the commands of users' machines. */
+  readonly outcomes?: Outcomes | undefined;
 }
 
 /**

@@ -41,7 +41,7 @@ export interface BuiltInMachine {
 }
 
 interface MachinesOptions extends TypedMachineOptions {
-  /** Machines whose determinism is not checked, because that takes a quarter of the time of their commands. */
+  /** Machines whose determinism and outcomes are not checked, because that takes much of the time of their commands. */
   readonly trusted?: readonly unknown[];
 }
 
@@ -84,6 +84,11 @@ export class Machines implements StateMachine {
     let bytes = 0;
     for (const machine of this.#active.values()) bytes += machine.cacheBytes ?? 0;
     return bytes;
+  }
+
+  get hasOutcomes(): boolean {
+    const { checkOutcomes = false, trusted = [] } = this.#options;
+    return checkOutcomes && [...this.#definitions.values()].some((definition) => !trusted.includes(definition));
   }
 
   trim(room: Room, getContext: (machine: string) => ApplyContext): void {
@@ -221,9 +226,9 @@ export class Machines implements StateMachine {
       own = namespaceOf(name, context);
       this.#namespaces.set(name, own);
     }
-    const { index, position, timeMs, elapsedMs, caller, account, quota } = context;
+    const { index, position, timeMs, elapsedMs, caller, account, quota, outcomes } = context;
     const { timers, attachments } = own;
-    return { index, position, timeMs, elapsedMs, caller, account, timers, attachments, quota };
+    return { index, position, timeMs, elapsedMs, caller, account, timers, attachments, quota, outcomes };
   }
 
   #describeAll(time: QueryTime | undefined): Uint8Array {
@@ -240,7 +245,8 @@ export class Machines implements StateMachine {
     if (definition !== undefined) {
       const isTrusted = this.#options.trusted?.includes(definition) === true;
       const checkDeterminism = this.#options.checkDeterminism && !isTrusted;
-      return new TypedMachine(definition, version, { checkDeterminism, isTrusted }, onChange);
+      const checkOutcomes = this.#options.checkOutcomes === true && !isTrusted;
+      return new TypedMachine(definition, version, { checkDeterminism, checkOutcomes, isTrusted }, onChange);
     }
     const builtIn = this.#builtIn.get(name)?.create();
     builtIn?.onChange?.(onChange);

@@ -9,6 +9,7 @@
  *     deadlines         the time of the cluster, and its deadlines
  *     leases            the leases, and their attachments
  *     charges          the bytes of accounts, if there are any
+ *     outcomes          the outcomes of commands that have no record yet, if there are any
  *     headEnd           number of the pieces before it
  *     machine           the pieces of `StateMachine.snapshot`
  *     end               number of these pieces, index
@@ -24,6 +25,7 @@ import { type Outcome, readOutcome, readPrincipal, writeOutcome, writePrincipal 
 import { Charges } from "./charges.ts";
 import { Deadlines } from "./deadlines.ts";
 import { Leases } from "./leases.ts";
+import { type EntryOutcomes, type Outcomes, readOutcomes } from "./outcomes.ts";
 import { packPieces } from "./pieces.ts";
 import { NO_QUOTA, type QuotaState, readQuota, writeQuota } from "./quota.ts";
 import { firstStoredNumber, newSession, type Session, type SessionTree, storeOutcome } from "./session.ts";
@@ -39,6 +41,7 @@ const Tag = {
   protocolVersion: 8,
   charges: 9,
   lastBackup: 10,
+  outcomes: 11,
   quota: 20,
 } as const;
 const Item = { session: 1, outcome: 2 } as const;
@@ -52,6 +55,7 @@ export interface ReplicaState {
   readonly deadlines: Iterable<Uint8Array>;
   readonly leases: Iterable<Uint8Array>;
   readonly charges: Iterable<Uint8Array>;
+  readonly outcomes: Iterable<Uint8Array>;
   readonly sessions: SessionTree;
   readonly revokedKeys: readonly string[];
   readonly quota: QuotaState;
@@ -62,6 +66,7 @@ export interface ReplicaState {
 export const deadlinePieces = (deadlines: Deadlines): Iterable<Uint8Array> => deadlines.snapshot(Tag.deadlines);
 export const leasePieces = (leases: Leases): Iterable<Uint8Array> => leases.snapshot(Tag.leases);
 export const chargePieces = (charges: Charges): Iterable<Uint8Array> => charges.snapshot(Tag.charges);
+export const outcomePieces = (outcomes: Outcomes): Iterable<Uint8Array> => outcomes.snapshot(Tag.outcomes);
 
 export function* snapshotPieces(index: number, state: ReplicaState): Generator<Uint8Array> {
   let count = 0;
@@ -94,6 +99,7 @@ function* headPieces(state: ReplicaState): Generator<Uint8Array> {
   yield* deadlines;
   yield* leases;
   yield* state.charges;
+  yield* state.outcomes;
 }
 
 const tagged = (tag: number, bytes: Uint8Array): Uint8Array =>
@@ -112,10 +118,11 @@ function* itemsOf(sessions: SessionTree): Generator<(writer: ByteWriter) => void
 }
 
 /** The parts of a snapshot before the pieces of the machine. */
-interface SnapshotHead extends Omit<ReplicaState, "deadlines" | "leases" | "charges" | "machine"> {
+interface SnapshotHead extends Omit<ReplicaState, "deadlines" | "leases" | "charges" | "outcomes" | "machine"> {
   readonly deadlines: Deadlines;
   readonly leases: Leases;
   readonly charges: Charges;
+  readonly outcomes: readonly EntryOutcomes[];
 }
 
 /** @throws RangeError if the pieces are not a snapshot; as `checkProtocolVersion` */
@@ -123,6 +130,7 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<Snaps
   let protocolVersion = FIRST_PROTOCOL_VERSION;
   const sessions = new SessionsReader();
   const revokedKeys: string[] = [];
+  const outcomes: EntryOutcomes[] = [];
   const charges = new Charges();
   const deadlines = new Deadlines(charges.shares);
   let quota = NO_QUOTA;
@@ -133,13 +141,14 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>): Promise<Snaps
     const tag = reader.u8();
     if (tag === Tag.headEnd) {
       checkCount("pieces before those of the machine", reader.u53(), count);
-      const head = { protocolVersion, deadlines, leases, charges, revokedKeys, quota, lastBackupMs };
+      const head = { protocolVersion, deadlines, leases, charges, outcomes, revokedKeys, quota, lastBackupMs };
       return { ...head, sessions: sessions.finish() };
     }
     if (tag === Tag.sessions) sessions.read(reader);
     else if (tag === Tag.deadlines) deadlines.read(reader);
     else if (tag === Tag.leases) leases.read(reader);
     else if (tag === Tag.charges) charges.read(reader);
+    else if (tag === Tag.outcomes) readOutcomes(reader, outcomes);
     else if (tag === Tag.protocolVersion) protocolVersion = checkProtocolVersion(reader.u32());
     else if (tag === Tag.quota) quota = readQuota(reader);
     else if (tag === Tag.lastBackup) lastBackupMs = reader.u53();

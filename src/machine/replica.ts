@@ -16,6 +16,7 @@ import {
   commandsIn,
   decodePayload,
   type Outcome,
+  type OutcomeRecord,
   type Payload,
   timesOf,
 } from "../transport/protocol/entry.ts";
@@ -37,6 +38,7 @@ import {
   type SupportedMachine,
   undeclaredScope,
 } from "./machine.ts";
+import { Outcomes } from "./outcomes.ts";
 import { OverQuota, type Quota, ReplicaQuota } from "./quota.ts";
 import {
   chargePieces,
@@ -44,6 +46,7 @@ import {
   deadlinePieces,
   FIRST_PROTOCOL_VERSION,
   leasePieces,
+  outcomePieces,
   readHead,
   readMachine,
   snapshotPieces,
@@ -71,6 +74,7 @@ const POSTPONED_MS = 5_000;
 export class Replica {
   /** The time of day of the last backup that was recorded or restored; 0 if there was none. */
   lastBackupMs = 0;
+  readonly outcomes = new Outcomes();
   readonly #machine: StateMachine;
   readonly #onFailure: OnMachineFailure;
   #protocolVersion = FIRST_PROTOCOL_VERSION;
@@ -99,6 +103,11 @@ export class Replica {
 
   get appliedIndex(): number {
     return this.#appliedIndex;
+  }
+
+  /** See `StateMachine.hasOutcomes`. */
+  get hasOutcomes(): boolean {
+    return this.#machine.hasOutcomes === true;
   }
 
   /** The time at the last applied entry. */
@@ -196,6 +205,7 @@ export class Replica {
    *
    * @param payload null for an entry of Raft itself, such as a configuration
    * @param term the term of the entry
+   * @throws ConclaveError as `Outcomes.compare` and `StateMachine.activate`
    */
   apply(index: number, payload: Uint8Array | null, term = 1): Applied | null {
     this.#checkNotRestoring();
@@ -207,6 +217,9 @@ export class Replica {
     const decoded = this.#decode(index, payload);
     const times = timesOf(payload);
     if (decoded === null || times === null) return null;
+    // It may precede the first tick of its term, so it must not advance the time.
+    if (decoded.type === "record-outcomes") return this.outcomes.compare(decoded, index);
+    this.outcomes.session = decoded.type === "commands" ? decoded.session : 0;
     this.#deadlines.time = advanceTime(this.time, term, times, decoded.type === "tick" ? decoded.readings : []);
     this.#position = 0;
     this.#leases.beginEntry(this.#quota.bytes);
@@ -215,7 +228,7 @@ export class Replica {
     return applied;
   }
 
-  #applyPayload(index: number, decoded: Payload, timeMs: number): Applied | null {
+  #applyPayload(index: number, decoded: Exclude<Payload, OutcomeRecord>, timeMs: number): Applied | null {
     switch (decoded.type) {
       case "commands":
         return this.#applyBatch(decoded);
@@ -299,6 +312,7 @@ export class Replica {
     this.#machine.skipNumbers?.(index);
     this.#leases.revokeAll(index, hasGracePeriod);
     this.#sessions = new ClientSessions();
+    this.outcomes.restore(index, []);
     this.#appliedIndex = index;
   }
 
@@ -315,6 +329,7 @@ export class Replica {
       deadlines: deadlinePieces(this.#deadlines),
       leases: leasePieces(this.#leases),
       charges: chargePieces(this.#charges),
+      outcomes: outcomePieces(this.outcomes),
       sessions: this.#sessions.snapshot(),
       revokedKeys: [...this.#revokedKeys],
       quota: this.#quota.state,
@@ -347,6 +362,7 @@ export class Replica {
       this.#protocolVersion = protocolVersion;
       this.#sessions = new ClientSessions(sessions);
       this.#charges = charges;
+      this.outcomes.restore(index, head.outcomes);
       this.#revokedKeys = new Set(revokedKeys);
       this.#quota.state = quota;
       this.lastBackupMs = head.lastBackupMs;
@@ -383,7 +399,9 @@ export class Replica {
     const isRevoked = principal.keyIds.some((id) => this.#revokedKeys.has(id));
     const isOwn = !isRevoked && this.canUseSession(batch.session, batch.secret);
     const outcomes = isOwn ? this.#sessions.applyBatch(batch, this.#quota.bytes, apply) : null;
-    return outcomes === null ? { type: "session-unknown" } : { type: "outcomes", outcomes };
+    if (outcomes === null) return { type: "session-unknown" };
+    if (!this.outcomes.hasPendingFailure(batch.session)) return { type: "outcomes", outcomes };
+    return { type: "outcomes", outcomes, hasPendingFailure: true };
   }
 
   #nextContext(quota: Quota = this.#quota, { caller, account }: Sender = UNRESTRICTED): ApplyContext {
@@ -391,7 +409,7 @@ export class Replica {
     const { timeMs, elapsedMs } = time;
     const { attachments } = this.#leases;
     const [index, position] = [this.#appliedIndex, this.#position++];
-    return { index, position, timeMs, elapsedMs, caller, account, timers, attachments, quota };
+    return { index, position, timeMs, elapsedMs, caller, account, timers, attachments, quota, outcomes: this.outcomes };
   }
 
   /** Unlike an attachment, a timer can set itself again, and so grow without end. */

@@ -74,6 +74,8 @@ export const ERROR_CODES = {
   ENTRIES_LOST:
     "The leader lacks entries that this node knows to be committed. The node keeps them, and stays stopped.",
   MACHINE_MISSING: "The cluster uses a state machine, or a version of one, that this program does not have.",
+  MACHINE_CHANGED:
+    "Commands in the log have other outcomes with this program than the cluster has acknowledged. The message has the remedy.",
   REMOVED: "The node was removed from its cluster. To add it again, it needs an empty data directory and `joinUrls`.",
   DATA_CORRUPT: "The log or a snapshot is damaged. The message names the file and the offset.",
   DATA_TOO_NEW: "The data of the node or its cluster needs a newer release of Conclave. The message says which data.",

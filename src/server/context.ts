@@ -61,6 +61,8 @@ export interface NodeResources {
   /** The state of the core. Only `step` changes it. */
   readonly raft: Raft;
   readonly replica: Replica;
+  /** The last entry whose outcomes had a record in the log at the start, see `outcome-check.ts`. */
+  readonly recordedIndex?: number;
   readonly wal: Wal;
   readonly store: SnapshotStore;
   readonly identity: NodeIdentityFile;

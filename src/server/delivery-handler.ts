@@ -198,6 +198,7 @@ export class DeliveryHandler {
     if (message.type === "heartbeat-response") roundTrips.handleResponse(peer.hello.name, message);
     if (message.type === "request-vote") leaderClocks.sendTo(peer);
     readiness.handleMessage(peer, message);
+    this.#parts.outcomeCheck.handleMessage(message);
     watermarks.handleMessage(peer, message);
     recorder.recordReceived(peer.hello.name, message);
     submit({ type: "message", from: peer.hello.name, message });
@@ -221,6 +222,7 @@ export class DeliveryHandler {
         admission.checkCommand(peer);
         const session = admission.checkBatch(message.batch, peer);
         if (peer !== null) sessions.hold(session, peer);
+        this.#parts.outcomeCheck.proposeWithCommand();
         proposals.propose(withPrincipal(message.batch, peer?.identity), answer, peer);
         return;
       }
@@ -304,7 +306,7 @@ export class DeliveryHandler {
         if (peer === null || !this.#context.peers.isTrusted(peer)) {
           throw new ConclaveError("FORBIDDEN", "Only a member may request the state of another one.");
         }
-        stateCheck.checkAgreed(message.agreedAt);
+        if (message.agreedAt > 0) stateCheck.checkAgreed(message.agreedAt);
         this.#takeSnapshot(peer, answer);
         return;
       case "read-snapshot":

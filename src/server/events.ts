@@ -59,6 +59,15 @@ export type StateEvent =
   | { readonly type: "comparison-failed"; readonly index: number; readonly reason: string }
   /** `others`: the nodes that agree on another state; empty if the difference was found before the last start. */
   | { readonly type: "diverged"; readonly index: number; readonly others: readonly string[] }
+  /** Commands of a machine had other outcomes on this node than on the leader. The node copies the state of another one. */
+  | {
+      readonly type: "outcomes-differ";
+      readonly machine: string;
+      readonly commands: readonly string[];
+      readonly index: number;
+    }
+  /** No connected node has the state that belongs to the recorded outcomes, so the leader has kept its own. */
+  | { readonly type: "state-kept"; readonly index: number }
   /** The repair is retried. */
   | { readonly type: "repair-delayed"; readonly reason: string }
   | { readonly type: "state-replaced"; readonly index: number; readonly from: string }
@@ -70,6 +79,17 @@ export type MachineEvent =
   /** All members read this protocol version. From now on, older releases cannot read the data. */
   | { readonly type: "protocol-activated"; readonly version: number }
   | { readonly type: "machine-failed"; readonly index: number; readonly error: string }
+  /**
+   * The log does not say that this command was completed before the node started. It runs as soon as the listener returns,
+   * so log this synchronously: the command may never end. `id` is its name in the option `skipCommands`.
+   */
+  | {
+      readonly type: "command-resumed";
+      readonly machine: string;
+      readonly command: string;
+      readonly index: number;
+      readonly id: string;
+    }
   /** A new version of a machine is not activated, because its initial state or its upgrade throws. */
   | ({ readonly type: "activation-failed"; readonly reason: string } & MachineVersion);
 

@@ -127,7 +127,13 @@ export class NodeActor {
 
   /** Starts to transfer leadership. `isLeader` shows when that is done. */
   transfer(): void {
+    this.#parts.outcomeCheck.proposeNow();
     this.#submit({ type: "transfer", to: null });
+  }
+
+  /** See `OutcomeCheck.finish`. */
+  async recordOutcomes(): Promise<void> {
+    await this.#parts.outcomeCheck.finish();
   }
 
   /** See `Departure.leave`. */
@@ -232,7 +238,7 @@ export class NodeActor {
       this.#carryOut(step(raft, inputs, nowMs));
     } catch (error) {
       // The core may be ahead of what was carried out, for example of the disk, so the node cannot continue.
-      const isKnown = hasCode(error, "MACHINE_MISSING", "MACHINE_FAILED", "DATA_TOO_NEW");
+      const isKnown = hasCode(error, "MACHINE_MISSING", "MACHINE_CHANGED", "MACHINE_FAILED", "DATA_TOO_NEW");
       const failure = `The node failed: ${messageOf(error)}`;
       this.#fail(isKnown ? error : new ConclaveError("ACTOR_FAILED", failure, { cause: error }));
       throw error;
@@ -263,8 +269,10 @@ export class NodeActor {
     snapshots.carryOut(effects);
     proposals.handleCommitted(effects.commitIndex);
     applier.commit(effects.commitIndex);
+    this.#parts.outcomeCheck.prepare();
     this.#apply(effects.persist !== null);
     this.#parts.ticker.run();
+    this.#parts.outcomeCheck.run();
     this.#answer();
     snapshots.run();
     announcer.run();
@@ -299,6 +307,7 @@ export class NodeActor {
     const startMs = clock.nowMs();
     admission.addWrite(seq, entries);
     leaderClocks.handleEntries(entries);
+    this.#parts.outcomeCheck.handleEntries(entries);
     for (const entry of entries) addRevokedKey(this.#revokedKeys, entry);
     wal.append({ reset, entries, state: hardState }).then(
       () => {
@@ -332,9 +341,10 @@ export class NodeActor {
     for (const entry of this.#parts.applier.run()) this.#handleApplied(entry);
   }
 
-  #handleApplied({ entry, applied, workMs }: AppliedEntry): void {
-    const { proposals, stateCheck, machineActivation } = this.#parts;
-    proposals.handleApplied(entry, applied, workMs);
+  #handleApplied(appliedEntry: AppliedEntry): void {
+    const { entry, applied } = appliedEntry;
+    const { outcomeCheck, stateCheck, machineActivation } = this.#parts;
+    outcomeCheck.handleApplied(appliedEntry);
     this.#parts.quota.handleApplied(applied);
     if (applied?.type === "quota-set") this.#maintenance.request();
     stateCheck.handleApplied(entry, applied?.type === "comparing");

@@ -1,6 +1,6 @@
 /** The options of a node. */
 
-import type { StateMachine } from "../machine/index.ts";
+import type { ReplayOptions, StateMachine } from "../machine/index.ts";
 import type { ConclaveError } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import type { Disk, Environment } from "../platform/runtime/environment.ts";
@@ -48,7 +48,7 @@ export interface SharedStorage {
 }
 
 /** The options of `startNode`. */
-export interface NodeOptions {
+export interface NodeOptions extends ReplayOptions {
   readonly environment: Environment;
   /** The name of the cluster. */
   readonly cluster: string;

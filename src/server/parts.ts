@@ -20,6 +20,7 @@ import { Captures } from "./monitoring/captures.ts";
 import { RoundTrips } from "./monitoring/round-trips.ts";
 import { StallDetector } from "./monitoring/stall-detector.ts";
 import { Outbox } from "./outbox.ts";
+import { OutcomeCheck } from "./outcome-check.ts";
 import { QuotaKeeper } from "./quota-keeper.ts";
 import { Admission } from "./requests/admission.ts";
 import { Polls } from "./requests/polls.ts";
@@ -61,6 +62,7 @@ export function createParts(context: NodeContext) {
   });
   const stateRepair = new StateRepair(context, snapshots);
   const stateCheck = new StateCheck(context, stateRepair);
+  const outcomeCheck = new OutcomeCheck(context, { applier, proposals, snapshots, stateRepair });
   const ticker = new Ticker(context, proposals, leaderClocks);
   const machineActivation = new MachineActivation(context);
   const quota = new QuotaKeeper(context);
@@ -94,6 +96,7 @@ export function createParts(context: NodeContext) {
     snapshots,
     stateRepair,
     stateCheck,
+    outcomeCheck,
     leaderClocks,
     ticker,
     machineActivation,

@@ -277,6 +277,7 @@ async function startActor(
   const { recovered } = recovery;
   const { hardState, log, snapshot } = recovered;
   const replica = new Replica(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));
+  replica.outcomes.options = options;
   replica.setTracer({ node: id, afterIndex: log.lastIndex });
   if (snapshot.index > 0) await replica.restore(snapshot.index, store.read(snapshot.index));
   // No other member has to register a node that has started its cluster alone.
@@ -390,6 +391,7 @@ async function startActor(
     quotaBytes,
     raft,
     replica,
+    recordedIndex: recovery.recordedIndex,
     wal,
     store,
     identity,
@@ -429,6 +431,7 @@ async function startActor(
     close: async () => {
       fileWatch?.cancel();
       await transfer();
+      await node.recordOutcomes();
       stop();
       await Promise.all([system.close(), singleRequests.close()]);
       await identity.flush();

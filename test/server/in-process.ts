@@ -18,6 +18,7 @@ import {
   type StateMachine,
   type Timing,
 } from "../../src/index.ts";
+import type { ReplayOptions } from "../../src/machine/index.ts";
 import type { Raft } from "../../src/raft/index.ts";
 import type { DirectoryEvent } from "../../src/server/directory/index.ts";
 import { type RunningDirectory, startDirectory } from "../../src/server/directory/index.ts";
@@ -31,7 +32,7 @@ import { choosePorts, virtualHost } from "../support/virtual-time.ts";
 export const CLUSTER = "test";
 const TIMING: Timing = { heartbeatMs: 50, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 };
 
-export interface NodeChanges {
+export interface NodeChanges extends ReplayOptions {
   readonly environment?: Environment;
   readonly machine?: StateMachine;
   readonly limits?: Partial<Limits>;
@@ -111,6 +112,8 @@ export class InProcessCluster {
       url: changes.url,
       joinUrls: changes.joinUrls,
       forceNewCluster: changes.forceNewCluster,
+      acceptReplay: changes.acceptReplay,
+      skipCommands: changes.skipCommands,
       host: "127.0.0.1",
       port: Number(new URL(changes.url ?? this.urlOf(id)).port),
       allowedOrigins: [],

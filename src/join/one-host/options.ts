@@ -7,7 +7,7 @@ import { isInContainer } from "../../platform/runtime/host.ts";
 import { requirePermissions } from "../../platform/runtime/permissions.ts";
 import { isProduction } from "../../platform/runtime/real-environment.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
-import { JOIN_OPTIONS, type JoinOptions } from "../options.ts";
+import { checkReplayOptions, JOIN_OPTIONS, type JoinOptions } from "../options.ts";
 import { REPLICA_OPTIONS } from "../replica.ts";
 
 /** The options of `join` for processes that all run on one host. */
@@ -23,6 +23,8 @@ export interface OneHostOptions
     | "clockOffsetMs"
     | "onEvent"
     | "checkDeterminism"
+    | "acceptReplay"
+    | "skipCommands"
     | "thread"
   > {
   /**
@@ -46,6 +48,8 @@ const ONE_HOST_OPTIONS: OptionTypes<OneHostOptions> = {
   clockOffsetMs: JOIN_OPTIONS.clockOffsetMs,
   onEvent: JOIN_OPTIONS.onEvent,
   checkDeterminism: JOIN_OPTIONS.checkDeterminism,
+  acceptReplay: JOIN_OPTIONS.acceptReplay,
+  skipCommands: JOIN_OPTIONS.skipCommands,
   thread: JOIN_OPTIONS.thread,
 };
 
@@ -81,6 +85,7 @@ export async function checkOneHostOptions(given: OneHostOptions): Promise<OneHos
     throw invalidArgument(`The option "${other}" of join has no effect on one host. ${remedy}`);
   }
   checkTtl(given.ttlMs);
+  checkReplayOptions(given);
   if (given.dataDir === "") throw invalidArgument('The option "dataDir" of join is empty. Name a folder.');
   if (given.oneHost === undefined) {
     requirePermissions("find out whether it runs in production", [{ name: "env", variable: "NODE_ENV" }]);

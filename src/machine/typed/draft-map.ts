@@ -3,10 +3,10 @@
 import { enter, isObject, type ValuePosition } from "../../platform/codec/plain-value.ts";
 import { shallowSizeOf, sizeOf, sizeOfKey } from "../size.ts";
 import { checkSize, DRAFT_MARKER, imitateNative, iteratorOf } from "./draft-collection.ts";
-import { type DraftNode, type DraftTransaction, type Finalizer, NODE } from "./draft-node.ts";
+import { ABSENT, type DraftNode, type DraftTransaction, type Finalizer, NODE } from "./draft-node.ts";
 
 /** Marks a deleted key in `#overrides`. */
-const DELETED = Symbol("deleted");
+const DELETED = ABSENT;
 
 export class DraftMap extends Map<unknown, unknown> implements DraftNode {
   readonly #transaction: DraftTransaction;
@@ -122,6 +122,11 @@ export class DraftMap extends Map<unknown, unknown> implements DraftNode {
     }
     for (const [key, value] of this.#added) map.set(key, value);
     return map;
+  }
+
+  edits(): Iterable<readonly [unknown, unknown]> | null {
+    if (this.#isCleared) return null;
+    return this.#added.size === 0 ? this.#overrides : new Map([...this.#overrides, ...this.#added]);
   }
 
   finalize(finalizer: Finalizer, parent: ValuePosition | null): Map<unknown, unknown> {

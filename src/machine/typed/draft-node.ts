@@ -5,6 +5,9 @@ import type { Container, ValuePosition } from "../../platform/codec/plain-value.
 /** The property under which a draft returns its `DraftNode`. User code can't access it. */
 export const NODE = Symbol("draft");
 
+/** Stands for the value of a key that a container does not have. */
+export const ABSENT = Symbol("absent");
+
 /** The draft of one container. It records changes without changing the container. */
 export interface DraftNode {
   readonly transaction: DraftTransaction;
@@ -16,6 +19,11 @@ export interface DraftNode {
   readonly depth: number;
   /** Returns the current content, which may contain drafts. The caller must not change it. */
   current(): Container;
+  /**
+   * Returns the keys whose values may differ from those in the base, with their values or `ABSENT`. The value of a member
+   * of a Set is true. Null if all keys have to be compared.
+   */
+  edits(): Iterable<readonly [key: unknown, value: unknown]> | null;
   /**
    * Returns the container that the state will have here: the old one if nothing has changed, or if it is a Map or Set,
    * which changes in place; otherwise a new one. Does not change the state yet.

@@ -136,6 +136,12 @@ export class DraftObject implements DraftNode, ProxyHandler<PlainObject> {
     return current;
   }
 
+  edits(): Iterable<readonly [unknown, unknown]> | null {
+    if (this.#hasOtherKeys) return null;
+    const touched = this.#touched ?? [];
+    return Array.isArray(this.#base) ? Array.from(touched, ([key, value]) => [Number(key), value]) : touched;
+  }
+
   finalize(finalizer: Finalizer, parent: ValuePosition | null): PlainObject {
     const base = this.#base;
     const latest = this.#copy ?? base;

@@ -3,7 +3,7 @@
 import { enter, type ValuePosition } from "../../platform/codec/plain-value.ts";
 import { shallowSizeOf, sizeOf, sizeOfKey } from "../size.ts";
 import { checkSize, DRAFT_MARKER, imitateNative, iteratorOf } from "./draft-collection.ts";
-import { type DraftNode, type DraftTransaction, type Finalizer, NODE } from "./draft-node.ts";
+import { ABSENT, type DraftNode, type DraftTransaction, type Finalizer, NODE } from "./draft-node.ts";
 
 export class DraftSet extends Set<unknown> implements DraftNode {
   readonly #transaction: DraftTransaction;
@@ -145,6 +145,14 @@ export class DraftSet extends Set<unknown> implements DraftNode {
 
   current(): Set<unknown> {
     return new Set<unknown>(this);
+  }
+
+  edits(): Iterable<readonly [unknown, unknown]> | null {
+    if (this.#isCleared) return null;
+    const edits = new Map<unknown, unknown>();
+    for (const member of this.#deleted) edits.set(member, ABSENT);
+    for (const member of this.#added) edits.set(member, true);
+    return edits;
   }
 
   finalize(finalizer: Finalizer, parent: ValuePosition | null): Set<unknown> {

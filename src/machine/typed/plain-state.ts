@@ -6,6 +6,7 @@
 import { type Collection, isArray, isMap, isObject, isPlainObject, isSet } from "../../platform/codec/plain-value.ts";
 import { PIECE_BYTES_MAX } from "../pieces.ts";
 import { sizeOf } from "../size.ts";
+import { hashChange } from "./change-hash.ts";
 import { openDraft, plainCopy, stateCopy } from "./draft.ts";
 import type { DraftOptions } from "./draft-node.ts";
 import { type CollectionCopy, copyCollection, PlainSnapshot, takeDecodedRoot } from "./plain-snapshot.ts";
@@ -13,6 +14,8 @@ import { type CollectionCopy, copyCollection, PlainSnapshot, takeDecodedRoot } f
 interface ChangeOptions extends Pick<DraftOptions, "sharesLeaves"> {
   /** Receives the growth of `bytes` before the changes take effect, and may throw to drop them. */
   readonly admit?: (growth: number) => void;
+  /** Receives the hash of the changes before that, see `change-hash.ts`. */
+  readonly onHash?: ((hash: number) => void) | undefined;
 }
 
 export class PlainState<S> {
@@ -54,7 +57,7 @@ export class PlainState<S> {
    * @throws TypeError if the function is asynchronous, or returns or stores a value that can't be stored; and any error
    * of the function
    */
-  change<T>(run: (draft: S) => T, { admit, sharesLeaves }: ChangeOptions = {}): T {
+  change<T>(run: (draft: S) => T, { admit, onHash, sharesLeaves }: ChangeOptions = {}): T {
     this.#checkIdle();
     const draft = openDraft(this.#root, { readonly: false, sharesLeaves });
     try {
@@ -65,6 +68,7 @@ export class PlainState<S> {
           admit?.(growth);
           this.#bytes += growth;
         },
+        onHash && (() => onHash(hashChange(this.#root, draft.root))),
       );
       return result;
     } finally {

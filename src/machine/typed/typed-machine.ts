@@ -23,6 +23,7 @@ import type { ApplyContext, ChangeListener, QueryTime, Sender, StateMachine } fr
 import type { Room, Share } from "../quota.ts";
 import { sizeOf } from "../size.ts";
 import { CommandEffects, decodeDeferredCall } from "./command-effects.ts";
+import { type CommandOutcome, runWithOutcome } from "./command-outcome.ts";
 import { type AnyMachine, Rejection } from "./definition.ts";
 import { runDeterministic } from "./determinism.ts";
 import { plainCopy, WITH_DRAFTS } from "./draft.ts";
@@ -41,6 +42,8 @@ import { keyOf, validateArgs } from "./validate-args.ts";
 export interface TypedMachineOptions {
   /** If true, clocks, random numbers and I/O throw while a command runs. */
   readonly checkDeterminism: boolean;
+  /** If true, the outcomes of commands are compared with those in the log, see `outcomes.ts`. */
+  readonly checkOutcomes?: boolean;
   /** If true, the functions are known not to write to built-in objects, so that is not checked. */
   readonly isTrusted?: boolean;
 }
@@ -103,10 +106,11 @@ export class TypedMachine implements StateMachine {
     const call = this.#decode(bytes, context);
     if (call.type === "invalid") return rejected("BAD_CALL", call.reason);
     if (call.type !== "command") return rejected("BAD_CALL", "This is not a command.");
-    if (this.#state.definition.timerCommands?.includes(call.name)) {
-      return rejected("BAD_CALL", `Only timers and leases can call "${call.name}".`);
-    }
-    return this.#answer(call, (args) => this.#run(call.name, args, context));
+    return this.#observe(call.name, context, (outcome) =>
+      this.#state.definition.timerCommands?.includes(call.name)
+        ? rejected("BAD_CALL", `Only timers and leases can call "${call.name}".`)
+        : this.#answer(call, (args) => this.#run(call.name, args, context, outcome)),
+    );
   }
 
   query(bytes: Uint8Array, _time?: QueryTime, sender: Sender = UNRESTRICTED): Uint8Array {
@@ -152,7 +156,7 @@ export class TypedMachine implements StateMachine {
   fire(_id: string, data: Uint8Array, context: ApplyContext): void {
     if (this.#options.isTrusted !== true) noteArguments(data);
     const { command, args } = decodeDeferredCall(data);
-    catchRejection(() => this.#run(command, args, context));
+    this.#observe(command, context, (outcome) => catchRejection(() => this.#run(command, args, context, outcome)));
   }
 
   /** Converts the state to a newer version. @throws like `checkUpgrade` */
@@ -256,8 +260,15 @@ export class TypedMachine implements StateMachine {
     }
   }
 
+  /** Runs a command, and adds its outcome to those of the replica. */
+  #observe(command: string, context: ApplyContext, run: (outcome?: CommandOutcome) => Uint8Array): Uint8Array {
+    const { outcomes, index, position } = context;
+    if (outcomes === undefined || this.#options.checkOutcomes !== true) return run();
+    return runWithOutcome(outcomes, { machine: this.#state.definition.name, command, index, position }, run);
+  }
+
   /** Runs a command and returns its encoded result. If it throws, nothing has changed. */
-  #run(name: string, args: unknown, context: ApplyContext): Uint8Array {
+  #run(name: string, args: unknown, context: ApplyContext, outcome?: CommandOutcome): Uint8Array {
     const { definition, userState, changes } = this.#state;
     const command = Object.hasOwn(definition.commands, name) ? definition.commands[name] : undefined;
     if (command === undefined) {
@@ -282,11 +293,14 @@ export class TypedMachine implements StateMachine {
           const value = this.#runUserCode(() => command(draft as never, args as never, effects as never));
           // Only the draft has changed so far. Measuring takes a tenth of the time of a command.
           if (effects.account !== null || context.quota.hasCharges) bytesBefore = this.#bytesOf(key);
-          return encodeResult(value);
+          const encoded = encodeResult(value);
+          outcome?.add(value);
+          return encoded;
         }),
-      { admit, sharesLeaves: definition.sharesLeaves },
+      { admit, onHash: outcome && ((hash) => outcome.add(hash)), sharesLeaves: definition.sharesLeaves },
     );
     effects.end();
+    outcome?.addEffects(effects);
     const growth = bytesBefore === null ? 0 : this.#bytesOf(key) - bytesBefore;
     context.quota.record(definition.name, key, effects.account, growth);
     for (const charge of effects.charges) context.quota.record(definition.name, ...charge);

@@ -3,7 +3,7 @@
  * option. The new cluster has an id of its own: nodes of the old one cannot connect to it, so their votes do not count.
  */
 
-import { Replica } from "../../machine/index.ts";
+import { type ReplayOptions, Replica } from "../../machine/index.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import type { Disk } from "../../platform/runtime/environment.ts";
 import { EntryKind, findMember, type LogIndex, logIndex, type Raft } from "../../raft/index.ts";
@@ -17,7 +17,9 @@ import { type GenerationOptions, startGeneration } from "./generation.ts";
 
 const READ_BYTES_MAX = 1024 * 1024;
 
-export type ForceOptions = GenerationOptions & Pick<NodeOptions, "id" | "limits" | "machine" | "onEvent">;
+export type ForceOptions = GenerationOptions &
+  Pick<NodeOptions, "id" | "limits" | "machine" | "onEvent"> &
+  ReplayOptions;
 
 /**
  * Checks the value of `--force-new-cluster`. It has to be the id of the node, followed by that of the cluster if that
@@ -74,6 +76,8 @@ export async function forceNewCluster(
     const { hardState, log, configurations } = recovery.recovered;
     const replica =
       running ?? new Replica(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));
+    replica.outcomes.options = options;
+    replica.outcomes.lastLogIndex = log.lastIndex;
     if (snapshot.index > replica.appliedIndex) await replica.restore(snapshot.index, store.read(snapshot.index));
     await applyAll(replica, log, wal);
     const { lastIndex, lastTerm } = log;

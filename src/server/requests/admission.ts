@@ -15,7 +15,7 @@ import {
 import { type Entry, entryBytes, getConfiguration, hasQuorum } from "../../raft/index.ts";
 import { type BatchHead, commandsIn, headOf, principalBytes } from "../../transport/protocol/entry.ts";
 import type { LeaderView } from "../../transport/protocol/leader.ts";
-import { isForRootMachine } from "../../transport/protocol/target.ts";
+import { describeCall, isForRootMachine } from "../../transport/protocol/target.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
 import { getRole } from "../role.ts";
 import { Backlog, type BacklogItem, type Origin } from "./backlog.ts";
@@ -27,6 +27,7 @@ export const ANSWER_HEADROOM_BYTES = 1_024;
 
 const WINDOW_RETRY_MS = 100;
 const JOINING_RETRY_MS = 250;
+const REPLAY_RETRY_MS = 20;
 /** A log on a full disk checks for space about as often. */
 const DISK_RETRY_MS = 500;
 /** A renewal of an unknown lease has an entry of its own, which takes room among the commands of all clients. */
@@ -152,6 +153,13 @@ export class Admission {
     if (getRole(this.#context.raft) === "joining") {
       throw busy("This node has not joined its cluster yet.", JOINING_RETRY_MS);
     }
+  }
+
+  /** Returns `BUSY` for a query of a machine whose replayed commands are not checked yet, and otherwise null. */
+  findReplayError(query: Uint8Array): ConclaveError | null {
+    const { outcomes } = this.#context.replica;
+    if (!outcomes.isUnchecked() || !outcomes.isUnchecked(describeCall(query).machine)) return null;
+    return busy("This node has not checked its replay of the log yet.", REPLAY_RETRY_MS);
   }
 
   /** @throws ConclaveError `NOT_LEADER` */

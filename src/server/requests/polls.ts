@@ -151,6 +151,8 @@ export class Polls {
     }
     let result: Uint8Array | null;
     try {
+      const replayError = this.#admission.findReplayError(poll.query);
+      if (replayError !== null) throw replayError;
       result = replica.poll(poll.query, poll.peer?.identity);
     } catch (error) {
       this.#fail(poll, error instanceof ConclaveError ? error : queryFailed(poll.peer, error));

@@ -142,6 +142,7 @@ function answerWith(answer: Answer<NodeAnswer>, index: number, applied: Applied 
       answer.fail(sessionExpired());
       return;
     case "ticked":
+    case "outcomes-compared":
     case "comparing":
     case "key-revoked":
     case "backup-recorded":

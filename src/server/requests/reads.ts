@@ -270,6 +270,11 @@ export class Reads {
       read.answer.ok({ type: "results", index, results: encodeList(read.results) });
       return false;
     }
+    const replayError = this.#admission.findReplayError(query);
+    if (replayError !== null) {
+      this.#fail(read, replayError);
+      return false;
+    }
     try {
       const result = replica.query(query, this.#leaderClocks.appliedAgeMs, link?.identity);
       read.resultBytes += result.byteLength + LENGTH_BYTES;

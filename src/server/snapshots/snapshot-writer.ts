@@ -60,6 +60,7 @@ export class SnapshotWriter {
     const { wal, store, raft, replica, limits, health } = this.#context;
     if (!isStateRight(health)) this.#rejectRequests(stateDiverged(health.divergedAt ?? 0));
     if (this.#writing !== null || this.#stopped || replica.appliedIndex === 0 || !isStateRight(health)) return;
+    if (replica.outcomes.isUnchecked()) return;
     if (!this.#isForced && this.#requests.length === 0) {
       if (wal.bytes < this.#nextBytes || replica.appliedIndex <= raft.snapshot.index) return;
       const bytes = wal.bytesAfter(raft.snapshot.index);
@@ -78,7 +79,7 @@ export class SnapshotWriter {
     });
   }
 
-  /** Writes a new snapshot whatever the size of the log, because the last one is damaged. */
+  /** Writes a new snapshot whatever the size of the log, for example because the last one is damaged. */
   force(): void {
     this.#isForced = true;
     this.#context.wake();

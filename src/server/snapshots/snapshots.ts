@@ -59,6 +59,11 @@ export class Snapshots {
     return (await this.#writer.next()).index;
   }
 
+  /** Writes a snapshot soon, whatever the size of the log. */
+  force(): void {
+    this.#writer.force();
+  }
+
   /**
    * Reads a part of a snapshot for another process.
    *

@@ -2,6 +2,9 @@
  * Repairs a node whose replicated state differs from that of the majority. Its log is right, so it still votes and replicates.
  * Its state and its snapshots cannot be used: it rejects reads until it has fetched the state of a node that agreed with the
  * majority. The disk records that the state is suspect before the fetch begins, so that a restart continues the repair.
+ *
+ * If the outcomes of its commands differ from those in the log (`outcome-check.ts`), a majority does not count: the state of
+ * any node that has no such difference is right. If no connected node has one, the leader keeps its own.
  */
 
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
@@ -34,6 +37,7 @@ export class StateRepair {
   #writing: Promise<unknown> = Promise.resolve();
   #transferMs = Number.NEGATIVE_INFINITY;
   #lastReason = "";
+  #isByOutcomes = false;
   readonly #timers = new Set<Timer>();
   #stopped = false;
 
@@ -57,6 +61,17 @@ export class StateRepair {
     this.#begin(index, others);
   }
 
+  /** Starts a repair: the commands at `index` had other outcomes than the log records. False if such a repair runs. */
+  startByOutcomes(index: number): boolean {
+    const { health } = this.#context;
+    if ((this.#isByOutcomes && !health.isReplaced) || this.#stopped) return false;
+    this.#isByOutcomes = true;
+    health.divergedAt = index;
+    health.isReplaced = false;
+    this.#begin(index, null);
+    return true;
+  }
+
   /** The state was replaced by a snapshot of another node. */
   handleRestored(index: number): void {
     const { health } = this.#context;
@@ -69,15 +84,13 @@ export class StateRepair {
   confirm(index: number): void {
     const { health } = this.#context;
     if (health.divergedAt === null || index < health.divergedAt || health.isReplaced || this.#stopped) return;
-    health.isReplaced = true;
-    // Older snapshots may contain the wrong state, so a new one has to take their place.
-    void this.#finish("agrees-again", index, () => this.#snapshots.take());
+    if (!this.#isByOutcomes) this.#keepState("agrees-again", index);
   }
 
   /** Transfers leadership to another node, because this one cannot answer reads. Called at every maintenance. */
   maintain(): void {
     const { raft, clock, health, submit } = this.#context;
-    if (health.divergedAt === null || raft.role.name !== "leader") return;
+    if (health.divergedAt === null || raft.role.name !== "leader" || this.#isByOutcomes) return;
     const nowMs = clock.nowMs();
     if (nowMs < this.#transferMs) return;
     this.#transferMs = nowMs + TRANSFER_RETRY_TIMEOUTS * raft.config.electionTimeoutMaxMs;
@@ -89,10 +102,17 @@ export class StateRepair {
     for (const timer of this.#timers) timer.cancel();
   }
 
-  #begin(index: number, others: readonly string[]): void {
+  #keepState(type: "agrees-again" | "state-kept", index: number): void {
+    this.#context.health.isReplaced = true;
+    // Older snapshots may contain the wrong state, so a new one has to take their place.
+    void this.#finish(type, index, () => this.#snapshots.take());
+  }
+
+  /** @param others null if the caller reports the difference */
+  #begin(index: number, others: readonly string[] | null): void {
     const { health, wake, onEvent } = this.#context;
     const divergence = ++health.divergences;
-    onEvent({ type: "diverged", index, others });
+    if (others !== null) onEvent({ type: "diverged", index, others });
     wake(); // Pending reads have to be rejected.
     // The leader may replace the state first, if this node's log is behind.
     const isNeeded = (): boolean => this.#isCurrent(divergence) && health.divergedAt !== null && !health.isReplaced;
@@ -105,8 +125,10 @@ export class StateRepair {
   }
 
   async #repair(since: number, isNeeded: () => boolean): Promise<void> {
-    const { store } = this.#context;
+    const { raft, store } = this.#context;
     let attempts = 0;
+    /** The members whose last answer was that their state is wrong, too. */
+    const diverged = new Set<string>();
     for (let round = 0; isNeeded(); attempts++) {
       const ids = this.#getSources();
       const id = ids[attempts % Math.max(1, ids.length)];
@@ -116,27 +138,36 @@ export class StateRepair {
         if (id === undefined) throw new ConclaveError("UNREACHABLE", "No other member is connected.");
         if (await this.#fetchState(id, since, isNeeded)) return;
       } catch (error) {
+        if (id !== undefined && hasCode(error, "DIVERGED")) diverged.add(id);
+        else if (id !== undefined) diverged.delete(id);
+        const canKeep = this.#isByOutcomes && raft.role.name === "leader" && isNeeded();
+        if (canKeep && this.#getSources().every((source) => diverged.has(source))) {
+          this.#keepState("state-kept", since);
+          return;
+        }
         // In the first round, nodes may not know yet whether they agree with the majority.
         if (round > 0 || !hasCode(error, "BUSY")) this.#reportDelay(messageOf(error));
-        if (isRoundOver && hasCode(error, "BUSY")) await this.#requestCheck();
+        if (isRoundOver && hasCode(error, "BUSY") && !this.#isByOutcomes) await this.#requestCheck();
       }
       if (isRoundOver) round++;
       await this.#sleep(Math.min(RETRY_MS * 2 ** Math.min(round, 10), RETRY_MS_MAX));
     }
   }
 
-  /** The connected members, the leader last because it has more work than the others. */
+  /** The connected members. The leader has more work than the others, so it is last, unless its outcomes are needed. */
   #getSources(): string[] {
     const { raft, peers } = this.#context;
     const leader = getLeader(raft);
     const ids = getConfiguration(raft).members.map(({ id }) => id);
-    return ids.filter((id) => peers.isLinked(id)).sort((a, b) => Number(a === leader) - Number(b === leader));
+    const rank = (id: string): number => Number((id === leader) !== this.#isByOutcomes);
+    return ids.filter((id) => peers.isLinked(id)).sort((a, b) => rank(a) - rank(b));
   }
 
   /** Returns whether the state was replaced by that of another node. */
   async #fetchState(id: string, since: number, isNeeded: () => boolean): Promise<boolean> {
     const { raft, peers } = this.#context;
-    const answer = await peers.ask(id, { type: "take-repair-snapshot", agreedAt: since }, SNAPSHOT_TIMEOUT_MS);
+    const agreedAt = this.#isByOutcomes ? 0 : since;
+    const answer = await peers.ask(id, { type: "take-repair-snapshot", agreedAt }, SNAPSHOT_TIMEOUT_MS);
     if (answer.type !== "snapshot") throw new ConclaveError("BAD_MESSAGE", `${id} sent an invalid response.`);
     const index = logIndex(answer.index);
     try {
@@ -165,7 +196,11 @@ export class StateRepair {
    *
    * @param getSnapshot returns the index of a snapshot with the right state, once there is one
    */
-  async #finish(type: "repaired" | "agrees-again", index: number, getSnapshot: () => Promise<number>): Promise<void> {
+  async #finish(
+    type: "repaired" | "agrees-again" | "state-kept",
+    index: number,
+    getSnapshot: () => Promise<number>,
+  ): Promise<void> {
     const { store, health, submit, wake, onEvent } = this.#context;
     const divergence = health.divergences;
     while (this.#isCurrent(divergence)) {
@@ -177,6 +212,7 @@ export class StateRepair {
         if (!this.#isCurrent(divergence) || health.divergedAt === null) return;
         health.divergedAt = null;
         health.isReplaced = false;
+        this.#isByOutcomes = false;
         this.#lastReason = "";
         // Followers that were offered one of these snapshots need another one.
         for (const lost of removed) submit({ type: "snapshot-lost", index: logIndex(lost) });

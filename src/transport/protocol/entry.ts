@@ -21,8 +21,23 @@ export interface CommandBatch {
   readonly principal?: Principal;
 }
 
+/** The hash of the outcomes that the commands of one machine had in one entry. */
+export interface OutcomeHash {
+  readonly index: number;
+  readonly machine: string;
+  readonly hash: number;
+}
+
+/** The outcomes of the leader since the last record, up to the entry `through`. See `machine/outcomes.ts`. */
+export interface OutcomeRecord {
+  readonly type: "record-outcomes";
+  readonly through: number;
+  readonly hashes: readonly OutcomeHash[];
+}
+
 export type Payload =
   | CommandBatch
+  | OutcomeRecord
   /** Opens a session; its id is the index of this entry. Only its client knows the secret, so no other can use the session. */
   | { readonly type: "open-session"; readonly secret?: string; readonly principal?: Principal }
   /** Ends idle sessions. `next` is the number of the session's next command: if it has changed, the session continues. */
@@ -77,6 +92,7 @@ const PayloadKind = {
   /** Like `commands`, with the `traceparent` before each command. */
   tracedCommands: 10,
   recordBackup: 11,
+  recordOutcomes: 12,
 } as const;
 
 /** The times follow the kind in every payload, so that the leader can write them into the bytes that it received. */
@@ -135,6 +151,11 @@ export function encodePayload(payload: Payload): Uint8Array {
       return startPayload(PayloadKind.compare).finish();
     case "record-backup":
       return startPayload(PayloadKind.recordBackup).finish();
+    case "record-outcomes": {
+      const writer = startPayload(PayloadKind.recordOutcomes).u53(payload.through);
+      for (const { index, machine, hash } of payload.hashes) writer.count(index).shortText(machine).u32(hash);
+      return writer.finish();
+    }
   }
 }
 
@@ -182,6 +203,10 @@ export function revokedKeyOf(bytes: Uint8Array): string | null {
   return payload?.type === "revoke-key" ? payload.id : null;
 }
 
+/** Returns `through` of a record of outcomes; 0 for all other payloads. */
+export const recordedIndexOf = (bytes: Uint8Array): number =>
+  bytes[0] === PayloadKind.recordOutcomes ? new ByteReader(bytes.subarray(TIMES_AT + TIMES_BYTES)).u53() : 0;
+
 /** @throws RangeError if the bytes are not a valid payload */
 export function decodePayload(bytes: Uint8Array): Payload {
   const reader = new ByteReader(bytes);
@@ -224,6 +249,13 @@ export function decodePayload(bytes: Uint8Array): Payload {
     const id = reader.text();
     reader.end();
     return { type: "revoke-key", id };
+  }
+  if (kind === PayloadKind.recordOutcomes) {
+    const through = reader.u53();
+    const hashes: OutcomeHash[] = [];
+    while (reader.remaining > 0)
+      hashes.push({ index: reader.count(), machine: reader.knownText(), hash: reader.u32() });
+    return { type: "record-outcomes", through, hashes };
   }
   if (!isBatch(bytes)) throw new RangeError(`unknown kind of payload: ${kind}`);
   const session = reader.u53();
@@ -340,7 +372,12 @@ export type Outcome =
 
 /** The result of applying a payload. */
 export type Applied =
-  | { readonly type: "outcomes"; readonly outcomes: readonly Outcome[] }
+  /** `hasPendingFailure`: see `Outcomes.hasPendingFailure`. */
+  | { readonly type: "outcomes"; readonly outcomes: readonly Outcome[]; readonly hasPendingFailure?: true }
+  | {
+      readonly type: "outcomes-compared";
+      readonly differing: (OutcomeHash & { readonly commands: readonly string[] }) | null;
+    }
   | { readonly type: "session-opened"; readonly session: number }
   | { readonly type: "session-unknown" }
   | { readonly type: "sessions-expired"; readonly count: number }

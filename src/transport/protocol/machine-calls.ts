@@ -160,6 +160,10 @@ function readCallResult(reader: ByteReader): CallResult {
   return { type, code, message, details: readValue(reader) };
 }
 
+/** Returns the code of a valid result that is not `done`, and otherwise null. */
+export const failureCodeOf = (result: Uint8Array): string | null =>
+  result[0] === Status.done ? null : new ByteReader(result.subarray(1)).text();
+
 /** Creates the result of a call of a machine that the cluster does not use. */
 export const inactive = (machine: string, message: string): CallRejection => ({
   type: "inactive",

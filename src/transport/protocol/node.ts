@@ -287,7 +287,7 @@ const controlSchema = v.variant("type", [
   v.object({ type: v.literal("revoke-key"), id: v.pipe(v.string(), v.minLength(1), v.maxLength(200)) }),
   /**
    * From a member whose state has diverged, to one whose state was that of the majority at entry `agreedAt` or later: takes a
-   * snapshot, and keeps it like one for a backup.
+   * snapshot, and keeps it like one for a backup. With 0, any state will do that is not known to be wrong.
    */
   v.object({ type: v.literal("take-repair-snapshot"), agreedAt: count }),
   /** Changes the members. Answered when the change is complete. */

@@ -1,5 +1,6 @@
 /** The log level and message of every event. `events.md` lists them all; a test keeps it up to date. */
 
+import { describeKeptState, describeOtherOutcomes, describeResumed } from "../../../machine/index.ts";
 import { describeSecondCluster, QUOTA_REMEDY, VOTE_KEPT } from "../../../platform/errors.ts";
 import type { DirectoryEvent } from "../../../server/directory/index.ts";
 import type { NodeEvent } from "../../../server/index.ts";
@@ -224,6 +225,8 @@ function describe(event: ProcessEvent): LogMessage {
 
     case "machine-failed":
       return error(`state machine threw an error at index ${event.index}: ${event.error}`);
+    case "command-resumed":
+      return warn(describeResumed(event));
     case "protocol-activated":
       return info(`protocol version ${event.version} is active, nodes of older releases can no longer join`);
     case "activation-failed":
@@ -233,6 +236,10 @@ function describe(event: ProcessEvent): LogMessage {
 
     case "states-agree":
       return debug(`${nodes(event.nodes)} have the same state at index ${event.index}`);
+    case "outcomes-differ":
+      return error(describeOtherOutcomes(event));
+    case "state-kept":
+      return error(describeKeptState(event.index));
     case "states-differ": {
       const groups = event.groups.map((ids) => `[${nodes(ids)}]`).join(", ");
       return error(

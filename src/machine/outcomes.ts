@@ -1,0 +1,198 @@
+/**
+ * Checks that the commands of users' machines have the same outcomes on every replica, and at every replay. A replica
+ * hashes the outcome of each command: its result, the code of its rejection or its failure, and all that it changes. The
+ * leader writes its hashes into the log soon after (`server/outcome-check.ts`). A replica keeps its own until it applies
+ * that record, and then compares them.
+ *
+ * A command without a record was not completed by a leader, or only just. If the last process has hung or died in a
+ * command, it is one of these. So they are reported before they run again, and an operator can skip one.
+ */
+
+import type { ByteReader } from "../platform/codec/bytes.ts";
+import { ConclaveError, shorten } from "../platform/errors.ts";
+import type { Applied, OutcomeHash, OutcomeRecord } from "../transport/protocol/entry.ts";
+import { packPieces } from "./pieces.ts";
+import { hashValue } from "./typed/change-hash.ts";
+
+/** The commands of one machine in one entry. */
+export interface EntryOutcomes extends OutcomeHash {
+  /** Their first names, for messages. */
+  readonly commands: readonly string[];
+}
+
+/** One run of a command. An entry can have several: `position` counts them. */
+export interface CommandRun {
+  readonly machine: string;
+  readonly command: string;
+  readonly index: number;
+  readonly position: number;
+}
+
+/** The decisions of an operator about the replay of the log. */
+export interface ReplayOptions {
+  /**
+   * After `MACHINE_CHANGED`, whose message has the value: lets the node start although the entries up to this index have
+   * other outcomes than before. It copies the state of another node. If none has the acknowledged state, that is lost.
+   */
+  readonly acceptReplay?: number | undefined;
+  /**
+   * Commands that never end, or that end the process, as the start of a node has named them: "bank.pay@1234.0". They
+   * fail with `MACHINE_FAILED` and do not run. Pass the same to all nodes.
+   */
+  readonly skipCommands?: readonly string[] | undefined;
+}
+
+const NAMES_MAX = 3;
+const NAME_LENGTH_MAX = 100;
+
+/** Returns the name of a run in `skipCommands`. */
+export const idOfRun = ({ machine, command, index, position }: CommandRun): string =>
+  `${machine}.${command}@${index}.${position}`;
+
+export const isIdOfRun = (text: string): boolean => /^[\w-]+\..*@\d+\.\d+$/s.test(text);
+
+/** Returns, for example, `command "pay" of machine "bank" at index 12`. */
+const describeCommands = ({ machine, commands, index }: Omit<EntryOutcomes, "hash">): string =>
+  `command ${commands.map((name) => JSON.stringify(name)).join(" or ")} of machine "${machine}" at index ${index}`;
+
+export class Outcomes {
+  /** The entries up to this index are a replay: the node has not seen a leader commit them. */
+  replayEnd = Number.POSITIVE_INFINITY;
+  /** The last entry that the node knew of when it began the replay. */
+  lastLogIndex = 0;
+  /** Called before each command. */
+  onRun: (run: CommandRun, isSkipped: boolean) => void = () => {};
+  /** The session of the running command; 0 for a timer. */
+  session = 0;
+  options: ReplayOptions = {};
+  /** The outcomes without a record, in the order of the log. This is the only part that is replicated. */
+  #pending: EntryOutcomes[] = [];
+  /** The index of the snapshot from which the state comes. Other code may have computed the outcomes up to it. */
+  #restoredIndex = 0;
+  /** By session: the last entry without a record in which one of its commands has failed or was rejected. */
+  readonly #failures = new Map<number, number>();
+
+  /** The first entry whose outcomes have no record; Infinity if there is none. */
+  get firstPendingIndex(): number {
+    return this.#pending[0]?.index ?? Number.POSITIVE_INFINITY;
+  }
+
+  /** Whether a replay may have rewritten the state of this machine, or of any: its record is still to come. */
+  isUnchecked(machine?: string): boolean {
+    if (this.firstPendingIndex > this.replayEnd) return false;
+    return this.#pending.some((one) => this.#isReplayed(one) && (machine === undefined || one.machine === machine));
+  }
+
+  /** Whether a command of the session may have failed, or was rejected, and no record says so yet. */
+  hasPendingFailure(session: number): boolean {
+    return this.firstPendingIndex <= this.#restoredIndex || this.#failures.has(session);
+  }
+
+  /** Called before a command runs. Returns false if it has to fail instead. */
+  begin(run: CommandRun): boolean {
+    const isSkipped = this.options.skipCommands?.includes(idOfRun(run)) === true;
+    this.onRun(run, isSkipped);
+    return !isSkipped;
+  }
+
+  /** Adds the outcome of a command. */
+  add({ machine, command, index }: CommandRun, hash: number, isDone: boolean): void {
+    if (!isDone && this.session !== 0) this.#failures.set(this.session, index);
+    const pending = this.#pending;
+    let at = pending.length - 1;
+    while (pending[at]?.index === index && pending[at]?.machine !== machine) at--;
+    const before = pending[at]?.index === index ? pending[at] : undefined;
+    const names = before?.commands ?? [];
+    const name = shorten(command, NAME_LENGTH_MAX);
+    const commands = names.length === NAMES_MAX || names.includes(name) ? names : [...names, name];
+    pending[before === undefined ? pending.length : at] = {
+      index,
+      machine,
+      commands,
+      hash: hashValue(hash, before?.hash) >>> 0,
+    };
+  }
+
+  /** Returns a record of the first pending outcomes: about `countMax`, but all of an entry. */
+  getRecord(countMax: number): OutcomeRecord {
+    const through = this.#pending[Math.min(countMax, this.#pending.length) - 1]?.index ?? 0;
+    return { type: "record-outcomes", through, hashes: this.#pending.slice(0, this.#countThrough(through)) };
+  }
+
+  /**
+   * Applies the record at `index`. Returns the first outcomes that differ from it, if any do.
+   *
+   * @throws ConclaveError `MACHINE_CHANGED` if they were replayed, and no operator has accepted that
+   */
+  compare({ through, hashes }: OutcomeRecord, index: number): Applied {
+    const own = this.#pending.slice(0, this.#countThrough(through));
+    const recorded = new Map(hashes.map(({ index, machine, hash }) => [`${index} ${machine}`, hash]));
+    const differing = own.filter(({ index, machine, hash }) => (recorded.get(`${index} ${machine}`) ?? hash) !== hash);
+    const refused = differing.find((one) => this.#isReplayed(one) && one.index > (this.options.acceptReplay ?? 0));
+    if (refused !== undefined) throw this.#refuse(refused, index);
+    this.#pending.splice(0, own.length);
+    for (const [session, failedIndex] of this.#failures) if (failedIndex <= through) this.#failures.delete(session);
+    return { type: "outcomes-compared", differing: differing[0] ?? null };
+  }
+
+  /** Returns the pending outcomes as they are now. Each piece starts with the tag. */
+  snapshot(tag: number): Iterable<Uint8Array> {
+    if (this.#pending.length === 0) return [];
+    return packPieces(Uint8Array.of(tag), [...this.#pending], (piece, { index, machine, hash, commands }) => {
+      piece.count(index).shortText(machine).u32(hash).u8(commands.length);
+      for (const name of commands) piece.shortText(name);
+    });
+  }
+
+  /** Continues from the state after entry `index`. */
+  restore(index: number, pending: readonly EntryOutcomes[]): void {
+    this.#pending = [...pending];
+    this.#restoredIndex = index;
+    this.#failures.clear();
+  }
+
+  #isReplayed({ index }: EntryOutcomes): boolean {
+    return index > this.#restoredIndex && index <= this.replayEnd;
+  }
+
+  #countThrough(index: number): number {
+    return this.#pending.findLastIndex((one) => one.index <= index) + 1;
+  }
+
+  #refuse(outcomes: EntryOutcomes, recordIndex: number): ConclaveError {
+    const { machine, commands, index } = outcomes;
+    const skipped = this.options.skipCommands?.find((id) => id.startsWith(`${machine}.`) && id.includes(`@${index}.`));
+    const remedy =
+      skipped === undefined
+        ? 'Its code has changed: start the previous code, and put the change into the next "version" of the machine. If ' +
+          "the code is the same, the machine is not deterministic: correct it, and start with the option acceptReplay: " +
+          `${Math.max(recordIndex, this.lastLogIndex)}. Acknowledged outcomes can then be lost.`
+        : `A leader has completed it, so it can't be skipped: remove "${skipped}" from the option skipCommands.`;
+    return new ConclaveError(
+      "MACHINE_CHANGED",
+      `The node does not start, because ${describeCommands(outcomes)} now has another outcome than the cluster has acknowledged. ${remedy}`,
+      { details: { machine, commands, index } },
+    );
+  }
+}
+
+/** Reads a piece of `Outcomes.snapshot` after its tag. @throws RangeError if it is invalid */
+export function readOutcomes(reader: ByteReader, into: EntryOutcomes[]): void {
+  while (reader.remaining > 0) {
+    const head = { index: reader.count(), machine: reader.knownText(), hash: reader.u32() };
+    into.push({ ...head, commands: Array.from({ length: reader.u8() }, () => reader.knownText()) });
+  }
+}
+
+/** The texts of events, for logs and warnings. */
+export const describeOtherOutcomes = (outcomes: Omit<EntryOutcomes, "hash">): string =>
+  `OUTCOMES DIFFER: ${describeCommands(outcomes)} had another outcome on this node than on the leader. The machine is ` +
+  'not deterministic, or the nodes have different code for one "version". This node copies the state of another one.';
+
+export const describeKeptState = (index: number): string =>
+  `No connected node has the state that the cluster has acknowledged at index ${index}. It continues with that of this node.`;
+
+export const describeResumed = (run: Omit<CommandRun, "position"> & { readonly id: string }): string =>
+  `Running ${describeCommands({ ...run, commands: [shorten(run.command, NAME_LENGTH_MAX)] })}, which may not have ended ` +
+  "before the restart. If this is the last such line before the process hangs or dies, correct the command, or start " +
+  `all nodes with the option skipCommands: [${JSON.stringify(shorten(run.id, 3 * NAME_LENGTH_MAX))}].`;

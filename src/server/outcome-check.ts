@@ -1,0 +1,201 @@
+/**
+ * The node's part in checking the outcomes of users' commands, see `machine/outcomes.ts`. The leader records its outcomes in
+ * the log. Most answers do not wait for that, which would double their latency. So a crash can leave the last commands
+ * without a record, and the next leader records its own outcomes for them.
+ */
+
+import { type CommandRun, idOfRun } from "../machine/index.ts";
+import { sleep } from "../platform/runtime/abort.ts";
+import { Alarm } from "../platform/runtime/alarm.ts";
+import { type Entry, getConfiguration, type Message } from "../raft/index.ts";
+import type { AppliedEntry, Applier } from "./applier.ts";
+import { isStateRight, type NodeContext } from "./context.ts";
+import { recordedIndexIn } from "./recovery.ts";
+import type { Proposals } from "./requests/proposals.ts";
+import type { Snapshots } from "./snapshots/snapshots.ts";
+import type { StateRepair } from "./snapshots/state-repair.ts";
+
+/** The shortest time between two records. */
+const INTERVAL_MS = 20;
+/** The same for a record that shares its write to the disk with a command. */
+const SHARED_INTERVAL_MS = 5;
+/** The answer to a slower entry waits for its record: an operator could take the command for an endless one. */
+const SLOW_MS = 100;
+/** More than a hash needs in a record, with the longest name of a machine. */
+const HASH_BYTES = 256;
+const FINISH_POLL_MS = 2;
+
+interface Parts {
+  readonly applier: Applier;
+  readonly proposals: Proposals;
+  readonly snapshots: Snapshots;
+  readonly stateRepair: StateRepair;
+}
+
+export class OutcomeCheck {
+  readonly #context: NodeContext;
+  readonly #parts: Parts;
+  readonly #alarm: Alarm;
+  /** The end of the log at the start. The last process may have run the commands up to it. */
+  readonly #startIndex: number;
+  /** The log has records up to this index, committed or not. */
+  #recordedIndex: number;
+  /** Until when a member delays its replay, see `#resumeReplay`; null once that runs. */
+  #pausedUntilMs: number | null = null;
+  #leaderCommit = Number.POSITIVE_INFINITY;
+  /** The entries whose answers wait for their record, in the order of the log. */
+  readonly #held: AppliedEntry[] = [];
+  #isProposed = false;
+  #stopped = false;
+  #proposedMs = Number.NEGATIVE_INFINITY;
+
+  constructor(context: NodeContext, parts: Parts) {
+    const { clock, raft, replica, wake, recordedIndex = 0 } = context;
+    this.#context = context;
+    this.#parts = parts;
+    this.#alarm = new Alarm(clock, wake);
+    this.#startIndex = raft.log.lastIndex;
+    this.#recordedIndex = recordedIndex;
+    replica.outcomes.lastLogIndex = raft.log.lastIndex;
+    replica.outcomes.onRun = (run, isSkipped) => this.#handleRun(run, isSkipped);
+    const mayRerun = replica.hasOutcomes && raft.log.lastIndex > replica.appliedIndex;
+    if (!mayRerun || getConfiguration(raft).members.length <= 1) return;
+    this.#pausedUntilMs = clock.nowMs() + raft.config.electionTimeoutMinMs;
+    parts.applier.pause();
+  }
+
+  /** The replay ends with what the first leader has committed. A snapshot does not tell how much that is. */
+  handleMessage(message: Message): void {
+    const { raft, replica } = this.#context;
+    if (message.type !== "append-entries" || message.term < raft.term || Number.isFinite(this.#leaderCommit)) return;
+    const { outcomes } = replica;
+    this.#leaderCommit = message.leaderCommit;
+    outcomes.lastLogIndex = Math.max(this.#startIndex, message.leaderCommit);
+    outcomes.replayEnd = Math.min(outcomes.replayEnd, outcomes.lastLogIndex);
+  }
+
+  /** These entries are appended to the log. */
+  handleEntries(entries: readonly Entry[]): void {
+    if (this.#recordedIndex >= this.#startIndex) return;
+    for (const entry of entries) this.#recordedIndex = Math.max(this.#recordedIndex, recordedIndexIn(entry));
+  }
+
+  /** Answers the proposal of an entry, now or after its record. */
+  handleApplied(appliedEntry: AppliedEntry): void {
+    const { raft, replica, onEvent } = this.#context;
+    const { entry, applied, workMs } = appliedEntry;
+    const isHeld =
+      applied?.type === "outcomes" &&
+      raft.role.name === "leader" &&
+      replica.outcomes.firstPendingIndex <= entry.index &&
+      (applied.hasPendingFailure === true || workMs >= SLOW_MS);
+    if (isHeld) this.#held.push(appliedEntry);
+    else this.#parts.proposals.handleApplied(entry, applied, workMs);
+    if (applied?.type !== "outcomes-compared") return;
+    if (applied.differing === null) this.#answerHeld();
+    else {
+      const { machine, commands, index } = applied.differing;
+      if (this.#parts.stateRepair.startByOutcomes(index)) {
+        onEvent({ type: "outcomes-differ", machine, commands, index });
+      }
+    }
+  }
+
+  /** Called in every turn, before entries are applied. */
+  prepare(): void {
+    const { raft, replica } = this.#context;
+    const { outcomes } = replica;
+    if (raft.role.name === "leader") outcomes.replayEnd = Math.min(outcomes.replayEnd, raft.role.noopIndex);
+    else if (this.#held.length > 0) this.#held.length = 0; // Their proposals have failed.
+    if (this.#pausedUntilMs !== null) this.#resumeReplay(this.#pausedUntilMs);
+  }
+
+  /** Called in every turn, after entries were applied. */
+  run(): void {
+    const { replica, health } = this.#context;
+    // During a repair, a proposal fails at once although its entry remains.
+    const isUrgent = health.divergedAt === null && (this.#held.length > 0 || replica.outcomes.isUnchecked());
+    if (!this.#propose(isUrgent ? 0 : INTERVAL_MS)) this.#alarm.setFor(this.#proposedMs + INTERVAL_MS);
+  }
+
+  /** Called before a command of a client is proposed. */
+  proposeWithCommand(): void {
+    this.#propose(SHARED_INTERVAL_MS);
+  }
+
+  /** Called before this node gives up its leadership. */
+  proposeNow(): void {
+    this.#propose(0);
+  }
+
+  /** Waits until the commands that this leader has applied have a record, but at most for an election timeout. */
+  async finish(): Promise<void> {
+    const { clock, raft, replica } = this.#context;
+    const { appliedIndex, outcomes } = replica;
+    const endMs = clock.nowMs() + raft.config.electionTimeoutMaxMs;
+    while (outcomes.firstPendingIndex <= appliedIndex && this.#canPropose && clock.nowMs() < endMs) {
+      this.proposeNow();
+      await sleep(clock, FINISH_POLL_MS);
+    }
+  }
+
+  stop(): void {
+    this.#stopped = true;
+    this.#alarm.cancel();
+  }
+
+  /** Records of earlier leaders have to be applied first. */
+  get #canPropose(): boolean {
+    const { raft, replica, health } = this.#context;
+    const { role } = raft;
+    if (role.name !== "leader" || role.transfer !== null || this.#stopped) return false;
+    return replica.appliedIndex >= role.noopIndex && isStateRight(health) && !this.#parts.applier.isPaused;
+  }
+
+  /** Proposes a record if one is due. Returns false if only the interval prevents that. */
+  #propose(intervalMs: number): boolean {
+    const { clock, limits, replica } = this.#context;
+    if (this.#isProposed || !Number.isFinite(replica.outcomes.firstPendingIndex) || !this.#canPropose) return true;
+    const nowMs = clock.nowMs();
+    if (nowMs < this.#proposedMs + intervalMs) return false;
+    const end = (): void => {
+      this.#isProposed = false;
+    };
+    this.#isProposed = true;
+    this.#proposedMs = nowMs;
+    const record = replica.outcomes.getRecord(Math.ceil(limits.messageBytesMax / HASH_BYTES));
+    this.#parts.proposals.propose(record, { ok: end, fail: end });
+    return true;
+  }
+
+  #answerHeld(): void {
+    const { firstPendingIndex } = this.#context.replica.outcomes;
+    const count = this.#held.findLastIndex(({ entry }) => entry.index < firstPendingIndex) + 1;
+    for (const { entry, applied, workMs } of this.#held.splice(0, count)) {
+      this.#parts.proposals.handleApplied(entry, applied, workMs);
+    }
+  }
+
+  /** A leader has the records of the last commands in this log, unless all nodes have stopped. They need no report then. */
+  #resumeReplay(untilMs: number): void {
+    const { clock, raft } = this.#context;
+    const nowMs = clock.nowMs();
+    if (raft.role.name !== "leader" && this.#recordedIndex < this.#startIndex && nowMs < untilMs) {
+      const hasCaughtUp = raft.log.lastIndex >= this.#leaderCommit;
+      this.#pausedUntilMs = hasCaughtUp ? Math.min(untilMs, nowMs + 2 * INTERVAL_MS) : untilMs;
+      this.#alarm.setFor(this.#pausedUntilMs);
+      return;
+    }
+    this.#pausedUntilMs = null;
+    this.#parts.applier.resume();
+  }
+
+  #handleRun(run: CommandRun, isSkipped: boolean): void {
+    const { machine, command, index } = run;
+    // Later starts, and new members, then do not come across the command.
+    if (isSkipped) this.#parts.snapshots.force();
+    else if (index <= this.#startIndex && index > this.#recordedIndex) {
+      this.#context.onEvent({ type: "command-resumed", machine, command, index, id: idOfRun(run) });
+    }
+  }
+}

@@ -1,0 +1,247 @@
+/** Nodes detect commands that have changed, are not deterministic, or never end. */
+
+import * as assert from "uvu/assert";
+import { machineOf } from "../../src/features/machines.ts";
+import { type CommandContext, changesOf, machine, type NodeEvent, Rejection } from "../../src/index.ts";
+import { codeOf, eventually } from "../support/network.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
+import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";
+
+const test = virtualSuite("outcomes of commands");
+
+type Pay = (state: { cents: number }, cents: number, context: CommandContext<number>) => unknown;
+
+const original: Pay = (state, cents) => {
+  if (cents === 0) throw new Error("no amount");
+  if (cents > state.cents) throw new Rejection("TOO_MUCH");
+  state.cents -= cents;
+};
+
+const bankWith = (pay: Pay) =>
+  machine({
+    name: "bank",
+    version: 1,
+    state: () => ({ cents: 100 }),
+    changes: changesOf<number>(),
+    commands: { pay, later: (_, cents: number, context) => context.setTimer("later", 1, "pay", cents) },
+    queries: { cents: (state) => state.cents },
+  });
+const bank = bankWith(original);
+
+const start = (cluster: InProcessCluster, id: string, pay: Pay, changes: NodeChanges = {}) =>
+  cluster.start(id, { machine: machineOf({ machines: [bankWith(pay)] }), ...changes });
+
+async function restart(cluster: InProcessCluster, pay: Pay, changes: NodeChanges = {}): Promise<void> {
+  await Promise.all([...cluster.nodes.keys()].map((id) => cluster.stop(id)));
+  await Promise.all(cluster.ids.map((id) => start(cluster, id, pay, changes)));
+}
+
+const withBank = (nodes: number, body: (cluster: InProcessCluster) => Promise<void>): Promise<void> =>
+  withNodes(nodes, (cluster) => restart(cluster, original).then(() => body(cluster)), { idle: true });
+
+const eventsOf = <Type extends NodeEvent["type"]>(cluster: InProcessCluster, type: Type, ids = cluster.ids) =>
+  ids
+    .flatMap((id) => cluster.eventsOf(id).all)
+    .filter((event): event is NodeEvent & { type: Type } => event.type === type);
+
+async function takeRefusal(cluster: InProcessCluster): Promise<string> {
+  await eventually("a node to stop", () => cluster.fatal.all.length > 0);
+  const [{ error } = assert.unreachable() as never] = cluster.fatal.all.splice(0);
+  assert.is(error.code, "MACHINE_CHANGED");
+  return error.message;
+}
+
+const outcomeOf = (call: Promise<unknown>): Promise<string> =>
+  call.then(
+    () => "done",
+    ({ code }) => code,
+  );
+
+/** Reads the balance from each node. */
+async function balancesOf(cluster: InProcessCluster): Promise<number[]> {
+  const client = await cluster.client();
+  const balances: number[] = [];
+  for (const id of cluster.nodes.keys()) {
+    await eventually("all states to be sound", () =>
+      [...cluster.nodes.values()].every((node) => node.status().state === "sound"),
+    );
+    await client.cluster.transferLeadership(id);
+    balances.push(await client.machine(bank).cents());
+  }
+  return balances;
+}
+
+/** Returns a command that does more for the amount 1. */
+const extended =
+  (more: Pay): Pay =>
+  (state, cents, context) => {
+    original(state, cents, context);
+    return cents === 1 ? more(state, cents, context) : undefined;
+  };
+
+const CHANGES: Readonly<Record<string, Pay>> = {
+  "a failure": (state, cents, context) => (cents === 0 ? undefined : original(state, cents, context)),
+  "the code of a rejection": (state, cents, context) => {
+    if (cents > state.cents) throw new Rejection("NO_FUNDS");
+    original(state, cents, context);
+  },
+  "a result": extended(() => true),
+  "only the state": extended((state) => void state.cents--),
+  "an emitted change": extended((_, cents, context) => context.emit(cents)),
+  "a timer": extended((_, cents, context) => context.setTimer("fee", 1e6, "pay", cents)),
+  "the command of a timer": (state, cents, context) => original(state, cents === 2 ? 3 : cents, context),
+};
+
+test("a single node refuses code that changes any outcome, and starts again with the previous or harmless code", () =>
+  withBank(1, async (cluster) => {
+    const api = (await cluster.client()).machine(bank);
+    await api.later(2);
+    assert.equal([await outcomeOf(api.pay(0)), await outcomeOf(api.pay(500))], ["MACHINE_FAILED", "TOO_MUCH"]);
+    await sleep(100);
+    await api.pay(5);
+    await api.pay(1); // Its record is written when the node closes.
+    for (const [name, pay] of Object.entries(CHANGES)) {
+      await restart(cluster, pay);
+      assert.match(await takeRefusal(cluster), /command "pay" of machine "bank" at index \d+ .*next "version"/, name);
+    }
+    await restart(cluster, (state, cents) => {
+      if (!cents) throw new TypeError("other text");
+      if (state.cents < cents) throw new Rejection("TOO_MUCH", { cents }, "other text");
+      Object.assign(state, { cents: state.cents - cents });
+    });
+    assert.is(await api.cents(), 92);
+    assert.equal([cluster.fatal.all, eventsOf(cluster, "command-resumed")], [[], []]);
+  }));
+
+test("a member with an empty disk refuses changed code", () =>
+  withBank(3, async (cluster) => {
+    await (await cluster.client()).machine(bank).pay(1);
+    await cluster.stop("n3");
+    await cluster.wipe("n3");
+    await start(
+      cluster,
+      "n3",
+      extended(() => true),
+      { joinUrls: [cluster.urlOf("n1"), cluster.urlOf("n2")] },
+    );
+    await takeRefusal(cluster);
+  }));
+
+test("a node answers no query of a machine until its replay is checked, but those of keys", () =>
+  withBank(3, async (cluster) => {
+    const client = await cluster.client();
+    await client.put("key", "value");
+    await client.machine(bank).pay(1);
+    await sleep(100); // No disk says that the last entry, the record, is committed.
+    for (const id of cluster.ids.toSorted(
+      (a, b) => Number(cluster.node(a).status().role === "leader") - Number(cluster.node(b).status().role === "leader"),
+    )) {
+      await cluster.stop(id);
+    }
+    await start(cluster, "n1", CHANGES["only the state"] as Pay);
+    const stale = { consistency: "stale", timeoutMs: 5_000 } as const;
+    assert.is((await client.get("key", stale))?.value, "value");
+    assert.is(await codeOf(client.machine(bank).cents(undefined, stale)), "BUSY");
+  }));
+
+test("a rejection is answered only when its record is committed", () =>
+  withBank(1, async (cluster) => {
+    const api = (await cluster.client()).machine(bank);
+    await api.pay(1);
+    await sleep(100);
+    const { commitIndex } = cluster.node("n1").status();
+    await api.pay(1);
+    await outcomeOf(api.pay(500));
+    const answered = cluster.node("n1").status().commitIndex;
+    await sleep(100);
+    assert.ok(answered > commitIndex + 2);
+    assert.is(cluster.node("n1").status().commitIndex, answered);
+  }));
+
+test("followers with other outcomes name the command and copy the leader's state, even if they are the majority", () =>
+  withBank(3, async (cluster) => {
+    const leader = await cluster.leader();
+    const followers = cluster.ids.filter((id) => id !== leader);
+    const api = (await cluster.client()).machine(bank);
+    await api.pay(5);
+    for (const id of followers) {
+      await cluster.stop(id);
+      await start(cluster, id, CHANGES["only the state"] as Pay);
+      await sleep(200);
+    }
+    await api.pay(1);
+    await eventually("both repairs", () => eventsOf(cluster, "repaired").length === 2);
+    assert.equal(
+      eventsOf(cluster, "outcomes-differ", followers).map(({ machine, commands }) => `${machine} ${commands}`),
+      ["bank pay", "bank pay"],
+    );
+    assert.equal(await balancesOf(cluster), [94, 94, 94]);
+    assert.equal(eventsOf(cluster, "command-resumed"), []);
+  }));
+
+for (const nodes of [1, 3]) {
+  test(`acceptReplay starts ${nodes} nodes of a machine that is not deterministic with equal states, once`, () =>
+    withBank(nodes, async (cluster) => {
+      const api = (await cluster.client()).machine(bank);
+      await api.pay(1);
+      await sleep(100);
+      let runs = 0;
+      const drifting = extended((state) => void Object.assign(state, { cents: state.cents - ++runs }));
+      await restart(cluster, drifting);
+      const acceptReplay = Number(/acceptReplay: (\d+)/.exec(await takeRefusal(cluster))?.[1]);
+      await restart(cluster, drifting, { acceptReplay });
+      cluster.fatal.all.length = 0;
+      await eventually("the leader to keep its state", () => eventsOf(cluster, "state-kept").length > 0);
+      const balances = await balancesOf(cluster);
+      assert.is(new Set(balances).size, 1);
+      await restart(cluster, original);
+      assert.equal(await balancesOf(cluster), balances);
+      await api.pay(1);
+      await restart(cluster, drifting, { acceptReplay });
+      await takeRefusal(cluster);
+    }));
+
+  test(`${nodes} nodes name a command that has not ended before they run it again, and can skip it`, () =>
+    withBank(nodes, async (cluster) => {
+      /** Stops each node in the command, as far as its disk and the others can tell. */
+      const startEndless = async (): Promise<void> => {
+        await Promise.all([...cluster.nodes.keys()].map((id) => cluster.stop(id)));
+        for (const id of cluster.ids) {
+          let hasRun = false;
+          const endless = extended(() => {
+            hasRun = true;
+          });
+          const own = machineOf({ machines: [bankWith(endless)] });
+          own.trim = () => assert.not(hasRun, "The node hangs.");
+          await cluster.start(id, { machine: own });
+        }
+      };
+      await startEndless();
+      const api = (await cluster.client()).machine(bank);
+      await api.pay(5);
+      await sleep(100);
+      const calls = [2, 1, 4].map((cents) => outcomeOf(api.pay(cents, { timeoutMs: 600_000 })));
+      await eventually("a node to stop", () => cluster.fatal.all.length > 0);
+      await startEndless();
+      await eventually("a report", () => eventsOf(cluster, "command-resumed").length > 1);
+      const { id = "" } = eventsOf(cluster, "command-resumed")[1] ?? {};
+      assert.match(id, /^bank\.pay@\d+\.1$/);
+      await restart(cluster, original, { skipCommands: [id] });
+      assert.equal(await Promise.all(calls), ["done", "MACHINE_FAILED", "done"]);
+      await eventually("the snapshots", () => eventsOf(cluster, "snapshot-taken").length >= nodes);
+      await restart(cluster, original);
+      assert.equal(await balancesOf(cluster), Array(nodes).fill(89));
+    }));
+}
+
+test("a command that a leader has completed is not skipped", () =>
+  withBank(1, async (cluster) => {
+    const api = (await cluster.client()).machine(bank);
+    await restart(cluster, (_state, _cents, { index }) => index);
+    const id = `bank.pay@${await api.pay(1)}.0`;
+    await restart(cluster, (_state, _cents, { index }) => index, { skipCommands: [id] });
+    assert.match(await takeRefusal(cluster), `remove "${id}" from the option skipCommands`);
+  }));
+
+test.run();
