@@ -189,7 +189,11 @@ export class Maintenance {
     ticker.run();
     const quota = this.#parts.quota.getDue();
     if (quota !== null) proposals.propose(quota);
-    for (const machine of machineActivation.getDue()) proposals.propose({ type: "activate", ...machine });
+    // An upgrade is tried on the state first, which has to include the entries of earlier terms.
+    const { raft, replica } = this.#context;
+    const isReplayed = raft.role.name === "leader" && replica.appliedIndex + 1 >= raft.role.noopIndex;
+    for (const machine of isReplayed ? machineActivation.getDue() : [])
+      proposals.propose({ type: "activate", ...machine });
     if (stateCheck.isDue()) proposals.propose({ type: "compare" });
   }
 }

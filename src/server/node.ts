@@ -346,6 +346,11 @@ export class NodeActor {
     const { outcomeCheck, stateCheck, machineActivation } = this.#parts;
     outcomeCheck.handleApplied(appliedEntry);
     this.#parts.quota.handleApplied(applied);
+    const { role } = this.#context.raft;
+    if (role.name === "leader" && entry.index + 1 === role.noopIndex) {
+      this.#maintenance.request();
+      this.#wake();
+    }
     if (applied?.type === "quota-set") this.#maintenance.request();
     stateCheck.handleApplied(entry, applied?.type === "comparing");
     if (applied?.type === "sessions-expired" && applied.count > 0) {

@@ -108,7 +108,7 @@ const getUrl = (host: string): string => `ws://${host}:${PORT}`;
  */
 export async function testCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   checkOptions("testCluster", options, TEST_CLUSTER_OPTIONS);
-  const { nodes: count = 3, machine, machines = [], onEvent = (_id, event) => warnOfFailures(event) } = options;
+  const { nodes: count = 3, machine, machines = [], onEvent = warn } = options;
   if (!(Number.isInteger(count) && count >= 1 && count <= NODES_MAX)) {
     throw invalidArgument(`A test cluster has 1 to ${NODES_MAX} nodes, not ${count}.`);
   }
@@ -306,3 +306,8 @@ function checkGroups(groups: readonly unknown[], names: readonly string[]): void
 
 const unknownName = (name: string, names: readonly string[]): ConclaveError =>
   invalidArgument(`There is no node "${name}". The names are ${names.join(", ")}.`);
+
+/** Tests kill nodes right after their commands, and a command that never ends would block the test itself. */
+function warn(_id: string, event: NodeEvent): void {
+  if (event.type !== "command-resumed") warnOfFailures(event);
+}
