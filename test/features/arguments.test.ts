@@ -23,13 +23,18 @@ const timer = { id: "t", atMs: 5, method: "m", args: bytes, failures: 0 };
 /** Valid arguments with all optional fields, in an order in which the calls succeed. */
 const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   actors: {
-    join: { host: "h", types: [{ name: "room", version: 1, prefer: "z" }], zone: "z", process: "p" },
+    join: {
+      host: "h",
+      types: [{ name: "room", version: 1, hasDowngrade: false, prefer: "z" }],
+      zone: "z",
+      process: "p",
+    },
     save: {
       ...actor,
       token: slotOf("a") + 1,
       revision: 0,
       saveId: 1,
-      actor: { version: 1, state: bytes, timers: [timer] },
+      actor: { version: 1, state: bytes, previous: bytes, timers: [timer] },
       timeMs: 1,
       results: [[call, bytes]],
       account: "ann",
@@ -88,7 +93,15 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   },
 };
 
-const OPTIONAL = ["push.priority", "ack.result", "nack.reason", "save.sent", "save.receipts"];
+const OPTIONAL = [
+  "join.types.0.hasDowngrade",
+  "save.actor.previous",
+  "push.priority",
+  "ack.result",
+  "nack.reason",
+  "save.sent",
+  "save.receipts",
+];
 const HUGE = "x".repeat(20_000);
 const WRONG = [new Date(0), 1n, HUGE, Number.NaN, -1, new Map(), { toString: 1 }];
 /** The value of a lock may be any plain data that the state can hold, and that observers can decode. */

@@ -12,16 +12,15 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { copyOfPlain } from "../../platform/codec/plain-value.ts";
 import { decodeState } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, checkSize, hasCode } from "../../platform/errors.ts";
+import { checkSize, hasCode } from "../../platform/errors.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
-import { keepBuiltIns } from "../../platform/runtime/built-ins.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { translateRejection } from "../shared/rejections.ts";
-import { encode } from "./call-context.ts";
 import type { MethodOutcome } from "./call-method.ts";
 import type { AnyActor } from "./definition.ts";
 import type { actors } from "./machine.ts";
 import { type ActorAnswer, type ActorCall, attemptOf, failed, MOVED } from "./messages.ts";
+import { encodeState, readState, writeState } from "./saved-state.ts";
 import type { Receipt } from "./sent-calls.ts";
 import { type ActorTimer, isSentCall, type SentCall } from "./state.ts";
 
@@ -55,8 +54,6 @@ export interface PendingAnswer {
   readonly resolve: (answer: ActorAnswer) => void;
 }
 
-/** The largest encoded state. */
-export const STATE_BYTES_MAX = 1024 * 1024;
 /** The largest encoded result of a call that changes the state. */
 const RESULT_BYTES_MAX = 256 * 1024;
 /** While more bytes of results and one-way calls wait for a save, the actor handles no other calls. */
@@ -109,7 +106,6 @@ export class ActorStore {
 
   async load(): Promise<void> {
     const { definition, name, environment, machine, lease: signal } = this.#options;
-    const { version = 1, upgrade } = definition;
     const { actor, revision } = await retryUntilAvailable(
       environment,
       () => machine().load({ name }, { signal }),
@@ -117,15 +113,7 @@ export class ActorStore {
     );
     this.#revision = revision;
     this.#isDestroyed = actor === null;
-    if (actor === null) this.#savedBytes = null;
-    else if (actor.version === version) this.#savedBytes = actor.state;
-    else if (actor.version < version && upgrade !== undefined) {
-      const state = keepBuiltIns(() => upgrade(decodeState(actor.state) as never, actor.version));
-      this.#savedBytes = this.#encodeState(state);
-    } else {
-      const versions = `has saved its state with version ${actor.version}, and this process has version ${version}`;
-      throw new ConclaveError("MACHINE_MISSING", `"${name}" ${versions} without a matching \`upgrade\`.`);
-    }
+    this.#savedBytes = actor && readState(definition, name, actor);
     this.#bytes = this.#savedBytes ?? this.#bytes;
     this.timers = actor?.timers ?? [];
     this.hasLoaded = true;
@@ -234,7 +222,7 @@ export class ActorStore {
     const results = ended.flatMap(({ call, answer }) =>
       call !== null && answer.type === "done" && answer.isSaved ? [[attemptOf(call), answer.result] as const] : [],
     );
-    const actor = this.#isDestroyed ? null : { version: definition.version ?? 1, state, timers: this.timers };
+    const actor = this.#isDestroyed ? null : { ...writeState(definition, name, state), timers: this.timers };
     const saveId = Math.floor(environment.random.next() * 2 ** 48);
     const request = {
       name,
@@ -265,7 +253,7 @@ export class ActorStore {
 
   /** @throws ConclaveError `TOO_LARGE` */
   #encodeState(state: object): Uint8Array {
-    return encode(`state of "${this.#options.name}"`, state, STATE_BYTES_MAX);
+    return encodeState(this.#options.name, state);
   }
 }
 

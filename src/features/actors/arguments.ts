@@ -56,7 +56,10 @@ const RECEIPT = fields({ id: NAME, failures: COUNT, repeatMs: v.nullable(TIME) }
 export const ACTOR_ARGS = {
   join: args({
     host: NAME,
-    types: list(fields({ name: TYPE, version: VERSION, prefer: v.nullable(NAME) }), TYPES_MAX),
+    types: list(
+      fields({ name: TYPE, version: VERSION, hasDowngrade: v.optional(BOOLEAN), prefer: v.nullable(NAME) }),
+      TYPES_MAX,
+    ),
     zone: v.nullable(NAME),
     process: PROCESS,
   }),
@@ -66,7 +69,9 @@ export const ACTOR_ARGS = {
     token: COUNT,
     revision: integer(0, Number.MAX_SAFE_INTEGER - 1),
     saveId: COUNT,
-    actor: v.nullable(fields({ version: VERSION, state: BYTES, timers: list(TIMER, TIMERS_MAX) })),
+    actor: v.nullable(
+      fields({ version: VERSION, state: BYTES, previous: v.optional(BYTES), timers: list(TIMER, TIMERS_MAX) }),
+    ),
     timeMs: TIME,
     results: list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT),
     account: v.nullable(text(LANE_LENGTH_MAX)),

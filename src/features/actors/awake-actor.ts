@@ -99,8 +99,6 @@ export class AwakeActor {
   async handle(call: ActorCall): Promise<ActorAnswer> {
     const { definition, name, environment } = this.#options;
     if (this.#isLost) return MOVED;
-    const isMissing = !Object.hasOwn(definition.methods, call.method);
-    if (isMissing && call.version > (definition.version ?? 1)) return MOVED; // A process with the new version takes over soon.
     this.#usedMs = environment.clock.nowMs();
     if (definition.interleave?.includes(call.method) === true) return this.#interleave(call);
     if (this.#running !== null && this.isAwaiting(call.chain)) {

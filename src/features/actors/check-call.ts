@@ -3,6 +3,7 @@
 import { validateArgs } from "../../machine/typed/validate-args.ts";
 import { decodeFromUser, decodeUntrusted } from "../../platform/codec/value-codec.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
+import { warnOnce } from "../../platform/runtime/warning.ts";
 import type { AnyActor } from "./definition.ts";
 import { type ActorCall, InvalidCall } from "./messages.ts";
 import { isSentCall } from "./state.ts";
@@ -10,12 +11,15 @@ import { isSentCall } from "./state.ts";
 /** A function can't be called with many more. */
 const ARGS_MAX = 1_000;
 
-/** Returns the arguments for the method. @throws InvalidCall `INVALID_ARGUMENT`, `FORBIDDEN` */
+/** Returns the arguments for the method. @throws InvalidCall `INVALID_ARGUMENT`, `FORBIDDEN`, `MACHINE_INACTIVE` */
 export function checkCall(definition: AnyActor, call: ActorCall, isScheduled: boolean): readonly unknown[] {
-  const { name: type, methods, private: hidden = [] } = definition;
+  const { name: type, version = 1, methods, private: hidden = [] } = definition;
   const { method, chain } = call;
   if (!Object.hasOwn(methods, method)) {
-    throw new InvalidCall("INVALID_ARGUMENT", `The type of actors "${type}" has no method "${method}".`);
+    const missing = `Version ${version} of the actors "${type}" has no method "${method}"`;
+    if (isScheduled) warnOnce(`${missing}. Its scheduled and one-way calls are repeated until a version has it.`);
+    if (call.version <= version) throw new InvalidCall("INVALID_ARGUMENT", `${missing}.`);
+    throw new InvalidCall("MACHINE_INACTIVE", `${missing}. Call it when all processes have version ${call.version}.`);
   }
   if (hidden.includes(method) && !isScheduled && chain.length === 0) {
     throw new InvalidCall("FORBIDDEN", `${type}.${method} is private: only \`schedule\` and other actors can call it.`);

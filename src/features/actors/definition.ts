@@ -43,6 +43,9 @@ export function actor<State extends object, M extends ActorMethods<State>>(
   if (!Number.isInteger(version) || version < 1 || version >= VERSION_MAX) {
     throw invalid("needs a whole number from 1 on as its version");
   }
+  if (options.downgrade !== undefined && (version === 1 || options.upgrade === undefined)) {
+    throw invalid("needs an `upgrade` and a `version` from 2 on for its `downgrade`");
+  }
   if (!(idleAfterMs >= 0)) throw invalid("needs an `idleAfterMs` of at least 0");
   if (!(maxRunMs > 0)) throw invalid("needs a `maxRunMs` above 0");
   for (const method of Object.keys(methods)) {
@@ -90,6 +93,11 @@ export interface ActorOptions<State, M> {
   readonly state: () => State;
   /** Converts the state that an earlier version has saved. It runs each time the actor wakes, until a call changes the state. */
   readonly upgrade?: (old: never, version: number) => NoInfer<State>;
+  /**
+   * Converts a copy of the state for the version before this one. Each save then has both states, so processes of both
+   * versions can run the actors, and a deployment can be rolled back.
+   */
+  readonly downgrade?: (state: NoInfer<State>) => object;
   /**
    * Functions of a context and the arguments of the call. They may be asynchronous, and do anything. A method runs again if its
    * process has crashed, or lost the actor, before the changes were saved.
@@ -183,10 +191,11 @@ export interface Actor<State, M> extends ActorOptions<State, M> {
 /** Any type of actors. */
 export type AnyActor = Omit<
   Actor<never, Readonly<Record<string, unknown>>>,
-  "state" | "upgrade" | "stateType" | "interleave" | "private"
+  "state" | "upgrade" | "downgrade" | "stateType" | "interleave" | "private"
 > & {
   readonly state: () => object;
   readonly upgrade?: (old: never, version: number) => object;
+  readonly downgrade?: (state: never) => object;
   readonly interleave?: readonly string[];
   readonly private?: readonly string[];
 };
@@ -196,6 +205,7 @@ export const ACTOR_OPTIONS: OptionTypes<AnyActor> = {
   version: "number?",
   state: "function",
   upgrade: "function?",
+  downgrade: "function?",
   methods: "object",
   interleave: "string[]?",
   private: "string[]?",

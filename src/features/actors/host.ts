@@ -31,6 +31,7 @@ import {
 } from "./messages.ts";
 import type { Placement } from "./placement.ts";
 import { RemoteCalls, readCall } from "./remote-calls.ts";
+import { warnOfConversion } from "./saved-state.ts";
 import { type OwnedSlot, slotOf, splitName } from "./state.ts";
 
 export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor"> {
@@ -123,6 +124,7 @@ class Membership {
   readonly #dueCalls: DueCalls;
   /** The actors whose subscribers will soon get `GAP`. */
   readonly #gaps = new Set<string>();
+  #hasJoined = false;
   #isLeaving = false;
 
   constructor(options: ActorHostOptions) {
@@ -154,7 +156,9 @@ class Membership {
     const subscribe = () => messenger.listen({ kind: "call", topic: this.id }, receive, { signal });
     try {
       await retryUntilAvailable(environment, subscribe, signal);
-      await this.#join(definitions);
+      const converted = await this.#join(definitions);
+      this.#hasJoined = true;
+      for (const one of definitions) if (converted.includes(one.name)) warnOfConversion(one, environment.warn);
       const stopWatching = placement.onChange(() => this.#updateSlots());
       this.#updateSlots();
       void this.#dueCalls.run();
@@ -173,14 +177,19 @@ class Membership {
   async leave(): Promise<void> {
     this.#isLeaving = true;
     // A process without types gets no slots.
-    if (this.#slots.size > 0) this.#join([]).catch(() => {});
+    if (this.#hasJoined) this.#join([]).catch(() => {});
     await this.#release([...this.#slots.values()]);
     void this.#lease.release();
   }
 
-  #join(definitions: readonly AnyActor[]): Promise<void> {
+  #join(definitions: readonly AnyActor[]): Promise<readonly string[]> {
     const { environment, zone, machine } = this.#options;
-    const types = definitions.map(({ name, version = 1, prefer = null }) => ({ name, version, prefer }));
+    const types = definitions.map(({ name, version = 1, downgrade, prefer = null }) => ({
+      name,
+      version,
+      hasDowngrade: downgrade !== undefined,
+      prefer,
+    }));
     const options = { lease: this.#lease, signal: this.#lease.signal };
     const process = environment.processName;
     const join = () => translateRejections(machine().join({ host: this.id, types, zone, process }, options));

@@ -51,6 +51,7 @@ import {
   slotOf,
   splitName,
 } from "./state.ts";
+import { forgetOutdatedLater, raiseNeededVersion, rememberOutdated, willConvert } from "./versions.ts";
 
 export interface HostRequest extends Host {
   /** The id of the host, which it creates for each lease. */
@@ -66,7 +67,7 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   /** The revision that the host has loaded or saved last; 0 if there is none. */
   readonly revision: number;
   /** Null deletes the actor. */
-  readonly actor: Pick<SavedActor, "version" | "state" | "timers"> | null;
+  readonly actor: Pick<SavedActor, "version" | "state" | "previous" | "timers"> | null;
   /** The time of day at the host, from which the times of new timers are measured. */
   readonly timeMs: number;
   /** The account of the limited key whose calls have made the changes, if any. Their growth counts for it. */
@@ -96,6 +97,7 @@ export const actors = machine({
   version: 1,
   state: (): State => ({
     hosts: new Map(),
+    outdatedHosts: new Map(),
     types: new Map(),
     young: newGeneration(0),
     old: newGeneration(0),
@@ -133,24 +135,31 @@ export const actors = machine({
     const maps = [types, young.calls, young.deleted, old.calls, old.deleted, sentCalls];
     return { name, parts: maps.map((map) => map.get(name)) };
   },
-  timerCommands: ["callDue", "resumeCalls", "forgetCalls", "leave"],
+  timerCommands: ["callDue", "resumeCalls", "forgetCalls", "leave", "forgetHost"],
   changes: changesOf<SlotChange | DueNotice>({ countMax: 65_536 }),
   sharesLeaves: true,
   args: ACTOR_ARGS,
   commands: {
-    /** Adds a host until the lease of the call ends, or changes its types. It gets its share of the slots. */
-    join(state, { host, types, zone, process }: HostRequest, context): void {
+    /**
+     * Adds a host until the lease of the call ends, or changes its types. It gets its share of the slots. Returns the
+     * types whose earlier versions can't read what it saves.
+     */
+    join(state, { host, types, zone, process }: HostRequest, context): readonly string[] {
       context.useReserve();
       if (!state.hosts.has(host) && state.hosts.size >= HOSTS_MAX) throw full("hosts of actors", { hosts: HOSTS_MAX });
-      for (const { name } of types) {
+      for (const { name, version } of types) {
+        const type = state.types.get(name) ?? newType();
+        type.newestVersion = Math.max(type.newestVersion, version);
         if (state.types.has(name)) continue;
         if (state.types.size >= TYPES_MAX) throw full("types of actors", { types: TYPES_MAX });
-        state.types.set(name, newType());
+        state.types.set(name, type);
       }
+      if (types.length === 0) rememberOutdated(state, host);
       state.hosts.set(host, { types, zone, process });
       if (!state.taken.has(host)) state.taken.set(host, new Map());
       context.attach(host, "leave", { host });
       placeSlots(state, context);
+      return types.filter((hosted) => willConvert(state, hosted)).map(({ name }) => name);
     },
 
     /** Gives slots of this host, whose actors have stopped, to the hosts with the fewest. */
@@ -167,11 +176,20 @@ export const actors = machine({
 
     /** Removes a host whose lease has ended. Others get its slots at once. */
     leave(state, { host }: Pick<HostRequest, "host">, context): void {
-      if (state.hosts.get(host)?.types.length !== 0) countCrashes(state, host, context);
+      const isClosed = state.hosts.get(host)?.types.length === 0;
+      if (!isClosed) countCrashes(state, host, context);
+      rememberOutdated(state, host);
+      forgetOutdatedLater(state, host, isClosed, context);
       state.hosts.delete(host);
       takeBackCalls(state, host);
       placeSlots(state, context);
       for (const type of [...state.types.keys()]) deleteIfUnused(state, type);
+    },
+
+    /** A host with an older version has not come back. */
+    forgetHost(state, { host }: Pick<HostRequest, "host">, context): void {
+      state.outdatedHosts.delete(host);
+      placeSlots(state, context);
     },
 
     /** Saves are not enough to forget old calls: one that is rejected for the quota changes nothing. */
@@ -190,7 +208,8 @@ export const actors = machine({
       const { name, token, revision, saveId, actor, results, sent, receipts } = request;
       const [type, id] = splitName(name);
       const number = slotOf(id);
-      const { slots, owners, tokens } = state.types.get(type) ?? {};
+      const present = state.types.get(type);
+      const { slots, owners, tokens } = present ?? {};
       const slot = slots?.get(number);
       if (slot === undefined || owners?.get(number) === null || tokens?.get(number) !== token) {
         throw new Rejection("LOST", undefined, `Another process runs "${name}".`);
@@ -218,6 +237,7 @@ export const actors = machine({
         slot.actors.delete(id);
         saveDeletion(state, name, save, context);
       } else slot.actors.set(id, { ...actor, ...save });
+      if (present !== undefined && actor !== null && raiseNeededVersion(present, actor)) placeSlots(state, context);
       return save.revision;
     },
 
@@ -352,7 +372,8 @@ function makeRoomForCalls(state: State, context: CommandContext<never>): void {
 }
 
 /** Deletes a type that no host runs, and that has no saved actors. A host that leaves still runs actors until it releases them. */
-function deleteIfUnused({ types }: State, type: string): void {
+function deleteIfUnused({ types, hosts }: State, type: string): void {
+  if ([...hosts.values()].some((host) => host.types.some(({ name }) => name === type))) return;
   const { slots, owners } = types.get(type) ?? newType();
   const isRun = [...owners.values()].some((owner) => owner !== null);
   if (!isRun && [...slots.values()].every(({ actors }) => actors.size === 0)) types.delete(type);
@@ -366,4 +387,7 @@ function findDeleted({ young, old }: State, name: string): LastSave | undefined 
 
 /** Returns a size by which two saves of an actor can be compared. */
 const sizeOf = (actor: SaveRequest["actor"] | undefined): number =>
-  actor?.timers.reduce((sum, { args }) => sum + 1 + args.byteLength, 1 + actor.state.byteLength) ?? 0;
+  actor?.timers.reduce(
+    (sum, { args }) => sum + 1 + args.byteLength,
+    1 + actor.state.byteLength + (actor.previous?.byteLength ?? 0),
+  ) ?? 0;

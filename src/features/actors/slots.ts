@@ -3,6 +3,7 @@
 import type { CommandContext } from "../../machine/typed/definition.ts";
 import { notifyOwners } from "./due-actors.ts";
 import { type DueNotice, encodeSlots, type OwnedSlot, type SlotChange, type State } from "./state.ts";
+import { selectByVersion } from "./versions.ts";
 
 /** The most slots of a type that move at a time, unless their owner has stopped. */
 const MOVES_MAX = 16;
@@ -49,13 +50,12 @@ export function placeSlots(state: State, context: CommandContext<SlotChange | Du
   notifyOwners(state, context);
 }
 
-/** Returns the hosts that may run actors of a type. */
-function findHosts({ hosts }: State, type: string): readonly string[] {
-  const found = [...hosts].flatMap(([host, { types, zone }]) =>
-    types.filter(({ name }) => name === type).map(({ version, prefer }) => ({ host, zone, version, prefer })),
+/** Returns the hosts that may run actors of a type. Of two with the same load, the first gets the next slot. */
+function findHosts(state: State, type: string): readonly string[] {
+  const found = [...state.hosts].flatMap(([host, { types, zone }]) =>
+    types.filter(({ name }) => name === type).map((hosted) => ({ ...hosted, host, zone })),
   );
-  const newest = Math.max(...found.map(({ version }) => version));
-  const able = found.filter(({ version }) => version === newest);
+  const able = selectByVersion(state, type, found);
   const preferred = able.filter(({ host, zone, prefer }) => prefer !== null && (prefer === zone || prefer === host));
   return (preferred.length > 0 ? preferred : able).map(({ host }) => host);
 }

@@ -3,8 +3,9 @@
 /** A type of actors that a host can run. */
 export interface HostedType {
   readonly name: string;
-  /** Only hosts with the highest version get slots: earlier ones can't read what later ones have saved. */
   readonly version: number;
+  /** The version before it can read its saves. */
+  readonly hasDowngrade?: boolean | undefined;
   /** The id or the zone of the hosts that get the slots, as long as there are any. */
   readonly prefer: string | null;
 }
@@ -75,6 +76,8 @@ export interface SavedActor extends LastSave {
   /** The version of the type that has saved the state. */
   readonly version: number;
   readonly state: Uint8Array;
+  /** The state for the version before, from `downgrade`. */
+  readonly previous?: Uint8Array | undefined;
   readonly timers: readonly ActorTimer[];
 }
 
@@ -92,6 +95,10 @@ export interface TypeState {
   readonly tokens: Map<number, number>;
   /** The slots that their owners are asked to release, so that other hosts get them. */
   readonly moving: Set<number>;
+  /** The oldest version that can read everything that was ever saved; 0 before the first save. */
+  neededVersion: number;
+  /** The highest version that a host has had. */
+  newestVersion: number;
 }
 
 /** The last call of a lane. */
@@ -117,7 +124,10 @@ export interface Generation {
 }
 
 export interface State {
+  /** A host without types is closing. */
   readonly hosts: Map<string, Host>;
+  /** The types of hosts that are closing or have just ended, as far as these have newer versions. */
+  readonly outdatedHosts: Map<string, readonly HostedType[]>;
   readonly types: Map<string, TypeState>;
   young: Generation;
   old: Generation;
@@ -168,6 +178,8 @@ export const newType = (): TypeState => {
     owners: new Map(numbers.map((slot) => [slot, null])),
     tokens: new Map(numbers.map((slot) => [slot, 0])),
     moving: new Set(),
+    neededVersion: 0,
+    newestVersion: 0,
   };
 };
 

@@ -311,31 +311,6 @@ test("a state that is too large is not saved, and the caller learns the limit", 
   });
 });
 
-test("a new version of a type upgrades the state of each actor", async () => {
-  const first = actor({
-    name: "user",
-    state: () => ({ name: "" }),
-    methods: {
-      rename: ({ state }, name: string) => {
-        state.name = name;
-      },
-    },
-  });
-  const second = actor({
-    name: "user",
-    version: 2,
-    state: () => ({ names: [] as string[] }),
-    upgrade: ({ name }: { name: string }) => ({ names: [name] }),
-    methods: { names: ({ state }) => state.names },
-  });
-  await withNode({ actors: [first] }, async (client, cluster) => {
-    await client.actor(first, "a").rename("ann");
-    await using newer = await cluster.connect({ actors: [second] });
-    assert.equal(await newer.actor(second, "a").names(), ["ann"]);
-    assert.equal(await client.actor(second, "a").names(), ["ann"]);
-  });
-});
-
 test("without a process that runs the actors, a call times out and says so", () =>
   withNode({}, async (client) => {
     await client

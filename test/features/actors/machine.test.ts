@@ -14,7 +14,7 @@ const newMachine = () => new TestMachine(actors);
 type Machine = ReturnType<typeof newMachine>;
 
 /** Each host has a lease with its name. */
-const join = (machine: Machine, host: string, { version = 1, zone = "", prefer = "" } = {}): void =>
+const join = (machine: Machine, host: string, { version = 1, zone = "", prefer = "" } = {}) =>
   machine.command(
     "join",
     {
@@ -285,14 +285,6 @@ test("calls that are only due, or that a host has returned, are not blamed for c
   assert.equal(setAsideOf(machine), []);
 });
 
-test("only hosts with the newest version of a type get its slots", () => {
-  const machine = newMachine();
-  join(machine, "a");
-  join(machine, "b", { version: 2 });
-  while (releaseMoving(machine, "a") > 0);
-  assert.equal(countsOf(machine), { b: SLOTS });
-});
-
 test("slots stay in the preferred zone as long as a host of it lives", () => {
   const machine = newMachine();
   join(machine, "a", { zone: "eu", prefer: "us" });
@@ -305,7 +297,7 @@ test("slots stay in the preferred zone as long as a host of it lives", () => {
 
 test("a type of actors is deleted when no host runs it and none of its actors was saved", () => {
   const machine = newMachine();
-  const joinWith = (name: string): void =>
+  const joinWith = (name: string) =>
     machine.command("join", { host: "a", types: [{ name, version: 1, prefer: null }], zone: null }, "a");
   for (let i = 0; i < 200; i++) {
     joinWith(`type-${i}`);

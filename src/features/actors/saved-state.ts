@@ -1,0 +1,60 @@
+/** Encodes the state of an actor, and converts it between the versions of its type. */
+
+import { decodeState } from "../../platform/codec/value-codec.ts";
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { keepBuiltIns } from "../../platform/runtime/built-ins.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { warnOnce } from "../../platform/runtime/warning.ts";
+import { encode } from "./call-context.ts";
+import type { AnyActor } from "./definition.ts";
+import type { SavedActor } from "./state.ts";
+
+type SavedState = Pick<SavedActor, "version" | "state" | "previous">;
+
+/** The largest encoded state. */
+const STATE_BYTES_MAX = 1024 * 1024;
+
+/** @throws ConclaveError `TOO_LARGE` */
+export const encodeState = (name: string, state: object): Uint8Array =>
+  encode(`state of "${name}"`, state, STATE_BYTES_MAX);
+
+/** Returns the encoded state for the version of this process. @throws ConclaveError `MACHINE_MISSING` */
+export function readState({ version = 1, upgrade }: AnyActor, name: string, saved: SavedState): Uint8Array {
+  if (saved.version === version) return saved.state;
+  if (saved.version === version + 1 && saved.previous !== undefined) return saved.previous;
+  if (saved.version < version && upgrade !== undefined) {
+    const state = keepBuiltIns(() => upgrade(decodeState(saved.state) as never, saved.version));
+    return encodeState(name, state);
+  }
+  const back = `give this code the version ${saved.version + 1} and an \`upgrade\` that converts the state back`;
+  const remedy = saved.version < version ? "Add an `upgrade`" : `Start version ${saved.version} again, or ${back}`;
+  const why = `"${name}" has saved its state with version ${saved.version}, which version ${version} can't read`;
+  throw new ConclaveError("MACHINE_MISSING", `${why}. The state is kept. ${remedy}.`);
+}
+
+/** Returns an encoded state as it is saved. @throws ConclaveError `ACTOR_FAILED` if `downgrade` fails */
+export function writeState(definition: AnyActor, name: string, state: Uint8Array): SavedState {
+  const { version = 1, downgrade } = definition;
+  if (downgrade === undefined) return { version, state };
+  try {
+    const previous = keepBuiltIns(() => downgrade(decodeState(state) as never));
+    if (typeof previous !== "object" || previous === null) throw new TypeError("it has to return a state");
+    return { version, state, previous: encodeState(name, previous) };
+  } catch (cause) {
+    const message = `The \`downgrade\` of "${definition.name}" has failed, so nothing was saved: ${messageOf(cause)}`;
+    warnOnce(message, cause instanceof Error ? cause.stack : undefined);
+    throw new ConclaveError("ACTOR_FAILED", message, { cause });
+  }
+}
+
+/** Warns that the actors of a type will be converted for good, unless its definition has a `downgrade`. */
+export function warnOfConversion(
+  { name, version = 1, downgrade }: AnyActor,
+  warn: ClientEnvironment["warn"] = warnOnce,
+): void {
+  if (downgrade !== undefined) return;
+  warn(
+    `Version ${version} of the actors "${name}" has no \`downgrade\`, so there is no rollback once it has run.`,
+    "This process runs none of them until all older processes have stopped. With a `downgrade`, both versions run.",
+  );
+}
