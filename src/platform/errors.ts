@@ -39,7 +39,7 @@ export const ERROR_CODES = {
     "The cluster does not use this state machine yet, or only an older version without this command. Nothing was changed.",
   LOST: "A lock, lease, job or registration has expired, or another process has taken it.",
   RELEASED: "A lock, lease, job or registration was released by its holder.",
-  CALL_CYCLE: "A method of an actor waits for a call that would have to wait for this method. Nothing was changed.",
+  CALL_CYCLE: "Methods of actors would wait for each other, so one of their calls was not run. Use `send` for it.",
   DIVERGED:
     "The state of this node differs from that of the majority. The node rejects requests until it is repaired. Nothing was changed.",
   CLOSED: "The client, actor system or node was closed.",

@@ -12,6 +12,7 @@ import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { ActorStore, type ActorStoreOptions, type PendingAnswer } from "./actor-store.ts";
 import { CallContext } from "./call-context.ts";
 import { callMethod } from "./call-method.ts";
+import { DeadlockDetector, type DetectorOwner } from "./deadlocks.ts";
 import type { Actor, ActorClient } from "./definition.ts";
 import {
   type ActorAnswer,
@@ -25,7 +26,7 @@ import {
 import { givenUpError, MethodRun, type RunOwner } from "./method-run.ts";
 import { type ActorTimer, isSentCall, type TakenCall } from "./state.ts";
 
-export interface AwakeActorOptions extends ActorStoreOptions {
+export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner, "sendProbe"> {
   readonly id: string;
   /** Returns another actor for a method of this one. */
   getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions, from: MethodRun): ActorClient<M>;
@@ -40,7 +41,7 @@ interface QueuedDue {
   readonly waitForTurn: () => Promise<void> | null;
 }
 
-type QueuedCall = ({ readonly call: ActorCall; readonly deadlineMs: number } | QueuedDue) & {
+type QueuedCall = ({ readonly call: ActorCall; readonly deadlineMs: number; readonly isHeld: boolean } | QueuedDue) & {
   readonly resolve: (answer: ActorAnswer) => void;
 };
 
@@ -71,6 +72,7 @@ export class AwakeActor {
   #usedMs: number;
   #calls = 0;
   #lastError: string | null = null;
+  #deadlocks: DeadlockDetector | null = null;
 
   constructor(options: AwakeActorOptions) {
     this.#options = options;
@@ -95,25 +97,44 @@ export class AwakeActor {
     return { name, running, waiting: this.#waiting.length, calls: this.#calls, lastError: this.#lastError };
   }
 
+  /** Created when it is first used, because few actors keep other ones waiting. */
+  get deadlocks(): DeadlockDetector {
+    this.#deadlocks ??= new DeadlockDetector({
+      environment: this.#options.environment,
+      sendProbe: this.#options.sendProbe,
+      runs: this.#runs,
+      getRunning: () => this.#running,
+      reject: (call, error) => {
+        const index = this.#waiting.findIndex((queued) => "call" in queued && queued.call === call);
+        if (index >= 0) this.#waiting.splice(index, 1)[0]?.resolve(failed(error));
+      },
+    });
+    return this.#deadlocks;
+  }
+
   /** Runs a method. Never rejects. */
-  async handle(call: ActorCall): Promise<ActorAnswer> {
+  async handle(call: ActorCall, isHeld = false): Promise<ActorAnswer> {
     const { definition, name, environment } = this.#options;
     if (this.#isLost) return MOVED;
     this.#usedMs = environment.clock.nowMs();
     if (definition.interleave?.includes(call.method) === true) return this.#interleave(call);
-    if (this.#running !== null && this.isAwaiting(call.chain)) {
-      const cycle = `${name}.${this.#running.method} has led to a call of ${name}.${call.method}, which would wait for it`;
-      return failed(
-        new ConclaveError("CALL_CYCLE", `${cycle}. Let the method interleave, or do not wait for the call.`),
-      );
-    }
     if (this.#waiting.length >= WAITING_MAX) {
       return failed(new ConclaveError("BUSY", `${WAITING_MAX} calls already wait for "${name}".`));
     }
-    return new Promise((resolve) => {
-      this.#waiting.push({ call, deadlineMs: this.#usedMs + call.timeoutMs, resolve });
+    const mayDeadlock = call.chain.length > 0 && this.#working !== null;
+    const answer = new Promise<ActorAnswer>((resolve) => {
+      this.#waiting.push({ call, deadlineMs: this.#usedMs + call.timeoutMs, isHeld, resolve });
       this.#work();
     });
+    if (mayDeadlock) this.deadlocks.add(call, answer);
+    return answer;
+  }
+
+  /** Answers `MOVED` while the actor moves. The call of another method first waits here, in case it closes a cycle. */
+  hold(call: ActorCall): Promise<ActorAnswer> | ActorAnswer {
+    const { token, definition } = this.#options;
+    const waits = this.#running !== null && definition.interleave?.includes(call.method) !== true;
+    return waits && call.chain.length > 0 && call.token === token ? this.handle(call, true) : MOVED;
   }
 
   /** Runs scheduled and one-way calls. Resolves with false if some may not have run, or may not be saved. */
@@ -213,7 +234,7 @@ export class AwakeActor {
       const { resolve } = next;
       if ("due" in next) await this.#runDue(next, resolve);
       else if (clock.nowMs() >= next.deadlineMs) resolve(failed(givenUpError(next.call)));
-      else if (!this.#payFor(next.call)) resolve(MOVED);
+      else if (next.isHeld || !this.#payFor(next.call)) resolve(MOVED);
       else await this.#run(next.call, next.deadlineMs, null, resolve);
       if (this.#store.isFull) await this.#store.saving;
     }
@@ -235,6 +256,7 @@ export class AwakeActor {
     const sent = timer === null ? call : null;
     this.#calls++;
     this.#running = call;
+    this.#deadlocks?.delete(call);
     const from = new MethodRun(this.#runOwner, call, deadlineMs, sent?.sinceMs ?? null);
     this.#runs.add(from);
     let ended: PendingAnswer;

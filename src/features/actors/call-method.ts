@@ -1,5 +1,6 @@
 /** Calls the function of a method, with checked arguments. */
 
+import { ConclaveError } from "../../platform/errors.ts";
 import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
 import { keepBuiltIns, noteArguments, restoreBuiltIns } from "../../platform/runtime/built-ins.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
@@ -17,6 +18,8 @@ export interface MethodOutcome {
   readonly state: object;
   readonly effects: CallEffects;
 }
+
+const FAILED = new ConclaveError("ABORTED", "The method has failed.");
 
 export async function callMethod(
   { definition, environment }: { readonly definition: AnyActor; readonly environment: ClientEnvironment },
@@ -43,6 +46,9 @@ export async function callMethod(
     const result = encode("result", value, ANSWER_BYTES_MAX);
     time?.charge(result.byteLength / HANDLED_BYTES_PER_MS);
     return { result, state: context.state, effects: context.effects };
+  } catch (error) {
+    from.abort(FAILED); // Cancels its calls of other actors, and prevents later ones.
+    throw error;
   } finally {
     from.end();
     context.end();

@@ -27,6 +27,8 @@ export class CallingMethod {
   /** Returns the signal that is aborted before the method can run elsewhere, where it continues its calls. */
   readonly getLostSignal: () => AbortSignal;
   readonly call: ActorCall;
+  /** The names of the actors whose answers it waits for, by the id of the call. Null before its first call. */
+  openCalls: Map<string, string> | null = null;
   /** Of the id and the content of the call: a user can send other arguments with the same id. */
   #hash: string | null = null;
   /** How often this method has made each call, by its content. */

@@ -8,10 +8,11 @@ import { checkOptions } from "../../platform/options.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { ActorCalls } from "./calls.ts";
+import type { Probe } from "./deadlocks.ts";
 import { type Actor, type ActorClient, type AnyActor, nameOfActor } from "./definition.ts";
 import { ActorHost, type ActorHostOptions } from "./host.ts";
 import type { actors } from "./machine.ts";
-import { GAP, type Messenger } from "./messages.ts";
+import { GAP, type Messenger, REPEAT_MS } from "./messages.ts";
 import type { MethodRun } from "./method-run.ts";
 import { Placement } from "./placement.ts";
 
@@ -44,7 +45,8 @@ export class Actors {
     const shared = { environment, messenger, placement };
     const getActor: ActorHostOptions["getActor"] = (definition, id, options, from) =>
       this.get(definition, id, options, from);
-    this.#hostOptions = { ...shared, zone, leases, ttlMs, machine, getActor };
+    const sendProbe = (name: string, probe: Probe): void => this.#sendProbe(name, probe);
+    this.#hostOptions = { ...shared, zone, leases, ttlMs, machine, getActor, sendProbe };
     if (definitions.length > 0) this.run(definitions);
     this.#calls = new ActorCalls({ ...shared, machine, getHost: () => this.#host });
   }
@@ -81,6 +83,14 @@ export class Actors {
     return Number(
       await this.#calls.call({ kind: "abort", name, version: 1, method: "abort", from: null }, [], options),
     );
+  }
+
+  /** Sends a probe for deadlocks to the owner of an actor. One that is lost is repeated by its origin. */
+  #sendProbe(name: string, probe: Probe): void {
+    const id = this.#placement.find(name)?.owner ?? null;
+    if (id === null) return;
+    if (id === this.#host?.id) queueMicrotask(() => this.#host?.receiveProbe(name, probe));
+    else this.#messenger.send({ type: "call", topic: name, id }, probe, { timeoutMs: REPEAT_MS }).catch(() => {});
   }
 
   /** Subscribes to the messages of an actor. If another process runs it now, the last ones may have been lost. */

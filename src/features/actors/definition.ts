@@ -160,7 +160,7 @@ export interface ActorContext<State = unknown> {
   /** Deletes the state and the scheduled calls when the method returns. The next call starts with a new state. */
   destroy(): void;
   /**
-   * Returns another actor. Calls through it fail with `CALL_CYCLE` instead of waiting for this actor, and wait no longer than the
+   * Returns another actor. Calls through it fail with `CALL_CYCLE` instead of a deadlock, and wait no longer than the
    * caller of this method. If this method runs again and makes the same calls, each of them takes effect once. They are not
    * undone if this method fails afterwards: for a transfer, use `send`.
    */

@@ -13,6 +13,7 @@ import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { Attempts } from "./attempts.ts";
 import { AwakeActor, type AwakeActorOptions } from "./awake-actor.ts";
+import { type Probe, readProbe } from "./deadlocks.ts";
 import type { AnyActor } from "./definition.ts";
 import { DueCalls } from "./due-calls.ts";
 import type { actors } from "./machine.ts";
@@ -34,7 +35,7 @@ import { RemoteCalls, readCall } from "./remote-calls.ts";
 import { warnOfConversion } from "./saved-state.ts";
 import { type OwnedSlot, slotOf, splitName } from "./state.ts";
 
-export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor"> {
+export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor" | "sendProbe"> {
   readonly environment: ClientEnvironment;
   readonly definitions: readonly AnyActor[];
   readonly zone: string | null;
@@ -80,6 +81,11 @@ export class ActorHost {
   /** Runs a method of an actor. Never rejects. */
   handle(call: ActorCall): Promise<ActorAnswer> {
     return this.#membership?.handle(call) ?? Promise.resolve(MOVED);
+  }
+
+  /** Passes a probe for deadlocks to an actor, if that is awake. */
+  receiveProbe(name: string, probe: Probe): void {
+    this.#membership?.receiveProbe(name, probe);
   }
 
   /** Hands the actors over, and joins the hosts again with other types. */
@@ -221,7 +227,8 @@ class Membership {
   async #run(call: ActorCall): Promise<ActorAnswer> {
     if (call.kind === "abort") return this.#abort(call);
     const slot = this.#findSlot(call.name, call.chain);
-    if (slot === null || slot.token !== call.token) return MOVED;
+    if (slot === null) return this.#findAwake(call.name)?.hold(call) ?? MOVED;
+    if (slot.token !== call.token) return MOVED;
     return this.#wake(call.name, slot).handle(call);
   }
 
@@ -230,6 +237,10 @@ class Membership {
     const [type, id] = splitName(name);
     if (this.#slots.get(`${type}/${slotOf(id)}`)?.token !== token) return MOVED;
     return { type: "done", result: encodeValue(this.#findAwake(name)?.abort() ?? 0), isSaved: false };
+  }
+
+  receiveProbe(name: string, probe: Probe | null): void {
+    if (probe !== null) this.#findAwake(name)?.deadlocks.receive(probe);
   }
 
   #findAwake(name: string): AwakeActor | undefined {
@@ -243,7 +254,7 @@ class Membership {
       this.#options.messenger.send({ type: "answer", topic: replyTo }, message);
     if (name === null) return void send(this.#status).catch(() => {});
     const message = readCall(forwarded);
-    if (message === null) return;
+    if (message === null) return this.receiveProbe(name, readProbe(forwarded));
     const call = { ...message, name, caller, account };
     const reply = (answer: ActorAnswer) => send({ call: idOf(call), attempt: call.attempt, answer });
     await this.#keepSlotUntil(this.#answer(call, reply), call);
@@ -283,7 +294,7 @@ class Membership {
     const [type, id] = splitName(name);
     const present = actors.get(id);
     if (present !== undefined) return present;
-    const { environment, machine, getActor } = this.#options;
+    const { environment, machine, getActor, sendProbe } = this.#options;
     const definition = this.#definitions.get(type);
     if (definition === undefined) throw new TypeError(`this process can't run "${name}"`);
     const actor = new AwakeActor({
@@ -296,6 +307,7 @@ class Membership {
       machine,
       broadcast: (message) => void this.#broadcast(name, message),
       getActor,
+      sendProbe,
       onStopped: () => actors.delete(id),
     });
     actors.set(id, actor);

@@ -59,6 +59,7 @@ export class Call extends OpenCall<unknown> {
     this.#owner = owner;
     this.#signal = signal;
     this.#from = from;
+    if (from !== null) from.openCalls = (from.openCalls ?? new Map()).set(this.id, fields.name);
     // If the calling method runs again, the cluster may know the result.
     this.attempt = (from?.attempt ?? 1) - 1;
     this.sinceMs = from?.sinceMs ?? null;
@@ -114,6 +115,7 @@ export class Call extends OpenCall<unknown> {
   }
 
   protected onEnd(): void {
+    this.#from?.openCalls?.delete(this.id);
     if (this.fields.kind === "cancel") this.#owner.sendCancel(this);
     else this.release();
   }

@@ -1,0 +1,161 @@
+/**
+ * Finds methods that wait for each other, by edge chasing (Chandy, Misra and Haas, 1983).
+ *
+ * A method that keeps the call of another method waiting sends a probe along its own open calls. Each actor passes it to
+ * the method that runs the call, or that the call waits for. If it comes back with a call that waits for its origin, there
+ * is a cycle, and that call is rejected before it starts.
+ *
+ * Only the method with the highest id in a cycle gets its probe back (Chang and Roberts, 1979), so the others continue.
+ * Probes may be lost, and are repeated at growing intervals.
+ */
+
+import * as v from "valibot";
+import { decodeFromUser } from "../../platform/codec/value-codec.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { Alarm } from "../../platform/runtime/alarm.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import type { Forwarded } from "../../transport/protocol/topics.ts";
+import { COUNT } from "../shared/arguments.ts";
+import type { CallingMethod } from "./calling-method.ts";
+import { type ActorCall, idOf, REPEAT_MS } from "./messages.ts";
+
+export interface Probe {
+  /** The id of the method that has started it. */
+  readonly origin: string;
+  /** Larger for each probe of the origin. */
+  readonly round: number;
+  /** The ids of the first and the last call that it has followed. */
+  readonly first: string;
+  readonly last: string;
+  /** The first methods that it has passed, such as `account/1.transfer`. */
+  readonly path: readonly string[];
+}
+
+/** The actor whose deadlocks are detected. */
+export interface DetectorOwner {
+  readonly environment: ClientEnvironment;
+  /** The method that runs, and those that interleave. */
+  readonly runs: Iterable<CallingMethod>;
+  /** Returns the call that the others wait for. */
+  getRunning(): ActorCall | null;
+  /** Ends a call that waits. */
+  reject(call: ActorCall, error: ConclaveError): void;
+  /** Sends a probe to an actor, in a later turn or microtask. */
+  sendProbe(name: string, probe: Probe): void;
+}
+
+/** The probes of a method. */
+interface Marks {
+  /** Random. */
+  readonly id: string;
+  rounds: number;
+  /** The last round that it has passed on, by origin. */
+  readonly passed: Map<string, number>;
+}
+
+/** Most calls wait for a shorter time, and cause no probe. */
+const FIRST_PROBE_MS = 10;
+const PATH_MAX = 8;
+const ORIGINS_MAX = 10_000;
+
+const marks = new WeakMap<CallingMethod, Marks>();
+
+export class DeadlockDetector {
+  readonly #owner: DetectorOwner;
+  /** The calls of other methods that wait, by id. */
+  readonly #waiting = new Map<string, ActorCall>();
+  readonly #alarm: Alarm;
+
+  constructor(owner: DetectorOwner) {
+    this.#owner = owner;
+    this.#alarm = new Alarm(owner.environment.clock, () => this.#probe());
+  }
+
+  /** Adds the call of another method, which has to wait. Each cycle is closed by such a call. */
+  add(call: ActorCall, answer: Promise<unknown>): void {
+    void answer.then(() => this.delete(call));
+    this.#waiting.set(idOf(call), call);
+    this.#probeSoon();
+  }
+
+  /** Removes a call that starts, or has ended. */
+  delete(call: ActorCall): void {
+    if (call.chain.length > 0 && this.#waiting.get(idOf(call)) === call) this.#waiting.delete(idOf(call));
+    if (this.#waiting.size === 0) this.#alarm.cancel();
+  }
+
+  receive(probe: Probe): void {
+    const waiting = this.#waiting.get(probe.last);
+    const method = waiting === undefined ? this.#findRun((call) => idOf(call) === probe.last) : this.#running;
+    if (!method?.openCalls?.size) return;
+    const { id, passed } = this.#marksOf(method);
+    if (id === probe.origin) {
+      if (waiting !== undefined && method.openCalls.has(probe.first))
+        this.#owner.reject(waiting, errorOf(waiting, probe));
+    } else if (waiting !== undefined && id > probe.origin) this.#probeSoon();
+    else if (probe.round > (passed.get(probe.origin) ?? 0)) {
+      if (passed.size >= ORIGINS_MAX) passed.clear();
+      passed.set(probe.origin, probe.round);
+      const path = probe.path.length > PATH_MAX ? probe.path : [...probe.path, titleOf(method.call)];
+      for (const [last, name] of method.openCalls) this.#owner.sendProbe(name, { ...probe, last, path });
+    }
+  }
+
+  get #running(): CallingMethod | undefined {
+    const running = this.#owner.getRunning();
+    return this.#findRun((call) => call === running);
+  }
+
+  #findRun(test: (call: ActorCall) => boolean): CallingMethod | undefined {
+    for (const run of this.#owner.runs) if (test(run.call)) return run;
+    return undefined;
+  }
+
+  #probeSoon(): void {
+    const method = this.#running;
+    const rounds = (method && marks.get(method)?.rounds) ?? 0;
+    this.#alarm.setFor(this.#owner.environment.clock.nowMs() + Math.min(FIRST_PROBE_MS * 2 ** rounds, REPEAT_MS));
+  }
+
+  /** A method without open calls needs no probe: if a later call closes a cycle, that causes one. */
+  #probe(): void {
+    const method = this.#running;
+    if (!method?.openCalls?.size) return;
+    const own = this.#marksOf(method);
+    const probe = { origin: own.id, round: ++own.rounds, path: [titleOf(method.call)] };
+    for (const [id, name] of method.openCalls) this.#owner.sendProbe(name, { ...probe, first: id, last: id });
+    this.#probeSoon();
+  }
+
+  #marksOf(method: CallingMethod): Marks {
+    const found = marks.get(method) ?? { id: this.#owner.environment.random.id(), rounds: 0, passed: new Map() };
+    marks.set(method, found);
+    return found;
+  }
+}
+
+const titleOf = ({ name, method }: ActorCall): string => `${name}.${method}`;
+
+function errorOf(call: ActorCall, { path }: Probe): ConclaveError {
+  const cycle = [...path.slice(0, PATH_MAX), ...(path.length > PATH_MAX ? ["…"] : []), path[0]].join(" → ");
+  const remedy = "Use `send` for one of the calls, or let a method that only reads interleave";
+  const message = `${titleOf(call)} was not run, because these methods would wait for each other: ${cycle}. ${remedy}.`;
+  return new ConclaveError("CALL_CYCLE", message);
+}
+
+const probeSchema = v.object({
+  origin: v.string(),
+  round: COUNT,
+  first: v.string(),
+  last: v.string(),
+  path: v.array(v.string()),
+});
+
+/** Returns null if a message is no probe, or is from a user. */
+export function readProbe({ body, account }: Forwarded): Probe | null {
+  try {
+    return account === null ? v.parse(probeSchema, decodeFromUser(body), { abortEarly: true }) : null;
+  } catch {
+    return null;
+  }
+}
