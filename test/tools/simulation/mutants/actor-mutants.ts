@@ -111,6 +111,105 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "actor-keeps-objects-of-last-call",
+    rule: "Each call of an actor gets its own copy of the state.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/actor-store.ts",
+        find: "this.#state = copyOfPlain(state) as object;",
+        replace: "this.#state = state;",
+      },
+    ],
+  },
+  {
+    name: "one-way-call-sent-again",
+    rule: "A one-way call is part of one save of its sender.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/actor-store.ts",
+        find: "sent: this.#sent.splice(0)",
+        replace: "sent: [...this.#sent]",
+      },
+    ],
+  },
+  {
+    name: "one-way-calls-reversed",
+    rule: "The one-way calls of one sender take effect in their order.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/sent-calls.ts",
+        find: "args] of calls)",
+        replace: "args] of calls.toReversed())",
+      },
+    ],
+  },
+  {
+    name: "failed-one-way-call-dropped",
+    rule: "A one-way call whose method throws is repeated.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["resources-released"],
+    edits: [
+      {
+        file: "features/actors/actor-store.ts",
+        find: "hasFailed ? repeatDelayMs(failures) : null",
+        replace: "null",
+      },
+    ],
+  },
+  {
+    name: "deadlock-not-reported",
+    rule: "One call in a cycle of actors is rejected.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["resources-released"],
+    edits: [
+      {
+        file: "features/actors/awake-actor.ts",
+        find: "    if (mayDeadlock) this.deadlocks.add(call, answer);\n",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "waiting-call-taken-for-deadlock",
+    rule: "A call of an actor is rejected for a cycle only if there is one.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/deadlocks.ts",
+        find: "    if (!method?.openCalls?.size) return;\n    const { id",
+        replace:
+          "    if (waiting !== undefined) this.#owner.reject(waiting, errorOf(waiting, probe));\n    if (!method?.openCalls?.size) return;\n    const { id",
+      },
+    ],
+  },
+  {
+    name: "call-rejected-for-cycle-runs",
+    rule: "A call that is rejected for a cycle does not start.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/awake-actor.ts",
+        find: "this.#waiting.splice(index, 1)[0]?.resolve(failed(error));",
+        replace: "this.#waiting[index]?.resolve(failed(error));",
+      },
+    ],
+  },
+  {
     name: "change-before-read-not-saved",
     rule: "A call that changes nothing does not prevent that earlier changes are saved.",
     profile: "calm",

@@ -82,6 +82,7 @@ export class ActorLog implements GrantLog {
 
   /** A save comes from the owner, keeps all earlier calls, and adds none that has taken effect before. */
   #checkSave({ name, token, saveId, actor, results }: SaveRequest): void {
+    if (!NAMES.includes(name)) return;
     if (!this.isHolder(name, token))
       this.#report(`${name} is saved with token ${token}, which is not that of its owner`);
     if (this.#saveIds.get(name) === saveId) return;

@@ -19,6 +19,7 @@ import {
   nameOf,
 } from "./actor-journal.ts";
 import { ActorLog } from "./actor-log.ts";
+import { WALLET_NAMES, Wallets } from "./actor-wallets.ts";
 import { type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload, runInBackground } from "./feature.ts";
 import { GrantChecker } from "./grant-checker.ts";
 import { connectWith, hasKeys } from "./tokens.ts";
@@ -54,6 +55,9 @@ const FOLLOW_CHANCE = 0.3;
 const FOLLOWED_MAX = 3;
 /** In runs with keys, the share of callers whose key is limited. They have few subjects, so that some share one. */
 const LIMITED_SHARE = 0.6;
+/** The share of runs with wallets, and of their operations that use them. */
+const WALLETS_SHARE = 0.4;
+const ALL_NAMES = [...NAMES, ...WALLET_NAMES];
 const SUBJECTS = ["ann", "bob"];
 
 type JournalClient = ActorClient<Journal["methods"]>;
@@ -85,6 +89,7 @@ class ActorWorkload implements FeatureWorkload {
   readonly #context: FeatureContext;
   readonly #log: ActorLog;
   readonly #grants: GrantChecker;
+  readonly #wallets: Wallets | null;
   readonly #hasVersions: boolean;
   readonly #refusedShare: number;
   readonly #lateShare: number;
@@ -109,6 +114,7 @@ class ActorWorkload implements FeatureWorkload {
     this.#context = context;
     this.#log = new ActorLog(context);
     this.#grants = new GrantChecker(context, this.#log);
+    this.#wallets = context.prng.chance(WALLETS_SHARE) ? new Wallets(context) : null;
     this.#hasVersions = context.prng.chance(VERSIONS_CHANCE);
     this.#refusedShare = context.prng.pick(REFUSED_SHARES);
     this.#lateShare = context.prng.pick(LATE_SHARES);
@@ -142,7 +148,8 @@ class ActorWorkload implements FeatureWorkload {
 
   async findUnreleased(worker: Worker): Promise<string | null> {
     const pending = [...this.#scheduled].find((call) => this.#log.findCall(call) === null);
-    const missing = pending === undefined ? this.#findMissed() : `the scheduled call ${pending} has not run`;
+    let missing = pending === undefined ? this.#findMissed() : `the scheduled call ${pending} has not run`;
+    missing ??= (await this.#wallets?.findUnfinished(worker)) ?? null;
     if (missing !== null) {
       if (!this.#members.has(worker.client)) this.#join(worker, true, this.#hasVersions ? 2 : 1);
       return missing;
@@ -153,6 +160,7 @@ class ActorWorkload implements FeatureWorkload {
   }
 
   async finish(worker: Worker): Promise<void> {
+    this.#wallets?.finish();
     const wrong = [...this.#failed].find((call) => this.#log.findCall(call) !== null);
     if (wrong !== undefined) this.#report(`the call ${wrong} has failed, and has taken effect`);
     if (!worker.prng.chance(LIST_CHANCE)) return;
@@ -163,6 +171,8 @@ class ActorWorkload implements FeatureWorkload {
   }
 
   async #operate(worker: Worker, member: Member): Promise<void> {
+    if (this.#wallets !== null && worker.prng.chance(WALLETS_SHARE))
+      return this.#wallets.operate(worker, member.actors);
     const choice = worker.prng.next();
     const count = 1 + worker.prng.below(CALLS_MAX);
     if (choice < 0.03) await this.#checkStatus(worker);
@@ -175,13 +185,13 @@ class ActorWorkload implements FeatureWorkload {
     const { prng, process } = worker;
     const isLimited = !isHost && hasKeys(worker) && prng.chance(LIMITED_SHARE);
     const client = isLimited
-      ? connectWith(worker, { id: "callers", subject: prng.pick(SUBJECTS), allow: { actors: NAMES } })
+      ? connectWith(worker, { id: "callers", subject: prng.pick(SUBJECTS), allow: { actors: ALL_NAMES } })
       : worker.client;
     const journal = this.#createJournal(worker, version);
     const started = new Actors({
       environment: process.environment,
       messenger: createLateMessenger({ ...worker, client }, this.#lateShare),
-      definitions: isHost ? [journal] : [],
+      definitions: isHost ? [journal, ...(this.#wallets === null ? [] : [this.#wallets.define(worker)])] : [],
       zone: null,
       leases: client.leases,
       ttlMs: this.#ttlMs,
@@ -337,7 +347,7 @@ class ActorWorkload implements FeatureWorkload {
 
   async #checkStatus({ client }: Worker): Promise<void> {
     for (const { id, awake, busiest } of await client.actors.status()) {
-      const isPossible = busiest.length === (awake ?? 0) && busiest.every(({ name }) => NAMES.includes(name));
+      const isPossible = busiest.length === (awake ?? 0) && busiest.every(({ name }) => ALL_NAMES.includes(name));
       if (!isPossible) this.#report(`the process ${id} reports ${awake} actors: ${JSON.stringify(busiest)}`);
     }
   }

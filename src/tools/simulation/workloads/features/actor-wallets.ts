@@ -1,0 +1,205 @@
+/** Actors that transfer money with one-way calls, and that call each other at the same time. */
+
+import type { Actors } from "../../../../features/actors/client.ts";
+import { type ActorContext, actor } from "../../../../features/actors/definition.ts";
+import type { SaveRequest } from "../../../../features/actors/machine.ts";
+import { splitName } from "../../../../features/actors/state.ts";
+import { Rejection } from "../../../../machine/typed/definition.ts";
+import { decodeValue } from "../../../../platform/codec/value-codec.ts";
+import { hasCode } from "../../../../platform/errors.ts";
+import type { Worker } from "../../workload.ts";
+import { type FeatureContext, isExpected } from "./feature.ts";
+
+interface WalletState {
+  cents: number;
+  /** The number of transfers to each wallet, and from each. */
+  readonly sent: Map<string, number>;
+  readonly received: Map<string, number>;
+  /** For each sender, the number of the last transfer that has not failed before. */
+  readonly last: Map<string, number>;
+  isInOrder: boolean;
+  /** Two references to one object. Only the first is changed, so the second never is. */
+  pair: readonly [{ count: number }, { count: number }];
+}
+
+type Context = ActorContext<WalletState>;
+
+const TYPE = "wallet";
+const IDS = [..."abc"];
+export const WALLET_NAMES = IDS.map((id) => `${TYPE}/${id}`);
+const IDLE_MS = 300;
+const TIMEOUT_MS = 3_000;
+const DURATION_MS_MAX = 100;
+const TRANSFERS_MAX = 5;
+const FAILURE_SHARE = 0.1;
+/** The share of runs in which a wallet calls only those after it, so that there is no cycle. */
+const ACYCLIC_CHANCE = 0.3;
+
+const createState = (): WalletState => ({
+  cents: 0,
+  sent: new Map(),
+  received: new Map(),
+  last: new Map(),
+  isInOrder: true,
+  pair: [{ count: 0 }, { count: 0 }],
+});
+
+/** The type as its own methods call it. */
+const OTHER = actor({
+  name: TYPE,
+  state: createState,
+  methods: {
+    receive(_context, _from: string, _number: number, _cents: number, _failsOnce: boolean): void {},
+    note: (_context, call: string): string => call,
+  },
+});
+
+const increment = (counts: Map<string, number>, id: string): number => {
+  const count = (counts.get(id) ?? 0) + 1;
+  counts.set(id, count);
+  return count;
+};
+
+export class Wallets {
+  readonly #context: FeatureContext;
+  readonly #isAcyclic: boolean;
+  /** By id. */
+  readonly #saved = new Map<string, WalletState>();
+  /** The transfers whose receivers have failed once. */
+  readonly #failed = new Set<string>();
+  /** How often `visit` has started, by its call. */
+  readonly #visits = new Map<string, number>();
+  /** The calls of `note` that have taken effect, and those that were rejected for a cycle. */
+  readonly #noted = new Set<string>();
+  readonly #rejected = new Set<string>();
+  #created = 0;
+  #hasResolvedCycle: boolean;
+  /** A transfer was set aside after crashes, so later ones have overtaken it. */
+  #hasRetried = false;
+
+  constructor(context: FeatureContext) {
+    this.#context = context;
+    this.#isAcyclic = context.prng.chance(ACYCLIC_CHANCE);
+    this.#hasResolvedCycle = this.#isAcyclic;
+    context.log.on("actors", (event) => {
+      if (event.type !== "command" || event.name !== "save" || event.result.type !== "done") return;
+      const request = event.args as SaveRequest;
+      if (WALLET_NAMES.includes(request.name)) this.#checkSave(request);
+    });
+  }
+
+  /** Returns the type for the process of a worker. */
+  define({ prng, sleep }: Worker) {
+    return actor({
+      name: TYPE,
+      state: createState,
+      private: ["receive"],
+      methods: {
+        transfer({ id, state, send }: Context, to: string, amounts: readonly number[], fails: boolean): void {
+          for (const cents of amounts) {
+            state.cents -= cents;
+            send(OTHER, to).receive(id, increment(state.sent, to), cents, prng.chance(FAILURE_SHARE));
+          }
+          const shared = { count: 0 };
+          state.pair = [shared, shared];
+          if (fails) throw new Rejection("REFUSED");
+        },
+        receive: ({ id, state }: Context, from: string, number: number, cents: number, failsOnce: boolean): void => {
+          state.cents += cents;
+          state.pair[0].count++;
+          increment(state.received, from);
+          const transfer = `${from} ${id} ${number}`;
+          if (!failsOnce) {
+            state.isInOrder &&= number > (state.last.get(from) ?? 0);
+            state.last.set(from, number);
+          } else if (!this.#failed.has(transfer)) {
+            this.#failed.add(transfer);
+            throw new Rejection("REFUSED");
+          }
+        },
+        visit: async (context: Context, to: string, call: string, durationMs: number): Promise<null> => {
+          increment(this.#visits, call);
+          await sleep(durationMs);
+          try {
+            await context.actor(OTHER, to).note(call);
+          } catch (error) {
+            if (!hasCode(error, "CALL_CYCLE")) throw error;
+            this.#rejected.add(call);
+            if (this.#isAcyclic) this.#report(`there is no cycle, but ${error.message}`);
+          }
+          return null;
+        },
+        note({ state }: Context, call: string): string {
+          state.pair[0].count++;
+          return call;
+        },
+      },
+      idleAfterMs: IDLE_MS,
+    });
+  }
+
+  /** Makes some calls at once. */
+  async operate(worker: Worker, actors: Actors): Promise<void> {
+    const { prng } = worker;
+    const wallet = (id: string) => actors.get(this.define(worker), id, { timeoutMs: TIMEOUT_MS });
+    const transfer = (id: string): Promise<void> => {
+      const amounts = Array.from({ length: 1 + prng.below(TRANSFERS_MAX) }, () => prng.below(100));
+      return wallet(id).transfer(prng.pick(IDS), amounts, prng.chance(FAILURE_SHARE));
+    };
+    const visit = async (id: string): Promise<void> => {
+      const others = IDS.filter((other) => other > id || !this.#isAcyclic);
+      if (others.length === 0) return;
+      await wallet(id).visit(prng.pick(others), `${++this.#created}`, prng.between(0, DURATION_MS_MAX));
+    };
+    for (const outcome of await Promise.allSettled(IDS.map(prng.chance(0.6) ? transfer : visit))) {
+      if (outcome.status === "fulfilled" || outcome.reason?.code === "REFUSED") continue;
+      if (!isExpected(outcome.reason)) throw outcome.reason;
+    }
+  }
+
+  /** Describes a transfer that has not arrived. Otherwise lets two wallets call each other, until that has ended once. */
+  async findUnfinished(worker: Worker): Promise<string | null> {
+    for await (const { id, actor } of worker.client.actors.listSetAside()) {
+      if (!WALLET_NAMES.includes(actor)) continue;
+      this.#hasRetried = true;
+      await worker.client.actors.retry(id);
+    }
+    for (const [from, { sent }] of this.#saved) {
+      const missing = [...sent].find(([to, count]) => (this.#saved.get(to)?.received.get(from) ?? 0) < count);
+      if (missing !== undefined) return `a transfer from wallet ${from} to ${missing[0]} has not arrived`;
+    }
+    if (this.#hasResolvedCycle) return null;
+    const wallet = (id: string) => worker.client.actor(this.define(worker), id, { timeoutMs: TIMEOUT_MS });
+    const visit = (id: string, to: string) => wallet(id).visit(to, `${++this.#created}`, DURATION_MS_MAX);
+    const outcomes = await Promise.allSettled([visit("a", "b"), visit("b", "a")]);
+    this.#hasResolvedCycle = outcomes.every(({ status }) => status === "fulfilled");
+    return this.#hasResolvedCycle ? null : "two wallets that call each other get no answer";
+  }
+
+  finish(): void {
+    const sum = [...this.#saved.values()].reduce((sum, { cents }) => sum + cents, 0);
+    if (sum !== 0) this.#report(`all transfers have arrived, and the sum of the wallets has changed by ${sum}`);
+    // A method that runs again may repeat the call.
+    const wrong = [...this.#rejected].find((call) => this.#noted.has(call) && this.#visits.get(call) === 1);
+    if (wrong !== undefined)
+      this.#report(`the call ${wrong} of a wallet was rejected for a cycle, and has taken effect`);
+  }
+
+  #checkSave({ name, actor: saved, results }: SaveRequest): void {
+    if (saved === null) return;
+    const [, id] = splitName(name);
+    const state = decodeValue(saved.state) as WalletState;
+    this.#saved.set(id, state);
+    for (const [, result] of results) this.#noted.add(`${decodeValue(result)}`);
+    if (!state.isInOrder && !this.#hasRetried) this.#report(`${name} gets a transfer twice, or after a later one`);
+    if (state.pair[1].count > 0) this.#report(`a call of ${name} finds one object twice in its state`);
+    for (const [from, count] of state.received) {
+      const sent = this.#saved.get(from)?.sent.get(id) ?? 0;
+      if (count > sent) this.#report(`${name} has received ${count} transfers from ${from}, which has saved ${sent}`);
+    }
+  }
+
+  #report(detail: string): void {
+    this.#context.report("actors-exact", detail);
+  }
+}
