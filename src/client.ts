@@ -38,11 +38,23 @@ export type { BarrierOptions } from "./features/barrier/client.ts";
 export * from "./features/base-exports.ts";
 export type { Client } from "./features/client.ts";
 export type { ConnectOptions, TokenOptions } from "./features/options.ts";
-export type { DeadJob, Queue, Schedule } from "./features/queue/client.ts";
-export type { AckOptions, Job, NackOptions, QueueEvent } from "./features/queue/job.ts";
-export type { QueueStatus } from "./features/queue/machine.ts";
-export type { PushOptions, QueueOptions, ScheduleOptions } from "./features/queue/options.ts";
-export type { QueueWorker, WorkOptions } from "./features/queue/worker.ts";
+export type { QueueEvent } from "./features/queue/events.ts";
+export type { AckOptions, Job, MoveToDelayedOptions, NackOptions } from "./features/queue/job.ts";
+export type {
+  BulkJob,
+  GetJobsOptions,
+  JobOptions,
+  NewJobOptions,
+  PushOptions,
+  QueueOptions,
+  ScheduleOptions,
+} from "./features/queue/options.ts";
+export type { DeduplicationOptions } from "./features/queue/producers.ts";
+export type { JobCounts, QueueStatus } from "./features/queue/queries.ts";
+export type { Queue, Schedule } from "./features/queue/queue.ts";
+export type { JobInfo, ListedJob } from "./features/queue/reader.ts";
+export type { Backoff, JobState, KeepJobs } from "./features/queue/records.ts";
+export { type QueueWorker, UnrecoverableError, type WorkOptions } from "./features/queue/worker.ts";
 export type { TraceContexts } from "./platform/runtime/tracing.ts";
 export type { Access, Grant } from "./platform/security/rights.ts";
 export type { MembershipChange, MemberView, NodeStatus } from "./transport/protocol/node.ts";

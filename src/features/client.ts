@@ -28,11 +28,12 @@ import { KeyValueClient } from "./key-value/client.ts";
 import { machineLocks } from "./lock/backend.ts";
 import { locks } from "./lock/machine.ts";
 import { type ConnectOptions, TOKEN_OPTIONS, type TokenOptions } from "./options.ts";
-import { type Queue, WorkQueue } from "./queue/client.ts";
+import { WorkQueue } from "./queue/client.ts";
 import type { QueueClientOptions } from "./queue/job.ts";
 import { queues } from "./queue/machine.ts";
 import { OpenJobs } from "./queue/open-jobs.ts";
 import type { QueueOptions } from "./queue/options.ts";
+import type { Queue } from "./queue/queue.ts";
 import { machineRuns } from "./schedule/backend.ts";
 import { schedules } from "./schedule/machine.ts";
 
@@ -257,7 +258,7 @@ export class Client extends BaseClient {
 
   /**
    * Returns a work queue. Each job is given to one client at a time, and to another one if it is not acknowledged in time: so it
-   * is done at least once. After too many failed attempts it becomes a dead letter.
+   * is done at least once. After too many failed attempts it is kept as a failed job.
    *
    * @example
    * ```ts

@@ -15,6 +15,9 @@ const bytes = Uint8Array.of(1);
 const page = { after: "", limit: 10 };
 const owner = { name: "a", owner: "o" };
 const job = { queue: "q", id: "j" };
+const backoff = { type: "fixed", delayMs: 1, jitter: 0.5 };
+const jobOptions = { name: "n", priority: 1, attempts: 2, backoff, removeOnFail: { count: 1, ageMs: 1 }, owner: "ann" };
+const deduplication = { id: "d", ttlMs: 1, extend: true, replace: true };
 const taken = { ...job, taker: "t", token: 1 };
 const actor = { name: "room/a" };
 const call = { lane: "l".repeat(300), number: 1, attempt: 1, sinceMs: 0, timer: { ...actor, id: "t", failures: 0 } };
@@ -68,18 +71,25 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     release: owner,
   },
   queues: {
-    push: { ...job, item: bytes, delayMs: 0, priority: 1, itemsMax: 10, bytesMax: 100 },
+    push: { ...job, item: bytes, delayMs: 0, itemsMax: 10, bytesMax: 100, ...jobOptions, deduplication },
+    pushBulk: { queue: "q", jobs: [{ id: "b", item: bytes, delayMs: 0 }], itemsMax: 10, bytesMax: 100 },
     take: { queue: "q", taker: "t", wait: true, visibleMs: 100, attemptsMax: 1 },
     extend: taken,
-    awaitResult: job,
-    nack: { ...taken, delayMs: 0, reason: "why" },
-    dead: { queue: "q", from: 0, limit: 1 },
-    revive: job,
-    ack: { ...taken, result: bytes },
+    progress: { ...taken, progress: bytes },
+    watchJob: { ...job, serial: 1, isBrief: true },
+    job,
+    anyJob: job,
+    nack: { ...taken, delayMs: 0, reason: "why", isUnrecoverable: true },
+    moveToDelayed: { ...taken, delayMs: 0 },
+    jobs: { queue: "q", state: "failed", cursor: null, limit: 1 },
+    counts: { queue: "q" },
+    retry: job,
+    changeDelay: { ...job, delayMs: 1 },
+    ack: { ...taken, result: bytes, resultError: "why" },
     leave: { queue: "q", taker: "t" },
     discard: job,
     setPaused: { queue: "q", isPaused: true },
-    schedule: { ...job, cron: "* * * * *", timeZone: "UTC", missed: "all", item: bytes, priority: 0, timeMs: 1 },
+    schedule: { ...job, cron: "* * * * *", timeZone: "UTC", missed: "all", item: bytes, timeMs: 1 },
     continueSchedule: { ...job, lastMs: 1, nextMs: 2 },
     schedules: { queue: "q" },
     unschedule: job,
@@ -93,12 +103,13 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   },
 };
 
+const OPTIONAL_OF_PUSH = [...Object.keys(jobOptions), "backoff.jitter", "removeOnFail.count", "removeOnFail.ageMs"];
 const OPTIONAL = [
+  ...OPTIONAL_OF_PUSH.map((name) => `push.${name}`),
+  ...["", ".ttlMs", ".extend", ".replace"].map((name) => `push.deduplication${name}`),
+  ...["ack.result", "ack.resultError", "nack.reason", "nack.isUnrecoverable", "watchJob.serial", "watchJob.isBrief"],
   "join.types.0.hasDowngrade",
   "save.actor.previous",
-  "push.priority",
-  "ack.result",
-  "nack.reason",
   "save.sent",
   "save.receipts",
 ];

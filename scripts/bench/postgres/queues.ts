@@ -38,8 +38,8 @@ async function startConclave(url: string, schema: string, runJob: (id: string) =
   return {
     addJob: (id) => queue.push(id),
     async countJobs() {
-      const { ready, delayed, taken } = await queue.status();
-      return ready + delayed + taken;
+      const { waiting, delayed, active } = await queue.getJobCounts();
+      return waiting + delayed + active;
     },
     close: () => worker.close().then(() => node.close()),
   };

@@ -64,8 +64,8 @@ function clientOf(client: Client, worker: Client): SystemClient {
       for (let i = 0; i < concurrency; i++) void runInTurn();
     },
     async countJobs() {
-      const { ready, delayed, taken } = await jobs.status();
-      return ready + delayed + taken;
+      const { waiting, delayed, active } = await jobs.getJobCounts();
+      return waiting + delayed + active;
     },
     async close() {
       isClosed = true;

@@ -35,11 +35,11 @@ async function findQueues(client: Client): Promise<string[]> {
     return { entries: items.map((queue) => ({ ...queue, key: queue.name })), more, revision: 0 };
   });
   const lines: string[] = [];
-  for (const { name, ready, delayed, taken, dead, isPaused } of entries) {
-    const jobs = ready + delayed + taken;
+  for (const { name, counts, isPaused } of entries) {
+    const jobs = counts.waiting + counts.delayed + counts.active;
     const parts = [
       ...(jobs > 0 ? [counted(jobs, "job")] : []),
-      ...(dead > 0 ? [counted(dead, "dead letter")] : []),
+      ...(counts.failed > 0 ? [counted(counts.failed, "failed job")] : []),
       ...(await machine.schedules({ queue: name })).map(({ id }) => `the schedule ${quote(id)}`),
       ...(isPaused ? ["it is paused"] : []),
     ];

@@ -1,13 +1,16 @@
 /** The arguments of the commands and queries that clients can send to the machine of queues. */
 
 import * as v from "valibot";
+import { isObject, isPlainObject } from "../../platform/codec/plain-value.ts";
 import { MISSED_RUNS } from "../schedule/last-runs.ts";
 import {
   args,
   BOOLEAN,
   BYTES,
   COUNT,
+  fields,
   integer,
+  list,
   matching,
   NAME,
   number,
@@ -17,59 +20,101 @@ import {
 } from "../shared/arguments.ts";
 import { isName, NAME_LENGTH_MAX, NAME_RULE } from "../shared/checks.ts";
 import { PAGE } from "../shared/named-page.ts";
-import { jobIdOf, PRIORITY_MAX, SCHEDULED } from "./state.ts";
+import { PRIORITY_MAX } from "./priorities.ts";
+import { JOB_STATES, jobIdOf, type KeepJobs, SCHEDULED } from "./records.ts";
 
 /** The longest text that says why an attempt has failed, in UTF-16 units. */
 export const REASON_LENGTH_MAX = 1_000;
+/** The most jobs in one command. */
+export const BULK_MAX = 500;
 const ITEMS_MAX = 10_000_000;
 const BYTES_MAX = 4 * 1024 * 1024 * 1024;
-const ATTEMPTS_MAX = 1_000_000;
-const DELAY_MS_MAX = 366 * 24 * 60 * 60 * 1_000;
 /** The id of a job that a schedule has added is longer than that of the schedule. */
 const JOB_ID_LENGTH_MAX = NAME_LENGTH_MAX + jobIdOf("", Number.MAX_SAFE_INTEGER).length;
 
-const DELAY = number(0, DELAY_MS_MAX);
+export const isJobId = (id: unknown): id is string => isName(id, JOB_ID_LENGTH_MAX) && id.isWellFormed();
+
+const oneOf = <const Names extends readonly string[]>(names: Names) =>
+  v.picklist(names, `must be one of ${names.join(", ")}`);
+
+const DURATION = number(0, Number.MAX_SAFE_INTEGER);
+const POSITIVE = integer(1, Number.MAX_SAFE_INTEGER);
 const PRIORITY = integer(0, PRIORITY_MAX);
-const JOB = { queue: NAME, id: matching<string>((id) => isName(id, JOB_ID_LENGTH_MAX), NAME_RULE) };
+const REASON = v.optional(text(REASON_LENGTH_MAX));
+/** An object without properties, such as a Date, would pass as one without limits. */
+const KEEP = v.pipe(
+  matching<KeepJobs>((value) => isObject(value) && isPlainObject(value), "an object"),
+  fields({ count: v.exactOptional(COUNT), ageMs: v.exactOptional(DURATION) }),
+);
+const JOB_OPTIONS = {
+  name: v.optional(text(NAME_LENGTH_MAX)),
+  priority: v.optional(PRIORITY),
+  attempts: v.optional(POSITIVE),
+  backoff: v.optional(
+    fields({ type: oneOf(["fixed", "exponential"]), delayMs: DURATION, jitter: v.exactOptional(number(0, 1)) }),
+  ),
+  removeOnComplete: v.optional(KEEP),
+  removeOnFail: v.optional(KEEP),
+  owner: v.optional(NAME),
+};
+const NEW_JOB = {
+  id: matching<string>(
+    (id) => isName(id) && !id.startsWith(SCHEDULED),
+    `${NAME_RULE}, and not begin with "${SCHEDULED}"`,
+  ),
+  item: BYTES,
+  delayMs: DURATION,
+  deduplication: v.optional(
+    fields({
+      id: NAME,
+      ttlMs: v.exactOptional(DURATION),
+      extend: v.exactOptional(BOOLEAN),
+      replace: v.exactOptional(BOOLEAN),
+    }),
+  ),
+  ...JOB_OPTIONS,
+};
+const LIMITS = { queue: NAME, itemsMax: integer(1, ITEMS_MAX), bytesMax: integer(1, BYTES_MAX) };
+const JOB = { queue: NAME, id: matching<string>(isJobId, NAME_RULE) };
+const JOB_REQUEST = args({ ...JOB, serial: v.optional(COUNT), isBrief: v.optional(BOOLEAN) });
 const TAKER = { queue: NAME, taker: NAME };
-const TAKEN_JOB = { ...JOB, ...TAKER, token: COUNT };
+const TAKEN_JOB = { ...JOB, ...TAKER, serial: v.optional(COUNT), token: COUNT };
+const REPORT = { ...TAKEN_JOB, progress: v.optional(BYTES) };
 const SCHEDULE = { queue: NAME, id: NAME };
+const CURSOR = fields({ priority: PRIORITY, position: matching<number>(Number.isSafeInteger, "an integer") });
 
 export const QUEUE_ARGS = {
-  push: args({
-    queue: NAME,
-    id: matching<string>(
-      (id) => isName(id) && !id.startsWith(SCHEDULED),
-      `${NAME_RULE}, and not begin with "${SCHEDULED}"`,
-    ),
-    item: BYTES,
-    delayMs: DELAY,
-    priority: v.optional(PRIORITY),
-    itemsMax: integer(1, ITEMS_MAX),
-    bytesMax: integer(1, BYTES_MAX),
-  }),
-  take: args({ ...TAKER, wait: BOOLEAN, visibleMs: TTL, attemptsMax: integer(1, ATTEMPTS_MAX) }),
+  push: args({ ...LIMITS, ...NEW_JOB }),
+  pushBulk: args({ ...LIMITS, jobs: list(fields(NEW_JOB), BULK_MAX) }),
+  take: args({ ...TAKER, wait: BOOLEAN, visibleMs: TTL, attemptsMax: POSITIVE }),
   extend: args(TAKEN_JOB),
   leave: args(TAKER),
-  ack: args({ ...TAKEN_JOB, result: v.nullish(BYTES) }),
-  awaitResult: args(JOB),
-  nack: args({ ...TAKEN_JOB, delayMs: DELAY, reason: v.nullish(text(REASON_LENGTH_MAX)) }),
-  revive: args(JOB),
+  progress: args({ ...TAKEN_JOB, progress: BYTES }),
+  ack: args({ ...REPORT, result: v.optional(BYTES), resultError: REASON }),
+  nack: args({ ...REPORT, delayMs: DURATION, reason: REASON, isUnrecoverable: v.optional(BOOLEAN) }),
+  moveToDelayed: args({ ...REPORT, delayMs: DURATION }),
+  watchJob: JOB_REQUEST,
+  retry: args(JOB),
+  changeDelay: args({ ...JOB, delayMs: DURATION }),
   discard: args(JOB),
   setPaused: args({ queue: NAME, isPaused: BOOLEAN }),
   schedule: args({
     ...SCHEDULE,
-    cron: NAME,
-    timeZone: NAME,
-    missed: v.picklist(MISSED_RUNS, `must be one of ${MISSED_RUNS.join(", ")}`),
+    cron: v.optional(NAME),
+    timeZone: v.optional(NAME),
+    everyMs: v.optional(POSITIVE),
+    missed: oneOf(MISSED_RUNS),
     item: BYTES,
-    priority: PRIORITY,
     timeMs: COUNT,
+    ...JOB_OPTIONS,
   }),
   continueSchedule: args({ ...SCHEDULE, lastMs: COUNT, nextMs: COUNT }),
   unschedule: args(SCHEDULE),
   status: args({ queue: NAME }),
+  counts: args({ queue: NAME }),
   list: args({ queue: PREFIX, ...PAGE }),
   schedules: args({ queue: NAME }),
-  dead: args({ queue: NAME, from: COUNT, limit: PAGE.limit }),
+  job: JOB_REQUEST,
+  anyJob: JOB_REQUEST,
+  jobs: args({ queue: NAME, state: oneOf(JOB_STATES), cursor: v.nullable(CURSOR), limit: PAGE.limit }),
 };

@@ -12,7 +12,7 @@ import {
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
-import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import { invalidArgument, messageOf } from "../../platform/errors.ts";
 import { checkOptions, rejectInvalid } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { isAborted } from "../../platform/runtime/abort.ts";
@@ -20,108 +20,29 @@ import { parseCron } from "../schedule/cron.ts";
 import { joinNames } from "../shared/checks.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { nextChange } from "../shared/watch-state.ts";
+import { encodeData } from "./data.ts";
+import { eventTopic, type QueueEvent, toQueueEvent } from "./events.ts";
+import { type Job, type QueueClientOptions, TakenJob, waitForRoom } from "./job.ts";
+import type { queues } from "./machine.ts";
 import {
-  decodeItem,
-  encodePlain,
-  eventTopic,
-  isQueueEvent,
-  type Job,
-  type QueueClientOptions,
-  type QueueEvent,
-  readItem,
-  TakenJob,
-} from "./job.ts";
-import type { QueueStatus, queues } from "./machine.ts";
-import {
-  PUSH_OPTIONS,
+  type BulkJob,
+  GET_JOBS_OPTIONS,
+  type GetJobsOptions,
   type PushOptions,
   QUEUE_OPTIONS,
   type QueueOptions,
   SCHEDULE_OPTIONS,
   type ScheduleOptions,
+  toDuration,
+  toSentOptions,
 } from "./options.ts";
-import { resultTopic } from "./state.ts";
+import { callOptionsOf, Pusher } from "./push.ts";
+import type { JobCounts, QueueStatus } from "./queries.ts";
+import type { Queue, Schedule } from "./queue.ts";
+import { type JobInfo, JobReader, type ListedJob } from "./reader.ts";
+import type { Repetition } from "./state.ts";
 import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker.ts";
 
-/** A schedule of a queue. */
-export interface Schedule {
-  readonly id: string;
-  readonly cron: string;
-  readonly timeZone: string;
-  /** The time of the next job, in milliseconds since 1970; null while the last one waits for a worker. */
-  readonly nextMs: number | null;
-}
-
-/** A dead letter: a job that has failed too often. */
-export interface DeadJob<T> {
-  readonly id: string;
-  /** Undefined if it can't be read. */
-  readonly item: T;
-  readonly attempts: number;
-  /** Why the last attempt has failed; null if its client has not said it. */
-  readonly reason: string | null;
-}
-
-/** A queue of jobs. Items are plain data of up to 1 MiB. */
-export interface Queue<T> {
-  /**
-   * Adds a job. Returns false if a job with the same id is in the queue, or was acknowledged recently.
-   *
-   * @throws ConclaveError `BUSY` if the queue is full, `TOO_LARGE`, `INVALID_ARGUMENT`
-   */
-  push(item: T, options?: PushOptions): Promise<boolean>;
-  /**
-   * Takes the oldest of the jobs with the lowest `priority`. Waits until there is one. Clients get jobs in the order of their
-   * requests.
-   *
-   * @throws ConclaveError `ABORTED`, `CLOSED`
-   */
-  take(options?: { readonly signal?: AbortSignal }): Promise<Job<T>>;
-  /** Takes one job after the other, until the loop is left. */
-  jobs(options?: { readonly signal?: AbortSignal }): AsyncIterableIterator<Job<T>>;
-  /**
-   * Runs a function for each job, until the worker is closed. A job is done when the function has ended without an error. While it
-   * runs, the client keeps the job: so `visibleMs` limits only the time after which another client gets the jobs of a process that
-   * was killed.
-   *
-   * @throws ConclaveError `INVALID_ARGUMENT`
-   */
-  work(run: (job: Job<T>) => unknown, options?: WorkOptions<T>): QueueWorker;
-  /**
-   * Waits until a job has ended, and returns what the function of the worker has returned; undefined if that was not plain data, or had
-   * more than 64 KiB. The cluster keeps the last 10,000 results, or 16 MiB of them.
-   *
-   * @throws ConclaveError `JOB_FAILED`, `ABORTED`, `CLOSED`
-   */
-  result<R = unknown>(id: string, options?: { readonly signal?: AbortSignal }): Promise<R>;
-  /**
-   * Calls a function for each event of workers and of `job.progress`, while this client is connected. Events are not stored: `onGap` is
-   * called when some may be missing.
-   */
-  subscribe(onEvent: (event: QueueEvent) => void, options?: SubscribeOptions): Promise<Subscription>;
-  /**
-   * Adds a job at each time of a cron expression, once in the whole cluster. Call it when your program starts: it creates the schedule, or
-   * changes the one with the same id.
-   *
-   * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` if the item has more than 64 KiB, `BUSY` if there are 1,000 schedules
-   */
-  schedule(id: string, item: T, options: ScheduleOptions): Promise<void>;
-  /** Deletes a schedule. Jobs that it has added remain. Returns false if there is none with that id. */
-  unschedule(id: string, options?: CallOptions): Promise<boolean>;
-  schedules(options?: ReadOptions): Promise<readonly Schedule[]>;
-  /** Lists the dead letters, the oldest first. */
-  dead(options?: ReadOptions): AsyncIterableIterator<DeadJob<T>>;
-  /** Makes a dead letter a new job. Returns false if there is none with that id. */
-  revive(id: string, options?: CallOptions): Promise<boolean>;
-  /** Deletes a job that no client has taken, or a dead letter. Returns false if there is none with that id. */
-  discard(id: string, options?: CallOptions): Promise<boolean>;
-  /** Stops giving jobs to clients, until `resume` is called. Jobs that they have taken are not affected. */
-  pause(options?: CallOptions): Promise<void>;
-  resume(options?: CallOptions): Promise<void>;
-  status(options?: ReadOptions): Promise<QueueStatus>;
-}
-
-const DEAD_PAGE_MAX = 100;
 const RETURNED_MS = 1_000;
 /** A job that was given to a dead worker waits at most this long. */
 const WAITING_TTL_MS = 5_000;
@@ -130,22 +51,27 @@ const WAITING_TTL_MS = 5_000;
 export class WorkQueue<T> implements Queue<T> {
   readonly #client: QueueClientOptions;
   readonly #name: string;
-  readonly #options: Required<QueueOptions>;
+  readonly #options: Required<Omit<QueueOptions, "itemsMax" | "bytesMax">>;
+  readonly #pusher: Pusher;
+  readonly #reader: JobReader<T>;
 
   constructor(client: QueueClientOptions, name: string, options: QueueOptions) {
     checkOptions("queue", options, QUEUE_OPTIONS);
     const { visibleMs = 30_000, attemptsMax = 5, itemsMax = 100_000, bytesMax = 64 * 1024 * 1024 } = options;
+    const { defaultJobOptions = {} } = options;
     this.#client = client;
     this.#name = name;
-    this.#options = { visibleMs, attemptsMax, itemsMax, bytesMax };
+    this.#options = { visibleMs, attemptsMax, defaultJobOptions };
+    this.#pusher = new Pusher(client, { queue: name, itemsMax, bytesMax }, defaultJobOptions);
+    this.#reader = new JobReader(client, name);
   }
 
-  async push(item: T, given: PushOptions = {}): Promise<boolean> {
-    checkOptions("queue.push", given, PUSH_OPTIONS);
-    const { id = this.#client.environment.random.id(), delayMs = 0, priority = 0, ...options } = given;
-    const { itemsMax, bytesMax } = this.#options;
-    const request = { queue: this.#name, id, item: encodePlain("item", item), delayMs, priority, itemsMax, bytesMax };
-    return translateRejections(this.#machine.push(request, options));
+  push(item: T, options: PushOptions = {}): Promise<string> {
+    return this.#pusher.push(item, options);
+  }
+
+  pushBulk(jobs: readonly BulkJob<T>[], options: CallOptions = {}): Promise<string[]> {
+    return this.#pusher.pushBulk(jobs, options);
   }
 
   async take(options: { readonly signal?: AbortSignal } = {}): Promise<TakenJob<T>> {
@@ -209,43 +135,57 @@ export class WorkQueue<T> implements Queue<T> {
 
   work(run: (job: Job<T>) => unknown, options: WorkOptions<T> = {}): QueueWorker {
     const { environment } = this.#client;
-    const { visibleMs, attemptsMax } = this.#options;
+    const { visibleMs } = this.#options;
     const take = (signal: AbortSignal): Promise<TakenJob<T>> => this.take({ signal });
-    return new FunctionWorker({ environment, visibleMs, attemptsMax, take }, run, options);
+    return new FunctionWorker({ environment, visibleMs, take }, run, options);
   }
 
-  async result<R>(id: string, options: { readonly signal?: AbortSignal } = {}): Promise<R> {
+  async getJob(id: string | number, options: ReadOptions = {}): Promise<JobInfo<T> | null> {
+    checkOptions("queue.getJob", options, READ_OPTIONS);
+    return this.#reader.getJob(String(id), options);
+  }
+
+  async getJobs(options: GetJobsOptions): Promise<ListedJob<T>[]> {
+    checkOptions("queue.getJobs", options, GET_JOBS_OPTIONS);
+    return this.#reader.getJobs(options);
+  }
+
+  async getJobCounts(options: ReadOptions = {}): Promise<JobCounts> {
+    checkOptions("queue.getJobCounts", options, READ_OPTIONS);
+    return this.#machine.counts({ queue: this.#name }, options);
+  }
+
+  watchJob(id: string | number, options: { readonly signal?: AbortSignal } = {}): AsyncIterableIterator<JobInfo<T>> {
+    checkOptions("queue.watchJob", options, SIGNAL_OPTIONS);
+    return closableIterator(options.signal, (ended) => this.#reader.watchJob(String(id), ended));
+  }
+
+  async result<R>(id: string | number, options: { readonly signal?: AbortSignal } = {}): Promise<R> {
     checkOptions("queue.result", options, SIGNAL_OPTIONS);
-    const request = { queue: this.#name, id };
-    const ask = () => translateRejections(this.#machine.awaitResult(request, options));
-    for (;;) {
-      const outcome = await retryUntilAvailable(this.#client.environment, ask, options.signal);
-      if (outcome.type === "done") {
-        return (outcome.result === null ? undefined : decodeItem(id, outcome.result)) as R;
-      }
-      if (outcome.type !== "open") {
-        const reason = outcome.type === "failed" ? (outcome.reason ?? "it has failed too often") : "it is unknown";
-        throw new ConclaveError("JOB_FAILED", `Job "${id}" has no result: ${reason}.`);
-      }
-      await nextChange(this.#machine, resultTopic(this.#name, id), outcome.revision, options.signal);
-    }
+    return this.#reader.result(String(id), options.signal);
   }
 
   subscribe(onEvent: (event: QueueEvent) => void, options: SubscribeOptions = {}): Promise<Subscription> {
+    const onMessage = (message: unknown): void => {
+      const event = toQueueEvent(message);
+      if (event !== null) onEvent(event);
+    };
     return (
       rejectInvalid("queue.subscribe", options, SUBSCRIBE_OPTIONS) ??
-      this.#client.subscribe(eventTopic(this.#name), (event) => isQueueEvent(event) && onEvent(event), options)
+      this.#client.subscribe(eventTopic(this.#name), onMessage, options)
     );
   }
 
   async schedule(id: string, item: T, options: ScheduleOptions): Promise<void> {
     checkOptions("queue.schedule", options, SCHEDULE_OPTIONS);
-    const { cron, timeZone = "UTC", missed = "last", priority = 0, ...callOptions } = options;
-    const next = await parseCron(cron, timeZone);
-    const schedule = { queue: this.#name, id, cron, timeZone, missed, priority, item: encodePlain("item", item) };
+    const repetition = toRepetition(options);
+    const next = await parseRepetition(repetition);
+    const jobOptions = toSentOptions("queue.schedule", options, this.#options.defaultJobOptions);
+    const job = { item: encodeData("item", item), ...jobOptions };
+    const schedule = { queue: this.#name, id, ...repetition, missed: options.missed ?? "last", ...job };
     for (let afterMs: number | null = this.#client.environment.clock.timeMs(); afterMs !== null; ) {
       const timeMs: number = next(afterMs);
-      afterMs = await translateRejections(this.#machine.schedule({ ...schedule, timeMs }, callOptions));
+      afterMs = await translateRejections(this.#machine.schedule({ ...schedule, timeMs }, callOptionsOf(options)));
     }
   }
 
@@ -259,26 +199,24 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#machine.schedules({ queue: this.#name }, options);
   }
 
-  async *dead(options: ReadOptions = {}): AsyncGenerator<DeadJob<T>, void, undefined> {
-    checkOptions("queue.dead", options, READ_OPTIONS);
-    for (let from: number | null = 0; from !== null; ) {
-      const page = await this.#machine.dead({ queue: this.#name, from, limit: DEAD_PAGE_MAX }, options);
-      for (const { reason, ...letter } of page.letters) {
-        const [item, problem] = readItem<T>(letter.id, letter.item);
-        yield { ...letter, item, reason: reason ?? problem };
-      }
-      from = page.next;
-    }
+  async retry(id: string | number, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("queue.retry", options, CALL_OPTIONS);
+    return this.#machine.retry({ queue: this.#name, id: String(id) }, options);
   }
 
-  async revive(id: string, options: CallOptions = {}): Promise<boolean> {
-    checkOptions("queue.revive", options, CALL_OPTIONS);
-    return this.#machine.revive({ queue: this.#name, id }, options);
+  async changeDelay(id: string | number, delayMs: number, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("queue.changeDelay", options, CALL_OPTIONS);
+    return this.#machine.changeDelay({ queue: this.#name, id: String(id), delayMs: toDuration(delayMs) }, options);
   }
 
-  async discard(id: string, options: CallOptions = {}): Promise<boolean> {
+  async promote(id: string | number, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("queue.promote", options, CALL_OPTIONS);
+    return this.changeDelay(id, 0, options);
+  }
+
+  async discard(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.discard", options, CALL_OPTIONS);
-    return this.#machine.discard({ queue: this.#name, id }, options);
+    return this.#machine.discard({ queue: this.#name, id: String(id) }, options);
   }
 
   async pause(options: CallOptions = {}): Promise<void> {
@@ -302,9 +240,9 @@ export class WorkQueue<T> implements Queue<T> {
    */
   async #continueSchedule(job: TakenJob<T>): Promise<string | null> {
     if (job.schedule === undefined) return null;
-    const { id, cron, timeZone, lastMs, afterMs } = job.schedule;
+    const { id, lastMs, afterMs } = job.schedule;
     try {
-      const request = { queue: this.#name, id, lastMs, nextMs: (await parseCron(cron, timeZone))(afterMs) };
+      const request = { queue: this.#name, id, lastMs, nextMs: (await parseRepetition(job.schedule))(afterMs) };
       const ask = () => this.#machine.continueSchedule(request, { signal: job.signal });
       if (!(await retryUntilAvailable(this.#client.environment, ask, job.signal))) await job.release();
       return null;
@@ -318,7 +256,13 @@ export class WorkQueue<T> implements Queue<T> {
   }
 }
 
-/** Lets a taker try again if even the reserve of the quota is used up: jobs that end make room. */
-function waitForRoom(error: unknown): never {
-  throw hasCode(error, "QUOTA_EXCEEDED") ? new ConclaveError("BUSY", error.message, { cause: error }) : error;
+function toRepetition({ cron, timeZone, everyMs }: ScheduleOptions): Repetition {
+  if (cron !== undefined && everyMs === undefined) return { cron, timeZone: timeZone ?? "UTC" };
+  if (everyMs !== undefined && (cron ?? timeZone) === undefined) return { everyMs: Math.ceil(everyMs) };
+  throw invalidArgument("queue.schedule needs either `cron`, optionally with `timeZone`, or `everyMs`.");
+}
+
+/** Returns a function that finds the first time after another one. */
+async function parseRepetition({ cron, timeZone, everyMs }: Repetition): Promise<(afterMs: number) => number> {
+  return everyMs === undefined ? parseCron(cron, timeZone) : (afterMs) => (Math.floor(afterMs / everyMs) + 1) * everyMs;
 }

@@ -2,14 +2,12 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import * as v from "valibot";
 import { safeTtlMs } from "../../client/lease.ts";
 import type { Leases } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
-import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { tracing } from "../../platform/runtime/tracing.ts";
@@ -17,31 +15,53 @@ import { ExpiringSignal } from "../shared/expiring-signal.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { traceUntilAborted } from "../shared/trace.ts";
 import { REASON_LENGTH_MAX } from "./arguments.ts";
+import { encodeData, readData } from "./data.ts";
+import { type EventMessage, eventTopic } from "./events.ts";
 import type { queues } from "./machine.ts";
 import type { OpenJobs } from "./open-jobs.ts";
-import type { AssignedJob, OfTaker, PendingSchedule } from "./state.ts";
+import { toDuration } from "./options.ts";
+import { ProgressSender } from "./progress.ts";
+import { type Backoff, type JobState, type OfTaker, type Outcome, PROGRESS_BYTES_MAX } from "./records.ts";
+import type { AssignedJob, Failure, PendingSchedule } from "./state.ts";
 
 /** Options of `nack`. */
 export interface NackOptions extends CallOptions {
-  /** The job can be taken again after this time. Default 0. */
+  /** The job can be taken again after this time. Default: that of its `backoff`, or 0. */
   readonly delayMs?: number;
-  /** Why the attempt has failed, for `dead`. At most 1,000 characters are kept. */
+  /** Why the attempt has failed, for `failedReason`. At most 1,000 characters are kept. */
   readonly reason?: string;
+  /** The job has failed, whether or not it has attempts left. */
+  readonly isUnrecoverable?: boolean;
 }
 
-const NACK_OPTIONS: OptionTypes<NackOptions> = { ...CALL_OPTIONS, delayMs: "number?", reason: "string?" };
+const NACK_OPTIONS: OptionTypes<NackOptions> = {
+  ...CALL_OPTIONS,
+  delayMs: "number?",
+  reason: "string?",
+  isUnrecoverable: "boolean?",
+};
 
 /** Options of `ack`. */
 export interface AckOptions extends CallOptions {
-  /** Plain data of up to 64 KiB, for `Queue.result`. */
+  /** Data of up to 1 MiB, for `Queue.result`. */
   readonly result?: unknown;
 }
 
 const ACK_OPTIONS: OptionTypes<AckOptions> = { ...CALL_OPTIONS, result: "unknown?" };
 
+/** Options of `moveToDelayed`. */
+export interface MoveToDelayedOptions extends CallOptions {
+  /** The job can be taken again after this time. */
+  readonly delayMs: number;
+}
+
+const MOVE_TO_DELAYED_OPTIONS: OptionTypes<MoveToDelayedOptions> = { ...CALL_OPTIONS, delayMs: "number" };
+
 /** A job that this client has taken. */
 export interface Job<T> {
   readonly id: string;
+  /** "" if it has none. */
+  readonly name: string;
   readonly item: T;
   /** 1 for the first attempt. */
   readonly attempt: number;
@@ -49,53 +69,39 @@ export interface Job<T> {
   readonly token: number;
   /** Aborted before another client can take the job, and when it is acknowledged or returned. See `Lock.signal`. */
   readonly signal: AbortSignal;
-  /** Acknowledges the job: it is done, and deleted. @throws ConclaveError `LOST` if it was not acknowledged in time */
+  /** Acknowledges the job: it is completed. @throws ConclaveError `LOST` if it was not acknowledged in time */
   ack(options?: AckOptions): Promise<void>;
-  /** Sends plain data to the subscribers of the queue, such as how much of the job is done. It is not stored. */
-  progress(value: unknown, options?: CallOptions): Promise<void>;
-  /** Returns the job after a failed attempt. It can be taken again after `delayMs`, or becomes a dead letter. */
+  /**
+   * Reports how much of the job is done, as data of up to 64 KiB, to `getJob`, `watchJob` and subscribers. The latest value is sent up
+   * to four times a second, and when the attempt ends. Waits for the cluster for at most 50 ms.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT` or `TOO_LARGE`, and nothing because of the cluster
+   */
+  progress(value: unknown): Promise<void>;
+  /** Returns the job after a failed attempt. It can be taken again after a delay, unless that was its last attempt. */
   nack(options?: NackOptions): Promise<void>;
+  /** Returns the job for a time. The attempt does not count. @throws ConclaveError `LOST` */
+  moveToDelayed(options: MoveToDelayedOptions): Promise<void>;
   /** Restarts the time for this job. @throws ConclaveError `LOST` */
   extend(options?: CallOptions): Promise<void>;
   /** Calls `nack` unless the job was acknowledged. */
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-/** An event of a job, for the subscribers of its queue. */
-export type QueueEvent = {
-  readonly id: string;
-  readonly attempt: number;
-} & (
-  | { readonly type: "done" }
-  /** An attempt has failed. If `isDead` is true, there is no further one. */
-  | { readonly type: "failed"; readonly reason: string; readonly isDead: boolean }
-  /** Published by `job.progress`. */
-  | { readonly type: "progress"; readonly progress: unknown }
-);
-
-const OF_ATTEMPT = { id: v.string(), attempt: v.number() };
-const EVENT = v.variant("type", [
-  v.object({ ...OF_ATTEMPT, type: v.picklist(["done", "progress"]) }),
-  v.object({ ...OF_ATTEMPT, type: v.literal("failed"), reason: v.string(), isDead: v.boolean() }),
-]);
-
-/** Other clients can publish anything on the topic of a queue's events. */
-export const isQueueEvent = (message: unknown): message is QueueEvent => v.is(EVENT, message);
-
-/** The topic of a queue's events. Keys with limited access need `topics:` with the name of the queue. */
-export const eventTopic = (queue: string): string => `${queue}:events`;
-
 export interface QueueClientOptions {
   readonly environment: ClientEnvironment;
   readonly leases: Pick<Leases, "acquire" | "defaultTtlMs">;
   readonly openJobs: OpenJobs;
   machine(): ClientOf<typeof queues>;
-  publish(topic: string, event: unknown, options: CallOptions): Promise<unknown>;
-  subscribe(topic: string, onEvent: (event: QueueEvent) => void, options: SubscribeOptions): Promise<Subscription>;
+  publish(topic: string, message: unknown, options: CallOptions): Promise<unknown>;
+  subscribe(topic: string, onMessage: (message: unknown) => void, options: SubscribeOptions): Promise<Subscription>;
 }
+
+const DOUBLED_MS_MAX = 24 * 60 * 60 * 1_000;
 
 export class TakenJob<T> implements Job<T> {
   readonly id: string;
+  readonly name: string;
   readonly item: T;
   /** Why the item can't be read; null if it can. */
   readonly itemProblem: string | null;
@@ -105,22 +111,28 @@ export class TakenJob<T> implements Job<T> {
   readonly schedule: PendingSchedule | undefined;
   readonly #client: QueueClientOptions;
   readonly #taker: OfTaker;
+  readonly #serial: number;
+  readonly #backoff: Backoff | undefined;
   readonly #visibleMs: number;
   readonly #expiringSignal: ExpiringSignal;
+  #progress: ProgressSender | null = null;
 
   constructor(
     client: QueueClientOptions,
     taker: OfTaker,
-    { id, item, attempt, token, schedule }: AssignedJob,
+    { id, serial, name = "", item, backoff, attempt, token, schedule }: AssignedJob,
     { visibleMs, requestedMs }: { readonly visibleMs: number; readonly requestedMs: number },
   ) {
     this.id = id;
-    [this.item, this.itemProblem] = readItem<T>(id, item);
+    this.name = name;
+    [this.item, this.itemProblem] = readData<T>(`item of job "${id}"`, item);
     this.attempt = attempt;
     this.token = token;
     this.schedule = schedule;
     this.#client = client;
     this.#taker = taker;
+    this.#serial = serial;
+    this.#backoff = backoff;
     this.#visibleMs = visibleMs;
     const { clock } = client.environment;
     this.#expiringSignal = new ExpiringSignal(clock, requestedMs + safeTtlMs(visibleMs), () => this.#lostError());
@@ -137,29 +149,62 @@ export class TakenJob<T> implements Job<T> {
   async ack(given: AckOptions = {}): Promise<void> {
     checkOptions("job.ack", given, ACK_OPTIONS);
     const { result, ...options } = given;
-    const encoded = result === undefined ? null : encodePlain("result", result);
-    const isDone = await translateRejections(
-      this.#client.machine().ack({ ...this.#takenJob, result: encoded }, options),
-    );
+    await this.complete(result === undefined ? {} : { result: encodeData("result", result) }, options);
+  }
+
+  /** Like `ack`. With a `resultError`, the progress is left out too: there may be no room for it. */
+  async complete(outcome: Pick<Outcome, "result" | "resultError">, options: CallOptions): Promise<void> {
+    const request = { ...(outcome.resultError === undefined ? this.#report() : this.#takenJob), ...outcome };
+    const isDone = await translateRejections(this.#client.machine().ack(request, options));
     this.#expiringSignal.abort(isDone ? this.#releasedError() : this.#lostError());
     if (!isDone) throw this.#lostError();
   }
 
-  async progress(value: unknown, options: CallOptions = {}): Promise<void> {
-    checkOptions("job.progress", options, CALL_OPTIONS);
-    await this.publish({ type: "progress", id: this.id, attempt: this.attempt, progress: value }, options);
+  async progress(value: unknown): Promise<void> {
+    const bytes = encodeData("progress", value, PROGRESS_BYTES_MAX);
+    const { id, attempt, signal } = this;
+    this.#progress ??= new ProgressSender({
+      clock: this.#client.environment.clock,
+      signal,
+      store: (progress) => this.#client.machine().progress({ ...this.#takenJob, progress }),
+      publish: (progress) => this.publish({ type: "progress", id, attempt, progress }),
+    });
+    await this.#progress.set(bytes);
   }
 
-  async publish(event: QueueEvent, options: CallOptions = {}): Promise<void> {
-    await this.#client.publish(eventTopic(this.#taker.queue), event, options);
+  /** Publishes an event without waiting for it. It is lost if the cluster does not answer. */
+  publish(event: EventMessage): void {
+    this.#client.publish(eventTopic(this.#taker.queue), event, {}).catch(() => {});
   }
 
   async nack(given: NackOptions = {}): Promise<void> {
     checkOptions("job.nack", given, NACK_OPTIONS);
-    const { delayMs = 0, reason, ...options } = given;
+    const { delayMs = this.backoffMs(0), reason, isUnrecoverable, ...options } = given;
+    await this.fail({ delayMs, reason, isUnrecoverable }, options);
+  }
+
+  /** Like `nack`. Returns the new state of the job; null if this client no longer had it. */
+  async fail({ delayMs, reason, isUnrecoverable }: Failure, options: CallOptions): Promise<JobState | null> {
     this.#expiringSignal.abort(this.#releasedError());
-    const failure = { delayMs, reason: reason?.slice(0, REASON_LENGTH_MAX).toWellFormed() ?? null };
-    await this.#client.machine().nack({ ...this.#takenJob, ...failure }, options);
+    const failure = { delayMs: toDuration(delayMs), reason: reason && toReason(reason), isUnrecoverable };
+    return this.#client.machine().nack({ ...this.#report(), ...failure }, options);
+  }
+
+  /** Returns the delay after this attempt. @param firstMs the first of the doubling delays of a job without `backoff` */
+  backoffMs(firstMs: number): number {
+    const { type, delayMs, jitter = 0 }: Backoff = this.#backoff ?? { type: "exponential", delayMs: firstMs };
+    const doubledMs = Math.min(delayMs * 2 ** Math.min(this.attempt - 1, 64), DOUBLED_MS_MAX);
+    const fullMs = type === "fixed" ? delayMs : Math.max(delayMs, doubledMs);
+    return jitter === 0 ? fullMs : fullMs * (1 - jitter * this.#client.environment.random.next());
+  }
+
+  async moveToDelayed(given: MoveToDelayedOptions): Promise<void> {
+    checkOptions("job.moveToDelayed", given, MOVE_TO_DELAYED_OPTIONS);
+    const { delayMs, ...options } = given;
+    if (Number.isNaN(delayMs)) throw invalidArgument("delayMs of job.moveToDelayed must not be NaN.");
+    this.#expiringSignal.abort(this.#releasedError());
+    const request = { ...this.#report(), delayMs: toDuration(delayMs) };
+    if (!(await this.#client.machine().moveToDelayed(request, options))) throw this.#lostError();
   }
 
   async extend(options: CallOptions = {}): Promise<void> {
@@ -183,7 +228,13 @@ export class TakenJob<T> implements Job<T> {
   }
 
   get #takenJob() {
-    return { ...this.#taker, id: this.id, token: this.token };
+    return { ...this.#taker, id: this.id, serial: this.#serial, token: this.token };
+  }
+
+  /** The arguments of a command that ends the attempt. */
+  #report() {
+    const progress = this.#progress?.flush();
+    return progress === undefined ? this.#takenJob : { ...this.#takenJob, progress };
   }
 
   #releasedError(): ConclaveError {
@@ -195,31 +246,10 @@ export class TakenJob<T> implements Job<T> {
   }
 }
 
-/** @throws ConclaveError `BAD_MESSAGE` if the item was not encoded by this package */
-export function decodeItem<T>(id: string, bytes: Uint8Array): T {
-  try {
-    return decodeUntrusted(bytes) as T;
-  } catch (cause) {
-    throw new ConclaveError("BAD_MESSAGE", `The item of job "${id}" is invalid: ${messageOf(cause)}`, { cause });
-  }
-}
+/** Cuts off the text of an error, so that it can be stored. */
+export const toReason = (text: string): string => text.slice(0, REASON_LENGTH_MAX).toWellFormed();
 
-/** Returns an item, and null; or undefined, and why it can't be read. */
-export function readItem<T>(id: string, bytes: Uint8Array): readonly [item: T, problem: string | null] {
-  try {
-    return [decodeItem<T>(id, bytes), null];
-  } catch (error) {
-    return [undefined as T, messageOf(error)];
-  }
-}
-
-/** @throws ConclaveError `INVALID_ARGUMENT` */
-export function encodePlain(name: string, value: unknown): Uint8Array {
-  try {
-    const bytes = encodeValue(value);
-    decodeUntrusted(bytes); // Fails if it has too many objects or numeric keys.
-    return bytes;
-  } catch (cause) {
-    throw invalidArgument(`The ${name} can't be stored: ${messageOf(cause)}`, cause);
-  }
+/** Lets a taker try again if even the reserve of the quota is used up: jobs that end make room. */
+export function waitForRoom(error: unknown): never {
+  throw hasCode(error, "QUOTA_EXCEEDED") ? new ConclaveError("BUSY", error.message, { cause: error }) : error;
 }

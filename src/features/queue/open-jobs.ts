@@ -5,7 +5,7 @@ import { CLOSE_MS_MAX } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { queues } from "./machine.ts";
-import type { OfTaker } from "./state.ts";
+import type { OfTaker } from "./records.ts";
 
 const RELEASE_TIMEOUT_MS = 5_000;
 

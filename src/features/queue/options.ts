@@ -1,21 +1,58 @@
 /** The options of queues, of their jobs and of their schedules. */
 
-import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
-import type { OptionTypes } from "../../platform/options.ts";
+import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../client/options.ts";
+import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { MISSED_RUNS, type MissedRuns } from "../schedule/last-runs.ts";
+import type { DeduplicationOptions } from "./producers.ts";
+import type { Backoff, JobState, KeepJobs, SentOptions } from "./records.ts";
 
-/**
- * Options of `queue`. Clients may use the same queue with different options: those of the client that takes a job apply to it.
- */
+/** The options of a job that can also be defaults of a queue, and options of a schedule. */
+export interface JobOptions {
+  /** Says which kind of job this is, for a worker that does several. */
+  readonly name?: string;
+  /** Jobs with a lower number are taken first. From 0 to 2,097,152; default 0. */
+  readonly priority?: number;
+  /** The job has failed after this many attempts. Default: `attemptsMax` of the client that takes it. */
+  readonly attempts?: number;
+  /** The delay between attempts. A number is a fixed one, in milliseconds. Default: `backoffMs` of the worker. */
+  readonly backoff?: Backoff | number;
+  /**
+   * `true` removes this job when it is completed. A number, or limits, say how many of the completed jobs of the queue are
+   * kept from then on. With `false`, only the memory limits them. Default: 10,000 jobs, for 24 hours.
+   */
+  readonly removeOnComplete?: boolean | number | KeepJobs;
+  /** The same for failed jobs. Default: 10,000 jobs, for 14 days. */
+  readonly removeOnFail?: boolean | number | KeepJobs;
+  /** The subject of the user's token that may read this job. */
+  readonly owner?: string;
+}
+
+/** `toSentOptions` checks those with several types. */
+const JOB_OPTIONS = {
+  name: "string?",
+  priority: "number?",
+  attempts: "number?",
+  backoff: "number or object?",
+  removeOnComplete: "boolean or number or object?" as "boolean or number?",
+  removeOnFail: "boolean or number or object?" as "boolean or number?",
+  owner: "string?",
+} as const satisfies OptionTypes<JobOptions>;
+
+/** Options of `queue`. Clients may use the same queue with different options. */
 export interface QueueOptions {
-  /** A job that is not acknowledged within this time is given to others. From 10 ms to 24 hours; default 30,000 ms. */
+  /**
+   * A job that this client takes is given to others if it is not acknowledged within this time. From 10 ms to 24 hours;
+   * default 30,000 ms.
+   */
   readonly visibleMs?: number;
-  /** A job becomes a dead letter after this many failed attempts. Default 5. */
+  /** The attempts of the jobs that this client takes, if they were added without `attempts`. Default 5. */
   readonly attemptsMax?: number;
-  /** The most jobs in the queue, including dead letters. More are rejected with `BUSY`. Default 100,000. */
+  /** The most jobs in the queue that have not finished. More are rejected with `BUSY`. Default 100,000. */
   readonly itemsMax?: number;
-  /** The largest size of all jobs together. Default 64 MiB. */
+  /** The largest size of their items together. Default 64 MiB. */
   readonly bytesMax?: number;
+  /** Defaults for the jobs and schedules that this client adds. */
+  readonly defaultJobOptions?: JobOptions;
 }
 
 export const QUEUE_OPTIONS: OptionTypes<QueueOptions> = {
@@ -23,48 +60,124 @@ export const QUEUE_OPTIONS: OptionTypes<QueueOptions> = {
   attemptsMax: "number?",
   itemsMax: "number?",
   bytesMax: "number?",
+  defaultJobOptions: JOB_OPTIONS,
 };
 
-/** Options of `push`. */
-export interface PushOptions extends CallOptions {
+/** The options of one job of `push` or `pushBulk`. */
+export interface NewJobOptions extends JobOptions {
   /**
-   * The id of the job. While a job with the same id is in the queue, and for some time after, it is not added again: so a push
-   * with an unknown outcome can be repeated. Default: a random id.
+   * The id of the job. A number is converted to text. The job is not added while another one with this id has not
+   * finished. Default: a random id.
    */
-  readonly id?: string;
-  /** The job can be taken after this time, not counting time in which the cluster has no leader. Up to 366 days; default 0. */
+  readonly id?: string | number;
+  /** The job can be taken after this time. A negative one counts as 0, the default. */
   readonly delayMs?: number;
-  /** Jobs with a lower number are taken first. From 0 to 100; default 0. */
-  readonly priority?: number;
+  readonly deduplication?: DeduplicationOptions;
+  /** Called if the job is not added because of `id` or `deduplication`, with the id of the other job. */
+  onDuplicate?(id: string): void;
 }
 
-export const PUSH_OPTIONS: OptionTypes<PushOptions> = {
-  ...CALL_OPTIONS,
-  id: "string?",
+const NEW_JOB_OPTIONS = {
+  ...JOB_OPTIONS,
+  id: "string or number?",
   delayMs: "number?",
-  priority: "number?",
-};
+  deduplication: { id: "string", ttlMs: "number?", extend: "boolean?", replace: "boolean?" },
+  onDuplicate: "function?",
+} as const;
 
-/** Options of `schedule`. */
-export interface ScheduleOptions extends CallOptions {
+/** Options of `push`. */
+export interface PushOptions extends NewJobOptions, CallOptions {}
+
+export const PUSH_OPTIONS: OptionTypes<PushOptions> = { ...CALL_OPTIONS, ...NEW_JOB_OPTIONS };
+
+/** A job for `pushBulk`. */
+export interface BulkJob<T> extends NewJobOptions {
+  readonly item: T;
+}
+
+export const BULK_JOB: OptionTypes<BulkJob<unknown>> = { item: "unknown?", ...NEW_JOB_OPTIONS };
+
+/** Options of `schedule`. It needs either `cron` or `everyMs`. */
+export interface ScheduleOptions extends JobOptions, CallOptions {
   /** Minute, hour, day of the month, month and day of the week, and optionally the second before them. */
-  readonly cron: string;
-  /** An IANA time zone, such as "Europe/Berlin". Default: "UTC". */
+  readonly cron?: string;
+  /** The IANA time zone of `cron`, such as "Europe/Berlin". Default: "UTC". */
   readonly timeZone?: string;
+  /** The times are the multiples of this interval since 1970: for 3,600,000 ms, each full hour. */
+  readonly everyMs?: number;
   /**
    * The jobs to run later if no worker was there at their time, or the cluster was down: none (`skip`), one that stands
    * for all (`last`), or each of them, in order (`all`). With `skip`, a job is deleted if no worker has taken it within
    * a minute. Default: `last`.
    */
   readonly missed?: MissedRuns;
-  /** As in `PushOptions`. */
-  readonly priority?: number;
 }
 
 export const SCHEDULE_OPTIONS: OptionTypes<ScheduleOptions> = {
   ...CALL_OPTIONS,
-  cron: "string",
+  ...JOB_OPTIONS,
+  cron: "string?",
   timeZone: "string?",
+  everyMs: "number?",
   missed: MISSED_RUNS,
-  priority: "number?",
 };
+
+/** Options of `getJobs`. */
+export interface GetJobsOptions extends ReadOptions {
+  readonly state: JobState;
+  /** The most jobs to return. Default 100; `Infinity` returns all. */
+  readonly limit?: number;
+  /** The `cursor` of the last job of the page before. */
+  readonly after?: string;
+}
+
+export const GET_JOBS_OPTIONS: OptionTypes<GetJobsOptions> = {
+  ...READ_OPTIONS,
+  state: "string",
+  limit: "number?",
+  after: "string?",
+};
+
+/** Returns a duration that the machine accepts, unless it is NaN: a time that has passed is now. */
+export const toDuration = (ms: number): number => Math.min(Math.max(0, ms), Number.MAX_SAFE_INTEGER);
+
+/** Returns a copy without the properties that are undefined, which would take memory in each job. */
+export function withoutUndefined<T extends object>(object: T): T {
+  const copy = {} as T;
+  for (const key in object) if (object[key] !== undefined) copy[key] = object[key];
+  return copy;
+}
+
+/** @param owner the name of the function, for errors @throws ConclaveError `INVALID_ARGUMENT` */
+export function toSentOptions(owner: string, options: JobOptions, defaults: JobOptions): SentOptions {
+  const { name = defaults.name, priority = defaults.priority, attempts = defaults.attempts } = options;
+  return withoutUndefined({
+    name: name?.toWellFormed(),
+    priority: priority === 0 ? undefined : priority,
+    // In BullMQ, 0 means one attempt, and a huge number means no limit.
+    attempts: attempts === undefined ? undefined : Math.max(1, Math.ceil(toDuration(attempts))),
+    backoff: toBackoff(owner, options.backoff ?? defaults.backoff),
+    removeOnComplete: toKeepJobs(`removeOnComplete of ${owner}`, options.removeOnComplete ?? defaults.removeOnComplete),
+    removeOnFail: toKeepJobs(`removeOnFail of ${owner}`, options.removeOnFail ?? defaults.removeOnFail),
+    owner: options.owner ?? defaults.owner,
+  });
+}
+
+function toBackoff(owner: string, backoff: JobOptions["backoff"]): Backoff | undefined {
+  if (typeof backoff === "number") return { type: "fixed", delayMs: toDuration(backoff) };
+  if (backoff === undefined) return undefined;
+  checkOptions(`backoff of ${owner}`, backoff, { type: "string", delayMs: "number", jitter: "number?" });
+  return withoutUndefined({ ...backoff, delayMs: toDuration(backoff.delayMs) });
+}
+
+function toKeepJobs(owner: string, remove: JobOptions["removeOnFail"]): KeepJobs | undefined {
+  if (remove === undefined) return undefined;
+  const keep = typeof remove === "object" ? remove : remove === false ? {} : { count: remove === true ? 0 : remove };
+  checkOptions<KeepJobs>(owner, keep, { count: "number?", ageMs: "number?" });
+  const { count = -1, ageMs } = keep;
+  return {
+    // In BullMQ, a negative count means no limit.
+    ...(count < 0 ? {} : { count: Math.floor(toDuration(count)) }),
+    ...(ageMs === undefined ? {} : { ageMs: toDuration(ageMs) }),
+  };
+}

@@ -1,27 +1,23 @@
 /**
- * The commands for schedules, which add jobs at the times of a cron expression. Replicas could compute different times,
- * so clients do: the first one when they create the schedule, and each further one when they take the job of the last.
- * So jobs do not accumulate while nothing takes them.
+ * The commands for schedules, which add jobs at intervals, or at the times of a cron expression. Replicas could compute
+ * different times, so clients do: the first one when they create the schedule, and each further one when they take the
+ * job of the last. So jobs do not accumulate while nothing takes them.
  */
 
 import { doneUntil, recordRun } from "../schedule/last-runs.ts";
-import { checkInteger, full, joinNames } from "../shared/checks.ts";
-import { append } from "../shared/ordered-set.ts";
+import { checkInteger, full, invalid, joinNames } from "../shared/checks.ts";
+import { jobIdOf, type OfJob, type SentOptions } from "./records.ts";
 import {
   addJob,
-  bytesOf,
   type Context,
-  checkItem,
+  checkBytes,
   deleteIfEmpty,
+  deleteJob,
   getOrCreateQueue,
-  jobIdOf,
-  makeReady,
-  type OfJob,
   type QueueState,
-  removeJob,
+  type Repetition,
   type ScheduleState,
   type State,
-  unassign,
 } from "./state.ts";
 
 /** The most schedules of one queue. */
@@ -30,7 +26,11 @@ const ITEM_BYTES_MAX = 64 * 1024;
 /** With `missed: "skip"`, a job is deleted if no worker has taken it this long after its time. */
 const MISSED_AFTER_MS = 60_000;
 
-type ScheduleRequest = OfJob & Omit<ScheduleState, "isAdded">;
+interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleState, "missed" | "item" | "timeMs"> {
+  readonly cron?: string | undefined;
+  readonly timeZone?: string | undefined;
+  readonly everyMs?: number | undefined;
+}
 
 export const scheduleCommands = {
   /**
@@ -38,15 +38,18 @@ export const scheduleCommands = {
    * must exceed: the schedule has already added a job for that time, and the clock of the client is late.
    */
   schedule(state: State, { queue: name, id, ...request }: ScheduleRequest, context: Context): number | null {
-    const { cron, timeZone, missed, item, priority, timeMs } = request;
-    checkItem(item, ITEM_BYTES_MAX);
+    const { cron, timeZone, everyMs, missed, item, timeMs, ...options } = request;
+    checkBytes("item", item, ITEM_BYTES_MAX);
+    const repetition = toRepetition(request);
     const present = state.queues.get(name)?.schedules.get(id);
     // The clock of the client that has computed the present time may have been ahead.
     const isEarlier = present?.isAdded === false && timeMs < present.timeMs && timeMs > context.timeMs;
     const isKept =
-      present?.cron === cron &&
-      present.timeZone === timeZone &&
-      (present.isAdded ? state.queues.get(name)?.jobs.get(jobIdOf(id, present.timeMs))?.schedule === id : !isEarlier);
+      present !== undefined &&
+      present.repetition.cron === cron &&
+      present.repetition.timeZone === timeZone &&
+      present.repetition.everyMs === everyMs &&
+      (present.isAdded ? state.queues.get(name)?.jobs.has(jobIdOf(id, present.timeMs)) : !isEarlier);
     const doneMs = doneUntil(state.lastRuns, joinNames(name, id));
     if (!isKept && timeMs <= doneMs) return doneMs;
     const queue = getOrCreateQueue(state, name);
@@ -54,7 +57,7 @@ export const scheduleCommands = {
       throw full("schedules", { schedules: SCHEDULES_MAX });
     }
     const time = isKept ? { timeMs: present.timeMs, isAdded: present.isAdded } : { timeMs, isAdded: false };
-    queue.schedules.set(id, { cron, timeZone, missed, item, priority, ...time });
+    queue.schedules.set(id, { repetition, missed, item, options, ...time });
     addJobWhenDue(state, queue, id, context);
     return null;
   },
@@ -75,10 +78,9 @@ export const scheduleCommands = {
     const job = jobIdOf(id, lastMs);
     if (queue !== undefined && schedule?.isAdded === true && schedule.timeMs === lastMs) {
       queue.schedules.set(id, { ...schedule, timeMs: nextMs, isAdded: false });
-      if (schedule.missed === "skip" && context.timeMs - lastMs > MISSED_AFTER_MS) {
-        unassign(queue, job, context);
-        removeJob(queue, job, context);
-      }
+      const isSkipped = schedule.missed === "skip" && context.timeMs - lastMs > MISSED_AFTER_MS;
+      const skipped = isSkipped ? queue.jobs.get(job) : undefined;
+      if (skipped !== undefined) deleteJob(queue, job, skipped, context);
       addJobWhenDue(state, queue, id, context);
     }
     return queue?.jobs.has(job) === true;
@@ -100,13 +102,19 @@ export const scheduleCommands = {
   },
 };
 
+function toRepetition({ cron, timeZone, everyMs }: Pick<ScheduleRequest, keyof Repetition>): Repetition {
+  if (cron !== undefined && timeZone !== undefined && everyMs === undefined) return { cron, timeZone };
+  if (cron === undefined && timeZone === undefined && everyMs !== undefined) return { everyMs };
+  throw invalid("A schedule needs either `cron` with `timeZone`, or `everyMs`.");
+}
+
 const timerOf = (queue: string, id: string): string => `schedule ${joinNames(queue, id)}`;
 
 /** Adds the next job of a schedule if its time has come by the clock of the leader, or sets a deadline for it. */
 function addJobWhenDue(state: State, queue: QueueState, id: string, context: Context): void {
   const schedule = queue.schedules.get(id);
   if (schedule === undefined || schedule.isAdded) return;
-  const { item, priority, timeMs } = schedule;
+  const { item, options, timeMs } = schedule;
   const { name } = queue;
   const leftMs = timeMs - context.timeMs;
   if (leftMs > 0) {
@@ -116,8 +124,5 @@ function addJobWhenDue(state: State, queue: QueueState, id: string, context: Con
   queue.schedules.set(id, { ...schedule, isAdded: true });
   recordRun(state.lastRuns, joinNames(name, id), { doneMs: timeMs, owner: null }, context);
   const job = jobIdOf(id, timeMs);
-  if (queue.jobs.has(job) || queue.dead.has(job)) return;
-  addJob(queue, job, { item, priority, schedule: id });
-  queue.bytes += bytesOf(job, item);
-  makeReady(queue, job, append, context);
+  if (!queue.jobs.has(job)) addJob(state, queue, { id: job, item, delayMs: 0 }, { ...options, schedule: id }, context);
 }

@@ -1,35 +1,39 @@
-/** The state of the queue machine, and the steps that its commands share. */
+/** The state of the queue machine, and the steps that move a job from one state to another. */
 
 import { type CommandContext, Rejection } from "../../machine/typed/definition.ts";
 import { type LastRuns, type MissedRuns, newLastRuns } from "../schedule/last-runs.ts";
 import { joinNames } from "../shared/checks.ts";
 import { append, newOrderedSet, type OrderedSet, prepend, remove, shift } from "../shared/ordered-set.ts";
-import { newRecentTokens, type RecentTokens } from "../shared/recent-results.ts";
+import { freeId, type History, newHistory, remember } from "./history.ts";
+import { addByPriority, newPriorities, type Priorities, removeByPriority } from "./priorities.ts";
+import {
+  type Backoff,
+  DATA_BYTES_MAX,
+  jobIdOf,
+  jobTopic,
+  type OfTakenJob,
+  type OfTaker,
+  type OpenJob,
+  type Outcome,
+  type SentOptions,
+  type StoredOptions,
+} from "./records.ts";
 
 /**
- * Notifies a waiting taker, on its own topic, that it has been assigned a job; or the clients that wait for the result of a job, on its
- * topic, that it has ended.
+ * Notifies a waiting taker, on its own topic, that it has been assigned a job; or the clients that watch a job, on its
+ * topic, that it has changed.
  */
 export interface QueueChange {
-  readonly type: "assigned" | "ended";
-}
-
-export interface OfJob {
-  readonly queue: string;
-  /** Created by the client that adds the job, so that a retry does not add it twice. */
-  readonly id: string;
-}
-
-export interface OfTakenJob extends OfJob {
-  readonly taker: string;
-  /** The token with which it has taken the job. */
-  readonly token: number;
+  readonly type: "assigned" | "changed";
 }
 
 /** A job that a taker has. */
 export interface AssignedJob {
   readonly id: string;
+  readonly serial: number;
+  readonly name: string | undefined;
   readonly item: Uint8Array;
+  readonly backoff: Backoff | undefined;
   /** 1 for the first taker. */
   readonly attempt: number;
   /** Larger than that of every earlier assignment. */
@@ -38,51 +42,26 @@ export interface AssignedJob {
   readonly schedule?: PendingSchedule;
 }
 
+/** The times of a schedule: those of a cron expression, or the multiples of an interval. */
+export type Repetition =
+  | { readonly cron: string; readonly timeZone: string; readonly everyMs?: undefined }
+  | { readonly everyMs: number; readonly cron?: undefined; readonly timeZone?: undefined };
+
 /** A schedule whose next time a client has to compute. */
-export interface PendingSchedule {
+export type PendingSchedule = Repetition & {
   readonly id: string;
-  readonly cron: string;
-  readonly timeZone: string;
   /** The time of its last job. */
   readonly lastMs: number;
   /** The next time must be after this one. */
   readonly afterMs: number;
-}
+};
 
-/** A job that has failed too often. */
-export interface DeadLetter {
-  readonly item: Uint8Array;
-  readonly priority: number;
-  readonly schedule: string | null;
-  readonly attempts: number;
-  /** Why the last attempt has failed; null if the taker has not said it. */
-  readonly reason: string | null;
-  readonly position: number;
-}
-
-export interface JobState {
-  readonly item: Uint8Array;
-  /** Ready jobs with a lower number are taken first. */
-  readonly priority: number;
-  /** The id of the schedule that has added it. */
-  readonly schedule: string | null;
-  attempts: number;
-  /** When it became ready, in milliseconds since 1970. */
-  readyMs: number;
-  /** The position among the ready jobs of its priority; null if it is delayed or taken. */
-  position: number | null;
-  taken: { readonly taker: string; readonly token: number } | null;
-  /** A client waits for its result. */
-  isAwaited: boolean;
-}
-
-/** Adds jobs at the times of a cron expression. */
+/** Adds a job at each of its times. */
 export interface ScheduleState {
-  readonly cron: string;
-  readonly timeZone: string;
+  readonly repetition: Repetition;
   readonly missed: MissedRuns;
   readonly item: Uint8Array;
-  readonly priority: number;
+  readonly options: SentOptions;
   /** The time of the next job, in milliseconds since 1970. */
   readonly timeMs: number;
   /** That job was added, and no client has computed the following time yet. */
@@ -93,124 +72,71 @@ export interface ScheduleState {
 export interface TakeOptions {
   /** The job is visible to others again if it is not acknowledged within this time. */
   readonly visibleMs: number;
-  /** The job becomes a dead letter if this many attempts have failed. */
+  /** The attempts of a job that has no number of its own. */
   readonly attemptsMax: number;
 }
 
 /** A client that waits for a job, or has one. Until it has fetched its job, it is attached to its lease. */
 interface Taker extends TakeOptions {
-  /** The position among the waiting takers; null for a taker with a job. */
+  /** The position among the idle takers; null for a taker with a job. */
   readonly position: number | null;
   readonly job: string | null;
 }
 
+/** The last job that was added with an id of deduplication. */
+interface Deduplication {
+  readonly job: string;
+  /** If true, a timer ends it, and otherwise the end of the job. */
+  readonly hasTtl: boolean;
+}
+
 export interface QueueState {
   readonly name: string;
-  /** All jobs except dead letters, by id. */
-  readonly jobs: Map<string, JobState>;
-  /** The ids of the jobs that can be taken now, by priority. */
-  readonly ready: Map<number, OrderedSet>;
+  /** The jobs that have not finished, by id. Each is in the one of the next three that has the name of its state. */
+  readonly jobs: Map<string, OpenJob>;
+  readonly waiting: Priorities;
+  readonly delayed: OrderedSet;
+  readonly active: OrderedSet;
   /** Jobs are not given to takers. */
   isPaused: boolean;
   readonly takers: Map<string, Taker>;
   /** The takers without a job. */
-  readonly waiting: OrderedSet;
-  readonly dead: Map<string, DeadLetter>;
-  readonly deadOrder: OrderedSet;
+  readonly idle: OrderedSet;
+  readonly deduplications: Map<string, Deduplication>;
   readonly schedules: Map<string, ScheduleState>;
+  /** The size of the ids and items of `jobs`. */
   bytes: number;
 }
 
 export interface State {
-  /** Queues that hold at least one job, taker or schedule, and paused ones. */
+  /** Queues that hold at least one job, taker, deduplication or schedule, and paused ones. */
   readonly queues: Map<string, QueueState>;
-  /** The recently acknowledged jobs, by queue and id, with the tokens that acknowledged them. */
-  readonly done: RecentTokens;
-  readonly results: RecentResults;
+  readonly history: History;
   /** The last jobs of schedules, also of deleted ones, by queue and id. */
   readonly lastRuns: LastRuns;
 }
 
-interface KeptResult {
-  readonly result: Uint8Array;
-  readonly position: number;
-}
-
-/** The last results of jobs, by queue and id. */
-interface RecentResults {
-  readonly values: Map<string, KeptResult>;
-  /** The keys of `values`, the oldest first. */
-  readonly order: OrderedSet;
-  bytes: number;
-}
-
-export const PRIORITY_MAX = 100;
-const ITEM_BYTES_MAX = 1024 * 1024;
-const RESULTS_BYTES_MAX = 16 * 1024 * 1024;
-/** The memory of a kept result beside its bytes. */
-const RESULT_OVERHEAD_BYTES = 512;
-
 export type Context = CommandContext<QueueChange>;
 
-export const DONE_MAX = 10_000;
+export const newState = (): State => ({ queues: new Map(), history: newHistory(), lastRuns: newLastRuns() });
 
-export interface OfTaker {
-  readonly queue: string;
-  /** A random id that the client creates for each job that it takes. It is secret: any client that knows it can return the job. */
-  readonly taker: string;
-}
-
-const newResults = (): RecentResults => ({ values: new Map(), order: newOrderedSet(), bytes: 0 });
-export const newState = (): State => ({
-  queues: new Map(),
-  done: newRecentTokens(),
-  results: newResults(),
-  lastRuns: newLastRuns(),
-});
-
-/** Keeps a result until there are too many others, in place of that of an earlier job with the same id. */
-export function rememberResult({ results }: State, key: string, result: Uint8Array | null, context: Context): void {
-  const { values, order } = results;
-  const present = values.get(key);
-  if (present !== undefined) {
-    remove(order, present.position);
-    forgetResult(results, key, present);
-  }
-  if (result === null) return;
-  values.set(key, { result, position: append(order, key) });
-  results.bytes += bytesOf(key, result);
-  const { historyBytes } = context;
-  const isTooLarge = (): boolean =>
-    results.bytes > RESULTS_BYTES_MAX || results.bytes + values.size * RESULT_OVERHEAD_BYTES > historyBytes;
-  while (values.size > DONE_MAX || (values.size > 1 && isTooLarge())) {
-    const oldest = shift(order);
-    const value = oldest === null ? undefined : values.get(oldest);
-    if (oldest === null || value === undefined) break;
-    forgetResult(results, oldest, value);
-  }
-}
-
-function forgetResult(results: RecentResults, key: string, { result }: KeptResult): void {
-  results.values.delete(key);
-  results.bytes -= bytesOf(key, result);
-}
-
-/** The topic of changes for clients that wait for the result of a job. */
-export const resultTopic = (queue: string, id: string): string => joinNames(queue, `result ${id}`);
-
-/** Notifies the clients that wait for the result. */
-export function emitEnd(queue: QueueState, id: string, { isAwaited }: JobState, context: Context): void {
-  if (isAwaited) context.emit({ type: "ended" }, resultTopic(queue.name, id));
-}
-
-export function checkItem({ byteLength }: Uint8Array, bytesMax = ITEM_BYTES_MAX): void {
-  if (byteLength <= bytesMax) return;
-  throw new Rejection("TOO_LARGE", undefined, `The item has ${byteLength} bytes, and the limit is ${bytesMax}.`);
+export function checkBytes(name: string, data: Uint8Array | undefined, bytesMax = DATA_BYTES_MAX): void {
+  if (data === undefined || data.byteLength <= bytesMax) return;
+  throw new Rejection(
+    "TOO_LARGE",
+    undefined,
+    `The ${name} has ${data.byteLength} bytes, and the limit is ${bytesMax}.`,
+  );
 }
 
 export const bytesOf = (id: string, item: Uint8Array): number => id.length + item.byteLength;
 
 const jobTimer = (queue: string, id: string): string => `job ${joinNames(queue, id)}`;
+
+/** Notifies the clients that watch a job. */
+export function emitChange(queue: QueueState, id: string, { isWatched }: OpenJob, context: Context): void {
+  if (isWatched) context.emit({ type: "changed" }, jobTopic(queue.name, id));
+}
 
 /** Returns the queue. Creates it if it does not exist. */
 export function getOrCreateQueue(state: State, name: string): QueueState {
@@ -219,12 +145,13 @@ export function getOrCreateQueue(state: State, name: string): QueueState {
   const queue: QueueState = {
     name,
     jobs: new Map(),
-    ready: new Map(),
+    waiting: newPriorities(),
+    delayed: newOrderedSet(),
+    active: newOrderedSet(),
     isPaused: false,
     takers: new Map(),
-    waiting: newOrderedSet(),
-    dead: new Map(),
-    deadOrder: newOrderedSet(),
+    idle: newOrderedSet(),
+    deduplications: new Map(),
     schedules: new Map(),
     bytes: 0,
   };
@@ -232,72 +159,87 @@ export function getOrCreateQueue(state: State, name: string): QueueState {
   return queue;
 }
 
-export function deleteIfEmpty(state: State, { name, jobs, takers, dead, schedules, isPaused }: QueueState): void {
-  if (jobs.size + takers.size + dead.size + schedules.size === 0 && !isPaused) state.queues.delete(name);
+export function deleteIfEmpty(state: State, queue: QueueState): void {
+  const isEmpty = queue.jobs.size === 0 && queue.takers.size + queue.deduplications.size + queue.schedules.size === 0;
+  if (isEmpty && !queue.isPaused) state.queues.delete(queue.name);
 }
 
-/** Returns the first ready job with the lowest priority, or null. */
-export function firstReady({ ready }: QueueState): string | null {
-  const used = [...ready.keys()].filter((priority) => ready.get(priority)?.at.size !== 0);
-  const first = ready.get(Math.min(...used));
-  return first?.at.get(first.first) ?? null;
-}
-
+/** Adds a job whose id no job in the queue has. */
 export function addJob(
+  state: State,
+  queue: QueueState,
+  { id, item, delayMs }: { readonly id: string; readonly item: Uint8Array; readonly delayMs: number },
+  options: StoredOptions,
+  context: Context,
+): void {
+  freeId(state.history, queue.name, id, context);
+  const job: OpenJob = { serial: context.token(), createdAt: context.timeMs, state: "waiting", position: 0, item };
+  if (Object.keys(options).length > 0) job.options = options;
+  // Its owner may have no right to send a command.
+  if (options.owner !== undefined) job.isWatched = true;
+  queue.jobs.set(id, job);
+  queue.bytes += bytesOf(id, item);
+  if (delayMs > 0) enqueueAfter(queue, id, job, delayMs, context);
+  else enqueue(queue, id, job, append, context);
+}
+
+/** Takes a job out of the list of its state, and away from its taker. The caller has to give it its next state. */
+export function unlist(queue: QueueState, id: string, job: OpenJob, context: Context): void {
+  if (job.state === "waiting") removeByPriority(queue.waiting, job.options?.priority ?? 0, job.position);
+  else {
+    remove(queue[job.state], job.position);
+    context.clearTimer(jobTimer(queue.name, id));
+  }
+  if (job.taken === undefined) return;
+  queue.takers.delete(job.taken.taker);
+  job.taken = undefined;
+}
+
+/** Assigns a job that is in no list to the taker that has waited longest, or adds it to the waiting jobs. */
+export function enqueue(
   queue: QueueState,
   id: string,
-  { item, priority, schedule }: Pick<JobState, "item" | "priority" | "schedule">,
+  job: OpenJob,
+  add: typeof append | typeof prepend,
+  context: Context,
 ): void {
-  queue.jobs.set(id, {
-    item,
-    priority,
-    schedule,
-    attempts: 0,
-    readyMs: 0,
-    position: null,
-    taken: null,
-    isAwaited: false,
-  });
-}
-
-/** Makes a job visible: assigns it to the taker that has waited longest, or adds it to the ready jobs. */
-export function makeReady(queue: QueueState, id: string, add: typeof append | typeof prepend, context: Context): void {
-  const job = queue.jobs.get(id);
-  // A job that was returned has waited since it was ready for the first time.
-  if (job !== undefined && add === append) job.readyMs = context.timeMs;
-  const taker = queue.isPaused ? null : shift(queue.waiting);
+  const taker = queue.isPaused ? null : shift(queue.idle);
   if (taker !== null) {
-    assign(queue, taker, id, context);
+    assign(queue, taker, id, job, context);
     // It may have died. Then the job returns at the end of its lease, or after this time.
     const { visibleMs = 0 } = queue.takers.get(taker) ?? {};
     context.setTimer(jobTimer(queue.name, id), visibleMs, "leave", { queue: queue.name, taker });
     context.emit({ type: "assigned" }, joinNames(queue.name, taker));
-  } else if (job !== undefined) {
-    const ready = queue.ready.get(job.priority) ?? newOrderedSet();
-    queue.ready.set(job.priority, ready);
-    job.position = add(ready, id);
+  } else {
+    job.state = "waiting";
+    job.position = addByPriority(queue.waiting, job.options?.priority ?? 0, id, add);
+    emitChange(queue, id, job, context);
   }
 }
 
-function removeFromReady(queue: QueueState, job: JobState): void {
-  const ready = queue.ready.get(job.priority);
-  if (job.position !== null && ready !== undefined) remove(ready, job.position);
-  job.position = null;
+/** Like `enqueue`, after a delay. */
+export function enqueueAfter(queue: QueueState, id: string, job: OpenJob, delayMs: number, context: Context): void {
+  job.dueAt = context.timeMs + Math.ceil(delayMs);
+  if (delayMs <= 0) {
+    enqueue(queue, id, job, append, context);
+    return;
+  }
+  job.state = "delayed";
+  job.position = append(queue.delayed, id);
+  context.setTimer(jobTimer(queue.name, id), delayMs, "delayElapsed", { queue: queue.name, id });
+  emitChange(queue, id, job, context);
 }
 
-export function makeReadyAfter(queue: QueueState, id: string, delayMs: number, context: Context): void {
-  if (delayMs <= 0) makeReady(queue, id, append, context);
-  else context.setTimer(jobTimer(queue.name, id), delayMs, "delayElapsed", { queue: queue.name, id });
-}
-
-/** Assigns a job that no taker has to a taker without a job. */
-export function assign(queue: QueueState, taker: string, id: string, context: Context): void {
-  const [job, options] = [queue.jobs.get(id), queue.takers.get(taker)];
-  if (job === undefined || options === undefined) return;
-  removeFromReady(queue, job);
-  job.attempts++;
+/** Assigns a job that is in no list to a taker without a job. */
+export function assign(queue: QueueState, taker: string, id: string, job: OpenJob, context: Context): void {
+  const options = queue.takers.get(taker) as Taker;
+  job.state = "active";
+  job.position = append(queue.active, id);
+  job.attempts = (job.attempts ?? 0) + 1;
+  job.processedAt = context.timeMs;
   job.taken = { taker, token: context.token() };
   queue.takers.set(taker, { ...options, position: null, job: id });
+  emitChange(queue, id, job, context);
 }
 
 /** Restarts the deadline of the job of a taker, and returns the job; null if it has none. */
@@ -305,27 +247,24 @@ export function restartDeadline(queue: QueueState, taker: string, context: Conte
   const { name } = queue;
   const { job: id = null, visibleMs = 0 } = queue.takers.get(taker) ?? {};
   const job = id === null ? undefined : queue.jobs.get(id);
-  if (id === null || job?.taken == null) return null;
+  if (id === null || job?.taken === undefined) return null;
   const { token } = job.taken;
   // The signal of the job has to fire first, whatever the wall clocks show.
   context.setTimer(jobTimer(name, id), visibleMs, "jobExpired", { queue: name, id, taker, token }, { monotonic: true });
+  const { serial, item, attempts: attempt = 1, options } = job;
   const schedule = pendingSchedule(queue, id, job, context);
-  return { id, item: job.item, attempt: job.attempts, token, ...(schedule === null ? {} : { schedule }) };
+  const assigned = { id, serial, name: options?.name, item, backoff: options?.backoff, attempt, token };
+  return schedule === null ? assigned : { ...assigned, schedule };
 }
 
-/** Begins the ids of the jobs of schedules, and no others: a producer could stop a schedule by taking its next id. */
-export const SCHEDULED = "schedule:";
-
-/** Returns the id of the job that a schedule adds for a time. */
-export const jobIdOf = (schedule: string, timeMs: number): string => `${SCHEDULED}${schedule}:${timeMs}`;
-
-function pendingSchedule(queue: QueueState, job: string, of: JobState, context: Context): PendingSchedule | null {
-  const { schedule: id } = of;
-  const schedule = id === null ? undefined : queue.schedules.get(id);
-  if (id === null || schedule === undefined) return null;
-  const { cron, timeZone, missed, timeMs: lastMs, isAdded } = schedule;
+/** Returns the schedule that can't continue until a client has taken this job; null if there is none. */
+export function pendingSchedule(queue: QueueState, job: string, of: OpenJob, context: Context): PendingSchedule | null {
+  const id = of.options?.schedule;
+  const schedule = id === undefined ? undefined : queue.schedules.get(id);
+  if (id === undefined || schedule === undefined) return null;
+  const { repetition, missed, timeMs: lastMs, isAdded } = schedule;
   if (!isAdded || job !== jobIdOf(id, lastMs)) return null;
-  return { id, cron, timeZone, lastMs, afterMs: missed === "all" ? lastMs : Math.max(lastMs, context.timeMs) };
+  return { id, ...repetition, lastMs, afterMs: missed === "all" ? lastMs : Math.max(lastMs, context.timeMs) };
 }
 
 /** Removes a taker. If it has a job, that is returned as if it had never been taken. False if there is no such taker. */
@@ -337,74 +276,84 @@ export function removeTaker(state: State, { queue: name, taker }: OfTaker, conte
   const { job: id, position } = present;
   const job = id === null ? undefined : queue.jobs.get(id);
   if (id !== null && job !== undefined) {
-    unassign(queue, id, context);
-    job.attempts--;
-    makeReady(queue, id, prepend, context);
+    cancelAttempt(queue, id, job, context);
+    enqueue(queue, id, job, prepend, context);
   } else if (position !== null) {
-    remove(queue.waiting, position);
+    remove(queue.idle, position);
     queue.takers.delete(taker);
   }
   deleteIfEmpty(state, queue);
   return true;
 }
 
-/** Takes a job away from its taker, and returns the options that it was taken with. */
-export function unassign(queue: QueueState, id: string, context: Context): TakeOptions | null {
-  const job = queue.jobs.get(id);
-  if (job?.taken == null) return null;
-  const { taker } = job.taken;
-  const options = queue.takers.get(taker) ?? null;
-  queue.takers.delete(taker);
-  job.taken = null;
-  context.clearTimer(jobTimer(queue.name, id));
-  return options;
+/** Like `unlist`, for an active job whose attempt does not count. */
+export function cancelAttempt(queue: QueueState, id: string, job: OpenJob, context: Context): void {
+  unlist(queue, id, job, context);
+  job.attempts = (job.attempts ?? 1) - 1;
 }
 
-/** Returns the queue if this taker still has the job. */
-export function queueWithTaken(state: State, { queue: name, id, taker, token }: OfTakenJob): QueueState | null {
+/** Returns the job, with its queue, if this taker still has it. */
+export function findTaken(
+  state: State,
+  { queue: name, id, taker, token }: OfTakenJob,
+): { readonly queue: QueueState; readonly job: OpenJob } | null {
   const queue = state.queues.get(name);
-  const taken = queue?.jobs.get(id)?.taken;
-  return queue !== undefined && taken?.token === token && taken.taker === taker ? queue : null;
+  const job = queue?.jobs.get(id);
+  if (queue === undefined || job?.taken === undefined) return null;
+  return job.taken.token === token && job.taken.taker === taker ? { queue, job } : null;
 }
 
-/** Handles a failed attempt: the job becomes visible again after the delay, or a dead letter. */
+/** The end of an attempt that has failed. */
+export interface Failure {
+  /** The delay before the next attempt. */
+  readonly delayMs: number;
+  readonly reason?: string | undefined;
+  /** There is no next attempt. */
+  readonly isUnrecoverable?: boolean | undefined;
+}
+
+/** Ends an attempt that has failed. Returns the new state of the job; null if the taker does not have it. */
 export function failAttempt(
-  queue: QueueState,
-  id: string,
-  { delayMs, reason }: { readonly delayMs: number; readonly reason: string | null },
+  state: State,
+  { id, ...taken }: OfTakenJob,
+  { delayMs, reason, isUnrecoverable }: Failure,
   context: Context,
-): void {
-  const options = unassign(queue, id, context);
-  const job = queue.jobs.get(id);
-  if (options === null || job === undefined) return;
-  const { item, priority, schedule, attempts } = job;
+): OpenJob["state"] | "failed" | null {
+  const found = findTaken(state, { id, ...taken });
+  if (found === null) return null;
+  const { queue, job } = found;
+  const attemptsMax = job.options?.attempts ?? queue.takers.get(taken.taker)?.attemptsMax ?? 1;
+  const hasAttempt = isUnrecoverable !== true && (job.attempts ?? 1) < attemptsMax;
+  job.reason = reason;
   // Without its last job, a schedule would not continue: no client has computed the next time yet.
-  const isNeeded = pendingSchedule(queue, id, job, context) !== null;
-  if (attempts < options.attemptsMax || isNeeded) {
-    makeReadyAfter(queue, id, delayMs, context);
-    return;
+  if (!hasAttempt && pendingSchedule(queue, id, job, context) === null) {
+    finish(state, queue, id, { state: "failed", token: taken.token }, context);
+    return "failed";
   }
-  emitEnd(queue, id, job, context);
-  queue.jobs.delete(id);
-  queue.dead.set(id, { item, priority, schedule, attempts, reason, position: append(queue.deadOrder, id) });
+  unlist(queue, id, job, context);
+  enqueueAfter(queue, id, job, delayMs, context);
+  return job.state;
 }
 
-/** Deletes a job that no taker has. Returns false if there is none, or a schedule waits until it is taken. */
-export function removeJob(queue: QueueState, id: string, context: Context): boolean {
-  const job = queue.jobs.get(id);
-  if (job === undefined || job.taken !== null || pendingSchedule(queue, id, job, context) !== null) return false;
-  removeFromReady(queue, job);
-  emitEnd(queue, id, job, context);
-  context.clearTimer(jobTimer(queue.name, id));
+/** Moves an active job to the history. */
+export function finish(state: State, queue: QueueState, id: string, outcome: Outcome, context: Context): void {
+  const job = queue.jobs.get(id) as OpenJob;
+  const { serial, createdAt, options, position, attempts, processedAt, progress, reason, item } = job;
+  const times = { createdAt, processedAt, finishedAt: context.timeMs, sinceMs: context.elapsedMs };
+  const finished = { serial, options, position, attempts, progress, reason, item, ...times, ...outcome };
+  deleteJob(queue, id, job, context);
+  remember(state.history, queue.name, id, finished, context);
+  deleteIfEmpty(state, queue);
+}
+
+/** Deletes a job from its queue. */
+export function deleteJob(queue: QueueState, id: string, job: OpenJob, context: Context): void {
+  unlist(queue, id, job, context);
+  emitChange(queue, id, job, context);
   queue.jobs.delete(id);
   queue.bytes -= bytesOf(id, job.item);
-  return true;
-}
-
-export function removeDeadLetter(queue: QueueState | undefined, id: string): DeadLetter | null {
-  const letter = queue?.dead.get(id);
-  if (queue === undefined || letter === undefined) return null;
-  queue.dead.delete(id);
-  remove(queue.deadOrder, letter.position);
-  return letter;
+  const key = job.options?.deduplicationId;
+  if (key === undefined) return;
+  const deduplication = queue.deduplications.get(key);
+  if (deduplication?.job === id && !deduplication.hasTtl) queue.deduplications.delete(key);
 }

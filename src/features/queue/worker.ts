@@ -7,18 +7,41 @@ import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { encodePlain, type Job, type QueueEvent, type TakenJob } from "./job.ts";
-import { RESULT_BYTES_MAX } from "./machine.ts";
+import { warnOnce } from "../../platform/runtime/warning.ts";
+import { encodeData } from "./data.ts";
+import { type Job, type TakenJob, toReason, waitForRoom } from "./job.ts";
+import { resultNotStored } from "./reader.ts";
+import type { Outcome } from "./records.ts";
+
+/**
+ * Thrown by the function of a worker for a job that must not be tried again. Any error with this name has that effect.
+ *
+ * @example
+ * ```ts
+ * import { UnrecoverableError } from "conclave/client";
+ *
+ * const worker = client.queue<string>("mails").work(({ item }) => {
+ *   if (!item.includes("@")) throw new UnrecoverableError("not an address");
+ * });
+ * await worker.close();
+ * ```
+ */
+export class UnrecoverableError extends Error {
+  override readonly name = "UnrecoverableError";
+}
 
 /** Options of `work`. */
 export interface WorkOptions<T> {
   /** The most jobs that this worker runs at the same time. Default 1. */
   readonly concurrency?: number;
-  /** The delay before the second attempt of a job that fails. Each further one is twice as long. Default 1,000 ms. */
+  /**
+   * For jobs without `backoff`: the delay before the second attempt. Each further one is twice as long. Default 1,000 ms.
+   */
   readonly backoffMs?: number;
   /**
-   * Called with each error of the function. If the worker has to stop, for example because its key has expired, it is called
-   * with that error and `null`; without this option, the error is an unhandled rejection.
+   * Called with each error of the function, and if a result can't be stored. If it throws or rejects, the process gets a warning,
+   * and the worker goes on. If the worker has to stop, for example because its key has expired, it is called with that error and
+   * `null`; without this option, or if it fails then, the error is an unhandled rejection.
    */
   onError?(error: unknown, job: Job<T> | null): void;
 }
@@ -42,26 +65,21 @@ export interface QueueWorker {
 const CONCURRENCY_MAX = 1_000;
 /** A running job is extended this often within `visibleMs`. */
 const EXTENSIONS_PER_DEADLINE = 3;
-const DELAY_MS_MAX = 24 * 60 * 60 * 1_000;
 
 export interface WorkerSource<T> {
   readonly environment: ClientEnvironment;
   readonly visibleMs: number;
-  readonly attemptsMax: number;
   take(signal: AbortSignal): Promise<TakenJob<T>>;
 }
 
-/** Returns a result if it can be stored: a job must not be repeated because its function returns something else. */
-function storable(result: unknown): unknown {
+/** A thrown value may be anything, also one whose getters throw. */
+function isUnrecoverable(error: unknown): boolean {
   try {
-    return encodePlain("result", result).byteLength <= RESULT_BYTES_MAX ? result : undefined;
+    return error instanceof UnrecoverableError || (error as Error).name === "UnrecoverableError";
   } catch {
-    return undefined;
+    return false;
   }
 }
-
-/** Publishes an event without waiting for it. It is lost if the cluster does not answer. */
-const publish = <T>(job: TakenJob<T>, event: QueueEvent): void => void job.publish(event).catch(() => {});
 
 /** The worker that `queue.work` returns. */
 export class FunctionWorker<T> implements QueueWorker {
@@ -81,6 +99,7 @@ export class FunctionWorker<T> implements QueueWorker {
     if (!(Number.isInteger(concurrency) && concurrency > 0 && concurrency <= CONCURRENCY_MAX)) {
       throw invalidArgument(`concurrency must be an integer from 1 to ${CONCURRENCY_MAX}, not ${concurrency}.`);
     }
+    if (Number.isNaN(options.backoffMs)) throw invalidArgument("backoffMs must not be NaN.");
     this.#ended = Promise.all(Array.from({ length: concurrency }, () => this.#runJobs()));
   }
 
@@ -114,35 +133,67 @@ export class FunctionWorker<T> implements QueueWorker {
       } catch (error) {
         if (signal.aborted || hasCode(error, "CLOSED")) return;
         this.#closing.abort();
-        if (this.#options.onError === undefined) throw error;
-        this.#options.onError(error, null);
-        return;
+        if (await this.#report(error, null)) return;
+        throw error;
       }
     }
   }
 
   async #runJob(job: TakenJob<T>): Promise<void> {
-    const { environment, attemptsMax } = this.#source;
-    const { id, attempt } = job;
-    const { backoffMs = 1_000, onError } = this.#options;
     this.#running.add(job);
     void this.#extendUntilEnded(job);
     try {
-      const result = storable(await this.#run(job));
-      if (hasCode(job.signal.reason, "RELEASED")) return;
-      // After its time, others get the job.
-      await retryUntilAvailable(environment, () => job.ack({ result, signal: job.signal }), job.signal);
-      publish(job, { type: "done", id, attempt });
+      const returned = await this.#run(job);
+      if (!hasCode(job.signal.reason, "RELEASED")) await this.#complete(job, returned);
     } catch (error) {
-      const isOpen = !job.signal.aborted;
-      const delayMs = Math.min(backoffMs * 2 ** (attempt - 1), DELAY_MS_MAX);
-      const reason = messageOf(error);
-      // If the cluster does not answer, others get the job when its time has passed.
-      if (isOpen) await job.nack({ delayMs, reason }).catch(() => {});
-      if (isOpen) publish(job, { type: "failed", id, attempt, reason, isDead: attempt >= attemptsMax });
-      onError?.(error, job);
+      if (!job.signal.aborted) await this.#fail(job, error);
+      void this.#report(error, job);
     } finally {
       this.#running.delete(job);
+    }
+  }
+
+  /** Completes a job also if its result can't be stored: it must not run again because of that. */
+  async #complete(job: TakenJob<T>, returned: unknown): Promise<void> {
+    const { id, attempt, signal } = job;
+    let outcome: Pick<Outcome, "result" | "resultError">;
+    try {
+      outcome = returned === undefined ? {} : { result: encodeData("result", returned) };
+    } catch (error) {
+      outcome = { resultError: toReason(messageOf(error)) };
+    }
+    const ack = (): Promise<void> =>
+      job.complete(outcome, { signal }).catch((error: unknown) => {
+        if (outcome.result === undefined || !hasCode(error, "QUOTA_EXCEEDED", "TOO_LARGE")) waitForRoom(error);
+        outcome = { resultError: toReason(messageOf(error)) };
+        return ack();
+      });
+    await retryUntilAvailable(this.#source.environment, ack, signal); // After its time, others get the job.
+    job.publish({ type: "completed", id, attempt, result: outcome.result });
+    if (outcome.resultError === undefined) return;
+    if (this.#options.onError === undefined) warnOnce(`The result of a job is missing. ${outcome.resultError}`);
+    void this.#report(resultNotStored(id, outcome.resultError), job);
+  }
+
+  async #fail(job: TakenJob<T>, error: unknown): Promise<void> {
+    const { id, attempt } = job;
+    const reason = toReason(messageOf(error));
+    const delayMs = job.backoffMs(this.#options.backoffMs ?? 1_000);
+    const failure = { delayMs, reason, isUnrecoverable: isUnrecoverable(error) };
+    // If the cluster does not answer, others get the job when its time has passed.
+    const state = await job.fail(failure, { timeoutMs: this.#source.visibleMs }).catch(() => null);
+    if (state !== null)
+      job.publish({ type: "failed", id, attempt, failedReason: reason, willRetry: state !== "failed" });
+  }
+
+  /** Calls `onError`. Returns false if there is none, or it has failed. Never rejects. */
+  async #report(error: unknown, job: Job<T> | null): Promise<boolean> {
+    try {
+      await this.#options.onError?.(error, job);
+      return this.#options.onError !== undefined;
+    } catch (bug) {
+      warnOnce(`onError of a queue's worker has failed: ${messageOf(bug)}`, `It was called with: ${messageOf(error)}`);
+      return false;
     }
   }
 

@@ -1,6 +1,6 @@
 /**
- * An ordered set of names, by position. Taking the first entry is fast; a `Map` would pass over all entries that were deleted
- * before.
+ * An ordered set of names, by position. Each change takes constant time. Taking the first entry of a `Map` would pass over
+ * all entries that were deleted before.
  */
 
 export interface OrderedSet {
@@ -9,6 +9,8 @@ export interface OrderedSet {
   /** The position of the next entry to be appended. */
   next: number;
   readonly at: Map<number, string>;
+  /** For both ends of each run of empty positions between `first` and `next`: the other end. */
+  gaps?: Map<number, number>;
 }
 
 export const newOrderedSet = (): OrderedSet => ({ first: 0, next: 0, at: new Map() });
@@ -26,15 +28,51 @@ export function prepend(set: OrderedSet, name: string): number {
 }
 
 export function remove(set: OrderedSet, position: number): void {
-  set.at.delete(position);
-  // Skips the positions that were removed before, so that `first` is the position of a name.
-  while (set.first < set.next && !set.at.has(set.first)) set.first++;
+  if (!set.at.delete(position)) return;
+  const end = takeGap(set, position + 1) ?? position;
+  if (position === set.first) {
+    set.first = end + 1;
+    return;
+  }
+  const start = takeGap(set, position - 1) ?? position;
+  set.gaps ??= new Map();
+  set.gaps.set(start, end).set(end, start);
 }
+
+/** Forgets the gap with an end at this position, and returns its other end. */
+function takeGap({ gaps }: OrderedSet, position: number): number | undefined {
+  const other = gaps?.get(position);
+  if (other === undefined) return undefined;
+  gaps?.delete(position);
+  gaps?.delete(other);
+  return other;
+}
+
+/** Returns the first name; null if the set is empty. */
+export const firstOf = (set: OrderedSet): string | null => set.at.get(set.first) ?? null;
 
 /** Removes and returns the first name; null if the set is empty. */
 export function shift(set: OrderedSet): string | null {
-  if (set.first === set.next) return null;
-  const name = set.at.get(set.first) ?? null;
+  const name = firstOf(set);
   if (name !== null) remove(set, set.first);
   return name;
+}
+
+/**
+ * Yields the positions after one, forwards or backwards, with their names. Empty ones have none, and are skipped once
+ * an end of their gap is reached.
+ */
+export function* positionsAfter(
+  set: OrderedSet,
+  after: number | null,
+  step: 1 | -1,
+): Generator<readonly [position: number, name: string | undefined]> {
+  const { first, next, at, gaps } = set;
+  const from = after === null ? -step * Number.POSITIVE_INFINITY : after + step;
+  let position = step === 1 ? Math.max(first, from) : Math.min(next - 1, from);
+  for (; position >= first && position < next; position += step) {
+    const otherEnd = gaps?.get(position) ?? position;
+    if ((otherEnd - position) * step > 0) position = otherEnd;
+    yield [position, at.get(position)];
+  }
 }

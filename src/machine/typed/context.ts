@@ -93,6 +93,8 @@ export interface QueryContext {
    * other keys, and for the commands of timers and leases.
    */
   readonly caller: string | null;
+  /** @internal The account of the caller, if its key is limited. */
+  readonly account: string | null;
   /** The revision of the last change. Subscribe from `revision + 1` to receive all later ones. */
   readonly revision: number;
 }

@@ -128,7 +128,7 @@ export class TypedMachine implements StateMachine {
         `Version ${version} of "${name}" has no query "${shorten(call.name, NAME_SHOWN_MAX)}".`,
       );
     }
-    const context = { caller: sender.caller, revision: changes.lastRevision };
+    const context = { caller: sender.caller, account: sender.account, revision: changes.lastRevision };
     return this.#answer(call, (args) =>
       userState.read((state) =>
         encodeRejection(() => encodeResult(this.#guard(() => query(state as never, args as never, context as never)))),

@@ -228,7 +228,7 @@ test.slow("a backup moves all state to the database and back, with rising tokens
     const { client } = node;
     assert.is(await client.counter("moves").add(), tokens.length + 1);
     await client.queue("mails").push(tokens.length);
-    assert.is((await client.queue("mails").status()).ready, tokens.length + 1);
+    assert.is((await client.queue("mails").getJobCounts()).waiting, tokens.length + 1);
     const lock = await client.lock("report");
     assert.ok(tokens.every((token) => token < lock.token));
     tokens.push(lock.token);

@@ -61,7 +61,7 @@ export const backups: Feature = {
         await using restored = await open({ ...setup, restore });
         const [client] = restored.clients;
         assert.is((await client.get("key"))?.value, "before");
-        assert.is((await client.queue("work").status()).ready, 1);
+        assert.is((await client.queue("work").getJobCounts()).waiting, 1);
         assert.is(await client.machine(seats).count(), 1);
         // After a restore, a lock is granted when its time to live has passed.
         assert.ok(

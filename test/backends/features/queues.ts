@@ -41,12 +41,10 @@ export const queues: Feature = {
         done.toSorted((a, b) => a - b),
         Array.from({ length: 30 }, (_, n) => n),
       );
-      assert.not(await queue.push({ n: 0 }, { id: "0" }), "a job that is done is not added again");
-      const { ready, taken, delayed, dead } = await queue.status();
-      assert.equal([ready, taken, delayed, dead], [0, 0, 0, 0]);
+      assert.equal(await queue.getJobCounts(), { waiting: 0, delayed: 0, active: 0, completed: 30, failed: 0 });
     });
 
-    test("a job that fails too often becomes a dead letter, which can be revived or discarded", async ([a, b]) => {
+    test("a job that fails too often is kept, and can be retried or discarded", async ([a, b]) => {
       const queue = a.queue<string>("work", { attemptsMax: 2 });
       const attempt = async (fail: (job: Job<string>) => Promise<void>): Promise<void> => fail(await queue.take());
       await queue.push("bad", { id: "1" });
@@ -57,20 +55,21 @@ export const queues: Feature = {
           await using _failing = job;
         });
       }
-      const letters = b.queue<string>("work").dead();
-      assert.equal(await letters.next(), {
-        done: false,
-        value: { id: "1", item: "bad", attempts: 2, reason: "failure 2" },
-      });
-      assert.equal(await letters.next(), { done: false, value: { id: "2", item: "worse", attempts: 2, reason: null } });
-      assert.is((await letters.next()).done, true);
+      const failed = await b.queue<string>("work").getJobs({ state: "failed" });
+      assert.equal(
+        failed.map(({ id, item, attemptsMade, failedReason }) => [id, item, attemptsMade, failedReason]),
+        [
+          ["2", "worse", 2, null],
+          ["1", "bad", 2, "failure 2"],
+        ],
+      );
       assert.ok(await queue.discard("1"));
-      assert.not(await queue.revive("1"));
-      assert.ok(await queue.revive("2"));
+      assert.not(await queue.retry("1"));
+      assert.ok(await queue.retry("2"));
       const job = await queue.take();
       assert.equal([job.item, job.attempt], ["worse", 1]);
       await job.nack({ delayMs: 50 });
-      assert.is((await queue.status()).delayed, 1);
+      assert.is((await queue.getJobCounts()).delayed, 1);
       await (await queue.take()).ack();
     });
 
@@ -83,8 +82,7 @@ export const queues: Feature = {
       assert.ok(await queue.discard("cancelled"));
       const first = b.queue<string>("work").take();
       await whenWaiting(queue, 1);
-      const { ready, isPaused } = await queue.status();
-      assert.equal([ready, isPaused], [2, true]);
+      assert.equal([(await queue.getJobCounts()).waiting, (await queue.status()).isPaused], [2, true]);
       await queue.resume();
       assert.is((await first).item, "now");
       assert.is((await queue.take()).item, "later");
@@ -127,7 +125,7 @@ export const queues: Feature = {
       assert.is(await codeOf(late.ack()), "LOST");
     });
 
-    test("a job that fails is tried again after a delay that doubles, and then becomes a dead letter with the reason", async ([
+    test("a job that fails is tried again after a delay that doubles, and then is kept with the reason", async ([
       a,
     ]) => {
       const queue = a.queue<string>("work", { attemptsMax: 3 });
@@ -148,12 +146,13 @@ export const queues: Feature = {
       );
       await queue.push("item");
       await failed;
-      while ((await queue.status()).dead === 0) await sleep(10);
+      while ((await queue.getJobCounts()).failed === 0) await sleep(10);
       const [first = 0, second = 0, third = 0, ...others] = startsMs;
       assert.ok(second - first >= 39, `${second - first} ms`);
       assert.ok(third - second >= 79, `${third - second} ms`);
       assert.equal(others, []);
-      for await (const { attempts, reason } of queue.dead()) assert.equal([attempts, reason], [3, "attempt 3"]);
+      const [job] = await queue.getJobs({ state: "failed" });
+      assert.equal([job?.attemptsMade, job?.failedReason], [3, "attempt 3"]);
       assert.equal(errors.map(String), ["Error: attempt 1", "Error: attempt 2", "Error: attempt 3"]);
     });
 
@@ -166,11 +165,11 @@ export const queues: Feature = {
       await pushAll(queue, "sum", "bad", "log");
       const waiting = queue.result("sum");
       const failing = queue.result("bad");
-      while ((await c.queue("work").status()).ready < 3) await sleep(10);
+      while ((await c.queue("work").getJobCounts()).waiting < 3) await sleep(10);
       await killLeader();
       await using _worker = b.queue<string>("work", { attemptsMax: 1 }).work(({ item }) => {
         if (item === "bad") throw new Error("out of paper");
-        return item === "sum" ? { sum: 7 } : () => "a function can't be stored";
+        return item === "sum" ? { sum: 7 } : undefined;
       });
       assert.equal(await waiting, { sum: 7 });
       const error = (await failing.catch((reason: unknown) => reason)) as Error;
@@ -178,7 +177,7 @@ export const queues: Feature = {
       assert.is(await codeOf(Promise.reject(error)), "JOB_FAILED");
       assert.is(await c.queue("work").result("log"), undefined);
       assert.equal(await c.queue("work").result("sum"), { sum: 7 }, "also after the job has ended");
-      assert.is(await codeOf(c.queue("work").result("unknown")), "JOB_FAILED");
+      assert.is(await codeOf(c.queue("work").result("unknown")), "JOB_NOT_FOUND");
     });
 
     test("subscribers of a queue get the progress of its jobs, and how each attempt has ended", async ([a, b]) => {
@@ -189,7 +188,7 @@ export const queues: Feature = {
       });
       await using _subscription = await a.queue("work").subscribe((event) => {
         events.push(event);
-        if (event.type === "done") onLast();
+        if (event.type === "completed") onLast();
       });
       await using _worker = b.queue<string>("work").work(
         async (job) => {
@@ -202,9 +201,9 @@ export const queues: Feature = {
       await last;
       assert.equal(events, [
         { type: "progress", id: "item", attempt: 1, progress: 50 },
-        { type: "failed", id: "item", attempt: 1, reason: "busy", isDead: false },
+        { type: "failed", id: "item", attempt: 1, failedReason: "busy", willRetry: true },
         { type: "progress", id: "item", attempt: 2, progress: 50 },
-        { type: "done", id: "item", attempt: 2 },
+        { type: "completed", id: "item", attempt: 2, result: undefined },
       ]);
     });
   },

@@ -52,7 +52,7 @@ test("the job of a disconnected client is given to another one, after the signal
     await job.ack();
     await job.ack();
     assert.is(await abortCodeOf(job.signal), "RELEASED");
-    assert.is((await a.queue("work").status()).taken, 0);
+    assert.is((await a.queue("work").getJobCounts()).active, 0);
   }));
 
 test.virtual.slow("a job can be extended several times, also after a change of leader", () =>
@@ -66,7 +66,7 @@ test.virtual.slow("a job can be extended several times, also after a change of l
       // Waits until a job of another queue expires, to let time pass.
       await b.queue("clock").push("tick");
       await b.queue("clock", { visibleMs: 1_000, attemptsMax: 1 }).take();
-      while ((await b.queue("clock").status()).dead === i) await sleep(10);
+      while ((await b.queue("clock").getJobCounts()).failed === i) await sleep(10);
       await job.extend();
     }
     await job.nack();
@@ -74,7 +74,7 @@ test.virtual.slow("a job can be extended several times, also after a change of l
   }),
 );
 
-test("a job whose item can't be read becomes a dead letter, and stops no worker", () =>
+test("a job whose item can't be read fails, and stops no worker", () =>
   withClients(async ([a, b]) => {
     const queue = a.queue<string>("work", { attemptsMax: 1 });
     const request = { queue: "work", id: "broken", item: Uint8Array.of(255, 0), delayMs: 0, priority: 0 };
@@ -82,13 +82,13 @@ test("a job whose item can't be read becomes a dead letter, and stops no worker"
     await queue.push("good", { id: "good" });
     const job = await b.queue<string>("work", { attemptsMax: 1 }).take();
     assert.is(job.item, "good");
-    const letters = await Array.fromAsync(queue.dead());
+    const failed = await queue.getJobs({ state: "failed" });
     assert.equal(
-      letters.map(({ id, item }) => [id, item]),
+      failed.map(({ id, item }) => [id, item]),
       [["broken", undefined]],
     );
-    assert.match(letters[0]?.reason ?? "", 'The item of job "broken" is invalid');
-    const tooMany = Array.from({ length: 120_000 }, () => []);
+    assert.match(failed[0]?.failedReason ?? "", 'The item of job "broken" is invalid');
+    const tooMany = new Set(Array.from({ length: 20_000 }, (_, i) => i));
     assert.is(await codeOf(a.queue("work").push(tooMany)), "INVALID_ARGUMENT");
   }));
 
@@ -101,7 +101,7 @@ test("a queue rejects jobs above its limits, and invalid arguments", () =>
     assert.is(await codeOf(queue.push("3")), "BUSY");
     assert.is(await codeOf(a.queue("work").push("x".repeat(1024 * 1024))), "TOO_LARGE");
     assert.is(await codeOf(queue.push(() => {})), "INVALID_ARGUMENT");
-    assert.is(await codeOf(queue.push("3", { delayMs: -1 })), "INVALID_ARGUMENT");
+    assert.is(await codeOf(queue.push("3", { delayMs: Number.NaN })), "INVALID_ARGUMENT");
     assert.is(await codeOf(a.queue("work", { visibleMs: 1 }).take()), "INVALID_ARGUMENT");
   }));
 
@@ -153,7 +153,7 @@ test("a client can stop waiting for a job", () =>
     assert.is((await next).done, true);
     while ((await queue.status()).waiting > 0) await sleep(10);
     await queue.push("item");
-    assert.is((await queue.status()).ready, 1);
+    assert.is((await queue.getJobCounts()).waiting, 1);
   }));
 
 test.run();

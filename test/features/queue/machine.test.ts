@@ -2,101 +2,15 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { queues } from "../../../src/features/queue/machine.ts";
-import { type AssignedJob, resultTopic } from "../../../src/features/queue/state.ts";
-import { MISSED_RUNS, type MissedRuns } from "../../../src/features/schedule/last-runs.ts";
+import type { AssignedJob } from "../../../src/features/queue/state.ts";
+import { MISSED_RUNS } from "../../../src/features/schedule/last-runs.ts";
 import { joinNames } from "../../../src/features/shared/checks.ts";
 import { runs, suite } from "../../support/suite.ts";
-import { TestMachine } from "../test-machine.ts";
+import { EMPTY, LIMITS, TAKE_OPTIONS, TestQueues, VISIBLE_MS } from "./test-queues.ts";
 
 const test = suite("queue: machine");
 
-const VISIBLE_MS = 1_000;
-const TAKE_OPTIONS = { visibleMs: VISIBLE_MS, attemptsMax: 2 };
-const LIMITS = { itemsMax: 1_000, bytesMax: 1_000_000 };
-
-/** The machine, with methods for commands on the queue "q". */
-class TestQueues extends TestMachine<typeof queues.commands, typeof queues.queries> {
-  /** By the token of the job that each has taken. */
-  readonly #takers = new Map<number, string>();
-
-  constructor() {
-    super(queues);
-  }
-
-  push(id: string, delayMs = 0, queue = "q"): boolean {
-    return this.command("push", { queue, id, item: new Uint8Array([1, 2, 3]), delayMs, ...LIMITS });
-  }
-
-  pushWithPriority(id: string, priority: number, delayMs = 0): boolean {
-    const item = new Uint8Array([priority]);
-    return this.command("push", { queue: "q", id, item, delayMs, priority, ...LIMITS });
-  }
-
-  /** Each taker has a lease with its name. */
-  take(taker: string, wait = true, queue = "q"): AssignedJob | null {
-    return this.#remember(taker, this.command("take", { queue, taker, wait, ...TAKE_OPTIONS }, taker).job);
-  }
-
-  /** Takes a job that is ready. */
-  takeReady(taker: string): AssignedJob {
-    const job = this.take(taker, false);
-    if (job === null) throw new Error("no job is ready");
-    return job;
-  }
-
-  ack(job: AssignedJob): boolean {
-    return this.command("ack", this.#taken(job));
-  }
-
-  nack(job: AssignedJob, delayMs = 0): boolean {
-    return this.command("nack", { ...this.#taken(job), delayMs });
-  }
-
-  extend(job: AssignedJob): boolean {
-    return this.command("extend", this.#taken(job));
-  }
-
-  #remember(taker: string, job: AssignedJob | null): AssignedJob | null {
-    if (job !== null) this.#takers.set(job.token, taker);
-    return job;
-  }
-
-  #taken({ id, token }: AssignedJob) {
-    return { queue: "q", id, taker: this.#takers.get(token) ?? "", token };
-  }
-
-  schedule(timeMs: number, options: { readonly cron?: string; readonly missed?: MissedRuns } = {}): number | null {
-    const request = { cron: "* * * * *", timeZone: "UTC", missed: "last", priority: 0, ...options } as const;
-    return this.command("schedule", { queue: "q", id: "s", item: new Uint8Array([4]), timeMs, ...request });
-  }
-
-  continueSchedule(lastMs: number, nextMs: number): boolean {
-    return this.command("continueSchedule", { queue: "q", id: "s", lastMs, nextMs });
-  }
-
-  /** Advances the clock and the time of day. */
-  pass(ms: number, stepMs = 100): void {
-    for (const endMs = this.timeMs + ms; this.timeMs < endMs; ) {
-      this.timeMs += stepMs;
-      this.advance(stepMs);
-    }
-  }
-
-  counts(queue = "q") {
-    const { bytes, isPaused, ...counts } = this.query("status", { queue });
-    return counts;
-  }
-
-  dead(from = 0, limit = 10) {
-    const { letters, next } = this.query("dead", { queue: "q", from, limit });
-    return { ids: letters.map(({ id }) => id), next };
-  }
-}
-
-const EMPTY = { ready: 0, delayed: 0, taken: 0, dead: 0, waiting: 0 };
-
-test("each job goes to one taker, in order, and is deleted when it is acknowledged", () => {
+test("each job goes to one taker, in order, and leaves the queue when it is acknowledged", () => {
   const machine = new TestQueues();
   for (const id of ["a", "b", "c"]) assert.ok(machine.push(id));
   const jobs = ["1", "2", "3"].map((taker) => machine.takeReady(taker));
@@ -109,11 +23,11 @@ test("each job goes to one taker, in order, and is deleted when it is acknowledg
     jobs.map(({ token }) => token).toSorted((a, b) => a - b),
   );
   assert.is(machine.take("4", false), null);
-  assert.equal(machine.counts(), { ...EMPTY, taken: 3 });
+  assert.equal(machine.counts(), { ...EMPTY, active: 3 });
   for (const job of jobs) assert.ok(machine.ack(job));
   assert.equal(machine.counts(), EMPTY);
   assert.is(machine.query("status", { queue: "q" }).bytes, 0);
-  assert.is(machine.timers, 0);
+  assert.is(machine.timers, 1, "that of the completed jobs");
 });
 
 test("a job that is not acknowledged in time can be taken again, and its first taker can't acknowledge it", () => {
@@ -135,7 +49,7 @@ test("a job that is not acknowledged in time can be taken again, and its first t
   assert.not(machine.ack(first));
 });
 
-test("a job is a dead letter after too many attempts, until it is revived or discarded", () => {
+test("a job has failed after too many attempts, until it is retried or discarded", () => {
   const machine = new TestQueues();
   for (const id of ["a", "b", "c"]) machine.push(id);
   for (const _attempt of [1, 2]) {
@@ -144,24 +58,21 @@ test("a job is a dead letter after too many attempts, until it is revived or dis
     machine.nack(machine.takeReady("3"));
     machine.advance(VISIBLE_MS);
   }
-  assert.equal(machine.counts(), { ...EMPTY, dead: 3 });
-  const { ids } = machine.dead();
+  assert.equal(machine.counts(), { ...EMPTY, failed: 3 });
+  const ids = machine.ids("failed");
   assert.equal(ids.toSorted(), ["a", "b", "c"]);
-  const page = machine.dead(0, 2);
-  assert.equal([...page.ids, ...machine.dead(page.next ?? 0).ids], ids);
-  assert.is(machine.dead().next, null);
-  assert.not(machine.push("a"), "the dead letter has the same id");
+  assert.equal(machine.ids("failed", 2), ids);
   assert.ok(machine.command("discard", { queue: "q", id: "b" }));
-  assert.not(machine.command("revive", { queue: "q", id: "b" }));
+  assert.not(machine.command("retry", { queue: "q", id: "b" }));
   assert.equal(
-    machine.dead().ids,
+    machine.ids("failed"),
     ids.filter((id) => id !== "b"),
   );
   assert.is(machine.take("1"), null);
-  assert.ok(machine.command("revive", { queue: "q", id: "a" }));
+  assert.ok(machine.command("retry", { queue: "q", id: "a" }));
   assert.is(machine.takeReady("1").id, "a");
   assert.is(machine.takeReady("1").attempt, 1);
-  assert.ok(machine.command("revive", { queue: "q", id: "c" }));
+  assert.ok(machine.command("retry", { queue: "q", id: "c" }));
   assert.is(machine.takeReady("2").id, "c");
   assert.not(machine.command("discard", { queue: "q", id: "c" }));
 });
@@ -209,7 +120,7 @@ test("jobs with a lower priority number are taken first, and those with the same
   machine.command("leave", { queue: "q", taker: "4" });
   machine.advance(10);
   assert.equal(takeAll(), ["g", "h", "i"]);
-  assert.throws(() => machine.pushWithPriority("j", 101), /INVALID_ARGUMENT/);
+  assert.throws(() => machine.pushWithPriority("j", 2 ** 21 + 1), /INVALID_ARGUMENT/);
   assert.throws(() => machine.pushWithPriority("j", 0.5), /INVALID_ARGUMENT/);
 });
 
@@ -223,7 +134,7 @@ test("a job that no taker has can be discarded, and its id used again", () => {
   assert.not(discard("late"));
   assert.ok(machine.push("late", 200));
   machine.advance(100);
-  assert.equal(machine.counts(), { ...EMPTY, ready: 2, delayed: 1 });
+  assert.equal(machine.counts(), { ...EMPTY, waiting: 2, delayed: 1 });
   const job = machine.takeReady("1");
   assert.is(job.id, "a");
   assert.not(discard("a"), "a taker has it");
@@ -244,9 +155,9 @@ test("takers get no jobs from a paused queue, and those that wait get them when 
   machine.take("2");
   machine.take("3");
   for (const id of ["b", "c", "d"]) machine.push(id);
-  assert.equal(machine.counts(), { ...EMPTY, ready: 3, waiting: 2 });
+  assert.equal(machine.counts(), { ...EMPTY, waiting: 3, idle: 2 });
   setPaused(false);
-  assert.equal(machine.counts(), { ...EMPTY, ready: 1, taken: 2 });
+  assert.equal(machine.counts(), { ...EMPTY, waiting: 1, active: 2 });
   assert.equal([machine.takeReady("2").id, machine.takeReady("3").id], ["b", "c"]);
   assert.equal(machine.changes(joinNames("q", "3")), [{ type: "assigned" }]);
   assert.is(machine.takeReady("4").id, "d");
@@ -255,7 +166,7 @@ test("takers get no jobs from a paused queue, and those that wait get them when 
 test("takers that find no job wait, and are notified of jobs in the order of their requests", () => {
   const machine = new TestQueues();
   for (const taker of ["1", "2", "3", "4"]) assert.is(machine.take(taker), null);
-  assert.equal(machine.counts(), { ...EMPTY, waiting: 4 });
+  assert.equal(machine.counts(), { ...EMPTY, idle: 4 });
   assert.ok(machine.command("leave", { queue: "q", taker: "1" }));
   assert.not(machine.command("leave", { queue: "q", taker: "1" }));
   assert.equal([machine.attachments, machine.timers], [3, 0]);
@@ -267,7 +178,7 @@ test("takers that find no job wait, and are notified of jobs in the order of the
   assert.equal(machine.changes(joinNames("q", "3")), []);
   machine.endLease("2"); // A job that was fetched has a deadline instead.
   machine.endLease("4");
-  assert.equal(machine.counts(), { ...EMPTY, taken: 1, waiting: 1 });
+  assert.equal(machine.counts(), { ...EMPTY, active: 1, idle: 1 });
   // A returned job is given to the next waiting taker.
   machine.nack(given);
   assert.is(machine.takeReady("3").attempt, 2);
@@ -303,14 +214,13 @@ test("a repeated command, whose answer was lost, has the same result", () => {
   machine.advance(VISIBLE_MS - 1);
   assert.equal(machine.takeReady("1"), job);
   machine.advance(VISIBLE_MS - 1);
-  assert.equal(machine.counts(), { ...EMPTY, taken: 1 });
+  assert.equal(machine.counts(), { ...EMPTY, active: 1 });
   assert.ok(machine.ack(job));
   assert.ok(machine.ack(job));
   assert.not(machine.command("ack", { queue: "q", id: "a", taker: "1", token: job.token + 1 }));
-  assert.not(machine.push("a"), "the job is done");
   assert.is(machine.take("2"), null);
   assert.is(machine.take("2"), null);
-  assert.equal(machine.counts(), { ...EMPTY, waiting: 1 });
+  assert.equal(machine.counts(), { ...EMPTY, idle: 1 });
 });
 
 test("a taker that leaves returns its job to the front of the queue, and the attempt does not count", () => {
@@ -333,13 +243,13 @@ test("the timers of queues and jobs with similar names are independent", () => {
   machine.push("b c", 100, "a");
   machine.push("c", 200, "a b");
   machine.advance(100);
-  assert.equal(machine.counts("a"), { ...EMPTY, ready: 1 });
+  assert.equal(machine.counts("a"), { ...EMPTY, waiting: 1 });
   assert.equal(machine.counts("a b"), { ...EMPTY, delayed: 1 });
   machine.advance(100);
-  assert.equal(machine.counts("a b"), { ...EMPTY, ready: 1 });
+  assert.equal(machine.counts("a b"), { ...EMPTY, waiting: 1 });
 });
 
-test("a queue rejects jobs above its limits, which include dead letters, and invalid arguments", () => {
+test("a queue rejects jobs above its limits, which do not include failed jobs, and invalid arguments", () => {
   const machine = new TestQueues();
   const push =
     (id: string, item: Uint8Array, more: Partial<typeof LIMITS & { delayMs: number }> = {}) =>
@@ -349,11 +259,12 @@ test("a queue rejects jobs above its limits, which include dead letters, and inv
   for (const id of ["a", "b"]) push(id, small)();
   for (const _attempt of [1, 2]) machine.nack(machine.takeReady("1"));
   for (const _attempt of [1, 2]) machine.nack(machine.takeReady("1"));
-  assert.is(machine.counts().dead, 2);
+  assert.is(machine.counts().failed, 2);
+  for (const id of ["x", "y"]) push(id, small, { itemsMax: 2 })();
   assert.throws(push("c", small, { itemsMax: 2 }), /BUSY/);
   assert.throws(push("c", small, { bytesMax: 32 }), /BUSY/);
   assert.ok(push("c", small, { itemsMax: 3, bytesMax: 33 })());
-  machine.command("discard", { queue: "q", id: "a" });
+  machine.command("discard", { queue: "q", id: "x" });
   assert.ok(push("d", small, { itemsMax: 3, bytesMax: 33 })());
   assert.throws(push("e", new Uint8Array(1024 * 1024 + 1)), /TOO_LARGE/);
   assert.throws(push("e", small, { delayMs: -1 }), /INVALID_ARGUMENT/);
@@ -363,38 +274,12 @@ test("a queue rejects jobs above its limits, which include dead letters, and inv
   const take = { queue: "q", taker: "t", wait: true, ...TAKE_OPTIONS };
   assert.throws(() => machine.command("take", { ...take, visibleMs: 0 }), /INVALID_ARGUMENT/);
   assert.throws(() => machine.command("take", { ...take, attemptsMax: 0 }), /INVALID_ARGUMENT/);
-  assert.throws(() => machine.query("dead", { queue: "q", from: 0, limit: 0 }), /INVALID_ARGUMENT/);
+  assert.throws(() => machine.ids("failed", 0), /INVALID_ARGUMENT/);
   for (let i = 0; i < 10_000; i++) machine.take(`${i}`, true, "other");
   assert.throws(() => machine.take("one more", true, "other"), /BUSY/);
 });
 
-test.slow("the state keeps only the ids of recently acknowledged jobs", () => {
-  const machine = new TestQueues();
-  machine.push("stays", 3_600_000);
-  const { bytes: jobBytes } = machine.query("status", { queue: "q" });
-  const work = (from: number, count: number): void => {
-    for (let i = from; i < from + count; i++) {
-      machine.push(`job ${1_000_000 + i}`);
-      assert.ok(machine.ack(machine.takeReady("1")));
-    }
-  };
-  work(0, 10_000);
-  const { bytes } = machine;
-  work(10_000, 2_000);
-  assert.ok(machine.bytes < bytes * 1.02);
-  assert.is(machine.query("status", { queue: "q" }).bytes, jobBytes);
-  const before = machine.bytes;
-  for (let i = 0; i < 100; i++) {
-    machine.push(`bad ${i}`);
-    for (const _attempt of [1, 2]) machine.nack(machine.takeReady("1"));
-    assert.ok(machine.command("discard", { queue: "q", id: `bad ${i}` }));
-  }
-  assert.ok(machine.bytes < before + 100);
-  assert.ok(machine.push("job 1000000"));
-  assert.not(machine.push("job 1011999"));
-});
-
-test("after random commands, each job is in one state, and ends acknowledged once or as a dead letter", () => {
+test("after random commands, each job is in one state, and ends acknowledged once or failed", () => {
   const steps = fc.array(fc.record({ step: fc.nat(5), which: fc.nat(3), ms: fc.nat(700) }), { maxLength: 60 });
   void fc.assert(
     fc.property(steps, (script) => {
@@ -413,7 +298,7 @@ test("after random commands, each job is in one state, and ends acknowledged onc
       for (const { step, which, ms } of script) {
         const [taker, id] = [`taker ${which}`, `job ${which} ${ms % 5}`];
         const job = taken.get(taker);
-        if (step === 0 && machine.push(id, ms % 2 === 0 ? 0 : ms)) pushed.add(id);
+        if (step === 0 && !pushed.has(id) && machine.push(id, ms % 2 === 0 ? 0 : ms)) pushed.add(id);
         if (step === 1) {
           const next = machine.take(taker);
           if (next !== null) {
@@ -428,23 +313,24 @@ test("after random commands, each job is in one state, and ends acknowledged onc
         if (step === 4) machine.command("leave", { queue: "q", taker });
         if (step === 5) machine.advance(ms);
         const counts = machine.counts();
-        assert.is(counts.ready + counts.delayed + counts.taken + counts.dead, pushed.size - acked.size);
+        assert.is(counts.waiting + counts.delayed + counts.active + counts.failed, pushed.size - acked.size);
       }
       machine.advance(10_000);
       for (let job = machine.take("last", false); job !== null; job = machine.take("last", false)) {
         assigned.set(job.id, job.token);
         ack(job);
       }
-      assert.equal(new Set([...acked.keys(), ...machine.dead(0, 1_000).ids]), pushed);
+      assert.equal(new Set([...acked.keys(), ...machine.ids("failed")]), pushed);
+      machine.advance(15 * 24 * 3_600_000);
       assert.is(machine.timers, 0);
     }),
     { numRuns: runs(100) },
   );
 });
 
-test("a dead letter has the reason of its last failure", () => {
+test("a failed job has the reason of its last failure", () => {
   const machine = new TestQueues();
-  const reasons = () => machine.query("dead", { queue: "q", from: 0, limit: 10 }).letters.map(({ reason }) => reason);
+  const reasons = () => ["a", "b", "c"].map((id) => machine.job(id)?.reason);
   const fail = (taker: string, reason?: string): void => {
     const { id, token } = machine.takeReady(taker);
     machine.command("nack", { queue: "q", id, taker, token, delayMs: 0, ...(reason === undefined ? {} : { reason }) });
@@ -460,48 +346,11 @@ test("a dead letter has the reason of its last failure", () => {
     machine.takeReady(taker);
     machine.advance(VISIBLE_MS);
   }
-  assert.equal(reasons(), ["second", null, "not acknowledged in time"]);
+  assert.equal(reasons(), ["second", undefined, "not acknowledged in time"]);
   assert.throws(
     () => machine.command("nack", { queue: "q", id: "a", taker: "1", token: 1, delayMs: 0, reason: "x".repeat(1_001) }),
     /INVALID/,
   );
-});
-
-test("the results of the last jobs are kept, and clients that wait for one are notified when the job has ended", () => {
-  const machine = new TestQueues();
-  const outcome = (id: string) => machine.command("awaitResult", { queue: "q", id });
-  const finish = (taker: string, result: Uint8Array | null): void => {
-    const { id, token } = machine.takeReady(taker);
-    assert.ok(machine.command("ack", { queue: "q", id, taker, token, result }));
-  };
-  const ends = (id: string): number => machine.changes(resultTopic("q", id)).length;
-  for (const id of ["a", "b", "c"]) machine.push(id);
-  assert.is(outcome("a").type, "open");
-  assert.is(outcome("c").type, "open");
-  finish("1", new Uint8Array([7]));
-  finish("2", null);
-  assert.equal([ends("a"), ends("b")], [1, 0], "no client waits for b");
-  assert.equal(outcome("a"), { type: "done", result: new Uint8Array([7]) });
-  assert.equal(outcome("b"), { type: "done", result: null });
-  assert.ok(machine.command("discard", { queue: "q", id: "c" }));
-  assert.is(ends("c"), 1);
-  assert.equal(outcome("c"), { type: "unknown" });
-  for (let i = 0; i < 10_000; i++) {
-    machine.push(`small ${i}`);
-    finish("3", null);
-  }
-  machine.push("a");
-  finish("3", null);
-  assert.equal(outcome("a"), { type: "done", result: null }, "not the result of the earlier job with this id");
-  const bytesMax = 64 * 1024;
-  for (let i = 0; i < 300; i++) {
-    machine.push(`large ${i}`);
-    finish("3", new Uint8Array(bytesMax));
-  }
-  assert.ok(machine.bytes < 17 * 1024 * 1024);
-  assert.equal(outcome("a"), { type: "done", result: null });
-  machine.push("d");
-  assert.throws(() => finish("4", new Uint8Array(bytesMax + 1)), /TOO_LARGE/);
 });
 
 const START_MS = 1_700_000_000_000;
@@ -514,9 +363,9 @@ test("a schedule adds one job for each time, which the client that takes the las
   machine.pass(MINUTE_MS - 100);
   assert.equal(machine.counts(), EMPTY);
   machine.pass(100);
-  assert.equal(machine.counts(), { ...EMPTY, ready: 1 });
+  assert.equal(machine.counts(), { ...EMPTY, waiting: 1 });
   machine.pass(5 * MINUTE_MS);
-  assert.equal(machine.counts(), { ...EMPTY, ready: 1 }, "jobs do not accumulate");
+  assert.equal(machine.counts(), { ...EMPTY, waiting: 1 }, "jobs do not accumulate");
   assert.not(
     machine.command("discard", { queue: "q", id: `schedule:s:${START_MS + MINUTE_MS}` }),
     "this would end the schedule",
@@ -610,6 +459,7 @@ test("a client whose clock is late does not repeat a time, also if the schedule 
   const unschedule = (): boolean => machine.command("unschedule", { queue: "q", id: "s" });
   assert.ok(unschedule());
   assert.not(unschedule());
+  machine.command("discard", { queue: "q", id: job.id });
   assert.is(machine.timers, 0);
   assert.is(machine.schedule(firstMs), firstMs, "the job of that time is done");
   assert.equal(machine.query("list", { queue: "", after: "", limit: 10 }).items, []);
@@ -674,17 +524,18 @@ test("whichever clients fail, and whatever their clocks show, a schedule adds on
   );
 });
 
-test("the metrics count the jobs of all queues by state, and say since when the oldest one is ready", () => {
+test("the metrics count the jobs of all queues by state, and say since when the oldest one waits", () => {
   const machine = new TestQueues();
   const metrics = () => {
-    const { conclave_queue_oldest_ready_job_timestamp_seconds: oldest, ...counts } = machine.metrics;
+    const { conclave_queue_oldest_waiting_job_timestamp_seconds: oldest, ...counts } = machine.metrics;
     return { oldest, counts: Object.values(counts) };
   };
   assert.equal(Object.keys(machine.metrics), [
-    "conclave_queue_jobs ready",
+    "conclave_queue_jobs waiting",
     "conclave_queue_jobs delayed",
-    "conclave_queue_jobs taken",
-    "conclave_queue_jobs dead",
+    "conclave_queue_jobs active",
+    "conclave_queue_jobs completed",
+    "conclave_queue_jobs failed",
   ]);
   machine.timeMs = 1_000;
   machine.push("a", 0, "other");
@@ -692,10 +543,10 @@ test("the metrics count the jobs of all queues by state, and say since when the 
   machine.timeMs = 2_000;
   machine.push("b");
   machine.push("c", 500);
-  assert.equal(metrics(), { oldest: 1, counts: [3, 1, 0, 0] });
+  assert.equal(metrics(), { oldest: 1, counts: [3, 1, 0, 0, 0] });
   machine.take("t1");
   machine.take("t2", true, "other");
-  assert.equal(metrics(), { oldest: 2, counts: [1, 1, 2, 0] });
+  assert.equal(metrics(), { oldest: 2, counts: [1, 1, 2, 0, 0] });
   machine.timeMs = 3_000;
   machine.command("leave", { queue: "q", taker: "t1" });
   assert.is(metrics().oldest, 1, "a job that was returned has waited before");
@@ -703,7 +554,7 @@ test("the metrics count the jobs of all queues by state, and say since when the 
   assert.is(metrics().oldest, 2, "a job that has failed waits from then on");
   machine.takeReady("t4");
   machine.nack(machine.takeReady("t5"));
-  assert.equal(metrics(), { oldest: undefined, counts: [0, 1, 2, 1] });
+  assert.equal(metrics(), { oldest: undefined, counts: [0, 1, 2, 0, 1] });
 });
 
 test.run();

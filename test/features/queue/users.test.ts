@@ -27,8 +27,8 @@ test("a producer learns that its job has failed, and not the error of the worker
     server.queue("mail", { attemptsMax: 1 }).work(() => Promise.reject(new Error("password")));
     await eve.queue("mail").push("hello", { id: "a" });
     const messages = await Promise.all([eve, server].map((client) => client.queue("mail").result("a").catch(String)));
-    assert.match(String(messages[0]), /has no result: it has failed too often/);
-    assert.match(String(messages[1]), /has no result: password/);
+    assert.match(String(messages[0]), /has failed\.$/);
+    assert.match(String(messages[1]), /has failed: password/);
   }));
 
 test.run();

@@ -1,7 +1,7 @@
 /** Workers of a queue: concurrency, retries, and an orderly end. */
 
 import * as assert from "uvu/assert";
-import { eventTopic } from "../../../src/features/queue/job.ts";
+import { eventTopic } from "../../../src/features/queue/events.ts";
 import { queues } from "../../../src/features/queue/machine.ts";
 import type { Job, Queue } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
@@ -48,7 +48,7 @@ test("a worker runs a limited number of jobs at once, and waits for them when it
     const calls = new Calls();
     const worker = b.queue<string>("work").work(calls.run, { concurrency: 2 });
     await calls.when(2);
-    assert.equal([(await queue.status()).taken, (await queue.status()).ready], [2, 2]);
+    assert.equal([(await queue.getJobCounts()).active, (await queue.getJobCounts()).waiting], [2, 2]);
     calls.endAll();
     await calls.when(4);
     await pushAll(queue, "5");
@@ -56,13 +56,13 @@ test("a worker runs a limited number of jobs at once, and waits for them when it
     const closed = worker.close().then(() => {
       isClosed = true;
     });
-    assert.is((await queue.status()).taken, 2);
+    assert.is((await queue.getJobCounts()).active, 2);
     assert.not(isClosed);
     assert.not(calls.jobs.at(-1)?.signal.aborted);
     calls.endAll();
     await closed;
-    const { taken, ready, waiting } = await queue.status();
-    assert.equal([taken, ready, waiting], [0, 1, 0]);
+    const { active, waiting } = await queue.getJobCounts();
+    assert.equal([active, waiting, (await queue.status()).waiting], [0, 1, 0]);
     assert.equal(calls.jobs.map(({ item }) => item).toSorted(), ["1", "2", "3", "4"]);
   }));
 
@@ -87,7 +87,7 @@ test("a worker keeps a job that takes longer than `visibleMs`, and another one g
     assert.ok((second?.attempt ?? 0) >= 2); // More if it takes long to find the next leader.
     calls.endAll();
     await other.close();
-    assert.is((await a.queue("work").status()).taken, 0);
+    assert.is((await a.queue("work").getJobCounts()).active, 0);
     cluster.heal();
     await cutOff.close();
   }));
@@ -119,7 +119,7 @@ test("a worker that starts long after the time of a schedule runs its job only i
       (await queue.schedules()).map(({ nextMs }) => nextMs),
       [dueMs + 3_600_000, dueMs + 3_600_000],
     );
-    assert.is((await queue.status()).ready, 0);
+    assert.is((await queue.getJobCounts()).waiting, 0);
   }));
 
 test("a worker ends quietly with its client, and reports why it can't take jobs", () =>
@@ -144,7 +144,7 @@ test("a worker ends quietly with its client, and reports why it can't take jobs"
 
 test("a worker returns a job with too many numeric keys undecoded, and runs the next one", () =>
   withClients(async ([a, b]) => {
-    const item = encodeValue(new Set(Array.from({ length: 20_000 }, (_, i) => i)));
+    const item = encodeValue([JSON.stringify(["\0Set", ...Array.from({ length: 20_000 }, (_, i) => i)])]);
     await a.machine(queues).push({ queue: "work", id: "costly", item, delayMs: 0, itemsMax: 10, bytesMax: 1e6 });
     await pushAll(a.queue<string>("work"), "next");
     const calls = new Calls();
@@ -157,7 +157,7 @@ test("a worker returns a job with too many numeric keys undecoded, and runs the 
 
 test("subscribers of a queue get only messages that are events", () =>
   withClients(async ([a, b]) => {
-    const event = { type: "done", id: "1", attempt: 1 };
+    const event = { type: "completed", id: "1", attempt: 1, result: undefined };
     const first = await new Promise((resolve) => {
       void b
         .queue("work")

@@ -49,10 +49,11 @@ test("queries and changes of queues do not reveal the ids of takers, and only th
   checkAnswers(machine, query("status", { queue: "q" }));
   const token = machine.command("take", { queue: "q", taker: "secret 1", ...options }).job?.token ?? 0;
   const taken = { queue: "q", id: "job", token };
+  checkAnswers(machine, query("anyJob", { queue: "q", id: "job" }));
   assert.not(machine.command("ack", { ...taken, taker: "other" }));
   assert.not(machine.command("nack", { ...taken, taker: "other", delayMs: 0 }));
   assert.ok(machine.command("nack", { ...taken, taker: "secret 1", delayMs: 0 }));
-  checkAnswers(machine, query("dead", { queue: "q", from: 0, limit: 10 }));
+  checkAnswers(machine, query("jobs", { queue: "q", state: "failed", cursor: null, limit: 10 }));
 });
 
 test("clients can't call the commands of timers", () => {

@@ -85,7 +85,7 @@ const STORES: Record<
     add: (client) => client.queue("mail").push(TEXT),
     clear: async (server) => {
       const queue = server.queue("mail");
-      while ((await queue.status()).ready > 0) await (await queue.take()).ack();
+      while ((await queue.getJobCounts()).waiting > 0) await (await queue.take()).ack();
     },
   },
   "a machine": {

@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
-import type { Client, ConclaveError, QueueStatus } from "../../../../src/client.ts";
+import type { Client, ConclaveError, JobCounts } from "../../../../src/client.ts";
 import { History } from "../../../../src/tools/testing/history.ts";
 import { checkLinearizability, type Model } from "../../../../src/tools/testing/linearizability.ts";
 import { RecordedClient } from "../../../../src/tools/testing/recorded-client.ts";
@@ -173,8 +173,8 @@ export class Load {
   async #checkJobs(): Promise<void> {
     for (let isEmpty = false; !isEmpty; await sleep(POLL_MS)) {
       // All replicas answer, so that the test has read their earlier events.
-      const all = await Promise.all(this.#replicas.current.map((one) => one.call<QueueStatus>("queueStatus")));
-      isEmpty = all.every(({ ready, delayed, taken }) => ready + delayed + taken === 0);
+      const all = await Promise.all(this.#replicas.current.map((one) => one.call<JobCounts>("jobCounts")));
+      isEmpty = all.every(({ waiting, delayed, active }) => waiting + delayed + active === 0);
     }
     const done = new Set(this.#replicas.eventsOf<{ item: number }>("done").map(({ item }) => item));
     assert.equal(

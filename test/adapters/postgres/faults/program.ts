@@ -84,7 +84,7 @@ const calls = {
     value === null ? client.machine(ownMachine).read() : client.machine(ownMachine).swap({ value }),
   actor: (value: number) => client.actor(ownActor, "a").swap(value),
   push: (item: number) => jobs.push(item),
-  queueStatus: () => jobs.status(),
+  jobCounts: () => jobs.getJobCounts(),
   isLeader: async () => node.isLeader,
   /** Returns the token. Keeps the lock until it is lost, or until the next call. */
   async lock(name: string): Promise<number> {

@@ -177,7 +177,11 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     features: ["queue-workers"],
     caughtBy: ["timer-safety"],
     edits: [
-      { file: "features/queue/worker.ts", find: "job.nack({ delayMs, reason })", replace: "job.nack({ reason })" },
+      {
+        file: "features/queue/worker.ts",
+        find: "failure = { delayMs, reason",
+        replace: "failure = { delayMs: 0, reason",
+      },
     ],
   },
   {
@@ -189,8 +193,8 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine.ts",
-        find: "queue.isPaused ? null : firstReady(queue)",
-        replace: "firstReady(queue)",
+        find: "isKnown || queue.isPaused ? null",
+        replace: "isKnown ? null",
       },
     ],
   },

@@ -41,8 +41,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/state.ts",
-        find: "return queue !== undefined && taken?.token === token && taken.taker === taker ? queue : null;",
-        replace: "return queue !== undefined && (taken?.token ?? 0) >= token ? queue : null;",
+        find: "job.taken.token === token && job.taken.taker === taker",
+        replace: "job.taken.token >= token",
       },
     ],
   },
@@ -79,13 +79,12 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     rule: "A job that is not acknowledged in time can be taken again.",
     profile: "faulty",
     features: ["queues"],
-    caughtBy: ["resources-released"],
+    caughtBy: ["resources-released", "queue-exact"],
     edits: [
       {
         file: "features/queue/state.ts",
-        find: "  if (attempts < options.attemptsMax || isNeeded) {\n    makeReadyAfter(queue, id, delayMs, context);",
-        replace:
-          "  if (attempts < options.attemptsMax || isNeeded) {\n    if (delayMs > 0) makeReadyAfter(queue, id, delayMs, context);",
+        find: "  enqueueAfter(queue, id, job, delayMs, context);\n  return job.state;",
+        replace: "  if (delayMs > 0) enqueueAfter(queue, id, job, delayMs, context);\n  return job.state;",
       },
     ],
   },

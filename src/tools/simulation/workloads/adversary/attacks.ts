@@ -62,7 +62,9 @@ const ARGS: Readonly<Record<string, object>> = {
   barriers: { owner: "a", parties: 2, departures: 0 },
   locks: { ...PAGE, owner: "a", permits: 1, value: VALUE, wait: true, ttlMs: TTL_MS, count: 10 },
   queues: {
-    ...{ ...PAGE, id: "a", item: BYTES, delayMs: 0, itemsMax: 3, bytesMax: 1_000, from: 0, isPaused: true },
+    ...{ ...PAGE, id: "a", item: BYTES, delayMs: 0, itemsMax: 3, bytesMax: 1_000, isPaused: true },
+    ...{ jobs: [{ id: "b", item: BYTES, delayMs: 0 }], progress: BYTES, state: "waiting", cursor: null },
+    ...{ removeOnComplete: { count: 1 }, deduplication: { id: "a", ttlMs: TTL_MS, replace: true } },
     ...{ taker: "a", token: 1, wait: false, visibleMs: TTL_MS, attemptsMax: 1, lastMs: 1, nextMs: 2 },
     ...{ cron: "* * * * *", timeZone: "UTC", missed: "skip", priority: 0, timeMs: 1 },
   },

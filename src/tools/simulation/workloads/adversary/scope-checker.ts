@@ -3,7 +3,7 @@
 import type { SaveRequest } from "../../../../features/actors/machine.ts";
 import { decodePage } from "../../../../features/key-value/answers.ts";
 import { encodeQuery, LIST_LIMIT_MAX } from "../../../../features/key-value/payloads.ts";
-import type { QueueStatus } from "../../../../features/queue/machine.ts";
+import type { JobCounts, QueueStatus } from "../../../../features/queue/queries.ts";
 import type { ApplyContext, StateMachine } from "../../../../machine/index.ts";
 import { decodeCallResult, encodeCall } from "../../../../transport/protocol/machine-calls.ts";
 import { describeCall } from "../../../../transport/protocol/target.ts";
@@ -73,7 +73,7 @@ function describeOthers(machines: StateMachine): string[] {
     list("locks").filter(({ name }) => !isOwn(name)),
     list("schedules").filter(({ name }) => !isOwn(name)),
     list("queues").filter(({ name }) => !isOwn(name) && name !== INBOX),
-    [inbox?.isPaused, inbox?.taken, inbox?.waiting],
+    [inbox?.isPaused, (query("queues", "counts", { queue: INBOX }) as JobCounts | undefined)?.active, inbox?.waiting],
     (query("vault", "all", {}) as readonly [string][] | undefined)?.filter(([name]) => !isOwn(name)),
     query("actors", "hosts"),
     ...VICTIMS.map((name) => query("actors", "load", { name })),

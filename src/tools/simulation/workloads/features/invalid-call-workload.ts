@@ -25,7 +25,7 @@ const CALLS: readonly (readonly [ErrorCode, (client: Client, worker: Worker) => 
   ["INVALID_ARGUMENT", (client) => client.tryLock(KEY, { ttlMs: 1 })],
   ["INVALID_ARGUMENT", (client) => client.rateLimiter(KEY, { limit: 1, perMs: 1 }).take("", 2)],
   ["INVALID_ARGUMENT", (client) => client.publish(KEY, { list: [new Error(KEY)] })],
-  ["INVALID_ARGUMENT", (client) => client.queue(KEY).push(null, { priority: 101 })],
+  ["INVALID_ARGUMENT", (client) => client.queue(KEY).push(null, { priority: -1 })],
   ["INVALID_ARGUMENT", (client) => client.queue(KEY).schedule(KEY, null, { cron: "61 * * * *" })],
   ["INVALID_ARGUMENT", () => machine({ name: "", version: 1, state: () => ({}), commands: {} })],
   ["INVALID_ARGUMENT", () => actor({ name: "", state: () => ({}), methods: {} })],
@@ -45,7 +45,7 @@ export const createInvalidCallWorkload: CreateFeatureWorkload = ({ report }) => 
     }
   },
   finish: async ({ client }) => {
-    const [entry, { ready }] = await Promise.all([client.get(KEY), client.queue(KEY).status()]);
-    if (entry !== null || ready > 0) report("invalid-rejected", "an invalid call has changed the state");
+    const [entry, { waiting }] = await Promise.all([client.get(KEY), client.queue(KEY).getJobCounts()]);
+    if (entry !== null || waiting > 0) report("invalid-rejected", "an invalid call has changed the state");
   },
 });

@@ -57,9 +57,12 @@ export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
       const node = await join(options);
       try {
         await act(node.client);
-        const [entry, { ready }] = [await node.client.get("key"), await node.client.queue("queue").status()];
-        if (entry?.value !== value || ready !== 1) {
-          report("backup-exact", `a cluster of one node has the value ${entry?.value.slice(0, 10)} and ${ready} jobs`);
+        const [entry, { waiting }] = [await node.client.get("key"), await node.client.queue("queue").getJobCounts()];
+        if (entry?.value !== value || waiting !== 1) {
+          report(
+            "backup-exact",
+            `a cluster of one node has the value ${entry?.value.slice(0, 10)} and ${waiting} jobs`,
+          );
         }
         if (!node.isLeader) report("status-exact", "the only node of a cluster answers, but does not lead");
       } finally {

@@ -1,5 +1,7 @@
 /** The jobs of a queue, and the clients that have taken them, according to the log. */
 
+import type { Pushed } from "../../../../features/queue/producers.ts";
+import type { JobAnswer, JobCounts } from "../../../../features/queue/queries.ts";
 import type { AssignedJob } from "../../../../features/queue/state.ts";
 import { joinNames } from "../../../../features/shared/checks.ts";
 import type { FeatureContext } from "./feature.ts";
@@ -13,13 +15,6 @@ interface JobArgs {
   readonly token?: number;
 }
 
-interface ObservedQueue {
-  readonly ready: number;
-  readonly delayed: number;
-  readonly taken: number;
-  readonly dead: number;
-}
-
 /** Returns the name of a job as a grant. */
 export const getJobName = (id: string): string => `job ${id}`;
 
@@ -28,8 +23,8 @@ export class QueueLog implements GrantLog {
   readonly #context: FeatureContext;
   readonly #queue: string;
   readonly #pushed = new Set<string>();
-  /** How each completed job has ended: with the token that acknowledged it, or discarded. */
-  readonly #completed = new Map<string, number | "discarded">();
+  /** How each completed job has ended: with the token that acknowledged it, or as failed. */
+  readonly #completed = new Map<string, number | "failed">();
   /** The tokens with which each job was taken, oldest first. */
   readonly #tokens = new Map<string, number[]>();
   /** The tokens of jobs that were returned, or not acknowledged in time. */
@@ -61,11 +56,16 @@ export class QueueLog implements GrantLog {
       if (event.result.type === "done") this.#commandApplied(event.name, args, event.result.value);
     } else {
       // The job was not acknowledged in time, or its delay has passed.
-      const [start = "", end = ""] = `job ${joinNames(this.#queue, "\n")}`.split("\n");
-      if (event.id.startsWith(start)) this.#endGrant(event.id.slice(start.length, -end.length));
+      const start = `job ${joinNames(this.#queue, "")}`;
+      if (event.id.startsWith(start)) {
+        const id = event.id.slice(start.length);
+        this.#endGrant(id);
+        const { job } = machine.query("anyJob", { queue: this.#queue, id }) as JobAnswer;
+        if (job?.state === "failed") this.#complete(id, "failed");
+      }
     }
-    const { ready, delayed, taken, dead } = machine.query("status", { queue: this.#queue }) as ObservedQueue;
-    const count = ready + delayed + taken + dead;
+    const { waiting, delayed, active } = machine.query("counts", { queue: this.#queue }) as JobCounts;
+    const count = waiting + delayed + active;
     if (count !== this.openJobs) this.#report(`contains ${count} jobs instead of ${this.openJobs}`);
   }
 
@@ -74,8 +74,8 @@ export class QueueLog implements GrantLog {
       const job = (result as { readonly job: AssignedJob | null } | null)?.job ?? null;
       if (job !== null) this.#taken(job);
     }
-    if (result !== true) return;
-    if (command === "push") {
+    if (result === false || result === null) return;
+    if (command === "push" && !(result as Pushed).isDuplicate) {
       if (this.#pushed.has(id)) this.#report(`contains job ${id} twice`);
       this.#pushed.add(id);
     }
@@ -84,8 +84,8 @@ export class QueueLog implements GrantLog {
       if (newest > token) this.#report(`accepts token ${token} for job ${id}, which was taken again with ${newest}`);
       this.#complete(id, token);
     }
-    if (command === "nack") this.#endGrant(id);
-    if (command === "discard") this.#complete(id, "discarded");
+    if (command === "nack" || command === "moveToDelayed") this.#endGrant(id);
+    if (result === "failed") this.#complete(id, "failed");
   }
 
   #taken({ id, token }: AssignedJob): void {
@@ -107,7 +107,7 @@ export class QueueLog implements GrantLog {
   }
 
   /** A client may repeat its request, and gets the same result. */
-  #complete(id: string, by: number | "discarded"): void {
+  #complete(id: string, by: number | "failed"): void {
     const before = this.#completed.get(id);
     if (before !== undefined && before !== by) this.#report(`completes job ${id} twice: ${before}, then ${by}`);
     if (!this.#pushed.has(id)) this.#report(`completes job ${id}, which was never added`);

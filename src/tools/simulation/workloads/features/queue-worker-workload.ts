@@ -12,6 +12,8 @@ const DELAY_MS_MAX = 500;
 const WAIT_MS_MAX = 1_200;
 const STEPS_MAX = 5;
 const STEP_MS_MAX = 250;
+/** Longer than a simulation. */
+const DEDUPLICATION_MS = 24 * 3_600_000;
 const FAILURE_SHARE = 0.4;
 
 /** A job as its clients have observed it. Its id is its item. */
@@ -92,8 +94,8 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
       job.isDone = true;
       if (result !== job.token) report(id, `has the result of token ${result}, but was last run with ${job.token}`);
     } catch (error) {
-      if (!hasCode(error, "JOB_FAILED")) throw error;
-      // While faults occur, it may be a dead letter.
+      if (!hasCode(error, "JOB_FAILED", "JOB_NOT_FOUND")) throw error;
+      // While faults occur, it may have failed.
       if (signal === undefined && job.isPushed && !job.mayBeDiscarded) report(id, `was lost: ${error.message}`);
     }
   };
@@ -105,7 +107,9 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     const mayBeDue = (): boolean => getPassedMs() >= delayMs;
     const job: ObservedJob = { isPushed: false, mayBeDiscarded: false, isDone: false, token: 0, mayBeDue };
     jobs.set(id, job);
-    if (!(await getQueue(worker).push(id, { id, delayMs }))) report(id, "is rejected as a duplicate");
+    const deduplication = { id, ttlMs: DEDUPLICATION_MS };
+    const onDuplicate = (): void => report(id, "is rejected as a duplicate");
+    await getQueue(worker).push(id, { id, delayMs, deduplication, onDuplicate });
     job.isPushed = true;
     if (prng.chance(0.1)) {
       job.mayBeDiscarded = true;
@@ -113,21 +117,21 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
       return;
     }
     await awaitResult(worker, id, job, abortAfter(worker, prng.between(0, WAIT_MS_MAX)));
-    if (!job.mayBeDiscarded && (await getQueue(worker).push(id, { id }))) report(id, "is added twice");
+    if ((await getQueue(worker).push(id, { deduplication })) !== id) report(id, "is added twice");
   };
 
-  const reviveDead = async (worker: Worker): Promise<void> => {
-    for await (const { id, attempts } of getQueue(worker).dead()) {
-      if (attempts !== OPTIONS.attemptsMax) report(id, `is dead after ${attempts} attempts`);
-      await getQueue(worker).revive(id);
+  const retryFailed = async (worker: Worker): Promise<void> => {
+    for (const { id, attemptsMade } of await getQueue(worker).getJobs({ state: "failed" })) {
+      if (attemptsMade !== OPTIONS.attemptsMax) report(id, `has failed after ${attemptsMade} attempts`);
+      await getQueue(worker).retry(id);
     }
   };
 
   const checkEvent = (event: QueueEvent): void => {
     const job = jobs.get(event.id);
-    const isWrong = event.type === "failed" && event.isDead !== (event.attempt === OPTIONS.attemptsMax);
+    const isWrong = event.type === "failed" && event.willRetry === (event.attempt === OPTIONS.attemptsMax);
     if (job === undefined || job.token === 0 || isWrong) report(event.id, `has the event ${JSON.stringify(event)}`);
-    else if (event.type === "done") job.isDone = true;
+    else if (event.type === "completed") job.isDone = true;
   };
 
   return {
@@ -137,7 +141,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     work: (worker) => {
       const choice = worker.prng.next();
       if (choice < 0.4) return workForAWhile(worker);
-      return choice < 0.95 ? push(worker) : reviveDead(worker);
+      return choice < 0.95 ? push(worker) : retryFailed(worker);
     },
     findUnreleased: async (worker) => {
       lastWorker ??= startWorker(worker, ({ id, token }) => {
@@ -146,9 +150,9 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
         else job.token = token;
         return token;
       });
-      await reviveDead(worker);
-      const { ready, delayed, taken, dead } = await getQueue(worker).status();
-      const open = ready + delayed + taken + dead;
+      await retryFailed(worker);
+      const { waiting, delayed, active, failed } = await getQueue(worker).getJobCounts();
+      const open = waiting + delayed + active + failed;
       return open === 0 ? null : `${open} jobs of the queue ${QUEUE} are not done`;
     },
     finish: async (worker) => {

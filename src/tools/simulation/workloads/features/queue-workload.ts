@@ -49,7 +49,8 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
     const choice = prng.next();
     if (choice < ACKNOWLEDGED_SHARE) await job.ack();
     else if (choice < ACKNOWLEDGED_SHARE + RETURNED_SHARE) {
-      const returned = job.nack(prng.chance(0.5) ? {} : { delayMs: prng.between(0, DELAY_MS_MAX) });
+      const delay = { delayMs: prng.between(0, DELAY_MS_MAX) };
+      const returned = prng.chance(0.3) ? job.moveToDelayed(delay) : job.nack(prng.chance(0.5) ? {} : delay);
       grants.released(worker, grant);
       await returned;
     }
@@ -69,11 +70,9 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
     clientsAtRisk: () => grants.holders,
     findUnreleased: async ({ client }) => {
       const queue = client.queue<number>(QUEUE);
-      for await (const { id } of queue.dead()) await queue.discard(id);
       const { waiting } = await client.queue(EMPTY_QUEUE).status();
       if (waiting > 0) return `${waiting} clients still wait for a job of ${EMPTY_QUEUE}`;
-      let { ready } = await queue.status();
-      for (; ready > 0; ready--) await (await queue.take()).ack();
+      for (let left = (await queue.getJobCounts()).waiting; left > 0; left--) await (await queue.take()).ack();
       return log.openJobs === 0 ? null : `${log.openJobs} jobs of ${QUEUE} are not completed`;
     },
   };

@@ -1,0 +1,114 @@
+/**
+ * Encodes the items, results and progress of jobs. They mean what they mean in JSON, as in BullMQ; but Maps, Sets, dates,
+ * bigints and binary data keep their types.
+ *
+ * The bytes are a plain value: the JSON text, or an array of the text and the values that JSON lacks. In the text, a
+ * string with the prefix `MARK` stands for the value with that index, or begins the array of a Map or Set.
+ */
+
+import { isLeaf, isObject, type PlainObject, setProperty } from "../../platform/codec/plain-value.ts";
+import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
+import { ConclaveError, checkSize, convertArgument, messageOf } from "../../platform/errors.ts";
+import { DATA_BYTES_MAX } from "./records.ts";
+
+const MARK = "\0";
+const [MAP, SET] = [`${MARK}Map`, `${MARK}Set`];
+/** A sender can choose numbers whose hashes collide, as `value-codec.ts` explains. A bigint takes longer. */
+const NUMERIC_KEYS_MAX = 16_384;
+const KEYS_PER_BIGINT = 16;
+
+/** @param name for errors, such as "item" @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
+export function encodeData(name: string, value: unknown, bytesMax = DATA_BYTES_MAX): Uint8Array {
+  const bytes = convertArgument(`The ${name} can't be stored: `, () => {
+    if (typeof value === "function" || typeof value === "symbol") throw new TypeError(`it is a ${typeof value}`);
+    const converter = new Converter();
+    const text = JSON.stringify(converter.convert(value, ""));
+    if (!converter.hasMarks) return encodeValue(text);
+    const marked = encodeValue([text, ...converter.values]);
+    decodeData(name, marked); // Fails if it has too many objects or numeric keys.
+    return marked;
+  });
+  checkSize(name, bytes.byteLength, bytesMax);
+  return bytes;
+}
+
+/** @param name for errors, such as `item of job "7"` @throws ConclaveError `BAD_MESSAGE` */
+export function decodeData<T>(name: string, bytes: Uint8Array | undefined): T {
+  try {
+    const decoded = bytes === undefined ? undefined : decodeUntrusted(bytes);
+    if (decoded === undefined) return undefined as T;
+    const [text, ...values] = Array.isArray(decoded) ? decoded : [decoded];
+    if (typeof text !== "string") throw new TypeError("it has no JSON text");
+    return Array.isArray(decoded) ? JSON.parse(text, reviverOf(values)) : JSON.parse(text);
+  } catch (cause) {
+    throw new ConclaveError("BAD_MESSAGE", `The ${name} is invalid: ${messageOf(cause)}`, { cause });
+  }
+}
+
+/** Returns the data, and null; or undefined, and why it can't be read. */
+export function readData<T>(name: string, bytes: Uint8Array | undefined): readonly [data: T, problem: string | null] {
+  try {
+    return [decodeData<T>(name, bytes), null];
+  } catch (error) {
+    return [undefined as T, messageOf(error)];
+  }
+}
+
+/** Copies a value for `JSON.stringify`. A replacer would get a `Buffer` only after its `toJSON` has made it an array. */
+class Converter {
+  readonly values: unknown[] = [];
+  hasMarks = false;
+  readonly #ancestors = new Set<object>();
+
+  convert(given: unknown, key: string): unknown {
+    const toJson = isObject(given) && !isLeaf(given) ? (given as PlainObject)["toJSON"] : undefined;
+    const value: unknown = typeof toJson === "function" ? toJson.call(given, key) : given;
+    if (typeof value === "string") return value.startsWith(MARK) ? this.#mark(MARK + value) : value;
+    if (typeof value === "bigint" || (isObject(value) && isLeaf(value))) {
+      return this.#mark(`${MARK}${this.values.push(value) - 1}`);
+    }
+    if (!isObject(value)) return typeof value === "function" ? undefined : value;
+    if (this.#ancestors.has(value)) throw new TypeError(`it has a cycle, at "${key}"`);
+    this.#ancestors.add(value);
+    const copy = this.#copy(value, key);
+    this.#ancestors.delete(value);
+    return copy;
+  }
+
+  #copy(value: object, key: string): unknown {
+    const convertAll = (all: Iterable<unknown>): unknown[] => Array.from(all, (one, i) => this.convert(one, `${i}`));
+    if (Array.isArray(value)) return convertAll(value);
+    if (value instanceof Map) return [this.#mark(MAP), ...convertAll(value)];
+    if (value instanceof Set) return [this.#mark(SET), ...convertAll(value)];
+    if (value instanceof Number || value instanceof String || value instanceof Boolean) {
+      return this.convert(value.valueOf(), key);
+    }
+    const copy: PlainObject = {};
+    for (const [name, property] of Object.entries(value)) setProperty(copy, name, this.convert(property, name));
+    return copy;
+  }
+
+  #mark(text: string): string {
+    this.hasMarks = true;
+    return text;
+  }
+}
+
+function reviverOf(values: readonly unknown[]): (key: string, value: unknown) => unknown {
+  let numericKeys = 0;
+  const count = (key: unknown): void => {
+    numericKeys += typeof key === "number" ? 1 : typeof key === "bigint" ? KEYS_PER_BIGINT : 0;
+    if (numericKeys <= NUMERIC_KEYS_MAX) return;
+    throw new RangeError(`Maps and Sets can have at most ${NUMERIC_KEYS_MAX} numbers as keys: use text, or an array`);
+  };
+  return (_, value) => {
+    if (typeof value === "string" && value.startsWith(MARK)) {
+      if (value === MAP || value === SET) return value === MAP ? Map : Set;
+      return value[1] === MARK ? value.slice(1) : values[Number(value.slice(1))];
+    }
+    if (!Array.isArray(value) || (value[0] !== Map && value[0] !== Set)) return value;
+    const entries = value.slice(1);
+    for (const entry of entries) count(value[0] === Map ? entry[0] : entry);
+    return value[0] === Map ? new Map(entries) : new Set(entries);
+  };
+}

@@ -1,0 +1,37 @@
+/** The events that workers publish for the subscribers of a queue. */
+
+import * as v from "valibot";
+import { readData } from "./data.ts";
+
+/** An event of a job, for the subscribers of its queue. */
+export type QueueEvent = {
+  readonly id: string;
+  readonly attempt: number;
+} & (
+  | { readonly type: "completed"; readonly result: unknown }
+  /** An attempt has failed. If `willRetry` is false, so has the job. */
+  | { readonly type: "failed"; readonly failedReason: string; readonly willRetry: boolean }
+  /** Published by `job.progress`. */
+  | { readonly type: "progress"; readonly progress: unknown }
+);
+
+const OF_ATTEMPT = { id: v.string(), attempt: v.number() };
+const DATA = v.optional(v.custom<Uint8Array>((value) => value instanceof Uint8Array));
+const MESSAGE = v.variant("type", [
+  v.object({ ...OF_ATTEMPT, type: v.literal("completed"), result: DATA }),
+  v.object({ ...OF_ATTEMPT, type: v.literal("failed"), failedReason: v.string(), willRetry: v.boolean() }),
+  v.object({ ...OF_ATTEMPT, type: v.literal("progress"), progress: DATA }),
+]);
+
+/** An event as it is published, with its data encoded. */
+export type EventMessage = v.InferOutput<typeof MESSAGE>;
+
+/** The topic of a queue's events. Keys with limited access need `topics:` with the name of the queue. */
+export const eventTopic = (queue: string): string => `${queue}:events`;
+
+/** Returns null for other messages: clients can publish anything on the topic. */
+export function toQueueEvent(message: unknown): QueueEvent | null {
+  if (!v.is(MESSAGE, message)) return null;
+  if (message.type === "completed") return { ...message, result: readData("result", message.result)[0] };
+  return message.type === "failed" ? message : { ...message, progress: readData("progress", message.progress)[0] };
+}

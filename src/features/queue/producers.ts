@@ -1,0 +1,184 @@
+/** The commands that add jobs, and those that change or delete jobs that no taker has. */
+
+import { full, joinNames } from "../shared/checks.ts";
+import { findFinished, forget, makeRoom } from "./history.ts";
+import type { OfJob, OpenJob, SentOptions, StoredOptions } from "./records.ts";
+import {
+  addJob,
+  bytesOf,
+  type Context,
+  checkBytes,
+  deleteIfEmpty,
+  deleteJob,
+  emitChange,
+  enqueueAfter,
+  getOrCreateQueue,
+  pendingSchedule,
+  type QueueState,
+  type State,
+  unlist,
+} from "./state.ts";
+
+/** Prevents that similar jobs are added. */
+export interface DeduplicationOptions {
+  /** A job is not added while another one with this id has not finished. */
+  readonly id: string;
+  /** It is not added for this time after the other one was, in place of until that has finished. */
+  readonly ttlMs?: number;
+  /** Each further `push` restarts `ttlMs`. */
+  readonly extend?: boolean;
+  /**
+   * The item and the options replace those of the other job, whose delay starts again. If a worker has already started
+   * that job, a new one is added.
+   */
+  readonly replace?: boolean;
+}
+
+export interface NewJob extends SentOptions {
+  readonly id: string;
+  readonly item: Uint8Array;
+  readonly delayMs: number;
+  readonly deduplication?: DeduplicationOptions | undefined;
+}
+
+export interface QueueLimits {
+  readonly queue: string;
+  /** The most jobs that have not finished, and their largest size. */
+  readonly itemsMax: number;
+  readonly bytesMax: number;
+}
+
+export interface Pushed {
+  /** The id of the job that was added or changed, or of the one that has prevented that. */
+  readonly id: string;
+  readonly isDuplicate: boolean;
+}
+
+export const producerCommands = {
+  push(state: State, { queue, itemsMax, bytesMax, ...job }: QueueLimits & NewJob, context: Context): Pushed {
+    return pushAll(state, { queue, itemsMax, bytesMax, jobs: [job] }, context)[0] as Pushed;
+  },
+
+  pushBulk: pushAll,
+
+  /** Adds a failed job again. False if none with that id is kept. */
+  retry(state: State, { queue: name, id }: OfJob, context: Context): boolean {
+    const job = findFinished(state.history, { queue: name, id });
+    if (job?.item === undefined || job.state !== "failed") return false;
+    const { item, options } = job;
+    addJob(state, getOrCreateQueue(state, name), { id, item, delayMs: 0 }, { ...options }, context);
+    return true;
+  },
+
+  /** Sets the delay of a waiting or delayed job. False if there is none with that id. */
+  changeDelay(state: State, { queue: name, id, delayMs }: OfJob & { readonly delayMs: number }, context: Context) {
+    const queue = state.queues.get(name);
+    const job = queue?.jobs.get(id);
+    if (queue === undefined || job === undefined || job.state === "active") return false;
+    if (job.state === "waiting" && delayMs === 0) return true;
+    unlist(queue, id, job, context);
+    enqueueAfter(queue, id, job, delayMs, context);
+    return true;
+  },
+
+  /** Deletes a job. False if there is none with that id, it is active, or a schedule waits until it is taken. */
+  discard(state: State, { queue: name, id }: OfJob, context: Context): boolean {
+    const queue = state.queues.get(name);
+    const job = queue?.jobs.get(id);
+    if (queue === undefined || job === undefined) {
+      return forget(state.history, joinNames(name, id), context)?.item !== undefined;
+    }
+    if (job.state === "active" || pendingSchedule(queue, id, job, context) !== null) return false;
+    const key = job.options?.deduplicationId;
+    // A job that never runs must not prevent others.
+    if (key !== undefined && queue.deduplications.get(key)?.job === id) endDeduplication(queue, key, context);
+    deleteJob(queue, id, job, context);
+    deleteIfEmpty(state, queue);
+    return true;
+  },
+
+  /** The `ttlMs` of a deduplication has passed. */
+  deduplicationExpired(state: State, { queue: name, id }: OfJob, context: Context): void {
+    const queue = state.queues.get(name);
+    if (queue === undefined) return;
+    endDeduplication(queue, id, context);
+    deleteIfEmpty(state, queue);
+  },
+};
+
+/** Adds all jobs, except for duplicates, or none. */
+function pushAll(
+  state: State,
+  { queue: name, itemsMax, bytesMax, jobs }: QueueLimits & { readonly jobs: readonly NewJob[] },
+  context: Context,
+): readonly Pushed[] {
+  const queue = getOrCreateQueue(state, name);
+  const [items, bytes] = [queue.jobs.size, queue.bytes];
+  const pushed = jobs.map((job) => pushOne(state, queue, job, context));
+  if (queue.jobs.size > Math.max(items, itemsMax) || queue.bytes > Math.max(bytes, bytesMax)) {
+    throw full("jobs", { items, bytes });
+  }
+  makeRoom(state.history, context);
+  deleteIfEmpty(state, queue);
+  return pushed;
+}
+
+function pushOne(state: State, queue: QueueState, request: NewJob, context: Context): Pushed {
+  const { id, item, delayMs, deduplication, ...sent } = request;
+  checkBytes("item", item);
+  if (queue.jobs.has(id)) return { id, isDuplicate: true };
+  const { account } = context;
+  const options: StoredOptions = {
+    ...sent,
+    ...(account !== null && { account }),
+    ...(deduplication !== undefined && { deduplicationId: deduplication.id }),
+  };
+  if (deduplication !== undefined) {
+    const { id: key, ttlMs = 0, extend = false, replace = false } = deduplication;
+    const present = queue.deduplications.get(key);
+    const restartsTtl = present === undefined || (extend && ttlMs > 0);
+    const hasTtl = restartsTtl ? ttlMs > 0 : present.hasTtl;
+    if (restartsTtl && hasTtl) {
+      context.setTimer(timerOf(queue, key), ttlMs, "deduplicationExpired", { queue: queue.name, id: key });
+    }
+    const other = present === undefined ? undefined : queue.jobs.get(present.job);
+    const isReplaced = replace && other !== undefined && canReplace(other, key, account);
+    const isAdded = present === undefined || (replace && !isReplaced);
+    const job = isAdded ? id : present.job;
+    queue.deduplications.set(key, { job, hasTtl });
+    if (isReplaced) replaceJob(queue, job, other, { item, delayMs, options }, context);
+    if (!isAdded) return { id: job, isDuplicate: !isReplaced };
+  }
+  addJob(state, queue, request, options, context);
+  return { id, isDuplicate: false };
+}
+
+/** A worker that has the job would not see the new item. A user must not change the job of another. */
+const canReplace = ({ state, options }: OpenJob, key: string, account: string | null): boolean =>
+  state !== "active" && options?.deduplicationId === key && (account === null || options.account === account);
+
+function replaceJob(
+  queue: QueueState,
+  id: string,
+  job: OpenJob,
+  { item, delayMs, options }: Pick<NewJob, "item" | "delayMs"> & { readonly options: StoredOptions },
+  context: Context,
+): void {
+  // A job that is due keeps its position: otherwise it would never run in a long queue with frequent changes.
+  const isMoved = job.state === "delayed" || job.options?.priority !== options.priority;
+  if (isMoved) unlist(queue, id, job, context);
+  queue.bytes += bytesOf(id, item) - bytesOf(id, job.item);
+  job.item = item;
+  job.options = options;
+  if (job.attempts !== undefined) job.attempts = 0;
+  if (options.owner !== undefined) job.isWatched = true;
+  if (isMoved) enqueueAfter(queue, id, job, delayMs, context);
+  else emitChange(queue, id, job, context);
+}
+
+function endDeduplication(queue: QueueState, key: string, context: Context): void {
+  queue.deduplications.delete(key);
+  context.clearTimer(timerOf(queue, key));
+}
+
+const timerOf = ({ name }: QueueState, key: string): string => `deduplication ${joinNames(name, key)}`;

@@ -1,0 +1,70 @@
+/** Sends the progress of a job: only its latest value, and a few times a second. */
+
+import { isRetryable } from "../../platform/retry.ts";
+import { sleep } from "../../platform/runtime/abort.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+
+const INTERVAL_MS = 250;
+/** The longest time for which a job waits for the cluster, once in each interval. */
+const WAIT_MS_MAX = 50;
+
+export interface ProgressOptions {
+  readonly clock: ClientEnvironment["clock"];
+  /** Aborted when the job has ended. */
+  readonly signal: AbortSignal;
+  store(progress: Uint8Array): Promise<unknown>;
+  publish(progress: Uint8Array): void;
+}
+
+export class ProgressSender {
+  readonly #options: ProgressOptions;
+  /** The latest value, until the cluster has stored it. */
+  #unstored: Uint8Array | undefined;
+  #unpublished: Uint8Array | undefined;
+  #isSending = false;
+  /** Aborted when the cluster has answered the last command. */
+  #answered = new AbortController();
+  #waitedMs = Number.NEGATIVE_INFINITY;
+
+  constructor(options: ProgressOptions) {
+    this.#options = options;
+  }
+
+  /** Never rejects. Waits now and then, so that a loop that awaits nothing else lets its client send and renew. */
+  async set(progress: Uint8Array): Promise<void> {
+    const { clock } = this.#options;
+    this.#unstored = progress;
+    this.#unpublished = progress;
+    if (!this.#isSending) void this.#send();
+    else if (clock.nowMs() - this.#waitedMs < INTERVAL_MS) return;
+    this.#waitedMs = clock.nowMs();
+    const { signal } = this.#answered;
+    await (signal.aborted ? sleep(clock, 0) : sleep(clock, WAIT_MS_MAX, signal));
+  }
+
+  /** Publishes the latest value. Returns it if it may not be stored yet, for the command that ends the attempt. */
+  flush(): Uint8Array | undefined {
+    if (this.#unpublished !== undefined) this.#options.publish(this.#unpublished);
+    this.#unpublished = undefined;
+    return this.#unstored;
+  }
+
+  async #send(): Promise<void> {
+    const { clock, signal, store } = this.#options;
+    this.#isSending = true;
+    for (let canRetry = false; !signal.aborted && (canRetry || this.#unpublished !== undefined); ) {
+      const progress = this.flush() as Uint8Array;
+      this.#answered = new AbortController();
+      try {
+        await store(progress);
+        if (this.#unstored === progress) this.#unstored = undefined;
+        canRetry = false;
+      } catch (error) {
+        canRetry = isRetryable(error);
+      }
+      this.#answered.abort();
+      await sleep(clock, INTERVAL_MS, signal);
+    }
+    this.#isSending = false;
+  }
+}

@@ -1,0 +1,110 @@
+/** The interface of a work queue. */
+
+import type { CallOptions, ReadOptions } from "../../client/options.ts";
+import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
+import type { QueueEvent } from "./events.ts";
+import type { Job } from "./job.ts";
+import type { BulkJob, GetJobsOptions, PushOptions, ScheduleOptions } from "./options.ts";
+import type { JobCounts, QueueStatus } from "./queries.ts";
+import type { JobInfo, ListedJob } from "./reader.ts";
+import type { QueueWorker, WorkOptions } from "./worker.ts";
+
+/** A schedule of a queue. It has either `cron` and `timeZone`, or `everyMs`. */
+export interface Schedule {
+  readonly id: string;
+  readonly cron?: string | undefined;
+  readonly timeZone?: string | undefined;
+  readonly everyMs?: number | undefined;
+  /** The time of the next job, in milliseconds since 1970; null while the last one waits for a worker. */
+  readonly nextMs: number | null;
+}
+
+/**
+ * A queue of jobs. Items and results have up to 1 MiB. They are stored like JSON, but Maps, Sets, dates, bigints and binary
+ * data keep their types.
+ */
+export interface Queue<T> {
+  /**
+   * Adds a job, and returns its id. If it is a duplicate, returns the id of the other job, and calls `onDuplicate`.
+   *
+   * @throws ConclaveError `BUSY` if the queue is full, `QUOTA_EXCEEDED`, `TOO_LARGE`, `INVALID_ARGUMENT`
+   */
+  push(item: T, options?: PushOptions): Promise<string>;
+  /**
+   * Adds jobs in their order, and returns their ids. If one is invalid, none is added. Each batch of 500 jobs, or of 512 KiB of
+   * items, is atomic. If a later batch fails, `details.ids` of the error has the ids of those before it.
+   *
+   * @param options `timeoutMs` applies to each batch
+   * @throws like `push`
+   */
+  pushBulk(jobs: readonly BulkJob<T>[], options?: CallOptions): Promise<string[]>;
+  /**
+   * Takes the oldest of the jobs with the lowest `priority`. Waits until there is one. Clients get jobs in the order of their
+   * requests.
+   *
+   * @throws ConclaveError `ABORTED`, `CLOSED`
+   */
+  take(options?: { readonly signal?: AbortSignal }): Promise<Job<T>>;
+  /** Takes one job after the other, until the loop is left. */
+  jobs(options?: { readonly signal?: AbortSignal }): AsyncIterableIterator<Job<T>>;
+  /**
+   * Runs a function for each job, until the worker is closed. A job is completed when the function has ended without an error.
+   * While it runs, the client keeps the job: so `visibleMs` limits only the time after which another client gets the jobs of a
+   * process that was killed.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`
+   */
+  work(run: (job: Job<T>) => unknown, options?: WorkOptions<T>): QueueWorker;
+  /** Returns a job in any state; null if none with this id is kept, or the key of the client may not read it. */
+  getJob(id: string | number, options?: ReadOptions): Promise<JobInfo<T> | null>;
+  /**
+   * Lists the jobs in a state: waiting ones in the order in which they will be taken, delayed and active ones in the order in which
+   * they became so, and completed and failed ones the newest first.
+   */
+  getJobs(options: GetJobsOptions): Promise<ListedJob<T>[]>;
+  /** Returns the number of jobs in each state. */
+  getJobCounts(options?: ReadOptions): Promise<JobCounts>;
+  /**
+   * Yields a job as it is, and again when its state or its progress has changed, until it is completed or has failed. Changes in quick
+   * succession are yielded as one. It continues when the leader changes.
+   *
+   * @throws ConclaveError `JOB_NOT_FOUND`, `ABORTED`, `CLOSED`
+   */
+  watchJob(id: string | number, options?: { readonly signal?: AbortSignal }): AsyncIterableIterator<JobInfo<T>>;
+  /**
+   * Waits until a job has finished, and returns what the function of the worker has returned. If the job is removed at once, as with
+   * `removeOnComplete: true`, the result is still available for a minute.
+   *
+   * @throws ConclaveError `JOB_FAILED`, `JOB_NOT_FOUND`, `RESULT_NOT_STORED`, `ABORTED`, `CLOSED`
+   */
+  result<R = unknown>(id: string | number, options?: { readonly signal?: AbortSignal }): Promise<R>;
+  /**
+   * Calls a function for each event of workers and of `job.progress`, while this client is connected. Events are not stored: `onGap` is
+   * called when some may be missing.
+   */
+  subscribe(onEvent: (event: QueueEvent) => void, options?: SubscribeOptions): Promise<Subscription>;
+  /**
+   * Adds a job at each time of a cron expression, or at intervals, once in the whole cluster. Call it when your program starts: it
+   * creates the schedule, or changes the one with the same id.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` if the item has more than 64 KiB, `BUSY` if there are 1,000 schedules
+   */
+  schedule(id: string, item: T, options: ScheduleOptions): Promise<void>;
+  /** Deletes a schedule. Jobs that it has added remain. Returns false if there is none with that id. */
+  unschedule(id: string, options?: CallOptions): Promise<boolean>;
+  schedules(options?: ReadOptions): Promise<readonly Schedule[]>;
+  /** Adds a failed job again, with all its attempts. Returns false if none with that id is kept. */
+  retry(id: string | number, options?: CallOptions): Promise<boolean>;
+  /** Lets a waiting or delayed job wait for this time from now on. Returns false if there is none with that id. */
+  changeDelay(id: string | number, delayMs: number, options?: CallOptions): Promise<boolean>;
+  /** Ends the delay of a job, like `changeDelay(id, 0)`. */
+  promote(id: string | number, options?: CallOptions): Promise<boolean>;
+  /**
+   * Deletes a job. Returns false if there is none with that id, if it is active, or if it is the job that its schedule waits for.
+   */
+  discard(id: string | number, options?: CallOptions): Promise<boolean>;
+  /** Stops giving jobs to clients, until `resume` is called. Active jobs are not affected. */
+  pause(options?: CallOptions): Promise<void>;
+  resume(options?: CallOptions): Promise<void>;
+  status(options?: ReadOptions): Promise<QueueStatus>;
+}

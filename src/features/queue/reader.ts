@@ -1,0 +1,156 @@
+/** Reads the jobs of a queue, and follows them until they have finished. */
+
+import type { ReadOptions } from "../../client/options.ts";
+import { ConclaveError, hasCode, invalidArgument, shorten } from "../../platform/errors.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
+import { translateRejections } from "../shared/rejections.ts";
+import { nextChange } from "../shared/watch-state.ts";
+import { isJobId } from "./arguments.ts";
+import { decodeData, readData } from "./data.ts";
+import type { QueueClientOptions } from "./job.ts";
+import type { GetJobsOptions } from "./options.ts";
+import type { Cursor, JobAnswer, JobRequest, JobView } from "./queries.ts";
+import { type JobState, jobTopic } from "./records.ts";
+
+/** A job as the cluster has stored it. Times are those of the leader, in milliseconds since 1970. */
+export interface JobInfo<T> {
+  readonly id: string;
+  /** "" if it has none. */
+  readonly name: string;
+  /** Undefined if it can't be read. */
+  readonly item: T;
+  readonly state: JobState;
+  readonly priority: number;
+  /** The last value of `job.progress`; undefined if there is none. */
+  readonly progress: unknown;
+  /** The value that the function of the worker has returned. */
+  readonly result: unknown;
+  /** Why a completed job has no result although its function has returned one; otherwise null. */
+  readonly resultError: string | null;
+  /** Why the last attempt that failed did so; null if there is none, or the key may not read it. */
+  readonly failedReason: string | null;
+  /** The attempts that have ended. */
+  readonly attemptsMade: number;
+  readonly createdAt: number;
+  /** When a delayed job is due. */
+  readonly dueAt: number | null;
+  /** When it was last given to a worker. */
+  readonly processedAt: number | null;
+  readonly finishedAt: number | null;
+}
+
+/** A job in a page of `getJobs`. */
+export interface ListedJob<T> extends JobInfo<T> {
+  /** For the option `after`, to get the jobs that follow this one. */
+  readonly cursor: string;
+}
+
+const PAGE_MAX = 500;
+const ID_SHOWN_MAX = 100;
+
+export class JobReader<T> {
+  readonly #client: QueueClientOptions;
+  readonly #queue: string;
+
+  constructor(client: QueueClientOptions, queue: string) {
+    this.#client = client;
+    this.#queue = queue;
+  }
+
+  async getJob(id: string, options: ReadOptions): Promise<JobInfo<T> | null> {
+    if (!isJobId(id)) return null; // It may be a part of a URL.
+    const { job } = await this.#read("job", { queue: this.#queue, id }, options);
+    return job?.item === undefined ? null : toJobInfo(job);
+  }
+
+  async getJobs({ state, limit = 100, after, ...options }: GetJobsOptions): Promise<ListedJob<T>[]> {
+    const listed: ListedJob<T>[] = [];
+    let cursor = after === undefined ? null : parseCursor(after);
+    do {
+      const request = { queue: this.#queue, state, cursor, limit: Math.min(limit - listed.length, PAGE_MAX) };
+      const { jobs, next } = await this.#client.machine().jobs(request, options);
+      for (const job of jobs) listed.push({ ...toJobInfo<T>(job), cursor: formatCursor(job.cursor) });
+      cursor = next;
+    } while (cursor !== null && listed.length < limit);
+    return listed;
+  }
+
+  async *watchJob(id: string, signal: AbortSignal): AsyncGenerator<JobInfo<T>, void, undefined> {
+    let item: Uint8Array | undefined;
+    for await (const job of this.#follow(id, false, signal)) {
+      item = job.item ?? item; // A job that was removed has only its outcome.
+      yield toJobInfo({ ...job, item });
+    }
+  }
+
+  async result<R>(id: string, signal: AbortSignal | undefined): Promise<R> {
+    for await (const { state, result, resultError, reason } of this.#follow(id, true, signal)) {
+      if (resultError !== undefined) throw resultNotStored(id, resultError);
+      if (state === "completed") return decodeData(`result of job "${id}"`, result);
+      if (state !== "failed") continue;
+      throw new ConclaveError("JOB_FAILED", `Job "${id}" has failed${reason === undefined ? "." : `: ${reason}`}`);
+    }
+    throw notFound(id);
+  }
+
+  /** Yields a job, and again after its changes, until it has finished. A later job with the same id is another one. */
+  async *#follow(id: string, isBrief: boolean, signal: AbortSignal | undefined): AsyncGenerator<JobView> {
+    if (!isJobId(id)) throw notFound(id);
+    const options = signal === undefined ? {} : { signal };
+    // Unlike a query, a command does not overtake the `push` before it. But a key that can only read may watch its jobs.
+    let method: "job" | "watchJob" = isBrief ? "watchJob" : "job";
+    for (let serial: number | undefined; ; ) {
+      const read = () => this.#read(method, { queue: this.#queue, id, serial, isBrief }, options);
+      const { job, revision } = await retryUntilAvailable(this.#client.environment, read, signal);
+      if (job === null) throw notFound(id);
+      serial = job.serial;
+      const isFinished = job.finishedAt !== undefined;
+      method = isFinished || job.isWatched ? "job" : "watchJob";
+      if (method === "watchJob") continue;
+      yield job;
+      if (isFinished) return;
+      await nextChange(this.#client.machine(), jobTopic(this.#queue, id), revision, signal);
+    }
+  }
+
+  /** Returns as much of a job as the key of the client may read. */
+  async #read(method: "job" | "watchJob", request: JobRequest, options: ReadOptions): Promise<JobAnswer> {
+    const machine = this.#client.machine();
+    const answer = await translateRejections(machine[method](request, options));
+    if (!answer.mayBeHidden) return answer;
+    return machine.anyJob(request, options).catch((error: unknown) => {
+      if (hasCode(error, "FORBIDDEN")) return answer;
+      throw error;
+    });
+  }
+}
+
+export const resultNotStored = (id: string, why: string): ConclaveError =>
+  new ConclaveError("RESULT_NOT_STORED", `Job "${id}" is completed, but its result is missing: ${why}`);
+
+const notFound = (id: string): ConclaveError =>
+  new ConclaveError(
+    "JOB_NOT_FOUND",
+    `Job "${shorten(id, ID_SHOWN_MAX)}" was never added, was discarded, is no longer kept (see \`removeOnComplete\` ` +
+      "and `removeOnFail`), or is not one that this key may read.",
+  );
+
+function toJobInfo<T>(job: JobView): JobInfo<T> {
+  const { id, name = "", state, priority, attemptsMade, createdAt } = job;
+  const { dueAt = null, processedAt = null, finishedAt = null } = job;
+  const [item, itemProblem] = readData<T>(`item of job "${id}"`, job.item);
+  const [result, resultProblem] = readData(`result of job "${id}"`, job.result);
+  const [progress] = readData(`progress of job "${id}"`, job.progress);
+  const errors = { resultError: job.resultError ?? resultProblem, failedReason: job.reason ?? itemProblem };
+  const times = { createdAt, dueAt, processedAt, finishedAt };
+  return { id, name, item, state, priority, progress, result, ...errors, attemptsMade, ...times };
+}
+
+const formatCursor = ({ priority, position }: Cursor): string => `${priority}_${position}`;
+
+function parseCursor(text: string): Cursor {
+  const [, priority, position] = /^(\d+)_(-?\d+)$/.exec(text) ?? [];
+  if (position === undefined)
+    throw invalidArgument("`after` must be the `cursor` of a job that `getJobs` has returned.");
+  return { priority: Number(priority), position: Number(position) };
+}

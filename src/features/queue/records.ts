@@ -1,0 +1,124 @@
+/** The records of jobs in the replicated state. Fields that a job does not need are left out, so that it stays small. */
+
+import { joinNames } from "../shared/checks.ts";
+
+export const JOB_STATES = ["waiting", "delayed", "active", "completed", "failed"] as const;
+/** The state of a job. One that is `failed` has no attempt left. */
+export type JobState = (typeof JOB_STATES)[number];
+
+/** The delay before the next attempt of a job that has failed. */
+export interface Backoff {
+  /** With `exponential`, the delay doubles with each attempt, up to 24 hours unless `delayMs` is longer. */
+  readonly type: "fixed" | "exponential";
+  readonly delayMs: number;
+  /** The largest share by which each delay is shortened at random, from 0 to 1. Default 0. */
+  readonly jitter?: number;
+}
+
+/** Limits for the completed or the failed jobs of a queue. One that is left out does not apply. */
+export interface KeepJobs {
+  /** The most jobs that are kept. */
+  readonly count?: number;
+  /** A job is kept for this time after it has finished. */
+  readonly ageMs?: number;
+}
+
+/** The options that a client sends with a job, see `JobOptions`. */
+export interface SentOptions {
+  readonly name?: string | undefined;
+  readonly priority?: number | undefined;
+  readonly attempts?: number | undefined;
+  readonly backoff?: Backoff | undefined;
+  readonly removeOnComplete?: KeepJobs | undefined;
+  readonly removeOnFail?: KeepJobs | undefined;
+  readonly owner?: string | undefined;
+}
+
+export interface StoredOptions extends SentOptions {
+  /** The account that has added the job, if its key is limited. */
+  readonly account?: string;
+  /** The id of the schedule that has added it. */
+  readonly schedule?: string;
+  readonly deduplicationId?: string;
+}
+
+interface JobRecord {
+  /** Distinguishes the job from earlier and later ones with the same id. */
+  readonly serial: number;
+  readonly createdAt: number;
+  options?: StoredOptions | undefined;
+  /** The position among the jobs with the same state, and for a waiting job with the same priority. */
+  position: number;
+  /** The attempts that have started. */
+  attempts?: number | undefined;
+  processedAt?: number | undefined;
+  progress?: Uint8Array | undefined;
+  /** Why the last attempt has failed. */
+  reason?: string | undefined;
+}
+
+/** A job that has not finished. */
+export interface OpenJob extends JobRecord {
+  state: "waiting" | "delayed" | "active";
+  item: Uint8Array;
+  /** When its delay ends or has ended, if that is not `createdAt`. */
+  dueAt?: number;
+  taken?: { readonly taker: string; readonly token: number } | undefined;
+  /** Its changes are emitted on `jobTopic`. */
+  isWatched?: true;
+}
+
+/** How the last attempt of a job has ended. */
+export interface Outcome {
+  readonly state: "completed" | "failed";
+  /** The token of that attempt. */
+  readonly token: number;
+  readonly result?: Uint8Array | undefined;
+  /** Why the result is missing. */
+  readonly resultError?: string | undefined;
+}
+
+/** It has at most 16 fields: the quota counts more as a dictionary. */
+export interface FinishedJob extends JobRecord, Outcome {
+  /** Undefined if the job was removed, and only its outcome is kept. */
+  item: Uint8Array | undefined;
+  readonly finishedAt: number;
+  /** The elapsed time of the cluster when it has finished, or when it was removed. */
+  sinceMs: number;
+}
+
+export interface OfJob {
+  readonly queue: string;
+  /** Created by the client that adds the job. */
+  readonly id: string;
+}
+
+/** One of the jobs with an id. */
+export interface OfSerial extends OfJob {
+  /** Default: the latest job. */
+  readonly serial?: number | undefined;
+}
+
+export interface OfTaker {
+  readonly queue: string;
+  /** A random id that the client creates for each job that it takes. It is secret: any client that knows it can return the job. */
+  readonly taker: string;
+}
+
+export interface OfTakenJob extends OfSerial, OfTaker {
+  /** The token with which it has taken the job. */
+  readonly token: number;
+}
+
+/** The topic of changes for clients that watch a job, or wait for its result. */
+export const jobTopic = (queue: string, id: string): string => joinNames(queue, `job ${id}`);
+
+/** Begins the ids of the jobs of schedules, and no others: a producer could stop a schedule by taking its next id. */
+export const SCHEDULED = "schedule:";
+
+/** Returns the id of the job that a schedule adds for a time. */
+export const jobIdOf = (schedule: string, timeMs: number): string => `${SCHEDULED}${schedule}:${timeMs}`;
+
+/** The largest size of an item, and of a result. */
+export const DATA_BYTES_MAX = 1024 * 1024;
+export const PROGRESS_BYTES_MAX = 64 * 1024;

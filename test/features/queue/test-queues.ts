@@ -1,0 +1,110 @@
+/** The machine of queues without a cluster. */
+
+import { queues } from "../../../src/features/queue/machine.ts";
+import type { NewJob } from "../../../src/features/queue/producers.ts";
+import type { Cursor } from "../../../src/features/queue/queries.ts";
+import type { JobState } from "../../../src/features/queue/records.ts";
+import type { AssignedJob } from "../../../src/features/queue/state.ts";
+import type { MissedRuns } from "../../../src/features/schedule/last-runs.ts";
+import { TestMachine } from "../test-machine.ts";
+
+export const VISIBLE_MS = 1_000;
+export const TAKE_OPTIONS = { visibleMs: VISIBLE_MS, attemptsMax: 2 };
+export const LIMITS = { itemsMax: 1_000, bytesMax: 1_000_000 };
+
+/** The machine, with methods for commands on the queue "q". */
+export class TestQueues extends TestMachine<typeof queues.commands, typeof queues.queries> {
+  /** By the token of the job that each has taken. */
+  readonly #takers = new Map<number, string>();
+
+  constructor() {
+    super(queues);
+  }
+
+  /** Returns false for a duplicate. */
+  push(id: string, delayMs = 0, queue = "q"): boolean {
+    return !this.pushWith(id, { delayMs }, queue).isDuplicate;
+  }
+
+  pushWith(id: string, options: Partial<NewJob>, queue = "q") {
+    return this.command("push", { queue, id, item: new Uint8Array([1, 2, 3]), delayMs: 0, ...LIMITS, ...options });
+  }
+
+  pushWithPriority(id: string, priority: number, delayMs = 0): void {
+    this.pushWith(id, { priority, delayMs });
+  }
+
+  /** Each taker has a lease with its name. */
+  take(taker: string, wait = true, queue = "q"): AssignedJob | null {
+    return this.#remember(taker, this.command("take", { queue, taker, wait, ...TAKE_OPTIONS }, taker).job);
+  }
+
+  /** Takes a job that waits. */
+  takeReady(taker: string): AssignedJob {
+    const job = this.take(taker, false);
+    if (job === null) throw new Error("no job waits");
+    return job;
+  }
+
+  ack(job: AssignedJob, result?: Uint8Array): boolean {
+    return this.command("ack", { ...this.taken(job), result });
+  }
+
+  nack(job: AssignedJob, delayMs = 0): boolean {
+    return this.command("nack", { ...this.taken(job), delayMs }) !== null;
+  }
+
+  extend(job: AssignedJob): boolean {
+    return this.command("extend", this.taken(job));
+  }
+
+  #remember(taker: string, job: AssignedJob | null): AssignedJob | null {
+    if (job !== null) this.#takers.set(job.token, taker);
+    return job;
+  }
+
+  taken({ id, serial, token }: AssignedJob) {
+    return { queue: "q", id, serial, taker: this.#takers.get(token) ?? "", token };
+  }
+
+  schedule(timeMs: number, options: { readonly cron?: string; readonly missed?: MissedRuns } = {}): number | null {
+    const request = { cron: "* * * * *", timeZone: "UTC", missed: "last", priority: 0, ...options } as const;
+    return this.command("schedule", { queue: "q", id: "s", item: new Uint8Array([4]), timeMs, ...request });
+  }
+
+  continueSchedule(lastMs: number, nextMs: number): boolean {
+    return this.command("continueSchedule", { queue: "q", id: "s", lastMs, nextMs });
+  }
+
+  /** Advances the clock and the time of day. */
+  pass(ms: number, stepMs = 100): void {
+    for (const endMs = this.timeMs + ms; this.timeMs < endMs; ) {
+      this.timeMs += stepMs;
+      this.advance(stepMs);
+    }
+  }
+
+  /** The numbers of idle takers, and of the jobs that are not completed. */
+  counts(queue = "q") {
+    const { completed, ...counts } = this.query("counts", { queue });
+    return { ...counts, idle: this.query("status", { queue }).waiting };
+  }
+
+  job(id: string, serial?: number) {
+    return this.query("anyJob", { queue: "q", id, serial }).job;
+  }
+
+  /** Lists the jobs in a state, in pages of this size. */
+  ids(state: JobState, limit = 1_000, queue = "q"): string[] {
+    const ids: string[] = [];
+    let cursor: Cursor | null = null;
+    do {
+      const page: { jobs: { id: string }[]; next: Cursor | null } = this.query("jobs", { queue, state, cursor, limit });
+      ids.push(...page.jobs.map(({ id }) => id));
+      cursor = page.next;
+    } while (cursor !== null);
+    return ids;
+  }
+}
+
+export const EMPTY = { waiting: 0, delayed: 0, active: 0, failed: 0, idle: 0 };
