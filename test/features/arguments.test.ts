@@ -46,7 +46,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     },
     sentCounts: undefined,
     closeCall: { ...actor, call },
-    release: { host: "h", slots: [{ type: "room", slot: 0, token: 1 }] },
+    release: { host: "h", slots: [{ type: "room", slot: 0, token: 1, kept: [256] }] },
     placement: actor,
     load: actor,
     generation: actor,
@@ -105,6 +105,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
 
 const OPTIONAL_OF_PUSH = [...Object.keys(jobOptions), "backoff.jitter", "removeOnFail.count", "removeOnFail.ageMs"];
 const OPTIONAL = [
+  "release.slots.0.kept",
   ...OPTIONAL_OF_PUSH.map((name) => `push.${name}`),
   ...["", ".ttlMs", ".extend", ".replace"].map((name) => `push.deduplication${name}`),
   ...["ack.result", "ack.resultError", "nack.reason", "nack.isUnrecoverable", "watchJob.serial", "watchJob.isBrief"],

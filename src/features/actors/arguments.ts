@@ -18,7 +18,7 @@ import {
 } from "../shared/arguments.ts";
 import { isName } from "../shared/checks.ts";
 import { TAKEN_CALLS_MAX } from "./due-actors.ts";
-import { type SentCall, SLOTS } from "./state.ts";
+import { KEPT_MAX, KEPT_SLOTS, type SentCall, SLOTS } from "./state.ts";
 
 export const TYPES_MAX = 100;
 /** The most scheduled calls of one actor. */
@@ -35,6 +35,13 @@ const ACTOR = matching<string>(
 );
 const VERSION = integer(1, 2 ** 31);
 const SLOT = integer(0, SLOTS - 1);
+const KEPT_SLOT = integer(SLOTS, SLOTS + KEPT_SLOTS - 1);
+const RELEASED_SLOT = fields({
+  type: TYPE,
+  slot: integer(0, SLOTS + KEPT_SLOTS - 1),
+  token: COUNT,
+  kept: v.optional(list(KEPT_SLOT, KEPT_MAX)),
+});
 const TIME = number(0, TIME_MS_MAX);
 
 /** A host checks this before it runs a call, which would otherwise fail the save of other calls. */
@@ -63,7 +70,7 @@ export const ACTOR_ARGS = {
     zone: v.nullable(NAME),
     process: PROCESS,
   }),
-  release: args({ host: NAME, slots: list(fields({ type: TYPE, slot: SLOT, token: COUNT }), TYPES_MAX * SLOTS) }),
+  release: args({ host: NAME, slots: list(RELEASED_SLOT, TYPES_MAX * SLOTS) }),
   save: args({
     name: ACTOR,
     token: COUNT,

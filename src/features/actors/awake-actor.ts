@@ -41,7 +41,7 @@ interface QueuedDue {
   readonly waitForTurn: () => Promise<void> | null;
 }
 
-type QueuedCall = ({ readonly call: ActorCall; readonly deadlineMs: number; readonly isHeld: boolean } | QueuedDue) & {
+type QueuedCall = ({ readonly call: ActorCall; readonly deadlineMs: number } | QueuedDue) & {
   readonly resolve: (answer: ActorAnswer) => void;
 };
 
@@ -60,7 +60,11 @@ export class AwakeActor {
   #controller: AbortController | null = null;
   #signal: AbortSignal | null = null;
   #hasStopped = false;
-  #isDraining = false;
+  /** Resolves when the actor has stopped after its last call; null until it moves. */
+  #drained: Promise<void> | null = null;
+  /** The methods that ran when its process began to close; null before that. */
+  #lastRuns: readonly MethodRun[] | null = null;
+  #onInterleavedEnd: (() => void) | null = null;
   readonly #waiting: QueuedCall[] = [];
   readonly #store: ActorStore;
   #working: Promise<void> | null = null;
@@ -113,28 +117,23 @@ export class AwakeActor {
   }
 
   /** Runs a method. Never rejects. */
-  async handle(call: ActorCall, isHeld = false): Promise<ActorAnswer> {
+  async handle(call: ActorCall): Promise<ActorAnswer> {
     const { definition, name, environment } = this.#options;
     if (this.#isLost) return MOVED;
     this.#usedMs = environment.clock.nowMs();
-    if (definition.interleave?.includes(call.method) === true) return this.#interleave(call);
+    if (definition.interleave?.includes(call.method) === true) {
+      return this.#isMovingFor(true) && !this.isAwaiting(call.chain) ? MOVED : this.#interleave(call);
+    }
     if (this.#waiting.length >= WAITING_MAX) {
       return failed(new ConclaveError("BUSY", `${WAITING_MAX} calls already wait for "${name}".`));
     }
     const mayDeadlock = call.chain.length > 0 && this.#working !== null;
     const answer = new Promise<ActorAnswer>((resolve) => {
-      this.#waiting.push({ call, deadlineMs: this.#usedMs + call.timeoutMs, isHeld, resolve });
+      this.#waiting.push({ call, deadlineMs: this.#usedMs + call.timeoutMs, resolve });
       this.#work();
     });
     if (mayDeadlock) this.deadlocks.add(call, answer);
     return answer;
-  }
-
-  /** Answers `MOVED` while the actor moves. The call of another method first waits here, in case it closes a cycle. */
-  hold(call: ActorCall): Promise<ActorAnswer> | ActorAnswer {
-    const { token, definition } = this.#options;
-    const waits = this.#running !== null && definition.interleave?.includes(call.method) !== true;
-    return waits && call.chain.length > 0 && call.token === token ? this.handle(call, true) : MOVED;
   }
 
   /** Runs scheduled and one-way calls. Resolves with false if some may not have run, or may not be saved. */
@@ -148,9 +147,9 @@ export class AwakeActor {
     return answer !== MOVED && !this.#isLost;
   }
 
-  /** Whether the method that runs waits for a call with this chain. */
+  /** Whether a method that runs waits for a call with this chain. */
   isAwaiting(chain: readonly string[]): boolean {
-    return this.#running !== null && chain.includes(idOf(this.#running));
+    return [...this.#runs].some(({ call }) => chain.includes(idOf(call)));
   }
 
   /** Ends a call that waits or runs, because its caller no longer waits. */
@@ -168,12 +167,29 @@ export class AwakeActor {
     return [...this.#runs].filter(abort).length;
   }
 
-  /** Ends the present call, and no others, and saves its changes. Afterwards another process can run the actor. */
-  async drain(): Promise<void> {
-    this.#isDraining = true;
-    this.#rejectWaiting();
-    while (this.#working !== null || this.#store.saving !== null) await (this.#working ?? this.#store.saving);
+  /**
+   * Stops the actor as soon as no method runs, and its changes are saved. Until then, it answers the calls that do not
+   * delay that. Afterwards another process can run it.
+   *
+   * @param isClosing methods that interleave must not keep the actor here by following each other
+   */
+  drain(isClosing: boolean): Promise<void> {
+    if (isClosing) this.#lastRuns ??= [...this.#runs];
+    this.#drained ??= this.#drain();
+    return this.#drained;
+  }
+
+  async #drain(): Promise<void> {
+    while (!this.#hasStopped && (this.#working !== null || this.#store.saving !== null || this.#runs.size > 0)) {
+      await (this.#working ?? this.#store.saving ?? new Promise<void>((end) => (this.#onInterleavedEnd = end)));
+    }
     this.stop();
+  }
+
+  /** Whether a further call has to wait for the next owner. */
+  #isMovingFor(interleaves: boolean): boolean {
+    if (interleaves && this.#lastRuns !== null) return !this.#lastRuns.some((run) => this.#runs.has(run));
+    return this.#drained !== null && this.#runs.size === 0;
   }
 
   /** Stops at once. The changes of calls without an answer are lost, unless their save is in progress. */
@@ -224,6 +240,7 @@ export class AwakeActor {
       return;
     }
     for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
+      if (this.#isMovingFor(false)) return this.#rejectWaiting();
       const account = "call" in next ? next.call.account : null;
       if (account !== this.#store.account && this.#store.saving !== null) {
         await this.#store.saving;
@@ -234,7 +251,7 @@ export class AwakeActor {
       const { resolve } = next;
       if ("due" in next) await this.#runDue(next, resolve);
       else if (clock.nowMs() >= next.deadlineMs) resolve(failed(givenUpError(next.call)));
-      else if (next.isHeld || !this.#payFor(next.call)) resolve(MOVED);
+      else if (!this.#payFor(next.call)) resolve(MOVED);
       else await this.#run(next.call, next.deadlineMs, null, resolve);
       if (this.#store.isFull) await this.#store.saving;
     }
@@ -323,6 +340,7 @@ export class AwakeActor {
     } finally {
       this.#busy--;
       this.#runs.delete(from);
+      this.#onInterleavedEnd?.();
     }
   }
 
@@ -343,9 +361,7 @@ export class AwakeActor {
     if (timer === undefined) onSaved(MOVED);
     else if (isDiscarded) this.#store.discard(timer, onSaved);
     else await this.#runTimer(timer, onSaved);
-    if (due.length === 0) return;
-    if (this.#isDraining) resolve(MOVED);
-    else this.#waiting.push({ due, waitForTurn, resolve });
+    if (due.length > 0) this.#waiting.push({ due, waitForTurn, resolve });
   }
 
   async #runTimer(timer: ActorTimer, resolve: (answer: ActorAnswer) => void): Promise<void> {

@@ -35,7 +35,16 @@ export function actor<State extends object, M extends ActorMethods<State>>(
   options: ActorOptions<State, M>,
 ): Actor<State, M> {
   checkOptions<AnyActor>("actor", options, ACTOR_OPTIONS);
-  const { name, version = 1, methods, interleave = [], args = {}, idleAfterMs = 1, maxRunMs = 1 } = options;
+  const {
+    name,
+    version = 1,
+    methods,
+    interleave = [],
+    args = {},
+    idleAfterMs = 1,
+    maxRunMs = 1,
+    maxCloseMs = 0,
+  } = options;
   const invalid = (why: string): ConclaveError => invalidArgument(`The type of actors "${name}" ${why}.`);
   if (!ACTOR_NAME.test(name)) {
     throw invalid('needs a name that starts with a letter and has at most 63 letters, digits, "-" and "_"');
@@ -47,6 +56,7 @@ export function actor<State extends object, M extends ActorMethods<State>>(
     throw invalid("needs an `upgrade` and a `version` from 2 on for its `downgrade`");
   }
   if (!(idleAfterMs >= 0)) throw invalid("needs an `idleAfterMs` of at least 0");
+  if (!(maxCloseMs >= 0)) throw invalid("needs a `maxCloseMs` of at least 0");
   if (!(maxRunMs > 0)) throw invalid("needs a `maxRunMs` above 0");
   for (const method of Object.keys(methods)) {
     if (RESERVED_NAMES.includes(method)) throw invalid(`can't have a method named "${method}"`);
@@ -122,6 +132,11 @@ export interface ActorOptions<State, M> {
    * call if that is longer, which for a user with a token counts up to 5 minutes.
    */
   readonly maxRunMs?: number;
+  /**
+   * `close()` waits this long for the methods that run. Then they are aborted, and run again in another process.
+   * Default: it waits until they end.
+   */
+  readonly maxCloseMs?: number;
   /** The `zone` of the processes that run these actors, as long as there are any. */
   readonly prefer?: string;
 }
@@ -212,6 +227,7 @@ export const ACTOR_OPTIONS: OptionTypes<AnyActor> = {
   args: "object?",
   idleAfterMs: "number?",
   maxRunMs: "number?",
+  maxCloseMs: "number?",
   prefer: "string?",
 };
 

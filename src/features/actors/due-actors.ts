@@ -9,7 +9,16 @@
 
 import type { CommandContext } from "../../machine/typed/definition.ts";
 import { setIn } from "./saved-calls.ts";
-import { type DueCall, type DueNotice, findSentCall, type State, slotOf, splitName, type TakenCall } from "./state.ts";
+import {
+  type DueCall,
+  type DueNotice,
+  findOwner,
+  findSentCall,
+  SLOTS,
+  type State,
+  splitName,
+  type TakenCall,
+} from "./state.ts";
 
 type Context = CommandContext<DueNotice>;
 
@@ -168,6 +177,15 @@ export function takeBackCalls(state: State, host: string): void {
   if (hasEnded) state.taken.delete(host);
 }
 
+/** Moves the actors that wait in a slot to their present slots, after some were kept or released. */
+export function regroupWaiting(state: State, key: string): void {
+  for (const name of [...(state.ready.get(key) ?? [])]) {
+    if (slotKeyOf(state, name) === key) continue;
+    removeWaiting(state, name, key);
+    addWaiting(state, name);
+  }
+}
+
 /** Tells the hosts of all actors that wait. Has to be called when slots have new owners. */
 export function notifyOwners(state: State, context: Context): void {
   const owners = new Set([...state.suspects].map((name) => ownerOf(state, name)));
@@ -189,7 +207,7 @@ const NOTICE: DueNotice = { isDue: true };
 function addWaiting(state: State, name: string): boolean {
   const [first] = state.due.get(name)?.values() ?? [];
   const isSuspect = first !== undefined && first.crashes >= CRASHES_OF_SUSPECT;
-  const key = slotKeyOf(name);
+  const key = slotKeyOf(state, name);
   if ((isSuspect ? state.suspects : state.ready.get(key))?.has(name) === true) return false;
   removeWaiting(state, name);
   const names = isSuspect ? state.suspects : state.ready.get(key);
@@ -198,8 +216,8 @@ function addWaiting(state: State, name: string): boolean {
   return true;
 }
 
-function removeWaiting({ ready, suspects }: State, name: string): void {
-  const key = slotKeyOf(name);
+function removeWaiting(state: State, name: string, key = slotKeyOf(state, name)): void {
+  const { ready, suspects } = state;
   suspects.delete(name);
   if (ready.get(key)?.delete(name) === true && ready.get(key)?.size === 0) ready.delete(key);
 }
@@ -221,20 +239,14 @@ function mostCrashes({ due }: State, taken: ReadonlyMap<string, ReadonlySet<stri
   return most;
 }
 
+/** An actor that is kept may still run calls for a long time, if one interleaves. */
 function mayTake(state: State, host: string, name: string): boolean {
-  const [type, id] = splitName(name);
-  const isMoving = state.types.get(type)?.moving.has(slotOf(id)) === true;
-  return ownerOf(state, name) === host && !isMoving && state.hosts.get(host)?.types.length !== 0;
+  const { slot, owner, isMoving } = findOwner(state, name);
+  return owner === host && (slot >= SLOTS || (!isMoving && state.hosts.get(host)?.types.length !== 0));
 }
+
+const ownerOf = (state: State, name: string): string | null => findOwner(state, name).owner;
 
 const takenByOwner = (state: State, name: string) => state.taken.get(ownerOf(state, name) ?? "");
 
-function slotKeyOf(name: string): string {
-  const [type, id] = splitName(name);
-  return `${type}/${slotOf(id)}`;
-}
-
-function ownerOf({ types }: State, name: string): string | null {
-  const [type, id] = splitName(name);
-  return types.get(type)?.owners.get(slotOf(id)) ?? null;
-}
+const slotKeyOf = (state: State, name: string): string => `${splitName(name)[0]}/${findOwner(state, name).slot}`;

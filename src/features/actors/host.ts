@@ -6,7 +6,7 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
-import { onAbort, sleep } from "../../platform/runtime/abort.ts";
+import { onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
@@ -26,14 +26,14 @@ import {
   idOf,
   type Messenger,
   MOVED,
-  REPEAT_MS,
   type StatusAnswer,
   sortByWork,
 } from "./messages.ts";
 import type { Placement } from "./placement.ts";
 import { RemoteCalls, readCall } from "./remote-calls.ts";
+import { type RunningSlot, RunningSlots } from "./running-slots.ts";
 import { warnOfConversion } from "./saved-state.ts";
-import { type OwnedSlot, slotOf, splitName } from "./state.ts";
+import { splitName } from "./state.ts";
 
 export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor" | "sendProbe"> {
   readonly environment: ClientEnvironment;
@@ -47,30 +47,19 @@ export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor" | "
   machine(): ClientOf<typeof actors>;
 }
 
-interface RunningSlot extends OwnedSlot {
-  /** The awake actors, by id. */
-  readonly actors: Map<string, AwakeActor>;
-  /** One for each call of its actors, until the answer is sent. */
-  readonly replies: Set<Promise<unknown>>;
-  /** Resolves when another process may get the slot; null until this one hands it over. */
-  drained: Promise<void> | null;
-  /** All actors have stopped, and none starts again. */
-  isDrained: boolean;
-}
-
-/** An actor that moves has this time to end its present call. Then its signal is aborted, and the call runs again elsewhere. */
-const DRAIN_MS = 10_000;
-
 /** Runs the actors of this process. Joins the hosts again whenever it has lost its lease. */
 export class ActorHost {
   #options: ActorHostOptions;
-  readonly #closing = new AbortController();
-  readonly #run: Promise<void>;
+  /** Aborted by `replace` and `close`. */
+  #ending = new AbortController();
+  #isClosed = false;
+  /** One for each call of `replace`, and the first one, until their memberships have ended. */
+  readonly #runs = new Set<Promise<void>>();
   #membership: Membership | null = null;
 
   constructor(options: ActorHostOptions) {
     this.#options = options;
-    this.#run = this.#joinUntilClosed();
+    this.#start();
   }
 
   /** The id under which this process owns slots now, if it owns any. */
@@ -88,21 +77,33 @@ export class ActorHost {
     this.#membership?.receiveProbe(name, probe);
   }
 
-  /** Hands the actors over, and joins the hosts again with other types. */
+  /** Joins the hosts again with other types, and hands the actors over as it would to another process. */
   replace(definitions: readonly AnyActor[]): void {
+    if (this.#isClosed) return;
     this.#options = { ...this.#options, definitions };
-    void this.#membership?.leave();
+    this.#leave();
+    this.#ending = new AbortController();
+    this.#start();
   }
 
   /** Ends the present calls, and hands the actors over to other processes. */
   async close(): Promise<void> {
-    this.#closing.abort();
-    await this.#membership?.leave();
-    await this.#run;
+    this.#isClosed = true;
+    this.#leave();
+    await Promise.all(this.#runs);
   }
 
-  async #joinUntilClosed(): Promise<void> {
-    const { signal } = this.#closing;
+  #leave(): void {
+    if (!this.#ending.signal.aborted) void this.#membership?.leave();
+    this.#ending.abort();
+  }
+
+  #start(): void {
+    const run = this.#joinUntil(this.#ending.signal).then(() => void this.#runs.delete(run));
+    this.#runs.add(run);
+  }
+
+  async #joinUntil(signal: AbortSignal): Promise<void> {
     const backoff = new Backoff(this.#options.environment);
     while (!signal.aborted) {
       try {
@@ -124,25 +125,25 @@ class Membership {
   readonly #options: ActorHostOptions;
   readonly #lease: LeaseHandle;
   readonly #definitions: ReadonlyMap<string, AnyActor>;
-  readonly #slots = new Map<string, RunningSlot>();
+  readonly #slots: RunningSlots;
   readonly #attempts: Attempts;
   readonly #remoteCalls: RemoteCalls;
   readonly #dueCalls: DueCalls;
   /** The actors whose subscribers will soon get `GAP`. */
   readonly #gaps = new Set<string>();
   #hasJoined = false;
-  #isLeaving = false;
 
   constructor(options: ActorHostOptions) {
     this.#options = options;
     this.#lease = options.leases.create(options.ttlMs, "The right of this process to run actors");
     this.id = options.environment.random.id();
     const { environment, machine } = options;
+    this.#slots = new RunningSlots({ ...options, host: this.id, lease: this.#lease });
     const cancel = (call: ActorCall): void => this.#findAwake(call.name)?.cancel(call);
     this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call), cancel });
     this.#remoteCalls = new RemoteCalls(environment.clock, (call) => this.#attempts.handle(call));
     const wake = (name: string): AwakeActor | null => {
-      const slot = this.#findSlot(name);
+      const slot = this.#slots.findOpen(name);
       return slot && this.#wake(name, slot);
     };
     this.#dueCalls = new DueCalls({ environment, host: this.id, lease: this.#lease, machine, wake });
@@ -150,7 +151,7 @@ class Membership {
   }
 
   get #status(): StatusAnswer {
-    const all = [...this.#slots.values()].flatMap(({ actors }) => [...actors.values()].map(({ status }) => status));
+    const all = this.#slots.actors.map(({ status }) => status);
     return { host: this.id, awake: all.length, busiest: sortByWork(all).slice(0, BUSIEST_MAX) };
   }
 
@@ -165,8 +166,8 @@ class Membership {
       const converted = await this.#join(definitions);
       this.#hasJoined = true;
       for (const one of definitions) if (converted.includes(one.name)) warnOfConversion(one, environment.warn);
-      const stopWatching = placement.onChange(() => this.#updateSlots());
-      this.#updateSlots();
+      const stopWatching = placement.onChange(() => this.#slots.update());
+      this.#slots.update();
       void this.#dueCalls.run();
       if (!signal.aborted) await new Promise<void>((resolve) => onAbort(signal, resolve));
       stopWatching();
@@ -181,10 +182,9 @@ class Membership {
 
   /** Hands the actors over to other processes, each after its present call. Does not wait for the cluster. */
   async leave(): Promise<void> {
-    this.#isLeaving = true;
     // A process without types gets no slots.
     if (this.#hasJoined) this.#join([]).catch(() => {});
-    await this.#release([...this.#slots.values()]);
+    await this.#slots.leave();
     void this.#lease.release();
   }
 
@@ -205,37 +205,23 @@ class Membership {
   /** Stops all actors, without waiting for their calls. */
   #stop(): void {
     this.#attempts.stop();
-    for (const { actors } of this.#slots.values()) for (const actor of [...actors.values()]) actor.stop();
+    this.#slots.stop();
   }
 
   handle(call: ActorCall): Promise<ActorAnswer> {
-    return this.#keepSlotUntil(this.#attempts.handle(call), call);
-  }
-
-  /**
-   * A caller repeats its call when the slot has a new owner, so an answer that is not saved has to be sent before that.
-   */
-  #keepSlotUntil<T>(reply: Promise<T>, { name, method }: ActorCall): Promise<T> {
-    const [type, id] = splitName(name);
-    const replies = this.#slots.get(`${type}/${slotOf(id)}`)?.replies;
-    if (replies === undefined || this.#definitions.get(type)?.interleave?.includes(method) === true) return reply;
-    replies.add(reply);
-    void reply.then(() => replies.delete(reply));
-    return reply;
+    return this.#slots.keepUntil(call.name, this.#attempts.handle(call));
   }
 
   async #run(call: ActorCall): Promise<ActorAnswer> {
     if (call.kind === "abort") return this.#abort(call);
-    const slot = this.#findSlot(call.name, call.chain);
-    if (slot === null) return this.#findAwake(call.name)?.hold(call) ?? MOVED;
-    if (slot.token !== call.token) return MOVED;
+    const slot = this.#slots.findOpen(call.name, call.chain);
+    if (slot === null || slot.token !== call.token) return MOVED;
     return this.#wake(call.name, slot).handle(call);
   }
 
   /** Aborts the methods that an actor runs, also while it moves. Answers with their number. */
   #abort({ name, token }: ActorCall): ActorAnswer {
-    const [type, id] = splitName(name);
-    if (this.#slots.get(`${type}/${slotOf(id)}`)?.token !== token) return MOVED;
+    if (this.#slots.find(name)?.token !== token) return MOVED;
     return { type: "done", result: encodeValue(this.#findAwake(name)?.abort() ?? 0), isSaved: false };
   }
 
@@ -244,8 +230,7 @@ class Membership {
   }
 
   #findAwake(name: string): AwakeActor | undefined {
-    const [type, id] = splitName(name);
-    return this.#slots.get(`${type}/${slotOf(id)}`)?.actors.get(id);
+    return this.#slots.find(name)?.actors.get(splitName(name)[1]);
   }
 
   async #receive(forwarded: Forwarded): Promise<void> {
@@ -257,7 +242,7 @@ class Membership {
     if (message === null) return this.receiveProbe(name, readProbe(forwarded));
     const call = { ...message, name, caller, account };
     const reply = (answer: ActorAnswer) => send({ call: idOf(call), attempt: call.attempt, answer });
-    await this.#keepSlotUntil(this.#answer(call, reply), call);
+    await this.#slots.keepUntil(name, this.#answer(call, reply));
   }
 
   async #answer(call: ActorCall, reply: (answer: ActorAnswer) => Promise<unknown>): Promise<void> {
@@ -274,23 +259,9 @@ class Membership {
     }
   }
 
-  /** Returns the slot of an actor if this process may run it. @param chain the calls that wait for it */
-  #findSlot(name: string, chain: readonly string[] = []): RunningSlot | null {
-    const [type, id] = splitName(name);
-    const slot = this.#slots.get(`${type}/${slotOf(id)}`);
-    if (slot === undefined || slot.isDrained || !this.#lease.isHeld) return null;
-    return slot.drained === null || this.#isAwaited(chain) ? slot : null;
-  }
-
-  /** Whether a slot can only be handed over after a call, because one of its actors waits for it. */
-  #isAwaited(chain: readonly string[]): boolean {
-    if (chain.length === 0) return false;
-    const draining = [...this.#slots.values()].filter(({ drained, isDrained }) => drained !== null && !isDrained);
-    return draining.some(({ actors }) => [...actors.values()].some((actor) => actor.isAwaiting(chain)));
-  }
-
   /** Returns an actor, and loads it first if it sleeps. */
-  #wake(name: string, { actors, token }: RunningSlot): AwakeActor {
+  #wake(name: string, slot: RunningSlot): AwakeActor {
+    const { actors, token } = slot;
     const [type, id] = splitName(name);
     const present = actors.get(id);
     if (present !== undefined) return present;
@@ -308,7 +279,7 @@ class Membership {
       broadcast: (message) => void this.#broadcast(name, message),
       getActor,
       sendProbe,
-      onStopped: () => actors.delete(id),
+      onStopped: () => this.#slots.remove(name, slot),
     });
     actors.set(id, actor);
     return actor;
@@ -327,66 +298,5 @@ class Membership {
       this.#gaps.delete(name);
       void this.#broadcast(name, GAP, backoff);
     }
-  }
-
-  /** Takes the slots that the log has assigned to this process, and releases those that other processes should get. */
-  #updateSlots(): void {
-    const moving: RunningSlot[] = [];
-    const { definitions, placement } = this.#options;
-    const present = definitions.flatMap(({ name: type }) =>
-      [...placement.slotsOf(type).values()].map((slot) => ({ ...slot, type })),
-    );
-    for (const { type, slot: number, owner, token, isMoving } of present) {
-      if (owner !== this.id) continue;
-      const key = `${type}/${number}`;
-      let slot = this.#slots.get(key);
-      if (slot === undefined || token > slot.token) {
-        slot = { type, slot: number, token, actors: new Map(), replies: new Set(), drained: null, isDrained: false };
-        this.#slots.set(key, slot);
-      }
-      if (token === slot.token && (isMoving || this.#isLeaving)) moving.push(slot);
-    }
-    void this.#release(moving);
-  }
-
-  /** Gives slots to other processes: at once, or after the present calls of their actors. Resolves after those. */
-  #release(slots: readonly RunningSlot[]): Promise<unknown> {
-    const kept = slots.filter(({ drained }) => drained === null);
-    const idle = kept.filter(({ actors, replies }) => actors.size + replies.size === 0);
-    for (const slot of idle) slot.isDrained = true;
-    if (idle.length > 0) this.#sendRelease(idle);
-    for (const slot of kept) {
-      slot.drained = slot.isDrained ? Promise.resolve() : this.#drain(slot).then(() => this.#sendRelease([slot]));
-    }
-    return Promise.all(slots.map((slot) => slot.drained));
-  }
-
-  #sendRelease(drained: readonly RunningSlot[]): void {
-    const { environment, machine } = this.#options;
-    const { signal } = this.#lease;
-    const slots = drained.map(({ type, slot, token }) => ({ type, slot, token }));
-    const release = () => machine().release({ host: this.id, slots }, { signal });
-    // The end of the lease releases them as well.
-    retryUntilAvailable(environment, release, signal).catch(() => this.#lease.release());
-  }
-
-  async #drain(slot: RunningSlot): Promise<void> {
-    await this.#endCalls(slot.actors);
-    slot.isDrained = true;
-    for (const actor of [...slot.actors.values()]) actor.stop();
-    const ended = new AbortController();
-    await Promise.race([Promise.all(slot.replies), sleep(this.#options.environment.clock, REPEAT_MS, ended.signal)]);
-    ended.abort();
-  }
-
-  /** Waits for the present calls of actors, and for the calls that these make. */
-  async #endCalls(actors: ReadonlyMap<string, AwakeActor>): Promise<void> {
-    const ended = new AbortController();
-    const timeout = sleep(this.#options.environment.clock, DRAIN_MS, ended.signal).then(() => "timeout");
-    while (actors.size > 0) {
-      const calls = Promise.all([...actors.values()].map((actor) => actor.drain()));
-      if ((await Promise.race([calls, timeout])) === "timeout") return;
-    }
-    ended.abort();
   }
 }

@@ -34,12 +34,13 @@ import {
 } from "./saved-calls.ts";
 import { listSetAside, updateTimers } from "./scheduled-calls.ts";
 import { addSentCalls, type Receipt, saveReceipts } from "./sent-calls.ts";
-import { placeSlots, releaseSlot } from "./slots.ts";
+import { placeSlots, releaseKept, releaseSlot } from "./slots.ts";
 import {
   type DueCall,
   type DueNotice,
   encodeSlots,
   findActor,
+  findOwner,
   type Host,
   type LastSave,
   newType,
@@ -162,14 +163,14 @@ export const actors = machine({
       return types.filter((hosted) => willConvert(state, hosted)).map(({ name }) => name);
     },
 
-    /** Gives slots of this host, whose actors have stopped, to the hosts with the fewest. */
+    /** Gives slots of this host, whose actors have stopped or are kept, to the hosts with the fewest. */
     release(
       state,
       { host, slots }: Pick<HostRequest, "host"> & { readonly slots: readonly OwnedSlot[] },
       context,
     ): void {
       context.useReserve();
-      for (const slot of slots) releaseSlot(state, host, slot);
+      for (const slot of slots) releaseSlot(state, host, slot, context);
       takeBackCalls(state, host);
       placeSlots(state, context);
     },
@@ -181,6 +182,7 @@ export const actors = machine({
       rememberOutdated(state, host);
       forgetOutdatedLater(state, host, isClosed, context);
       state.hosts.delete(host);
+      releaseKept(state, host, context);
       takeBackCalls(state, host);
       placeSlots(state, context);
       for (const type of [...state.types.keys()]) deleteIfUnused(state, type);
@@ -207,11 +209,10 @@ export const actors = machine({
     save(state, request: SaveRequest, context): number {
       const { name, token, revision, saveId, actor, results, sent, receipts } = request;
       const [type, id] = splitName(name);
-      const number = slotOf(id);
       const present = state.types.get(type);
-      const { slots, owners, tokens } = present ?? {};
-      const slot = slots?.get(number);
-      if (slot === undefined || owners?.get(number) === null || tokens?.get(number) !== token) {
+      const slot = present?.slots.get(slotOf(id));
+      const owned = findOwner(state, name);
+      if (present === undefined || slot === undefined || owned.owner === null || owned.token !== token) {
         throw new Rejection("LOST", undefined, `Another process runs "${name}".`);
       }
       context.chargeTo(request.account);
@@ -237,7 +238,7 @@ export const actors = machine({
         slot.actors.delete(id);
         saveDeletion(state, name, save, context);
       } else slot.actors.set(id, { ...actor, ...save });
-      if (present !== undefined && actor !== null && raiseNeededVersion(present, actor)) placeSlots(state, context);
+      if (actor !== null && raiseNeededVersion(present, actor)) placeSlots(state, context);
       return save.revision;
     },
 
@@ -374,8 +375,8 @@ function makeRoomForCalls(state: State, context: CommandContext<never>): void {
 /** Deletes a type that no host runs, and that has no saved actors. A host that leaves still runs actors until it releases them. */
 function deleteIfUnused({ types, hosts }: State, type: string): void {
   if ([...hosts.values()].some((host) => host.types.some(({ name }) => name === type))) return;
-  const { slots, owners } = types.get(type) ?? newType();
-  const isRun = [...owners.values()].some((owner) => owner !== null);
+  const { slots, owners, kept } = types.get(type) ?? newType();
+  const isRun = kept.size > 0 || [...owners.values()].some((owner) => owner !== null);
   if (!isRun && [...slots.values()].every(({ actors }) => actors.size === 0)) types.delete(type);
 }
 

@@ -6,7 +6,7 @@ import { Backoff } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { watchState } from "../shared/watch-state.ts";
 import type { actors } from "./machine.ts";
-import { decodeSlots, type SlotOwner, slotOf, splitName } from "./state.ts";
+import { decodeSlots, keptSlotOf, SLOTS, type SlotOwner, slotOf, splitName } from "./state.ts";
 
 export interface PlacementOptions {
   readonly environment: ClientEnvironment;
@@ -38,7 +38,8 @@ export class Placement {
   /** Returns the owner of an actor's slot; null if no process runs this type of actors, or none is known yet. */
   find(name: string): SlotOwner | null {
     const [type, id] = splitName(name);
-    return this.slotsOf(type).get(slotOf(id)) ?? null;
+    const slots = this.slotsOf(type);
+    return (slots.size > SLOTS ? slots.get(keptSlotOf(id)) : undefined) ?? slots.get(slotOf(id)) ?? null;
   }
 
   /** Returns the owners of the slots of a type. */
@@ -66,8 +67,12 @@ export class Placement {
     while (!signal.aborted) {
       try {
         for await (const update of this.#updates(type)) {
+          if (update.type === "current") for (const slot of slots.keys()) if (slot >= SLOTS) slots.delete(slot);
           for (const change of update.type === "current" ? update.entries : [update.change]) {
-            for (const slot of decodeSlots(change)) slots.set(slot.slot, slot);
+            for (const slot of decodeSlots(change)) {
+              if (slot.slot >= SLOTS && slot.owner === null) slots.delete(slot.slot);
+              else slots.set(slot.slot, slot);
+            }
           }
           this.#errors.delete(type);
           for (const listener of [...this.#listeners]) listener();

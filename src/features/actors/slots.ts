@@ -1,21 +1,46 @@
 /** Decides which host owns which slots. */
 
 import type { CommandContext } from "../../machine/typed/definition.ts";
-import { notifyOwners } from "./due-actors.ts";
-import { type DueNotice, encodeSlots, type OwnedSlot, type SlotChange, type State } from "./state.ts";
+import { notifyOwners, regroupWaiting } from "./due-actors.ts";
+import { type DueNotice, encodeSlots, type OwnedSlot, SLOTS, type SlotChange, type State } from "./state.ts";
 import { selectByVersion } from "./versions.ts";
 
-/** The most slots of a type that move at a time, unless their owner has stopped. */
+/** The most slots of a type that move at a time, unless their owner closes or has ended. */
 const MOVES_MAX = 16;
 
+type Context = CommandContext<SlotChange | DueNotice>;
+
 /** Releases a slot, unless it has another owner by now. */
-export function releaseSlot(state: State, host: string, { type, slot, token }: OwnedSlot): void {
+export function releaseSlot(state: State, host: string, released: OwnedSlot, context: Context): void {
+  const { type, slot, token, kept = [] } = released;
   const present = state.types.get(type);
-  if (present?.owners.get(slot) === host && present.tokens.get(slot) === token) present.owners.set(slot, null);
+  if (present === undefined) return;
+  if (present.kept.get(slot)?.owner === host && present.kept.get(slot)?.token === token) {
+    present.kept.delete(slot);
+    context.emit(encodeSlots(present, [slot]), `${type}/`);
+  } else if (present.owners.get(slot) === host && present.tokens.get(slot) === token) {
+    present.owners.set(slot, null);
+    const added = kept.filter((own) => own % SLOTS === slot && !present.kept.has(own));
+    if (added.length === 0) return;
+    for (const own of added) present.kept.set(own, { owner: host, token });
+    // Before the next owner of the slot is reported.
+    context.emit(encodeSlots(present, added), `${type}/`);
+  }
+  regroupWaiting(state, `${type}/${slot}`);
+}
+
+/** Releases the actors that a host has kept. */
+export function releaseKept(state: State, host: string, context: Context): void {
+  for (const [type, { kept }] of state.types) {
+    for (const [slot, { owner, token }] of [...kept]) {
+      if (owner === host) releaseSlot(state, host, { type, slot, token }, context);
+    }
+  }
 }
 
 /** Gives slots without an owner to hosts, and asks hosts with too many slots to release some. */
-export function placeSlots(state: State, context: CommandContext<SlotChange | DueNotice>): void {
+export function placeSlots(state: State, context: Context): void {
+  const closing = new Set([...state.hosts].filter(([, { types }]) => types.length === 0).map(([host]) => host));
   for (const [name, type] of state.types) {
     const { owners, tokens, moving } = type;
     const changed = new Set<number>();
@@ -36,8 +61,8 @@ export function placeSlots(state: State, context: CommandContext<SlotChange | Du
     }
     for (const _ of moving) addToLeast(loads);
     for (const [slot, owner] of owners) {
-      if (moving.size >= MOVES_MAX || loads.size === 0) break;
-      if (owner === null || moving.has(slot)) continue;
+      if (loads.size === 0) break;
+      if (owner === null || moving.has(slot) || (moving.size >= MOVES_MAX && !closing.has(owner))) continue;
       const load = loads.get(owner);
       if (load !== undefined && load - Math.min(...loads.values()) <= 1) continue;
       if (load !== undefined) loads.set(owner, load - 1);

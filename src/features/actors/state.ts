@@ -95,6 +95,8 @@ export interface TypeState {
   readonly tokens: Map<number, number>;
   /** The slots that their owners are asked to release, so that other hosts get them. */
   readonly moving: Set<number>;
+  /** The former owners that keep actors of a slot until their calls have ended, by `keptSlotOf`. */
+  readonly kept: Map<number, { readonly owner: string; readonly token: number }>;
   /** The oldest version that can read everything that was ever saved; 0 before the first save. */
   neededVersion: number;
   /** The highest version that a host has had. */
@@ -166,10 +168,16 @@ export interface OwnedSlot {
   readonly type: string;
   readonly slot: number;
   readonly token: number;
+  /** In a release: the actors that the host keeps, by `keptSlotOf`. */
+  readonly kept?: readonly number[] | undefined;
 }
 
 /** The number of slots of each type. */
 export const SLOTS = 256;
+/** The number of slots for actors that are kept. */
+export const KEPT_SLOTS = 2 ** 24;
+/** The most actors that a host keeps when it releases a slot. */
+export const KEPT_MAX = 256;
 
 export const newType = (): TypeState => {
   const numbers = Array.from({ length: SLOTS }, (_, i) => i);
@@ -178,23 +186,29 @@ export const newType = (): TypeState => {
     owners: new Map(numbers.map((slot) => [slot, null])),
     tokens: new Map(numbers.map((slot) => [slot, 0])),
     moving: new Set(),
+    kept: new Map(),
     neededVersion: 0,
     newestVersion: 0,
   };
 };
 
-/** Describes the owners of all slots, or of some. */
+/** Describes the owners of all slots, or of some. The slot of an actor that is no longer kept has none. */
 export function encodeSlots(
-  { owners, tokens, moving }: TypeState,
-  slots: Iterable<number> = owners.keys(),
+  { owners, tokens, moving, kept }: TypeState,
+  slots: Iterable<number> = [...owners.keys(), ...kept.keys()],
 ): SlotChange {
   const hosts: string[] = [];
   const numbers: number[] = [];
   for (const slot of slots) {
-    const owner = owners.get(slot) ?? null;
+    const owner = owners.get(slot) ?? kept.get(slot)?.owner ?? null;
     if (owner !== null && !hosts.includes(owner)) hosts.push(owner);
     const position = owner === null ? -1 : hosts.indexOf(owner);
-    numbers.push(slot, position, tokens.get(slot) ?? 0, moving.has(slot) ? 1 : 0);
+    numbers.push(
+      slot,
+      position,
+      tokens.get(slot) ?? kept.get(slot)?.token ?? 0,
+      moving.has(slot) || slot >= SLOTS ? 1 : 0,
+    );
   }
   return { hosts, slots: numbers };
 }
@@ -219,11 +233,27 @@ export const isSentCall = (id: string): boolean => id.includes("/");
 export const findSentCall = ({ sentCalls }: State, id: string): PendingCall | undefined =>
   isSentCall(id) ? sentCalls.get(splitName(id)[0])?.get(id) : undefined;
 
-/** Returns the slot of an actor: the FNV-1a hash of its id. */
-export function slotOf(id: string): number {
+export const slotOf = (id: string): number => hashOf(id) % SLOTS;
+
+/** Returns the slot that an actor has while a former owner keeps it. It is above all others, and rarely shared. */
+export const keptSlotOf = (id: string): number => SLOTS + hashOf(id);
+
+/** Returns 24 bits of the FNV-1a hash. */
+function hashOf(id: string): number {
   let hash = 0x811c9dc5;
   for (let i = 0; i < id.length; i++) hash = Math.imul(hash ^ id.charCodeAt(i), 0x01000193);
-  return (hash ^ (hash >>> 16)) & (SLOTS - 1);
+  return (hash ^ (hash >>> 16)) & (KEPT_SLOTS - 1);
+}
+
+/** Returns the slot in which an actor runs now, and its owner. */
+export function findOwner({ types }: State, name: string): SlotOwner {
+  const [type, id] = splitName(name);
+  const present = types.get(type);
+  const kept = present?.kept.get(keptSlotOf(id));
+  if (kept !== undefined) return { slot: keptSlotOf(id), owner: kept.owner, token: kept.token, isMoving: true };
+  const slot = slotOf(id);
+  const isMoving = present?.moving.has(slot) === true;
+  return { slot, owner: present?.owners.get(slot) ?? null, token: present?.tokens.get(slot) ?? 0, isMoving };
 }
 
 /** Splits `room/lobby` into the type and the id of an actor. */

@@ -13,8 +13,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/machine.ts",
-        find: "owners?.get(number) === null || tokens?.get(number) !== token",
-        replace: "owners?.get(number) === null",
+        find: "owned.owner === null || owned.token !== token",
+        replace: "owned.owner === null",
       },
     ],
   },
@@ -231,9 +231,9 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["mutual-exclusion", "actors-exact"],
     edits: [
       {
-        file: "features/actors/host.ts",
-        find: "this.#drain(slot).then(() => this.#sendRelease([slot]))",
-        replace: "this.#sendRelease([slot])",
+        file: "features/actors/running-slots.ts",
+        find: "kept: kept.map((one) => one.slot)",
+        replace: "kept: []",
       },
     ],
   },

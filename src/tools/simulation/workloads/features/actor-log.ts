@@ -1,7 +1,14 @@
 /** The owners of actors, and the calls that have taken effect, according to the log. */
 
 import type { SaveRequest } from "../../../../features/actors/machine.ts";
-import { decodeSlots, type SlotChange, type SlotOwner, slotOf, splitName } from "../../../../features/actors/state.ts";
+import {
+  decodeSlots,
+  keptSlotOf,
+  type SlotChange,
+  type SlotOwner,
+  slotOf,
+  splitName,
+} from "../../../../features/actors/state.ts";
 import { decodeValue } from "../../../../platform/codec/value-codec.ts";
 import { DESTROYED_ID, type Entry, type JournalState, NAMES } from "./actor-journal.ts";
 import type { FeatureContext } from "./feature.ts";
@@ -11,9 +18,10 @@ import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
 export class ActorLog implements GrantLog {
   onEnd: (name: string) => void = () => {};
   readonly #context: FeatureContext;
-  readonly #owners = new Map<number, SlotOwner>();
-  /** The tokens of each slot, in the order of its owners. */
-  readonly #tokens = new Map<number, number[]>();
+  /** By the name of the actor. */
+  readonly #owners = new Map<string, SlotOwner>();
+  /** The tokens of each actor, in the order of its owners. */
+  readonly #tokens = new Map<string, number[]>();
   /** The calls of each actor since it was destroyed. */
   readonly #journals = new Map<string, string[]>();
   /** The position at which each call has taken effect. */
@@ -27,12 +35,12 @@ export class ActorLog implements GrantLog {
   }
 
   isHolder(name: string, token: number): boolean {
-    const slot = this.#owners.get(slotOf(splitName(name)[1]));
+    const slot = this.#owners.get(name);
     return slot?.token === token && slot.owner !== null;
   }
 
   getPosition(name: string, token: number): number {
-    return 1 + (this.#tokens.get(slotOf(splitName(name)[1]))?.indexOf(token) ?? -1);
+    return 1 + (this.#tokens.get(name)?.indexOf(token) ?? -1);
   }
 
   /** Returns the calls that an actor has saved. */
@@ -61,23 +69,24 @@ export class ActorLog implements GrantLog {
       return;
     }
     if (event.type === "command" && event.name === "closeCall") return;
-    const slots = machine.query("placement", { name: NAMES[0] }) as SlotChange;
-    for (const slot of decodeSlots(slots)) this.#updateOwner(slot);
+    const slots = decodeSlots(machine.query("placement", { name: NAMES[0] }) as SlotChange);
+    for (const name of NAMES) {
+      const [, id] = splitName(name);
+      const owner = slots.find(({ slot }) => slot === keptSlotOf(id)) ?? slots[slotOf(id)];
+      if (owner !== undefined) this.#updateOwner(name, owner);
+    }
   }
 
-  #updateOwner(slot: SlotOwner): void {
-    const before = this.#owners.get(slot.slot);
-    this.#owners.set(slot.slot, slot);
+  #updateOwner(name: string, slot: SlotOwner): void {
+    const before = this.#owners.get(name);
+    this.#owners.set(name, slot);
     if (before?.token === slot.token && [before.owner, null].includes(slot.owner)) return;
     if (before !== undefined && slot.token <= before.token) {
-      this.#context.report("fencing-tokens", `slot ${slot.slot} has token ${slot.token} after ${before.token}`);
+      this.#context.report("fencing-tokens", `${name} has token ${slot.token} after ${before.token}`);
     }
-    this.#tokens.set(slot.slot, [...(this.#tokens.get(slot.slot) ?? []), slot.token]);
-    for (const name of NAMES) {
-      if (slotOf(splitName(name)[1]) !== slot.slot) continue;
-      if (before?.owner != null && slot.owner !== null) this.#context.count("actorMoves");
-      this.onEnd(name);
-    }
+    this.#tokens.set(name, [...(this.#tokens.get(name) ?? []), slot.token]);
+    if (before?.owner != null && slot.owner !== null) this.#context.count("actorMoves");
+    this.onEnd(name);
   }
 
   /** A save comes from the owner, keeps all earlier calls, and adds none that has taken effect before. */

@@ -1,0 +1,182 @@
+/**
+ * The slots that a host owns, with their awake actors, and their handover to other hosts.
+ *
+ * A slot that moves does not wait for long calls. The host keeps each actor that is in one, in a slot of its own, and
+ * releases that when the call has ended.
+ */
+
+import { type LeaseHandle, waitAtMost } from "../../client/lease.ts";
+import type { ClientOf } from "../../client/machine-client.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import type { AwakeActor } from "./awake-actor.ts";
+import type { AnyActor } from "./definition.ts";
+import type { actors } from "./machine.ts";
+import { REPEAT_MS } from "./messages.ts";
+import type { Placement } from "./placement.ts";
+import { KEPT_MAX, keptSlotOf, type OwnedSlot, SLOTS, splitName } from "./state.ts";
+
+export interface RunningSlotsOptions {
+  readonly environment: ClientEnvironment;
+  readonly host: string;
+  readonly definitions: readonly AnyActor[];
+  readonly placement: Placement;
+  readonly lease: LeaseHandle;
+  machine(): ClientOf<typeof actors>;
+}
+
+export interface RunningSlot extends OwnedSlot {
+  /** The awake actors, by id. */
+  readonly actors: Map<string, AwakeActor>;
+  /** One for each call, with the id of its actor, until the answer is sent. */
+  readonly replies: Map<Promise<unknown>, string>;
+  /** While it is moving, no further actor wakes. When it is drained, it has no actors. */
+  phase: "open" | "moving" | "drained";
+}
+
+/** A slot that moves waits this long for the calls of its actors. */
+const SHORT_CALL_MS = 100;
+
+export class RunningSlots {
+  readonly #options: RunningSlotsOptions;
+  /** By `type/slot`. */
+  readonly #slots = new Map<string, RunningSlot>();
+  #isLeaving = false;
+
+  constructor(options: RunningSlotsOptions) {
+    this.#options = options;
+  }
+
+  get actors(): AwakeActor[] {
+    return [...this.#slots.values()].flatMap(({ actors }) => [...actors.values()]);
+  }
+
+  /** Returns the slot of an actor, unless that is in another process. */
+  find(name: string): RunningSlot | undefined {
+    const [type, id] = splitName(name);
+    const present = this.#options.placement.find(name);
+    // This process keeps an actor before the log says so.
+    const kept = present?.isMoving === true ? this.#slots.get(`${type}/${keptSlotOf(id)}`) : undefined;
+    return kept ?? this.#slots.get(`${type}/${present?.slot}`);
+  }
+
+  /** Returns the slot of an actor if this process may run it. @param chain the calls that wait for it */
+  findOpen(name: string, chain: readonly string[] = []): RunningSlot | null {
+    const slot = this.find(name);
+    if (slot === undefined || !this.#options.lease.isHeld) return null;
+    if ((slot.phase === "open" && !this.#isLeaving) || slot.actors.has(splitName(name)[1])) return slot;
+    // No other process has taken this slot, and one of the last methods may wait for the call.
+    return slot.phase === "open" && chain.length > 0 && this.actors.some((one) => one.isAwaiting(chain)) ? slot : null;
+  }
+
+  /** Forgets an actor that has stopped. */
+  remove(name: string, { type, actors }: RunningSlot): void {
+    const [, id] = splitName(name);
+    if (!actors.delete(id)) this.#slots.get(`${type}/${keptSlotOf(id)}`)?.actors.delete(id);
+  }
+
+  /** A caller repeats its call when the actor has a new owner, so an answer that is not saved has to be sent before. */
+  keepUntil<T>(name: string, reply: Promise<T>): Promise<T> {
+    const replies = this.find(name)?.replies;
+    if (replies === undefined) return reply;
+    replies.set(reply, splitName(name)[1]);
+    void reply.then(() => replies.delete(reply));
+    return reply;
+  }
+
+  /** Takes the slots that the log has assigned to this process, and releases those that other processes should get. */
+  update(): void {
+    const { definitions, placement, host } = this.#options;
+    const idle: RunningSlot[] = [];
+    for (const { name: type } of definitions) {
+      for (const { slot: number, owner, token, isMoving } of placement.slotsOf(type).values()) {
+        if (owner !== host || number >= SLOTS) continue;
+        let slot = this.#slots.get(`${type}/${number}`);
+        if (slot === undefined || token > slot.token) slot = this.#add({ type, slot: number, token }, "open");
+        if (!isMoving || token !== slot.token || slot.phase !== "open") continue;
+        slot.phase = slot.actors.size + slot.replies.size === 0 ? "drained" : "moving";
+        if (slot.phase === "drained") idle.push(slot);
+        else void this.#move(slot);
+      }
+    }
+    if (idle.length > 0) void this.#release(idle);
+  }
+
+  /** Resolves when the present calls have ended, and those that they make. Does not wait for the cluster. */
+  async leave(): Promise<void> {
+    const { environment, definitions } = this.#options;
+    this.#isLeaving = true;
+    const timers = definitions.map(({ name, maxCloseMs = Number.POSITIVE_INFINITY }) =>
+      Number.isFinite(maxCloseMs) ? environment.clock.setTimer(maxCloseMs, () => this.stop(name)) : null,
+    );
+    for (let actors = this.actors; actors.length > 0; actors = this.actors) {
+      await Promise.all(actors.map((actor) => actor.drain(true)));
+    }
+    for (const timer of timers) timer?.cancel();
+    await this.#waitForReplies([...this.#slots.values()]);
+  }
+
+  /** Stops the actors of one type or of all, without waiting for their calls. */
+  stop(type?: string): void {
+    for (const slot of [...this.#slots.values()]) {
+      if (type === undefined || type === slot.type) for (const actor of [...slot.actors.values()]) actor.stop();
+    }
+  }
+
+  #add(owned: OwnedSlot, phase: RunningSlot["phase"]): RunningSlot {
+    const slot = { ...owned, actors: new Map(), replies: new Map(), phase };
+    this.#slots.set(`${slot.type}/${slot.slot}`, slot);
+    return slot;
+  }
+
+  async #move(slot: RunningSlot): Promise<void> {
+    const drained = drain(slot);
+    do await waitAtMost(this.#options.environment, SHORT_CALL_MS, drained);
+    while (slot.actors.size > KEPT_MAX);
+    const kept = this.#keepActors(slot);
+    await this.#waitForReplies([slot]);
+    await this.#release([{ ...slot, kept: kept.map((one) => one.slot) }]);
+    for (const one of kept) void this.#moveKept(one);
+  }
+
+  async #moveKept(slot: RunningSlot): Promise<void> {
+    await drain(slot);
+    slot.phase = "drained";
+    await this.#waitForReplies([slot]);
+    this.#slots.delete(`${slot.type}/${slot.slot}`);
+    await this.#release([slot]);
+  }
+
+  /** Puts the actors of a slot into slots of their own, and returns these. */
+  #keepActors(slot: RunningSlot): RunningSlot[] {
+    const { type, token, actors, replies } = slot;
+    const kept = new Map<number, RunningSlot>();
+    for (const [id, actor] of actors) {
+      const own = kept.get(keptSlotOf(id)) ?? this.#add({ type, slot: keptSlotOf(id), token }, "moving");
+      kept.set(own.slot, own);
+      own.actors.set(id, actor);
+    }
+    for (const [reply, id] of replies) if (kept.get(keptSlotOf(id))?.replies.set(reply, id)) replies.delete(reply);
+    actors.clear();
+    slot.phase = "drained";
+    return [...kept.values()];
+  }
+
+  #waitForReplies(slots: readonly RunningSlot[]): Promise<void> {
+    const replies = slots.flatMap((slot) => [...slot.replies.keys()]);
+    return waitAtMost(this.#options.environment, REPEAT_MS, Promise.all(replies));
+  }
+
+  async #release(drained: readonly OwnedSlot[]): Promise<void> {
+    const { environment, machine, host, lease } = this.#options;
+    const { signal } = lease;
+    const slots = drained.map(({ type, slot, token, kept }) => ({ type, slot, token, ...(kept && { kept }) }));
+    // The end of the lease releases them as well.
+    await retryUntilAvailable(environment, () => machine().release({ host, slots }, { signal }), signal).catch(
+      () => void lease.release(),
+    );
+  }
+}
+
+const drain = ({ actors }: RunningSlot): Promise<unknown> =>
+  Promise.all([...actors.values()].map((actor) => actor.drain(false)));
