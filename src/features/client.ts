@@ -210,7 +210,7 @@ export class Client extends BaseClient {
    * console.log(await home.visit(), await home.visit()); // 1 2
    * ```
    *
-   * @param options apply to each call; the default timeout is 30 seconds, and the longest one minute
+   * @param options apply to each call; the default timeout is 30 seconds
    * @throws ConclaveError `INVALID_ARGUMENT`. Calls also throw every error of the method, `TIMEOUT`, `UNKNOWN_OUTCOME`, `BUSY`,
    * `TOO_LARGE` and `CALL_CYCLE`. A call that fails has not changed this actor, but its calls of other actors stay
    */

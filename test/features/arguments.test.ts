@@ -45,6 +45,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
       receipts: [],
     },
     sentCounts: undefined,
+    keepCall: { ...actor, call: { ...call, root: "a.1" } },
     closeCall: { ...actor, call },
     release: { host: "h", slots: [{ type: "room", slot: 0, token: 1, kept: [256] }] },
     placement: actor,
@@ -106,6 +107,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
 const OPTIONAL_OF_PUSH = [...Object.keys(jobOptions), "backoff.jitter", "removeOnFail.count", "removeOnFail.ageMs"];
 const OPTIONAL = [
   "release.slots.0.kept",
+  "keepCall.call.root",
   ...OPTIONAL_OF_PUSH.map((name) => `push.${name}`),
   ...["", ".ttlMs", ".extend", ".replace"].map((name) => `push.deduplication${name}`),
   ...["ack.result", "ack.resultError", "nack.reason", "nack.isUnrecoverable", "watchJob.serial", "watchJob.isBrief"],

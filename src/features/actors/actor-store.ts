@@ -19,7 +19,8 @@ import { translateRejection } from "../shared/rejections.ts";
 import type { MethodOutcome } from "./call-method.ts";
 import type { AnyActor } from "./definition.ts";
 import type { actors } from "./machine.ts";
-import { type ActorAnswer, type ActorCall, attemptOf, failed, MOVED } from "./messages.ts";
+import { type ActorAnswer, type ActorCall, attemptOf, failed, InvalidCall, MOVED } from "./messages.ts";
+import type { OvertakenCall } from "./saved-calls.ts";
 import { encodeState, readState, writeState } from "./saved-state.ts";
 import type { Receipt } from "./sent-calls.ts";
 import { type ActorTimer, isSentCall, type SentCall } from "./state.ts";
@@ -58,6 +59,10 @@ export interface PendingAnswer {
 const RESULT_BYTES_MAX = 256 * 1024;
 /** While more bytes of results and one-way calls wait for a save, the actor handles no other calls. */
 const UNSAVED_BYTES_MAX = 256 * 1024;
+/** About the size of an overtaken call in a save, without its answer. */
+const OVERTAKEN_BYTES = 200;
+const OVERTAKEN_MESSAGE =
+  "The call has changed nothing. Its answer was lost, and it can't run again after later calls. Make a new call.";
 /** A scheduled call that fails is repeated after 1 s. The delay doubles each time, up to an hour. */
 const repeatDelayMs = (failures: number): number => Math.min(1_000 * 2 ** failures, 3_600_000);
 
@@ -80,6 +85,7 @@ export class ActorStore {
   /** The one-way calls that the actor has sent and run since its last save began. */
   readonly #sent: SentCall[] = [];
   readonly #receipts: Receipt[] = [];
+  readonly #overtaken: OvertakenCall[] = [];
   #unsavedBytes = 0;
   saving: Promise<void> | null = null;
   hasLoaded = false;
@@ -128,10 +134,11 @@ export class ActorStore {
   }
 
   /** Keeps the changes of a method that has returned. Returns whether its call is saved. @throws `TOO_LARGE` */
-  commit({ result, state, effects }: MethodOutcome, mustSave: boolean): boolean {
+  commit({ result, state, effects }: MethodOutcome, mustSave: boolean, isOvertaken = false): boolean {
     const bytes = effects.isDestroyed ? new Uint8Array() : this.#encodeState(state);
     const hasEffects = effects.hasTimers || effects.isDestroyed || effects.sent.length > 0;
     const hasChanged = mustSave || hasEffects || !isSame(bytes, this.#bytes);
+    if (hasChanged && isOvertaken) throw new InvalidCall("ANSWER_TOO_LARGE", OVERTAKEN_MESSAGE);
     if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, RESULT_BYTES_MAX);
     this.#bytes = bytes;
     this.timers = effects.timers;
@@ -141,6 +148,14 @@ export class ActorStore {
     if (hasChanged) this.#unsavedBytes += result.byteLength + effects.sentBytes;
     for (const call of effects.sent) this.#sent.push(call);
     return hasChanged;
+  }
+
+  /** Adds calls to the save of the later one that has just changed something. */
+  addOvertaken(calls: readonly OvertakenCall[]): void {
+    for (const call of calls) {
+      this.#overtaken.push(call);
+      this.#unsavedBytes += OVERTAKEN_BYTES + call[1].byteLength;
+    }
   }
 
   /** Saves the outcome of a one-way call that this actor has run. */
@@ -233,6 +248,7 @@ export class ActorStore {
       results,
       account: this.account,
       timeMs: environment.clock.timeMs(),
+      ...(this.#overtaken.length > 0 && { overtaken: this.#overtaken.splice(0) }),
       ...(this.#sent.length > 0 && { sent: this.#sent.splice(0) }),
       ...(this.#receipts.length > 0 && { receipts: this.#receipts.splice(0) }),
     };

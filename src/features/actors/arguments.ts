@@ -26,6 +26,7 @@ export const TIMERS_MAX = 100;
 export const TIME_MS_MAX = 8_640_000_000_000_000;
 const ACTOR_NAME_LENGTH_MAX = 1_024;
 const LANE_LENGTH_MAX = 300;
+const ROOT_LENGTH_MAX = 512;
 
 const TYPE = matching<string>((type) => isName(type) && !type.includes("/"), 'a name without "/"');
 /** The type and the id of an actor, such as `room/lobby`, or only `room/`. */
@@ -53,6 +54,7 @@ const CALL = fields({
   attempt: COUNT,
   sinceMs: COUNT,
   timer: CALLING_TIMER,
+  root: v.optional(text(ROOT_LENGTH_MAX)),
 });
 const TIMER = fields({ id: NAME, atMs: TIME, method: NAME, args: BYTES, failures: COUNT });
 const RESULT = v.strictTuple([CALL, BYTES], "must be a call and its result");
@@ -81,10 +83,12 @@ export const ACTOR_ARGS = {
     ),
     timeMs: TIME,
     results: list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT),
+    overtaken: v.optional(list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT)),
     account: v.nullable(text(LANE_LENGTH_MAX)),
     sent: v.optional(list<SentCall>(SENT_CALL)),
     receipts: v.optional(list(RECEIPT)),
   }),
+  keepCall: args({ name: ACTOR, call: CALL }),
   closeCall: args({ name: ACTOR, call: CALL }),
   placement: args({ name: ACTOR }),
   load: args({ name: ACTOR }),

@@ -4,13 +4,14 @@
  */
 
 import type { ClientOf } from "../../client/machine-client.ts";
+import { decodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError } from "../../platform/errors.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
+import type { Clock, Timer } from "../../platform/runtime/environment.ts";
 import type { actors } from "./machine.ts";
 import { type ActorAnswer, type ActorCall, attemptOf, failed, idOf, MOVED } from "./messages.ts";
 import { givenUpError } from "./method-run.ts";
 import { RecentAnswers } from "./recent-answers.ts";
-import type { CallStatus } from "./saved-calls.ts";
+import { type CallStatus, GENERATION_MS } from "./saved-calls.ts";
 
 export interface AttemptsOptions {
   readonly clock: Clock;
@@ -21,13 +22,33 @@ export interface AttemptsOptions {
   cancel(call: ActorCall): void;
 }
 
+/** A call that waits or runs. */
+interface OpenAttempt {
+  /** The attempt that has arrived last. Only that one gets the answer. */
+  call: ActorCall;
+  resolve(answer: ActorAnswer): void;
+  /** Resolves when its actor has the call. Null after that. */
+  starting: Promise<void> | null;
+  /** It was open at the last sweep. */
+  isOld: boolean;
+  /** The sweeps since its last attempt. */
+  silentSweeps: number;
+}
+
+/** Long calls are kept in the cluster after each such time. */
+const SWEEP_MS = GENERATION_MS / 8;
+/** A caller that has not repeated its call for about a minute is gone. */
+const SILENT_SWEEPS_MAX = 4;
+
 /** The most repeated calls that a host knows by their ids. */
 export const REPEATED_MAX = 10_000;
 
 export class Attempts {
   readonly #options: AttemptsOptions;
   /** Calls in progress, by id. */
-  readonly #running = new Map<string, Promise<ActorAnswer>>();
+  readonly #running = new Map<string, OpenAttempt>();
+  #sweepTimer: Timer | null = null;
+  #hasStopped = false;
   readonly #recentAnswers: RecentAnswers;
   /**
    * The `sinceMs` of calls of which a later attempt has arrived, by id, oldest first. Their first attempts may still
@@ -52,31 +73,77 @@ export class Attempts {
 
   stop(): void {
     this.#recentAnswers.stop();
+    this.#hasStopped = true;
+    this.#sweepTimer?.cancel();
   }
 
   #answer(call: ActorCall): Promise<ActorAnswer> {
     const id = idOf(call);
     const recent = this.#recentAnswers.get(call);
-    if (call.kind === "cancel" && this.#running.has(id)) this.#options.cancel(call);
-    const present = recent === null ? this.#running.get(id) : Promise.resolve(recent);
-    if (present !== undefined) return present;
+    if (recent !== null) return Promise.resolve(recent);
+    const present = this.#running.get(id);
+    if (present !== undefined) return this.#join(present, call);
     if (call.kind === "cancel") return Promise.resolve(failed(givenUpError(call)));
     const isFirst = call.attempt === 1 && call.account === null; // A user can state any attempt.
     const mayHaveRun = !isFirst || this.#repeated.has(id) || call.sinceMs <= this.#forgottenMs;
-    const answered = (mayHaveRun ? this.#runIfNew(call) : this.#options.run(call)).then((answer) => {
-      this.#running.delete(id);
-      if (isUnsaved(answer)) this.#recentAnswers.add(call, answer);
-      return answer;
+    // It must not reach the actor before an earlier call whose status is still being read.
+    const earlier = this.#running.get(call.place?.[2] ?? "")?.starting ?? null;
+    return new Promise((resolve) => {
+      const open: OpenAttempt = { call, resolve, starting: null, isOld: false, silentSweeps: 0 };
+      const end = (answer: ActorAnswer): void => {
+        this.#running.delete(id);
+        if (isUnsaved(answer)) this.#recentAnswers.add(call, answer);
+        open.resolve(answer);
+      };
+      this.#running.set(id, open);
+      this.#sweepLater();
+      if (mayHaveRun || earlier !== null) open.starting = this.#start(open, mayHaveRun, earlier, end);
+      else void this.#options.run(call).then(end);
     });
-    this.#running.set(id, answered);
-    return answered;
   }
 
-  /** Another attempt may have been saved, by this process or by another one. */
-  async #runIfNew(call: ActorCall): Promise<ActorAnswer> {
+  #join(open: OpenAttempt, call: ActorCall): Promise<ActorAnswer> {
+    open.resolve(MOVED);
+    open.call = call;
+    open.silentSweeps = 0;
+    if (call.kind === "cancel") this.#options.cancel(call);
+    return new Promise((resolve) => {
+      open.resolve = resolve;
+    });
+  }
+
+  /** @param mayHaveRun another attempt may have been saved, by this process or by another one */
+  async #start(
+    open: OpenAttempt,
+    mayHaveRun: boolean,
+    earlier: Promise<void> | null,
+    end: (answer: ActorAnswer) => void,
+  ): Promise<void> {
     const { machine, run } = this.#options;
-    const status = machine().status({ name: call.name, call: attemptOf(call) });
-    return (await answerOf(call, status)) ?? run(call);
+    const { call } = open;
+    const status = mayHaveRun ? await orNull(machine().status({ name: call.name, call: attemptOf(call) })) : NEW;
+    await earlier;
+    open.starting = null;
+    const known = answerOf(call, status) ?? (open.call.kind === "cancel" ? failed(givenUpError(call)) : null);
+    if (known !== null) end(known);
+    else void run(status?.type === "overtaken" ? { ...call, place: null, isOvertaken: true } : call).then(end);
+  }
+
+  #sweepLater(): void {
+    if (!this.#hasStopped) this.#sweepTimer ??= this.#options.clock.setTimer(SWEEP_MS, () => this.#sweep());
+  }
+
+  #sweep(): void {
+    const { machine, cancel } = this.#options;
+    this.#sweepTimer = null;
+    if (this.#running.size > 0) this.#sweepLater();
+    for (const open of this.#running.values()) {
+      const { call, isOld } = open;
+      open.isOld = true;
+      if (++open.silentSweeps > SILENT_SWEEPS_MAX) cancel(call);
+      // After a failure, the next sweep is early enough.
+      if (isOld && call.root !== undefined) void orNull(machine().keepCall({ name: call.name, call: attemptOf(call) }));
+    }
   }
 
   /**
@@ -84,7 +151,7 @@ export class Attempts {
    */
   async #close(call: ActorCall, answer: ActorAnswer): Promise<ActorAnswer> {
     const status = this.#options.machine().closeCall({ name: call.name, call: attemptOf(call) });
-    return (await answerOf(call, status)) ?? answer;
+    return answerOf(call, await orNull(status)) ?? answer;
   }
 
   #rememberRepeated(call: ActorCall): void {
@@ -97,14 +164,18 @@ export class Attempts {
   }
 }
 
+const NEW: CallStatus = { type: "new" };
+
+const orNull = <T>(request: Promise<T>): Promise<T | null> => request.catch(() => null);
+
 const isUnsaved = (answer: ActorAnswer): boolean =>
   answer.type === "failed" || (answer.type === "done" && !answer.isSaved);
 
-/** Returns the answer that follows from the status of a call; null if the call is new. */
-async function answerOf({ name, method }: ActorCall, asked: Promise<CallStatus>): Promise<ActorAnswer | null> {
-  const status = await asked.catch(() => null);
+/** Returns the answer that follows from the status of a call; null if its method has to run. */
+function answerOf({ name, method }: ActorCall, status: CallStatus | null): ActorAnswer | null {
   if (status === null || status.type === "closed") return MOVED;
   if (status.type === "new") return null;
+  if (status.type === "overtaken") return decodeValue(status.answer) as ActorAnswer | null;
   if (status.type === "saved") return { type: "done", result: status.result, isSaved: true };
   const why = "it is so old that the cluster no longer knows whether it has taken effect";
   return failed(new ConclaveError("UNKNOWN_OUTCOME", `${name}.${method} was rejected, because ${why}.`));

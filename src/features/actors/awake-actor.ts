@@ -12,6 +12,7 @@ import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { ActorStore, type ActorStoreOptions, type PendingAnswer } from "./actor-store.ts";
 import { CallContext } from "./call-context.ts";
 import { callMethod } from "./call-method.ts";
+import type { AcceptedCalls, CallOrder } from "./call-order.ts";
 import { DeadlockDetector, type DetectorOwner } from "./deadlocks.ts";
 import type { Actor, ActorClient } from "./definition.ts";
 import {
@@ -28,6 +29,7 @@ import { type ActorTimer, isSentCall, type TakenCall } from "./state.ts";
 
 export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner, "sendProbe"> {
   readonly id: string;
+  readonly order: CallOrder;
   /** Returns another actor for a method of this one. */
   getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions, from: MethodRun): ActorClient<M>;
   /** The actor has stopped: it was idle, or is lost. */
@@ -41,7 +43,13 @@ interface QueuedDue {
   readonly waitForTurn: () => Promise<void> | null;
 }
 
-type QueuedCall = ({ readonly call: ActorCall; readonly deadlineMs: number } | QueuedDue) & {
+interface QueuedMessage {
+  readonly call: ActorCall;
+  readonly deadlineMs: number;
+  readonly accepted: AcceptedCalls;
+}
+
+type QueuedCall = (QueuedMessage | QueuedDue) & {
   readonly resolve: (answer: ActorAnswer) => void;
 };
 
@@ -54,6 +62,7 @@ const IDLE_CHECK_MS_MIN = 10;
 export class AwakeActor {
   readonly #options: AwakeActorOptions;
   readonly #runOwner: RunOwner;
+  readonly #identity = Symbol();
   /** The method that runs, and those that interleave. */
   readonly #runs = new Set<MethodRun>();
   /** Created when a method uses its signal. */
@@ -122,14 +131,18 @@ export class AwakeActor {
     if (this.#isLost) return MOVED;
     this.#usedMs = environment.clock.nowMs();
     if (definition.interleave?.includes(call.method) === true) {
+      if (call.place !== null) return { type: "interleaves" };
       return this.#isMovingFor(true) && !this.isAwaiting(call.chain) ? MOVED : this.#interleave(call);
     }
     if (this.#waiting.length >= WAITING_MAX) {
       return failed(new ConclaveError("BUSY", `${WAITING_MAX} calls already wait for "${name}".`));
     }
+    const accepted = this.#options.order.accept(this.#identity, call);
+    if (accepted === null) return MOVED;
     const mayDeadlock = call.chain.length > 0 && this.#working !== null;
     const answer = new Promise<ActorAnswer>((resolve) => {
-      this.#waiting.push({ call, deadlineMs: this.#usedMs + call.timeoutMs, resolve });
+      const deadlineMs = this.#usedMs + call.timeoutMs;
+      this.#waiting.push({ call, deadlineMs, accepted, resolve: accepted.watch(call, resolve) });
       this.#work();
     });
     if (mayDeadlock) this.deadlocks.add(call, answer);
@@ -251,8 +264,8 @@ export class AwakeActor {
       const { resolve } = next;
       if ("due" in next) await this.#runDue(next, resolve);
       else if (clock.nowMs() >= next.deadlineMs) resolve(failed(givenUpError(next.call)));
-      else if (!this.#payFor(next.call)) resolve(MOVED);
-      else await this.#run(next.call, next.deadlineMs, null, resolve);
+      else if (next.accepted.isBroken || !this.#payFor(next.call)) resolve(MOVED);
+      else await this.#run(next.call, next.deadlineMs, null, resolve, next.accepted);
       if (this.#store.isFull) await this.#store.saving;
     }
   }
@@ -269,6 +282,7 @@ export class AwakeActor {
     deadlineMs: number,
     timer: ActorTimer | null,
     resolve: (answer: ActorAnswer) => void,
+    accepted?: AcceptedCalls,
   ): Promise<void> {
     const sent = timer === null ? call : null;
     this.#calls++;
@@ -285,7 +299,11 @@ export class AwakeActor {
       if (this.#isLost) return resolve(MOVED);
       // A user could repeat a call that is not saved, and only some of the method's calls would take effect again.
       const mustSave = timer !== null || (call.account !== null && from.hasCalled);
-      const answer = { type: "done", result, isSaved: this.#store.commit(outcome, mustSave) } as const;
+      const answer = {
+        type: "done",
+        result,
+        isSaved: this.#store.commit(outcome, mustSave, call.isOvertaken),
+      } as const;
       ended = { call: sent, answer, broadcasts: effects.broadcasts, resolve };
     } catch (error) {
       if (this.#isLost) return resolve(MOVED);
@@ -297,6 +315,7 @@ export class AwakeActor {
       this.#runs.delete(from);
     }
     if (timer !== null && isSentCall(timer.id)) this.#store.addReceipt(timer, ended.answer.type === "failed");
+    if (accepted !== undefined) this.#store.addOvertaken(accepted.end(call, ended.answer));
     this.#store.answer(ended);
   }
 
@@ -372,7 +391,7 @@ export class AwakeActor {
     const call = { ...attempt, method, args, timeoutMs: 0, chain: [], traceparent: null, caller: null, account: null };
     const deadlineMs = Number.POSITIVE_INFINITY;
     await this.#run(
-      { ...call, kind: "call", name, version: definition.version ?? 1, token },
+      { ...call, kind: "call", place: null, name, version: definition.version ?? 1, token },
       deadlineMs,
       timer,
       resolve,

@@ -24,6 +24,7 @@ export class CallingMethod {
   /** The generation for the calls of this method. Null for a scheduled method, whose calls are kept with its timer. */
   readonly sinceMs: number | null;
   readonly timer: CallingTimer | null;
+  readonly root: string | undefined;
   /** Returns the signal that is aborted before the method can run elsewhere, where it continues its calls. */
   readonly getLostSignal: () => AbortSignal;
   readonly call: ActorCall;
@@ -41,6 +42,7 @@ export class CallingMethod {
     this.deadlineMs = call.account === null ? deadlineMs : Number.POSITIVE_INFINITY;
     this.sinceMs = sinceMs;
     this.timer = call.timer;
+    this.root = call.root;
     this.getLostSignal = getLostSignal;
   }
 

@@ -6,7 +6,7 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, convertArgument, invalidArgument, isErrorCode, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, convertArgument, isErrorCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable, outcomeOf, retryUntilAvailable } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
@@ -23,6 +23,7 @@ import {
   type CallMessage,
   DEFAULT_TIMEOUT_MS,
   type FailedCall,
+  idOf,
   isAnswerMessage,
   type Messenger,
   REPEAT_MS,
@@ -32,6 +33,7 @@ import type { MethodRun } from "./method-run.ts";
 import { Call, type CallOwner } from "./open-call.ts";
 import type { Placement } from "./placement.ts";
 import { GENERATION_MS } from "./saved-calls.ts";
+import { holdBack, type Link, Sequences } from "./sequences.ts";
 import { splitName } from "./state.ts";
 
 export interface ActorCallsOptions {
@@ -46,10 +48,14 @@ export interface ActorCallsOptions {
 interface Method extends Pick<ActorCall, "kind" | "name" | "version" | "method"> {
   /** The method that makes the call; null if none does. */
   readonly from: MethodRun | null;
+  /** It takes effect after the earlier calls of its caller. */
+  readonly isOrdered: boolean;
 }
 
-/** The cluster has to know the result for as long as the caller may repeat the call. */
-const TIMEOUT_MS_MAX = GENERATION_MS / 2;
+/** A call with a longer timeout may outlast its generation. */
+const LONG_MS = GENERATION_MS / 2;
+/** A call is repeated at least this often, so that its host knows that the caller still waits. */
+const REPEAT_MS_MAX = 10 * REPEAT_MS;
 /** Calls that are due within this time are repeated together. */
 const CHECK_MS = 25;
 const CALLS_MAX = 100_000;
@@ -62,6 +68,10 @@ export class ActorCalls implements CallOwner {
   readonly #open = new Map<string, Call>();
   readonly #alarm: Alarm;
   readonly #lanes: Lanes;
+  readonly #sequences = new Sequences();
+  /** The methods that interleave although the caller's definition does not say so, as in `room/read`. */
+  readonly #interleaving = new Set<string>();
+  #isClosed = false;
   #isSubscribed = false;
   /** The requests that calls wait for, by their purpose. They are aborted when the last call has ended. */
   readonly #preparations = new Map<string, AbortController>();
@@ -88,32 +98,47 @@ export class ActorCalls implements CallOwner {
   }
 
   async #call(
-    { kind, name, version, method, from, traceparent }: Method & Pick<ActorCall, "traceparent">,
+    { kind, name, version, method, from, isOrdered, traceparent }: Method & Pick<ActorCall, "traceparent">,
     given: readonly unknown[],
     { timeoutMs: requestedMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
   ): Promise<unknown> {
     const nowMs = this.#options.environment.clock.nowMs();
     const timeoutMs = Math.min(requestedMs, Math.max(0, (from?.deadlineMs ?? Number.POSITIVE_INFINITY) - nowMs));
     if (from?.signal.aborted === true) throw abortedError(from.signal);
-    if (!(timeoutMs >= 0 && timeoutMs <= TIMEOUT_MS_MAX)) {
-      throw invalidArgument(
-        `The timeout of a call to an actor must be from 0 to ${TIMEOUT_MS_MAX} ms, not ${timeoutMs}.`,
-      );
-    }
     const args = convertArgument(`${name}.${method}: `, () => encodeValue(given));
     const create = (start: CallStart<unknown>): Call => {
       const { lane, number } = from?.placeOf(name, method, args) ?? this.#lanes.take();
       const timer = from?.timer ?? null;
-      const fields = { kind, lane, number, timer, name, version, method, args, chain: from?.chain ?? [], traceparent };
+      const root = from === null && timeoutMs > LONG_MS ? idOf({ lane, number }) : from?.root;
+      const chain = from?.chain ?? [];
+      const fields = {
+        kind,
+        lane,
+        number,
+        timer,
+        name,
+        version,
+        method,
+        args,
+        chain,
+        traceparent,
+        ...(root && { root }),
+      };
       const call = new Call(start, this, fields, from, signal);
       this.#open.get(call.id)?.supersede();
       this.#open.set(call.id, call);
+      if (isOrdered && !this.#isInterleaving(call)) this.#sequences.add(call);
       return call;
     };
     return this.#calls.open({ timeoutMs, signal, onOpen: (call: Call) => this.#send(call) }, create);
   }
 
+  #isInterleaving(call: Call): boolean {
+    return this.#interleaving.size > 0 && this.#interleaving.has(methodOf(call));
+  }
+
   close(): void {
+    this.#isClosed = true;
     this.#calls.close();
     for (const call of [...this.#open.values()]) call.release();
     this.#alarm.cancel();
@@ -125,15 +150,22 @@ export class ActorCalls implements CallOwner {
 
   remove(call: Call): void {
     this.#open.delete(call.id);
+    this.#removeFromSequence(call);
     if (this.#open.size > 0 || this.#preparations.size === 0) return;
     for (const controller of this.#preparations.values()) controller.abort();
     this.#preparations.clear();
   }
 
+  #removeFromSequence(call: Call): void {
+    const next = this.#sequences.remove(call);
+    // Calls that were made together expire together.
+    if (next !== null && this.#options.environment.clock.nowMs() < next.deadlineMs) this.#send(next);
+  }
+
   /** Ends the calls that wait for an owner of this type of actors. */
   cancelWaiting(type: string, error: ConclaveError): void {
     for (const call of [...this.#open.values()]) {
-      if (call.token === null && splitName(call.fields.name)[0] === type) call.cancel(error);
+      if (call.isWaiting && splitName(call.fields.name)[0] === type) call.cancel(error);
     }
   }
 
@@ -149,8 +181,19 @@ export class ActorCalls implements CallOwner {
     return new ConclaveError("TIMEOUT", `${reason}, within ${Math.round(timeoutMs)} ms.`);
   }
 
+  /** Sends a call, and the later ones that have waited for that. */
+  #send(first: Call): void {
+    for (let call: Call | undefined = first; call !== undefined; ) {
+      this.#sendAttempt(call);
+      if (call.isWaiting) return;
+      let next: Link | null | undefined = call.link?.next;
+      while (next?.call.hasEnded === true && !next.call.isWaiting) next = next.next;
+      call = next?.call.isWaiting === true ? next.call : undefined;
+    }
+  }
+
   /** Sends a call to the owner of the actor. Without one, the call waits until the placement changes. */
-  #send(call: Call): void {
+  #sendAttempt(call: Call): void {
     const { environment, placement, getHost } = this.#options;
     const host = getHost();
     const { id, fields } = call;
@@ -159,9 +202,10 @@ export class ActorCalls implements CallOwner {
     call.token = null;
     call.deadHost = null;
     call.repeatMs = Number.POSITIVE_INFINITY;
-    // After a pause the event of a signal is late, and another process may have made this call minutes ago.
-    if (owner === null || !call.canBeSent) return;
-    call.sinceMs ??= this.#lanes.sinceMs;
+    call.isHeldBack = false;
+    if (owner === null || this.#isClosed || !call.canBeSent || this.#sequences.mustWait(call)) return;
+    // Until an attempt may have arrived, the call can have a later generation.
+    if (call.sent === 0) call.sinceMs = call.from?.sinceMs ?? this.#lanes.sinceMs;
     const isLocal = host?.id === owner;
     if (call.sinceMs === null) {
       void this.#prepare("generation", call, (signal) => this.#lanes.readGeneration(fields.name, signal));
@@ -174,9 +218,10 @@ export class ActorCalls implements CallOwner {
     const nowMs = environment.clock.nowMs();
     const attempt = ++call.attempt;
     call.token = token;
-    this.#repeatAt(call, nowMs + REPEAT_MS * attempt);
+    this.#repeatAt(call, nowMs + Math.min(REPEAT_MS * attempt, REPEAT_MS_MAX));
     const { name, ...stated } = fields;
-    const message = { ...stated, attempt, sinceMs: call.sinceMs, token, timeoutMs: call.deadlineMs - nowMs };
+    const place = this.#sequences.placeOf(call);
+    const message = { ...stated, place, attempt, sinceMs: call.sinceMs, token, timeoutMs: call.deadlineMs - nowMs };
     if (isLocal) {
       call.sent++;
       const request = { ...message, name, caller: environment.security?.caller ?? null, account: null };
@@ -197,7 +242,7 @@ export class ActorCalls implements CallOwner {
     if (signal.aborted) return;
     this.#preparations.delete(purpose);
     if (error !== null) call.cancel(error);
-    for (const waiting of [...this.#open.values()]) if (waiting.token === null) this.#send(waiting);
+    for (const waiting of [...this.#open.values()]) if (waiting.isWaiting) this.#send(waiting);
   }
 
   /** Subscribes to the answers. Once that is done, the signal has no effect. */
@@ -206,7 +251,7 @@ export class ActorCalls implements CallOwner {
       if (isAnswerMessage(message)) this.#receive(message);
     };
     const onGap = (): void => {
-      for (const call of [...this.#open.values()]) if (call.token !== null) this.#restart(call);
+      for (const call of [...this.#open.values()]) if (!call.isWaiting) this.#restart(call);
     };
     const pending = new AbortController();
     const removeListener = onAbort(signal, () => pending.abort());
@@ -249,6 +294,7 @@ export class ActorCalls implements CallOwner {
 
   /** The owner connects again, or has crashed. Then its actors have no other one until its lease has expired. */
   #notReceived(call: Call, host: string): void {
+    if (call.isWaiting || holdBack(call)) return;
     call.deadHost = host;
     const probe = this.#probes.get(host) ?? call;
     if (probe !== call && !probe.isReleased) return;
@@ -265,8 +311,15 @@ export class ActorCalls implements CallOwner {
     const { name, lane, chain } = call.fields;
     if (answer.type === "moved") {
       const present = this.#options.placement.find(name);
+      if (call.isWaiting) return;
       if (present !== null && present.token !== call.token) this.#send(call);
       else this.#repeatSoon(call, call.attempt);
+      return;
+    }
+    if (answer.type === "interleaves") {
+      this.#interleaving.add(methodOf(call));
+      this.#removeFromSequence(call);
+      this.#send(call);
       return;
     }
     if (chain.length === 0) this.#lanes.free(lane);
@@ -297,7 +350,7 @@ export class ActorCalls implements CallOwner {
   }
 
   #repeatSoon(call: Call, attempt: number): void {
-    if (call.attempt !== attempt || call.isReleased) return;
+    if (call.attempt !== attempt || call.isReleased || call.isWaiting || holdBack(call)) return;
     const { environment } = this.#options;
     call.backoff ??= new Backoff(environment);
     call.backoff.fail(null);
@@ -318,8 +371,10 @@ export class ActorCalls implements CallOwner {
   }
 }
 
+const methodOf = ({ fields: { name, method } }: Call): string => `${splitName(name)[0]}/${method}`;
+
 /** Returns the result of a method, or throws its error. */
-function readAnswer(answer: Exclude<ActorAnswer, { readonly type: "moved" }>): unknown {
+function readAnswer(answer: Exclude<ActorAnswer, { readonly type: "moved" | "interleaves" }>): unknown {
   if (answer.type === "done") return decodeValue(answer.result);
   const { isRejection, code, message, details }: FailedCall = answer.error;
   if (isRejection) throw new Rejection(code, details, message);

@@ -66,13 +66,18 @@ export class Actors {
   ): ActorClient<M> {
     const name = nameOfActor(definition, id);
     const { version = 1, methods } = definition;
+    const interleave: readonly string[] = definition.interleave ?? [];
     const client: Record<string, unknown> = {
       subscribe: (onMessage: (message: unknown) => void, subscribeOptions?: SubscribeOptions) =>
         this.#subscribe(name, onMessage, subscribeOptions),
     };
     for (const method of Object.keys(methods as object)) {
       client[method] = (...args: readonly unknown[]) =>
-        this.#calls.call({ kind: "call", name, version, method, from }, args, options);
+        this.#calls.call(
+          { kind: "call", name, version, method, from, isOrdered: !interleave.includes(method) },
+          args,
+          options,
+        );
     }
     return client as ActorClient<M>;
   }
@@ -81,7 +86,11 @@ export class Actors {
   async abort(type: string, id: string, options: CallOptions): Promise<number> {
     const name = nameOfActor({ name: type, methods: {} } as never, id);
     return Number(
-      await this.#calls.call({ kind: "abort", name, version: 1, method: "abort", from: null }, [], options),
+      await this.#calls.call(
+        { kind: "abort", name, version: 1, method: "abort", from: null, isOrdered: false },
+        [],
+        options,
+      ),
     );
   }
 

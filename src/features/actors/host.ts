@@ -13,6 +13,7 @@ import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { Attempts } from "./attempts.ts";
 import { AwakeActor, type AwakeActorOptions } from "./awake-actor.ts";
+import { CallOrder } from "./call-order.ts";
 import { type Probe, readProbe } from "./deadlocks.ts";
 import type { AnyActor } from "./definition.ts";
 import { DueCalls } from "./due-calls.ts";
@@ -126,6 +127,7 @@ class Membership {
   readonly #lease: LeaseHandle;
   readonly #definitions: ReadonlyMap<string, AnyActor>;
   readonly #slots: RunningSlots;
+  readonly #order: CallOrder;
   readonly #attempts: Attempts;
   readonly #remoteCalls: RemoteCalls;
   readonly #dueCalls: DueCalls;
@@ -139,6 +141,7 @@ class Membership {
     this.id = options.environment.random.id();
     const { environment, machine } = options;
     this.#slots = new RunningSlots({ ...options, host: this.id, lease: this.#lease });
+    this.#order = new CallOrder(environment.clock);
     const cancel = (call: ActorCall): void => this.#findAwake(call.name)?.cancel(call);
     this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call), cancel });
     this.#remoteCalls = new RemoteCalls(environment.clock, (call) => this.#attempts.handle(call));
@@ -277,6 +280,7 @@ class Membership {
       lease: this.#lease.signal,
       machine,
       broadcast: (message) => void this.#broadcast(name, message),
+      order: this.#order,
       getActor,
       sendProbe,
       onStopped: () => this.#slots.remove(name, slot),

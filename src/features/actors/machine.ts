@@ -27,9 +27,12 @@ import {
   type CallStatus,
   forgetOldCalls,
   GENERATION_MS,
+  keepCall,
   newGeneration,
+  type OvertakenCall,
   saveCall,
   saveDeletion,
+  saveOvertaken,
   statusOf,
 } from "./saved-calls.ts";
 import { listSetAside, updateTimers } from "./scheduled-calls.ts";
@@ -75,6 +78,8 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   readonly account: string | null;
   /** The calls that have made the changes, with their encoded results. */
   readonly results: readonly (readonly [call: CallAttempt, result: Uint8Array])[];
+  /** Earlier calls of their callers, which must not take effect after them. */
+  readonly overtaken?: readonly OvertakenCall[] | undefined;
   /** The one-way calls that they have sent, in their order. */
   readonly sent?: readonly SentCall[] | undefined;
   /** The one-way calls that the actor has run. */
@@ -115,6 +120,7 @@ export const actors = machine({
     join: HOSTING,
     release: HOSTING,
     save: HOSTING,
+    keepCall: HOSTING,
     closeCall: HOSTING,
     load: HOSTING,
     status: HOSTING,
@@ -198,7 +204,9 @@ export const actors = machine({
     forgetCalls(state, _: undefined, context): void {
       context.chargeTo(null); // The timer serves all accounts, whichever has started it.
       forgetOldCalls(state, context);
-      const hasCalls = [state.young, state.old].some(({ calls, deleted }) => calls.size + deleted.size > 0);
+      const hasCalls = [state.young, state.old].some(
+        ({ calls, deleted, kept }) => calls.size + deleted.size + kept.size > 0,
+      );
       if (hasCalls) forgetCallsLater(context);
     },
 
@@ -224,6 +232,7 @@ export const actors = machine({
       if (last !== undefined && last.revision !== revision) {
         throw new Rejection("LOST", undefined, `"${name}" has revision ${last.revision}, not ${revision}.`);
       }
+      for (const call of request.overtaken ?? []) saveOvertaken(state, name, call, context);
       for (const [call, result] of results) {
         const { type: status } = statusOf(state, name, call);
         if (status !== "new") throw new Rejection("REPEATED", undefined, `A call of "${name}" is ${status}.`);
@@ -264,6 +273,13 @@ export const actors = machine({
     resumeSetAside(state, { id, isDiscarded }: Pick<DueCall, "id" | "isDiscarded">, context): boolean {
       context.useReserve();
       return resumeSetAside(state, id, isDiscarded, context);
+    },
+
+    /** A long call is still open: the cluster has to know for some more minutes whether it has taken effect. */
+    keepCall(state, { name, call }: CallRequest, context): void {
+      context.useReserve();
+      makeRoomForCalls(state, context);
+      keepCall(state, name, call);
     },
 
     /**
@@ -369,7 +385,7 @@ const forgetCallsLater = (context: CommandContext<never>): void =>
 /** Forgets old calls. The first call of a generation starts the timer that does so if no other call follows. */
 function makeRoomForCalls(state: State, context: CommandContext<never>): void {
   forgetOldCalls(state, context);
-  if (state.young.calls.size === 0) forgetCallsLater(context);
+  if (state.young.calls.size + state.young.kept.size === 0) forgetCallsLater(context);
 }
 
 /** Deletes a type that no host runs, and that has no saved actors. A host that leaves still runs actors until it releases them. */

@@ -32,12 +32,25 @@ export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "acco
   readonly name: string;
   /** The time that the host has spent on the calls of the account, if there is one. */
   readonly time?: TimeShare;
+  /** A later call of its caller has taken effect, so it may only read. */
+  readonly isOvertaken?: boolean;
 }
+
+/**
+ * The place of a call among the open calls of its caller to the same actor: its position, that of the first one, and
+ * the id of the one before it.
+ */
+export type CallPlace = readonly [position: number, first: number, after: string | null];
+
+/** The most calls that one caller sends to one actor before the first of them has its answer. */
+export const SEQUENCE_WINDOW = 256;
 
 /** The parts of a call that its caller states. */
 export interface CallMessage extends CallAttempt {
   /** `cancel`: the caller no longer waits for this call. `abort`: an operator aborts the methods that the actor runs. */
   readonly kind: "call" | "cancel" | "abort";
+  /** Null if the call does not wait for earlier ones. */
+  readonly place: CallPlace | null;
   /** The version of the caller's definition. */
   readonly version: number;
   readonly method: string;
@@ -57,12 +70,13 @@ export interface CallMessage extends CallAttempt {
 export const idOf = ({ lane, number }: Pick<CallAttempt, "lane" | "number">): string => `${lane}.${number}`;
 
 /** Returns the part of a call that the state machine needs. */
-export const attemptOf = ({ lane, number, attempt, sinceMs, timer }: CallAttempt): CallAttempt => ({
+export const attemptOf = ({ lane, number, attempt, sinceMs, timer, root }: CallAttempt): CallAttempt => ({
   lane,
   number,
   attempt,
   sinceMs,
   timer: timer && { name: timer.name, id: timer.id, failures: timer.failures },
+  ...(root !== undefined && { root }),
 });
 
 export type ActorAnswer =
@@ -74,7 +88,9 @@ export type ActorAnswer =
    * This process does not run the actor, or this attempt. If the call has changed something, the cluster knows its
    * result.
    */
-  | { readonly type: "moved" };
+  | { readonly type: "moved" }
+  /** The method interleaves, and has not run: later calls would wait for a call with a place. */
+  | { readonly type: "interleaves" };
 
 export const MOVED: ActorAnswer = { type: "moved" };
 
@@ -167,6 +183,7 @@ const answerSchema = v.object({
   answer: v.variant("type", [
     v.object({ type: v.literal("done"), result: BYTES, isSaved: v.boolean() }),
     v.object({ type: v.literal("moved") }),
+    v.object({ type: v.literal("interleaves") }),
     v.object({
       type: v.literal("failed"),
       error: v.object({

@@ -10,9 +10,10 @@ import type { Backoff } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import { type ActorCall, idOf } from "./messages.ts";
 import type { MethodRun } from "./method-run.ts";
+import type { Link } from "./sequences.ts";
 
 /** The fields that all attempts of a call share. */
-type CallFields = Omit<ActorCall, "caller" | "account" | "attempt" | "sinceMs" | "token" | "timeoutMs">;
+type CallFields = Omit<ActorCall, "caller" | "account" | "attempt" | "sinceMs" | "token" | "timeoutMs" | "place">;
 
 export interface CallOwner {
   /** The error of a call that has not reached an actor before its deadline. */
@@ -26,10 +27,14 @@ export class Call extends OpenCall<unknown> {
   fields: CallFields;
   readonly #owner: CallOwner;
   readonly #signal: AbortSignal | undefined;
-  readonly #from: MethodRun | null;
+  readonly from: MethodRun | null;
   readonly #removeListeners: readonly (() => void)[] | null;
   /** It has ended, and is no longer sent. */
   isReleased = false;
+  /** Null if it is not in a sequence. */
+  link: Link | null = null;
+  /** It is not sent until the call before it is sent again, or has ended. */
+  isHeldBack = false;
   attempt: number;
   /** Null until the first attempt. */
   sinceMs: number | null;
@@ -58,8 +63,8 @@ export class Call extends OpenCall<unknown> {
     this.fields = fields;
     this.#owner = owner;
     this.#signal = signal;
-    this.#from = from;
     if (from !== null) from.openCalls = (from.openCalls ?? new Map()).set(this.id, fields.name);
+    this.from = from;
     // If the calling method runs again, the cluster may know the result.
     this.attempt = (from?.attempt ?? 1) - 1;
     this.sinceMs = from?.sinceMs ?? null;
@@ -67,15 +72,27 @@ export class Call extends OpenCall<unknown> {
       from && [from.getLostSignal(), from.signal].map((ended) => onAbort(ended, () => this.#abort(ended)));
   }
 
+  /** It has no attempt at its present host. */
+  get isWaiting(): boolean {
+    return this.token === null;
+  }
+
+  holdBack(): void {
+    this.isHeldBack = true;
+    this.token = null;
+    this.deadHost = null;
+    this.repeatMs = Number.POSITIVE_INFINITY;
+  }
+
   /** After a pause the event of a signal is late, and another process may have made this call minutes ago. */
   get canBeSent(): boolean {
     if (this.isReleased || this.#isLost) return false;
-    return this.hasEnded || !(this.#signal?.aborted === true || this.#from?.isAborted === true);
+    return this.hasEnded || !(this.#signal?.aborted === true || this.from?.isAborted === true);
   }
 
   /** The method that makes the call may run again elsewhere, and make it again. */
   get #isLost(): boolean {
-    return this.#from?.getLostSignal().aborted === true;
+    return this.from?.getLostSignal().aborted === true;
   }
 
   cancel(reason: ConclaveError | "expired"): void {
@@ -115,7 +132,7 @@ export class Call extends OpenCall<unknown> {
   }
 
   protected onEnd(): void {
-    this.#from?.openCalls?.delete(this.id);
+    this.from?.openCalls?.delete(this.id);
     if (this.fields.kind === "cancel") this.#owner.sendCancel(this);
     else this.release();
   }

@@ -10,9 +10,9 @@ import type { Clock } from "../../platform/runtime/environment.ts";
 import { TimeShare } from "../../platform/security/shares.ts";
 import { isTraceparent } from "../../transport/protocol/entry.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
-import { BYTES, COUNT, list, number, text } from "../shared/arguments.ts";
+import { BYTES, COUNT, list, text } from "../shared/arguments.ts";
 import { CALLING_TIMER } from "./arguments.ts";
-import { type ActorAnswer, type ActorCall, type CallMessage, failed, InvalidCall, MOVED } from "./messages.ts";
+import { type ActorAnswer, type ActorCall, type CallMessage, failed, InvalidCall, idOf, MOVED } from "./messages.ts";
 import { GENERATION_MS, laneOf } from "./saved-calls.ts";
 
 /** The most calls that wait for one call. */
@@ -33,11 +33,13 @@ const callSchema = v.object({
   attempt: COUNT,
   sinceMs: COUNT,
   timer: CALLING_TIMER,
+  root: v.optional(text(512)),
+  place: v.nullable(v.strictTuple([COUNT, COUNT, v.nullable(text(512))])),
   version: COUNT,
   method: text(512),
   args: BYTES,
   token: COUNT,
-  timeoutMs: number(Number.NEGATIVE_INFINITY, GENERATION_MS),
+  timeoutMs: v.number(),
   chain: list(text(512), CHAIN_MAX),
   traceparent: v.fallback(v.nullable(v.pipe(v.string(), v.check(isTraceparent))), null),
 });
@@ -88,8 +90,11 @@ export class RemoteCalls {
     if (!kept.actors.has(name)) kept.bytes += ACTOR_BYTES;
     kept.actors.add(name);
     this.#addOpen(account, 1, args.byteLength);
-    // Only methods have a chain or a timer.
-    const answer = await this.#run({ ...call, lane, chain: [], timer: null, time: kept.time });
+    // Only methods have a chain or a timer. The method of a user may run for longer than the user waits.
+    const root = idOf({ lane, number: call.number });
+    const place =
+      call.place && ([call.place[0], call.place[1], call.place[2] && laneOf(account, call.place[2])] as const);
+    const answer = await this.#run({ ...call, lane, root, place, chain: [], timer: null, time: kept.time });
     this.#addOpen(account, -1, -args.byteLength);
     const bytes = LANE_BYTES + (answer.type === "done" && answer.isSaved ? answer.result.byteLength : 0);
     kept.bytes += bytes - (kept.lanes.get(lane) ?? 0);

@@ -9,6 +9,9 @@
  * A scheduled method can be repeated at any later time, so its calls enter a generation only when its timer is deleted.
  * The same holds for the method of a one-way call.
  *
+ * A long call outlasts its generation, as long as a host says in each one that it is still open. So do the calls that
+ * its method has made, which it makes again if it runs again.
+ *
  * The calls and deletions of an account count for its share of the quota until their generation is forgotten.
  */
 
@@ -44,12 +47,19 @@ export interface CallAttempt {
   /** The start of a generation, which the caller has read before the first attempt. */
   readonly sinceMs: number;
   readonly timer: CallingTimer | null;
+  /** The id of the long call that this one is, or that has led to it. Missing if there is none. */
+  readonly root?: string | undefined;
 }
+
+/** A call that has changed nothing, with its encoded answer, which its caller may not have. */
+export type OvertakenCall = readonly [call: CallAttempt, answer: Uint8Array];
 
 export type CallStatus =
   /** The call has not taken effect, and this attempt may. */
   | { readonly type: "new" }
   | { readonly type: "saved"; readonly result: Uint8Array }
+  /** The call has changed nothing, and a later one of its caller has taken effect. */
+  | { readonly type: "overtaken"; readonly answer: Uint8Array }
   /** This attempt was closed, or the caller has continued with its next call. */
   | { readonly type: "closed" }
   /** The call is too old to tell whether it has taken effect. */
@@ -58,7 +68,13 @@ export type CallStatus =
 /** The time after which a new generation begins. */
 export const GENERATION_MS = 120_000;
 
-export const newGeneration = (sinceMs: number): Generation => ({ calls: new Map(), deleted: new Map(), sinceMs });
+export const newGeneration = (sinceMs: number): Generation => ({
+  calls: new Map(),
+  deleted: new Map(),
+  kept: new Set(),
+  byRoot: new Map(),
+  sinceMs,
+});
 
 /** Begins a new generation and deletes the older one, if the younger one is old enough. */
 export function forgetOldCalls(state: State, context: CommandContext<never>): void {
@@ -66,23 +82,74 @@ export function forgetOldCalls(state: State, context: CommandContext<never>): vo
   if (nowMs - state.young.sinceMs < GENERATION_MS) return;
   // The first two generations have the same start, and the older one is empty.
   if (state.old.sinceMs !== state.young.sinceMs) context.clearCharges(groupOf(state.old));
+  for (const key of state.young.kept) if (key.endsWith("/")) moveToYoung(state, key.slice(0, -1));
   state.old = state.young;
   state.young = newGeneration(nowMs);
 }
 
+function moveToYoung({ old, young }: State, root: string): void {
+  for (const key of old.byRoot.get(root) ?? []) {
+    const [type, lane] = splitName(key);
+    const saved = old.calls.get(type)?.get(lane);
+    if (saved === undefined) continue;
+    setIn(young.calls, type, lane, { ...saved });
+    addToRoot(young, root, key);
+  }
+}
+
+function addToRoot({ byRoot }: Generation, root: string, key: string): void {
+  const keys = byRoot.get(root);
+  if (keys === undefined) byRoot.set(root, new Set([key]));
+  else keys.add(key);
+}
+
+/** Lets a long call outlast the present generation, unless it has ended. */
+export function keepCall(state: State, name: string, call: CallAttempt): void {
+  if (call.root === undefined || statusOf(state, name, call).type !== "new") return;
+  state.young.kept.add(`${call.root}/`);
+  if (isRoot(call)) state.young.kept.add(call.root);
+}
+
+const isRoot = ({ lane, number, root }: CallAttempt): boolean => root === `${lane}.${number}`;
+
+function isKept({ young, old }: State, call: CallAttempt): boolean {
+  if (call.root === undefined) return false;
+  // The calls of a method can outlast its own call, whose attempts must not become new again.
+  const key = isRoot(call) ? call.root : `${call.root}/`;
+  return young.kept.has(key) || old.kept.has(key);
+}
+
+function findLast(state: State, name: string, { lane, timer }: CallAttempt): SavedCall | undefined {
+  const [type] = splitName(name);
+  const ofTimer = timer === null ? undefined : state.timerCalls.get(timer.id)?.get(`${type}/${lane}`);
+  return ofTimer ?? state.young.calls.get(type)?.get(lane) ?? state.old.calls.get(type)?.get(lane);
+}
+
+/** Saves the answer of a call, unless its lane has a result for it, or a later call. */
+export function saveOvertaken(
+  state: State,
+  name: string,
+  [call, answer]: OvertakenCall,
+  context: CommandContext<never>,
+): void {
+  const last = findLast(state, name, call);
+  if (last !== undefined && last.number > call.number) return;
+  if (last?.number === call.number && (last.result !== null || last.failures > (call.timer?.failures ?? 0))) return;
+  saveCall(state, name, call, null, context, answer);
+}
+
 /** @param name the actor that is called */
 export function statusOf(state: State, name: string, call: CallAttempt): CallStatus {
-  const [type] = splitName(name);
-  const { lane, timer } = call;
-  const ofTimer = timer === null ? undefined : state.timerCalls.get(timer.id)?.get(`${type}/${lane}`);
-  const last = ofTimer ?? state.young.calls.get(type)?.get(lane) ?? state.old.calls.get(type)?.get(lane);
+  const last = findLast(state, name, call);
   if (last !== undefined && last.number > call.number) return { type: "closed" };
   if (last?.number === call.number) {
     if (last.result !== null) return { type: "saved", result: last.result };
-    const order = (call.timer?.failures ?? 0) - last.failures || call.attempt - last.attempt;
-    if (order <= 0) return { type: "closed" };
+    const failures = (call.timer?.failures ?? 0) - last.failures;
+    if (last.answer !== undefined && failures === 0) return { type: "overtaken", answer: last.answer };
+    if ((failures || call.attempt - last.attempt) <= 0) return { type: "closed" };
   }
-  return { type: call.sinceMs >= state.old.sinceMs || isScheduled(state, call.timer) ? "new" : "forgotten" };
+  const isKnown = call.sinceMs >= state.old.sinceMs || isKept(state, call) || isScheduled(state, call.timer);
+  return { type: isKnown ? "new" : "forgotten" };
 }
 
 /**
@@ -96,15 +163,17 @@ export function saveCall(
   call: CallAttempt,
   result: Uint8Array | null,
   context: CommandContext<never>,
+  answer?: Uint8Array,
 ): void {
   const { lane, number, attempt, timer } = call;
   const [type] = splitName(name);
-  const saved = { number, failures: timer?.failures ?? 0, attempt, result };
+  const saved = { number, failures: timer?.failures ?? 0, attempt, result, ...(answer !== undefined && { answer }) };
   if (timer !== null && isScheduled(state, timer)) setIn(state.timerCalls, timer.id, `${type}/${lane}`, saved);
   else {
     chargeLane(state, type, lane, saved, context);
     state.old.calls.get(type)?.delete(lane);
     setIn(state.young.calls, type, lane, saved);
+    if (call.root !== undefined && !isRoot(call)) addToRoot(state.young, call.root, `${type}/${lane}`);
   }
 }
 

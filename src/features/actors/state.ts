@@ -113,6 +113,8 @@ export interface SavedCall {
   readonly result: Uint8Array | null;
   readonly failures: number;
   readonly attempt: number;
+  /** Only if the call has changed nothing, and a later one has: its encoded answer, or an encoded null. */
+  readonly answer?: Uint8Array;
 }
 
 /** The calls and deletions of some minutes, by which repeated calls and saves are recognized. */
@@ -121,6 +123,10 @@ export interface Generation {
   readonly calls: Map<string, Map<string, SavedCall>>;
   /** The last saves of deleted actors, by type and id. */
   readonly deleted: Map<string, Map<string, LastSave>>;
+  /** The ids of long calls that were still open. With a "/" at the end: for the calls that their methods make. */
+  readonly kept: Set<string>;
+  /** The calls that the methods of long calls have made, as `type/lane`, by their root. */
+  readonly byRoot: Map<string, Set<string>>;
   /** The elapsed time of the cluster at which it began. */
   readonly sinceMs: number;
 }

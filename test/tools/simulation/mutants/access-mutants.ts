@@ -137,8 +137,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/remote-calls.ts",
-        find: "{ ...call, lane, chain: [],",
-        replace: "{ ...call, chain: [],",
+        find: "{ ...call, lane, root, place, chain: [],",
+        replace: "{ ...call, root, place, chain: [],",
       },
     ],
   },
@@ -151,8 +151,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/remote-calls.ts",
-        find: "{ ...call, lane, chain",
-        replace: "{ ...call, lane: lane + call.attempt, chain",
+        find: "{ ...call, lane, root",
+        replace: "{ ...call, lane: lane + call.attempt, root",
       },
     ],
   },
@@ -164,8 +164,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/remote-calls.ts",
-        find: "lane, chain: [], timer: null,",
-        replace: "lane, timer: null,",
+        find: "place, chain: [], timer: null,",
+        replace: "place, timer: null,",
       },
     ],
   },

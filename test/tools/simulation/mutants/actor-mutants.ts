@@ -274,8 +274,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/awake-actor.ts",
-        find: "else await this.#run(next.call, next.deadlineMs, null, resolve);",
-        replace: "else void this.#run(next.call, next.deadlineMs, null, resolve);",
+        find: "else await this.#run(next.call,",
+        replace: "else void this.#run(next.call,",
       },
     ],
   },
@@ -368,6 +368,38 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
         find: "this.timers = actor?.timers ?? [];",
         replace: "this.timers = [];",
       },
+    ],
+  },
+  {
+    name: "actor-call-overtakes",
+    rule: "An actor accepts a call only behind the earlier one of its caller.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/call-order.ts",
+        find: "const after = call.place?.[2] ?? null;",
+        replace: "const after = null;",
+      },
+    ],
+  },
+  {
+    name: "unsaved-call-runs-after-later-one",
+    rule: "A call that has changed nothing does not run again after a later one has taken effect.",
+    profile: "faulty",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [{ file: "features/actors/machine.ts", find: "request.overtaken ?? []", replace: "[]" }],
+  },
+  {
+    name: "abandoned-call-takes-effect-late",
+    rule: "A call whose caller has given up does not take effect after a later one.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      { file: "features/actors/open-call.ts", find: "if (hasGivenUp) this.fields", replace: "if (false) this.fields" },
     ],
   },
   {

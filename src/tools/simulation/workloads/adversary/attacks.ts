@@ -193,6 +193,7 @@ export function callOf(name: string, { sinceMs, find }: Knowledge, changes: obje
   const { owner, token } = find(name) ?? { owner: null, token: 0 };
   const call: CallMessage = {
     kind: "call",
+    place: null,
     ...{ ...ATTEMPT, sinceMs, token, version: 1, method: "read", args: encodeValue([VALUE]) },
     ...{ timeoutMs: 3_000, chain: [], traceparent: null },
   };
@@ -208,6 +209,7 @@ export function createActorCall(prng: Prng, knowledge: Knowledge): TopicRequest 
     { name: victim, token: knowledge.find(victim)?.token },
     { lane: prng.chance(0.5) ? lane : lane.replace(/^\d+:user\/(10|2)/, ""), number, attempt: 2 },
     { kind: prng.pick(["cancel", "abort"]) },
+    { place: [2, 1, `${lane}.${number}`], root: `${lane}.${number}` },
     { chain: ["a.1"] },
     { timer: { name: victim, id: "a", failures: 0 } },
   ].filter(() => prng.chance(0.3));

@@ -17,6 +17,8 @@ import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
 
 export class ActorLog implements GrantLog {
   onEnd: (name: string) => void = () => {};
+  /** Called when a call has taken effect. */
+  onAdd: (name: string, call: string) => void = () => {};
   readonly #context: FeatureContext;
   /** By the name of the actor. */
   readonly #owners = new Map<string, SlotOwner>();
@@ -113,6 +115,7 @@ export class ActorLog implements GrantLog {
   #add(name: string, call: string, position: number): void {
     if (this.#positions.has(call)) this.#report(`the call ${call} of ${name} takes effect twice`);
     this.#positions.set(call, position);
+    this.onAdd(name, call);
     if (position === 0) return;
     const journal = this.#journals.get(name) ?? [];
     this.#journals.set(name, journal);

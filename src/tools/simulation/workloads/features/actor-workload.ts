@@ -19,6 +19,7 @@ import {
   nameOf,
 } from "./actor-journal.ts";
 import { ActorLog } from "./actor-log.ts";
+import { OrderChecker } from "./actor-order.ts";
 import { WALLET_NAMES, Wallets } from "./actor-wallets.ts";
 import { type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload, runInBackground } from "./feature.ts";
 import { GrantChecker } from "./grant-checker.ts";
@@ -26,6 +27,7 @@ import { connectWith, hasKeys } from "./tokens.ts";
 
 const DURATION_MS_MAX = 200;
 const SLOW_SHARE = 0.05;
+const CANCEL_SHARE = 0.05;
 const TIMEOUTS_MS = [150, 600, 3_000, 3_000];
 /** Each run picks one of these values, and of the following ones. */
 const REFUSED_SHARES = [0.05, 0.1, 0.5];
@@ -90,6 +92,7 @@ class ActorWorkload implements FeatureWorkload {
   readonly #log: ActorLog;
   readonly #grants: GrantChecker;
   readonly #wallets: Wallets | null;
+  readonly #order: OrderChecker;
   readonly #hasVersions: boolean;
   readonly #refusedShare: number;
   readonly #lateShare: number;
@@ -115,6 +118,8 @@ class ActorWorkload implements FeatureWorkload {
     this.#log = new ActorLog(context);
     this.#grants = new GrantChecker(context, this.#log);
     this.#wallets = context.prng.chance(WALLETS_SHARE) ? new Wallets(context) : null;
+    this.#order = new OrderChecker(context);
+    this.#log.onAdd = (name, call) => this.#order.tookEffect(name, call);
     this.#hasVersions = context.prng.chance(VERSIONS_CHANCE);
     this.#refusedShare = context.prng.pick(REFUSED_SHARES);
     this.#lateShare = context.prng.pick(LATE_SHARES);
@@ -227,13 +232,15 @@ class ActorWorkload implements FeatureWorkload {
   /** Makes a random call. Returns false if it has no answer. */
   async #call(worker: Worker, member: Member): Promise<boolean> {
     const { client, prng } = worker;
-    const options = { timeoutMs: prng.pick(TIMEOUTS_MS) };
+    const cancelling = prng.chance(CANCEL_SHARE) ? new AbortController() : null;
+    if (cancelling !== null) void worker.sleep(prng.skewed(0, DURATION_MS_MAX)).then(() => cancelling.abort());
+    const options = { timeoutMs: prng.pick(TIMEOUTS_MS), ...(cancelling && { signal: cancelling.signal }) };
     const isOwn = prng.chance(0.8);
     const get = (id: string): JournalClient =>
       isOwn ? member.actors.get(member.journal, id, options) : client.actor(member.journal, id, options);
     const call = `${++this.#created}`;
     try {
-      await this.#callMethod(worker, get, call);
+      await this.#callMethod(worker, get, call, isOwn ? member : client);
       this.#context.count("actorCalls");
       return true;
     } catch (error) {
@@ -242,18 +249,19 @@ class ActorWorkload implements FeatureWorkload {
       const earlierRuns = (this.#runs.get(`forward ${call}`) ?? 0) - (hasCode(error, "MACHINE_MISSING") ? 0 : 1);
       if (!hasCode(error, "UNKNOWN_OUTCOME") && earlierRuns <= 0) this.#failed.add(call);
       if (error instanceof Rejection && error.code === "REFUSED") return true;
-      if (isUnavailable(error) || hasCode(error, "CLOSED")) return false;
+      if (isUnavailable(error) || hasCode(error, "CLOSED", "ABORTED")) return false;
       // All hosts of the new version have left.
       if (this.#hasVersions && hasCode(error, "MACHINE_MISSING")) return false;
       throw error;
     }
   }
 
-  async #callMethod({ prng }: Worker, get: (id: string) => JournalClient, call: string): Promise<void> {
+  async #callMethod({ prng }: Worker, get: (id: string) => JournalClient, call: string, caller: object): Promise<void> {
     const id = prng.pick(this.#ids);
     const callerId = prng.pick(this.#ids.filter((other) => other !== LAST_ID));
     const durationMs = prng.chance(SLOW_SHARE) ? prng.between(0, DURATION_MS_MAX) : 0;
     const choice = prng.next();
+    if (choice < 0.63) this.#order.made(caller, call);
     if (choice < 0.5) this.#checkEntry(call, await get(id).add(call, durationMs));
     else if (choice < 0.6) this.#checkEntry(call, await get(DESTROYED_ID).add(call, durationMs));
     else if (choice < 0.63) this.#checkEntry(call, await get(DESTROYED_ID).end(call));

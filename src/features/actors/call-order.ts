@@ -1,0 +1,122 @@
+/**
+ * The order of calls, in their host. An actor accepts a call only directly behind the one that it names, and drops it
+ * if it has dropped that one. The caller then sends both again. See `sequences.ts` for its side.
+ *
+ * A call that has changed nothing is not saved. If its answer is lost, it could run again, and take effect after a later
+ * call. So the save of a later call includes these answers, unless the caller is known to have them.
+ */
+
+import { encodeValue } from "../../platform/codec/value-codec.ts";
+import { shorten } from "../../platform/errors.ts";
+import type { Clock } from "../../platform/runtime/environment.ts";
+import { type ActorAnswer, type ActorCall, attemptOf, idOf, REPEAT_MS, SEQUENCE_WINDOW } from "./messages.ts";
+import type { CallAttempt, OvertakenCall } from "./saved-calls.ts";
+
+interface UnsavedAnswer {
+  readonly position: number;
+  readonly call: CallAttempt;
+  /** Null if it is too large. */
+  readonly answer: ActorAnswer | null;
+}
+
+/** A larger result is not saved. Its method runs again, but can't change anything. */
+const RESULT_BYTES_MAX = 1_024;
+const MESSAGE_LENGTH_MAX = 200;
+const NONE: readonly OvertakenCall[] = [];
+
+/** The calls of one caller that one awake actor has accepted, each behind the one before it. */
+export class AcceptedCalls {
+  readonly actor: symbol;
+  /** The number of its calls that have no answer yet. */
+  open = 0;
+  /** The actor has dropped one of the calls, so the later ones must not run. */
+  isBroken = false;
+  /** No call was answered since the last sweep. */
+  isIdle = false;
+  readonly #unsaved: UnsavedAnswer[] = [];
+  /** The calls up to this position have run. */
+  #ranPosition = 0;
+
+  constructor(actor: symbol) {
+    this.actor = actor;
+  }
+
+  /** Returns the function that answers a call, whether or not it has run. */
+  watch(call: ActorCall, resolve: (answer: ActorAnswer) => void): (answer: ActorAnswer) => void {
+    this.open++;
+    return (answer) => {
+      this.open--;
+      this.isIdle = false;
+      if (answer.type === "moved") this.isBroken = true;
+      else if ((call.place?.[0] ?? 0) > this.#ranPosition) this.#addUnsaved(call, answer);
+      resolve(answer);
+    };
+  }
+
+  /** Returns the calls that have to be saved together with one that has just run. */
+  end(call: ActorCall, answer: ActorAnswer): readonly OvertakenCall[] {
+    const [position = 0, first = 0] = call.place ?? [];
+    this.#ranPosition = position;
+    while ((this.#unsaved[0]?.position ?? first) < first) this.#unsaved.shift();
+    if (answer.type === "done" && answer.isSaved) return this.takeUnsaved();
+    this.#addUnsaved(call, answer);
+    return NONE;
+  }
+
+  #addUnsaved(call: ActorCall, answer: ActorAnswer): void {
+    const isLarge = answer.type === "done" && answer.result.byteLength > RESULT_BYTES_MAX;
+    const position = call.place?.[0] ?? 0;
+    const count = this.#unsaved.push({
+      position,
+      call: attemptOf(call),
+      answer: isLarge ? null : withSmallError(answer),
+    });
+    if (count > 2 * SEQUENCE_WINDOW) this.isBroken = true;
+  }
+
+  takeUnsaved(): readonly OvertakenCall[] {
+    if (this.#unsaved.length === 0) return NONE;
+    return this.#unsaved.splice(0).map(({ call, answer }) => [call, encodeValue(answer)]);
+  }
+}
+
+export class CallOrder {
+  readonly #clock: Clock;
+  /** By the id of their last call. */
+  readonly #accepted = new Map<string, AcceptedCalls>();
+  #sweptMs = 0;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /** Returns null if the actor has not accepted the call before this one, or has forgotten that. */
+  accept(actor: symbol, call: ActorCall): AcceptedCalls | null {
+    this.#sweep();
+    const after = call.place?.[2] ?? null;
+    const accepted = after === null ? new AcceptedCalls(actor) : this.#accepted.get(after);
+    if (accepted?.actor !== actor || accepted.isBroken) return null;
+    if (after !== null) this.#accepted.delete(after);
+    this.#accepted.set(idOf(call), accepted);
+    return accepted;
+  }
+
+  /** A call may name one whose answer is still on its way to the caller, so calls are kept for a moment. */
+  #sweep(): void {
+    const nowMs = this.#clock.nowMs();
+    if (nowMs - this.#sweptMs < REPEAT_MS) return;
+    this.#sweptMs = nowMs;
+    for (const [id, accepted] of this.#accepted) {
+      if (accepted.isIdle && accepted.open === 0) this.#accepted.delete(id);
+      accepted.isIdle = true;
+    }
+  }
+}
+
+function withSmallError(answer: ActorAnswer): ActorAnswer {
+  if (answer.type !== "failed" || encodeValue(answer).byteLength <= RESULT_BYTES_MAX) return answer;
+  const [code = "", message = ""] = [answer.error.code, answer.error.message].map((text) =>
+    shorten(text, MESSAGE_LENGTH_MAX),
+  );
+  return { type: "failed", error: { ...answer.error, code, message, details: null } };
+}
