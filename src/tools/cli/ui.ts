@@ -8,17 +8,18 @@ import { exitCodeOf, integer, onStop } from "./processes/command.ts";
 export const define = (command: Command) =>
   withClusterOptions(command)
     .description(
-      "Serves a page on this computer that shows the cluster live: its leader, elections, log, members and " +
-        "data. It can change the members if the key in CONCLAVE_KEY allows that. Without a key, every node serves " +
-        "the same page itself, but without data and changes: http://HOST:PORT/ui.",
+      "Serves a page on this computer that shows the cluster live: its leader, elections, log, members, " +
+        "keys, jobs, locks and actors. It can change jobs and members if the key in CONCLAVE_KEY allows that. " +
+        "Without a key, every node serves the same page itself, but without data and changes: " +
+        "http://HOST:PORT/ui.",
     )
     .option("--port <port>", "the port of the page; 0 for a free one", integer(0, 65_535), 0);
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();
-  const { client, config } = await connectByOptions(values);
+  const { client, config, hasStoredKey = false } = await connectByOptions(values);
   const urls = config?.nodes.map(({ url }) => url) ?? values.url ?? [];
-  const page = await serveLivePage({ client, urls, port: values.port, supervisor: null });
+  const page = await serveLivePage({ client, urls, port: values.port, hasStoredKey, supervisor: null });
   onStop((reason) => {
     void Promise.all([page.close(), client.close()]).then(() => process.exit(exitCodeOf(reason)));
   });

@@ -134,6 +134,16 @@ withPage("a web site that gives its own name the address of this computer reads 
   }
 });
 
+withPage("with a key from a data directory or a database, the address has a secret", async (_, { client }) => {
+  const page = await serveLivePage({ client, urls: [], supervisor: null, hasStoredKey: true });
+  try {
+    assert.is((await fetch(`${new URL(page.url).origin}/ui/data`)).status, 404);
+    assert.is((await fetch(`${page.url}/data`)).status, 200);
+  } finally {
+    await page.close();
+  }
+});
+
 withPage("no other web site can load an answer as a script", async (url) => {
   for (const path of ["", "/data", "/listing", "/access", "/query?machine=tally&query=all"]) {
     const { headers } = await fetch(url + path);

@@ -23,12 +23,14 @@ export interface LocalServer {
  *
  * @param port 0 for a free one
  * @param pages what the live page requests, by path
+ * @param hasStoredKey the process has a key from a data directory or a database
  */
 export async function servePage(
   port: number,
   pages: Readonly<Record<string, Omit<Page, "right">>>,
+  hasStoredKey = false,
 ): Promise<LocalServer> {
-  const start = readKeys().length === 0 ? "" : `/${standardRandom.id()}`;
+  const start = readKeys().length === 0 && !hasStoredKey ? "" : `/${standardRandom.id()}`;
   const local = Object.entries({ "/ui": { answer: getDocument }, ...pages }).map(([path, page]) => [
     start + path,
     onlyLocal(page),

@@ -23,18 +23,21 @@ interface LivePageOptions {
   readonly urls: readonly string[];
   /** Default: a free port. */
   readonly port?: number;
+  /** The client has the key from a data directory or a database. */
+  readonly hasStoredKey?: boolean;
   /** Controls the processes of the nodes; null if another process has started them. */
   readonly supervisor: Supervisor | null;
 }
 
-export function serveLivePage({ client, urls, port = 0, supervisor }: LivePageOptions): Promise<LocalServer> {
+export function serveLivePage(options: LivePageOptions): Promise<LocalServer> {
+  const { client, urls, port = 0, hasStoredKey, supervisor } = options;
   const identity = ownIdentity();
   const readRecording = recordingReader(client, urls);
   const { clock, disk } = realEnvironment;
   const contextWith = (print: ConsoleContext["print"]): ConsoleContext => {
     return { client, identity, clock, disk, nodes: [], print, signal: new AbortController().signal };
   };
-  return servePage(port, {
+  const pages: Parameters<typeof servePage>[1] = {
     "/ui/recording": page(({ query }) => readRecording(query.get("node"), Number(query.get("after")))),
     "/ui/access": page(() => {
       const access: Access = { isAdmin: hasRight(identity, "admin"), processes: supervisor?.nodes ?? null };
@@ -70,7 +73,8 @@ export function serveLivePage({ client, urls, port = 0, supervisor }: LivePageOp
         return { body: lines.join("\n") };
       }),
     },
-  });
+  };
+  return servePage(port, pages, hasStoredKey);
 }
 
 /** @throws ConclaveError `INVALID_ARGUMENT` unless the command only reads */

@@ -101,19 +101,28 @@ interface ClusterValues {
   readonly config?: string | undefined;
 }
 
+interface Connection {
+  readonly client: Client;
+  /** Null if `--url` names the cluster. */
+  readonly config: Config | null;
+  /** The client has the key from a data directory or a database. */
+  readonly hasStoredKey?: boolean;
+}
+
 /**
- * Connects to the cluster that the options name. The configuration is null if `--url` names it.
+ * Connects to the cluster that the options name.
  *
  * @throws ConclaveError `INVALID_ARGUMENT`, `CONFIG_INVALID`
  */
-export async function connectByOptions(values: ClusterValues): Promise<{ client: Client; config: Config | null }> {
+export async function connectByOptions(values: ClusterValues): Promise<Connection> {
   const { postgres, schema } = values;
+  const stored = { config: sharedConfigOf({}), hasStoredKey: true };
   if (postgres !== undefined) {
-    return { client: await connectToPostgres(postgres, schema), config: sharedConfigOf({}) };
+    return { client: await connectToPostgres(postgres, schema), ...stored };
   }
   if (schema !== undefined) throw invalidArgument("--schema needs --postgres.");
   const dataDir = await chooseDataDir(values);
-  if (dataDir !== null) return { client: await connectToOneHost(dataDir), config: sharedConfigOf({}) };
+  if (dataDir !== null) return { client: await connectToOneHost(dataDir), ...stored };
   const config = await chooseConfig(values);
   return { client: await (config === null ? connect({ nodes: values.url ?? [] }) : connectToCluster(config)), config };
 }
