@@ -64,10 +64,12 @@ inBrowser("the page shows changed keys and held locks, and removes a member afte
       const page = await browser.newPage();
       await page.goto(`${url}#data`);
       await page.getByRole("row", { name: "orders/1 open" }).waitFor();
-      await page.getByText(`Held by the client with fencing token ${lock.token}.`).waitFor();
       await client.put("orders/1", "<b>paid</b>");
       await page.getByRole("row", { name: "orders/1 <b>paid</b>" }).waitFor();
       await page.getByLabel("Last changes").getByText("orders/1 = <b>paid</b>").waitFor();
+      await page.getByRole("link", { name: "Locks" }).click();
+      await page.getByRole("link", { name: "invoices" }).click();
+      await page.getByRole("row", { name: new RegExp(`^holds .*pid ${process.pid} .* ${lock.token}$`) }).waitFor();
 
       await page.getByRole("link", { name: "Members" }).click();
       const remove = page.getByRole("button", { name: "Remove: n3" });
@@ -102,7 +104,7 @@ inBrowser("a visitor with a limited key sees only the data that it allows, and c
       const page = await browser.newPage();
       await page.goto(`${url}#data`);
       await page.getByRole("row", { name: "public/1 shown" }).waitFor();
-      await page.getByText("The key of this page does not allow to read them.").first().waitFor();
+      await page.getByText("The key does not allow to list them.").first().waitFor();
       assert.is(await page.getByText("secret/1").count(), 0);
       await heading(page, "This page shows only data.");
       assert.is(await page.getByRole("link", { name: "Members" }).count(), 0);

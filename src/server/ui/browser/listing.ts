@@ -56,7 +56,8 @@ export function connectListing(
     event.preventDefault();
     if (search !== undefined) location.hash = addressOf(search.command.map((word) => word ?? field.value));
   });
-  addEventListener("hashchange", () => {
+  addEventListener("hashchange", ({ oldURL }) => {
+    if (parseAddress(new URL(oldURL).hash).tab !== parseAddress(location.hash).tab) element("search").hidden = true;
     // The buttons of the listing before must not appear to belong to this one.
     render(nothing, element("tables"));
     setText("listing-result", "");

@@ -35,13 +35,20 @@ export const onOneLine = (text: string): string =>
     .replaceAll("\t", " ")
     .replace(/[\u2028-\u202e\u2066-\u2069]/g, (char) => `\\u${char.charCodeAt(0).toString(16)}`);
 
+/** A longer cell moves only the rest of its own row. */
+const COLUMN_WIDTH_MAX = 100;
+
 /** Aligns columns. The first row is the header, unless it is empty. Cells may have colours. */
 export function table(rows: readonly (readonly string[])[]): string {
   const widths: number[] = [];
-  for (const row of rows) for (const [i, cell] of row.entries()) widths[i] = Math.max(widths[i] ?? 0, widthOf(cell));
+  for (const row of rows) {
+    for (const [i, width] of row.map(widthOf).entries()) {
+      if (width <= COLUMN_WIDTH_MAX) widths[i] = Math.max(widths[i] ?? 0, width);
+    }
+  }
   const lines = rows.map((row) =>
     row
-      .map((cell, i) => cell + " ".repeat((widths[i] ?? 0) - widthOf(cell)))
+      .map((cell, i) => cell + " ".repeat(Math.max(0, (widths[i] ?? 0) - widthOf(cell))))
       .join("  ")
       .trimEnd(),
   );
