@@ -115,6 +115,38 @@ inBrowser("a visitor with a limited key sees only the data that it allows, and c
   }),
 );
 
+inBrowser("an operator whose key manages only queues finds, retries and removes jobs, and pauses a queue", (browser) =>
+  withKeyedCluster(async (cluster, keyFor) => {
+    const mails = (await cluster.client()).queue("--mails/a@b");
+    for (const id of ["<i>1</i>", "2"]) {
+      await mails.push({ to: id }, { id, attempts: 1 });
+      await (await mails.take()).nack({ reason: "no mailbox" });
+    }
+    const key = keyFor({ right: "write", allow: { queues: { manage: [""] } } });
+    await withPage(["ui", "--config", cluster.configFile], { CONCLAVE_KEY: key }, async (url) => {
+      const page = await browser.newPage();
+      const press = async (name: string, answer: string): Promise<void> => {
+        await page.locator("#tables").getByRole("button", { name, exact: true }).first().click();
+        await page.getByRole("dialog").getByRole("button", { name }).click();
+        await page.getByText(answer).waitFor();
+      };
+      await page.goto(`${url}#queues`);
+      await page.getByRole("link", { name: "--mails/a@b" }).click();
+      await page.getByLabel("Id or name of a job").fill("2");
+      await page.keyboard.press("Enter");
+      await page.getByRole("link", { name: "<i>1</i>" }).waitFor({ state: "detached" });
+      await press("Retry", "retried job 2");
+      await press("Pause", "paused --mails/a@b");
+      await page.goBack();
+      await page.getByRole("link", { name: "<i>1</i>" }).click();
+      await page.getByRole("row", { name: /^reason no mailbox/i }).waitFor();
+      await press("Remove", "removed job <i>1</i>");
+      const { waiting, failed } = await mails.getJobCounts();
+      assert.equal([waiting, failed, (await mails.status()).isPaused], [1, 0, true]);
+    });
+  }),
+);
+
 inBrowser("the page of conclave start isolates a leader, and connects it again", async (browser) => {
   const cluster = await Cluster.prepare(3);
   const args = ["start", "--no-prompt", "--config", cluster.configFile, "--data-dir", cluster.dataDir];

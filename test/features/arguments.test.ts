@@ -82,7 +82,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     anyJob: job,
     nack: { ...taken, delayMs: 0, reason: "why", isUnrecoverable: true },
     moveToDelayed: { ...taken, delayMs: 0 },
-    jobs: { queue: "q", state: "failed", cursor: null, limit: 1 },
+    jobs: { queue: "q", state: "failed", cursor: null, limit: 1, name: "n", isBrief: true },
     counts: { queue: "q" },
     retry: job,
     changeDelay: { ...job, delayMs: 1 },
@@ -114,6 +114,7 @@ const OPTIONAL = [
   "join.types.0.hasDowngrade",
   "save.actor.previous",
   "save.sent",
+  ...["jobs.name", "jobs.isBrief"],
   "save.receipts",
 ];
 const HUGE = "x".repeat(20_000);

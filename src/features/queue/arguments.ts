@@ -116,5 +116,12 @@ export const QUEUE_ARGS = {
   schedules: args({ queue: NAME }),
   job: JOB_REQUEST,
   anyJob: JOB_REQUEST,
-  jobs: args({ queue: NAME, state: oneOf(JOB_STATES), cursor: v.nullable(CURSOR), limit: PAGE.limit }),
+  jobs: args({
+    queue: NAME,
+    state: oneOf(JOB_STATES),
+    cursor: v.nullable(CURSOR),
+    limit: PAGE.limit,
+    name: v.optional(text(JOB_ID_LENGTH_MAX)),
+    isBrief: v.optional(BOOLEAN),
+  }),
 };

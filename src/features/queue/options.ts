@@ -125,6 +125,10 @@ export const SCHEDULE_OPTIONS: OptionTypes<ScheduleOptions> = {
 /** Options of `getJobs`. */
 export interface GetJobsOptions extends ReadOptions {
   readonly state: JobState;
+  /** Only jobs with this name. To find them, the cluster passes all others. */
+  readonly name?: string;
+  /** @internal Leaves out large items, progress and results. */
+  readonly isBrief?: boolean;
   /** The most jobs to return. Default 100; `Infinity` returns all. */
   readonly limit?: number;
   /** The `cursor` of the last job of the page before. */
@@ -134,6 +138,8 @@ export interface GetJobsOptions extends ReadOptions {
 export const GET_JOBS_OPTIONS: OptionTypes<GetJobsOptions> = {
   ...READ_OPTIONS,
   state: "string",
+  name: "string?",
+  isBrief: "boolean?",
   limit: "number?",
   after: "string?",
 };

@@ -51,8 +51,13 @@ interface JobsRequest extends OfQueue {
   readonly state: JobState;
   readonly cursor: Cursor | null;
   readonly limit: number;
+  /** Only jobs with this name. */
+  readonly name?: string | undefined;
+  /** Without items, progress and results that are larger than `BRIEF_BYTES_MAX`. */
+  readonly isBrief?: boolean | undefined;
 }
 
+const BRIEF_BYTES_MAX = 2 * 1024;
 const PAGE_BYTES_MAX = 1024 * 1024;
 /** The most positions that a page passes. Those of jobs that have left the list are empty. */
 const PAGE_POSITIONS_MAX = 10_000;
@@ -86,9 +91,10 @@ export const queueQueries = {
     const jobs: (JobView & { readonly cursor: Cursor })[] = [];
     let [bytes, positions] = [0, 0];
     for (const [cursor, id, job] of jobsAfter(state, request)) {
-      if (job !== undefined) {
-        jobs.push({ ...viewOf(id, job), cursor });
-        bytes += sizeOfView(job);
+      if (job !== undefined && (request.name === undefined || request.name === job.options?.name)) {
+        const view = request.isBrief === true ? withoutLargeData(viewOf(id, job)) : viewOf(id, job);
+        jobs.push({ ...view, cursor });
+        bytes += sizeOfView(view);
       }
       const isFull = jobs.length === request.limit || bytes >= PAGE_BYTES_MAX || ++positions === PAGE_POSITIONS_MAX;
       if (isFull) return { jobs, next: cursor };
@@ -126,7 +132,14 @@ function viewOf(id: string, job: OpenJob | FinishedJob) {
   };
 }
 
-const sizeOfView = ({ item, progress, result, reason }: Partial<Omit<FinishedJob, "state">>): number =>
+function withoutLargeData(job: JobView): JobView {
+  const [item, progress, result] = [job.item, job.progress, job.result].map((data) =>
+    data !== undefined && data.byteLength <= BRIEF_BYTES_MAX ? data : undefined,
+  );
+  return { ...job, item, progress, result };
+}
+
+const sizeOfView = ({ item, progress, result, reason }: JobView): number =>
   (item?.byteLength ?? 0) + (progress?.byteLength ?? 0) + (result?.byteLength ?? 0) + (reason?.length ?? 0);
 
 /** Yields the positions of a list: the newest of the finished jobs first, and the oldest of the others. */

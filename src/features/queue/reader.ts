@@ -63,12 +63,12 @@ export class JobReader<T> {
     return job?.item === undefined ? null : toJobInfo(job);
   }
 
-  async getJobs({ state, limit = 100, after, ...options }: GetJobsOptions): Promise<ListedJob<T>[]> {
+  async getJobs({ state, limit = 100, after, name, isBrief, ...options }: GetJobsOptions): Promise<ListedJob<T>[]> {
     const listed: ListedJob<T>[] = [];
     let cursor = after === undefined ? null : parseCursor(after);
     do {
       const request = { queue: this.#queue, state, cursor, limit: Math.min(limit - listed.length, PAGE_MAX) };
-      const { jobs, next } = await this.#client.machine().jobs(request, options);
+      const { jobs, next } = await this.#client.machine().jobs({ ...request, name, isBrief }, options);
       for (const job of jobs) listed.push({ ...toJobInfo<T>(job), cursor: formatCursor(job.cursor) });
       cursor = next;
     } while (cursor !== null && listed.length < limit);

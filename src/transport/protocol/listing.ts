@@ -15,6 +15,8 @@ export interface Table {
   /** None if each row is a name and its value. */
   readonly columns: readonly string[];
   readonly rows: readonly Row[];
+  /** For the thing that the whole table describes. */
+  readonly buttons?: readonly Button[];
   /** Says that there are no rows, or more. */
   readonly note?: string | undefined;
   /** Lists the following rows. */

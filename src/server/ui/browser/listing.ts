@@ -7,9 +7,12 @@ import type { Server } from "./server.ts";
 import { html, nothing, render, type TemplateResult } from "./template.ts";
 
 const POLL_MS = 1_000;
+const POLL_MS_MAX = 10_000;
+/** A search in a long queue is work for the leader. So a pause is this many times as long as the request before. */
+const PAUSE_FACTOR = 5;
 
 /**
- * Shows the listing that the address names, and requests it every second while `isActive` returns true.
+ * Shows the listing that the address names, and requests it again and again while `isActive` returns true.
  *
  * @param ask opens the question of a button, and resolves with the answer of its command
  */
@@ -41,6 +44,7 @@ export function connectListing(
   const load = async (): Promise<void> => {
     const request = ++requests;
     const { command } = parseAddress(location.hash);
+    const startMs = performance.now();
     clearTimeout(timer);
     if (isActive() && command !== null) {
       const answer = await server.readListing(command).catch(({ message }: Error) => message);
@@ -50,7 +54,7 @@ export function connectListing(
       element("tables").classList.toggle("stale", hasFailed);
       if (!hasFailed) draw(answer);
     }
-    timer = setTimeout(load, POLL_MS);
+    timer = setTimeout(load, Math.min(Math.max(POLL_MS, PAUSE_FACTOR * (performance.now() - startMs)), POLL_MS_MAX));
   };
   element("search").addEventListener("submit", (event) => {
     event.preventDefault();
@@ -68,19 +72,21 @@ export function connectListing(
   element("listing").hidden = false;
 }
 
-function drawTable({ title, columns, rows, note, next }: Table, press: (button: Button) => void): TemplateResult {
-  const body = rows.map(({ cells: [first, ...others], buttons = [] }) => {
-    const drawn = buttons.map((one) => html`<button type="button" @click="${() => press(one)}">${one.label}</button>`);
+function drawTable(described: Table, press: (button: Button) => void): TemplateResult {
+  const { title, columns, rows, buttons, note, next } = described;
+  const drawButtons = (all: readonly Button[] = []): TemplateResult[] =>
+    all.map((one) => html`<button type="button" @click="${() => press(one)}">${one.label}</button>`);
+  const body = rows.map(({ cells: [first, ...others], buttons }) => {
     return html`<tr>
       <th scope="row">${first && drawCell(first)}</th>
       ${others.map((cell) => html`<td>${drawCell(cell)}</td>`)}
-      <td class="actions">${drawn}</td>
+      <td class="actions">${drawButtons(buttons)}</td>
     </tr>`;
   });
   const head = html`<thead><tr>${columns.map((column) => html`<th>${column}</th>`)}</tr></thead>`;
   const table = html`<table class="${columns.length > 0 ? "" : "fields"}">${head}<tbody>${body}</tbody></table>`;
   return html`<section>
-    <h2>${title}</h2>
+    <header><h2>${title}</h2>${drawButtons(buttons)}</header>
     <div class="scroll">${rows.length > 0 ? table : nothing}</div>
     <p class="minor">${note} ${next === undefined ? nothing : drawLink("Next page", next)}</p>
   </section>`;

@@ -1,14 +1,16 @@
-/** Commands that show virtual actors, and the processes that run them. */
+/** Commands that show actors and their processes, abort methods, and handle calls that are set aside. */
 
-import { actors } from "../../../features/actors/machine.ts";
+import type { Actor } from "../../../features/actors/definition.ts";
+import { actors, type HostRequest } from "../../../features/actors/machine.ts";
 import { sortByWork } from "../../../features/actors/messages.ts";
-import { SLOTS } from "../../../features/actors/state.ts";
-import type { ActorProcess } from "../../../features/actors/status.ts";
+import { SLOTS, splitName } from "../../../features/actors/state.ts";
+import type { ActorProcess, SetAsideCall } from "../../../features/actors/status.ts";
 import { translateRejections } from "../../../features/shared/rejections.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
-import type { Table } from "../../../transport/protocol/listing.ts";
-import type { ConsoleContext } from "./command.ts";
+import type { Button, Table } from "../../../transport/protocol/listing.ts";
+import type { ConsoleCommand, ConsoleContext } from "./command.ts";
 import {
+  agoText,
   commandOf,
   LIMIT_OPTION,
   type ListingCommand,
@@ -19,12 +21,14 @@ import {
   row,
   textOf,
 } from "./listing.ts";
+import { onOneLine } from "./text.ts";
 
 /** Other processes send the names and errors of their actors, so these can have any length. */
 const NAME_LENGTH_MAX = 1_024;
-const ERROR_LENGTH_MAX = 300;
+const TEXT_LENGTH_MAX = 300;
 /** The slots that are read at the same time. */
 const SLOTS_AT_ONCE = 16;
+const COMPLETIONS_MAX = 100;
 
 const processText = ({ id, name }: ActorProcess): string => textOf(name ?? id);
 
@@ -44,10 +48,42 @@ async function readSaved(name: string, limit: number, { client, signal }: Consol
   return { items: ids.sort().slice(0, limit), more: more || ids.length > limit };
 }
 
-function processTable(processes: readonly ActorProcess[]): Table {
+/** Returns the oldest calls that are set aside, of the actors whose names start with `prefix`. */
+async function readSetAside(prefix: string, limit: number, context: ConsoleContext): Promise<Page<SetAsideCall>> {
+  const items: SetAsideCall[] = [];
+  for await (const call of context.client.actors.listSetAside({ signal: context.signal })) {
+    if (!call.actor.startsWith(prefix)) continue;
+    if (items.length === limit) return { items, more: true };
+    items.push(call);
+  }
+  return { items, more: false };
+}
+
+function setAsideTable({ items, more }: Page<SetAsideCall>, context: ConsoleContext): Table {
+  const rows = items.map(({ id, actor, method, args, crashes, setAsideAt }) => {
+    const button = (label: string, name: string, consequence: string): Button => {
+      return { label, question: `${label} ${method} of ${actor}?`, consequence, command: commandOf(name, [id]) };
+    };
+    const call = `${textOf(method)}(${args.length === 0 ? "" : textOf(args).replace(/^\[ | \]$/g, "")})`;
+    return row(
+      [id, actor, { text: call, isBad: true }, crashes, agoText(setAsideAt, context)],
+      [
+        button("Retry", "retry-call", "It may end its process again. Then it is set aside again."),
+        button("Discard", "discard-call", "It is deleted, and never runs. This can't be undone."),
+      ],
+    );
+  });
+  const title = "Calls that are set aside, because they have ended their processes";
+  const note = more ? "There are more." : undefined;
+  return { title, columns: ["id", "actor", "call", "crashes", "since"], rows, note };
+}
+
+function processTable(processes: readonly ActorProcess[], hosts: readonly HostRequest[]): Table {
   const rows = processes.map((one) => {
     const awake = one.awake ?? { text: "does not answer", isBad: true };
-    return row([processText(one), one.zone ?? NOTHING, textOf(one.types.join(", ")), awake]);
+    const types = hosts.find(({ host }) => host === one.id)?.types ?? [];
+    const versions = types.map(({ name, version }) => `${name} (version ${version})`).join(", ");
+    return row([processText(one), one.zone ?? NOTHING, textOf(versions, TEXT_LENGTH_MAX), awake]);
   });
   const note = rows.length === 0 ? "No process runs actors." : undefined;
   return { title: "Processes", columns: ["process", "zone", "types", "in memory"], rows, note };
@@ -58,9 +94,17 @@ function busiestTable(processes: readonly ActorProcess[], prefix: string, limit:
   const busiest = sortByWork([...processOf.keys()].filter(({ name }) => name.startsWith(prefix))).slice(0, limit);
   const rows = busiest.map((actor) => {
     const { name, running, waiting, calls, lastError } = actor;
-    const error = lastError === null ? NOTHING : { text: textOf(lastError, ERROR_LENGTH_MAX), isBad: true };
+    const error = lastError === null ? NOTHING : { text: textOf(lastError, TEXT_LENGTH_MAX), isBad: true };
     const process = processOf.get(actor) ?? NOTHING;
-    return row([textOf(name, NAME_LENGTH_MAX), process, textOf(running ?? NOTHING), waiting, calls, error]);
+    const shown = textOf(name, NAME_LENGTH_MAX);
+    const consequence = "The methods that it runs then are aborted, and their calls fail.";
+    const abort = {
+      label: "Abort",
+      question: `Abort ${shown}?`,
+      consequence,
+      command: commandOf("abort-actor", [shown]),
+    };
+    return row([shown, process, textOf(running ?? NOTHING), waiting, calls, error], running === null ? [] : [abort]);
   });
   const columns = ["actor", "process", "runs", "waiting", "calls", "last error"];
   return { title: "Busiest actors in memory", columns, rows, note: rows.length === 0 ? "None." : undefined };
@@ -69,7 +113,7 @@ function busiestTable(processes: readonly ActorProcess[], prefix: string, limit:
 const list = listingCommand({
   name: "actors",
   usage: "actors [TYPE[/PREFIX]] [--limit N]",
-  help: "show the types of actors, their processes and their work; with TYPE also its saved actors",
+  help: "show actors: types, processes, work, calls that are set aside; with TYPE also saved ids",
   words: [0, 1],
   options: LIMIT_OPTION,
   complete: async (words, context) => (words.length > 1 ? [] : (await readTypes(context)).map(({ type }) => type)),
@@ -79,22 +123,33 @@ const list = listingCommand({
     const [type = ""] = text.split("/");
     const prefix = text === "" || text.includes("/") ? text : `${text}/`;
     const limit = limitOf(args);
-    const [allTypes, allProcesses] = await Promise.all([readTypes(context), client.actors.status({ signal })]);
+    const [allTypes, allProcesses, hosts, setAside] = await Promise.all([
+      readTypes(context),
+      client.actors.status({ signal }),
+      client.machine(actors).hosts(undefined, { signal }),
+      readSetAside(prefix, limit, context),
+    ]);
     const types = allTypes.filter((one) => text === "" || one.type === type);
     if (text !== "" && types.length === 0) throw invalidArgument(`There is no type "${type}". "actors" lists them.`);
     const processes = allProcesses.filter((one) => text === "" || one.types.includes(type));
     const rows = types.map(({ type, count }) => {
-      const hosts = processes.filter((one) => one.types.includes(type)).length;
-      return row([{ text: type, link: commandOf("actors", [type]) }, count, { text: `${hosts}`, isBad: hosts === 0 }]);
+      const { length } = processes.filter((one) => one.types.includes(type));
+      return row([
+        { text: type, link: commandOf("actors", [type]) },
+        count,
+        { text: `${length}`, isBad: length === 0 },
+      ]);
     });
     const note = rows.length === 0 ? "No types of actors." : undefined;
     const tables: Table[] = [
+      ...(setAside.items.length > 0 ? [setAsideTable(setAside, context)] : []),
       { title: "Types", columns: ["type", "saved actors", "processes"], rows, note },
-      processTable(processes),
+      processTable(processes, hosts),
       busiestTable(processes, prefix, limit),
     ];
     const search = { label: "Type, or type/start of the id", text, command: ["actors", "--", null] };
-    if (text === "") return { tables, search, result: { types, processes } };
+    const result = { types, processes, setAside: setAside.items };
+    if (text === "") return { tables, search, result };
     const { items: ids, more } = await readSaved(prefix, limit, context);
     tables.push({
       title: "Saved actors",
@@ -102,8 +157,47 @@ const list = listingCommand({
       rows: ids.map((id) => row([`${type}/${id}`])),
       note: more ? `There are more. ${type}/PREFIX shows fewer.` : ids.length === 0 ? "None." : undefined,
     });
-    return { tables, search, result: { types, processes, ids, more } };
+    return { tables, search, result: { ...result, ids, more } };
+  },
+});
+
+const abort: ConsoleCommand = {
+  name: "abort-actor",
+  usage: "abort-actor TYPE/ID",
+  help: "abort the methods that an actor runs now",
+  words: [1, 1],
+  complete: async (words, { client, signal }) => {
+    const awake = words.length > 1 ? [] : (await client.actors.status({ signal })).flatMap(({ busiest }) => busiest);
+    return awake.filter(({ running }) => running !== null).map(({ name }) => name);
+  },
+  run: async ({ words: [actor = ""] }, { client, signal, print }) => {
+    if (!actor.includes("/")) throw invalidArgument(`Usage: ${abort.usage}`);
+    const [name, id] = splitName(actor);
+    const aborted = await client.actors.abort({ name } as Actor<unknown, unknown>, id, { signal });
+    print(onOneLine(`aborted ${aborted} ${aborted === 1 ? "method" : "methods"} of ${actor}`));
+    return { actor, aborted };
+  },
+};
+
+const callCommand = (method: "retry" | "discard", done: string, help: string): ConsoleCommand => ({
+  name: `${method}-call`,
+  usage: `${method}-call ID`,
+  help,
+  words: [1, 1],
+  complete: async (words, context) =>
+    words.length > 1 ? [] : (await readSetAside("", COMPLETIONS_MAX, context)).items.map(({ id }) => id),
+  run: async ({ words: [id = ""] }, { client, signal, print }) => {
+    if (!(await translateRejections(client.actors[method](id, { signal })))) {
+      throw invalidArgument(`No call "${id}" is set aside. "actors" lists those that are.`);
+    }
+    print(onOneLine(`${done} call ${id}`));
+    return { id };
   },
 });
 
 export const ACTOR_LISTINGS: readonly ListingCommand[] = [list];
+export const ACTOR_COMMANDS: readonly ConsoleCommand[] = [
+  abort,
+  callCommand("retry", "retried", "run a call of an actor that is set aside again"),
+  callCommand("discard", "discarded", "delete a call that is set aside, without running it"),
+];

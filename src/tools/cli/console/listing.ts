@@ -90,7 +90,7 @@ export const timeText = (atMs: number, context: ConsoleContext): string =>
 const LIMIT = 50;
 const LIMIT_MAX = 1_000;
 export const LIMIT_OPTION = { "--limit": "a number" } as const;
-export const PAGE_OPTIONS = { ...LIMIT_OPTION, "--after": "the last name of the page before" } as const;
+export const PAGE_OPTIONS = { ...LIMIT_OPTION, "--after": "the end of the page before" } as const;
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function limitOf({ options }: Arguments): number {

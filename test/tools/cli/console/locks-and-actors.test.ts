@@ -1,6 +1,7 @@
 /** The commands of the prompt that show locks and actors. */
 
 import * as assert from "uvu/assert";
+import { actors } from "../../../../src/features/actors/machine.ts";
 import { locks } from "../../../../src/features/lock/machine.ts";
 import { actor, Rejection } from "../../../../src/index.ts";
 import { outcomeOf, tokenFor } from "../../../support/keyed-cluster.ts";
@@ -70,7 +71,8 @@ const room = actor({
   name: "room",
   state: () => ({ count: 0 }),
   methods: {
-    add: ({ state }) => ++state.count,
+    addLater: ({ schedule }): string => schedule(1_000, "add", "a", 1),
+    add: ({ state }, ..._: unknown[]) => ++state.count,
     wait: () => sleep(5_000),
     fail: (_, text: string) => Promise.reject(new Rejection("BAD", undefined, text)),
   },
@@ -86,7 +88,7 @@ test("actors shows the types, the processes, and the actors that are stuck or ha
     await sleep(100);
     assert.equal(await run("actors --limit 2"), [
       ...["Types", "type | saved actors | processes", "room | 101 | 1", ""],
-      ...["Processes", "process | zone | types | in memory", "PROCESS | eu | room | 103", ""],
+      ...["Processes", "process | zone | types | in memory", "PROCESS | eu | room (version 1) | 103", ""],
       ...["Busiest actors in memory", "actor | process | runs | waiting | calls | last error"],
       "room/stuck | PROCESS | wait | 0 | 1 | –",
       `room/bad | PROCESS | – | 0 | 1 | fail: ${ESCAPED}`,
@@ -95,7 +97,32 @@ test("actors shows the types, the processes, and the actors that are stuck or ha
     const { ids, more } = (await json("actors room")) as { ids: string[]; more: boolean };
     assert.equal([ids.length, more], [50, true]);
     assert.equal(await run("actors rom"), ['INVALID_ARGUMENT There is no type "rom". "actors" lists them.']);
-    await stuck;
+    assert.equal(await run("abort-actor room/stuck"), ["aborted 1 method of room/stuck"]);
+    assert.is(await stuck, "ABORTED");
+  }));
+
+test("actors shows the calls that are set aside, which can be retried and discarded", () =>
+  withPrompt(async ({ client, run, complete }, connect) => {
+    const host = await connect({ actors: [room] });
+    const [first, second] = await Promise.all(["a", "b"].map((id) => client.actor(room, id).addLater()));
+    await host.client.close();
+    await sleep(2_000);
+    // Hosts take the calls, and end without a word.
+    for (let i = 0; (await complete("retry-call ")).length < 2; i++) {
+      await using lease = await client.lease();
+      const types = [{ name: "room", version: 1, prefer: null }];
+      await client.machine(actors).join({ host: `${i}`, types, zone: null }, { lease });
+      await client.machine(actors).takeCalls({ host: `${i}` });
+    }
+    const [, columns, call = ""] = await run("actors room/a");
+    assert.is(columns, "id | actor | call | crashes | since");
+    assert.match(call, new RegExp(`^${first} . room/a . add\\('a', 1\\) . \\d . now$`));
+    assert.equal(await run(`retry-call -- ${first}`), [`retried call ${first}`]);
+    assert.equal(await run(`discard-call -- ${second}`), [`discarded call ${second}`]);
+    assert.match((await run(`retry-call -- ${second}`))[0] ?? "", /^INVALID_ARGUMENT No call/);
+    await connect({ actors: [room] });
+    await sleep(2_000);
+    assert.equal(await Promise.all(["a", "b"].map((id) => client.actor(room, id).add())), [2, 1]);
   }));
 
 test("the Tab key completes commands, options and names, but no name with control characters", () =>
