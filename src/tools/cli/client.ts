@@ -11,6 +11,7 @@ import {
   type ConsoleContext,
   errorText,
   helpText,
+  jsonText,
   leaderText,
   ownIdentity,
   runCommand,
@@ -67,7 +68,7 @@ const outputFor = ({ json }: { readonly json: boolean }): Pick<ConsoleContext, "
     if (!json) process.stdout.write(`${text}\n`);
   },
   emit: (result) => {
-    if (json) process.stdout.write(`${JSON.stringify(result)}\n`);
+    if (json) process.stdout.write(`${jsonText(result)}\n`);
   },
 });
 

@@ -5,7 +5,6 @@ import { actors, type HostRequest } from "../../../features/actors/machine.ts";
 import { sortByWork } from "../../../features/actors/messages.ts";
 import { SLOTS, splitName } from "../../../features/actors/state.ts";
 import type { ActorProcess, SetAsideCall } from "../../../features/actors/status.ts";
-import { translateRejections } from "../../../features/shared/rejections.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import type { Button, Table } from "../../../transport/protocol/listing.ts";
 import type { ConsoleCommand, ConsoleContext } from "./command.ts";
@@ -40,7 +39,7 @@ async function readSaved(name: string, limit: number, { client, signal }: Consol
   let more = false;
   for (let first = 0; first < SLOTS && ids.length <= limit; first += SLOTS_AT_ONCE) {
     const read = (_: unknown, i: number) => client.machine(actors).list({ name, slot: first + i, skip: 0 }, { signal });
-    for (const page of await translateRejections(Promise.all(Array.from({ length: SLOTS_AT_ONCE }, read)))) {
+    for (const page of await Promise.all(Array.from({ length: SLOTS_AT_ONCE }, read))) {
       ids.push(...page.ids);
       more ||= page.more;
     }
@@ -187,7 +186,7 @@ const callCommand = (method: "retry" | "discard", done: string, help: string): C
   complete: async (words, context) =>
     words.length > 1 ? [] : (await readSetAside("", COMPLETIONS_MAX, context)).items.map(({ id }) => id),
   run: async ({ words: [id = ""] }, { client, signal, print }) => {
-    if (!(await translateRejections(client.actors[method](id, { signal })))) {
+    if (!(await client.actors[method](id, { signal }))) {
       throw invalidArgument(`No call "${id}" is set aside. "actors" lists those that are.`);
     }
     print(onOneLine(`${done} call ${id}`));

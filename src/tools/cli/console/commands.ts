@@ -1,5 +1,6 @@
 /** All commands of the prompt and of `conclave client`, and how one is found and run. */
 
+import { translateRejections } from "../../../features/shared/rejections.ts";
 import { invalidArgument, messageOf } from "../../../platform/errors.ts";
 import { nearestName } from "../../../platform/options.ts";
 import { ACTOR_COMMANDS, ACTOR_LISTINGS } from "./actor-commands.ts";
@@ -43,7 +44,7 @@ export async function runCommand(
     return undefined;
   }
   const command = findCommand(commands, name);
-  if (command !== undefined) return command.run(parseArguments(command, args), context);
+  if (command !== undefined) return translateRejections(command.run(parseArguments(command, args), context));
   if (name === "restore") throw invalidArgument(HOW_TO_RESTORE);
   const nearest = nearestName(
     name,

@@ -16,4 +16,14 @@ export {
   parseLog,
 } from "./log.ts";
 export { type Repl, startRepl } from "./repl.ts";
-export { byteSize, colourOf, colours, errorColours, escapeControls, leaderText, onOneLine, table } from "./text.ts";
+export {
+  byteSize,
+  colourOf,
+  colours,
+  errorColours,
+  escapeControls,
+  jsonText,
+  leaderText,
+  onOneLine,
+  table,
+} from "./text.ts";

@@ -35,16 +35,21 @@ function tableText({ title, columns, rows, note, next }: Table, hasTitle: boolea
   ].join("\n");
 }
 
+/** A client can send data that is nested too deeply for the stack. */
+const JSON_DEPTH_MAX = 500;
+
 /** Converts the values that JSON lacks, such as those in the data of a job. */
-function toJson(value: unknown): unknown {
+function toJson(value: unknown, depth = 0): unknown {
+  if (depth > JSON_DEPTH_MAX) return "…";
   if (typeof value === "bigint") return String(value);
   if (typeof value !== "object" || value === null || value instanceof Date) return value;
   if (value instanceof ArrayBuffer) return toJson(new Uint8Array(value));
   if (ArrayBuffer.isView(value)) {
     return { base64: Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString("base64") };
   }
-  if (Array.isArray(value) || value instanceof Map || value instanceof Set) return [...value].map(toJson);
-  return Object.fromEntries(Object.entries(value).map(([key, part]) => [key, toJson(part)]));
+  if (Array.isArray(value) || value instanceof Map || value instanceof Set)
+    return [...value].map((part) => toJson(part, depth + 1));
+  return Object.fromEntries(Object.entries(value).map(([key, part]) => [key, toJson(part, depth + 1)]));
 }
 
 /** Returns the words of a command, whatever its arguments begin with. Options without a value are left out. */

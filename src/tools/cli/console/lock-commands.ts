@@ -1,7 +1,6 @@
 /** Commands that show which processes hold locks, permits of semaphores and leaderships, and which ones wait. */
 
 import { locks, type OwnerDescription } from "../../../features/lock/machine.ts";
-import { translateRejections } from "../../../features/shared/rejections.ts";
 import { findMissingScope, UNRESTRICTED } from "../../../platform/security/rights.ts";
 import type { Table } from "../../../transport/protocol/listing.ts";
 import type { Arguments, ConsoleContext } from "./command.ts";
@@ -47,9 +46,9 @@ const readLocks = (args: Arguments, context: ConsoleContext) =>
       const { client, identity = UNRESTRICTED, signal } = context;
       const machine = client.machine(locks);
       if (findMissingScope(identity, [{ machine: locks.name, verbs: ["manage"], touches: "prefix", name }]) === null) {
-        return translateRejections(machine.owners({ name, ...page, count: 1 }, { signal }));
+        return machine.owners({ name, ...page, count: 1 }, { signal });
       }
-      const { items, more } = await translateRejections(machine.list({ name, ...page }, { signal }));
+      const { items, more } = await machine.list({ name, ...page }, { signal });
       return { items: items.map(({ holders, ...lock }) => ({ ...lock, owners: holders })), more };
     },
   });
@@ -113,7 +112,7 @@ const holders = listingCommand({
     const request = { after: "", limit: 1, count: limitOf(args) };
     const found = KINDS.map(async (kind) => {
       const key = `${name}:${kind}`;
-      const { items } = await translateRejections(client.machine(locks).owners({ name: key, ...request }, { signal }));
+      const { items } = await client.machine(locks).owners({ name: key, ...request }, { signal });
       return items.filter((item) => item.name === key);
     });
     const items = (await Promise.all(found)).flat();

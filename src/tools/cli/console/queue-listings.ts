@@ -4,7 +4,6 @@ import { queues } from "../../../features/queue/machine.ts";
 import type { JobCounts, QueueStatus } from "../../../features/queue/queries.ts";
 import type { JobInfo } from "../../../features/queue/reader.ts";
 import type { JobState } from "../../../features/queue/records.ts";
-import { translateRejections } from "../../../features/shared/rejections.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import type { Button, Cell, Row, Table } from "../../../transport/protocol/listing.ts";
 import type { Arguments, ConsoleContext } from "./command.ts";
@@ -39,8 +38,7 @@ const readQueues = (args: Arguments, context: ConsoleContext) =>
   readNames(args, context, {
     machine: queues.name,
     verbs: ["read", "manage"],
-    read: (queue, page) =>
-      translateRejections(context.client.machine(queues).list({ queue, ...page }, { signal: context.signal })),
+    read: (queue, page) => context.client.machine(queues).list({ queue, ...page }, { signal: context.signal }),
   });
 
 export async function readQueue(name: string, { client, signal }: ConsoleContext): Promise<QueueItem> {

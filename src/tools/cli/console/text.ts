@@ -35,6 +35,10 @@ export const onOneLine = (text: string): string =>
     .replaceAll("\t", " ")
     .replace(/[\u2028-\u202e\u2066-\u2069]/g, (char) => `\\u${char.charCodeAt(0).toString(16)}`);
 
+/** JSON on one line. `JSON.stringify` leaves some control characters as they are. */
+export const jsonText = (value: unknown): string =>
+  JSON.stringify(value).replace(/\p{Cc}/gu, (char) => `\\u00${char.charCodeAt(0).toString(16)}`);
+
 /** A longer cell moves only the rest of its own row. */
 const COLUMN_WIDTH_MAX = 100;
 

@@ -7,7 +7,7 @@ import { MemoryDisk } from "../../../../src/platform/runtime/memory-disk.ts";
 import { identityOf, parseGrant } from "../../../../src/platform/security/grant.ts";
 import { parseKey } from "../../../../src/platform/security/key.ts";
 import { complete } from "../../../../src/tools/cli/console/completion.ts";
-import { CLIENT_COMMANDS, runCommand, splitLine } from "../../../../src/tools/cli/console/index.ts";
+import { CLIENT_COMMANDS, jsonText, runCommand, splitLine } from "../../../../src/tools/cli/console/index.ts";
 import { KEY, withKeyedCluster } from "../../../support/keyed-cluster.ts";
 
 export interface Prompt {
@@ -45,7 +45,7 @@ export const withPrompt = (body: (prompt: Prompt, connect: Connect) => Promise<v
           );
           return texts.join("\n").replace(THIS_PROCESS, "PROCESS").replace(/ {2,}/g, " | ").split("\n");
         },
-        json: async (line) => JSON.parse(JSON.stringify(await runCommand(CLIENT_COMMANDS, splitLine(line), context))),
+        json: async (line) => JSON.parse(jsonText(await runCommand(CLIENT_COMMANDS, splitLine(line), context))),
         complete: async (line) => (await complete(CLIENT_COMMANDS, [], line, context))[0],
       };
     };

@@ -3,6 +3,7 @@
 import * as assert from "uvu/assert";
 import type { Queue } from "../../../../src/client.ts";
 import { tokenFor } from "../../../support/keyed-cluster.ts";
+import { codeOf } from "../../../support/network.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep } from "../../../support/virtual-time.ts";
 import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";
@@ -17,7 +18,7 @@ async function fail(queue: Queue<unknown>, ids: readonly string[], name = "welco
 }
 
 test("queues and jobs show the jobs in each state, and job shows one of them", () =>
-  withPrompt(async ({ client, run }) => {
+  withPrompt(async ({ client, run, json }) => {
     assert.equal(await run("queues"), ["No queues."]);
     const mails = client.queue("mails");
     await fail(mails, ["ann"]);
@@ -52,6 +53,7 @@ test("queues and jobs show the jobs in each state, and job shows one of them", (
     );
     assert.is((await run("job mails zoe")).at(-1), 'It has no job "zoe".');
     assert.match((await run("jobs mials")).at(-1) ?? "", "no jobs and no workers");
+    assert.is(await codeOf(json('jobs ""')), "INVALID_ARGUMENT");
     assert.match((await run("jobs mails dead"))[0] ?? "", "STATE has to be one of failed, active,");
   }));
 

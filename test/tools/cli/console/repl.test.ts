@@ -50,6 +50,7 @@ async function start(): Promise<{ screen: Screen; repl: Repl; endWait: () => voi
     usage: "say WORD",
     help: "",
     words: [1, 1],
+    complete: async () => ["hi you"],
     run: async ({ words: [word = ""] }, { print }) => print(word),
   };
   const client = { on: () => () => {} } as unknown as Client;
@@ -158,6 +159,17 @@ test("Ctrl-C ends a running command, or clears the typed text, or closes an empt
   await screen.shows("conclave> wait", "waited", "conclave>");
   screen.type("\u0003");
   await repl.closed;
+});
+
+test("the Tab key completes a name that a command has to request first", async () => {
+  const { screen, repl } = await start();
+  screen.type("say h");
+  await screen.shows("conclave> say h");
+  screen.type("\t");
+  await screen.shows("conclave> say hi\\ you");
+  screen.type("\r");
+  await screen.shows("conclave> say hi\\ you", "hi you", "conclave>");
+  repl.close();
 });
 
 test("after quit the prompt is gone, and further log lines take its place", async () => {

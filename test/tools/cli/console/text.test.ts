@@ -6,7 +6,7 @@ import * as path from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import { Chalk } from "chalk";
 import * as assert from "uvu/assert";
-import { colourOf, table } from "../../../../src/tools/cli/console/index.ts";
+import { colourOf, jsonText, table } from "../../../../src/tools/cli/console/index.ts";
 import { suite } from "../../../support/suite.ts";
 
 // Inside the project, where Deno finds the packages.
@@ -65,6 +65,12 @@ test("rows of a table can have missing cells, and lines have no trailing spaces"
 test("a table can have 200,000 rows", () => {
   const rows = Array.from({ length: 200_000 }, (_, i) => [`${i}`, "x"]);
   assert.is(linesOf(table(rows)).length, rows.length);
+});
+
+test("JSON has no control characters, and a very long cell does not widen its column", () => {
+  assert.is(jsonText(["\u009b\u001b"]), '["\\u009b\\u001b"]');
+  const long = "x".repeat(101);
+  assert.is(table([[], ["ab", "c"], [long, "d"]]), `ab  c\n${long}  d`);
 });
 
 test.run();
