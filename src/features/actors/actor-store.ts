@@ -86,6 +86,7 @@ export class ActorStore {
   readonly #sent: SentCall[] = [];
   readonly #receipts: Receipt[] = [];
   readonly #overtaken: OvertakenCall[] = [];
+  readonly #setAside: Pick<ActorTimer, "id" | "failures">[] = [];
   #unsavedBytes = 0;
   saving: Promise<void> | null = null;
   hasLoaded = false;
@@ -171,6 +172,11 @@ export class ActorStore {
     this.#hasChanged = true;
   }
 
+  /** Keeps a call that has just failed from being repeated. */
+  setAside({ id, failures }: ActorTimer): void {
+    this.#setAside.push({ id, failures: failures + 1 });
+  }
+
   /** Deletes a scheduled or one-way call that has not run. */
   discard(timer: ActorTimer, resolve: PendingAnswer["resolve"]): void {
     if (isSentCall(timer.id)) this.addReceipt(timer, false);
@@ -251,6 +257,7 @@ export class ActorStore {
       ...(this.#overtaken.length > 0 && { overtaken: this.#overtaken.splice(0) }),
       ...(this.#sent.length > 0 && { sent: this.#sent.splice(0) }),
       ...(this.#receipts.length > 0 && { receipts: this.#receipts.splice(0) }),
+      ...(this.#setAside.length > 0 && { setAside: this.#setAside.splice(0) }),
     };
     const backoff = new Backoff(environment);
     for (let unknown: unknown = null; ; ) {

@@ -86,6 +86,7 @@ export const ACTOR_ARGS = {
     overtaken: v.optional(list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT)),
     account: v.nullable(text(LANE_LENGTH_MAX)),
     sent: v.optional(list<SentCall>(SENT_CALL)),
+    setAside: v.optional(list(fields({ id: NAME, failures: COUNT }))),
     receipts: v.optional(list(RECEIPT)),
   }),
   keepCall: args({ name: ACTOR, call: CALL }),

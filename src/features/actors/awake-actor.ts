@@ -25,6 +25,7 @@ import {
   MOVED,
 } from "./messages.ts";
 import { givenUpError, MethodRun, type RunOwner } from "./method-run.ts";
+import { isCrashError } from "./open-call.ts";
 import { type ActorTimer, isSentCall, type TakenCall } from "./state.ts";
 
 export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner, "sendProbe"> {
@@ -309,6 +310,8 @@ export class AwakeActor {
       if (this.#isLost) return resolve(MOVED);
       this.#lastError = shorten(`${call.method}: ${messageOf(error)}`, ERROR_LENGTH_MAX);
       if (timer !== null && !isSentCall(timer.id)) this.#store.repeatLater(timer);
+      // Each repetition would end further processes.
+      if (timer !== null && timer.failures > 0 && isCrashError(error)) this.#store.setAside(timer);
       ended = { call: sent, answer: failed(error, `${this.#options.name}.${call.method}`), broadcasts: [], resolve };
     } finally {
       this.#running = null;

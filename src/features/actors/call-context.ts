@@ -8,6 +8,7 @@ import { encodeValue, TooManyBytes } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
 import { checkOptions } from "../../platform/options.ts";
+import { warnOnce } from "../../platform/runtime/warning.ts";
 import { SENT_CALL, TIME_MS_MAX, TIMERS_MAX } from "./arguments.ts";
 import {
   type Actor,
@@ -18,7 +19,7 @@ import {
   type OneWayClient,
 } from "./definition.ts";
 import type { MethodRun } from "./method-run.ts";
-import type { ActorTimer, SentCall } from "./state.ts";
+import { type ActorTimer, type SentCall, splitName } from "./state.ts";
 
 export interface CallContextOptions {
   readonly id: string;
@@ -28,7 +29,7 @@ export interface CallContextOptions {
   /** Null if the method can't schedule calls. */
   readonly timers: readonly ActorTimer[] | null;
   readonly methods: Readonly<Record<string, unknown>>;
-  readonly run: Pick<MethodRun, "signal" | "isAborted">;
+  readonly run: Pick<MethodRun, "call" | "signal" | "isAborted">;
   createId(): string;
   getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions): ActorClient<M>;
 }
@@ -165,17 +166,22 @@ export class CallContext implements ActorContext<object> {
     this.#sent.push(call);
   }
 
-  /** From now on, effects throw. */
+  /** From now on, the context has no effects. */
   end(): void {
     this.#hasEnded = true;
   }
 
-  /** Returns false if the method was aborted. It can't expect an error, which in a callback would end the process. */
+  /** Returns false if the method has ended. An error would reach a callback, and end the process. */
   #checkRunning(): boolean {
     if (this.#options.run.isAborted) return false;
-    if (this.#hasEnded) throw new TypeError("The context can't be used after the method has returned.");
-    return true;
+    if (this.#hasEnded) warnOfLateUse(this.#options.run.call);
+    return !this.#hasEnded;
   }
+}
+
+function warnOfLateUse({ name, method }: MethodRun["call"]): void {
+  const what = `${splitName(name)[0]}.${method} has used its context after it had returned, which has no effect`;
+  warnOnce(`${what}. Await the work in the method, or use \`schedule\` for later work.`);
 }
 
 /** @throws ConclaveError `TOO_LARGE` */

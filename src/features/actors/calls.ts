@@ -92,7 +92,7 @@ export class ActorCalls implements CallOwner {
     const { name, method, from } = called;
     const trace: TraceContexts["conclave.actor"] = { phase: "call", name, method, traceparent: null };
     const result = tracing.actor.trace(trace, () => this.#call({ ...called, ...trace }, args, options));
-    // A method that is aborted may never look at its calls.
+    // A method may never look at its calls, and an unhandled rejection would end the process.
     if (from !== null) result.catch(() => {});
     return result;
   }
@@ -224,6 +224,7 @@ export class ActorCalls implements CallOwner {
     const message = { ...stated, place, attempt, sinceMs: call.sinceMs, token, timeoutMs: call.deadlineMs - nowMs };
     if (isLocal) {
       call.sent++;
+      this.#markReceived(call, token);
       const request = { ...message, name, caller: environment.security?.caller ?? null, account: null };
       void host.handle(request).then((answer) => this.#receive({ call: id, attempt, answer }));
     } else void this.#sendToHost(call, owner, message);
@@ -276,15 +277,25 @@ export class ActorCalls implements CallOwner {
     try {
       const options = { timeoutMs: Number.POSITIVE_INFINITY, onOpen };
       const route = { type: "call", topic: call.fields.name, id: host } as const;
-      if ((await this.#options.messenger.send(route, message, options)) > 0) return this.#received(host);
+      if ((await this.#options.messenger.send(route, message, options)) > 0) {
+        this.#markReceived(call, message.token);
+        return this.#received(host);
+      }
       markUnsent();
       if (call.attempt === message.attempt) this.#notReceived(call, host);
     } catch (error) {
       if (outcomeOf(error) !== "unknown") markUnsent();
+      else this.#markReceived(call, message.token); // The host may have been the leader, too.
       if (error === WITHDRAWN || call.attempt !== message.attempt) return;
       if (isRetryable(error)) this.#repeatSoon(call, message.attempt);
       else call.cancel(toConclaveError(error));
     }
+  }
+
+  /** The owner of an actor that moves answers all calls, but its answers may arrive after the news of the next owner. */
+  #markReceived(call: Call, token: number): void {
+    const present = this.#options.placement.find(call.fields.name);
+    if (present?.token === token && !present.isMoving) call.receivedBy = token;
   }
 
   #received(host: string): void {
@@ -305,6 +316,7 @@ export class ActorCalls implements CallOwner {
   #receive({ call: id, attempt, answer }: AnswerMessage): void {
     const call = this.#open.get(id);
     if (call === undefined) return;
+    if (answer.type === "moved" && answer.isLost !== true) call.receivedBy = null;
     // After a later attempt was sent, only a saved result is final: the later attempt gets the same one.
     const isSaved = answer.type === "done" && answer.isSaved;
     if (!isSaved && attempt !== call.attempt) return;
@@ -340,6 +352,7 @@ export class ActorCalls implements CallOwner {
     for (const [host, probe] of this.#probes) if (probe.isReleased) this.#probes.delete(host);
     for (const call of [...this.#open.values()]) {
       const present = this.#options.placement.find(call.fields.name);
+      if (call.receivedBy !== null && call.receivedBy !== present?.token && !call.countCrash()) continue;
       if (present !== null && present.owner !== null && present.token !== call.token) this.#restart(call);
     }
   }

@@ -30,7 +30,7 @@ const TAKEN_BYTES_MAX = 1024 * 1024;
 export const TAKEN_CALLS_MAX = 100;
 const TAKEN_CALL_BYTES = 200;
 const CRASHES_OF_SUSPECT = 2;
-const CRASHES_MAX = 3;
+export const CRASHES_MAX = 3;
 const POSTPONED_MS_MAX = 60_000;
 
 /** The topic that tells a host to take due calls. No type of actors has this prefix. */
@@ -135,24 +135,16 @@ export function countCrashes(state: State, host: string, context: Context): void
   const taken = state.taken.get(host) ?? new Map<string, Set<string>>();
   for (const [name, ids] of [...taken]) {
     const isAlone = taken.size === 1 && ids.size === 1;
-    for (const id of [...ids]) countCrash(state, { name, id }, { count: 1, isAlone }, context);
+    for (const id of [...ids]) {
+      const before = state.due.get(name)?.get(id);
+      if (before === undefined) continue;
+      const call = { ...before, crashes: before.crashes + 1 };
+      if (isAlone && call.crashes >= CRASHES_MAX) {
+        removeDueCalls(state, name, [id], context);
+        state.setAside.set(id, { call, setAsideAt: context.timeMs });
+      } else setIn(state.due, name, id, call);
+    }
   }
-}
-
-/** @param isAlone no other scheduled call can be the cause */
-function countCrash(
-  state: State,
-  { name, id }: Pick<DueCall, "name" | "id">,
-  { count, isAlone }: { readonly count: number; readonly isAlone: boolean },
-  context: Context,
-): void {
-  const before = state.due.get(name)?.get(id);
-  if (before === undefined) return;
-  const call = { ...before, crashes: before.crashes + count };
-  if (isAlone && call.crashes >= CRASHES_MAX) {
-    removeDueCalls(state, name, [id], context);
-    state.setAside.set(id, { call, setAsideAt: context.timeMs });
-  } else setIn(state.due, name, id, call);
 }
 
 /** Makes a call that was set aside due again. Returns false if there is none with this id. */

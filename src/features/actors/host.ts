@@ -144,7 +144,7 @@ class Membership {
     this.#order = new CallOrder(environment.clock);
     const cancel = (call: ActorCall): void => this.#findAwake(call.name)?.cancel(call);
     this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call), cancel });
-    this.#remoteCalls = new RemoteCalls(environment.clock, (call) => this.#attempts.handle(call));
+    this.#remoteCalls = new RemoteCalls(environment.clock, (call) => this.#attempts.handle(call).then(this.#markLost));
     const wake = (name: string): AwakeActor | null => {
       const slot = this.#slots.findOpen(name);
       return slot && this.#wake(name, slot);
@@ -212,8 +212,11 @@ class Membership {
   }
 
   handle(call: ActorCall): Promise<ActorAnswer> {
-    return this.#slots.keepUntil(call.name, this.#attempts.handle(call));
+    return this.#slots.keepUntil(call.name, this.#attempts.handle(call).then(this.#markLost));
   }
+
+  readonly #markLost = (answer: ActorAnswer): ActorAnswer =>
+    answer.type === "moved" && !this.#lease.isHeld ? { type: "moved", isLost: true } : answer;
 
   async #run(call: ActorCall): Promise<ActorAnswer> {
     if (call.kind === "abort") return this.#abort(call);

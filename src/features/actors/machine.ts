@@ -35,7 +35,7 @@ import {
   saveOvertaken,
   statusOf,
 } from "./saved-calls.ts";
-import { listSetAside, updateTimers } from "./scheduled-calls.ts";
+import { listSetAside, setFailedAside, updateTimers } from "./scheduled-calls.ts";
 import { addSentCalls, type Receipt, saveReceipts } from "./sent-calls.ts";
 import { placeSlots, releaseKept, releaseSlot } from "./slots.ts";
 import {
@@ -84,6 +84,8 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   readonly sent?: readonly SentCall[] | undefined;
   /** The one-way calls that the actor has run. */
   readonly receipts?: readonly Receipt[] | undefined;
+  /** The scheduled and one-way calls that have failed, because their calls of other actors end processes. */
+  readonly setAside?: readonly Pick<DueCall, "id" | "failures">[] | undefined;
 }
 
 interface CallRequest extends Pick<SaveRequest, "name"> {
@@ -247,6 +249,7 @@ export const actors = machine({
         slot.actors.delete(id);
         saveDeletion(state, name, save, context);
       } else slot.actors.set(id, { ...actor, ...save });
+      for (const call of request.setAside ?? []) setFailedAside(state, { ...call, name }, context);
       if (actor !== null && raiseNeededVersion(present, actor)) placeSlots(state, context);
       return save.revision;
     },

@@ -86,9 +86,9 @@ export type ActorAnswer =
   | { readonly type: "failed"; readonly error: FailedCall }
   /**
    * This process does not run the actor, or this attempt. If the call has changed something, the cluster knows its
-   * result.
+   * result. With `isLost`, the process has lost its lease: the call may have blocked it.
    */
-  | { readonly type: "moved" }
+  | { readonly type: "moved"; readonly isLost?: boolean | undefined }
   /** The method interleaves, and has not run: later calls would wait for a call with a place. */
   | { readonly type: "interleaves" };
 
@@ -182,8 +182,8 @@ const answerSchema = v.object({
   attempt: COUNT,
   answer: v.variant("type", [
     v.object({ type: v.literal("done"), result: BYTES, isSaved: v.boolean() }),
-    v.object({ type: v.literal("moved") }),
     v.object({ type: v.literal("interleaves") }),
+    v.object({ type: v.literal("moved"), isLost: v.optional(v.boolean()) }),
     v.object({
       type: v.literal("failed"),
       error: v.object({

@@ -5,7 +5,7 @@
 
 import { type CallStart, OpenCall } from "../../client/call.ts";
 import { abortedError } from "../../client/errors.ts";
-import { ConclaveError } from "../../platform/errors.ts";
+import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import type { Backoff } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import { type ActorCall, idOf } from "./messages.ts";
@@ -21,6 +21,13 @@ export interface CallOwner {
   sendCancel(call: Call): void;
   remove(call: Call): void;
 }
+
+/** A call is not repeated after this many processes have ended while they had it. */
+const CRASHES_MAX = 2;
+
+/** Whether an error, or its cause, is that of a call which may have ended its processes. */
+export const isCrashError = (error: unknown): boolean =>
+  [error, (error as Error | null)?.cause].some((one) => hasCode(one, "UNKNOWN_OUTCOME") && "crashes" in one.details);
 
 export class Call extends OpenCall<unknown> {
   readonly id: string;
@@ -48,6 +55,9 @@ export class Call extends OpenCall<unknown> {
   deadHost: string | null = null;
   /** The number of attempts that may have reached an actor. */
   sent = 0;
+  /** The fencing token of an owner that has received an attempt, and has not answered; otherwise null. */
+  receivedBy: number | null = null;
+  #crashes = 0;
   /** Ends the publication of the last attempt, if that is still open. */
   withdraw: (() => void) | null = null;
 
@@ -109,6 +119,18 @@ export class Call extends OpenCall<unknown> {
     if (hasGivenUp) this.fields = { ...this.fields, kind: "cancel", args: new Uint8Array() };
     if (reason === "expired") this.rejectAsUnknown(`there was no answer within ${Math.round(this.timeoutMs)} ms`);
     else this.rejectAsUnknown(`it has ended without an answer (${reason.code})`, reason);
+  }
+
+  /** The owner that had the call has ended. Returns false if that ends the call too, because it may be the cause. */
+  countCrash(): boolean {
+    this.receivedBy = null;
+    if (this.hasEnded || ++this.#crashes < CRASHES_MAX) return true;
+    const { name, method } = this.fields;
+    const why = `${CRASHES_MAX} processes have ended or stalled while they had the call ${name}.${method}`;
+    const message = `${why}, so it is not repeated. It may take effect or not. Their logs show whether it is the cause.`;
+    this.fields = { ...this.fields, kind: "cancel", args: new Uint8Array() };
+    this.reject(new ConclaveError("UNKNOWN_OUTCOME", message, { details: { crashes: CRASHES_MAX } }));
+    return false;
   }
 
   /** Ends the call, because its method runs again and makes the same one. */

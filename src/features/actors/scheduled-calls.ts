@@ -5,9 +5,9 @@
 
 import type { CommandContext } from "../../machine/typed/definition.ts";
 import { joinNames } from "../shared/checks.ts";
-import { removeDueCalls } from "./due-actors.ts";
+import { CRASHES_MAX, removeDueCalls } from "./due-actors.ts";
 import { releaseTimerCalls } from "./saved-calls.ts";
-import { type ActorTimer, findActor, findSentCall, type State } from "./state.ts";
+import { type ActorTimer, type DueCall, findActor, findSentCall, type State } from "./state.ts";
 
 /** Their arguments have to fit into one answer. */
 const SET_ASIDE_PAGE_MAX = 100;
@@ -45,13 +45,27 @@ export function updateTimers(
   removeDueCalls(state, name, ended, context);
 }
 
+/** Sets a call aside in place of repeating it, unless a later call has cancelled it. */
+export function setFailedAside(
+  state: State,
+  failed: Pick<DueCall, "name" | "id" | "failures">,
+  context: CommandContext,
+): void {
+  if (findCall(state, failed)?.failures !== failed.failures) return;
+  context.clearTimer(timerOf(failed.name, failed.id));
+  const call = { ...failed, crashes: CRASHES_MAX, returns: 0, isDiscarded: false };
+  state.setAside.set(failed.id, { call, setAsideAt: context.timeMs });
+}
+
+const findCall = (state: State, { name, id }: Pick<DueCall, "name" | "id">) =>
+  findSentCall(state, id) ?? findActor(state, name)?.timers.find((timer) => timer.id === id);
+
 /** Returns the calls that are set aside, oldest first, after the first `skip`. */
 export function listSetAside(state: State, skip: number) {
   const page = [...state.setAside.values()].slice(skip, skip + SET_ASIDE_PAGE_MAX);
-  const calls = page.map(({ call: { id, name, crashes }, setAsideAt }) => {
-    const call = findSentCall(state, id) ?? findActor(state, name)?.timers.find((timer) => timer.id === id);
-    const { method = "", args = null } = call ?? {};
-    return { id, actor: name, method, args, crashes, setAsideAt };
+  const calls = page.map(({ call, setAsideAt }) => {
+    const { method = "", args = null } = findCall(state, call) ?? {};
+    return { id: call.id, actor: call.name, method, args, crashes: call.crashes, setAsideAt };
   });
   return { calls, more: skip + calls.length < state.setAside.size };
 }

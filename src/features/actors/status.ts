@@ -35,7 +35,7 @@ export interface SetAsideCall {
   readonly actor: string;
   readonly method: string;
   readonly args: readonly unknown[];
-  /** How many processes have ended while it ran. */
+  /** At least this many processes have ended while it ran. */
   readonly crashes: number;
   /** When it was set aside, in milliseconds since 1970. */
   readonly setAsideAt: number;
