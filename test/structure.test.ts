@@ -33,6 +33,8 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "server/ui/build-page.ts": ["node:*"],
   "server/ui/browser/template.ts": ["lit-html"],
   "features/schedule/cron.ts": ["croner"],
+  "features/queue/threads/pool.ts": ["#environment"],
+  "features/queue/threads/conclave-job.ts": ["node:worker_threads"],
   "features/": ["valibot"],
   "client.ts": ["#environment"],
   "backup.ts": ["node:path"],

@@ -59,8 +59,9 @@ async function writeModules(): Promise<void> {
     input: {
       ...ENTRIES,
       "cli/main": "./src/tools/cli/main.ts",
-      // The chunk that starts this thread looks for it in its own folder.
+      // The chunks that start these threads look for them in their own folder.
       "chunks/conclave-thread": "./src/join/thread/conclave-thread.ts",
+      "chunks/conclave-job": "./src/features/queue/threads/conclave-job.ts",
     },
     external: DEPENDENCIES,
     output: { ...output, dir: "dist", paths: { ws: "#ws" } },

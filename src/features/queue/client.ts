@@ -133,7 +133,7 @@ export class WorkQueue<T> implements Queue<T> {
     });
   }
 
-  work(run: (job: Job<T>) => unknown, options: WorkOptions<T> = {}): QueueWorker {
+  work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {
     const { environment } = this.#client;
     const { visibleMs } = this.#options;
     const take = (signal: AbortSignal): Promise<TakenJob<T>> => this.take({ signal });

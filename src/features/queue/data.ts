@@ -32,6 +32,20 @@ export function encodeData(name: string, value: unknown, bytesMax = DATA_BYTES_M
   return bytes;
 }
 
+/** The result of a job, or why it can't be stored. */
+export interface EncodedResult {
+  readonly result?: Uint8Array;
+  readonly resultError?: string;
+}
+
+export function encodeResult(returned: unknown): EncodedResult {
+  try {
+    return returned === undefined ? {} : { result: encodeData("result", returned) };
+  } catch (error) {
+    return { resultError: messageOf(error) };
+  }
+}
+
 /** @param name for errors, such as `item of job "7"` @throws ConclaveError `BAD_MESSAGE` */
 export function decodeData<T>(name: string, bytes: Uint8Array | undefined): T {
   try {

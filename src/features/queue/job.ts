@@ -146,6 +146,11 @@ export class TakenJob<T> implements Job<T> {
     return this.#expiringSignal.signal;
   }
 
+  /** The time until the signal is aborted, unless the job is extended. */
+  get remainingMs(): number {
+    return this.#expiringSignal.remainingMs;
+  }
+
   async ack(given: AckOptions = {}): Promise<void> {
     checkOptions("job.ack", given, ACK_OPTIONS);
     const { result, ...options } = given;

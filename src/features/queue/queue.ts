@@ -52,9 +52,10 @@ export interface Queue<T> {
    * While it runs, the client keeps the job: so `visibleMs` limits only the time after which another client gets the jobs of a
    * process that was killed.
    *
+   * @param run the function; or the URL of a module whose default export it is, to run the jobs in worker threads
    * @throws ConclaveError `INVALID_ARGUMENT`
    */
-  work(run: (job: Job<T>) => unknown, options?: WorkOptions<T>): QueueWorker;
+  work(run: ((job: Job<T>) => unknown) | URL, options?: WorkOptions<T>): QueueWorker;
   /** Returns a job in any state; null if none with this id is kept, or the key of the client may not read it. */
   getJob(id: string | number, options?: ReadOptions): Promise<JobInfo<T> | null>;
   /**

@@ -7,11 +7,13 @@ import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { decodeError } from "../../platform/runtime/thread/bridge.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
-import { encodeData } from "./data.ts";
+import { type EncodedResult, encodeResult } from "./data.ts";
 import { type Job, type TakenJob, toReason, waitForRoom } from "./job.ts";
 import { resultNotStored } from "./reader.ts";
-import type { Outcome } from "./records.ts";
+import { ThreadPool } from "./threads/pool.ts";
+import type { Thrown } from "./threads/protocol.ts";
 
 /**
  * Thrown by the function of a worker for a job that must not be tried again. Any error with this name has that effect.
@@ -81,26 +83,37 @@ function isUnrecoverable(error: unknown): boolean {
   }
 }
 
+/** Returns the result of a function in a thread, or throws its error. */
+function unwrap(end: EncodedResult | Thrown): EncodedResult {
+  if (!("error" in end)) return end;
+  const error = decodeError(end.error);
+  throw end.isUnrecoverable ? Object.setPrototypeOf(error, UnrecoverableError.prototype) : error;
+}
+
 /** The worker that `queue.work` returns. */
 export class FunctionWorker<T> implements QueueWorker {
   readonly #source: WorkerSource<T>;
-  readonly #run: (job: Job<T>) => unknown;
+  readonly #run: ((job: Job<T>) => unknown) | ThreadPool;
   readonly #options: WorkOptions<T>;
   readonly #closing = new AbortController();
   readonly #running = new Set<TakenJob<T>>();
   readonly #ended: Promise<unknown>;
 
-  constructor(source: WorkerSource<T>, run: (job: Job<T>) => unknown, options: WorkOptions<T>) {
+  constructor(source: WorkerSource<T>, run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T>) {
     checkOptions("queue.work", options, WORK_OPTIONS);
     this.#source = source;
-    this.#run = run;
+    if (typeof run !== "function" && typeof run?.href !== "string") {
+      throw invalidArgument("queue.work needs a function, or the URL of a module. For a path, use `pathToFileURL`.");
+    }
+    this.#run = typeof run === "function" ? run : new ThreadPool(source.environment, run);
     this.#options = options;
     const { concurrency = 1 } = options;
     if (!(Number.isInteger(concurrency) && concurrency > 0 && concurrency <= CONCURRENCY_MAX)) {
       throw invalidArgument(`concurrency must be an integer from 1 to ${CONCURRENCY_MAX}, not ${concurrency}.`);
     }
     if (Number.isNaN(options.backoffMs)) throw invalidArgument("backoffMs must not be NaN.");
-    this.#ended = Promise.all(Array.from({ length: concurrency }, () => this.#runJobs()));
+    const loops = Array.from({ length: concurrency }, () => this.#runJobs());
+    this.#ended = Promise.all([...loops, Promise.allSettled(loops).then(() => this.#closeThreads())]);
   }
 
   async close(options: { readonly timeoutMs?: number } = {}): Promise<void> {
@@ -114,7 +127,7 @@ export class FunctionWorker<T> implements QueueWorker {
     const { clock } = this.#source.environment;
     await new Promise<void>((resolve, reject) => {
       const timer = clock.setTimer(timeoutMs, () => {
-        void Promise.all([...this.#running].map((job) => job.release())).then(() => resolve());
+        void Promise.all([...this.#running].map((job) => job.release())).then(() => resolve(this.#closeThreads()));
       });
       this.#ended.then(() => resolve(), reject).finally(() => timer.cancel());
     });
@@ -124,11 +137,16 @@ export class FunctionWorker<T> implements QueueWorker {
     return this.close();
   }
 
+  #closeThreads(): Promise<void> | undefined {
+    return this.#run instanceof ThreadPool ? this.#run.close() : undefined;
+  }
+
   /** Runs one job after the other, until the worker or its client is closed. */
   async #runJobs(): Promise<void> {
     const { signal } = this.#closing;
     while (!signal.aborted) {
       try {
+        if (this.#run instanceof ThreadPool) await this.#run.ready(signal);
         await this.#runJob(await this.#source.take(signal));
       } catch (error) {
         if (signal.aborted || hasCode(error, "CLOSED")) return;
@@ -143,7 +161,8 @@ export class FunctionWorker<T> implements QueueWorker {
     this.#running.add(job);
     void this.#extendUntilEnded(job);
     try {
-      const returned = await this.#run(job);
+      const run = this.#run;
+      const returned = run instanceof ThreadPool ? unwrap(await run.run(job)) : encodeResult(await run(job));
       if (!hasCode(job.signal.reason, "RELEASED")) await this.#complete(job, returned);
     } catch (error) {
       if (!job.signal.aborted) await this.#fail(job, error);
@@ -154,14 +173,9 @@ export class FunctionWorker<T> implements QueueWorker {
   }
 
   /** Completes a job also if its result can't be stored: it must not run again because of that. */
-  async #complete(job: TakenJob<T>, returned: unknown): Promise<void> {
+  async #complete(job: TakenJob<T>, returned: EncodedResult): Promise<void> {
     const { id, attempt, signal } = job;
-    let outcome: Pick<Outcome, "result" | "resultError">;
-    try {
-      outcome = returned === undefined ? {} : { result: encodeData("result", returned) };
-    } catch (error) {
-      outcome = { resultError: toReason(messageOf(error)) };
-    }
+    let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
     const ack = (): Promise<void> =>
       job.complete(outcome, { signal }).catch((error: unknown) => {
         if (outcome.result === undefined || !hasCode(error, "QUOTA_EXCEEDED", "TOO_LARGE")) waitForRoom(error);

@@ -11,6 +11,8 @@ import type { ClientEnvironment } from "./environment.ts";
 import { network } from "./network.ts";
 import { PROCESS_NAME } from "./process-name.ts";
 
+export { startJobThread } from "./thread/job-thread.ts";
+
 interface ClientSecurityOptions extends Pick<SecurityOptions, "insecure" | "tls"> {
   readonly key?: string | (() => Promise<string>);
 }

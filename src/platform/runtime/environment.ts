@@ -31,6 +31,13 @@ export interface ClientEnvironment extends Omit<Environment, "disk" | "memoryByt
   readonly closed?: AbortSignal;
 }
 
+/** A worker thread that runs code of the program. */
+export interface ProgramThread {
+  postMessage(message: unknown): void;
+  on(event: "message" | "error" | "exit", listener: (value: never) => void): unknown;
+  terminate(): unknown;
+}
+
 export interface Clock {
   /** Milliseconds, with fractions, since an arbitrary start. Never decreases. */
   nowMs(): number;

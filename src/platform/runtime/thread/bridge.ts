@@ -1,7 +1,7 @@
 /** Lets two threads call each other's functions. Arguments and results are copied, and arrive in order. */
 
-import type { MessagePort } from "node:worker_threads";
 import { ConclaveError, isErrorCode, messageOf } from "../../errors.ts";
+import type { ProgramThread } from "../environment.ts";
 
 type Functions = Readonly<Record<string, (...args: never[]) => unknown>>;
 
@@ -24,11 +24,11 @@ const CALLS_MAX = 10_000;
 const CAUSES_MAX = 4;
 
 export class Bridge<Remote extends Functions> {
-  readonly #port: Pick<MessagePort, "postMessage">;
+  readonly #port: Pick<ProgramThread, "postMessage">;
   readonly #calls = new Map<number, { resolve(result: unknown): void; reject(error: unknown): void }>();
   #lastId = 0;
 
-  constructor(port: Pick<MessagePort, "postMessage">) {
+  constructor(port: Pick<ProgramThread, "postMessage">) {
     this.#port = port;
   }
 

@@ -1,0 +1,111 @@
+/** The program of a thread that runs jobs, one at a time. `pool.ts` is the other side. */
+
+import { type MessagePort, parentPort } from "node:worker_threads";
+import { abortedError } from "../../../client/errors.ts";
+import { ConclaveError } from "../../../platform/errors.ts";
+import { checkBeforeRead, isAborted } from "../../../platform/runtime/abort.ts";
+import { standardClock as clock } from "../../../platform/runtime/clock.ts";
+import type { Timer } from "../../../platform/runtime/environment.ts";
+import { Bridge, encodeError } from "../../../platform/runtime/thread/bridge.ts";
+import { decodeData, encodeData, encodeResult } from "../data.ts";
+import type { AckOptions, Job } from "../job.ts";
+import { PROGRESS_BYTES_MAX } from "../records.ts";
+import { ABORTED, type JobMethod, type SentJob, type ThreadFunctions, type WorkerFunctions } from "./protocol.ts";
+
+/** Beyond this number of reports of progress in an interval, only the last one is sent, after the interval. */
+const REPORTS_MAX = 250;
+const REPORTS_INTERVAL_MS = 250;
+
+const port = parentPort as MessagePort;
+const bridge = new Bridge<WorkerFunctions>(port);
+let run: (job: Job<unknown>) => unknown;
+let checkSignal = (): void => {};
+
+function createSignal({ id, expiry }: SentJob): AbortSignal {
+  const startMs = clock.nowMs();
+  const controller = new AbortController();
+  let hasEnded = false;
+  checkSignal = () => {
+    const endMs = Atomics.load(expiry, 0);
+    if (hasEnded || clock.nowMs() - startMs < endMs) return;
+    hasEnded = true; // First, because some runtimes read `signal.aborted` while they abort it.
+    controller.abort(
+      endMs === ABORTED.RELEASED
+        ? new ConclaveError("RELEASED", `Job "${id}" was acknowledged or returned.`)
+        : new ConclaveError("LOST", `Job "${id}" was not acknowledged in time. Another client may have it.`),
+    );
+  };
+  return checkBeforeRead(controller.signal, checkSignal);
+}
+
+/** Keeps a loop that reports each step from flooding the program's thread. */
+function createProgress(token: number): { set(value: Uint8Array): void; flush(): void } {
+  let [startMs, count] = [clock.nowMs(), 0];
+  let unsent: Uint8Array | null = null;
+  let timer: Timer | null = null;
+  const flush = (): void => {
+    if (unsent !== null) bridge.tell("progress", token, unsent);
+    timer?.cancel();
+    [unsent, timer] = [null, null];
+  };
+  const set = (value: Uint8Array): void => {
+    if (clock.nowMs() - startMs >= REPORTS_INTERVAL_MS) [startMs, count] = [clock.nowMs(), 0];
+    unsent = value;
+    if (++count <= REPORTS_MAX) flush();
+    else timer ??= clock.setTimer(REPORTS_INTERVAL_MS, flush);
+  };
+  return { set, flush };
+}
+
+/** The module may have its own copy of the class. */
+function isUnrecoverable(error: unknown): boolean {
+  for (let type = error; typeof type === "object" && type !== null; type = Object.getPrototypeOf(type)) {
+    if ([(type as Error).name, type.constructor?.name].includes("UnrecoverableError")) return true;
+  }
+  return false;
+}
+
+const functions: ThreadFunctions = {
+  async load(url) {
+    const { default: exported } = await import(url);
+    // A compiler to CommonJS puts the default export into a property.
+    run = typeof exported === "function" ? exported : exported?.default;
+    if (typeof run !== "function") throw new TypeError("its default export is not a function");
+  },
+
+  async run(sent) {
+    const { id, name, attempt, token } = sent;
+    const signal = createSignal(sent);
+    const progress = createProgress(token);
+    const call = async (method: JobMethod, { signal: own, result, ...options }: AckOptions = {}): Promise<void> => {
+      if (isAborted(own)) throw abortedError(own);
+      progress.flush();
+      const encoded = result === undefined ? undefined : encodeData("result", result);
+      await bridge.ask("call", token, method, options, encoded);
+    };
+    const job: Job<unknown> = {
+      ...{ id, name, attempt, token, signal },
+      item: decodeData("item", sent.item),
+      progress: async (value) => progress.set(encodeData("progress", value, PROGRESS_BYTES_MAX)),
+      ack: (options) => call("ack", options),
+      nack: (options) => call("nack", options),
+      moveToDelayed: (options) => call("moveToDelayed", options),
+      extend: (options) => call("extend", options),
+      [Symbol.asyncDispose]: async () => (signal.aborted ? undefined : call("nack")),
+    };
+    try {
+      const returned = await run(job);
+      // The function may have stopped early, while the program's thread still has the job.
+      if (signal.aborted && signal.reason.code === "LOST") throw signal.reason;
+      return encodeResult(returned);
+    } catch (error) {
+      return { error: encodeError(error), isUnrecoverable: isUnrecoverable(error) };
+    } finally {
+      progress.flush();
+    }
+  },
+
+  check: () => checkSignal(),
+};
+
+port.on("message", bridge.serve(functions));

@@ -1,0 +1,187 @@
+/** The threads of a worker whose function is the default export of a module. Each runs one job at a time. */
+
+import { startJobThread } from "#environment";
+import { closedError } from "../../../client/errors.ts";
+import { waitAtMost } from "../../../client/lease.ts";
+import { ConclaveError, hasCode, invalidArgument, messageOf } from "../../../platform/errors.ts";
+import { onAbort } from "../../../platform/runtime/abort.ts";
+import type { ClientEnvironment, ProgramThread, Timer } from "../../../platform/runtime/environment.ts";
+import { Bridge } from "../../../platform/runtime/thread/bridge.ts";
+import { warnOnce } from "../../../platform/runtime/warning.ts";
+import { rejectOnAbort } from "../../shared/waiting.ts";
+import { decodeData, type EncodedResult, encodeData } from "../data.ts";
+import type { MoveToDelayedOptions, TakenJob } from "../job.ts";
+import { ABORTED, type ThreadFunctions, type Thrown, type WorkerFunctions } from "./protocol.ts";
+
+/** A function has this long to end after its signal was aborted. */
+const STOP_MS_MAX = 1_000;
+const LOAD_MS_MAX = 60_000;
+/** The thread learns of extensions this often within the time that its job has left. */
+const UPDATES_PER_EXPIRY = 4;
+
+class JobThread {
+  readonly #thread: ProgramThread;
+  readonly #clock: ClientEnvironment["clock"];
+  readonly #bridge: Bridge<ThreadFunctions>;
+  /** Aborted with the reason, as soon as the thread is known to end. */
+  readonly #ending = new AbortController();
+  readonly exited: Promise<unknown>;
+  #job: TakenJob<unknown> | null = null;
+  /** The function has ended its job by itself, and may go on as long as it likes. */
+  #hasEndedJob = false;
+
+  constructor(thread: ProgramThread, clock: ClientEnvironment["clock"]) {
+    this.#thread = thread;
+    this.#clock = clock;
+    this.#bridge = new Bridge(thread);
+    const functions: WorkerFunctions = {
+      progress: (token, value) => {
+        if (this.#job?.token === token) this.#job.progress(decodeData("progress", value)).catch(() => {});
+      },
+      call: async (token, method, options, result) => {
+        if (this.#job?.token !== token) throw new ConclaveError("LOST", "The job has ended with its function.");
+        this.#hasEndedJob ||= method !== "extend";
+        const all = result === undefined ? options : { ...options, result: decodeData("result", result) };
+        await this.#job[method](all as MoveToDelayedOptions);
+      },
+    };
+    thread.on("message", this.#bridge.serve(functions));
+    thread.on("error", (error) => this.stop(`has crashed: ${messageOf(error)}`, error));
+    this.exited = new Promise((resolve) => thread.on("exit", resolve)).then((code) =>
+      this.#end(`has exited with code ${code}`),
+    );
+  }
+
+  get ending(): AbortSignal {
+    return this.#ending.signal;
+  }
+
+  /** @param reason continues "The thread" */
+  stop(reason: string, cause?: unknown): void {
+    if (this.ending.aborted) return;
+    this.#end(reason, cause);
+    void this.#thread.terminate();
+  }
+
+  async load(url: string): Promise<void> {
+    const timer = this.#clock.setTimer(LOAD_MS_MAX, () => this.stop(`has not loaded it within ${LOAD_MS_MAX} ms`));
+    await this.#untilEnd(this.#bridge.ask("load", url)).finally(() => timer.cancel());
+  }
+
+  async run(job: TakenJob<unknown>): Promise<EncodedResult | Thrown> {
+    const { id, name, attempt, token, signal } = job;
+    const item = encodeData("item", job.item, Number.POSITIVE_INFINITY);
+    const expiry = new BigInt64Array(new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT));
+    const startMs = this.#clock.nowMs();
+    let timer: Timer | undefined;
+    const update = (): void => {
+      const { remainingMs } = job;
+      if (signal.aborted) return;
+      Atomics.store(expiry, 0, BigInt(Math.floor(this.#clock.nowMs() - startMs + remainingMs)));
+      timer = this.#clock.setTimer(remainingMs / UPDATES_PER_EXPIRY, update);
+    };
+    const removeListener = onAbort(signal, () => {
+      const isReleased = hasCode(signal.reason, "RELEASED");
+      Atomics.store(expiry, 0, isReleased ? ABORTED.RELEASED : ABORTED.LOST);
+      this.#bridge.tell("check");
+      timer?.cancel();
+      if (isReleased && this.#hasEndedJob) return;
+      const reason = `was stopped, because its function went on for ${STOP_MS_MAX} ms after its signal was aborted`;
+      timer = this.#clock.setTimer(STOP_MS_MAX, () => this.stop(reason, signal.reason));
+    });
+    [this.#job, this.#hasEndedJob] = [job, false];
+    update();
+    try {
+      return await this.#untilEnd(this.#bridge.ask("run", { id, name, item, attempt, token, expiry }));
+    } finally {
+      this.#job = null;
+      timer?.cancel();
+      removeListener();
+      // Work that the function has left behind must stop, and the next job gets another signal.
+      Atomics.store(expiry, 0, ABORTED.RELEASED);
+      this.#bridge.tell("check");
+    }
+  }
+
+  #end(reason: string, cause?: unknown): void {
+    this.#ending.abort(new ConclaveError("JOB_FAILED", `The thread ${reason}.`, { cause }));
+  }
+
+  #untilEnd<T>(answer: Promise<T>): Promise<T> {
+    if (this.ending.aborted) return Promise.reject(this.ending.reason);
+    return rejectOnAbort(answer, this.ending).catch((error) => Promise.reject(this.ending.reason ?? error));
+  }
+}
+
+export class ThreadPool {
+  readonly #environment: ClientEnvironment;
+  readonly #url: string;
+  readonly #threads = new Set<JobThread>();
+  readonly #idle: JobThread[] = [];
+  readonly #runs = new Set<Promise<unknown>>();
+  /** Null before the first thread starts, and after the module has failed to load. */
+  #loaded: Promise<void> | null = null;
+  #isClosed = false;
+
+  constructor(environment: ClientEnvironment, { href }: URL) {
+    this.#environment = environment;
+    this.#url = href;
+  }
+
+  /** Resolves when a thread has loaded the module. @throws ConclaveError `INVALID_ARGUMENT`, `NOT_SUPPORTED` */
+  ready(signal: AbortSignal): Promise<void> {
+    this.#loaded ??= this.#start().then((thread) => void this.#idle.push(thread));
+    return rejectOnAbort(this.#loaded, signal);
+  }
+
+  /** Runs a job in an idle thread, or in a new one. @throws ConclaveError `JOB_FAILED` if the thread ends */
+  async run(job: TakenJob<unknown>): Promise<EncodedResult | Thrown> {
+    let thread: JobThread;
+    try {
+      thread = this.#idle.pop() ?? (await this.#start());
+    } catch (error) {
+      // It is not the fault of this job. `ready` tries once more, without one.
+      this.#loaded = null;
+      await job.release();
+      throw error;
+    }
+    // The job may have been lost while the thread started.
+    const running = job.signal.aborted ? Promise.reject(job.signal.reason) : thread.run(job);
+    this.#runs.add(running);
+    try {
+      return await running;
+    } finally {
+      this.#runs.delete(running);
+      if (!thread.ending.aborted) this.#idle.push(thread);
+    }
+  }
+
+  /** Ends all threads. Functions that still run get a moment to follow their signals. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    if (this.#runs.size > 0) await waitAtMost(this.#environment, STOP_MS_MAX, Promise.allSettled(this.#runs));
+    const threads = [...this.#threads];
+    for (const thread of threads) thread.stop("was stopped, because its worker was closed");
+    await Promise.all(threads.map(({ exited }) => exited));
+  }
+
+  async #start(): Promise<JobThread> {
+    if (this.#isClosed) throw closedError();
+    const thread = new JobThread(startJobThread(), this.#environment.clock);
+    this.#threads.add(thread);
+    void thread.exited.then(() => this.#threads.delete(thread));
+    onAbort(thread.ending, () => {
+      const index = this.#idle.indexOf(thread);
+      if (index === -1) return;
+      this.#idle.splice(index, 1);
+      if (!this.#isClosed) warnOnce(`A thread for ${this.#url} has ended between jobs.`, thread.ending.reason.message);
+    });
+    try {
+      await thread.load(this.#url);
+      return thread;
+    } catch (cause) {
+      thread.stop("can't load its module");
+      throw invalidArgument(`The module ${this.#url} of a worker can't be loaded: ${messageOf(cause)}`, cause);
+    }
+  }
+}

@@ -1,0 +1,40 @@
+/** The calls between a worker and a thread that runs its jobs. */
+
+import type { SentError } from "../../../platform/runtime/thread/bridge.ts";
+import type { EncodedResult } from "../data.ts";
+
+/** The values of `SentJob.expiry` after the job's signal was aborted. */
+export const ABORTED = { LOST: -1n, RELEASED: -2n } as const;
+
+export interface SentJob {
+  readonly id: string;
+  readonly name: string;
+  readonly item: Uint8Array;
+  readonly attempt: number;
+  readonly token: number;
+  /**
+   * One number in shared memory: the milliseconds after the start of the job at which its signal is aborted. A thread
+   * that computes receives no messages, and a blocked program sends none.
+   */
+  readonly expiry: BigInt64Array;
+}
+
+export interface Thrown {
+  readonly error: SentError;
+  readonly isUnrecoverable: boolean;
+}
+
+export type JobMethod = "ack" | "nack" | "moveToDelayed" | "extend";
+
+export type ThreadFunctions = {
+  load(url: string): Promise<void>;
+  run(job: SentJob): Promise<EncodedResult | Thrown>;
+  /** Lets the thread look at the expiry of its job. */
+  check(): void;
+};
+
+/** The token tells the present job from an earlier one, whose function has left work behind. */
+export type WorkerFunctions = {
+  progress(token: number, value: Uint8Array): void;
+  call(token: number, method: JobMethod, options: object, result: Uint8Array | undefined): Promise<void>;
+};

@@ -1,0 +1,28 @@
+/** Starts a worker thread for the jobs of a queue. */
+
+import { fileURLToPath } from "node:url";
+import { Worker } from "node:worker_threads";
+import { ConclaveError, messageOf } from "../../errors.ts";
+import type { ProgramThread } from "../environment.ts";
+
+/** The thread has the flags and variables of the program, whose code it runs. @throws ConclaveError `NOT_SUPPORTED` */
+export function startJobThread(): ProgramThread {
+  try {
+    // Bundlers would take `new Worker` for a request to bundle its file.
+    const worker: object = Reflect.construct(Worker, [findFile()]);
+    return worker as ProgramThread;
+  } catch (cause) {
+    throw new ConclaveError("NOT_SUPPORTED", `No thread for jobs can start: ${messageOf(cause)}`, { cause });
+  }
+}
+
+/** Not `new URL("./file", import.meta.url)`: bundlers would copy that file without its imports, or fail. */
+function findFile(): string {
+  const url = (import.meta as { readonly url?: string }).url ?? "";
+  const [, sources] = /^(file:.*)\/platform\/runtime\/thread\/[^/]*\.ts(\?.*)?$/.exec(url) ?? [];
+  // The build for `require` uses the ES module too.
+  const [, built] = /^(file:.*\/dist)(\/require)?\/chunks\/[^/]*$/.exec(url) ?? [];
+  if (sources !== undefined) return fileURLToPath(`${sources}/features/queue/threads/conclave-job.ts`);
+  if (built !== undefined) return fileURLToPath(`${built}/chunks/conclave-job.js`);
+  throw new Error("Conclave is not loaded from its files. Install it from npm, and mark it as external in a bundle.");
+}

@@ -1,0 +1,46 @@
+/** The module of a worker in threads. The name of a job says what it does. */
+
+import process from "node:process";
+import { threadId } from "node:worker_threads";
+import type { Job } from "../../../../src/client.ts";
+
+class UnrecoverableError extends Error {}
+
+class BadAddress extends UnrecoverableError {
+  override readonly name = "BadAddress";
+}
+
+const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
+  async echo({ id, name, item, attempt, progress }) {
+    for (let step = 1; step <= 2_000; step++) void progress(step);
+    return { id, name, item, attempt, url: new URL("http://localhost/") };
+  },
+  cycle() {
+    const cycle: unknown[] = [];
+    cycle.push(cycle);
+    return cycle;
+  },
+  throw: () => Promise.reject(Object.assign(new RangeError("no paper"), { code: "E_PAPER" })),
+  unrecoverable: () => Promise.reject(new BadAddress("not an address")),
+  postpone: (job) => job.moveToDelayed({ delayMs: 3_600_000, signal: job.signal }),
+  crash: () =>
+    new Promise(() => {
+      setTimeout(() => {
+        throw new Error("in a timer");
+      });
+    }),
+  exit: () => process.exit(3),
+  /** Computes until the signal is aborted, and leaves its reason as the error. */
+  follow({ signal, progress }) {
+    void progress("started");
+    for (;;) signal.throwIfAborted();
+  },
+  /** Blocks the thread. */
+  ignore({ item, progress }) {
+    void progress("started");
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Number(item));
+  },
+  thread: () => threadId,
+};
+
+export default (job: Job<unknown>): unknown => FUNCTIONS[job.name]?.(job);

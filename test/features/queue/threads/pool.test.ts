@@ -1,0 +1,98 @@
+/** Workers whose jobs run in threads. They run in real time, because a thread has no other. */
+
+import * as assert from "uvu/assert";
+import { type Client, hasCode, type Job, type Queue } from "../../../../src/client.ts";
+import { testCluster } from "../../../../src/tools/testing/index.ts";
+import { eventually } from "../../../support/network.ts";
+import { suite } from "../../../support/suite.ts";
+
+const test = suite("queue: threads");
+
+const MODULE = new URL("./job.ts", import.meta.url);
+
+interface Tools {
+  readonly client: Client;
+  readonly queue: Queue<unknown>;
+  /** The errors that `onError` has got. */
+  readonly errors: unknown[];
+  onError(error: unknown, job: Job<unknown> | null): void;
+}
+
+async function withQueue(body: (tools: Tools) => Promise<void>): Promise<void> {
+  await using cluster = await testCluster({ nodes: 1 });
+  const { client } = cluster;
+  const errors: unknown[] = [];
+  const queue = client.queue<unknown>("pdf", { attemptsMax: 2 });
+  await body({ client, queue, errors, onError: (error) => void errors.push(error) });
+}
+
+const run = async (queue: Queue<unknown>, name: string, item: unknown = null) => {
+  const id = await queue.push(item, { name });
+  await queue.result(id).catch(() => {});
+  return queue.getJob(id);
+};
+
+const hasStarted = (queue: Queue<unknown>, id: string): Promise<unknown> =>
+  eventually("the start of the job", async () => (await queue.getJob(id))?.progress === "started");
+
+test("a job has the same data, progress, result and errors in a thread, and one thread runs all of them", () =>
+  withQueue(async ({ queue, errors, onError }) => {
+    await using _worker = queue.work(MODULE, { backoffMs: 0, onError });
+    const thread = (await run(queue, "thread"))?.result;
+    const item = { at: new Date(5), sizes: new Map([["a", 1n]]), bytes: Uint8Array.of(1) };
+    const echo = await run(queue, "echo", item);
+    assert.equal(echo?.result, { id: echo?.id, name: "echo", item, attempt: 1, url: "http://localhost/" });
+    assert.is(echo?.progress, 2_000);
+    assert.is((await run(queue, "cycle"))?.state, "completed");
+    assert.match(String(errors.pop()), "cycle");
+    const failed = await run(queue, "throw");
+    assert.equal([failed?.failedReason, failed?.attemptsMade], ["no paper", 2]);
+    const { name, code, stack } = errors[0] as Error & { code: string };
+    assert.equal([name, code, stack?.includes("job.ts")], ["RangeError", "E_PAPER", true]);
+    assert.is((await run(queue, "unrecoverable"))?.attemptsMade, 1);
+    const id = await queue.push(null, { name: "postpone" });
+    assert.is((await run(queue, "thread"))?.result, thread);
+    const postponed = await queue.getJob(id);
+    assert.equal([postponed?.state, postponed?.attemptsMade], ["delayed", 0]);
+  }));
+
+test("a thread that crashes or exits fails only its attempt, and is replaced", () =>
+  withQueue(async ({ client, onError }) => {
+    const queue = client.queue("pdf", { attemptsMax: 1 });
+    await using _worker = queue.work(MODULE, { onError });
+    assert.match((await run(queue, "crash"))?.failedReason ?? "", /crashed: .*in a timer/);
+    assert.match((await run(queue, "exit"))?.failedReason ?? "", "exited");
+    assert.is((await run(queue, "thread"))?.state, "completed");
+  }));
+
+test("a module that can't be loaded stops the worker with an error, and uses no attempt", () =>
+  withQueue(async ({ queue, errors, onError }) => {
+    const id = await queue.push(null);
+    await using _worker = queue.work(new URL("./missing.ts", import.meta.url), { concurrency: 3, onError });
+    await eventually("the error", () => errors.length > 0);
+    assert.ok(hasCode(errors[0], "INVALID_ARGUMENT"));
+    assert.match(String(errors[0]), /missing\.ts of a worker can't be loaded/);
+    const job = await queue.getJob(id);
+    assert.equal([errors.length, job?.state, job?.attemptsMade], [1, "waiting", 0]);
+  }));
+
+test("`close` with a timeout aborts the signals of threads that compute, and ends those that ignore them", () =>
+  withQueue(async ({ queue, errors, onError }) => {
+    const worker = queue.work(MODULE, { concurrency: 2, onError });
+    for (const name of ["ignore", "follow"]) await hasStarted(queue, await queue.push(3_600_000, { name }));
+    await worker.close({ timeoutMs: 0 });
+    await eventually("the end of both functions", () => errors.length === 2);
+    assert.ok(errors.some((error) => /was stopped/.test(String(error))));
+    assert.is((await queue.getJobCounts()).waiting, 2);
+  }));
+
+test.slow("a job is kept while its thread computes for longer than `visibleMs`", () =>
+  withQueue(async ({ client }) => {
+    const queue = client.queue("pdf", { visibleMs: 3_000 });
+    await using _worker = queue.work(MODULE);
+    const job = await run(queue, "ignore", 4_000);
+    assert.equal([job?.state, job?.attemptsMade], ["completed", 1]);
+  }),
+);
+
+test.run();
