@@ -74,7 +74,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   queues: {
     push: { ...job, item: bytes, delayMs: 0, itemsMax: 10, bytesMax: 100, ...jobOptions, deduplication },
     pushBulk: { queue: "q", jobs: [{ id: "b", item: bytes, delayMs: 0 }], itemsMax: 10, bytesMax: 100 },
-    take: { queue: "q", taker: "t", wait: true, visibleMs: 100, attemptsMax: 1 },
+    take: { queue: "q", taker: "t", client: "c", wait: true, visibleMs: 100, attemptsMax: 1 },
     extend: taken,
     progress: { ...taken, progress: bytes },
     watchJob: { ...job, serial: 1, isBrief: true },
@@ -106,6 +106,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
 
 const OPTIONAL_OF_PUSH = [...Object.keys(jobOptions), "backoff.jitter", "removeOnFail.count", "removeOnFail.ageMs"];
 const OPTIONAL = [
+  "take.client",
   "release.slots.0.kept",
   "keepCall.call.root",
   ...OPTIONAL_OF_PUSH.map((name) => `push.${name}`),

@@ -86,7 +86,7 @@ const CURSOR = fields({ priority: PRIORITY, position: matching<number>(Number.is
 export const QUEUE_ARGS = {
   push: args({ ...LIMITS, ...NEW_JOB }),
   pushBulk: args({ ...LIMITS, jobs: list(fields(NEW_JOB), BULK_MAX) }),
-  take: args({ ...TAKER, wait: BOOLEAN, visibleMs: TTL, attemptsMax: POSITIVE }),
+  take: args({ ...TAKER, client: v.optional(NAME), wait: BOOLEAN, visibleMs: TTL, attemptsMax: POSITIVE }),
   extend: args(TAKEN_JOB),
   leave: args(TAKER),
   progress: args({ ...TAKEN_JOB, progress: BYTES }),

@@ -97,7 +97,7 @@ export class WorkQueue<T> implements Queue<T> {
     const { visibleMs, attemptsMax } = this.#options;
     // The same for all attempts, so that a job is not lost with an answer.
     const taker = { queue: this.#name, taker: environment.random.id() };
-    const request = { ...taker, visibleMs, attemptsMax, wait: true };
+    const request = { ...taker, client: openJobs.clientId, visibleMs, attemptsMax, wait: true };
     const attempt = async (lease: LeaseHandle, ended: AbortSignal): Promise<TakenJob<T>> => {
       for (let lateToken = 0; ; ) {
         const requestedMs = environment.clock.nowMs();
@@ -107,7 +107,7 @@ export class WorkQueue<T> implements Queue<T> {
         if (!openJobs.takers.has(taker)) throw closedError();
         if (job === null) {
           openJobs.takers.delete(taker);
-          // The change does not include the job: changes are kept for a while, and jobs may be large.
+          // The change only says that a job waits. Another taker may get it first.
           await nextChange(this.#machine, joinNames(taker.queue, taker.taker), revision, ended);
         } else if (environment.clock.nowMs() - requestedMs < visibleMs / 2 || job.token === lateToken) {
           lease.forget();

@@ -6,9 +6,9 @@
 
 import { changesOf, machine } from "../../machine/typed/definition.ts";
 import { full, joinNames, nameOf } from "../shared/checks.ts";
-import { append, prepend } from "../shared/ordered-set.ts";
 import { QUEUE_ARGS } from "./arguments.ts";
 import { expire, findFinished, type ListKind, makeRoom } from "./history.ts";
+import { addIdle, notifyTakers, passOver, removeIdle } from "./idle.ts";
 import { firstByPriority } from "./priorities.ts";
 import { producerCommands } from "./producers.ts";
 import { type JobAnswer, type JobRequest, metricsOf, ownJob, queueQueries } from "./queries.ts";
@@ -29,7 +29,6 @@ import {
   checkBytes,
   deleteIfEmpty,
   emitChange,
-  enqueue,
   enqueueAfter,
   type Failure,
   failAttempt,
@@ -54,6 +53,12 @@ interface Report extends OfTakenJob {
   readonly progress?: Uint8Array | undefined;
 }
 
+interface TakeRequest extends OfTaker, TakeOptions {
+  readonly wait: boolean;
+  /** A random id that the takers of one client share: if one of them does not answer, the others will not either. */
+  readonly client?: string | undefined;
+}
+
 const ANY_VERB = ["read", "write", "take", "manage"];
 
 /** The state machine of `client.queue`. */
@@ -62,7 +67,15 @@ export const queues = machine({
   version: 1,
   state: newState,
   key: "queue",
-  timerCommands: ["delayElapsed", "jobExpired", "scheduleDue", "deduplicationExpired", "historyExpired", "historyFull"],
+  timerCommands: [
+    "delayElapsed",
+    "jobExpired",
+    "takerLate",
+    "scheduleDue",
+    "deduplicationExpired",
+    "historyExpired",
+    "historyFull",
+  ],
   changes: changesOf<QueueChange>({ countMax: 65_536 }),
   metrics: metricsOf,
   access: {
@@ -90,7 +103,7 @@ export const queues = machine({
     anyJob: "manage",
     jobs: "manage",
     schedules: "manage",
-    // They only say that a job is assigned or has changed.
+    // They only say that a job is available or has changed.
     changes: (topic) => ({ verb: ANY_VERB, name: nameOf(topic) }),
   },
   partOf: ({ queues }, name) => queues.get(name),
@@ -101,27 +114,27 @@ export const queues = machine({
 
     /**
      * Takes the job with the lowest priority that has waited longest. If there is none and `wait` is true, adds the taker to
-     * the idle ones until the lease of the call ends. It fetches the job that it is assigned by calling this again.
+     * the idle ones until the lease of the call ends. It calls this again when it is notified.
      */
     take(
       state,
-      { queue: name, taker, wait, visibleMs, attemptsMax }: OfTaker & TakeOptions & { readonly wait: boolean },
+      { queue: name, taker, client = taker, wait, visibleMs, attemptsMax }: TakeRequest,
       context,
     ): { readonly job: AssignedJob | null; readonly revision: number } {
       context.useReserve();
       const queue = getOrCreateQueue(state, name);
-      const isKnown = queue.takers.has(taker);
-      const first = isKnown || queue.isPaused ? null : takeFirst(queue, context);
-      if (first !== null) {
-        queue.takers.set(taker, { visibleMs, attemptsMax, position: null, job: null });
-        assign(queue, taker, ...first, context);
-      } else if (wait && !isKnown) {
-        if (queue.idle.at.size >= IDLE_MAX) {
+      const hasJob = queue.takers.has(taker);
+      removeIdle(queue, taker, context);
+      const first = hasJob || queue.isPaused ? null : takeFirst(queue, context);
+      if (first !== null) assign(queue, { taker, visibleMs, attemptsMax }, ...first, context);
+      else if (wait && !hasJob) {
+        if (queue.idle.takers.size >= IDLE_MAX) {
           // Each request is written to the log, so thousands of clients must not repeat theirs at once.
           throw full("waiting takers", { waiting: IDLE_MAX, retryAfterMs: 2_000 });
         }
-        queue.takers.set(taker, { visibleMs, attemptsMax, position: append(queue.idle, taker), job: null });
+        addIdle(queue.idle, taker, client);
       }
+      notifyTakers(queue, context);
       // The client counts the time for its job from this call on, also if it has lost an earlier answer.
       const job = restartDeadline(queue, taker, context);
       if (job === null && wait) context.attach(joinNames(name, taker), "leave", { queue: name, taker });
@@ -189,11 +202,7 @@ export const queues = machine({
       context.useReserve();
       const queue = getOrCreateQueue(state, name);
       queue.isPaused = isPaused;
-      while (!isPaused && queue.idle.at.size > 0) {
-        const first = takeFirst(queue, context);
-        if (first === null) break;
-        enqueue(queue, ...first, prepend, context);
-      }
+      notifyTakers(queue, context);
       deleteIfEmpty(state, queue);
     },
 
@@ -211,6 +220,12 @@ export const queues = machine({
     /** A job was not acknowledged in time. Committed by the timer that `restartDeadline` starts. */
     jobExpired(state, job: OfTakenJob, context): void {
       failAttempt(state, job, { delayMs: 0, reason: "not acknowledged in time" }, context);
+    },
+
+    /** Committed by the timer that `notifyTakers` starts. */
+    takerLate(state, { queue: name, taker }: OfTaker, context): void {
+      const queue = state.queues.get(name);
+      if (queue !== undefined) passOver(queue, taker, context);
     },
 
     historyExpired(state, { queue, kind }: { readonly queue: string; readonly kind: ListKind }, context): void {

@@ -10,6 +10,8 @@ import type { OfTaker } from "./records.ts";
 const RELEASE_TIMEOUT_MS = 5_000;
 
 export class OpenJobs {
+  /** Tells the cluster which takers belong to this client. */
+  readonly clientId: string;
   readonly #environment: ClientEnvironment;
   readonly #machine: () => ClientOf<typeof queues>;
   /** For each taker, a function that aborts the signal of its job; null while it has no answer. */
@@ -18,6 +20,7 @@ export class OpenJobs {
   readonly #releases = new Set<Promise<unknown>>();
 
   constructor(environment: ClientEnvironment, machine: () => ClientOf<typeof queues>) {
+    this.clientId = environment.random.id();
     this.#environment = environment;
     this.#machine = machine;
   }

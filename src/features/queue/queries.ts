@@ -173,7 +173,7 @@ function* namesOf({ queues, history }: State): Generator<string> {
 
 function statusOf({ queues }: State, name: string): QueueStatus {
   const queue = queues.get(name);
-  return { waiting: queue?.idle.at.size ?? 0, bytes: queue?.bytes ?? 0, isPaused: queue?.isPaused ?? false };
+  return { waiting: queue?.idle.takers.size ?? 0, bytes: queue?.bytes ?? 0, isPaused: queue?.isPaused ?? false };
 }
 
 function countsOf({ queues, history }: State, name: string): JobCounts {

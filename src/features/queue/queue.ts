@@ -39,8 +39,7 @@ export interface Queue<T> {
    */
   pushBulk(jobs: readonly BulkJob<T>[], options?: CallOptions): Promise<string[]>;
   /**
-   * Takes the oldest of the jobs with the lowest `priority`. Waits until there is one. Clients get jobs in the order of their
-   * requests.
+   * Takes the oldest of the jobs with the lowest `priority`. Waits until there is one. Clients that wait take turns.
    *
    * @throws ConclaveError `ABORTED`, `CLOSED`
    */

@@ -3,8 +3,9 @@
 import { type CommandContext, Rejection } from "../../machine/typed/definition.ts";
 import { type LastRuns, type MissedRuns, newLastRuns } from "../schedule/last-runs.ts";
 import { joinNames } from "../shared/checks.ts";
-import { append, newOrderedSet, type OrderedSet, prepend, remove, shift } from "../shared/ordered-set.ts";
+import { append, newOrderedSet, type OrderedSet, prepend, remove } from "../shared/ordered-set.ts";
 import { freeId, type History, newHistory, remember } from "./history.ts";
+import { type IdleTakers, newIdleTakers, notifyTakers, removeIdle } from "./idle.ts";
 import { addByPriority, newPriorities, type Priorities, removeByPriority } from "./priorities.ts";
 import {
   type Backoff,
@@ -20,11 +21,11 @@ import {
 } from "./records.ts";
 
 /**
- * Notifies a waiting taker, on its own topic, that it has been assigned a job; or the clients that watch a job, on its
+ * Notifies a waiting taker, on its own topic, that a job is available; or the clients that watch a job, on its
  * topic, that it has changed.
  */
 export interface QueueChange {
-  readonly type: "assigned" | "changed";
+  readonly type: "available" | "changed";
 }
 
 /** A job that a taker has. */
@@ -76,11 +77,9 @@ export interface TakeOptions {
   readonly attemptsMax: number;
 }
 
-/** A client that waits for a job, or has one. Until it has fetched its job, it is attached to its lease. */
+/** A client that has a job. */
 interface Taker extends TakeOptions {
-  /** The position among the idle takers; null for a taker with a job. */
-  readonly position: number | null;
-  readonly job: string | null;
+  readonly job: string;
 }
 
 /** The last job that was added with an id of deduplication. */
@@ -101,7 +100,7 @@ export interface QueueState {
   isPaused: boolean;
   readonly takers: Map<string, Taker>;
   /** The takers without a job. */
-  readonly idle: OrderedSet;
+  readonly idle: IdleTakers;
   readonly deduplications: Map<string, Deduplication>;
   readonly schedules: Map<string, ScheduleState>;
   /** The size of the ids and items of `jobs`. */
@@ -150,7 +149,7 @@ export function getOrCreateQueue(state: State, name: string): QueueState {
     active: newOrderedSet(),
     isPaused: false,
     takers: new Map(),
-    idle: newOrderedSet(),
+    idle: newIdleTakers(),
     deduplications: new Map(),
     schedules: new Map(),
     bytes: 0,
@@ -161,7 +160,7 @@ export function getOrCreateQueue(state: State, name: string): QueueState {
 
 export function deleteIfEmpty(state: State, queue: QueueState): void {
   const isEmpty = queue.jobs.size === 0 && queue.takers.size + queue.deduplications.size + queue.schedules.size === 0;
-  if (isEmpty && !queue.isPaused) state.queues.delete(queue.name);
+  if (isEmpty && queue.idle.takers.size === 0 && !queue.isPaused) state.queues.delete(queue.name);
 }
 
 /** Adds a job whose id no job in the queue has. */
@@ -195,7 +194,7 @@ export function unlist(queue: QueueState, id: string, job: OpenJob, context: Con
   job.taken = undefined;
 }
 
-/** Assigns a job that is in no list to the taker that has waited longest, or adds it to the waiting jobs. */
+/** Adds a job that is in no list to the waiting jobs, and notifies an idle taker. */
 export function enqueue(
   queue: QueueState,
   id: string,
@@ -203,18 +202,10 @@ export function enqueue(
   add: typeof append | typeof prepend,
   context: Context,
 ): void {
-  const taker = queue.isPaused ? null : shift(queue.idle);
-  if (taker !== null) {
-    assign(queue, taker, id, job, context);
-    // It may have died. Then the job returns at the end of its lease, or after this time.
-    const { visibleMs = 0 } = queue.takers.get(taker) ?? {};
-    context.setTimer(jobTimer(queue.name, id), visibleMs, "leave", { queue: queue.name, taker });
-    context.emit({ type: "assigned" }, joinNames(queue.name, taker));
-  } else {
-    job.state = "waiting";
-    job.position = addByPriority(queue.waiting, job.options?.priority ?? 0, id, add);
-    emitChange(queue, id, job, context);
-  }
+  job.state = "waiting";
+  job.position = addByPriority(queue.waiting, job.options?.priority ?? 0, id, add);
+  emitChange(queue, id, job, context);
+  notifyTakers(queue, context);
 }
 
 /** Like `enqueue`, after a delay. */
@@ -231,14 +222,19 @@ export function enqueueAfter(queue: QueueState, id: string, job: OpenJob, delayM
 }
 
 /** Assigns a job that is in no list to a taker without a job. */
-export function assign(queue: QueueState, taker: string, id: string, job: OpenJob, context: Context): void {
-  const options = queue.takers.get(taker) as Taker;
+export function assign(
+  queue: QueueState,
+  { taker, ...options }: TakeOptions & { readonly taker: string },
+  id: string,
+  job: OpenJob,
+  context: Context,
+): void {
   job.state = "active";
   job.position = append(queue.active, id);
   job.attempts = (job.attempts ?? 0) + 1;
   job.processedAt = context.timeMs;
   job.taken = { taker, token: context.token() };
-  queue.takers.set(taker, { ...options, position: null, job: id });
+  queue.takers.set(taker, { ...options, job: id });
   emitChange(queue, id, job, context);
 }
 
@@ -270,18 +266,14 @@ export function pendingSchedule(queue: QueueState, job: string, of: OpenJob, con
 /** Removes a taker. If it has a job, that is returned as if it had never been taken. False if there is no such taker. */
 export function removeTaker(state: State, { queue: name, taker }: OfTaker, context: Context): boolean {
   const queue = state.queues.get(name);
-  const present = queue?.takers.get(taker);
-  if (queue === undefined || present === undefined) return false;
+  const id = queue?.takers.get(taker)?.job;
+  if (queue === undefined || (id === undefined && !removeIdle(queue, taker, context))) return false;
   context.detach(joinNames(name, taker));
-  const { job: id, position } = present;
-  const job = id === null ? undefined : queue.jobs.get(id);
-  if (id !== null && job !== undefined) {
+  const job = id === undefined ? undefined : queue.jobs.get(id);
+  if (id !== undefined && job !== undefined) {
     cancelAttempt(queue, id, job, context);
     enqueue(queue, id, job, prepend, context);
-  } else if (position !== null) {
-    remove(queue.idle, position);
-    queue.takers.delete(taker);
-  }
+  } else notifyTakers(queue, context);
   deleteIfEmpty(state, queue);
   return true;
 }

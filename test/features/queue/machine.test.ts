@@ -157,9 +157,8 @@ test("takers get no jobs from a paused queue, and those that wait get them when 
   for (const id of ["b", "c", "d"]) machine.push(id);
   assert.equal(machine.counts(), { ...EMPTY, waiting: 3, idle: 2 });
   setPaused(false);
-  assert.equal(machine.counts(), { ...EMPTY, waiting: 1, active: 2 });
   assert.equal([machine.takeReady("2").id, machine.takeReady("3").id], ["b", "c"]);
-  assert.equal(machine.changes(joinNames("q", "3")), [{ type: "assigned" }]);
+  assert.equal(machine.changes(joinNames("q", "3")), [{ type: "available" }]);
   assert.is(machine.takeReady("4").id, "d");
 });
 
@@ -171,10 +170,9 @@ test("takers that find no job wait, and are notified of jobs in the order of the
   assert.not(machine.command("leave", { queue: "q", taker: "1" }));
   assert.equal([machine.attachments, machine.timers], [3, 0]);
   machine.push("a");
-  assert.is(machine.take("3"), null);
   const given = machine.takeReady("2");
   assert.is(given.id, "a");
-  assert.equal(machine.changes(joinNames("q", "2")), [{ type: "assigned" }]);
+  assert.equal(machine.changes(joinNames("q", "2")), [{ type: "available" }]);
   assert.equal(machine.changes(joinNames("q", "3")), []);
   machine.endLease("2"); // A job that was fetched has a deadline instead.
   machine.endLease("4");
@@ -189,21 +187,11 @@ test("a job for a waiting taker that has died soon goes to the next one, and the
   assert.is(machine.take("dead"), null);
   assert.is(machine.take("next"), null);
   machine.push("a");
-  assert.is(machine.take("next"), null);
+  assert.equal(machine.changes(joinNames("q", "next")), []);
   machine.endLease("dead");
+  assert.equal(machine.changes(joinNames("q", "next")), [{ type: "available" }]);
   assert.is(machine.takeReady("next").attempt, 1);
   assert.equal([machine.attachments, machine.timers], [0, 1]);
-});
-
-test("jobs that go to many waiting takers of a killed worker, one after the other, do not use up their attempts", () => {
-  const machine = new TestQueues();
-  const options = { ...TAKE_OPTIONS, visibleMs: 100, wait: true };
-  for (let i = 0; i < 5; i++) machine.command("take", { queue: "q", taker: `dead ${i}`, ...options }, "dead");
-  machine.push("a");
-  machine.advance(300);
-  assert.is(machine.take("live"), null);
-  machine.advance(300);
-  assert.is(machine.takeReady("live").attempt, 1);
 });
 
 test("a repeated command, whose answer was lost, has the same result", () => {

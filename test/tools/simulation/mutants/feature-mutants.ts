@@ -193,8 +193,8 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine.ts",
-        find: "isKnown || queue.isPaused ? null",
-        replace: "isKnown ? null",
+        find: "hasJob || queue.isPaused ? null",
+        replace: "hasJob ? null",
       },
     ],
   },

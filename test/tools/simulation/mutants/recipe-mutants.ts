@@ -47,6 +47,22 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "job-waits-for-silent-taker",
+    rule: "If a taker does not answer its notification, others are notified.",
+    profile: "calm",
+    features: ["queues"],
+    caughtBy: ["queue-exact"],
+    edits: [{ file: "features/queue/idle.ts", find: "notifyTakers(queue, context, REPLACEMENTS);", replace: "" }],
+  },
+  {
+    name: "notification-leaves-with-taker",
+    rule: "If a taker leaves after its notification, another one is notified.",
+    profile: "calm",
+    features: ["queues"],
+    caughtBy: ["queue-exact"],
+    edits: [{ file: "features/queue/state.ts", find: "} else notifyTakers(queue, context);", replace: "}" }],
+  },
+  {
     name: "taker-outlives-its-lease",
     rule: "A client waits for a job only as long as its lease lives.",
     profile: "calm",

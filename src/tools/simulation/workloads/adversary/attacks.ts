@@ -65,7 +65,7 @@ const ARGS: Readonly<Record<string, object>> = {
     ...{ ...PAGE, id: "a", item: BYTES, delayMs: 0, itemsMax: 3, bytesMax: 1_000, isPaused: true },
     ...{ jobs: [{ id: "b", item: BYTES, delayMs: 0 }], progress: BYTES, state: "waiting", cursor: null },
     ...{ removeOnComplete: { count: 1 }, deduplication: { id: "a", ttlMs: TTL_MS, replace: true } },
-    ...{ taker: "a", token: 1, wait: false, visibleMs: TTL_MS, attemptsMax: 1, lastMs: 1, nextMs: 2 },
+    ...{ taker: "a", client: "a", token: 1, wait: false, visibleMs: TTL_MS, attemptsMax: 1, lastMs: 1, nextMs: 2 },
     ...{ cron: "* * * * *", timeZone: "UTC", missed: "skip", priority: 0, timeMs: 1 },
   },
   schedules: { ...PAGE, timeMs: 1, owner: "a", mayBeFirst: true },

@@ -5,6 +5,7 @@ import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 import { GrantChecker, type ObservedGrant } from "./grant-checker.ts";
 import { getJobName, QueueLog } from "./queue-log.ts";
+import { checkSilentTakers } from "./silent-takers.ts";
 
 const QUEUE = "q";
 /** No job is added to it, so only the end of their leases removes its takers. */
@@ -67,6 +68,7 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
         await queue.push(++pushed, { delayMs, priority: prng.pick(PRIORITIES) });
       }
     },
+    finish: (worker) => checkSilentTakers(context, worker),
     clientsAtRisk: () => grants.holders,
     findUnreleased: async ({ client }) => {
       const queue = client.queue<number>(QUEUE);
