@@ -117,11 +117,11 @@ export class Wallets {
             throw new Rejection("REFUSED");
           }
         },
-        visit: async (context: Context, to: string, call: string, durationMs: number): Promise<null> => {
+        visit: async (context: Context, to: string | null, call: string, durationMs: number): Promise<null> => {
           increment(this.#visits, call);
           await sleep(durationMs);
           try {
-            await context.actor(OTHER, to).note(call);
+            if (to !== null) await context.actor(OTHER, to).note(call);
           } catch (error) {
             if (!hasCode(error, "CALL_CYCLE")) throw error;
             this.#rejected.add(call);
@@ -148,8 +148,8 @@ export class Wallets {
     };
     const visit = async (id: string): Promise<void> => {
       const others = IDS.filter((other) => other > id || !this.#isAcyclic);
-      if (others.length === 0) return;
-      await wallet(id).visit(prng.pick(others), `${++this.#created}`, prng.between(0, DURATION_MS_MAX));
+      const to = others.length === 0 ? null : prng.pick(others);
+      await wallet(id).visit(to, `${++this.#created}`, prng.between(0, DURATION_MS_MAX));
     };
     for (const outcome of await Promise.allSettled(IDS.map(prng.chance(0.6) ? transfer : visit))) {
       if (outcome.status === "fulfilled" || outcome.reason?.code === "REFUSED") continue;
