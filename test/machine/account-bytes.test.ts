@@ -221,9 +221,8 @@ function startHost(fixture: Fixture) {
     send: ({ account }: Principal) => save(account, "a", { sent: [["room/b", "m", new Uint8Array(20_000)]] }),
     /** Runs the first one-way calls of the receiver. */
     receive() {
-      const { entries } = fixture.query(actors, "dueCalls", { host: "h", after: "" }) as { entries: DueCall[] };
-      const calls = entries.flatMap(({ name, id }) => fixture.query(actors, "batch", { name, id, failures: 0 }));
-      save(null, "b", { receipts: (calls as DueCall[]).map(({ id }) => ({ id, failures: 0, repeatMs: null })) });
+      const taken = fixture.call(host, actors, "takeCalls", { host: "h" }) as { actors: DueCall[][] };
+      save(null, "b", { receipts: taken.actors.flat().map(({ id }) => ({ id, failures: 0, repeatMs: null })) });
     },
   };
 }
@@ -258,8 +257,20 @@ test("one-way calls count for the account that has caused them until they take e
   host.send(ANN);
   await fixture.restart();
   host.receive();
-  host.receive();
   assert.equal([await fixture.bytesOf(EVE), fixture.query(actors, "sentCounts", undefined)], [0, []]);
+});
+
+test("a receiver can run the one-way calls that have filled the share of their sender's type", () => {
+  const fixture = new Fixture();
+  const host = startHost(fixture);
+  const flood = (): void => {
+    for (let i = 0; i < 1_000; i++) host.send({ ...ANN, account: null });
+  };
+  assert.throws(flood);
+  const bytes = fixture.replica.stateBytes;
+  assert.ok(bytes < 7 * MiB, `${bytes} bytes`);
+  host.receive();
+  assert.ok(fixture.replica.stateBytes < bytes - 20_000);
 });
 
 test("only the last result of a lane counts for its account, in whichever generation the one before is", async () => {

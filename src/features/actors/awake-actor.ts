@@ -11,7 +11,7 @@ import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { ActorStore, type ActorStoreOptions, type PendingAnswer } from "./actor-store.ts";
 import { CallContext } from "./call-context.ts";
-import { callMethod } from "./call-method.ts";
+import { callMethod, warnOfFailure } from "./call-method.ts";
 import type { AcceptedCalls, CallOrder } from "./call-order.ts";
 import { DeadlockDetector, type DetectorOwner } from "./deadlocks.ts";
 import type { Actor, ActorClient } from "./definition.ts";
@@ -310,6 +310,7 @@ export class AwakeActor {
       if (this.#isLost) return resolve(MOVED);
       this.#lastError = shorten(`${call.method}: ${messageOf(error)}`, ERROR_LENGTH_MAX);
       if (timer !== null && !isSentCall(timer.id)) this.#store.repeatLater(timer);
+      else if (timer !== null) warnOfFailure(this.#options, call, error);
       // Each repetition would end further processes.
       if (timer !== null && timer.failures > 0 && isCrashError(error)) this.#store.setAside(timer);
       ended = { call: sent, answer: failed(error, `${this.#options.name}.${call.method}`), broadcasts: [], resolve };

@@ -1,14 +1,16 @@
 /** Calls the function of a method, with checked arguments. */
 
-import { ConclaveError } from "../../platform/errors.ts";
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
 import { keepBuiltIns, noteArguments, restoreBuiltIns } from "../../platform/runtime/built-ins.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
+import { warnOnce } from "../../platform/runtime/warning.ts";
 import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import { type CallContext, type CallEffects, encode } from "./call-context.ts";
 import { checkCall } from "./check-call.ts";
 import type { AnyActor } from "./definition.ts";
+import type { ActorCall } from "./messages.ts";
 import type { MethodRun } from "./method-run.ts";
 
 /** The outcome of a method that has returned. */
@@ -53,4 +55,14 @@ export async function callMethod(
     from.end();
     context.end();
   }
+}
+
+/** Warns that the method of a one-way call has failed, because no caller gets its error. */
+export function warnOfFailure(
+  { definition, environment }: { readonly definition: AnyActor; readonly environment: ClientEnvironment },
+  { name, method }: ActorCall,
+  error: unknown,
+): void {
+  const { warn = warnOnce } = environment;
+  warn(`A one-way call of ${definition.name}.${method} has failed, and is repeated.`, `${name}: ${messageOf(error)}`);
 }

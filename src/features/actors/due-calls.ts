@@ -122,7 +122,8 @@ export class DueCalls {
     const { calls } = await machine().setAside({ skip: Math.max(0, count - WARNED_MAX) });
     for (const { id, actor, method, crashes } of calls) {
       const remedy = `Correct the method, and call \`client.actors.retry("${id}")\`, or \`discard\`.`;
-      warn(`The call ${actor}.${method} is set aside: ${crashes} processes have ended while it ran.`, remedy);
+      const why = crashes === 0 ? "it has failed for a day" : `${crashes} processes have ended while it ran`;
+      warn(`The call ${actor}.${method} is set aside: ${why}.`, remedy);
     }
   }
 }

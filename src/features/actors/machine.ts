@@ -367,7 +367,7 @@ export const actors = machine({
     {
       name: "conclave_actor_calls_set_aside",
       type: "gauge",
-      help: "Scheduled and one-way calls that no longer run, because they have ended their processes.",
+      help: "Scheduled and one-way calls that no longer run, because they have crashed or failed too often.",
       samples: [{ value: setAside.size }],
     },
   ],

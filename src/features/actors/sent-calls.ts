@@ -3,7 +3,7 @@
  * it, so it takes effect once.
  *
  * A call is due at once, like a scheduled call of the receiver: see `due-actors.ts`. If its method fails, it is due again
- * by a timer.
+ * by a timer. After too many failures it is set aside, because no method can cancel it.
  *
  * A call counts for the type of its sender and for the account of that save, so a flood does not stop the receiver.
  */
@@ -24,6 +24,8 @@ export interface Receipt extends Pick<PendingCall, "failures"> {
 
 /** About the memory that a call takes among the due ones, without its names. */
 const DUE_BYTES = 200;
+/** The delays between this many runs add up to about a day. */
+export const FAILURES_MAX = 36;
 const CHARGES = "sent calls";
 
 /** Adds calls to the due ones of their receivers. */
@@ -52,23 +54,25 @@ export function saveReceipts(
   receipts: readonly Receipt[],
   context: CommandContext<DueNotice>,
 ): void {
+  const ids = receipts.map(({ id }) => id);
+  removeDueCalls(state, name, ids, context);
   for (const { id, failures, repeatMs } of receipts) {
     const call = findSentCall(state, id);
     if (call?.name !== name || call.failures !== failures) {
       throw new Rejection("REPEATED", undefined, `A call that was sent to "${name}" has run before.`);
     }
-    if (repeatMs === null) removeCall(state, id, call, context);
+    if (repeatMs === null) {
+      removeCall(state, id, call, context);
+      continue;
+    }
+    const next = { name, id, failures: failures + 1 };
+    setIn(state.sentCalls, splitName(id)[0], id, { ...call, failures: next.failures });
+    if (next.failures < FAILURES_MAX) context.setTimer(timerOf(name, id), repeatMs, "callDue", next);
     else {
-      setIn(state.sentCalls, splitName(id)[0], id, { ...call, failures: failures + 1 });
-      context.setTimer(timerOf(name, id), repeatMs, "callDue", { name, id, failures: failures + 1 });
+      const due = { ...next, crashes: 0, returns: 0, isDiscarded: false };
+      state.setAside.set(id, { call: due, setAsideAt: context.timeMs });
     }
   }
-  removeDueCalls(
-    state,
-    name,
-    receipts.map(({ id }) => id),
-    context,
-  );
 }
 
 function removeCall(state: State, id: string, call: PendingCall, context: CommandContext<DueNotice>): void {

@@ -27,7 +27,10 @@ export interface ActorProcess {
   readonly busiest: readonly AwakeActorStatus[];
 }
 
-/** A scheduled or one-way call that no longer runs, because it has ended its process again and again. */
+/**
+ * A scheduled or one-way call that no longer runs, because it has ended its process again and again; or a one-way call
+ * whose method has thrown for a day.
+ */
 export interface SetAsideCall {
   /** For a scheduled call, the id that `schedule` has returned. */
   readonly id: string;
@@ -50,7 +53,7 @@ export interface ActorsStatus {
   /** Yields the calls that are set aside, oldest first. A limited key needs the verb `host`. */
   listSetAside(options?: ReadOptions): AsyncGenerator<SetAsideCall, void, undefined>;
   /**
-   * Runs a call that is set aside again. If its process ends once more, it is set aside again. Returns false if no call
+   * Runs a call that is set aside again. If it fails in the same way, it is set aside again. Returns false if no call
    * with this id is set aside.
    */
   retry(id: string, options?: CallOptions): Promise<boolean>;

@@ -4,6 +4,7 @@ import * as assert from "uvu/assert";
 import { dueTopic, TAKEN_ACTORS_MAX } from "../../../src/features/actors/due-actors.ts";
 import { actors, type SaveRequest } from "../../../src/features/actors/machine.ts";
 import { type CallAttempt, GENERATION_MS } from "../../../src/features/actors/saved-calls.ts";
+import { FAILURES_MAX } from "../../../src/features/actors/sent-calls.ts";
 import { decodeSlots, SLOTS, type SlotOwner, slotOf } from "../../../src/features/actors/state.ts";
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
@@ -336,6 +337,23 @@ test("a list has only the actors whose names begin with its prefix, which the ke
   save(machine, []);
   const list = (prefix: string) => machine.query("list", { name: prefix, slot: slotOf("lobby"), skip: 0 }).ids;
   assert.equal([list("room/"), list("room/lob"), list("room/team/")], [["lobby"], ["lobby"], []]);
+});
+
+test("a one-way call is received once, and is set aside when it has failed too often", () => {
+  const machine = newMachine();
+  save(machine, [], { sent: [[name, "say", Uint8Array.of(1)]] });
+  const take = () => machine.command("takeCalls", { host: "a" }).actors.flat();
+  for (let failures = 0; failures < FAILURES_MAX; failures++) {
+    const receipts = take().map(({ id }) => ({ id, failures, repeatMs: 1_000 }));
+    save(machine, [], { receipts });
+    assert.throws(() => save(machine, [], { receipts }), /REPEATED/);
+    machine.advance(1_000);
+  }
+  const [{ id = "", method = "" } = {}] = machine.query("setAside", { skip: 0 }).calls;
+  assert.equal([take(), method], [[], "say"]);
+  machine.command("resumeSetAside", { id, isDiscarded: false });
+  save(machine, [], { receipts: take().map(({ failures }) => ({ id, failures, repeatMs: null })) });
+  assert.equal([machine.query("sentCounts", undefined), machine.query("setAside", { skip: 0 }).calls], [[], []]);
 });
 
 test.run();
