@@ -47,7 +47,7 @@ export interface Cursor {
   readonly position: number;
 }
 
-interface JobsRequest extends OfQueue {
+export interface JobsRequest extends OfQueue {
   readonly state: JobState;
   readonly cursor: Cursor | null;
   readonly limit: number;

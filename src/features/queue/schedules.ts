@@ -26,7 +26,7 @@ const ITEM_BYTES_MAX = 64 * 1024;
 /** With `missed: "skip"`, a job is deleted if no worker has taken it this long after its time. */
 const MISSED_AFTER_MS = 60_000;
 
-interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleState, "missed" | "item" | "timeMs"> {
+export interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleState, "missed" | "item" | "timeMs"> {
   readonly cron?: string | undefined;
   readonly timeZone?: string | undefined;
   readonly everyMs?: number | undefined;
