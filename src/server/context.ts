@@ -121,6 +121,8 @@ export interface NodeContext extends NodeResources {
 export interface StateHealth {
   /** The index at which the state was found to differ from the majority's; null if it is not known to differ. */
   divergedAt: number | null;
+  /** The difference is one between the outcomes of commands and their record in the log. */
+  hasOtherOutcomes?: boolean;
   /** The state is right again, but that is not recorded on the disk yet. After a crash it would be repaired again. */
   isReplaced: boolean;
   /** How many times the state was found to differ since the start. */

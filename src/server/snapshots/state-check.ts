@@ -51,6 +51,8 @@ export class StateCheck {
   /** The digests of each node, this one included, in the order of their indexes. */
   readonly #digests = new Map<string, StateDigest[]>();
   #computation: Computation | null = null;
+  /** A digest that waits until the outcomes before it are checked. */
+  #unpublished: StateDigest | null = null;
   /** The growth of the log since the last check, and the time of that check. */
   #bytes = 0;
   #checkedMs: number;
@@ -96,6 +98,7 @@ export class StateCheck {
   }
 
   handleApplied(entry: Entry, isCheck: boolean): void {
+    if (this.#unpublished !== null) this.#publish(this.#unpublished);
     if (isCheck) {
       this.#bytes = 0;
       this.#checkedMs = this.#context.clock.nowMs();
@@ -154,6 +157,7 @@ export class StateCheck {
   #reset(): void {
     this.#digests.delete(this.#context.raft.config.id);
     this.#agreedIndex = 0;
+    this.#unpublished = null;
     this.#cancel();
   }
 
@@ -202,8 +206,11 @@ export class StateCheck {
     this.#publish({ type: "state-digest", index, form, digest: digest.value });
   }
 
+  /** Nodes whose outcomes differ from the acknowledged ones must not form a majority against the leader. */
   #publish(own: StateDigest): void {
-    const { raft } = this.#context;
+    const { raft, replica, health } = this.#context;
+    this.#unpublished = replica.outcomes.firstPendingIndex <= own.index ? own : null;
+    if (this.#unpublished !== null || health.hasOtherOutcomes === true) return;
     this.#add(raft.config.id, own);
     this.#sendToMembers(own);
     this.#compare(own.index);

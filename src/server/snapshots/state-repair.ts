@@ -37,7 +37,6 @@ export class StateRepair {
   #writing: Promise<unknown> = Promise.resolve();
   #transferMs = Number.NEGATIVE_INFINITY;
   #lastReason = "";
-  #isByOutcomes = false;
   readonly #timers = new Set<Timer>();
   #stopped = false;
 
@@ -65,7 +64,7 @@ export class StateRepair {
   startByOutcomes(index: number): boolean {
     const { health } = this.#context;
     if ((this.#isByOutcomes && !health.isReplaced) || this.#stopped) return false;
-    this.#isByOutcomes = true;
+    health.hasOtherOutcomes = true;
     health.divergedAt = index;
     health.isReplaced = false;
     this.#begin(index, null);
@@ -154,6 +153,10 @@ export class StateRepair {
     }
   }
 
+  get #isByOutcomes(): boolean {
+    return this.#context.health.hasOtherOutcomes === true;
+  }
+
   /** The connected members. The leader has more work than the others, so it is last, unless its outcomes are needed. */
   #getSources(): string[] {
     const { raft, peers } = this.#context;
@@ -212,7 +215,7 @@ export class StateRepair {
         if (!this.#isCurrent(divergence) || health.divergedAt === null) return;
         health.divergedAt = null;
         health.isReplaced = false;
-        this.#isByOutcomes = false;
+        health.hasOtherOutcomes = false;
         this.#lastReason = "";
         // Followers that were offered one of these snapshots need another one.
         for (const lost of removed) submit({ type: "snapshot-lost", index: logIndex(lost) });

@@ -122,6 +122,8 @@ export const INVARIANTS = {
   "drafts-exact": "A command does to the state what it would do to plain objects, arrays, Maps and Sets.",
   "changes-exact": "A subscriber gets every change that a state machine emits, once and in order.",
   "command-atomic": "A rejected command leaves no trace in the state.",
+  "outcomes-kept":
+    "No node answers from a replay that differs from the recorded outcomes, or saves it. Rejections are recorded before they are answered, and commands without a record are named before they run again.",
   "elapsed-time-monotonic": "The elapsed time that commands see never decreases.",
   "elapsed-time-rate":
     "The elapsed time that commands see advances like the clocks of the leaders, also between their terms.",

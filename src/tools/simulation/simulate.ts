@@ -7,7 +7,7 @@ import type { StateMachine } from "../../machine/index.ts";
 import { Machines } from "../../machine/machines.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
-import { getLeader } from "../../raft/index.ts";
+import { EntryKind, getLeader } from "../../raft/index.ts";
 import { LivenessChecker } from "./checkers/liveness-checker.ts";
 import { RaftChecker } from "./checkers/raft-checker.ts";
 import { Timeline } from "./checkers/timeline.ts";
@@ -136,6 +136,7 @@ class Simulation {
         const process = this.#cluster.getProcess(leader);
         if (process !== null) timeline.entryCreated(raft, process, entry);
         this.#cluster.eventChecker.checkActivation(leader, entry);
+        if (entry.kind === EntryKind.command) this.#cluster.outcomeChecker.handlePayload(entry.payload);
       },
     });
     // An upgrade restarts the leader, which must not happen in the calm profile.
@@ -146,6 +147,7 @@ class Simulation {
       schedule: (delayMs, act) => void scheduler.schedule(delayMs, "workload", null, act),
       fastestClock,
       timeline,
+      isRecorded: (index) => this.#cluster.outcomeChecker.isRecorded(index),
       isUpgrade,
       profile,
       features: options.features ?? null,

@@ -94,6 +94,8 @@ export interface WorkloadContext {
   readonly fastestClock: number;
   /** @internal */
   readonly timeline: Pick<Timeline, "find" | "renewedAt">;
+  /** @internal Whether the outcomes of the entry have a committed record. */
+  isRecorded(index: number): boolean;
   /** True if the nodes start with `oldMachine`, if there is one. */
   readonly isUpgrade: boolean;
   readonly profile: FixedProfile;

@@ -69,6 +69,8 @@ export interface RaftCheckerOptions {
 export class RaftChecker {
   readonly replicas: ReplicaChecker;
   readonly disks = new ServerDisks();
+  /** Nodes run different code for one version of a machine, so the hashes of outcomes in their snapshots may differ. */
+  hasEditedCode = false;
   readonly #options: RaftCheckerOptions;
   readonly #memberships: MembershipChecker;
   readonly #servers = new Map<string, Server>();
@@ -98,6 +100,16 @@ export class RaftChecker {
   }
 
   /** A server has recovered its state from its disk. */
+  get committedIndex(): number {
+    return this.#committedTerms.length;
+  }
+
+  /** Returns null for a configuration. */
+  getCommittedPayload(index: number): Uint8Array | null {
+    const entry = this.#entries.get(`${index}/${this.#committedTerms[index - 1]}`);
+    return entry?.configuration === null ? entry.payload : null;
+  }
+
   serverStarted(id: string, raft: Raft, disk: DurableLog): void {
     const { report } = this.#options;
     const { log, term, votedFor, commitIndex, snapshot } = raft;
@@ -143,7 +155,7 @@ export class RaftChecker {
       report("snapshot-exact", `${id} has a snapshot of entry ${index} ${terms}`);
     }
     this.#memberships.checkSnapshot(id, snapshot);
-    if (this.replicas.wasAnyDiverged) return;
+    if (this.replicas.wasAnyDiverged || this.hasEditedCode) return;
     const expected = this.#snapshots.get(index);
     if (expected === undefined) this.#snapshots.set(index, { id, digest });
     else if (expected.digest !== digest) {

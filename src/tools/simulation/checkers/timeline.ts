@@ -4,7 +4,7 @@
  */
 
 import { type Entry, EntryKind, logIndex, type Raft } from "../../../raft/index.ts";
-import { decodePayload, timesOf } from "../../../transport/protocol/entry.ts";
+import { decodePayload, recordedIndexOf, timesOf } from "../../../transport/protocol/entry.ts";
 import type { ClockRates, Process } from "../engine/process.ts";
 import type { ReportViolation } from "../invariants.ts";
 
@@ -69,7 +69,8 @@ export class Timeline {
   /** A leader has appended a new entry. */
   entryCreated(raft: Raft, process: Process, { index, term, kind, payload }: Entry): void {
     const last = this.#byEntry.get(`${index - 1}/${raft.log.termAt(logIndex(index - 1))}`);
-    const times = kind === EntryKind.command ? timesOf(payload) : null;
+    // Replicas ignore the times in a record of outcomes.
+    const times = kind === EntryKind.command && recordedIndexOf(payload) === 0 ? timesOf(payload) : null;
     this.#byEntry.set(`${index}/${term}`, last);
     if (times === null) return;
     const atMs = process.virtualTimeOf(times.clockMs);

@@ -7,6 +7,7 @@ import type { DirectoryEvent } from "../../../server/directory/index.ts";
 import type { NodeEvent } from "../../../server/index.ts";
 import { DurableLog } from "../checkers/durable-log.ts";
 import { EventChecker } from "../checkers/event-checker.ts";
+import { OutcomeChecker } from "../checkers/outcome-checker.ts";
 import { isQuorum } from "../checkers/quorums.ts";
 import { ReadinessChecker } from "../checkers/readiness-checker.ts";
 import type { Undo } from "../engine/network.ts";
@@ -59,6 +60,7 @@ export class SimulatedCluster {
   readonly upgrade: RollingUpgrade;
   readonly disks = new DiskFaults((id) => this.#getHost(id));
   readonly eventChecker: EventChecker;
+  readonly outcomeChecker: OutcomeChecker;
   readonly readinessChecker: ReadinessChecker;
   readonly wrongDisks: WrongDisks;
   readonly #context: ClusterContext;
@@ -91,9 +93,11 @@ export class SimulatedCluster {
       getLeader: () => this.leader,
     });
     this.readinessChecker = new ReadinessChecker(this.#hosts, raftChecker, report);
+    this.outcomeChecker = new OutcomeChecker(raftChecker, report);
     this.#starter = new NodeStarter(context, {
       ...options,
       eventChecker: this.eventChecker,
+      outcomeChecker: this.outcomeChecker,
       readinessChecker: this.readinessChecker,
       getJoinUrls: (id) => this.endState.nodes.filter((other) => other !== id).map((other) => this.getUrl(other)),
       onLeader: (id) => this.#bootstrap?.checkLeader(id),
@@ -251,8 +255,9 @@ export class SimulatedCluster {
     checkReceivedSnapshot(host);
     const hasDetectedCorruption = host.dataState === "latent-corruption" && hasCode(error, "DATA_CORRUPT");
     const isRemoved = hasCode(error, "REMOVED");
+    const isExpected = this.outcomeChecker.handleStop(id, error) || isDiskError(host, error);
     if (isOutdated(host, error)) this.upgrade.upgradeNow(id);
-    else if (!isDiskError(host, error) && !hasDetectedCorruption && !isRemoved && !this.#isMisplaced(id, error)) {
+    else if (!isExpected && !hasDetectedCorruption && !isRemoved && !this.#isMisplaced(id, error)) {
       this.#context.report("no-unexpected-error", `${id} stopped: ${String(error)}`);
     }
     this.kill(id);

@@ -8,6 +8,7 @@ import type { NodeEvent } from "../../../server/index.ts";
 import { Recorder } from "../../../server/monitoring/recorder.ts";
 import type { EventChecker } from "../checkers/event-checker.ts";
 import { observeReplica } from "../checkers/observed-machine.ts";
+import { EDITED_MACHINE, type OutcomeChecker } from "../checkers/outcome-checker.ts";
 import type { RaftChecker } from "../checkers/raft-checker.ts";
 import type { ReadinessChecker } from "../checkers/readiness-checker.ts";
 import { getVirtualClock, Process } from "../engine/process.ts";
@@ -27,6 +28,7 @@ export type CriticalMoment = "election-started" | "leader-elected" | "snapshot-w
 export interface NodeStarterOptions {
   readonly raftChecker: RaftChecker;
   readonly eventChecker: EventChecker;
+  readonly outcomeChecker: OutcomeChecker;
   readonly readinessChecker: ReadinessChecker;
   readonly getActors: GetActors;
   getQuota(id: string): number | undefined;
@@ -100,7 +102,10 @@ export class NodeStarter {
       if (recorder !== undefined) onNodeStart?.(recorder, raft);
     };
     const hooks = { limits, recorder, onStart, quotaBytes: this.#options.getQuota(host.id) };
-    joinWithHooks(options, { ...hooks, machine: this.#observeMachine(host, process, machine) }).then(
+    const { outcomeChecker } = this.#options;
+    const acceptReplay = outcomeChecker.getAcceptedIndex(host.id);
+    const observed = this.#observeMachine(host, process, outcomeChecker.observe(host.id, machine));
+    joinWithHooks({ ...options, acceptReplay }, { ...hooks, machine: observed }).then(
       async (node) => {
         if (!process.isAlive) return;
         host.node = node;
@@ -205,14 +210,17 @@ export class NodeStarter {
       host.pendingRestores.push({ index: event.index, isRepair: event.type === "state-replaced" });
     }
     this.#options.eventChecker.check(id, event);
+    this.#options.outcomeChecker.check(id, event);
     if (event.type === "leader-elected") {
       raftChecker.checkEvent(id, event);
       this.#options.onLeader(id);
     }
     if (event.type === "leader-elected" || event.type === "election-started") this.#options.onMoment(event.type, id);
     // If the node has stopped for the error, `onFailed` decides whether it was expected.
-    // An old program may meet a machine that it lacks before `join` has returned.
-    if (event.type === "handler-failed" && !(host.node === null ? host.runsOldVersion : host.node.status().failure)) {
+    // An old program may meet a machine that it lacks, and a changed one its replay, before `join` has returned.
+    const mayStopEarly =
+      host.runsOldVersion || (event.type === "handler-failed" && event.error.includes(`"${EDITED_MACHINE}"`));
+    if (event.type === "handler-failed" && !(host.node === null ? mayStopEarly : host.node.status().failure)) {
       report("no-unexpected-error", `an actor of ${id} failed: ${event.error}`);
     }
     if (event.type === "activation-failed") report("no-unexpected-error", `${id} can't activate: ${event.reason}`);

@@ -13,6 +13,7 @@ import { createBackupWorkload } from "./features/backup-workload.ts";
 import { createBankWorkload } from "./features/bank-workload.ts";
 import { createBarrierWorkload } from "./features/barrier-workload.ts";
 import { createCacheWorkload } from "./features/cache-workload.ts";
+import { createChangedCodeWorkload } from "./features/changed-code-workload.ts";
 import { createClientWorkload } from "./features/client-workload.ts";
 import { createCounterWorkload } from "./features/counter-workload.ts";
 import { createCronWorkload } from "./features/cron-workload.ts";
@@ -45,8 +46,8 @@ import { keyValueWorkload } from "./key-value/workload.ts";
 const KEY_VALUE = "key-value";
 /** The only feature that has an old version. */
 const UPGRADED = "machines";
-/** Features that are not combined with others, whose state would not fit into simulated messages or into the quota. */
-export const EXCLUSIVE: readonly string[] = ["adversary", "backups", "quota"];
+/** Features that are not combined with others, whose state would not fit into simulated messages or into the quota, or which stop nodes. */
+export const EXCLUSIVE: readonly string[] = ["adversary", "backups", "changed-code", "quota"];
 
 /** The workloads of all features but the key-value store, by name. */
 const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
@@ -57,6 +58,7 @@ const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   backups: createBackupWorkload,
   barriers: createBarrierWorkload,
   caches: createCacheWorkload,
+  "changed-code": createChangedCodeWorkload,
   clients: createClientWorkload,
   counters: createCounterWorkload,
   cron: createCronWorkload,
@@ -111,7 +113,7 @@ export function featuresWorkload(context: WorkloadContext): Workload {
   const keyValue = keyValueWorkload(context);
   const featureContext = { ...context, log: new LogObserver(context) };
   const workloads = features.flatMap((name) => WORKLOADS[name]?.(featureContext) ?? []);
-  const machines = workloads.flatMap((workload) => workload.machines ?? []);
+  const getMachines = () => workloads.flatMap((workload) => workload.createMachines?.() ?? workload.machines ?? []);
   const started = new WeakSet<Worker["client"]>();
   const work = async (worker: Worker): Promise<void> => {
     const isNew = !started.has(worker.client);
@@ -135,7 +137,7 @@ export function featuresWorkload(context: WorkloadContext): Workload {
   const usesKeyValue = features.includes(KEY_VALUE);
   return {
     features,
-    machine: () => featureContext.log.observe(createProgram(createStore(), machines)),
+    machine: () => featureContext.log.observe(createProgram(createStore(), getMachines())),
     oldMachine: () => featureContext.log.observe(createOldProgram(createStore())),
     work: usesKeyValue ? keyValue.work : work,
     needsKeys: workloads.some((workload) => workload.needsKeys),

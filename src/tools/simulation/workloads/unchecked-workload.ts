@@ -22,7 +22,7 @@ export function uncheckedWorkload(): Workload {
       },
     );
   return {
-    machine: () => createProgram(new KeyValueMachine(CHANGE_LIMITS)),
+    machine: () => createProgram(new KeyValueMachine(CHANGE_LIMITS), [], false),
     work: ({ client, prng, nodes }) => {
       const key = prng.pick(KEYS);
       const options = { timeoutMs: prng.between(100, 2_000) };

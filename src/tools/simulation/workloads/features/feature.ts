@@ -14,6 +14,8 @@ export interface FeatureContext extends WorkloadContext {
 export interface FeatureWorkload {
   /** The state machines that the nodes need in addition to those of every run. */
   readonly machines?: readonly AnyMachine[];
+  /** Like `machines`, for each start of a node. */
+  createMachines?(): readonly AnyMachine[];
   /** As `Workload.needsKeys`. */
   readonly needsKeys?: boolean;
   /** As `Workload.quotaOf`. */

@@ -14,13 +14,25 @@ const limitChanges = (machine: AnyMachine | BuiltInMachine): AnyMachine | BuiltI
     ? machine
     : { ...machine, changes: { ...machine.changes, countMax: CHANGES_MAX } };
 
-const NEW_MACHINES = [...BUILT_IN_MACHINES.map(limitChanges), bank];
+const FEATURES = BUILT_IN_MACHINES.map(limitChanges);
+const NEW_MACHINES = [...FEATURES, bank];
 /** An old program has only the features that need no activation. */
 const OLD_MACHINES = [...BUILT_IN_MACHINES.filter((machine) => "create" in machine), oldBank];
 
-/** @param others further machines of users. With them, commands are checked for determinism, as during development. */
-export const createProgram = (keyValueStore: StateMachine, others: readonly AnyMachine[] = []): StateMachine =>
-  new Machines(keyValueStore, [...NEW_MACHINES, ...others], { checkDeterminism: others.length > 0 });
+/**
+ * @param others further machines of users. With them, commands are checked for determinism
+ * @param checkOutcomes false if faults change the state, so that only a comparison of states is to find that
+ */
+export const createProgram = (
+  keyValueStore: StateMachine,
+  others: readonly AnyMachine[] = [],
+  checkOutcomes = true,
+): StateMachine =>
+  new Machines(keyValueStore, [...NEW_MACHINES, ...others], {
+    checkDeterminism: others.length > 0,
+    checkOutcomes,
+    trusted: FEATURES,
+  });
 
 export const createOldProgram = (keyValueStore: StateMachine): StateMachine =>
-  new Machines(keyValueStore, OLD_MACHINES, { checkDeterminism: false });
+  new Machines(keyValueStore, OLD_MACHINES, { checkDeterminism: false, checkOutcomes: true });

@@ -1,0 +1,40 @@
+/** Mutants of the check of the outcomes of users' commands. */
+
+import type { Edit, Mutant } from "./mutant.ts";
+
+const mutant = (name: string, rule: string, edit: Edit): Mutant => ({
+  name,
+  rule,
+  profile: "faulty",
+  features: ["changed-code"],
+  caughtBy: ["outcomes-kept"],
+  edits: [edit],
+});
+
+export const OUTCOME_MUTANTS: readonly Mutant[] = [
+  mutant("changed-replay-accepted", "A node stops if its replay has other outcomes than the log records.", {
+    file: "machine/outcomes.ts",
+    find: "?? hash) !== hash",
+    replace: "?? hash) === -1",
+  }),
+  mutant("unchecked-replay-read", "A node answers no query of a machine until its replay is checked.", {
+    file: "server/requests/reads.ts",
+    find: "this.#admission.findReplayError(query)",
+    replace: "null",
+  }),
+  mutant("unchecked-replay-saved", "A node writes no snapshot until its replay is checked.", {
+    file: "server/snapshots/snapshot-writer.ts",
+    find: "if (replica.outcomes.isUnchecked()) return;",
+    replace: "",
+  }),
+  mutant("rejection-answered-before-record", "A rejection is answered only when its record is committed.", {
+    file: "server/outcome-check.ts",
+    find: "applied.hasPendingFailure === true ||",
+    replace: "",
+  }),
+  mutant("resumed-command-not-named", "A node that starts names each command without a record before it runs it.", {
+    file: "server/outcome-check.ts",
+    find: "index <= this.#startIndex && index > this.#recordedIndex",
+    replace: "index < this.#startIndex && index > this.#recordedIndex",
+  }),
+];
