@@ -65,6 +65,10 @@ export class Outcomes {
   /** The session of the running command; 0 for a timer. */
   session = 0;
   options: ReplayOptions = {};
+  /** The commands that a later record in the log names as skipped. They need no option. */
+  skippedByLeader: Pick<ReadonlySet<string>, "size" | "has"> = new Set();
+  /** The skipped commands without a record. */
+  #skipped: CommandRun[] = [];
   /** The outcomes without a record, in the order of the log. This is the only part that is replicated. */
   #pending: EntryOutcomes[] = [];
   /** The index of the snapshot from which the state comes. Other code may have computed the outcomes up to it. */
@@ -90,7 +94,10 @@ export class Outcomes {
 
   /** Called before a command runs. Returns false if it has to fail instead. */
   begin(run: CommandRun): boolean {
-    const isSkipped = this.options.skipCommands?.includes(idOfRun(run)) === true;
+    const { skipCommands } = this.options;
+    const id = skipCommands === undefined && this.skippedByLeader.size === 0 ? "" : idOfRun(run);
+    const isSkipped = skipCommands?.includes(id) === true || this.skippedByLeader.has(id);
+    if (isSkipped) this.#skipped.push(run);
     this.onRun(run, isSkipped);
     return !isSkipped;
   }
@@ -116,7 +123,8 @@ export class Outcomes {
   /** Returns a record of the first pending outcomes: about `countMax`, but all of an entry. */
   getRecord(countMax: number): OutcomeRecord {
     const through = this.#pending[Math.min(countMax, this.#pending.length) - 1]?.index ?? 0;
-    return { type: "record-outcomes", through, hashes: this.#pending.slice(0, this.#countThrough(through)) };
+    const skipped = this.#skipped.filter(({ index }) => index <= through).map(idOfRun);
+    return { type: "record-outcomes", through, skipped, hashes: this.#pending.slice(0, this.#countThrough(through)) };
   }
 
   /**
@@ -131,6 +139,7 @@ export class Outcomes {
     const refused = differing.find((one) => this.#isReplayed(one) && one.index > (this.options.acceptReplay ?? 0));
     if (refused !== undefined) throw this.#refuse(refused, index);
     this.#pending.splice(0, own.length);
+    this.#skipped = this.#skipped.filter((run) => run.index > through);
     for (const [session, failedIndex] of this.#failures) if (failedIndex <= through) this.#failures.delete(session);
     return { type: "outcomes-compared", differing: differing[0] ?? null };
   }
@@ -148,6 +157,7 @@ export class Outcomes {
   restore(index: number, pending: readonly EntryOutcomes[]): void {
     this.#pending = [...pending];
     this.#restoredIndex = index;
+    this.#skipped = [];
     this.#failures.clear();
   }
 
@@ -161,13 +171,13 @@ export class Outcomes {
 
   #refuse(outcomes: EntryOutcomes, recordIndex: number): ConclaveError {
     const { machine, commands, index } = outcomes;
-    const skipped = this.options.skipCommands?.find((id) => id.startsWith(`${machine}.`) && id.includes(`@${index}.`));
+    const skipped = this.#skipped.find((run) => run.machine === machine && run.index === index);
     const remedy =
       skipped === undefined
         ? 'Its code has changed: start the previous code, and put the change into the next "version" of the machine. If ' +
           "the code is the same, the machine is not deterministic: correct it, and start with the option acceptReplay: " +
           `${Math.max(recordIndex, this.lastLogIndex)}. Acknowledged outcomes can then be lost.`
-        : `A leader has completed it, so it can't be skipped: remove "${skipped}" from the option skipCommands.`;
+        : `A leader has completed it, so it can't be skipped: remove "${idOfRun(skipped)}" from the option skipCommands.`;
     return new ConclaveError(
       "MACHINE_CHANGED",
       `The node does not start, because ${describeCommands(outcomes)} now has another outcome than the cluster has acknowledged. ${remedy}`,

@@ -21,6 +21,7 @@ import type { NodeEvent } from "./events.ts";
 import type { Peers } from "./membership/peers.ts";
 import type { Recorder } from "./monitoring/recorder.ts";
 import type { DiscoveryOptions, NodeOptions, SharedStorage } from "./options.ts";
+import type { OutcomeRecords } from "./outcome-records.ts";
 
 type NodeIdentityFile = Pick<
   IdentityFile,
@@ -61,8 +62,8 @@ export interface NodeResources {
   /** The state of the core. Only `step` changes it. */
   readonly raft: Raft;
   readonly replica: Replica;
-  /** The last entry whose outcomes had a record in the log at the start, see `outcome-check.ts`. */
-  readonly recordedIndex?: number;
+  /** The records of outcomes that the log had at the start. */
+  readonly records?: OutcomeRecords;
   readonly wal: Wal;
   readonly store: SnapshotStore;
   readonly identity: NodeIdentityFile;

@@ -10,7 +10,7 @@ import { Alarm } from "../platform/runtime/alarm.ts";
 import { type Entry, getConfiguration, type Message } from "../raft/index.ts";
 import type { AppliedEntry, Applier } from "./applier.ts";
 import { isStateRight, type NodeContext } from "./context.ts";
-import { recordedIndexIn } from "./recovery.ts";
+import { OutcomeRecords } from "./outcome-records.ts";
 import type { Proposals } from "./requests/proposals.ts";
 import type { Snapshots } from "./snapshots/snapshots.ts";
 import type { StateRepair } from "./snapshots/state-repair.ts";
@@ -38,8 +38,7 @@ export class OutcomeCheck {
   readonly #alarm: Alarm;
   /** The end of the log at the start. The last process may have run the commands up to it. */
   readonly #startIndex: number;
-  /** The log has records up to this index, committed or not. */
-  #recordedIndex: number;
+  readonly #records: OutcomeRecords;
   /** Until when a member delays its replay, see `#resumeReplay`; null once that runs. */
   #pausedUntilMs: number | null = null;
   #leaderCommit = Number.POSITIVE_INFINITY;
@@ -50,12 +49,13 @@ export class OutcomeCheck {
   #proposedMs = Number.NEGATIVE_INFINITY;
 
   constructor(context: NodeContext, parts: Parts) {
-    const { clock, raft, replica, wake, recordedIndex = 0 } = context;
+    const { clock, raft, replica, wake, records = new OutcomeRecords() } = context;
     this.#context = context;
     this.#parts = parts;
     this.#alarm = new Alarm(clock, wake);
     this.#startIndex = raft.log.lastIndex;
-    this.#recordedIndex = recordedIndex;
+    this.#records = records;
+    replica.outcomes.skippedByLeader = records.skipped;
     replica.outcomes.lastLogIndex = raft.log.lastIndex;
     replica.outcomes.onRun = (run, isSkipped) => this.#handleRun(run, isSkipped);
     const mayRerun = replica.hasOutcomes && raft.log.lastIndex > replica.appliedIndex;
@@ -76,8 +76,7 @@ export class OutcomeCheck {
 
   /** These entries are appended to the log. */
   handleEntries(entries: readonly Entry[]): void {
-    if (this.#recordedIndex >= this.#startIndex) return;
-    for (const entry of entries) this.#recordedIndex = Math.max(this.#recordedIndex, recordedIndexIn(entry));
+    for (const entry of entries) this.#records.add(entry);
   }
 
   /** Answers the proposal of an entry, now or after its record. */
@@ -180,7 +179,7 @@ export class OutcomeCheck {
   #resumeReplay(untilMs: number): void {
     const { clock, raft } = this.#context;
     const nowMs = clock.nowMs();
-    if (raft.role.name !== "leader" && this.#recordedIndex < this.#startIndex && nowMs < untilMs) {
+    if (raft.role.name !== "leader" && this.#records.through < this.#startIndex && nowMs < untilMs) {
       const hasCaughtUp = raft.log.lastIndex >= this.#leaderCommit;
       this.#pausedUntilMs = hasCaughtUp ? Math.min(untilMs, nowMs + 2 * INTERVAL_MS) : untilMs;
       this.#alarm.setFor(this.#pausedUntilMs);
@@ -192,9 +191,9 @@ export class OutcomeCheck {
 
   #handleRun(run: CommandRun, isSkipped: boolean): void {
     const { machine, command, index } = run;
-    // Later starts, and new members, then do not come across the command.
+    // New members then do not come across the command.
     if (isSkipped) this.#parts.snapshots.force();
-    else if (index <= this.#startIndex && index > this.#recordedIndex) {
+    else if (index <= this.#startIndex && index > this.#records.through) {
       this.#context.onEvent({ type: "command-resumed", machine, command, index, id: idOfRun(run) });
     }
   }

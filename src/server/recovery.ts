@@ -18,7 +18,8 @@ import {
   term,
 } from "../raft/index.ts";
 import type { IdentityFile, LogHandler, SnapshotInfo, SnapshotStore, StoredEntry } from "../storage/index.ts";
-import { recordedIndexOf, revokedKeyOf } from "../transport/protocol/entry.ts";
+import { revokedKeyOf } from "../transport/protocol/entry.ts";
+import { OutcomeRecords } from "./outcome-records.ts";
 
 /** @throws RangeError if the kind is unknown */
 export function toEntry({ index, term: entryTerm, kind, payload }: StoredEntry): Entry {
@@ -31,10 +32,6 @@ export function addRevokedKey(ids: Set<string>, { kind, payload }: Entry): void 
   const id = kind === EntryKind.command ? revokedKeyOf(payload) : null;
   if (id !== null) ids.add(id);
 }
-
-/** Returns the last index that the record in the entry covers; 0 for other entries. */
-export const recordedIndexIn = ({ kind, payload }: Entry): number =>
-  kind === EntryKind.command ? recordedIndexOf(payload) : 0;
 
 /** @throws RangeError if the configuration cannot be decoded */
 export const toSnapshot = ({ index, term: lastTerm, configuration }: SnapshotInfo): Snapshot => ({
@@ -62,8 +59,7 @@ const toPosition = (index: number, positionTerm: number): Position => ({
 export class Recovery implements LogHandler {
   /** The keys that entries after the snapshot revoke, committed or not. */
   readonly revokedKeys = new Set<string>();
-  /** The last entry whose outcomes have a record, committed or not. */
-  recordedIndex = 0;
+  readonly records = new OutcomeRecords();
   readonly #snapshot: Snapshot;
   readonly #log: Log;
   readonly #cacheBytesMax: number;
@@ -104,8 +100,7 @@ export class Recovery implements LogHandler {
     this.#log.append(entry);
     this.#log.evict(this.#log.lastIndex, this.#cacheBytesMax);
     addRevokedKey(this.revokedKeys, entry);
-    // The entry may replace earlier ones, with their records.
-    this.recordedIndex = Math.min(Math.max(this.recordedIndex, recordedIndexIn(entry)), entry.index - 1);
+    this.records.add(entry);
     if (entry.kind === EntryKind.configuration) {
       this.#configurations.push({ index: entry.index, configuration: decodeConfiguration(entry.payload) });
     }

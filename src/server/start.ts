@@ -391,7 +391,7 @@ async function startActor(
     quotaBytes,
     raft,
     replica,
-    recordedIndex: recovery.recordedIndex,
+    records: recovery.records,
     wal,
     store,
     identity,

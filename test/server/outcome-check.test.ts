@@ -2,7 +2,15 @@
 
 import * as assert from "uvu/assert";
 import { machineOf } from "../../src/features/machines.ts";
-import { type CommandContext, changesOf, machine, type NodeEvent, Rejection } from "../../src/index.ts";
+import {
+  type CommandContext,
+  changesOf,
+  machine,
+  type NodeEvent,
+  Rejection,
+  realEnvironment,
+} from "../../src/index.ts";
+import type { Disk } from "../../src/platform/runtime/environment.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -128,10 +136,11 @@ test("a member with an empty disk refuses changed code", () =>
     await takeRefusal(cluster);
   }));
 
-test("a node answers no query of a machine until its replay is checked, but those of keys", () =>
+test("until its replay is checked, a node writes no snapshot and answers queries of keys, but none of the machine", () =>
   withBank(3, async (cluster) => {
     const client = await cluster.client();
     await client.put("key", "value");
+    await client.put("large", "x".repeat(100_000));
     await client.machine(bank).pay(1);
     await sleep(100); // No disk says that the last entry, the record, is committed.
     for (const id of cluster.ids.toSorted(
@@ -139,10 +148,11 @@ test("a node answers no query of a machine until its replay is checked, but thos
     )) {
       await cluster.stop(id);
     }
-    await start(cluster, "n1", CHANGES["only the state"] as Pay);
+    await start(cluster, "n1", CHANGES["only the state"] as Pay, { limits: { logBytesMax: 64 * 1024 } });
     const stale = { consistency: "stale", timeoutMs: 5_000 } as const;
     assert.is((await client.get("key", stale))?.value, "value");
     assert.is(await codeOf(client.machine(bank).cents(undefined, stale)), "BUSY");
+    assert.equal(eventsOf(cluster, "snapshot-taken"), []);
   }));
 
 test("a rejection is answered only when its record is committed", () =>
@@ -234,6 +244,29 @@ for (const nodes of [1, 3]) {
       assert.equal(await balancesOf(cluster), Array(nodes).fill(89));
     }));
 }
+
+test("a member that was down skips the command that the others have skipped, without the option", () =>
+  withBank(3, async (cluster) => {
+    const api = (await cluster.client()).machine(bank);
+    await api.pay(5);
+    await cluster.stop("n3");
+    await sleep(100);
+    const { lastIndex } = cluster.node(await cluster.leader()).status();
+    const skipCommands = Array.from({ length: 30 }, (_, i) => `bank.pay@${lastIndex + i}.0`);
+    const rename: Disk["rename"] = (from, to) =>
+      to.endsWith(".snap")
+        ? Promise.reject(new Error("No snapshot replaces the log."))
+        : realEnvironment.disk.rename(from, to);
+    const disk = { ...realEnvironment.disk, rename };
+    for (const id of ["n1", "n2"]) {
+      await cluster.stop(id);
+      await start(cluster, id, original, { skipCommands, environment: { ...realEnvironment, disk } });
+    }
+    assert.is(await outcomeOf(api.pay(1)), "MACHINE_FAILED");
+    await start(cluster, "n3", original);
+    assert.equal(await balancesOf(cluster), [95, 95, 95]);
+    assert.equal([cluster.fatal.all, eventsOf(cluster, "snapshot-installed")], [[], []]);
+  }));
 
 test("a command that a leader has completed is not skipped", () =>
   withBank(1, async (cluster) => {

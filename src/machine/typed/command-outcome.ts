@@ -35,7 +35,8 @@ export function runWithOutcome(
   /** False if the command throws, null if it is done. */
   let failure: string | false | null = false;
   try {
-    if (!outcomes.begin(command)) throw new Error(`"${command.command}" is skipped by the option skipCommands`);
+    if (!outcomes.begin(command))
+      throw new Error(`"${command.command}" is skipped, because an operator has named it in skipCommands`);
     const result = run(outcome);
     failure = failureCodeOf(result);
     return result;

@@ -77,6 +77,7 @@ export async function forceNewCluster(
     const replica =
       running ?? new Replica(options.machine, (index, error) => onEvent({ type: "machine-failed", index, error }));
     replica.outcomes.options = options;
+    replica.outcomes.skippedByLeader = recovery.records.skipped;
     replica.outcomes.lastLogIndex = log.lastIndex;
     if (snapshot.index > replica.appliedIndex) await replica.restore(snapshot.index, store.read(snapshot.index));
     await applyAll(replica, log, wal);

@@ -32,6 +32,8 @@ export interface OutcomeHash {
 export interface OutcomeRecord {
   readonly type: "record-outcomes";
   readonly through: number;
+  /** The commands among them that it has skipped, as the option `skipCommands` names them. */
+  readonly skipped: readonly string[];
   readonly hashes: readonly OutcomeHash[];
 }
 
@@ -152,7 +154,8 @@ export function encodePayload(payload: Payload): Uint8Array {
     case "record-backup":
       return startPayload(PayloadKind.recordBackup).finish();
     case "record-outcomes": {
-      const writer = startPayload(PayloadKind.recordOutcomes).u53(payload.through);
+      const writer = startPayload(PayloadKind.recordOutcomes).u53(payload.through).u32(payload.skipped.length);
+      for (const id of payload.skipped) writer.text(id);
       for (const { index, machine, hash } of payload.hashes) writer.count(index).shortText(machine).u32(hash);
       return writer.finish();
     }
@@ -203,9 +206,16 @@ export function revokedKeyOf(bytes: Uint8Array): string | null {
   return payload?.type === "revoke-key" ? payload.id : null;
 }
 
-/** Returns `through` of a record of outcomes; 0 for all other payloads. */
-export const recordedIndexOf = (bytes: Uint8Array): number =>
-  bytes[0] === PayloadKind.recordOutcomes ? new ByteReader(bytes.subarray(TIMES_AT + TIMES_BYTES)).u53() : 0;
+/** Returns a record of outcomes without its hashes; null for all other payloads. */
+export const recordHeadOf = (bytes: Uint8Array): Pick<OutcomeRecord, "through" | "skipped"> | null =>
+  bytes[0] === PayloadKind.recordOutcomes
+    ? readRecordHead(new ByteReader(bytes.subarray(TIMES_AT + TIMES_BYTES)))
+    : null;
+
+const readRecordHead = (reader: ByteReader): Pick<OutcomeRecord, "through" | "skipped"> => ({
+  through: reader.u53(),
+  skipped: Array.from({ length: countOf(reader, 4) }, () => reader.text()),
+});
 
 /** @throws RangeError if the bytes are not a valid payload */
 export function decodePayload(bytes: Uint8Array): Payload {
@@ -251,11 +261,11 @@ export function decodePayload(bytes: Uint8Array): Payload {
     return { type: "revoke-key", id };
   }
   if (kind === PayloadKind.recordOutcomes) {
-    const through = reader.u53();
+    const head = readRecordHead(reader);
     const hashes: OutcomeHash[] = [];
     while (reader.remaining > 0)
       hashes.push({ index: reader.count(), machine: reader.knownText(), hash: reader.u32() });
-    return { type: "record-outcomes", through, hashes };
+    return { type: "record-outcomes", ...head, hashes };
   }
   if (!isBatch(bytes)) throw new RangeError(`unknown kind of payload: ${kind}`);
   const session = reader.u53();

@@ -2,9 +2,11 @@
  * Machines that are defined with `machine()`: commands and queries, timers, changes, snapshots, backups and upgrades.
  */
 
+import nodeCrypto from "node:crypto";
 import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import { machineOf } from "../../../src/features/machines.ts";
 import type { ApplyContext, Timers } from "../../../src/machine/index.ts";
 import { Machines } from "../../../src/machine/machines.ts";
 import { UNLIMITED } from "../../../src/machine/quota.ts";
@@ -20,6 +22,7 @@ import {
   type TypedChangesPage,
 } from "../../../src/transport/protocol/machine-calls.ts";
 import { suite } from "../../support/suite.ts";
+import { CONTEXT } from "../apply-context.ts";
 import { withGenerators } from "../generator-snapshots.ts";
 
 const test = suite("typed machine");
@@ -185,6 +188,16 @@ test("the initial state can't depend on clocks or random numbers", () => {
   for (const state of states) {
     const fixture = new Fixture(machine({ name: "salted", version: 1, state, commands: {} }));
     assert.throws(() => fixture.activate("salted"), /would give each replica another state/);
+  }
+});
+
+test("a command can't use node:crypto or end the process, also in production", () => {
+  const commands = { draw: () => nodeCrypto.randomInt(9), exit: () => process.exit(1) };
+  const machines = machineOf({ machines: [machine({ name: "wild", version: 1, state: () => ({}), commands })] });
+  machines.activate?.({ name: "wild", version: 1 }, CONTEXT);
+  for (const name of Object.keys(commands)) {
+    const call = encodeCall({ name: "wild" }, { type: "command", name, args: undefined });
+    assert.throws(() => machines.apply(call, CONTEXT), /\(\) would /);
   }
 });
 

@@ -3,7 +3,7 @@
 import type { ApplyContext, StateMachine } from "../../../machine/index.ts";
 import { hasCode } from "../../../platform/errors.ts";
 import type { NodeEvent } from "../../../server/index.ts";
-import { decodePayload, type OutcomeHash, recordedIndexOf } from "../../../transport/protocol/entry.ts";
+import { decodePayload, type OutcomeHash, recordHeadOf } from "../../../transport/protocol/entry.ts";
 import { describeCall } from "../../../transport/protocol/target.ts";
 import type { ReportViolation } from "../invariants.ts";
 import { overrideMachine } from "./observed-machine.ts";
@@ -64,7 +64,7 @@ export class OutcomeChecker {
 
   /** A leader has appended an entry with this payload. */
   handlePayload(payload: Uint8Array): void {
-    this.#proposedIndex = Math.max(this.#proposedIndex, recordedIndexOf(payload));
+    this.#proposedIndex = Math.max(this.#proposedIndex, recordHeadOf(payload)?.through ?? 0);
   }
 
   /** Returns the machine of a node that starts, observed. */
@@ -130,7 +130,7 @@ export class OutcomeChecker {
   #readRecords(): void {
     while (this.#readIndex < this.#raftChecker.committedIndex) {
       const payload = this.#raftChecker.getCommittedPayload(++this.#readIndex);
-      const record = payload !== null && recordedIndexOf(payload) > 0 ? decodePayload(payload) : null;
+      const record = payload !== null && recordHeadOf(payload) !== null ? decodePayload(payload) : null;
       if (record?.type !== "record-outcomes") continue;
       for (const { index, machine, hash } of record.hashes) {
         if (machine === EDITED_MACHINE && index > this.#recordedIndex) this.#recorded.set(index, hash);

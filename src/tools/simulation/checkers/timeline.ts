@@ -4,7 +4,7 @@
  */
 
 import { type Entry, EntryKind, logIndex, type Raft } from "../../../raft/index.ts";
-import { decodePayload, recordedIndexOf, timesOf } from "../../../transport/protocol/entry.ts";
+import { decodePayload, recordHeadOf, timesOf } from "../../../transport/protocol/entry.ts";
 import type { ClockRates, Process } from "../engine/process.ts";
 import type { ReportViolation } from "../invariants.ts";
 
@@ -70,7 +70,7 @@ export class Timeline {
   entryCreated(raft: Raft, process: Process, { index, term, kind, payload }: Entry): void {
     const last = this.#byEntry.get(`${index - 1}/${raft.log.termAt(logIndex(index - 1))}`);
     // Replicas ignore the times in a record of outcomes.
-    const times = kind === EntryKind.command && recordedIndexOf(payload) === 0 ? timesOf(payload) : null;
+    const times = kind === EntryKind.command && recordHeadOf(payload) === null ? timesOf(payload) : null;
     this.#byEntry.set(`${index}/${term}`, last);
     if (times === null) return;
     const atMs = process.virtualTimeOf(times.clockMs);

@@ -7,6 +7,7 @@ const mutant = (name: string, rule: string, edit: Edit): Mutant => ({
   rule,
   profile: "faulty",
   features: ["changed-code"],
+  faultKinds: ["power-loss", "double-crash", "kill", "partition"],
   caughtBy: ["outcomes-kept"],
   edits: [edit],
 });
@@ -34,7 +35,7 @@ export const OUTCOME_MUTANTS: readonly Mutant[] = [
   }),
   mutant("resumed-command-not-named", "A node that starts names each command without a record before it runs it.", {
     file: "server/outcome-check.ts",
-    find: "index <= this.#startIndex && index > this.#recordedIndex",
-    replace: "index < this.#startIndex && index > this.#recordedIndex",
+    find: "index <= this.#startIndex && index > this.#records.through",
+    replace: "index < this.#startIndex && index > this.#records.through",
   }),
 ];

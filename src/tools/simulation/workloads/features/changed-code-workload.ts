@@ -8,18 +8,20 @@ import { hasCode } from "../../../../platform/errors.ts";
 import { EDITED_MACHINE } from "../../checkers/outcome-checker.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 
-const EDITED_CHANCE = 0.3;
-/** The share of commands that reach the change. Each of them causes a repair or a refusal. */
-const AFFECTED_SHARE = 0.03;
+/** The shares of the starts that change the last commands before them, and that change some of all commands. */
+const EDITED_CHANCES = { last: 0.4, some: 0.3 };
+const LAST_ENTRIES_MAX = 8;
+/** The share of commands that reach the second change. Each of them causes a repair or a refusal. */
+const MARKED_SHARE = 0.03;
 
-const define = (isEdited: boolean) =>
+const define = (isChanged: (index: number, isMarked: boolean) => boolean) =>
   machine({
     name: EDITED_MACHINE,
     version: 1,
     state: () => ({ count: 0 }),
     commands: {
-      add(state, isAffected: boolean, context) {
-        if (isEdited && isAffected) context.clearTimer("unused");
+      add(state, isMarked: boolean, context) {
+        if (isChanged(context.index, isMarked)) context.clearTimer("unused");
         return ++state.count;
       },
       reject(_state, _args: null, { index }) {
@@ -29,24 +31,38 @@ const define = (isEdited: boolean) =>
     queries: { count: (state) => state.count },
   });
 
-const original = define(false);
+const original = define(() => false);
 
-export const createChangedCodeWorkload: CreateFeatureWorkload = ({ prng: starts, report, isRecorded }) => ({
-  createMachines: () => [define(starts.chance(EDITED_CHANCE))],
-  work: async ({ client, prng, nodes }) => {
-    const api = client.machine(original);
-    const options = { timeoutMs: prng.between(100, 2_000) };
-    const choice = prng.next();
-    try {
-      if (choice < 0.4) await api.add(prng.chance(AFFECTED_SHARE), options);
-      else if (choice < 0.55) await api.reject(null, options);
-      else await api.count(undefined, { ...options, consistency: "stale", node: prng.pick(nodes) });
-    } catch (error) {
-      if (hasCode(error, "DIVERGED", "MACHINE_INACTIVE")) return;
-      if (!(error instanceof Rejection)) throw error;
-      if (!isRecorded(Number(error.details))) {
-        report("outcomes-kept", `the rejection in entry ${error.details} is answered before its record is committed`);
+export const createChangedCodeWorkload: CreateFeatureWorkload = ({ prng: starts, report, isRecorded }) => {
+  let lastIndex = 0;
+  return {
+    createMachines: () => {
+      const end = lastIndex;
+      const first = starts.chance(EDITED_CHANCES.last)
+        ? end - starts.below(LAST_ENTRIES_MAX)
+        : Number.POSITIVE_INFINITY;
+      const changesMarked = starts.chance(EDITED_CHANCES.some);
+      const isChanged = (index: number, isMarked: boolean): boolean => {
+        lastIndex = Math.max(lastIndex, index);
+        return (index >= first && index <= end) || (changesMarked && isMarked);
+      };
+      return [define(isChanged)];
+    },
+    work: async ({ client, prng, nodes }) => {
+      const api = client.machine(original);
+      const options = { timeoutMs: prng.between(100, 2_000) };
+      const choice = prng.next();
+      try {
+        if (choice < 0.4) await api.add(prng.chance(MARKED_SHARE), options);
+        else if (choice < 0.55) await api.reject(null, options);
+        else await api.count(undefined, { ...options, consistency: "stale", node: prng.pick(nodes) });
+      } catch (error) {
+        if (hasCode(error, "DIVERGED", "MACHINE_INACTIVE")) return;
+        if (!(error instanceof Rejection)) throw error;
+        if (!isRecorded(Number(error.details))) {
+          report("outcomes-kept", `the rejection in entry ${error.details} is answered before its record is committed`);
+        }
       }
-    }
-  },
-});
+    },
+  };
+};

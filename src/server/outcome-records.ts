@@ -1,0 +1,21 @@
+/** Summarizes the records of outcomes in the log of a node, committed or not, before the node applies them. */
+
+import { type Entry, EntryKind } from "../raft/index.ts";
+import { recordHeadOf } from "../transport/protocol/entry.ts";
+
+export class OutcomeRecords {
+  /** The last entry that a record covers. */
+  through = 0;
+  /** The commands that a leader has skipped, each with the index of its record. */
+  readonly skipped = new Map<string, number>();
+
+  /** Adds an entry of the log. It replaces those from its index on. */
+  add({ index, kind, payload }: Entry): void {
+    this.through = Math.min(this.through, index - 1);
+    if (this.skipped.size > 0) for (const [id, at] of this.skipped) if (at >= index) this.skipped.delete(id);
+    const head = kind === EntryKind.command ? recordHeadOf(payload) : null;
+    if (head === null) return;
+    this.through = Math.max(this.through, head.through);
+    for (const id of head.skipped) this.skipped.set(id, index);
+  }
+}
