@@ -151,6 +151,25 @@ test.virtual(
   }),
 );
 
+test.virtual(
+  "finished jobs take a small part of the quota, and those of a busy queue give way before those of a quiet one",
+  withHosts(async (hosts) => {
+    const client = await startOne(hosts);
+    const [quiet, busy] = [client.queue("quiet"), client.queue("busy", { itemsMax: 1 })];
+    await quiet.push("kept", { id: "a" });
+    await (await quiet.take()).ack({ result: 7 });
+    for (let i = 0; i < 30; i++) {
+      await busy.push(new Uint8Array(QUOTA_BYTES / 200), { attempts: 1, removeOnComplete: false, removeOnFail: false });
+      const job = await busy.take();
+      await (i % 2 === 0 ? job.nack() : job.ack());
+    }
+    const { completed, failed } = await busy.getJobCounts();
+    assert.ok(completed > 0 && failed > 0, `${completed} completed, ${failed} failed`);
+    assert.ok((completed + failed) / 200 < 1 / 16);
+    assert.equal([(await quiet.getJob("a"))?.item, await quiet.result("a")], ["kept", 7]);
+  }),
+);
+
 test.virtual.slow(
   "a worker waits while the reserve is used up, and then finishes all jobs",
   withHosts(async (hosts) => {

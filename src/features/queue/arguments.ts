@@ -32,7 +32,7 @@ const BYTES_MAX = 4 * 1024 * 1024 * 1024;
 /** The id of a job that a schedule has added is longer than that of the schedule. */
 const JOB_ID_LENGTH_MAX = NAME_LENGTH_MAX + jobIdOf("", Number.MAX_SAFE_INTEGER).length;
 
-export const isJobId = (id: unknown): id is string => isName(id, JOB_ID_LENGTH_MAX) && id.isWellFormed();
+export const isJobId = (id: unknown): id is string => isName(id, JOB_ID_LENGTH_MAX);
 
 const oneOf = <const Names extends readonly string[]>(names: Names) =>
   v.picklist(names, `must be one of ${names.join(", ")}`);

@@ -34,6 +34,7 @@ import {
   SCHEDULE_OPTIONS,
   type ScheduleOptions,
   toDuration,
+  toId,
   toSentOptions,
 } from "./options.ts";
 import { callOptionsOf, Pusher } from "./push.ts";
@@ -142,7 +143,7 @@ export class WorkQueue<T> implements Queue<T> {
 
   async getJob(id: string | number, options: ReadOptions = {}): Promise<JobInfo<T> | null> {
     checkOptions("queue.getJob", options, READ_OPTIONS);
-    return this.#reader.getJob(String(id), options);
+    return this.#reader.getJob(toId(id), options);
   }
 
   async getJobs(options: GetJobsOptions): Promise<ListedJob<T>[]> {
@@ -157,12 +158,12 @@ export class WorkQueue<T> implements Queue<T> {
 
   watchJob(id: string | number, options: { readonly signal?: AbortSignal } = {}): AsyncIterableIterator<JobInfo<T>> {
     checkOptions("queue.watchJob", options, SIGNAL_OPTIONS);
-    return closableIterator(options.signal, (ended) => this.#reader.watchJob(String(id), ended));
+    return closableIterator(options.signal, (ended) => this.#reader.watchJob(toId(id), ended));
   }
 
   async result<R>(id: string | number, options: { readonly signal?: AbortSignal } = {}): Promise<R> {
     checkOptions("queue.result", options, SIGNAL_OPTIONS);
-    return this.#reader.result(String(id), options.signal);
+    return this.#reader.result(toId(id), options.signal);
   }
 
   subscribe(onEvent: (event: QueueEvent) => void, options: SubscribeOptions = {}): Promise<Subscription> {
@@ -201,12 +202,12 @@ export class WorkQueue<T> implements Queue<T> {
 
   async retry(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.retry", options, CALL_OPTIONS);
-    return this.#machine.retry({ queue: this.#name, id: String(id) }, options);
+    return this.#machine.retry({ queue: this.#name, id: toId(id) }, options);
   }
 
   async changeDelay(id: string | number, delayMs: number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.changeDelay", options, CALL_OPTIONS);
-    return this.#machine.changeDelay({ queue: this.#name, id: String(id), delayMs: toDuration(delayMs) }, options);
+    return this.#machine.changeDelay({ queue: this.#name, id: toId(id), delayMs: toDuration(delayMs) }, options);
   }
 
   async promote(id: string | number, options: CallOptions = {}): Promise<boolean> {
@@ -216,7 +217,7 @@ export class WorkQueue<T> implements Queue<T> {
 
   async discard(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.discard", options, CALL_OPTIONS);
-    return this.#machine.discard({ queue: this.#name, id: String(id) }, options);
+    return this.#machine.discard({ queue: this.#name, id: toId(id) }, options);
   }
 
   async pause(options: CallOptions = {}): Promise<void> {

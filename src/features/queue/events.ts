@@ -7,18 +7,20 @@ import { readData } from "./data.ts";
 export type QueueEvent = {
   readonly id: string;
   readonly attempt: number;
-} & (
-  | { readonly type: "completed"; readonly result: unknown }
+} /** `hasResult` is false if the result has more than 64 KiB, or can't be stored: then ask `Queue.result`. */ & (
+  | { readonly type: "completed"; readonly result: unknown; readonly hasResult: boolean }
   /** An attempt has failed. If `willRetry` is false, so has the job. */
   | { readonly type: "failed"; readonly failedReason: string; readonly willRetry: boolean }
   /** Published by `job.progress`. */
   | { readonly type: "progress"; readonly progress: unknown }
 );
 
+export const EVENT_RESULT_BYTES_MAX = 64 * 1024;
+
 const OF_ATTEMPT = { id: v.string(), attempt: v.number() };
 const DATA = v.optional(v.custom<Uint8Array>((value) => value instanceof Uint8Array));
 const MESSAGE = v.variant("type", [
-  v.object({ ...OF_ATTEMPT, type: v.literal("completed"), result: DATA }),
+  v.object({ ...OF_ATTEMPT, type: v.literal("completed"), result: DATA, hasResult: v.boolean() }),
   v.object({ ...OF_ATTEMPT, type: v.literal("failed"), failedReason: v.string(), willRetry: v.boolean() }),
   v.object({ ...OF_ATTEMPT, type: v.literal("progress"), progress: DATA }),
 ]);

@@ -21,7 +21,7 @@ import type { queues } from "./machine.ts";
 import type { OpenJobs } from "./open-jobs.ts";
 import { toDuration } from "./options.ts";
 import { ProgressSender } from "./progress.ts";
-import { type Backoff, type JobState, type OfTaker, type Outcome, PROGRESS_BYTES_MAX } from "./records.ts";
+import { type Backoff, type JobState, type OfTaker, type Outcome, PROGRESS_BYTES_MAX, type Report } from "./records.ts";
 import type { AssignedJob, Failure, PendingSchedule } from "./state.ts";
 
 /** Options of `nack`. */
@@ -157,10 +157,9 @@ export class TakenJob<T> implements Job<T> {
     await this.complete(result === undefined ? {} : { result: encodeData("result", result) }, options);
   }
 
-  /** Like `ack`. With a `resultError`, the progress is left out too: there may be no room for it. */
+  /** Like `ack`, with the result encoded. */
   async complete(outcome: Pick<Outcome, "result" | "resultError">, options: CallOptions): Promise<void> {
-    const request = { ...(outcome.resultError === undefined ? this.#report() : this.#takenJob), ...outcome };
-    const isDone = await translateRejections(this.#client.machine().ack(request, options));
+    const isDone = await this.#end((report) => this.#client.machine().ack({ ...report, ...outcome }, options));
     this.#expiringSignal.abort(isDone ? this.#releasedError() : this.#lostError());
     if (!isDone) throw this.#lostError();
   }
@@ -192,7 +191,7 @@ export class TakenJob<T> implements Job<T> {
   async fail({ delayMs, reason, isUnrecoverable }: Failure, options: CallOptions): Promise<JobState | null> {
     this.#expiringSignal.abort(this.#releasedError());
     const failure = { delayMs: toDuration(delayMs), reason: reason && toReason(reason), isUnrecoverable };
-    return this.#client.machine().nack({ ...this.#report(), ...failure }, options);
+    return this.#end((report) => this.#client.machine().nack({ ...report, ...failure }, options));
   }
 
   /** Returns the delay after this attempt. @param firstMs the first of the doubling delays of a job without `backoff` */
@@ -208,8 +207,9 @@ export class TakenJob<T> implements Job<T> {
     const { delayMs, ...options } = given;
     if (Number.isNaN(delayMs)) throw invalidArgument("delayMs of job.moveToDelayed must not be NaN.");
     this.#expiringSignal.abort(this.#releasedError());
-    const request = { ...this.#report(), delayMs: toDuration(delayMs) };
-    if (!(await this.#client.machine().moveToDelayed(request, options))) throw this.#lostError();
+    const delay = { delayMs: toDuration(delayMs) };
+    const isMoved = await this.#end((report) => this.#client.machine().moveToDelayed({ ...report, ...delay }, options));
+    if (!isMoved) throw this.#lostError();
   }
 
   async extend(options: CallOptions = {}): Promise<void> {
@@ -236,10 +236,16 @@ export class TakenJob<T> implements Job<T> {
     return { ...this.#taker, id: this.id, serial: this.#serial, token: this.token };
   }
 
-  /** The arguments of a command that ends the attempt. */
-  #report() {
+  /** Sends the command that ends the attempt, with the last progress if the quota has room for that. */
+  async #end<R>(send: (report: Report) => Promise<R>): Promise<R> {
     const progress = this.#progress?.flush();
-    return progress === undefined ? this.#takenJob : { ...this.#takenJob, progress };
+    if (progress === undefined) return translateRejections(send(this.#takenJob));
+    try {
+      return await translateRejections(send({ ...this.#takenJob, progress }));
+    } catch (error) {
+      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+      return translateRejections(send(this.#takenJob));
+    }
   }
 
   #releasedError(): ConclaveError {

@@ -19,6 +19,7 @@ import {
   type OpenJob,
   type Outcome,
   PROGRESS_BYTES_MAX,
+  type Report,
 } from "./records.ts";
 import { scheduleCommands } from "./schedules.ts";
 import {
@@ -47,11 +48,6 @@ import {
 
 /** The most idle takers of one queue. */
 const IDLE_MAX = 10_000;
-
-/** A command of the taker of a job. It may bring the last progress along. */
-interface Report extends OfTakenJob {
-  readonly progress?: Uint8Array | undefined;
-}
 
 interface TakeRequest extends OfTaker, TakeOptions {
   readonly wait: boolean;

@@ -144,6 +144,9 @@ export const GET_JOBS_OPTIONS: OptionTypes<GetJobsOptions> = {
   after: "string?",
 };
 
+/** Returns an id as Redis would store it. */
+export const toId = (id: string | number): string => String(id).toWellFormed();
+
 /** Returns a duration that the machine accepts, unless it is NaN: a time that has passed is now. */
 export const toDuration = (ms: number): number => Math.min(Math.max(0, ms), Number.MAX_SAFE_INTEGER);
 

@@ -22,8 +22,8 @@ export class ProgressSender {
   #unstored: Uint8Array | undefined;
   #unpublished: Uint8Array | undefined;
   #isSending = false;
-  /** Aborted when the cluster has answered the last command. */
-  #answered = new AbortController();
+  /** Aborted when the cluster has answered the command; null if none is open. */
+  #answered: AbortController | null = null;
   #waitedMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: ProgressOptions) {
@@ -32,14 +32,13 @@ export class ProgressSender {
 
   /** Never rejects. Waits now and then, so that a loop that awaits nothing else lets its client send and renew. */
   async set(progress: Uint8Array): Promise<void> {
-    const { clock } = this.#options;
+    const { clock, signal } = this.#options;
     this.#unstored = progress;
     this.#unpublished = progress;
-    if (!this.#isSending) void this.#send();
+    if (!this.#isSending && !signal.aborted) void this.#send();
     else if (clock.nowMs() - this.#waitedMs < INTERVAL_MS) return;
     this.#waitedMs = clock.nowMs();
-    const { signal } = this.#answered;
-    await (signal.aborted ? sleep(clock, 0) : sleep(clock, WAIT_MS_MAX, signal));
+    await sleep(clock, this.#answered === null ? 0 : WAIT_MS_MAX, this.#answered?.signal);
   }
 
   /** Publishes the latest value. Returns it if it may not be stored yet, for the command that ends the attempt. */
@@ -63,6 +62,7 @@ export class ProgressSender {
         canRetry = isRetryable(error);
       }
       this.#answered.abort();
+      this.#answered = null;
       await sleep(clock, INTERVAL_MS, signal);
     }
     this.#isSending = false;

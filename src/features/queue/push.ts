@@ -3,6 +3,7 @@
 import { callListener } from "../../client/call-listener.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import { validateArgs } from "../../machine/typed/validate-args.ts";
+import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
@@ -19,13 +20,14 @@ import {
   PUSH_OPTIONS,
   type PushOptions,
   toDuration,
+  toId,
   toSentOptions,
   withoutUndefined,
 } from "./options.ts";
 import type { NewJob, Pushed, QueueLimits } from "./producers.ts";
 
-/** The most bytes of items in one command, unless it has only one. */
-const BULK_BYTES_MAX = 512 * 1024;
+/** The most bytes of jobs in one command, unless it has only one. Fits the lowest limit that nodes can have. */
+const BULK_BYTES_MAX = 500_000;
 
 export class Pusher {
   readonly #client: QueueClientOptions;
@@ -68,23 +70,23 @@ export class Pusher {
     const batches: NewJob[][] = [];
     let bytes = Number.POSITIVE_INFINITY;
     for (const [i, given] of jobs.entries()) {
-      const job = this.#toBulkJob(given, i);
-      bytes += job.item.byteLength;
+      const [job, jobBytes] = this.#toBulkJob(given, i);
+      bytes += jobBytes;
       if (bytes > BULK_BYTES_MAX || batches.at(-1)?.length === BULK_MAX) {
         if (batches.push([]) > 1) await sleep(this.#client.environment.clock, 0);
-        bytes = job.item.byteLength;
+        bytes = jobBytes;
       }
       batches.at(-1)?.push(job);
     }
     return batches;
   }
 
-  #toBulkJob(given: BulkJob<unknown>, index: number): NewJob {
+  #toBulkJob(given: BulkJob<unknown>, index: number): readonly [NewJob, bytes: number] {
     try {
       checkOptions("a job", given, BULK_JOB);
       const job = this.#toNewJob("a job", given.item, given);
       validateArgs(queues, "push", { ...this.#limits, ...job });
-      return job;
+      return [job, encodeValue(job).byteLength];
     } catch (cause) {
       const code = cause instanceof ConclaveError ? cause.code : "INVALID_ARGUMENT";
       throw new ConclaveError(code, `jobs[${index}] of queue.pushBulk is invalid. ${messageOf(cause)}`, { cause });
@@ -97,12 +99,16 @@ export class Pusher {
       throw invalidArgument("`id` would prevent that `deduplication` replaces the job. Leave it out.");
     }
     return {
-      id: String(id),
+      id: toId(id),
       item: encodeData("item", item),
       delayMs: toDuration(delayMs),
       ...toSentOptions(owner, options, this.#defaults),
       ...(deduplication && {
-        deduplication: withoutUndefined({ ...deduplication, ttlMs: toDuration(deduplication.ttlMs ?? 0) }),
+        deduplication: withoutUndefined({
+          ...deduplication,
+          id: toId(deduplication.id),
+          ttlMs: toDuration(deduplication.ttlMs ?? 0),
+        }),
       }),
     };
   }

@@ -31,8 +31,8 @@ export interface Queue<T> {
    */
   push(item: T, options?: PushOptions): Promise<string>;
   /**
-   * Adds jobs in their order, and returns their ids. If one is invalid, none is added. Each batch of 500 jobs, or of 512 KiB of
-   * items, is atomic. If a later batch fails, `details.ids` of the error has the ids of those before it.
+   * Adds jobs in their order, and returns their ids. If one is invalid, none is added. Each batch of 500 jobs, or of 500 kB, is
+   * atomic. If a later batch fails, `details.ids` of the error has the ids of those before it.
    *
    * @param options `timeoutMs` applies to each batch
    * @throws like `push`

@@ -110,6 +110,11 @@ export interface OfTakenJob extends OfSerial, OfTaker {
   readonly token: number;
 }
 
+/** A command of the taker of a job. It may bring the last progress along. */
+export interface Report extends OfTakenJob {
+  readonly progress?: Uint8Array | undefined;
+}
+
 /** The topic of changes for clients that watch a job, or wait for its result. */
 export const jobTopic = (queue: string, id: string): string => joinNames(queue, `job ${id}`);
 

@@ -10,6 +10,7 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { decodeError } from "../../platform/runtime/thread/bridge.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import { type EncodedResult, encodeResult } from "./data.ts";
+import { EVENT_RESULT_BYTES_MAX } from "./events.ts";
 import { type Job, type TakenJob, toReason, waitForRoom } from "./job.ts";
 import { resultNotStored } from "./reader.ts";
 import { ThreadPool } from "./threads/pool.ts";
@@ -151,8 +152,9 @@ export class FunctionWorker<T> implements QueueWorker {
       } catch (error) {
         if (signal.aborted || hasCode(error, "CLOSED")) return;
         this.#closing.abort();
-        if (await this.#report(error, null)) return;
-        throw error;
+        if (!(await this.#report(error, null))) throw error;
+        this.#warn(`A worker of a queue has stopped: ${messageOf(error)}`); // `onError` may only expect errors of jobs.
+        return;
       }
     }
   }
@@ -183,9 +185,10 @@ export class FunctionWorker<T> implements QueueWorker {
         return ack();
       });
     await retryUntilAvailable(this.#source.environment, ack, signal); // After its time, others get the job.
-    job.publish({ type: "completed", id, attempt, result: outcome.result });
+    const hasResult = outcome.resultError === undefined && (outcome.result?.byteLength ?? 0) <= EVENT_RESULT_BYTES_MAX;
+    job.publish({ type: "completed", id, attempt, result: hasResult ? outcome.result : undefined, hasResult });
     if (outcome.resultError === undefined) return;
-    if (this.#options.onError === undefined) warnOnce(`The result of a job is missing. ${outcome.resultError}`);
+    if (this.#options.onError === undefined) this.#warn(`The result of a job is missing. ${outcome.resultError}`);
     void this.#report(resultNotStored(id, outcome.resultError), job);
   }
 
@@ -206,9 +209,17 @@ export class FunctionWorker<T> implements QueueWorker {
       await this.#options.onError?.(error, job);
       return this.#options.onError !== undefined;
     } catch (bug) {
-      warnOnce(`onError of a queue's worker has failed: ${messageOf(bug)}`, `It was called with: ${messageOf(error)}`);
+      this.#warn(
+        `onError of a queue's worker has failed: ${messageOf(bug)}`,
+        `It was called with: ${messageOf(error)}`,
+      );
       return false;
     }
+  }
+
+  #warn(text: string, detail = ""): void {
+    const { warn = warnOnce } = this.#source.environment;
+    warn(text, detail);
   }
 
   /** Keeps a job until it is acknowledged or returned. */

@@ -91,7 +91,9 @@ export const INVARIANTS = {
   "permit-limit": "A lock or semaphore never has more holders than permits.",
   "fencing-tokens":
     "Each grant has a higher fencing token than the grants before it, so that a store can reject earlier holders.",
-  "queue-exact": "A job stays in its queue until it is acknowledged, once, or discarded.",
+  "queue-exact": "A job stays in its queue until it has finished, once, or is discarded.",
+  "jobs-exact":
+    "A job has the attempts, the progress and the result that its clients gave it, and is kept as they asked.",
   "actors-exact":
     "A call of an actor that succeeds takes effect once, and one that fails never does. Only the owner of an actor saves it.",
   "once-exact": "Only the caller that has claimed it marks a job of `once` as done, and only that caller gets true.",

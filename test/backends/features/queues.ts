@@ -203,7 +203,7 @@ export const queues: Feature = {
         { type: "progress", id: "item", attempt: 1, progress: 50 },
         { type: "failed", id: "item", attempt: 1, failedReason: "busy", willRetry: true },
         { type: "progress", id: "item", attempt: 2, progress: 50 },
-        { type: "completed", id: "item", attempt: 2, result: undefined },
+        { type: "completed", id: "item", attempt: 2, result: undefined, hasResult: true },
       ]);
     });
   },

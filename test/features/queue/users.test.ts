@@ -31,4 +31,39 @@ test("a producer learns that its job has failed, and not the error of the worker
     assert.match(String(messages[1]), /has failed: password/);
   }));
 
+test("a user follows the jobs that it owns, and reads neither those of others nor the texts of errors", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    const mail = (await start("n1")).client.queue("mail");
+    const open = async (key: string) => (await connect({ key })).queue("mail");
+    const ann = await open(tokenFor("ann", { queues: { read: ["mail"] } }));
+    const operator = await open(tokenFor("operator", { queues: { manage: ["mail"] } }));
+    const eve = await open(PRODUCER);
+    const id = await mail.push("secret", { owner: "ann", attempts: 1 });
+    const watch = ann.watchJob(id);
+    assert.is((await watch.next()).value.state, "waiting");
+    const job = await mail.take();
+    await job.progress(5);
+    assert.is((await watch.next()).value.progress, 5);
+    await job.nack({ reason: "password" });
+    assert.equal(
+      (await Array.fromAsync(watch)).map(({ state, failedReason }) => [state, failedReason]),
+      [["failed", null]],
+    );
+    assert.is((await operator.getJob(id))?.failedReason, "password");
+    assert.is(await eve.getJob(id), null);
+    const calls = [eve.result(id), eve.watchJob(id).next(), ann.getJobs({ state: "failed" }), ann.retry(id)];
+    assert.equal(await Promise.all(calls.map(outcomeOf)), ["JOB_NOT_FOUND", "JOB_NOT_FOUND", "FORBIDDEN", "FORBIDDEN"]);
+  }));
+
+test("a producer can neither replace the job of another, nor make the queue forget it", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    const mail = (await start("n1")).client.queue("mail");
+    const eve = (await connect({ key: PRODUCER })).queue("mail");
+    const deduplication = { id: "d", replace: true };
+    await mail.push("real", { deduplication });
+    await eve.push("forged", { deduplication, removeOnComplete: { count: 1, ageMs: 0 } });
+    for (let i = 0; i < 2; i++) await (await mail.take()).ack();
+    assert.is((await mail.getJobs({ state: "completed" })).at(-1)?.item, "real");
+  }));
+
 test.run();

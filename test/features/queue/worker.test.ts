@@ -157,7 +157,7 @@ test("a worker returns a job with too many numeric keys undecoded, and runs the 
 
 test("subscribers of a queue get only messages that are events", () =>
   withClients(async ([a, b]) => {
-    const event = { type: "completed", id: "1", attempt: 1, result: undefined };
+    const event = { type: "completed", id: "1", attempt: 1, result: undefined, hasResult: true };
     const first = await new Promise((resolve) => {
       void b
         .queue("work")

@@ -7,6 +7,7 @@ import { DEADLINE_MUTANTS } from "./deadline-mutants.ts";
 import { ELECTION_MUTANTS } from "./election-mutants.ts";
 import { FEATURE_MUTANTS } from "./feature-mutants.ts";
 import { IDENTITY_MUTANTS } from "./identity-mutants.ts";
+import { JOB_MUTANTS } from "./job-mutants.ts";
 import { LEASE_MUTANTS } from "./lease-mutants.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership-mutants.ts";
 import type { Mutant } from "./mutant.ts";
@@ -44,6 +45,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...QUOTA_MUTANTS,
   ...LEASE_MUTANTS,
   ...FEATURE_MUTANTS,
+  ...JOB_MUTANTS,
   ...RESTORE_MUTANTS,
   ...ACTOR_MUTANTS,
   ...ACCESS_MUTANTS,

@@ -70,6 +70,9 @@ export const OPERATIONS: readonly ((victim: Victim) => Promise<unknown>)[] = [
       client.publish(name, secretOf(victim)),
       victim.worker.client.put(NEWS, "public"),
     ]);
+    const job = await client.queue(INBOX).getJob(SECRET); // That of the first victim that has used the id.
+    if (victim.caller !== null && job !== null && job.item !== secretOf(victim))
+      victim.report("access-limited", `${name} reads ${job.item}`);
   },
   async (victim) => {
     const { client, name, user } = victim;

@@ -56,7 +56,8 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report
     const [listed] = await queue.schedules();
     if (listed?.nextMs !== nextMs) report("schedule-exact", `"${inSpring.cron}" is due at ${listed?.nextMs}`);
     try {
-      await queue.schedule("tick", null, { ...EVERY_TWO_SECONDS, missed: "all" });
+      const times = worker.prng.chance(0.5) ? EVERY_TWO_SECONDS : { everyMs: INTERVAL_MS };
+      await queue.schedule("tick", null, { ...times, missed: "all" });
       const getPassedMs = log.startStopwatch();
       for (let count = 0, lastMs = 0; count < JOBS; count++) {
         const job = await take(worker, queue);

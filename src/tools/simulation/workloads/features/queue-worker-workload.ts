@@ -13,7 +13,8 @@ const WAIT_MS_MAX = 1_200;
 const STEPS_MAX = 5;
 const STEP_MS_MAX = 250;
 /** Longer than a simulation. */
-const DEDUPLICATION_MS = 24 * 3_600_000;
+const DEDUPLICATION_MS = Number.MAX_SAFE_INTEGER;
+const KEEP_ALL = { removeOnComplete: false, removeOnFail: false };
 const FAILURE_SHARE = 0.4;
 
 /** A job as its clients have observed it. Its id is its item. */
@@ -77,6 +78,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
       backoffMs: BACKOFF_MS,
       onError: (error, job) => {
         if (job === null) context.report("no-unexpected-error", `a worker of ${worker.name} stops: ${String(error)}`);
+        else if (worker.prng.chance(0.2)) throw new Error("onError has failed on purpose");
       },
     });
 
@@ -109,7 +111,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     jobs.set(id, job);
     const deduplication = { id, ttlMs: DEDUPLICATION_MS };
     const onDuplicate = (): void => report(id, "is rejected as a duplicate");
-    await getQueue(worker).push(id, { id, delayMs, deduplication, onDuplicate });
+    await getQueue(worker).push(id, { id, delayMs, deduplication, onDuplicate, ...KEEP_ALL });
     job.isPushed = true;
     if (prng.chance(0.1)) {
       job.mayBeDiscarded = true;

@@ -1,0 +1,117 @@
+/** Clients that follow single jobs through their lives. Each operation has a queue of its own. */
+
+import { type Job, type JobInfo, type Queue, UnrecoverableError } from "../../../../client.ts";
+import { hasCode } from "../../../../platform/errors.ts";
+import type { Worker } from "../../workload.ts";
+import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
+
+const OPTIONS = { visibleMs: 2_000 };
+const WAIT_MS = 3_000;
+/** The outcome of a job that was removed is kept for a minute. */
+const KEPT_MS = 60_000;
+const KEEP = { count: 2, ageMs: 500 };
+
+type Operation = (worker: Worker, queue: Queue<number>) => Promise<void>;
+
+const take = (worker: Worker, queue: Queue<number>): Promise<Job<number>> =>
+  queue.take({ signal: abortAfter(worker, WAIT_MS) });
+
+export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
+  const report = (detail: string): void => context.report("jobs-exact", detail);
+  /** The queues whose completed jobs have to expire. */
+  const expiring = new Set<string>();
+  let created = 0;
+
+  /** A watcher and a repeated acknowledgement concern the first job with an id, and not the second. */
+  const useIdAgain: Operation = async (worker, queue) => {
+    const getPassedMs = context.log.startStopwatch();
+    const reportIfKept = (error: unknown): void => {
+      if (!hasCode(error, "LOST", "JOB_NOT_FOUND")) throw error;
+      if (getPassedMs() < KEPT_MS) report(`a job that has just been completed is forgotten: ${error.message}`);
+    };
+    await queue.push(1, { id: "a", removeOnComplete: worker.prng.pick([true, 1]) });
+    const watch = queue.watchJob("a", { signal: abortAfter(worker, 2 * WAIT_MS) });
+    await watch.next();
+    const job = await take(worker, queue);
+    for (const progress of [10, 20, 30]) await job.progress(progress);
+    await job.ack({ result: job.token });
+    await queue.push(2, { id: "a", onDuplicate: () => report("the id of a completed job is not free") });
+    await job.ack().catch(reportIfKept);
+    const second = await queue.getJob("a");
+    if (second?.state !== "waiting" || second.item !== 2 || second.progress !== undefined) {
+      report(`the second job with an id is ${JSON.stringify(second)}`);
+    }
+    const check = ({ value: first }: IteratorResult<JobInfo<number>>): void => {
+      if (first.result !== job.token || first.progress !== 30) report(`a completed job is ${JSON.stringify(first)}`);
+    };
+    await watch.next().then(check, reportIfKept);
+    await queue.discard("a");
+  };
+
+  const keepSome = async (worker: Worker, queue: Queue<number>, name: string): Promise<void> => {
+    expiring.add(name);
+    const ids = await queue.pushBulk([1, 2, 3].map((item) => ({ item, removeOnComplete: KEEP })));
+    for (const _ of ids) await (await take(worker, queue)).ack();
+    const { completed } = await queue.getJobCounts();
+    if (completed > KEEP.count) report(`${completed} jobs are kept instead of ${KEEP.count}`);
+  };
+
+  /** Of the changes while a job is active, the last one gets a job. */
+  const debounce: Operation = async (worker, queue) => {
+    const options = { delayMs: worker.prng.pick([0, 50]), deduplication: { id: "d", replace: true } };
+    await queue.push(1, { ...options, removeOnComplete: true });
+    const job = await take(worker, queue);
+    for (const item of [2, 3]) await queue.push(item, { ...options, removeOnComplete: true });
+    await job.ack();
+    const { waiting, delayed } = await queue.getJobCounts();
+    if (waiting + delayed !== 1) report(`debouncing leaves ${waiting + delayed} jobs`);
+    const last = await take(worker, queue);
+    if (last.item !== 3) report(`debouncing leaves the item ${last.item}`);
+    await last.ack();
+  };
+
+  const throttle: Operation = async (worker, queue) => {
+    const getPassedMs = context.log.startStopwatch();
+    const options = { deduplication: { id: "d", ttlMs: WAIT_MS }, removeOnComplete: true };
+    const id = await queue.push(1, options);
+    await (await take(worker, queue)).ack();
+    if ((await queue.push(2, options)) !== id && getPassedMs() < WAIT_MS) report("a throttled job is added");
+  };
+
+  const postponeAndFail: Operation = async (worker, queue) => {
+    const id = await queue.push(1, { attempts: 1, removeOnFail: KEEP });
+    await (await take(worker, queue)).moveToDelayed({ delayMs: worker.prng.pick([0, 50]) });
+    const job = await take(worker, queue);
+    if (job.attempt !== 1) report(`a job with one attempt has attempt ${job.attempt} after it was postponed`);
+    await job.nack();
+    const state = (await queue.getJob(id))?.state ?? "failed";
+    if (state !== "failed") report(`a job without an attempt left is ${state}`);
+  };
+
+  const failForGood: Operation = async (worker, queue) => {
+    const id = await queue.push(1, { attempts: 5, backoff: 50, removeOnFail: KEEP });
+    await using _running = queue.work(() => Promise.reject(new UnrecoverableError("unrecoverable")));
+    try {
+      for await (const { state, failedReason } of queue.watchJob(id, { signal: abortAfter(worker, WAIT_MS) })) {
+        if (failedReason === "unrecoverable" && state !== "failed") report(`an unrecoverable job is ${state}`);
+      }
+    } catch (error) {
+      if (!hasCode(error, "JOB_NOT_FOUND")) throw error; // The cluster was down for a long time.
+    }
+  };
+
+  return {
+    work: (worker) => {
+      const name = `jobs ${++created}`;
+      const operation = worker.prng.pick([useIdAgain, keepSome, debounce, throttle, postponeAndFail, failForGood]);
+      return operation(worker, worker.client.queue<number>(name, OPTIONS), name);
+    },
+    findUnreleased: async ({ client }) => {
+      for (const name of expiring) {
+        if ((await client.queue(name).getJobCounts()).completed > 0) return `the jobs of ${name} have not expired`;
+        expiring.delete(name);
+      }
+      return null;
+    },
+  };
+};

@@ -1,0 +1,182 @@
+/** The options, the progress and the results of jobs, as programs use them. */
+
+import * as assert from "uvu/assert";
+import { type ConclaveError, type JobInfo, type Queue, UnrecoverableError } from "../../../src/index.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
+import { codeOf } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { countEntries } from "../clients.ts";
+
+const test = virtualSuite("queue: jobs");
+
+async function withQueue(body: (queue: Queue<unknown>) => Promise<void>): Promise<void> {
+  await using cluster = await testCluster({ nodes: 1 });
+  await body(cluster.client.queue("work"));
+}
+
+test("a job can be read and watched, with its state, progress, result and times", () =>
+  withQueue(async (queue) => {
+    const id = await queue.push({ n: 1 }, { name: "resize", delayMs: 1_000 });
+    const { createdAt = 0, dueAt } = (await queue.getJob(id)) ?? {};
+    assert.is(dueAt, createdAt + 1_000);
+    await using _worker = queue.work(async (job) => {
+      await sleep(100);
+      await job.progress({ percent: 50 });
+      await sleep(100);
+      return job.name;
+    });
+    const seen: JobInfo<unknown>[] = await Array.fromAsync(queue.watchJob(id));
+    assert.equal(
+      seen
+        .filter(({ state }) => state !== "waiting")
+        .map(({ state, progress }) => `${state} ${JSON.stringify(progress)}`),
+      ["delayed undefined", "active undefined", 'active {"percent":50}', 'completed {"percent":50}'],
+    );
+    const job = await queue.getJob(id);
+    assert.equal(job, seen.at(-1));
+    assert.equal([job?.item, job?.result, job?.attemptsMade, job?.failedReason], [{ n: 1 }, "resize", 1, null]);
+    assert.ok(Number(job?.processedAt) >= Number(dueAt) && Number(job?.finishedAt) >= Number(job?.processedAt) + 199);
+    assert.equal(await Promise.all(["unknown", "", "a\0b"].map((other) => queue.getJob(other))), [null, null, null]);
+  }));
+
+test("options are accepted as BullMQ programs give them, and a duplicate is reported", () =>
+  withQueue(async (queue) => {
+    const duplicates: string[] = [];
+    const options = { id: 7, delayMs: -5.5, attempts: 0, onDuplicate: (id: string) => void duplicates.push(id) };
+    assert.equal([await queue.push(1, options), await queue.push(2, options), duplicates], ["7", "7", ["7"]]);
+    const late = await queue.push(3, { delayMs: 1e13 + 0.5, priority: 2 ** 21, attempts: Number.POSITIVE_INFINITY });
+    await (await queue.take()).nack();
+    assert.equal([(await queue.getJob(7))?.state, (await queue.getJob(late))?.state], ["failed", "delayed"]);
+    assert.ok(await queue.promote(late));
+    assert.is((await queue.take()).item, 3);
+    assert.not(await queue.changeDelay(late, 5), "it is active");
+    assert.is(await codeOf(queue.push(4, { removeOnFail: { age: 5 } as never })), "INVALID_ARGUMENT");
+    assert.is(await codeOf(queue.push(4, { id: "a", deduplication: { id: "d", replace: true } })), "INVALID_ARGUMENT");
+  }));
+
+test("a job has its own attempts and back-off, can be postponed, and can fail without a retry", () =>
+  withQueue(async (queue) => {
+    const starts: string[] = [];
+    const startMs = performance.now();
+    await queue.pushBulk([
+      { item: "fixed", id: "a", attempts: 3, backoff: 2_000 },
+      { item: "doubling", id: "b", attempts: 3, backoff: { type: "exponential", delayMs: 5_000 } },
+      { item: "unrecoverable", id: "c", delayMs: 20_000 },
+      { item: "postponed", id: "d", attempts: 1, delayMs: 21_000 },
+    ]);
+    await using _worker = queue.work((job) => {
+      const seconds = Math.round((performance.now() - startMs) / 1_000);
+      starts.push(`${job.id}${job.attempt} ${seconds}`);
+      if (job.item === "postponed" && seconds < 22) return job.moveToDelayed({ delayMs: 3_000 });
+      throw job.item === "unrecoverable" ? new UnrecoverableError("no") : new Error("again");
+    });
+    assert.is(await codeOf(queue.result("d")), "JOB_FAILED");
+    assert.is(starts.join(), "a1 0,b1 0,a2 2,a3 4,b2 5,b3 15,c1 20,d1 21,d1 24");
+    assert.is((await queue.getJobCounts()).failed, 4);
+  }));
+
+test("a job that is removed when it is completed has a result for a minute, and then an error says so", () =>
+  withQueue(async (queue) => {
+    await queue.push(1, { id: "a", removeOnComplete: true });
+    const first = queue.result("a");
+    const job = await queue.take();
+    await Promise.all([job.ack({ result: "first" }), queue.push(2, { id: "a", removeOnComplete: true })]);
+    await (await queue.take()).ack({ result: "second" });
+    assert.equal([await first, await queue.result("a"), await queue.getJob("a")], ["first", "second", null]);
+    await sleep(61_000);
+    assert.match(await queue.result<string>("a").catch(String), /no longer kept/);
+  }));
+
+test("a job whose result can't be stored is completed once, and its clients learn why", () =>
+  withQueue(async (queue) => {
+    const errors: string[] = [];
+    const cycle: unknown[] = [];
+    cycle.push(cycle);
+    const ids = await queue.pushBulk([{ item: 0 }, { item: 1 }]);
+    const onError = (error: unknown): void => void errors.push((error as ConclaveError).code);
+    const worker = queue.work(({ item }) => (item === 0 ? cycle : "x".repeat(2 ** 20)), { onError });
+    for (const id of ids) assert.is(await codeOf(queue.result(id)), "RESULT_NOT_STORED");
+    await worker.close();
+    const [large, cyclic] = await queue.getJobs({ state: "completed" });
+    assert.match(`${large?.resultError} ${cyclic?.resultError}`, /The limit is .* has a cycle/);
+    assert.equal([errors, large?.attemptsMade], [["RESULT_NOT_STORED", "RESULT_NOT_STORED"], 1]);
+  }));
+
+test("a worker goes on whatever its function and its onError throw", () =>
+  withQueue(async (queue) => {
+    const { proxy, revoke } = Proxy.revocable({}, {});
+    revoke();
+    const thrown = [null, proxy, Object.create(null), Symbol("a")];
+    const bugs = [() => Promise.reject(new Error("bug")), () => new Promise(() => {})];
+    const onError = (): unknown => (bugs.pop() ?? assert.unreachable)();
+    await queue.pushBulk(thrown.map((_, item) => ({ item, attempts: 1 })));
+    const { emitWarning } = process;
+    process.emitWarning = () => {};
+    try {
+      const run = ({ item }: { item: unknown }) => (item === "last" ? "done" : Promise.reject(thrown[item as number]));
+      await using _worker = queue.work(run, { onError });
+      assert.is(await queue.result(await queue.push("last")), "done");
+    } finally {
+      process.emitWarning = emitWarning;
+    }
+    assert.is((await queue.getJobCounts()).failed, thrown.length);
+  }));
+
+test("frequent progress costs few entries, and neither rejects nor stalls while the cluster has no leader", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = (await cluster.connect()).queue("work", { visibleMs: 60_000 });
+  const id = await queue.push(1);
+  const job = await queue.take();
+  const report = async (from: number, stepMs: number): Promise<void> => {
+    for (let i = from; i < from + 500; i++) await job.progress(i).then(() => sleep(stepMs));
+  };
+  assert.ok((await countEntries(cluster, () => report(0, 1))) <= 4);
+  await sleep(300);
+  assert.is((await queue.getJob(id))?.progress, 499);
+  cluster.kill("n1");
+  const startMs = performance.now();
+  await report(500, 20);
+  assert.ok(performance.now() - startMs < 1.3 * 500 * 20);
+  await cluster.restart("n1");
+  while ((await queue.getJob(id))?.progress !== 999) await sleep(100);
+  for (const last of [1_000, 1_001]) void job.progress(last);
+  await job.ack();
+  assert.is((await queue.getJob(id))?.progress, 1_001);
+});
+
+test("many jobs are added in order and in atomic batches, or not at all if one is invalid", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue<number>("work", { itemsMax: 600 });
+  const jobs = Array.from({ length: 700 }, (_, item) => ({ item }));
+  assert.match(String(await queue.pushBulk([...jobs, { item: 0, priority: -1 }]).catch(String)), /jobs\[700\]/);
+  const error = (await queue.pushBulk(jobs).catch((reason) => reason)) as ConclaveError;
+  assert.is(error.code, "BUSY");
+  const first = await queue.getJobs({ state: "waiting" });
+  const rest = await queue.getJobs({ state: "waiting", after: first.at(-1)?.cursor ?? "", limit: Infinity });
+  assert.equal(
+    [...first, ...rest].map(({ id, item }) => [id, item]),
+    (error.details["ids"] as string[]).map((id, item) => [id, item]),
+  );
+  assert.equal([first.length, rest.length], [100, 400]);
+});
+
+test("a schedule with an interval adds jobs with its options, and a repeated call does not move it", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue("work", { defaultJobOptions: { removeOnComplete: 1 } });
+  const timesMs: number[] = [];
+  for (let i = 0; i < 3; i++) {
+    await queue.schedule("tick", null, { everyMs: 1_500, name: "poll" });
+    const job = await queue.take();
+    timesMs.push(Number(job.id.split(":")[2]));
+    assert.is(job.name, "poll");
+    await job.ack();
+  }
+  const [firstMs = 0] = timesMs;
+  assert.equal(timesMs, [firstMs, firstMs + 1_500, firstMs + 3_000]);
+  assert.equal(await queue.schedules(), [{ id: "tick", everyMs: 1_500, nextMs: firstMs + 4_500 }]);
+  assert.is((await queue.getJobCounts()).completed, 1);
+  assert.is(await codeOf(queue.schedule("tick", null, { everyMs: 5, cron: "@daily" })), "INVALID_ARGUMENT");
+});
+
+test.run();

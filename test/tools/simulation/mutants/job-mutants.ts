@@ -1,0 +1,172 @@
+/** Mutants of the options of jobs, and of the jobs that queues keep. */
+
+import type { Mutant } from "./mutant.ts";
+
+export const JOB_MUTANTS: readonly Mutant[] = [
+  {
+    name: "finished-id-stays-taken",
+    rule: "The id of a job is free as soon as the job has finished.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [
+      {
+        file: "features/queue/producers.ts",
+        find: "if (queue.jobs.has(id)) return",
+        replace: "if (queue.jobs.has(id) || findFinished(state.history, { queue: queue.name, id })) return",
+      },
+    ],
+  },
+  {
+    name: "replaced-job-loses-outcome",
+    rule: "The outcome of a job outlives a new job with its id, for repeated acknowledgements and for watchers.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [
+      {
+        file: "features/queue/history.ts",
+        find: "if (job !== undefined && isRecent(job, context)) keepOutcome",
+        replace: "if (false) keepOutcome",
+      },
+    ],
+  },
+  {
+    name: "removed-job-loses-result",
+    rule: "A client gets the result of a job that is removed when it is completed.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [
+      {
+        file: "features/queue/history.ts",
+        find: "if (own?.count === 0) keepOutcome(history, joinNames(queue, id), job, context);",
+        replace: "if (own?.count === 0) return;",
+      },
+    ],
+  },
+  {
+    name: "watcher-follows-later-job",
+    rule: "A client that watches a job does not take a later one with the same id for it.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [{ file: "features/queue/reader.ts", find: "serial = job.serial;", replace: "" }],
+  },
+  {
+    name: "too-many-jobs-kept",
+    rule: "A queue keeps at most as many finished jobs as they have asked for.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [
+      {
+        file: "features/queue/history.ts",
+        find: "list.order.at.size > count ? 0",
+        replace: "list.order.at.size > count + 1 ? 0",
+      },
+    ],
+  },
+  {
+    name: "kept-jobs-never-expire",
+    rule: "Finished jobs expire also in an idle queue.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["resources-released"],
+    edits: [
+      { file: "features/queue/history.ts", find: "if (nowMs + delayMs >= list.dueMs) return;", replace: "return;" },
+    ],
+  },
+  {
+    name: "last-progress-lost",
+    rule: "The last progress of an attempt is stored with its end.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [{ file: "features/queue/progress.ts", find: "return this.#unstored;", replace: "return undefined;" }],
+  },
+  {
+    name: "debounce-changes-active-job",
+    rule: "Debouncing adds a new job if a worker has started the earlier one.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [
+      {
+        file: "features/queue/producers.ts",
+        find: 'state !== "active" && options?.deduplicationId',
+        replace: "options?.deduplicationId",
+      },
+    ],
+  },
+  {
+    name: "throttle-ends-with-job",
+    rule: "A deduplication with a time to live outlasts its job.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [
+      {
+        file: "features/queue/state.ts",
+        find: "deduplication?.job === id && !deduplication.hasTtl",
+        replace: "deduplication?.job === id",
+      },
+    ],
+  },
+  {
+    name: "postponed-attempt-counts",
+    rule: "A job that its worker postpones does not use up an attempt.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [{ file: "features/queue/machine.ts", find: "cancelAttempt(found.queue,", replace: "unlist(found.queue," }],
+  },
+  {
+    name: "attempts-of-job-ignored",
+    rule: "The attempts of a job take precedence over those of its worker.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [
+      { file: "features/queue/state.ts", find: "job.options?.attempts ?? queue.takers", replace: "queue.takers" },
+    ],
+  },
+  {
+    name: "unrecoverable-job-retried",
+    rule: "A job whose function throws an UnrecoverableError is not tried again.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [
+      {
+        file: "features/queue/worker.ts",
+        find: "isUnrecoverable: isUnrecoverable(error)",
+        replace: "isUnrecoverable: false",
+      },
+    ],
+  },
+  {
+    name: "on-error-stops-worker",
+    rule: "A worker goes on if its onError throws.",
+    profile: "calm",
+    features: ["queue-workers"],
+    caughtBy: ["no-unexpected-error"],
+    edits: [
+      {
+        file: "features/queue/worker.ts",
+        find: "void this.#report(error, job);",
+        replace: "this.#options.onError?.(error, job);",
+      },
+    ],
+  },
+  {
+    name: "user-reads-job-of-another",
+    rule: "A limited key reads only the jobs that it has added or owns.",
+    profile: "calm",
+    features: ["adversary"],
+    caughtBy: ["access-limited"],
+    edits: [
+      { file: "features/queue/queries.ts", find: "found === undefined || !isAllowed", replace: "found === undefined" },
+    ],
+  },
+];
