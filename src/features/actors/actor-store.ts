@@ -17,6 +17,7 @@ import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { translateRejection } from "../shared/rejections.ts";
 import type { MethodOutcome } from "./call-method.ts";
+import type { AcceptedCalls } from "./call-order.ts";
 import type { AnyActor } from "./definition.ts";
 import type { actors } from "./machine.ts";
 import { type ActorAnswer, type ActorCall, attemptOf, failed, InvalidCall, MOVED } from "./messages.ts";
@@ -151,14 +152,6 @@ export class ActorStore {
     return hasChanged;
   }
 
-  /** Adds calls to the save of the later one that has just changed something. */
-  addOvertaken(calls: readonly OvertakenCall[]): void {
-    for (const call of calls) {
-      this.#overtaken.push(call);
-      this.#unsavedBytes += OVERTAKEN_BYTES + call[1].byteLength;
-    }
-  }
-
   /** Saves the outcome of a one-way call that this actor has run. */
   addReceipt({ id, failures }: ActorTimer, hasFailed: boolean): void {
     this.#receipts.push({ id, failures, repeatMs: hasFailed ? repeatDelayMs(failures) : null });
@@ -186,8 +179,12 @@ export class ActorStore {
     this.answer({ call: null, answer, broadcasts: [], resolve });
   }
 
-  /** Answers a call that has ended, as soon as everything before it is saved. */
-  answer(ended: PendingAnswer): void {
+  /** Answers a call that has ended, as soon as everything before it is saved. @param accepted the calls of its caller */
+  answer(ended: PendingAnswer, accepted?: AcceptedCalls): void {
+    for (const call of accepted?.end(ended.call, ended.answer) ?? []) {
+      this.#overtaken.push(call);
+      this.#unsavedBytes += OVERTAKEN_BYTES + call[1].byteLength;
+    }
     this.#pendingAnswers.push(ended);
     this.#saveSoon();
   }

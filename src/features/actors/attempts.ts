@@ -79,6 +79,7 @@ export class Attempts {
 
   #answer(call: ActorCall): Promise<ActorAnswer> {
     const id = idOf(call);
+    if (call.kind === "cancel") this.#options.cancel(call);
     const recent = this.#recentAnswers.get(call);
     if (recent !== null) return Promise.resolve(recent);
     const present = this.#running.get(id);
@@ -106,7 +107,6 @@ export class Attempts {
     open.resolve(MOVED);
     open.call = call;
     open.silentSweeps = 0;
-    if (call.kind === "cancel") this.#options.cancel(call);
     return new Promise((resolve) => {
       open.resolve = resolve;
     });

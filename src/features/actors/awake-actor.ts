@@ -10,6 +10,7 @@ import type { Timer } from "../../platform/runtime/environment.ts";
 import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { ActorStore, type ActorStoreOptions, type PendingAnswer } from "./actor-store.ts";
+import { ActorStreams } from "./actor-streams.ts";
 import { CallContext } from "./call-context.ts";
 import { callMethod, warnOfFailure } from "./call-method.ts";
 import type { AcceptedCalls, CallOrder } from "./call-order.ts";
@@ -27,10 +28,12 @@ import {
 import { givenUpError, MethodRun, type RunOwner } from "./method-run.ts";
 import { isCrashError } from "./open-call.ts";
 import { type ActorTimer, isSentCall, type TakenCall } from "./state.ts";
+import type { Streams } from "./streams.ts";
 
 export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner, "sendProbe"> {
   readonly id: string;
   readonly order: CallOrder;
+  readonly streams: Streams;
   /** Returns another actor for a method of this one. */
   getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions, from: MethodRun): ActorClient<M>;
   /** The actor has stopped: it was idle, or is lost. */
@@ -86,6 +89,7 @@ export class AwakeActor {
   #usedMs: number;
   #calls = 0;
   #lastError: string | null = null;
+  #createdStreams: ActorStreams | null = null;
   #deadlocks: DeadlockDetector | null = null;
 
   constructor(options: AwakeActorOptions) {
@@ -103,6 +107,17 @@ export class AwakeActor {
   /** Another process can run the actor, or this one runs it again. */
   get #isLost(): boolean {
     return this.#hasStopped || this.#options.lease.aborted;
+  }
+
+  get #hasStreams(): boolean {
+    return this.#createdStreams !== null && this.#createdStreams.open.size > 0;
+  }
+
+  get #streams(): ActorStreams {
+    const { streams, broadcast } = this.#options;
+    const [isLost, onClose] = [() => this.#isLost, () => this.#onInterleavedEnd?.()];
+    this.#createdStreams ??= new ActorStreams({ streams, store: this.#store, broadcast, isLost, onClose });
+    return this.#createdStreams;
   }
 
   get status(): AwakeActorStatus {
@@ -189,12 +204,16 @@ export class AwakeActor {
    */
   drain(isClosing: boolean): Promise<void> {
     if (isClosing) this.#lastRuns ??= [...this.#runs];
+    if (isClosing && (this.#runs.size > 0 || this.#hasStreams)) this.#streams.limit();
     this.#drained ??= this.#drain();
     return this.#drained;
   }
 
   async #drain(): Promise<void> {
-    while (!this.#hasStopped && (this.#working !== null || this.#store.saving !== null || this.#runs.size > 0)) {
+    while (
+      !this.#hasStopped &&
+      (this.#working !== null || this.#store.saving !== null || this.#runs.size > 0 || this.#hasStreams)
+    ) {
       await (this.#working ?? this.#store.saving ?? new Promise<void>((end) => (this.#onInterleavedEnd = end)));
     }
     this.stop();
@@ -291,36 +310,40 @@ export class AwakeActor {
     this.#deadlocks?.delete(call);
     const from = new MethodRun(this.#runOwner, call, deadlineMs, sent?.sinceMs ?? null);
     this.#runs.add(from);
-    let ended: PendingAnswer;
+    let answer: ActorAnswer;
+    let broadcasts: PendingAnswer["broadcasts"] = [];
     try {
       const timers = this.#store.timers.filter((other) => other !== timer);
       const context = this.#contextOf(call, from, this.#store.takeState(), timers);
-      const outcome = await callMethod(this.#options, from, context, timer !== null);
-      const { result, effects } = outcome;
-      if (this.#isLost) return resolve(MOVED);
+      const produce =
+        sent && ((items: AsyncIterable<unknown>) => this.#streams.produce(items, { from, context, resolve }, accepted));
+      const outcome = await callMethod(this.#options, from, context, produce);
+      if (this.#isLost) return (from.stream?.end ?? resolve)(MOVED);
       // A user could repeat a call that is not saved, and only some of the method's calls would take effect again.
-      const mustSave = timer !== null || (call.account !== null && from.hasCalled);
-      const answer = {
+      const mustSave = timer !== null || (call.account !== null && from.hasCalled && from.stream === null);
+      answer = {
         type: "done",
-        result,
+        result: outcome.result,
         isSaved: this.#store.commit(outcome, mustSave, call.isOvertaken),
-      } as const;
-      ended = { call: sent, answer, broadcasts: effects.broadcasts, resolve };
+      };
+      broadcasts = outcome.effects.broadcasts;
     } catch (error) {
-      if (this.#isLost) return resolve(MOVED);
-      this.#lastError = shorten(`${call.method}: ${messageOf(error)}`, ERROR_LENGTH_MAX);
+      if (this.#isLost) return (from.stream?.end ?? resolve)(MOVED);
+      const text = shorten(`${call.method}: ${messageOf(error)}`, ERROR_LENGTH_MAX);
+      if (from.stream?.hasLeft !== true) this.#lastError = text;
       if (timer !== null && !isSentCall(timer.id)) this.#store.repeatLater(timer);
       else if (timer !== null) warnOfFailure(this.#options, call, error);
       // Each repetition would end further processes.
       if (timer !== null && timer.failures > 0 && isCrashError(error)) this.#store.setAside(timer);
-      ended = { call: sent, answer: failed(error, `${this.#options.name}.${call.method}`), broadcasts: [], resolve };
+      answer = failed(error, `${this.#options.name}.${call.method}`);
     } finally {
       this.#running = null;
       this.#runs.delete(from);
     }
-    if (timer !== null && isSentCall(timer.id)) this.#store.addReceipt(timer, ended.answer.type === "failed");
-    if (accepted !== undefined) this.#store.addOvertaken(accepted.end(call, ended.answer));
-    this.#store.answer(ended);
+    if (timer !== null && isSentCall(timer.id)) this.#store.addReceipt(timer, answer.type === "failed");
+    const { stream } = from;
+    const ended = { call: stream === null ? sent : null, answer, broadcasts, resolve: stream?.end ?? resolve };
+    this.#store.answer(ended, accepted);
   }
 
   #contextOf({ caller }: ActorCall, from: MethodRun, state: object, timers: readonly ActorTimer[] | null): CallContext {
@@ -339,8 +362,15 @@ export class AwakeActor {
   }
 
   /** Runs a method that can't change the state, beside others. */
-  async #interleave(call: ActorCall): Promise<ActorAnswer> {
+  #interleave(call: ActorCall): Promise<ActorAnswer> {
     const from = new MethodRun(this.#runOwner, call, this.#usedMs + call.timeoutMs, call.sinceMs);
+    return new Promise((resolve) => {
+      void this.#runBeside(from, resolve).then((answer) => (from.stream?.end ?? resolve)(answer));
+    });
+  }
+
+  async #runBeside(from: MethodRun, resolve: (answer: ActorAnswer) => void): Promise<ActorAnswer> {
+    const { call } = from;
     this.#runs.add(from);
     this.#busy++;
     try {
@@ -348,7 +378,8 @@ export class AwakeActor {
       if (!this.#payFor(call)) return MOVED;
       const saved = this.#store.savedBytes;
       const context = this.#contextOf(call, from, decodeState(saved) as object, null);
-      const { result, state, effects } = await callMethod(this.#options, from, context);
+      const produce = (items: AsyncIterable<unknown>) => this.#streams.produceBeside(items, { from, context, resolve });
+      const { result, state, effects } = await callMethod(this.#options, from, context, produce);
       if (this.#isLost) return MOVED;
       if (!this.#store.isEqual(state, saved)) {
         const why = "it interleaves, so it can't change the state. Call another method for that";
@@ -407,7 +438,7 @@ export class AwakeActor {
     const { clock } = this.#options.environment;
     const { idleAfterMs = IDLE_AFTER_MS } = this.#options.definition;
     const leftMs = this.#usedMs + idleAfterMs - clock.nowMs();
-    const isBusy = this.#busy > 0 || this.#working !== null || this.#store.saving !== null;
+    const isBusy = this.#busy > 0 || this.#hasStreams || this.#working !== null || this.#store.saving !== null;
     if (leftMs <= 0 && !isBusy) {
       this.stop();
       return;

@@ -99,6 +99,16 @@ export class CallContext implements ActorContext<object> {
     };
   }
 
+  /** Returns the effects since the last item of a stream. `destroy` waits for its end. */
+  takeEffects(): CallEffects {
+    const { hasTimers, sentBytes } = this.effects;
+    this.#hasTimers = false;
+    this.#sentBytes = 0;
+    this.#bytesLeft = ANSWER_BYTES_MAX;
+    const [broadcasts, sent] = [this.#broadcasts.splice(0), this.#sent.splice(0)];
+    return { timers: this.#timers, hasTimers, isDestroyed: false, broadcasts, sent, sentBytes };
+  }
+
   readonly broadcast = (message: unknown): void => {
     if (!this.#checkRunning()) return;
     const bytes = encode("message", message, Math.min(MESSAGE_BYTES_MAX, this.#bytesLeft));

@@ -23,11 +23,12 @@ export interface MethodOutcome {
 
 const FAILED = new ConclaveError("ABORTED", "The method has failed.");
 
+/** @param produce runs a method that streams. Null for a scheduled or one-way call, which has no caller */
 export async function callMethod(
   { definition, environment }: { readonly definition: AnyActor; readonly environment: ClientEnvironment },
   from: MethodRun,
   context: CallContext,
-  isScheduled = false,
+  produce: ((items: AsyncIterable<unknown>) => Promise<void>) | null,
 ): Promise<MethodOutcome> {
   const { call } = from;
   const { name, method, traceparent, time } = call;
@@ -35,13 +36,17 @@ export async function callMethod(
   const startMs = environment.clock.nowMs();
   let args: readonly unknown[];
   try {
-    args = checkCall(definition, call, isScheduled);
+    args = checkCall(definition, call, produce === null);
   } finally {
     time?.charge(environment.clock.nowMs() - startMs);
   }
   const body = definition.methods[method] as (context: unknown, ...args: readonly unknown[]) => unknown;
   noteArguments(call.args);
-  const run = async (): Promise<unknown> => from.waitFor(keepBuiltIns(() => body(context, ...args)));
+  const run = async (): Promise<unknown> => {
+    const value = await from.waitFor(keepBuiltIns(() => body(context, ...args)));
+    if (!isAsyncIterable(value)) return value;
+    return produce === null ? from.waitFor(dropItems(value, from)) : produce(value);
+  };
   const trace: TraceContexts["conclave.actor"] = { phase: "run", name, method, traceparent };
   try {
     const value = await tracing.actor.trace(trace, () => trace.around?.(run) ?? run()).finally(restoreBuiltIns);
@@ -65,4 +70,11 @@ export function warnOfFailure(
 ): void {
   const { warn = warnOnce } = environment;
   warn(`A one-way call of ${definition.name}.${method} has failed, and is repeated.`, `${name}: ${messageOf(error)}`);
+}
+
+const isAsyncIterable = (value: unknown): value is AsyncIterable<unknown> =>
+  typeof value === "object" && value !== null && Symbol.asyncIterator in value;
+
+async function dropItems(items: AsyncIterable<unknown>, { signal }: MethodRun): Promise<void> {
+  for await (const _ of items) if (signal.aborted) return;
 }

@@ -53,12 +53,13 @@ export class AcceptedCalls {
     };
   }
 
-  /** Returns the calls that have to be saved together with one that has just run. */
-  end(call: ActorCall, answer: ActorAnswer): readonly OvertakenCall[] {
+  /** Returns the calls that have to be saved together with one that has just run. @param call null within a stream */
+  end(call: ActorCall | null, answer: ActorAnswer): readonly OvertakenCall[] {
+    if (call === null) return answer.type === "done" && answer.isSaved ? this.#takeUnsaved() : NONE;
     const [position = 0, first = 0] = call.place ?? [];
     this.#ranPosition = position;
     while ((this.#unsaved[0]?.position ?? first) < first) this.#unsaved.shift();
-    if (answer.type === "done" && answer.isSaved) return this.takeUnsaved();
+    if (answer.type === "done" && answer.isSaved) return this.#takeUnsaved();
     this.#addUnsaved(call, answer);
     return NONE;
   }
@@ -74,7 +75,7 @@ export class AcceptedCalls {
     if (count > 2 * SEQUENCE_WINDOW) this.isBroken = true;
   }
 
-  takeUnsaved(): readonly OvertakenCall[] {
+  #takeUnsaved(): readonly OvertakenCall[] {
     if (this.#unsaved.length === 0) return NONE;
     return this.#unsaved.splice(0).map(({ call, answer }) => [call, encodeValue(answer)]);
   }

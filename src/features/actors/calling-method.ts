@@ -18,18 +18,21 @@ export class CallingMethod {
   /** The ids of the calls that wait for those of this method, and its own. */
   readonly chain: readonly string[];
   /** The attempts that were made to run this method. */
-  readonly attempt: number;
+  attempt: number;
   /** When the caller of this method no longer waits. Never for a user, who could stop it between two calls. */
-  readonly deadlineMs: number;
+  deadlineMs: number;
   /** The generation for the calls of this method. Null for a scheduled method, whose calls are kept with its timer. */
-  readonly sinceMs: number | null;
-  readonly timer: CallingTimer | null;
-  readonly root: string | undefined;
+  sinceMs: number | null;
+  timer: CallingTimer | null;
+  root: string | undefined;
   /** Returns the signal that is aborted before the method can run elsewhere, where it continues its calls. */
   readonly getLostSignal: () => AbortSignal;
   readonly call: ActorCall;
   /** The names of the actors whose answers it waits for, by the id of the call. Null before its first call. */
   openCalls: Map<string, string> | null = null;
+  /** It has begun to stream. */
+  isStreaming = false;
+  hasCalled = false;
   /** Of the id and the content of the call: a user can send other arguments with the same id. */
   #hash: string | null = null;
   /** How often this method has made each call, by its content. */
@@ -46,12 +49,20 @@ export class CallingMethod {
     this.getLostSignal = getLostSignal;
   }
 
-  get hasCalled(): boolean {
-    return this.#counts.size > 0;
+  /** A stream never runs again, and may be endless. So its calls are like those of a client. */
+  startStreaming(): void {
+    this.isStreaming = true;
+    this.attempt = 1;
+    this.deadlineMs = Number.POSITIVE_INFINITY;
+    this.sinceMs = null;
+    this.timer = null;
+    this.root = undefined;
   }
 
   /** Returns the place of a call of this method: a lane of its own, because each run of the method needs the result. */
-  placeOf(name: string, method: string, args: Uint8Array): Pick<CallAttempt, "lane" | "number"> {
+  placeOf(name: string, method: string, args: Uint8Array): Pick<CallAttempt, "lane" | "number"> | null {
+    this.hasCalled = true;
+    if (this.isStreaming) return null;
     const call = this.call;
     this.#hash ??= hashOf(idOf(call), call.name, call.method, call.args);
     const hash = hashOf(this.#hash, name, method, args);

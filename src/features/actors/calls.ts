@@ -1,12 +1,11 @@
 /** Calls of actors. Each is sent to the process that runs the actor, and again to the next one if that has changed. */
 
 import { type CallStart, Calls } from "../../client/call.ts";
-import { abortedError, toConclaveError } from "../../client/errors.ts";
+import { abortedError, closedError, toConclaveError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
-import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, convertArgument, isErrorCode, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, convertArgument, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable, outcomeOf, retryUntilAvailable } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import { Alarm } from "../../platform/runtime/alarm.ts";
@@ -17,12 +16,11 @@ import type { ActorHost } from "./host.ts";
 import { Lanes } from "./lanes.ts";
 import type { actors } from "./machine.ts";
 import {
-  type ActorAnswer,
   type ActorCall,
   type AnswerMessage,
   type CallMessage,
   DEFAULT_TIMEOUT_MS,
-  type FailedCall,
+  errorOfAnswer,
   idOf,
   isAnswerMessage,
   type Messenger,
@@ -35,6 +33,8 @@ import type { Placement } from "./placement.ts";
 import { GENERATION_MS } from "./saved-calls.ts";
 import { holdBack, type Link, Sequences } from "./sequences.ts";
 import { splitName } from "./state.ts";
+import { isStreamItems, type StreamRequest } from "./stream-messages.ts";
+import { asIterable, StreamReader } from "./stream-reader.ts";
 
 export interface ActorCallsOptions {
   readonly environment: ClientEnvironment;
@@ -71,6 +71,8 @@ export class ActorCalls implements CallOwner {
   readonly #sequences = new Sequences();
   /** The methods that interleave although the caller's definition does not say so, as in `room/read`. */
   readonly #interleaving = new Set<string>();
+  /** By the id of the call. */
+  readonly #readers = new Map<string, StreamReader>();
   #isClosed = false;
   #isSubscribed = false;
   /** The requests that calls wait for, by their purpose. They are aborted when the last call has ended. */
@@ -94,7 +96,7 @@ export class ActorCalls implements CallOwner {
     const result = tracing.actor.trace(trace, () => this.#call({ ...called, ...trace }, args, options));
     // A method may never look at its calls, and an unhandled rejection would end the process.
     if (from !== null) result.catch(() => {});
-    return result;
+    return asIterable(result);
   }
 
   async #call(
@@ -109,7 +111,7 @@ export class ActorCalls implements CallOwner {
     const create = (start: CallStart<unknown>): Call => {
       const { lane, number } = from?.placeOf(name, method, args) ?? this.#lanes.take();
       const timer = from?.timer ?? null;
-      const root = from === null && timeoutMs > LONG_MS ? idOf({ lane, number }) : from?.root;
+      const root = isOwnLane({ number }) && timeoutMs > LONG_MS ? idOf({ lane, number }) : from?.root;
       const chain = from?.chain ?? [];
       const fields = {
         kind,
@@ -139,6 +141,7 @@ export class ActorCalls implements CallOwner {
 
   close(): void {
     this.#isClosed = true;
+    for (const reader of [...this.#readers.values()]) reader.cancel(closedError());
     this.#calls.close();
     for (const call of [...this.#open.values()]) call.release();
     this.#alarm.cancel();
@@ -218,6 +221,7 @@ export class ActorCalls implements CallOwner {
     const nowMs = environment.clock.nowMs();
     const attempt = ++call.attempt;
     call.token = token;
+    call.host = owner;
     this.#repeatAt(call, nowMs + Math.min(REPEAT_MS * attempt, REPEAT_MS_MAX));
     const { name, ...stated } = fields;
     const place = this.#sequences.placeOf(call);
@@ -250,8 +254,10 @@ export class ActorCalls implements CallOwner {
   async #subscribe(signal: AbortSignal): Promise<void> {
     const receive = (message: unknown): void => {
       if (isAnswerMessage(message)) this.#receive(message);
+      else if (isStreamItems(message)) this.#readers.get(message.stream)?.receive(message);
     };
     const onGap = (): void => {
+      for (const reader of this.#readers.values()) reader.repeat();
       for (const call of [...this.#open.values()]) if (!call.isWaiting) this.#restart(call);
     };
     const pending = new AbortController();
@@ -320,7 +326,7 @@ export class ActorCalls implements CallOwner {
     // After a later attempt was sent, only a saved result is final: the later attempt gets the same one.
     const isSaved = answer.type === "done" && answer.isSaved;
     if (!isSaved && attempt !== call.attempt) return;
-    const { name, lane, chain } = call.fields;
+    const { name, lane } = call.fields;
     if (answer.type === "moved") {
       const present = this.#options.placement.find(name);
       if (call.isWaiting) return;
@@ -334,17 +340,48 @@ export class ActorCalls implements CallOwner {
       this.#send(call);
       return;
     }
-    if (chain.length === 0) this.#lanes.free(lane);
+    if (isOwnLane(call.fields)) this.#lanes.free(lane);
     if (call.hasEnded) {
       call.release();
       return;
     }
     try {
-      call.resolve(readAnswer(answer));
+      if (answer.type === "failed") call.reject(errorOfAnswer(answer.error));
+      else if (answer.isStream === true) this.#read(call);
+      else call.resolve(decodeValue(answer.result));
     } catch (error) {
       if (isSaved) call.rejectAsUnknown(`its result can't be read (${messageOf(error)})`);
       else call.reject(error as Error);
     }
+  }
+
+  /** Ends a call with the reader of its stream. */
+  #read(call: Call): void {
+    const { environment, placement, messenger, getHost } = this.#options;
+    const { id, host, from, timeoutMs } = call;
+    const { name, method } = call.fields;
+    const local = getHost()?.id === host ? getHost()?.streams : null;
+    const send = (request: StreamRequest): Promise<unknown> | undefined => {
+      if (!local) return messenger.send({ type: "call", topic: name, id: host }, request);
+      return void local.read({ name, account: null }, request, (items) => void this.#readers.get(id)?.receive(items));
+    };
+    const reader = new StreamReader({
+      clock: environment.clock,
+      id,
+      title: `${name}.${method}`,
+      timeoutMs,
+      signals: [call.signal, from?.signal, from?.getLostSignal()].filter((signal) => signal !== undefined),
+      hasMoved: () => placement.find(name)?.owner !== host,
+      send,
+      onClose: () => {
+        if (this.#readers.get(id) === reader) this.#readers.delete(id);
+        from?.openCalls?.delete(id);
+      },
+    });
+    this.#readers.set(id, reader);
+    call.resolve(reader);
+    from?.openCalls?.set(id, name);
+    reader.repeat();
   }
 
   /** Sends the calls again whose actors have new owners. */
@@ -386,10 +423,5 @@ export class ActorCalls implements CallOwner {
 
 const methodOf = ({ fields: { name, method } }: Call): string => `${splitName(name)[0]}/${method}`;
 
-/** Returns the result of a method, or throws its error. */
-function readAnswer(answer: Exclude<ActorAnswer, { readonly type: "moved" | "interleaves" }>): unknown {
-  if (answer.type === "done") return decodeValue(answer.result);
-  const { isRejection, code, message, details }: FailedCall = answer.error;
-  if (isRejection) throw new Rejection(code, details, message);
-  throw new ConclaveError(isErrorCode(code) ? code : "ACTOR_FAILED", message, { details: { ...(details as object) } });
-}
+/** The lanes of a method that may run again have only one call, with the number 0. */
+const isOwnLane = ({ number }: Pick<ActorCall, "number">): boolean => number !== 0;

@@ -109,8 +109,8 @@ export interface ActorOptions<State, M> {
    */
   readonly downgrade?: (state: NoInfer<State>) => object;
   /**
-   * Functions of a context and the arguments of the call. They may be asynchronous, and do anything. A method runs again if its
-   * process has crashed, or lost the actor, before the changes were saved.
+   * Functions of a context and the arguments of the call. They may be asynchronous, and do anything; `async *` streams its
+   * items to the caller. Any other method runs again if its process has crashed, or lost the actor, before the changes were saved.
    */
   readonly methods: M;
   /**
@@ -128,8 +128,8 @@ export interface ActorOptions<State, M> {
   /** An actor without calls for this time leaves the memory, until the next call or timer. Default 60,000 ms. */
   readonly idleAfterMs?: number;
   /**
-   * A method that runs for longer is aborted, and fails with `TIMEOUT`. Default: 30,000 ms, or the `timeoutMs` of the
-   * call if that is longer, which for a user with a token counts up to 5 minutes.
+   * A method that runs for longer is aborted, and fails with `TIMEOUT`; one that streams has this time for each item.
+   * Default: 30,000 ms, or the `timeoutMs` of the call if that is longer, for a user with a token up to 5 minutes.
    */
   readonly maxRunMs?: number;
   /**
@@ -231,10 +231,17 @@ export const ACTOR_OPTIONS: OptionTypes<AnyActor> = {
   prefer: "string?",
 };
 
+/** A method that streams returns its items, and any other one a promise. `never` and `any` extend both types. */
+type CallResult<Result> = [Result] extends [AsyncIterable<infer Item>]
+  ? [Result] extends [null]
+    ? Promise<Result>
+    : AsyncIterable<Item>
+  : Promise<Result>;
+
 /** The methods of an actor as its callers see them. */
 export type ActorClient<M> = {
   readonly [K in keyof M]: M[K] extends (context: never, ...args: infer Args) => infer Result
-    ? (...args: Args) => Promise<Awaited<Result>>
+    ? (...args: Args) => CallResult<Awaited<Result>>
     : never;
 } & {
   /** Calls a function for each message that the actor broadcasts, also after it has moved to another process. */

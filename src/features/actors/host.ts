@@ -35,6 +35,8 @@ import { RemoteCalls, readCall } from "./remote-calls.ts";
 import { type RunningSlot, RunningSlots } from "./running-slots.ts";
 import { warnOfConversion } from "./saved-state.ts";
 import { splitName } from "./state.ts";
+import { readStreamRequest, STREAM, type StreamItems } from "./stream-messages.ts";
+import { Streams } from "./streams.ts";
 
 export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor" | "sendProbe"> {
   readonly environment: ClientEnvironment;
@@ -66,6 +68,11 @@ export class ActorHost {
   /** The id under which this process owns slots now, if it owns any. */
   get id(): string | null {
     return this.#membership?.id ?? null;
+  }
+
+  /** The streams of the actors that it owns now. */
+  get streams(): Streams | null {
+    return this.#membership?.streams ?? null;
   }
 
   /** Runs a method of an actor. Never rejects. */
@@ -123,6 +130,7 @@ export class ActorHost {
 /** The time from joining the hosts until the lease ends. Each has a new id, so it owns no slots of an earlier one. */
 class Membership {
   readonly id: string;
+  readonly streams: Streams;
   readonly #options: ActorHostOptions;
   readonly #lease: LeaseHandle;
   readonly #definitions: ReadonlyMap<string, AnyActor>;
@@ -141,6 +149,7 @@ class Membership {
     this.id = options.environment.random.id();
     const { environment, machine } = options;
     this.#slots = new RunningSlots({ ...options, host: this.id, lease: this.#lease });
+    this.streams = new Streams(environment.clock);
     this.#order = new CallOrder(environment.clock);
     const cancel = (call: ActorCall): void => this.#findAwake(call.name)?.cancel(call);
     this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call), cancel });
@@ -209,6 +218,7 @@ class Membership {
   #stop(): void {
     this.#attempts.stop();
     this.#slots.stop();
+    this.streams.stop();
   }
 
   handle(call: ActorCall): Promise<ActorAnswer> {
@@ -220,6 +230,7 @@ class Membership {
 
   async #run(call: ActorCall): Promise<ActorAnswer> {
     if (call.kind === "abort") return this.#abort(call);
+    if (this.streams.has(call)) return STREAM;
     const slot = this.#slots.findOpen(call.name, call.chain);
     if (slot === null || slot.token !== call.token) return MOVED;
     return this.#wake(call.name, slot).handle(call);
@@ -241,10 +252,12 @@ class Membership {
 
   async #receive(forwarded: Forwarded): Promise<void> {
     const { name, caller, account, replyTo } = forwarded;
-    const send = (message: AnswerMessage | StatusAnswer): Promise<number> =>
+    const send = (message: AnswerMessage | StatusAnswer | StreamItems): Promise<number> =>
       this.#options.messenger.send({ type: "answer", topic: replyTo }, message);
     if (name === null) return void send(this.#status).catch(() => {});
     const message = readCall(forwarded);
+    const request = message === null ? readStreamRequest(forwarded) : null;
+    if (request !== null) return this.streams.read(forwarded, request, send);
     if (message === null) return this.receiveProbe(name, readProbe(forwarded));
     const call = { ...message, name, caller, account };
     const reply = (answer: ActorAnswer) => send({ call: idOf(call), attempt: call.attempt, answer });
@@ -284,6 +297,7 @@ class Membership {
       machine,
       broadcast: (message) => void this.#broadcast(name, message),
       order: this.#order,
+      streams: this.streams,
       getActor,
       sendProbe,
       onStopped: () => this.#slots.remove(name, slot),

@@ -5,7 +5,7 @@ import type { CallOptions } from "../../client/options.ts";
 import type { Channel, Route, SubscribeOptions, Subscription } from "../../client/topics.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, isErrorCode, messageOf } from "../../platform/errors.ts";
 import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import type { TimeShare } from "../../platform/security/shares.ts";
@@ -81,7 +81,7 @@ export const attemptOf = ({ lane, number, attempt, sinceMs, timer, root }: CallA
 
 export type ActorAnswer =
   /** `result` is encoded. If `isSaved`, the cluster remembers it, so that a repeated call gets it again. */
-  | { readonly type: "done"; readonly result: Uint8Array; readonly isSaved: boolean }
+  | { readonly type: "done"; readonly result: Uint8Array; readonly isSaved: boolean; readonly isStream?: boolean }
   /** The method threw an error, or the call is invalid. It has changed nothing. */
   | { readonly type: "failed"; readonly error: FailedCall }
   /**
@@ -122,6 +122,12 @@ export function failed(error: unknown, where = ""): ActorAnswer {
   const isPublic = isRejection || error instanceof InvalidCall;
   const details = plainOrNull(error.details);
   return { type: "failed", error: { isRejection, isPublic, code: error.code, message, details } };
+}
+
+/** Returns the error for the caller. */
+export function errorOfAnswer({ isRejection, code, message, details }: FailedCall): Error {
+  if (isRejection) return new Rejection(code, details, message);
+  return new ConclaveError(isErrorCode(code) ? code : "ACTOR_FAILED", message, { details: { ...(details as object) } });
 }
 
 /** Returns a value that can be sent, or null. */
@@ -176,25 +182,27 @@ export const GAP = null;
 /** The most actors in a status. */
 export const BUSIEST_MAX = 100;
 
+export const ANSWER = v.variant("type", [
+  v.object({ type: v.literal("done"), result: BYTES, isSaved: v.boolean() }),
+  v.object({ type: v.literal("interleaves") }),
+  v.object({ type: v.literal("moved"), isLost: v.optional(v.boolean()) }),
+  v.object({
+    type: v.literal("failed"),
+    error: v.object({
+      isRejection: v.boolean(),
+      isPublic: v.boolean(),
+      code: v.string(),
+      message: v.string(),
+      details: v.unknown(),
+    }),
+  }),
+]);
+
 /** Hosts are other processes, so their answers are checked like all input. */
 const answerSchema = v.object({
   call: v.string(),
   attempt: COUNT,
-  answer: v.variant("type", [
-    v.object({ type: v.literal("done"), result: BYTES, isSaved: v.boolean() }),
-    v.object({ type: v.literal("interleaves") }),
-    v.object({ type: v.literal("moved"), isLost: v.optional(v.boolean()) }),
-    v.object({
-      type: v.literal("failed"),
-      error: v.object({
-        isRejection: v.boolean(),
-        isPublic: v.boolean(),
-        code: v.string(),
-        message: v.string(),
-        details: v.unknown(),
-      }),
-    }),
-  ]),
+  answer: ANSWER,
 });
 
 const text = v.nullable(v.string());

@@ -9,7 +9,7 @@ import { restoreBuiltIns } from "../../platform/runtime/built-ins.ts";
 import type { Clock, Timer } from "../../platform/runtime/environment.ts";
 import { CallingMethod } from "./calling-method.ts";
 import type { AnyActor } from "./definition.ts";
-import { type ActorCall, DEFAULT_TIMEOUT_MS, InvalidCall } from "./messages.ts";
+import { type ActorAnswer, type ActorCall, DEFAULT_TIMEOUT_MS, InvalidCall } from "./messages.ts";
 
 /** The actor of a run. */
 export interface RunOwner {
@@ -31,9 +31,9 @@ export const givenUpError = ({ name, method }: ActorCall): ConclaveError =>
 
 export class MethodRun extends CallingMethod {
   readonly #owner: RunOwner;
-  /** The longest time that the method may run. */
-  readonly #limitMs: number;
-  readonly #endsAtMs: number;
+  /** The longest time that the method may run; if it streams, for each item. */
+  readonly limitMs: number;
+  #endsAtMs: number;
   /** When the caller no longer waits. */
   #expiresAtMs: number;
   /** Created when the signal is first used, because most methods do not need it. */
@@ -44,6 +44,8 @@ export class MethodRun extends CallingMethod {
   #timer: Timer | null = null;
   #abandon: ((reason: ConclaveError) => void) | null = null;
   #hasEnded = false;
+  /** Null unless the method streams to a caller. */
+  stream: { readonly hasLeft: boolean; readonly end: (answer: ActorAnswer) => void } | null = null;
 
   /** @param expiresAtMs when the caller no longer waits; infinite if there is no caller */
   constructor(owner: RunOwner, call: ActorCall, expiresAtMs: number, sinceMs: number | null) {
@@ -51,8 +53,8 @@ export class MethodRun extends CallingMethod {
     this.#owner = owner;
     this.#expiresAtMs = expiresAtMs;
     const requestedMs = call.account === null ? call.timeoutMs : Math.min(call.timeoutMs, USER_RUN_MS_MAX);
-    this.#limitMs = owner.definition.maxRunMs ?? Math.max(DEFAULT_TIMEOUT_MS, requestedMs);
-    this.#endsAtMs = owner.clock.nowMs() + this.#limitMs;
+    this.limitMs = owner.definition.maxRunMs ?? Math.max(DEFAULT_TIMEOUT_MS, requestedMs);
+    this.#endsAtMs = owner.clock.nowMs() + this.limitMs;
   }
 
   get isAborted(): boolean {
@@ -70,6 +72,24 @@ export class MethodRun extends CallingMethod {
       if (this.#reason === null && lost.aborted) this.#abort(lost.reason);
       this.#checkTime();
     });
+  }
+
+  override startStreaming(): void {
+    super.startStreaming();
+    this.#expiresAtMs = Number.POSITIVE_INFINITY;
+  }
+
+  restartDeadline(): void {
+    this.#endsAtMs = this.#owner.clock.nowMs() + this.limitMs;
+  }
+
+  suspendDeadline(): void {
+    this.#endsAtMs = Number.POSITIVE_INFINITY;
+  }
+
+  /** Aborts a method that still runs, although its call has failed. */
+  abandon(): void {
+    this.abort(new ConclaveError("ABORTED", "The stream has failed."));
   }
 
   throwIfAborted(): void {
@@ -106,7 +126,7 @@ export class MethodRun extends CallingMethod {
   abort(reason: ConclaveError): boolean {
     if (this.#hasEnded) return false;
     const unknown = `${reason.message} It has not changed its actor, but its calls of others may take effect.`;
-    this.#abort(reason, this.hasCalled ? new InvalidCall("UNKNOWN_OUTCOME", unknown) : reason);
+    this.#abort(reason, this.hasCalled && !this.isStreaming ? new InvalidCall("UNKNOWN_OUTCOME", unknown) : reason);
     return true;
   }
 
@@ -129,13 +149,14 @@ export class MethodRun extends CallingMethod {
     const nowMs = this.#owner.clock.nowMs();
     if (nowMs >= this.#expiresAtMs) this.cancel();
     if (nowMs < this.#endsAtMs) return;
-    const what = `${this.call.name}.${this.call.method} was aborted after ${Math.round(this.#limitMs)} ms`;
+    const what = `${this.call.name}.${this.call.method} was aborted after ${Math.round(this.limitMs)} ms`;
     this.abort(new InvalidCall("TIMEOUT", `${what}. If it needs more time, raise \`maxRunMs\` of its type.`));
   }
 
   #setTimer(): void {
     const { clock } = this.#owner;
     const delayMs = Math.min(this.#expiresAtMs, this.#endsAtMs) - clock.nowMs();
+    this.#timer = null;
     if (delayMs === Number.POSITIVE_INFINITY) return;
     this.#timer = clock.setTimer(Math.max(0, delayMs), () => {
       this.#checkTime();

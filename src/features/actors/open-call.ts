@@ -33,7 +33,7 @@ export class Call extends OpenCall<unknown> {
   readonly id: string;
   fields: CallFields;
   readonly #owner: CallOwner;
-  readonly #signal: AbortSignal | undefined;
+  readonly signal: AbortSignal | undefined;
   readonly from: MethodRun | null;
   readonly #removeListeners: readonly (() => void)[] | null;
   /** It has ended, and is no longer sent. */
@@ -47,6 +47,8 @@ export class Call extends OpenCall<unknown> {
   sinceMs: number | null;
   /** The fencing token of the owner that has the last attempt; null without one. */
   token: number | null = null;
+  /** The host of the last attempt. */
+  host = "";
   /** When the call is sent again. */
   repeatMs = Number.POSITIVE_INFINITY;
   /** Delays the attempts while the owner does not run the actor. Each owner and leader starts with a new one. */
@@ -72,7 +74,7 @@ export class Call extends OpenCall<unknown> {
     this.id = idOf(fields);
     this.fields = fields;
     this.#owner = owner;
-    this.#signal = signal;
+    this.signal = signal;
     if (from !== null) from.openCalls = (from.openCalls ?? new Map()).set(this.id, fields.name);
     this.from = from;
     // If the calling method runs again, the cluster may know the result.
@@ -97,7 +99,7 @@ export class Call extends OpenCall<unknown> {
   /** After a pause the event of a signal is late, and another process may have made this call minutes ago. */
   get canBeSent(): boolean {
     if (this.isReleased || this.#isLost) return false;
-    return this.hasEnded || !(this.#signal?.aborted === true || this.from?.isAborted === true);
+    return this.hasEnded || !(this.signal?.aborted === true || this.from?.isAborted === true);
   }
 
   /** The method that makes the call may run again elsewhere, and make it again. */

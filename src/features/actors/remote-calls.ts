@@ -125,7 +125,7 @@ export class RemoteCalls {
   }
 }
 
-function withoutInternals(answer: ActorAnswer, { name, method }: ActorCall): ActorAnswer {
+export function withoutInternals(answer: ActorAnswer, { name, method }: ActorCall): ActorAnswer {
   if (answer.type !== "failed" || answer.error.isPublic) return answer;
   const code = isErrorCode(answer.error.code) ? answer.error.code : "ACTOR_FAILED";
   const message = `${name}.${method}: ${ERROR_CODES[code]}`;

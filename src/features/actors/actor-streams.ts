@@ -1,0 +1,90 @@
+/** The streams of one awake actor. Each item is like the result of a call: it follows the save of the changes before it. */
+
+import { ConclaveError } from "../../platform/errors.ts";
+import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
+import type { ActorStore } from "./actor-store.ts";
+import type { CallContext } from "./call-context.ts";
+import type { AcceptedCalls } from "./call-order.ts";
+import type { ActorAnswer } from "./messages.ts";
+import type { MethodRun } from "./method-run.ts";
+import { STREAM } from "./stream-messages.ts";
+import type { Stream, Streams } from "./streams.ts";
+
+export interface ActorStreamsOptions {
+  readonly streams: Streams;
+  readonly store: ActorStore;
+  isLost(): boolean;
+  broadcast(message: Uint8Array): void;
+  /** Called when the caller of a stream has everything, or is gone. */
+  onClose(): void;
+}
+
+/** A method that has returned an async iterable. */
+interface StreamingMethod {
+  readonly from: MethodRun;
+  readonly context: CallContext;
+  /** Answers its call. */
+  resolve(answer: ActorAnswer): void;
+}
+
+export class ActorStreams {
+  readonly #options: ActorStreamsOptions;
+  /** The streams whose callers still read, even if their methods have ended. */
+  readonly open = new Set<Stream>();
+  #isClosing = false;
+
+  constructor(options: ActorStreamsOptions) {
+    this.#options = options;
+  }
+
+  /** The process closes, and does not wait for endless streams. */
+  limit(): void {
+    this.#isClosing = true;
+    for (const stream of this.open) stream.limit();
+  }
+
+  /** Runs a method for which the other calls wait. */
+  produce(items: AsyncIterable<unknown>, method: StreamingMethod, accepted: AcceptedCalls | undefined): Promise<void> {
+    const { store } = this.#options;
+    const { from, context, resolve } = method;
+    const stream = this.#open(from, true);
+    store.answer({ call: from.call, answer: STREAM, broadcasts: [], resolve }, accepted);
+    return stream.produce(items, (result) => {
+      this.#checkOwner();
+      const effects = context.takeEffects();
+      from.call.time?.charge(store.byteLength / HANDLED_BYTES_PER_MS);
+      const isSaved = store.commit({ result: new Uint8Array(), state: context.state, effects }, false);
+      const answer = { type: "done", result, isSaved } as const;
+      store.answer({ call: null, answer, broadcasts: effects.broadcasts, resolve: stream.add }, accepted);
+      return store.isFull ? store.saving : null;
+    });
+  }
+
+  /** Runs a method that interleaves. */
+  produceBeside(items: AsyncIterable<unknown>, { from, context, resolve }: StreamingMethod): Promise<void> {
+    const stream = this.#open(from, false);
+    resolve(STREAM);
+    return stream.produce(items, (result) => {
+      this.#checkOwner();
+      for (const message of context.takeEffects().broadcasts) this.#options.broadcast(message);
+      stream.add({ type: "done", result, isSaved: false });
+      return null;
+    });
+  }
+
+  #open(from: MethodRun, isExclusive: boolean): Stream {
+    const stream = this.#options.streams.open(from, isExclusive, () => {
+      this.open.delete(stream);
+      this.#options.onClose();
+    });
+    from.stream = stream;
+    from.startStreaming();
+    this.open.add(stream);
+    if (this.#isClosing) stream.limit();
+    return stream;
+  }
+
+  #checkOwner(): void {
+    if (this.#options.isLost()) throw new ConclaveError("LOST", "Another process can run the actor now.");
+  }
+}

@@ -1,0 +1,253 @@
+/** The streams that a host produces. See `stream-messages.ts`, and `stream-reader.ts` for the caller's side. */
+
+import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { sleep } from "../../platform/runtime/abort.ts";
+import { Alarm } from "../../platform/runtime/alarm.ts";
+import { keepBuiltIns } from "../../platform/runtime/built-ins.ts";
+import type { Clock } from "../../platform/runtime/environment.ts";
+import { HANDLED_BYTES_PER_MS, Shares } from "../../platform/security/shares.ts";
+import type { Forwarded } from "../../transport/protocol/topics.ts";
+import { encode } from "./call-context.ts";
+import { type ActorAnswer, type ActorCall, failed, InvalidCall, idOf, MOVED, REPEAT_MS } from "./messages.ts";
+import type { MethodRun } from "./method-run.ts";
+import { withoutInternals } from "./remote-calls.ts";
+import { laneOf } from "./saved-calls.ts";
+import { type StreamItems, type StreamRequest, WINDOW_BYTES, WINDOW_ITEMS } from "./stream-messages.ts";
+
+/** Sends items to the caller. */
+export type SendItems = (message: StreamItems) => Promise<unknown> | undefined;
+
+/** The most streams of one host, and of one account there. */
+const STREAMS_MAX = 10_000;
+const ACCOUNT_STREAMS_MAX = 64;
+/** The largest encoded item. It has to fit into one message with the rest of the window. */
+const ITEM_BYTES_MAX = 512 * 1024;
+/** A caller that sends nothing for this time is gone. */
+const SILENT_MS = 10 * REPEAT_MS;
+/** A method that never waits lets the process send its items after this time. */
+const TURN_MS = 5;
+
+export class Streams {
+  readonly #clock: Clock;
+  /** By the id of the call. */
+  readonly #open = new Map<string, Stream>();
+  readonly #shares = new Shares();
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  has(call: ActorCall): boolean {
+    return this.#open.size > 0 && this.#open.has(idOf(call));
+  }
+
+  /** @param onClose called when the caller has everything, or is gone. @throws ConclaveError `BUSY` */
+  open(run: MethodRun, isExclusive: boolean, onClose: () => void): Stream {
+    const { account } = run.call;
+    const isShareUsed = account !== null && this.#shares.usedBy(account) >= ACCOUNT_STREAMS_MAX;
+    if (isShareUsed || this.#open.size >= STREAMS_MAX || this.#shares.roomOf(account, STREAMS_MAX) <= 0) {
+      throw new InvalidCall("BUSY", "The process of the actor has too many open streams. End some, or retry later.");
+    }
+    const id = idOf(run.call);
+    const stream = new Stream(this.#clock, run, isExclusive, () => {
+      if (this.#open.get(id) === stream) this.#open.delete(id);
+      this.#shares.add(account, -1);
+      onClose();
+    });
+    this.#open.set(id, stream);
+    this.#shares.add(account, 1);
+    return stream;
+  }
+
+  read({ name, account }: Pick<Forwarded, "name" | "account">, request: StreamRequest, send: SendItems): void {
+    const stream = this.#open.get(account === null ? request.stream : laneOf(account, request.stream));
+    if (stream?.run.call.name === name && stream.read(request, send)) return;
+    if (request.action === "close") return;
+    // A caller ignores this if it has more items by now.
+    send({ stream: request.stream, start: request.received, items: [], end: MOVED })?.catch(() => {});
+  }
+
+  stop(): void {
+    for (const stream of [...this.#open.values()]) stream.leave();
+  }
+}
+
+export class Stream {
+  readonly run: MethodRun;
+  readonly #clock: Clock;
+  /** Other calls of the actor wait for it. */
+  readonly #isExclusive: boolean;
+  readonly #onClose: () => void;
+  readonly #alarm: Alarm;
+  /** Null until the caller reads. */
+  #reader: { readonly id: string; readonly send: SendItems } | null = null;
+  /** The items that can be sent, from `#received` on. */
+  readonly #items: Uint8Array[] = [];
+  /** The sizes of the items from `#consumed` on, with those that wait for a save. */
+  readonly #sizes: number[] = [];
+  #bytes = 0;
+  #consumed = 0;
+  #received = 0;
+  #sent = 0;
+  #end: ActorAnswer | null = null;
+  #willSend = false;
+  #onRead: (() => void) | null = null;
+  #heardAtMs: number;
+  /** When the method has waited too long for its caller. */
+  #stallsAtMs = Number.POSITIVE_INFINITY;
+  /** When its process, which closes, no longer waits for it. */
+  #closesAtMs = Number.POSITIVE_INFINITY;
+  /** The caller gets nothing more. */
+  hasLeft = false;
+
+  constructor(clock: Clock, run: MethodRun, isExclusive: boolean, onClose: () => void) {
+    this.#clock = clock;
+    this.run = run;
+    this.#isExclusive = isExclusive;
+    this.#onClose = onClose;
+    this.#heardAtMs = clock.nowMs();
+    this.#alarm = new Alarm(clock, () => this.#checkTime());
+    this.#checkTime();
+  }
+
+  /**
+   * Runs the method to its end.
+   *
+   * @param save keeps its changes before an item, and passes that to `add` afterwards. It may make the method wait
+   */
+  async produce(items: AsyncIterable<unknown>, save: (item: Uint8Array) => Promise<void> | null): Promise<void> {
+    const { run } = this;
+    const iterator = items[Symbol.asyncIterator]();
+    try {
+      for (let turnMs = this.#clock.nowMs(); ; ) {
+        while (this.#isFull) await this.#waitForReader();
+        const waitMs = Math.max(run.call.time?.waitMs ?? 0, this.hasLeft ? 1 : 0);
+        if (waitMs > 0 || this.#clock.nowMs() - turnMs >= TURN_MS) {
+          await run.waitFor(
+            waitMs > 0 ? sleep(this.#clock, waitMs) : new Promise<void>((end) => this.#clock.defer(end)),
+          );
+          turnMs = this.#clock.nowMs();
+        }
+        run.throwIfAborted();
+        if (!this.hasLeft) run.restartDeadline();
+        const { done, value } = (await run.waitFor(keepBuiltIns(() => iterator.next()))) as IteratorResult<unknown>;
+        run.throwIfAborted();
+        if (done === true) return;
+        const item = encode("item of a stream", value, ITEM_BYTES_MAX);
+        if (!this.hasLeft) this.#sizes.push(item.byteLength);
+        this.#bytes += item.byteLength;
+        const saving = save(item);
+        if (saving !== null) await run.waitFor(saving);
+      }
+    } catch (error) {
+      // Runs its `finally`, at once or at its next `yield`.
+      run.abandon();
+      void (async () => iterator.return?.())().catch(() => {});
+      throw error;
+    }
+  }
+
+  /** Gets each item in turn, once all that it depends on is saved. */
+  readonly add = (answer: ActorAnswer): void => {
+    if (this.#end !== null || this.hasLeft) return;
+    if (answer.type === "done") this.#items.push(answer.result);
+    else this.end(answer);
+    this.#sendSoon();
+  };
+
+  /** Gets the outcome of the method. */
+  readonly end = (answer: ActorAnswer): void => {
+    const { call } = this.run;
+    this.#end ??= call.account === null ? answer : withoutInternals(answer, call);
+    this.#sendSoon();
+  };
+
+  /** Returns false if the caller asks for items that are gone. */
+  read({ stream: id, action, received, consumed }: StreamRequest, send: SendItems): boolean {
+    if (action === "close") this.leave();
+    if (action === "close" || received < this.#received) return false;
+    this.#reader = { id, send };
+    this.#heardAtMs = this.#clock.nowMs();
+    this.#received += this.#items.splice(0, received - this.#received).length;
+    const freed = this.#sizes.splice(0, Math.max(0, Math.min(consumed, this.#received) - this.#consumed));
+    this.#consumed += freed.length;
+    for (const bytes of freed) this.#bytes -= bytes;
+    const canRepeat = action === "repeat" && (this.run.call.time?.waitMs ?? 0) <= 0;
+    this.#sent = canRepeat ? this.#received : Math.max(this.#sent, this.#received);
+    if (canRepeat) this.#sendSoon();
+    if (freed.length > 0 || !this.#isFull) this.#onRead?.();
+    return true;
+  }
+
+  /** The process closes. It waits for the stream as long as for one more item. */
+  limit(): void {
+    this.#closesAtMs = Math.min(this.#closesAtMs, this.#clock.nowMs() + this.run.limitMs);
+    this.#alarm.setFor(this.#closesAtMs);
+  }
+
+  /** Ends the stream for its caller. If a user can't cancel the method, that runs on until its present deadline. */
+  leave(): void {
+    if (this.hasLeft) return;
+    this.hasLeft = true;
+    this.#alarm.cancel();
+    this.run.cancel();
+    this.run.restartDeadline();
+    this.#onRead?.();
+    this.#onClose();
+  }
+
+  get #isFull(): boolean {
+    if (this.hasLeft) return false;
+    return this.#reader === null || this.#sizes.length >= WINDOW_ITEMS || this.#bytes >= WINDOW_BYTES;
+  }
+
+  async #waitForReader(): Promise<void> {
+    this.run.suspendDeadline();
+    if (this.#isExclusive) this.#stallsAtMs = this.#clock.nowMs() + this.run.limitMs;
+    this.#alarm.setFor(this.#stallsAtMs);
+    try {
+      await this.run.waitFor(new Promise<void>((resolve) => (this.#onRead = resolve)));
+    } finally {
+      this.#stallsAtMs = Number.POSITIVE_INFINITY;
+      this.#onRead = null;
+    }
+  }
+
+  #checkTime(): void {
+    const nowMs = this.#clock.nowMs();
+    const { name, method } = this.run.call;
+    if (nowMs >= this.#closesAtMs) {
+      this.run.abort(new ConclaveError("LOST", `The process that runs "${name}" closes.`));
+      this.#fail(MOVED);
+    } else if (nowMs >= this.#stallsAtMs) {
+      const why = `its caller has not read for ${Math.round(this.run.limitMs)} ms, while other calls have to wait`;
+      const remedy = "Read faster, let the method interleave, or raise `maxRunMs` of its type";
+      this.#fail(failed(new InvalidCall("TIMEOUT", `${name}.${method} was aborted, because ${why}. ${remedy}.`)));
+    } else if (nowMs >= this.#heardAtMs + SILENT_MS) this.leave();
+    else this.#alarm.setFor(Math.min(this.#heardAtMs + SILENT_MS, this.#stallsAtMs, this.#closesAtMs));
+  }
+
+  /** If the message is lost, the caller learns at its next request that the stream is gone. */
+  #fail(end: ActorAnswer, items: readonly Uint8Array[] = this.#items): void {
+    this.#reader?.send({ stream: this.#reader.id, start: this.#received, items, end })?.catch(() => {});
+    this.leave();
+  }
+
+  #sendSoon(): void {
+    if (this.#willSend) return;
+    this.#willSend = true;
+    this.#clock.defer(() => this.#send());
+  }
+
+  #send(): void {
+    this.#willSend = false;
+    const start = this.#sent;
+    const items = this.#items.slice(start - this.#received);
+    if (this.#reader === null || this.hasLeft || (items.length === 0 && this.#end === null)) return;
+    this.#sent += items.length;
+    for (const { byteLength } of items) this.run.call.time?.charge(byteLength / HANDLED_BYTES_PER_MS);
+    this.#reader.send({ stream: this.#reader.id, start, items, end: this.#end })?.catch((error) => {
+      if (hasCode(error, "TOO_LARGE")) this.#fail(failed(new InvalidCall(error.code, error.message)), []);
+    });
+  }
+}
