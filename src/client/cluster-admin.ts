@@ -156,6 +156,50 @@ export class ClusterAdmin {
   }
 
   /**
+   * Stops running a state machine, until `resumeMachine`. It keeps its state, its timers wait, and its calls fail with
+   * `MACHINE_INACTIVE`. Programs that do not have it can then be members.
+   *
+   * @example
+   * ```ts
+   * import { machine } from "conclave";
+   * import { testCluster } from "conclave/testing";
+   *
+   * const tally = machine({ name: "tally", version: 1, state: () => ({ n: 0 }), commands: { add: (state) => ++state.n } });
+   * await using test = await testCluster({ machines: [tally] });
+   * await test.client.machine(tally).add();
+   * await test.client.cluster.suspendMachine("tally");
+   * await test.client.cluster.resumeMachine("tally");
+   * console.log(await test.client.machine(tally).add()); // 2
+   * ```
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT` if the cluster has no such machine, or its `snapshot.save` throws
+   */
+  async suspendMachine(name: string, options: CallOptions = {}): Promise<void> {
+    checkOptions("cluster.suspendMachine", options, CALL_OPTIONS);
+    await this.#setSuspended(name, true, options);
+  }
+
+  /**
+   * Runs a suspended machine again, see `suspendMachine`.
+   *
+   * @example
+   * ```ts
+   * const resume = (name: string) => client.cluster.resumeMachine(name, { timeoutMs: 5_000 });
+   * ```
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT` unless a majority of the members has it
+   */
+  async resumeMachine(name: string, options: CallOptions = {}): Promise<void> {
+    checkOptions("cluster.resumeMachine", options, CALL_OPTIONS);
+    await this.#setSuspended(name, false, options);
+  }
+
+  async #setSuspended(name: string, isSuspended: boolean, options: CallOptions): Promise<void> {
+    const message = { type: "suspend-machine", name, isSuspended } as const;
+    await this.#options.requests.request(message, { ...options, to: "leader", repeatable: true, isWrite: true });
+  }
+
+  /**
    * Reads a backup of the whole cluster, which includes every command that was acknowledged before the call. The parts make up
    * the file. A part with offset 0 starts the file again: another node has taken over.
    * `saveBackup` writes the parts to a file.

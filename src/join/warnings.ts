@@ -4,6 +4,7 @@ import { describeKeptState, describeOtherOutcomes, describeResumed } from "../ma
 import { describeSecondCluster, QUOTA_REMEDY, VOTE_KEPT } from "../platform/errors.ts";
 import { BLOCK_MS_MAX, warnOnce } from "../platform/runtime/warning.ts";
 import type { NodeEvent } from "../server/index.ts";
+import { SUSPENSION_REASONS } from "../transport/protocol/machine-entries.ts";
 
 const BLOCKED =
   "The event loop was blocked, or the process suspended, for so long that its node failed to answer the others. Move " +
@@ -23,7 +24,10 @@ export function warnOfFailures(event: NodeEvent): void {
   else if (event.type === "quota-nearly-used") warnOnce(`The state of the cluster nears its quota. ${QUOTA_REMEDY}`);
   else if (event.type === "activation-failed") {
     warnOnce(`Version ${event.version} of machine ${event.name} can't be activated: ${event.reason}`);
-  } else if (event.type === "join-rejected") warnOnce(`${event.by} does not let this node join: ${event.reason}`);
+  } else if (event.type === "machine-suspended") {
+    warnOnce(`Version ${event.version} of machine ${event.name} is suspended ${SUSPENSION_REASONS[event.cause]}.`);
+  } else if (event.type === "machine-missing") warnOnce(`${event.reason} The node waits for a state that it can run.`);
+  else if (event.type === "join-rejected") warnOnce(`${event.by} does not let this node join: ${event.reason}`);
   else if (event.type === "no-leader") warnOnce(event.reason);
   else if (event.type === "second-cluster") warnOnce(describeSecondCluster(event));
   else if (event.type === "vote-kept") warnOnce(VOTE_KEPT);

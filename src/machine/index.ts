@@ -6,6 +6,7 @@
  * | --- | --- |
  * | machine.ts | `StateMachine`, the interface that every machine implements |
  * | machines.ts, machines-snapshot.ts | combines the key-value store with machines defined by `machine()`, so that they share one log |
+ * | suspended-machine.ts, typed/versions.ts | a machine that does not run; the conversion between its versions |
  * | replica.ts, session.ts, client-sessions.ts | applies entries to the machine, each command of a client session once |
  * | replica-snapshot.ts, pieces.ts, snapshot-iterator.ts | snapshots of the machine and the sessions |
  * | cluster-time.ts, deadlines.ts | the time by the log, and the timers of all machines |
@@ -30,6 +31,7 @@ export type {
   MachineVersion,
   StateMachine,
   SupportedMachine,
+  SuspendedState,
   TimerOptions,
   Timers,
 } from "./machine.ts";

@@ -3,6 +3,7 @@
 import type { Metric } from "../platform/codec/prometheus.ts";
 import type { Limits } from "../platform/limits.ts";
 import { KEY_VALUE_STORE, type Principal, type Scope, scopeOf } from "../platform/security/rights.ts";
+import type { Activation, Suspension, SuspensionCause } from "../transport/protocol/machine-entries.ts";
 import { decodeBytesCall, type Target } from "../transport/protocol/target.ts";
 import type { DeferredSizes } from "./deferred-sizes.ts";
 import type { Outcomes } from "./outcomes.ts";
@@ -114,25 +115,30 @@ export interface StateMachine {
    * Handles a timer that is due, or an attachment whose lease has ended, like a command. It is removed before, so it
    * fires once even if this throws.
    */
-  fire?(id: string, data: Uint8Array, context: ApplyContext): void;
+  fire?(id: string, data: Uint8Array, context: ApplyContext, kind?: DeferredKind): void;
   /** @internal Returns metrics of the state. */
   metrics?(): readonly Metric[];
   /** Returns the machines made with `machine()` that this program can run. */
   supported?(): readonly SupportedMachine[];
+  /** @internal Returns the machines that are suspended, whether this program has them or not. */
+  suspended?(): readonly SuspendedState[];
   /**
-   * Creates a machine or upgrades it to a newer version. Every replica does this at the same entry of the log.
+   * Creates a machine, converts it to another version, or resumes it. Every replica does this at the same entry of the log.
    *
+   * @returns false if the machine is not in the state that the entry expects
    * @throws ConclaveError `MACHINE_MISSING` if this program does not have that version, and `MACHINE_FAILED` if its
-   * functions throw. In both cases the node stops.
+   * functions throw
+   * @internal
    */
-  activate?(machine: MachineVersion, context: ApplyContext): void;
-  /**
-   * Checks that `activate` would succeed now. The leader calls it before it proposes an activation.
-   *
-   * @throws the same errors as `activate`
-   */
-  checkActivation?(machine: MachineVersion): void;
+  activate?(activation: Activation, context: ApplyContext): boolean;
+  /** @internal Checks that `activate` would succeed now. The leader calls it before it proposes an activation. */
+  checkActivation?(activation: Activation): void;
+  /** @internal Suspends a machine. Returns and throws like `activate`. */
+  suspend?(suspension: Suspension, context: ApplyContext): boolean;
 }
+
+/** The cause of a call of `StateMachine.fire`. */
+export type DeferredKind = "timer" | "attachment";
 
 /** Passed to `query`, for a state with things that expire. */
 export interface QueryTime {
@@ -245,8 +251,19 @@ export interface SupportedMachine {
   readonly name: string;
   /** The supported versions, newest first. */
   readonly versions: readonly number[];
-  /** The version that is active in the cluster, or null before the first activation. */
+  /** The version that is active in the cluster; null before the first activation, and while it is suspended. */
   readonly active: number | null;
+  /** The oldest version to which this program can convert the active one. Default: that one. */
+  readonly oldest?: number;
+  /** True for the machines of the features, such as locks. */
+  readonly isBuiltIn?: boolean;
+}
+
+/** @internal A machine that is suspended. */
+export interface SuspendedState extends MachineVersion {
+  readonly cause: SuspensionCause;
+  /** The versions in which it can resume, the newest first. */
+  readonly versions: readonly number[];
 }
 
 /** Returns the scope of a call that its machine has not declared: it may read or change all of that. */

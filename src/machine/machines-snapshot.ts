@@ -12,7 +12,7 @@ import type { SnapshotLoader } from "./typed/typed-machine.ts";
 const Piece = { names: 1, named: 2, root: 3 } as const;
 
 /** The parts of a machine with a name that `Machines` needs. */
-export interface NamedMachine extends StateMachine {
+export interface NamedMachine extends Omit<StateMachine, "restore"> {
   readonly version: number;
   readonly bytes: number;
   poll(query: Uint8Array, sender?: Sender): Uint8Array | null;
@@ -21,17 +21,23 @@ export interface NamedMachine extends StateMachine {
   loadSnapshot(): SnapshotLoader;
 }
 
+export interface ListedMachine extends MachineVersion {
+  readonly isSuspended: boolean;
+}
+
 /** The first piece of a snapshot: the names and versions of the named machines. */
-export function namesPiece(machines: readonly MachineVersion[], lastUsed: number): Uint8Array {
+export function namesPiece(machines: readonly ListedMachine[], lastUsed: number): Uint8Array {
   const writer = new ByteWriter().u8(Piece.names).u53(lastUsed).u32(machines.length);
-  for (const { name, version } of machines) writer.text(name).u32(version);
+  for (const { name, version, isSuspended } of machines) writer.text(name).u32(version).u8(Number(isSuspended));
   return writer.finish();
 }
 
 /** @throws RangeError, TypeError if the piece is invalid */
-function readNames(reader: ByteReader): readonly MachineVersion[] {
-  const machines: MachineVersion[] = [];
-  for (let left = reader.u32(); left > 0; left--) machines.push({ name: reader.text(), version: reader.u32() });
+function readNames(reader: ByteReader): readonly ListedMachine[] {
+  const machines: ListedMachine[] = [];
+  for (let left = reader.u32(); left > 0; left--) {
+    machines.push({ name: reader.text(), version: reader.u32(), isSuspended: reader.u8() === 1 });
+  }
   reader.end();
   return machines;
 }
@@ -76,13 +82,13 @@ export async function* rootPieces(
 /** Creates the named machines from the pieces of a snapshot. */
 export class NamedMachinesReader {
   lastUsed = 0;
-  readonly #create: (machine: MachineVersion) => NamedMachine;
+  readonly #create: (machine: ListedMachine) => NamedMachine;
   readonly #machines = new Map<string, NamedMachine>();
   /** The loaders of the machines in the order of the first piece; null before that. */
   #loaders: readonly SnapshotLoader[] | null = null;
   #isFinished = false;
 
-  constructor(create: (machine: MachineVersion) => NamedMachine) {
+  constructor(create: (machine: ListedMachine) => NamedMachine) {
     this.#create = create;
   }
 

@@ -1,7 +1,7 @@
 /**
  * Combines several state machines into one, so that they share a log. The root machine, usually the key-value store,
  * has no name and always exists. Machines made with `machine()` have a name, and exist from the entry in which a leader
- * activates them. The key spaces of features have a name, too, and always exist.
+ * activates them; `suspended-machine.ts` may take their place for a time. The key spaces of features have a name, too, and always exist.
  */
 
 import type { Metric } from "../platform/codec/prometheus.ts";
@@ -9,6 +9,7 @@ import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import { KEY_VALUE_STORE, type Scope, scopeOf, WHOLE_CLUSTER } from "../platform/security/rights.ts";
 import { type CallRejection, encodeCallResult, encodeInactive, inactive } from "../transport/protocol/machine-calls.ts";
+import type { Activation, Suspension } from "../transport/protocol/machine-entries.ts";
 import {
   isForRootMachine,
   isInterfaceQuery,
@@ -21,18 +22,21 @@ import {
   type ApplyContext,
   type ChangeListener,
   callFor,
-  type MachineVersion,
+  type DeferredKind,
   type QueryTime,
   type Sender,
   type StateMachine,
   type SupportedMachine,
+  type SuspendedState,
   undeclaredScope,
 } from "./machine.ts";
 import { type NamedMachine, NamedMachinesReader, namesPiece, piecesOf, rootPieces } from "./machines-snapshot.ts";
 import type { Room } from "./quota.ts";
+import { SuspendedMachine } from "./suspended-machine.ts";
 import { scopesOfCall } from "./typed/access.ts";
 import type { AnyMachine } from "./typed/definition.ts";
 import { TypedMachine, type TypedMachineOptions } from "./typed/typed-machine.ts";
+import { machineMissing, oldestOf, versionsOf } from "./typed/versions.ts";
 
 /** A machine with a name that every replica has from the start, so that it needs no activation. */
 export interface BuiltInMachine {
@@ -152,7 +156,12 @@ export class Machines implements StateMachine {
   }
 
   snapshot(): Iterable<Uint8Array> {
-    const machines = [...this.#active].map(([name, machine]) => ({ name, version: machine.version, machine }));
+    const machines = [...this.#active].map(([name, machine]) => ({
+      name,
+      version: machine.version,
+      isSuspended: machine instanceof SuspendedMachine,
+      machine,
+    }));
     const pieces = machines.map(({ machine }) => machine.snapshot());
     return piecesOf(namesPiece(machines, this.#lastUsed), pieces, this.#root.snapshot());
   }
@@ -162,7 +171,9 @@ export class Machines implements StateMachine {
   }
 
   async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
-    const reader = new NamedMachinesReader(({ name, version }) => this.#create(name, version));
+    const reader = new NamedMachinesReader(({ name, version, isSuspended }) =>
+      isSuspended ? new SuspendedMachine(name, version) : this.#create(name, version),
+    );
     // The other machines are replaced only after the root machine was restored. If anything fails, nothing has changed.
     await this.#root.restore(rootPieces(pieces, reader));
     this.#active = reader.finish();
@@ -176,19 +187,21 @@ export class Machines implements StateMachine {
     this.#root.skipNumbers?.(lastUsed);
   }
 
-  fire(id: string, data: Uint8Array, context: ApplyContext): void {
+  fire(id: string, data: Uint8Array, context: ApplyContext, kind?: DeferredKind): void {
     const end = id.indexOf(COLON);
     const name = id.slice(0, end);
     const machine = name === "" ? this.#root : this.#active.get(name);
-    machine?.fire?.(id.slice(end + 1), data, this.#contextFor(name, context));
+    machine?.fire?.(id.slice(end + 1), data, this.#contextFor(name, context), kind);
   }
 
   supported(): readonly SupportedMachine[] {
-    return [...this.#definitions.values()].map((definition) => ({
-      name: definition.name,
-      versions: versionsOf(definition),
-      active: this.#active.get(definition.name)?.version ?? null,
-    }));
+    return [...this.#definitions].map(([name, definition]) => {
+      const versions = versionsOf(definition).map(({ version }) => version);
+      const machine = this.#active.get(name);
+      if (!(machine instanceof TypedMachine)) return { name, versions, active: null };
+      const isBuiltIn = this.#options.trusted?.includes(definition) === true;
+      return { name, versions, active: machine.version, oldest: oldestOf(definition, machine.version), isBuiltIn };
+    });
   }
 
   /** A machine that is not active yet has the metrics of its initial state. */
@@ -204,20 +217,51 @@ export class Machines implements StateMachine {
     return [...own, { name: "conclave_machine_bytes", type: "gauge", help, samples }];
   }
 
-  activate({ name, version }: MachineVersion): void {
-    const present = this.#active.get(name);
-    if (present === undefined) {
-      const machine = this.#create(name, version);
-      machine.skipNumbers(this.#lastUsed);
-      const entries = [...this.#active, [name, machine] as const];
-      this.#active = new Map(entries.sort(([a], [b]) => (a < b ? -1 : 1)));
-    } else if (present instanceof TypedMachine && present.version < version) present.upgradeTo(version);
+  suspended(): readonly SuspendedState[] {
+    return [...this.#active.values()].filter((machine) => machine instanceof SuspendedMachine);
   }
 
-  checkActivation({ name, version }: MachineVersion): void {
+  activate(activation: Activation, context?: ApplyContext): boolean {
+    const { name, version } = activation;
+    const present = this.#active.get(name);
+    if (!isExpected(present, activation)) return false;
+    if (present instanceof TypedMachine) present.convertTo(version);
+    else if (present instanceof SuspendedMachine) {
+      const machine = this.#resume(present, version);
+      this.#set(name, machine);
+      if (context !== undefined) present.catchUp(machine, this.#contextFor(name, context));
+    } else {
+      const machine = this.#create(name, version);
+      machine.skipNumbers(this.#lastUsed);
+      this.#set(name, machine);
+    }
+    return true;
+  }
+
+  checkActivation(activation: Activation): void {
+    const { name, version } = activation;
     const present = this.#active.get(name);
     if (present === undefined) this.#create(name, version);
-    else if (present instanceof TypedMachine) present.checkUpgrade(version);
+    else if (present instanceof TypedMachine) present.checkConversion(version);
+  }
+
+  suspend({ name, version, oldest, cause }: Suspension): boolean {
+    const present = this.#active.get(name);
+    if (present?.version !== version) return false;
+    if (present instanceof TypedMachine) this.#set(name, SuspendedMachine.of(name, present, oldest, cause));
+    else if (present instanceof SuspendedMachine && cause === "operator") present.cause = cause;
+    else return false;
+    return true;
+  }
+
+  #set(name: string, machine: NamedMachine): void {
+    this.#active = new Map([...new Map(this.#active).set(name, machine)].sort(([a], [b]) => (a < b ? -1 : 1)));
+  }
+
+  #resume(suspended: SuspendedMachine, version: number): TypedMachine {
+    const machine = this.#create(suspended.name, version) as TypedMachine; // Only those are suspended.
+    suspended.loadInto(machine);
+    return machine;
   }
 
   #contextFor(name: string, context: ApplyContext): ApplyContext {
@@ -233,7 +277,9 @@ export class Machines implements StateMachine {
 
   #describeAll(time: QueryTime | undefined): Uint8Array {
     const value = [...this.#active].flatMap(([name, one]) =>
-      one instanceof TypedMachine ? one.describe(time?.timerSizes?.bytesOf(name) !== 0) : [],
+      one instanceof TypedMachine || one instanceof SuspendedMachine
+        ? one.describe(time?.timerSizes?.bytesOf(name) !== 0)
+        : [],
     );
     return encodeCallResult({ type: "done", value });
   }
@@ -251,15 +297,16 @@ export class Machines implements StateMachine {
     const builtIn = this.#builtIn.get(name)?.create();
     builtIn?.onChange?.(onChange);
     if (builtIn?.version === version) return builtIn;
-    const message = `The cluster uses version ${version} of machine "${name}", which this program does not have. Start a program with it.`;
-    throw new ConclaveError("MACHINE_MISSING", message);
+    throw machineMissing({ name, version });
   }
 }
 
-function versionsOf(newest: AnyMachine): number[] {
-  const versions: number[] = [];
-  for (let at: AnyMachine | undefined = newest; at !== undefined; at = at.upgrade?.from) versions.push(at.version);
-  return versions;
+/** Whether a machine is in the state for which an activation was proposed. */
+function isExpected(present: NamedMachine | undefined, { version, from }: Activation): boolean {
+  if (from === undefined)
+    return present === undefined || (present instanceof TypedMachine && present.version < version);
+  if (present instanceof SuspendedMachine) return present.version === from && present.versions.includes(version);
+  return present instanceof TypedMachine && present.version === from && version < from;
 }
 
 const NO_TARGET: Target = { type: "bytes", machine: "", name: "", keys: [] };

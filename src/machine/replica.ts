@@ -6,7 +6,7 @@
 
 import { isSameText } from "../platform/codec/bytes.ts";
 import type { Metric } from "../platform/codec/prometheus.ts";
-import { ConclaveError, messageOf } from "../platform/errors.ts";
+import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import { tracing } from "../platform/runtime/tracing.ts";
 import { type Principal, type Scope, UNRESTRICTED } from "../platform/security/rights.ts";
@@ -21,6 +21,7 @@ import {
   timesOf,
 } from "../transport/protocol/entry.ts";
 import { callsAmong, decodeLeaseCommand, isLeaseCommand } from "../transport/protocol/leases.ts";
+import type { Activation } from "../transport/protocol/machine-entries.ts";
 import { describeCall, type Target } from "../transport/protocol/target.ts";
 import { Charges } from "./charges.ts";
 import { ClientSessions } from "./client-sessions.ts";
@@ -32,10 +33,11 @@ import {
   type ApplyContext,
   type ChangeListener,
   callFor,
-  type MachineVersion,
+  type DeferredKind,
   type Sender,
   type StateMachine,
   type SupportedMachine,
+  type SuspendedState,
   undeclaredScope,
 } from "./machine.ts";
 import { Outcomes } from "./outcomes.ts";
@@ -75,6 +77,11 @@ export class Replica {
   /** The time of day of the last backup that was recorded or restored; 0 if there was none. */
   lastBackupMs = 0;
   readonly outcomes = new Outcomes();
+  /**
+   * The error `MACHINE_MISSING`, if an entry or a snapshot has needed a machine that this program does not have. The replica
+   * can't be used until it has restored another snapshot.
+   */
+  missing: ConclaveError | null = null;
   readonly #machine: StateMachine;
   readonly #onFailure: OnMachineFailure;
   #protocolVersion = FIRST_PROTOCOL_VERSION;
@@ -139,14 +146,18 @@ export class Replica {
     return this.#machine.supported?.() ?? [];
   }
 
+  get suspended(): readonly SuspendedState[] {
+    return this.#machine.suspended?.() ?? [];
+  }
+
   /** The metrics of the machine's state. */
   get metrics(): readonly Metric[] {
     return this.#machine.metrics?.() ?? [];
   }
 
   /** Checks that this version of a machine could be activated now, see `StateMachine.checkActivation`. */
-  checkActivation(machine: MachineVersion): void {
-    this.#machine.checkActivation?.(machine);
+  checkActivation(activation: Activation): void {
+    this.#machine.checkActivation?.(activation);
   }
 
   /** The active protocol version: all members read it, and later ones. Entries and snapshots must not need a higher one. */
@@ -208,7 +219,7 @@ export class Replica {
    * @throws ConclaveError as `Outcomes.compare` and `StateMachine.activate`
    */
   apply(index: number, payload: Uint8Array | null, term = 1): Applied | null {
-    this.#checkNotRestoring();
+    this.#checkUsable();
     if (index !== this.#appliedIndex + 1) {
       throw new RangeError(`can't apply entry ${index} after entry ${this.#appliedIndex}`);
     }
@@ -250,9 +261,11 @@ export class Replica {
         for (const id of decoded.ids) this.#leases.renew(id);
         return { type: "leases-renewed" };
       case "activate":
-        if (decoded.name !== "") this.#machine.activate?.(decoded, this.#nextContext());
-        else this.#protocolVersion = Math.max(this.#protocolVersion, checkProtocolVersion(decoded.version));
-        return { type: "activated", name: decoded.name, version: decoded.version };
+        if (decoded.name !== "") return this.#switchMachine(decoded);
+        this.#protocolVersion = Math.max(this.#protocolVersion, checkProtocolVersion(decoded.version));
+        return { type: "protocol-activated", version: decoded.version };
+      case "suspend":
+        return this.#switchMachine(decoded);
       case "set-quota":
         return { type: "quota-set", hasChanged: this.#quota.set(decoded) };
       case "revoke-key":
@@ -266,6 +279,23 @@ export class Replica {
       case "compare":
         return { type: "comparing" };
     }
+  }
+
+  /** A function of the machine that throws does so on every replica, so all go on. */
+  #switchMachine(entry: Extract<Payload, { type: "activate" | "suspend" }>): Applied {
+    const context = this.#nextContext(this.#quota.forAttachment);
+    let hasEffect = false;
+    try {
+      const machine = this.#machine;
+      hasEffect =
+        (entry.type === "activate" ? machine.activate?.(entry, context) : machine.suspend?.(entry, context)) ?? false;
+    } catch (error) {
+      if (hasCode(error, "MACHINE_MISSING")) this.missing = error;
+      if (this.missing !== null) throw error;
+      this.#onFailure(this.#appliedIndex, messageOf(error));
+    }
+    this.#onChange(null);
+    return { type: "machine-switched", entry, hasEffect };
   }
 
   /** Checks the commands of a batch before it enters the log. @throws ConclaveError as `StateMachine.checkCommand` */
@@ -305,7 +335,7 @@ export class Replica {
    * @param hasGracePeriod see `Leases.revokeAll`
    */
   skipTo(index: number, hasGracePeriod = true): void {
-    this.#checkNotRestoring();
+    this.#checkUsable();
     if (index <= this.#appliedIndex) {
       throw new RangeError(`${index} is not after the applied index ${this.#appliedIndex}`);
     }
@@ -321,7 +351,7 @@ export class Replica {
    * replica.
    */
   snapshot(): ReplicaSnapshot {
-    this.#checkNotRestoring();
+    this.#checkUsable();
     const index = this.#appliedIndex;
     const machine = takeFirstPiece(this.#machine.snapshot());
     const parts = {
@@ -341,7 +371,7 @@ export class Replica {
 
   /**
    * Replaces the state and the applied index with those of a snapshot. No entry can be applied until this has finished.
-   * If it fails, nothing has changed.
+   * If it fails, nothing has changed, except for `missing`.
    *
    * @throws RangeError, or any error of the machine, if the pieces are not a snapshot of `index`, or can't be read
    */
@@ -352,13 +382,19 @@ export class Replica {
 
   /** Replaces a state that is wrong. The snapshot may be older than the applied index. @throws like `restore` */
   async replace(index: number, pieces: AsyncIterable<Uint8Array>): Promise<void> {
-    this.#checkNotRestoring();
+    if (this.#isRestoring) throw new RangeError("a snapshot is being restored");
     this.#isRestoring = true;
     const iterator = pieces[Symbol.asyncIterator]();
     try {
       const head = await readHead(iterator);
       const { protocolVersion, deadlines, leases, charges, sessions, revokedKeys, quota } = head;
-      await this.#machine.restore(readMachine(iterator, index));
+      await this.#machine.restore(readMachine(iterator, index)).catch((error: unknown) => {
+        if (!hasCode(error, "MACHINE_MISSING")) throw error;
+        this.missing = error;
+        this.#revokedKeys = new Set(revokedKeys); // The node may go on without a state.
+        throw error;
+      });
+      this.missing = null;
       this.#protocolVersion = protocolVersion;
       this.#sessions = new ClientSessions(sessions);
       this.#charges = charges;
@@ -377,8 +413,9 @@ export class Replica {
   }
 
   /** While a snapshot is restored, the machine's state and the sessions may belong to different entries. */
-  #checkNotRestoring(): void {
+  #checkUsable(): void {
     if (this.#isRestoring) throw new RangeError("a snapshot is being restored");
+    if (this.missing !== null) throw this.missing;
   }
 
   /** Returns null for an invalid payload, which every replica skips. Leaders do not propose any. */
@@ -414,8 +451,7 @@ export class Replica {
 
   /** Unlike an attachment, a timer can set itself again, and so grow without end. */
   #fireTimer({ kind, id, data, account }: Deadline): void {
-    if (!this.#fire(id, data, account, this.#quota.forTimer))
-      this.#deadlines.set(kind, id, POSTPONED_MS, data, account);
+    if (!this.#fire(id, data, account, "timer")) this.#deadlines.set(kind, id, POSTPONED_MS, data, account);
   }
 
   /** Returns false if the quota has no room. */
@@ -423,10 +459,11 @@ export class Replica {
     id: string,
     data: Uint8Array,
     account: string | null,
-    quota = this.#quota.forAttachment,
+    kind: DeferredKind = "attachment",
   ): boolean => {
+    const quota = kind === "timer" ? this.#quota.forTimer : this.#quota.forAttachment;
     try {
-      this.#machine.fire?.(id, data, this.#nextContext(quota, { caller: null, account }));
+      this.#machine.fire?.(id, data, this.#nextContext(quota, { caller: null, account }), kind);
     } catch (error) {
       if (error instanceof OverQuota) return false;
       this.#onFailure(this.#appliedIndex, messageOf(error));

@@ -61,7 +61,7 @@ export class Applier {
   *run(): Generator<AppliedEntry> {
     const { clock, replica, wake } = this.#context;
     const endMs = clock.nowMs() + TURN_MS_MAX;
-    while (!this.#isReading && !this.isCurrent && !this.isPaused) {
+    while (!this.#isReading && !this.isCurrent && !this.isPaused && replica.missing === null) {
       const entries = this.#getNext();
       if (entries === null) {
         this.#read();

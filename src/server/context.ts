@@ -118,9 +118,12 @@ export interface NodeContext extends NodeResources {
   readonly fail: (error: unknown) => void;
 }
 
-/** Whether the replicated state of this node can be used. Only `StateRepair` changes it. */
+/** Whether the replicated state of this node can be used. Only `StateRepair` and `MachineRollback` change it. */
 export interface StateHealth {
-  /** The index at which the state was found to differ from the majority's; null if it is not known to differ. */
+  /**
+   * The index at which the state was found to differ from the majority's, or at which a machine was missing (see
+   * `Replica.missing`); otherwise null.
+   */
   divergedAt: number | null;
   /** The difference is one between the outcomes of commands and their record in the log. */
   hasOtherOutcomes?: boolean;
@@ -128,6 +131,14 @@ export interface StateHealth {
   isReplaced: boolean;
   /** How many times the state was found to differ since the start. */
   divergences: number;
+  /** Requests have to wait, because machines are suspended for a restart of this node. */
+  pause: "stopping" | "resuming" | null;
+}
+
+/** Whether this node is the only member. */
+export function isAlone(raft: Raft): boolean {
+  const { members } = getConfiguration(raft);
+  return members.length === 1 && members[0]?.id === raft.config.id;
 }
 
 /** Whether snapshots of the state may be written. */

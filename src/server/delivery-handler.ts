@@ -23,7 +23,7 @@ export interface WakeUp {
 export type NodeDelivery = Delivery<NodeMessage, NodeAnswer, WakeUp>;
 
 const isAdminRequest = (type: NodeMessage["type"]): boolean =>
-  ["change", "transfer", "revoke-key", "take-snapshot", "start-cluster"].includes(type);
+  ["change", "transfer", "revoke-key", "suspend-machine", "take-snapshot", "start-cluster"].includes(type);
 
 const mixedShapes = (): ConclaveError =>
   new ConclaveError(
@@ -295,6 +295,10 @@ export class DeliveryHandler {
         }
         proposals.propose({ type: "revoke-key", id: message.id }, answer, peer);
         return;
+      case "suspend-machine":
+        admission.checkCommand(peer);
+        this.#parts.machineRollback.setSuspended(message.name, message.isSuspended, peer, answer);
+        return;
       case "take-snapshot":
         this.#takeSnapshot(peer, answer);
         return;
@@ -305,6 +309,10 @@ export class DeliveryHandler {
       case "take-repair-snapshot":
         if (peer === null || !this.#context.peers.isTrusted(peer)) {
           throw new ConclaveError("FORBIDDEN", "Only a member may request the state of another one.");
+        }
+        if (message.missingAt !== undefined) {
+          admission.checkRead();
+          this.#parts.machineRollback.checkCanRun(peer, message.missingAt);
         }
         if (message.agreedAt > 0) stateCheck.checkAgreed(message.agreedAt);
         this.#takeSnapshot(peer, answer);

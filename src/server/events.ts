@@ -3,6 +3,7 @@
 import type { MachineVersion } from "../machine/index.ts";
 import type { RaftEvent } from "../raft/index.ts";
 import type { ActorEvent } from "../transport/mailbox/index.ts";
+import type { SuspensionCause } from "../transport/protocol/machine-entries.ts";
 
 export type MembershipEvent =
   /** First start: the node does not vote until these members have registered it. */
@@ -30,7 +31,7 @@ export type MembershipEvent =
 export interface AdminEvent {
   readonly type: "admin-request";
   /** `change`: of the members. `take-snapshot`: for a backup. */
-  readonly request: "change" | "transfer" | "revoke-key" | "take-snapshot" | "start-cluster";
+  readonly request: "change" | "transfer" | "revoke-key" | "suspend-machine" | "take-snapshot" | "start-cluster";
   readonly peer: string;
   /** The subject or id of the key. */
   readonly key: string;
@@ -90,7 +91,13 @@ export type MachineEvent =
       readonly index: number;
       readonly id: string;
     }
-  /** A new version of a machine is not activated, because its initial state or its upgrade throws. */
+  /** This program can't apply the log from `index` on. The node asks the others for a state that it can run. */
+  | { readonly type: "machine-missing"; readonly index: number; readonly reason: string }
+  /** Calls of the machine fail with `MACHINE_INACTIVE`. It keeps its state. */
+  | ({ readonly type: "machine-suspended"; readonly cause: SuspensionCause } & MachineVersion)
+  /** A machine has gone back from a newer version, or has resumed. */
+  | ({ readonly type: "machine-activated"; readonly from: number } & MachineVersion)
+  /** A version of a machine is not activated, because its initial state, `upgrade` or `downgrade` throws. */
   | ({ readonly type: "activation-failed"; readonly reason: string } & MachineVersion);
 
 /** See `quota-keeper.ts`. Sizes are in bytes. */

@@ -2,30 +2,32 @@
  * Activates named state machines. The leader proposes the newest version of each machine that all members can run. A member
  * that is disconnected counts with the versions that it had last, because it may come back with the same program. If a member was
  * never connected to this leader, no machine is upgraded: its host may still have the previous program, and a rolling upgrade can be
- * undone until the last member is upgraded. But new machines start: if that member does not have one, it stops when it reads the entry.
+ * undone until the last member is upgraded. But new machines start. `machine-rollback.ts` handles a member that lacks an
+ * active version. A suspended machine resumes as soon as a quorum has its version, unless an operator has suspended it.
  *
  * Activates protocol versions in the same way, but only while all members are connected.
  */
 
-import type { MachineVersion } from "../machine/index.ts";
+import type { MachineVersion, SupportedMachine, SuspendedState } from "../machine/index.ts";
 import { messageOf } from "../platform/errors.ts";
-import { getConfiguration } from "../raft/index.ts";
+import { getConfiguration, hasQuorum } from "../raft/index.ts";
 import { PROTOCOL_VERSIONS } from "../transport/link/index.ts";
 import type { Peer } from "../transport/mailbox/index.ts";
+import type { Activation } from "../transport/protocol/machine-entries.ts";
 import type { NodeContext } from "./context.ts";
 
 /** The versions that a program can run, by name of the machine. */
 type SupportedVersions = ReadonlyMap<string, readonly number[]>;
 
-type ActivationContext = Pick<NodeContext, "raft" | "replica" | "peers" | "onEvent">;
+type ActivationContext = Pick<NodeContext, "raft" | "replica" | "peers" | "health" | "onEvent">;
 
 export class MachineActivation {
   readonly #context: ActivationContext;
   readonly #connected = new WeakMap<Peer, SupportedVersions>();
   /** The versions of members that have lost their connection. */
   readonly #disconnected = new Map<string, SupportedVersions>();
-  /** Proposals that may not be applied yet. */
-  readonly #proposed = new Set<string>();
+  /** By machine, the last proposal, if it is not applied yet or has failed. */
+  readonly #proposed = new Map<string, string>();
   /** The versions, the members or the leader may have changed since the last check. */
   #hasChanged = true;
 
@@ -64,6 +66,12 @@ export class MachineActivation {
     this.#hasChanged = true;
   }
 
+  /** A machine has changed its version, or was suspended or resumed. */
+  handleSwitched(name: string): void {
+    this.#proposed.delete(name);
+    this.checkAgain();
+  }
+
   /** Forgets proposals that may be lost with their leader. */
   resetProposals(): void {
     this.#proposed.clear();
@@ -72,16 +80,38 @@ export class MachineActivation {
 
   /** Whether the program of another member has the active version of every machine. Otherwise it is going to stop. */
   canRunActive(id: string): boolean {
-    const versions = this.#versionsOf(id);
+    const versions = this.versionsOf(id);
     return this.#context.replica.supported.every(
       ({ name, active }) => active === null || versions?.get(name)?.includes(active) === true,
     );
   }
 
+  /** Whether all members that are connected have sent their versions. */
+  get knowsConnected(): boolean {
+    const { raft, peers } = this.#context;
+    return getConfiguration(raft).members.every(({ id }) => !peers.isLinked(id) || this.versionsOf(id) !== undefined);
+  }
+
+  /** Whether this node and the members that are connected to it have a quorum with this version. */
+  hasQuorumWith({ name, version }: MachineVersion): boolean {
+    const { raft, replica, peers } = this.#context;
+    const versionsAt = (id: string): readonly number[] | undefined => {
+      if (id === raft.config.id) return replica.supported.find((one) => one.name === name)?.versions;
+      return peers.isLinked(id) ? this.versionsOf(id)?.get(name) : undefined;
+    };
+    return hasQuorum(getConfiguration(raft), (id) => versionsAt(id)?.includes(version) === true);
+  }
+
+  /** Returns the activation that resumes a machine in the newest version that a quorum has; null if there is none. */
+  toResume({ name, version: from, versions }: SuspendedState): Activation | null {
+    const version = versions.find((one) => this.hasQuorumWith({ name, version: one }));
+    return version === undefined ? null : { name, version, from };
+  }
+
   /** The activations that the leader should propose now. The protocol has the name "". */
-  getDue(): MachineVersion[] {
+  getDue(): Activation[] {
     const protocol = { name: "", version: this.#getCommonProtocolVersion() };
-    const isProtocolDue = protocol.version > this.#context.replica.protocolVersion && this.#addProposal(protocol);
+    const isProtocolDue = protocol.version > this.#context.replica.protocolVersion && this.addProposal(protocol);
     return [...(isProtocolDue ? [protocol] : []), ...this.#getDueMachines()];
   }
 
@@ -93,26 +123,33 @@ export class MachineActivation {
     return Math.min(PROTOCOL_VERSIONS.highest, ...versions);
   }
 
-  #getDueMachines(): MachineVersion[] {
-    if (!this.#hasChanged) return [];
+  #getDueMachines(): Activation[] {
+    if (!this.#hasChanged || this.#context.health.pause === "stopping") return [];
     this.#hasChanged = false;
-    const { raft, replica, peers } = this.#context;
+    const { supported, suspended } = this.#context.replica;
+    const resumptions = suspended.flatMap((one) => (one.cause === "operator" ? null : this.toResume(one)) ?? []);
+    const running = supported.filter(({ name }) => !suspended.some((one) => one.name === name));
+    return [...resumptions.filter((one) => this.addProposal(one)), ...this.#getUpgrades(running)];
+  }
+
+  #getUpgrades(machines: readonly SupportedMachine[]): Activation[] {
+    const { raft, peers } = this.#context;
     const isKnown = (id: string): boolean => peers.isLinked(id) || this.#disconnected.has(id);
     const others = getConfiguration(raft).members.flatMap(({ id }) => (id === raft.config.id ? [] : id));
-    return replica.supported.flatMap(({ name, versions, active }) => {
+    return machines.flatMap(({ name, versions, active }) => {
       const canRun = (id: string, version: number): boolean =>
-        (active === null && !isKnown(id)) || this.#versionsOf(id)?.get(name)?.includes(version) === true;
+        (active === null && !isKnown(id)) || this.versionsOf(id)?.get(name)?.includes(version) === true;
       const version = versions.find((one) => others.every((id) => canRun(id, one))) ?? 0;
-      if (version <= (active ?? 0) || !this.#addProposal({ name, version })) return [];
-      return this.#canActivate({ name, version }) ? [{ name, version }] : [];
+      if (version <= (active ?? 0) || !this.addProposal({ name, version })) return [];
+      return this.canActivate({ name, version }) ? [{ name, version }] : [];
     });
   }
 
-  /** Returns false if the activation is already proposed. */
-  #addProposal({ name, version }: MachineVersion): boolean {
-    const key = `${name} ${version}`;
-    const isNew = !this.#proposed.has(key);
-    this.#proposed.add(key);
+  /** Returns false if the same entry is already proposed. */
+  addProposal(entry: MachineVersion): boolean {
+    const key = JSON.stringify(entry);
+    const isNew = this.#proposed.get(entry.name) !== key;
+    this.#proposed.set(entry.name, key);
     return isNew;
   }
 
@@ -122,19 +159,21 @@ export class MachineActivation {
     if (machines.length > 0) peers.send(peer, { type: "machines", machines });
   }
 
-  /** Tries the activation on this node first: an error in an upgrade would stop all nodes. */
-  #canActivate(machine: MachineVersion): boolean {
+  /** Tries an activation on this node, so that one that fails does not take the time of all nodes. */
+  canActivate(activation: Activation): boolean {
     const { replica, onEvent } = this.#context;
     try {
-      replica.checkActivation(machine);
+      replica.checkActivation(activation);
       return true;
     } catch (error) {
-      onEvent({ type: "activation-failed", ...machine, reason: messageOf(error) });
+      const { name, version } = activation;
+      onEvent({ type: "activation-failed", name, version, reason: messageOf(error) });
       return false;
     }
   }
 
-  #versionsOf(id: string): SupportedVersions | undefined {
+  /** Returns undefined if the member has not sent them yet. */
+  versionsOf(id: string): SupportedVersions | undefined {
     const { peers } = this.#context;
     const peer = peers.isLinked(id) ? peers.get(id) : null;
     return peer === null ? this.#disconnected.get(id) : this.#connected.get(peer);

@@ -62,7 +62,7 @@ export class NodeActor {
       ...resources,
       actor,
       peers: new Peers(raft, (id) => identity.incarnationOf(id)),
-      health: { divergedAt: null, isReplaced: false, divergences: 0 },
+      health: { divergedAt: null, isReplaced: false, divergences: 0, pause: null },
       submit: (input) => this.#submit(input),
       wake: () => this.#wake(),
       readLog: (from, through, bytesMax) => this.#readLog(from, through, bytesMax),
@@ -88,6 +88,7 @@ export class NodeActor {
     void this.#parts.discovery?.start();
     stallDetector.start();
     stateRepair.resume();
+    this.#parts.machineRollback.update();
     this.#maintenance.start();
     this.#wake();
   }
@@ -139,6 +140,11 @@ export class NodeActor {
   /** See `Departure.leave`. */
   async leave(): Promise<void> {
     await this.#parts.departure?.leave();
+  }
+
+  /** See `MachineRollback.prepareToStop`. */
+  async prepareToStop(): Promise<void> {
+    if (!this.#stopped) await this.#parts.machineRollback.prepareToStop();
   }
 
   /** Whether this node is ready, or is not going to be so soon. */
@@ -238,7 +244,7 @@ export class NodeActor {
       this.#carryOut(step(raft, inputs, nowMs));
     } catch (error) {
       // The core may be ahead of what was carried out, for example of the disk, so the node cannot continue.
-      const isKnown = hasCode(error, "MACHINE_MISSING", "MACHINE_CHANGED", "MACHINE_FAILED", "DATA_TOO_NEW");
+      const isKnown = hasCode(error, "MACHINE_CHANGED", "DATA_TOO_NEW");
       const failure = `The node failed: ${messageOf(error)}`;
       this.#fail(isKnown ? error : new ConclaveError("ACTOR_FAILED", failure, { cause: error }));
       throw error;
@@ -338,7 +344,12 @@ export class NodeActor {
       this.#wake();
       return;
     }
-    for (const entry of this.#parts.applier.run()) this.#handleApplied(entry);
+    try {
+      for (const entry of this.#parts.applier.run()) this.#handleApplied(entry);
+    } catch (error) {
+      if (!hasCode(error, "MACHINE_MISSING")) throw error;
+      this.#parts.stateRepair.handleMissing(this.#context.replica.appliedIndex);
+    }
   }
 
   #handleApplied(appliedEntry: AppliedEntry): void {
@@ -357,9 +368,11 @@ export class NodeActor {
       this.#context.onEvent({ type: "sessions-expired", count: applied.count });
     }
     if (applied?.type === "key-revoked") this.#context.rejectKeys(this.#context.replica.revokedKeys);
-    if (applied?.type === "activated") {
-      if (applied.name === "") this.#context.onEvent({ type: "protocol-activated", version: applied.version });
-      machineActivation.checkAgain();
+    if (applied?.type === "protocol-activated") this.#context.onEvent(applied);
+    if (applied?.type === "machine-switched") {
+      if (applied.hasEffect) machineActivation.handleSwitched(applied.entry.name);
+      else machineActivation.checkAgain();
+      this.#parts.machineRollback.handleApplied(applied);
       this.#maintenance.request();
     }
   }

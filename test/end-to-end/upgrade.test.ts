@@ -87,7 +87,7 @@ test.slow(
       assert.equal(await outdated.exited, { code: 1, signal: null });
       assert.match(
         outdated.errors,
-        /^MACHINE_MISSING .*version 2 of machine "ledger", but this program has version 1 .*Update the program\./,
+        /^MACHINE_MISSING .*version 2 of machine "ledger", but this program has version 1 .*Start a program that has it\./m,
       );
       const upgraded = await cluster.startMember("n3", 2);
       await version2.deposit({ id: "last", cents: 1, origin: "deposit" });

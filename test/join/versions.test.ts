@@ -100,7 +100,10 @@ function checkError(error: unknown): void {
   assert.instance(error, ConclaveError);
   const { code, message } = error as ConclaveError;
   assert.is(code, "MACHINE_MISSING");
-  assert.match(message, /version 2 of machine "notes", but this program has version 1 .* Update the program\.$/);
+  assert.match(
+    message,
+    /version 2 of machine "notes", but this program has version 1 .* Start a program that has it\./,
+  );
 }
 
 /** Checks that the node continues with its data after an update of the program. */
@@ -117,7 +120,6 @@ test("a program with an old version of a machine stops when it reads a newer ver
     await cluster.write(1);
     await cluster.close("n3");
     checkError(await stopErrorOf(cluster));
-    assert.ok(cluster.hasEvent("n3", "recovered"), "it stops after its start");
     await checkContinues(cluster);
   }));
 
@@ -128,7 +130,6 @@ test("a program with an old version of a machine stops when its snapshot has a n
     assert.ok(cluster.hasEvent("n3", "snapshot-taken"));
     await cluster.close("n3");
     checkError(await stopErrorOf(cluster));
-    assert.not(cluster.hasEvent("n3", "recovered"), "it stops at its start");
     await checkContinues(cluster);
   }));
 

@@ -110,7 +110,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
       stopForGood: (failure) => void context.failures.push(failure),
     },
     peers: new Peers(raft, identity.incarnationOf),
-    health: { divergedAt: null, isReplaced: false, divergences: 0 },
+    health: { divergedAt: null, isReplaced: false, divergences: 0, pause: null },
     actor: {
       ref: () => {
         throw new Error("nothing is sent in this test");

@@ -4,16 +4,18 @@ import { type Scope, scopeOf } from "../../platform/security/rights.ts";
 import type { Target } from "../../transport/protocol/target.ts";
 import { undeclaredScope } from "../machine.ts";
 import type { AnyMachine } from "./definition.ts";
+import { oldestOf } from "./versions.ts";
 
 /**
- * Returns the scope of a call in each version that may run it: the cluster may change to a later one before it does.
+ * Returns the scope of a call in each version that may run it: the cluster may change to another one before it does.
  *
  * @param active the version that the cluster runs now
  */
 export function scopesOfCall(newest: AnyMachine, active: number, target: Target): Scope[] {
   const { type, name, keys } = target;
   const scopes: Scope[] = [];
-  for (let at: AnyMachine | undefined = newest; at !== undefined && at.version >= active; at = at.upgrade?.from) {
+  const oldest = oldestOf(newest, active);
+  for (let at: AnyMachine | undefined = newest; at !== undefined && at.version >= oldest; at = at.upgrade?.from) {
     const { commands, queries = {}, access = {} } = at;
     if (type !== "changes" && !Object.hasOwn(type === "command" ? commands : queries, name)) continue;
     const declared = type === "changes" ? type : name;

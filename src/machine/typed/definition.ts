@@ -80,6 +80,8 @@ export function machine<
   if (key === "" || key === "__proto__") throw invalid(name, `can't use "${key}" as its key`);
   checkAccess(options);
   if (options.upgrade !== undefined) checkUpgrade(options, options.upgrade);
+  else if (options.downgrade !== undefined)
+    throw invalid(name, 'has a "downgrade", but no "upgrade" that names the previous version');
   return { ...options, queries };
 }
 
@@ -166,6 +168,13 @@ export interface MachineOptions<State, Change, C, Q, A> {
    * one.
    */
   readonly upgrade?: Upgrade<State>;
+  /**
+   * Returns the state for the previous version, and receives a copy of the present one. With it, the cluster goes back to
+   * that version as soon as a member starts without this one, and a deployment can be rolled back. Unlike the other
+   * functions, it can be added and removed without a new `version`. Until it is removed, users' tokens need the `access`
+   * of both versions.
+   */
+  downgrade?(state: NoInfer<State>): object;
   /**
    * Returns metrics of the state for the page `/metrics`. It must be fast, and must not change the state, which is not a draft.
    *
@@ -352,6 +361,7 @@ export interface AnyMachine {
   readonly access?: Readonly<Record<string, AccessRule | undefined>>;
   readonly snapshot?: SnapshotFormat<unknown>;
   readonly upgrade?: Upgrade<unknown>;
+  readonly downgrade?: (state: never) => object;
   /** @internal */
   metrics?(state: never): readonly Metric[];
   /** @internal */
@@ -375,6 +385,7 @@ export const MACHINE_OPTIONS: OptionTypes<AnyMachine> = {
   access: "object?",
   snapshot: { save: "function", load: "function" },
   upgrade: { from: "object", state: "function", removed: "string[]?" },
+  downgrade: "function?",
   metrics: "function?",
   partOf: "function?",
   shareOf: "function?",

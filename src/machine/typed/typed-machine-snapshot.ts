@@ -11,6 +11,7 @@ import { CustomStateReader, splitSnapshot } from "./custom-snapshot.ts";
 import type { AnyMachine } from "./definition.ts";
 import { PlainStateReader } from "./plain-snapshot.ts";
 import { checkSynchronous, PlainState } from "./plain-state.ts";
+import { definitionOf } from "./versions.ts";
 
 export interface TypedMachineState {
   /** The definition of the active version. */
@@ -51,22 +52,6 @@ function initialUserState({ name, state }: AnyMachine): PlainState<unknown> {
   } catch (cause) {
     throw new ConclaveError("MACHINE_FAILED", `"${name}" can't create its state: ${messageOf(cause)}`, { cause });
   }
-}
-
-/** Returns the definition of a version: `newest`, or a previous one. @throws ConclaveError `MACHINE_MISSING` */
-export function definitionOf(newest: AnyMachine, version: number): AnyMachine {
-  for (let at: AnyMachine | undefined = newest; at !== undefined; at = at.upgrade?.from) {
-    if (at.version === version) return at;
-  }
-  const message = `The cluster uses version ${version} of machine "${newest.name}", but this program has version ${newest.version} and can't convert the state. Update the program.`;
-  throw new ConclaveError("MACHINE_MISSING", message);
-}
-
-/** Returns the definition that follows `version`. */
-export function nextVersion(newest: AnyMachine, version: number): AnyMachine {
-  let next = newest;
-  while (next.upgrade !== undefined && next.upgrade.from.version > version) next = next.upgrade.from;
-  return next;
 }
 
 const Piece = { head: 1, changes: 2, state: 3 } as const;

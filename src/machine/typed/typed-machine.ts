@@ -29,15 +29,14 @@ import { runDeterministic } from "./determinism.ts";
 import { plainCopy, WITH_DRAFTS } from "./draft.ts";
 import { checkRoot, checkSynchronous, PlainState } from "./plain-state.ts";
 import {
-  definitionOf,
   initialState,
   newFeed,
-  nextVersion,
   snapshotPieces,
   type TypedMachineState,
   TypedMachineStateReader,
 } from "./typed-machine-snapshot.ts";
 import { keyOf, validateArgs } from "./validate-args.ts";
+import { conversionsOf, definitionOf, versionsOf } from "./versions.ts";
 
 export interface TypedMachineOptions {
   /** If true, clocks, random numbers and I/O throw while a command runs. */
@@ -81,6 +80,10 @@ export class TypedMachine implements StateMachine {
     return this.#state.definition.version;
   }
 
+  get lastRevision(): number {
+    return this.#state.changes.lastRevision;
+  }
+
   get bytes(): number {
     return this.#state.userState.bytes + this.#state.changes.memoryBytes;
   }
@@ -91,7 +94,8 @@ export class TypedMachine implements StateMachine {
 
   describe(hasTimers: boolean): MachineDescription {
     const { name, version, queries = {}, key = null } = this.#state.definition;
-    return { name, version, queries: Object.keys(queries), key, isEmpty: !hasTimers && this.#hasInitialState() };
+    const isEmpty = !hasTimers && this.#hasInitialState();
+    return { name, version, queries: Object.keys(queries), key, isEmpty, whySuspended: null };
   }
 
   #hasInitialState(): boolean {
@@ -156,33 +160,54 @@ export class TypedMachine implements StateMachine {
   fire(_id: string, data: Uint8Array, context: ApplyContext): void {
     if (this.#options.isTrusted !== true) noteArguments(data);
     const { command, args } = decodeDeferredCall(data);
+    const { name, version, commands } = this.#state.definition;
+    // Another version has set it.
+    if (!Object.hasOwn(commands, command)) {
+      throw new TypeError(`version ${version} of "${name}" has no command "${command}", which a timer or lease calls`);
+    }
     this.#observe(command, context, (outcome) => catchRejection(() => this.#run(command, args, context, outcome)));
   }
 
-  /** Converts the state to a newer version. @throws like `checkUpgrade` */
-  upgradeTo(version: number): void {
-    this.#state = this.#upgraded(this.#state, definitionOf(this.#newest, version));
+  /** Converts the state to a newer or older version. @throws like `checkConversion` */
+  convertTo(version: number): void {
+    this.#state = this.#converted(version);
   }
 
   /** Checks that the current state can be converted. @throws ConclaveError `MACHINE_FAILED`, `MACHINE_MISSING` */
-  checkUpgrade(version: number): void {
-    this.#upgraded(this.#state, definitionOf(this.#newest, version));
+  checkConversion(version: number): void {
+    this.#converted(version);
   }
 
-  /** Applies the `upgrade` of every version up to that of `definition` to a copy of the state. */
-  #upgraded(old: TypedMachineState, definition: AnyMachine): TypedMachineState {
-    const { name, version } = definition;
-    const oldVersion = old.definition.version;
-    if (oldVersion === version) return old;
+  /**
+   * Returns the pieces of a snapshot for the active version, and for each older one down to `oldest`. Those for which
+   * `downgrade` throws are left out.
+   *
+   * @throws ConclaveError `MACHINE_MISSING`; any error of the machine's `snapshot.save`
+   */
+  *snapshotsDownTo(oldest: number): Generator<readonly [version: number, pieces: Uint8Array[]]> {
+    for (const { version } of versionsOf(definitionOf(this.#newest, this.version))) {
+      if (version < oldest) return;
+      try {
+        yield [version, [...this.#runUserCode(() => snapshotPieces(this.#converted(version)))]];
+      } catch (error) {
+        if (version === this.version || hasCode(error, "MACHINE_MISSING")) throw error;
+      }
+    }
+  }
+
+  /** Applies the `upgrade` or `downgrade` of every version on the way to a copy of the state. */
+  #converted(version: number): TypedMachineState {
+    const old = this.#state;
+    if (version === this.version) return old;
+    const definition = definitionOf(this.#newest, version);
+    const conversions = conversionsOf(this.#newest, this.version, version);
     try {
       const root = old.userState.read((oldRoot) => {
         let state = plainCopy(oldRoot);
-        for (let at = oldVersion; at < version; ) {
-          const next = nextVersion(this.#newest, at);
-          const upgraded = this.#runUserCode(() => next.upgrade?.state(state as never));
-          checkSynchronous(upgraded, "an upgrade");
-          state = checkRoot(plainCopy(upgraded));
-          at = next.version;
+        for (const convert of conversions) {
+          const converted = this.#runUserCode(() => convert(state as never));
+          checkSynchronous(converted, "an upgrade or downgrade");
+          state = checkRoot(plainCopy(converted));
         }
         return state;
       });
@@ -190,8 +215,10 @@ export class TypedMachine implements StateMachine {
       for (const change of old.changes.all()) changes.add(change);
       return { ...old, definition, changes, userState: new PlainState(root) };
     } catch (cause) {
-      const why = `"${name}" can't be upgraded from version ${oldVersion} to ${version}: ${messageOf(cause)}`;
-      throw new ConclaveError("MACHINE_FAILED", why, { cause });
+      const what = `${version > this.version ? "upgraded" : "downgraded"} from version ${this.version} to ${version}`;
+      throw new ConclaveError("MACHINE_FAILED", `"${definition.name}" can't be ${what}: ${messageOf(cause)}`, {
+        cause,
+      });
     }
   }
 

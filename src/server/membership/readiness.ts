@@ -24,7 +24,7 @@ import type { Membership } from "./membership.ts";
 /** A node keeps up if it stores and applies entries within this time, or an election timeout if that is longer. */
 const LAG_MAX_MS = 2_000;
 
-type ReadinessContext = Pick<NodeContext, "clock" | "raft" | "peers" | "health">;
+type ReadinessContext = Pick<NodeContext, "clock" | "raft" | "replica" | "peers" | "health">;
 
 export class Readiness {
   readonly #context: ReadinessContext;
@@ -130,7 +130,8 @@ export class Readiness {
 
   /** Returns why the node is not ready, or null if it is. Requests without a key get the text, so it has no names. */
   whyNotReady(): string | null {
-    const { raft, health } = this.#context;
+    const { raft, replica, health } = this.#context;
+    if (replica.missing !== null) return "its program lacks a machine that the cluster uses";
     if (health.divergedAt !== null) return "its state differs from that of the majority";
     if (this.#admission.isDiskFull()) return "its disk is full";
     if (!this.#admission.canCommit) return "the disks of a majority are full";

@@ -26,6 +26,7 @@ export const APPEND_HEADROOM_BYTES = 1_024;
 export const ANSWER_HEADROOM_BYTES = 1_024;
 
 const WINDOW_RETRY_MS = 100;
+const PAUSE_RETRY_MS = 20;
 const JOINING_RETRY_MS = 250;
 const REPLAY_RETRY_MS = 20;
 /** A log on a full disk checks for space about as often. */
@@ -216,8 +217,9 @@ export class Admission {
   }
 
   #checkState(): void {
-    const { divergedAt } = this.#context.health;
+    const { divergedAt, pause } = this.#context.health;
     if (divergedAt !== null) throw stateDiverged(divergedAt);
+    if (pause !== null) throw busy(`The node is ${pause}.`, PAUSE_RETRY_MS);
   }
 }
 
@@ -243,5 +245,5 @@ export const sessionExpired = (): ConclaveError =>
 export const stateDiverged = (index: number): ConclaveError =>
   new ConclaveError(
     "DIVERGED",
-    `At index ${index} the state of this node differed from the majority's. It rejects requests until it is repaired.`,
+    `At index ${index} the state of this node differed from the majority's, or its program lacked a machine. It rejects requests until it is repaired.`,
   );

@@ -1,6 +1,6 @@
 /** Commands that were proposed on this node and wait until their entry is applied. */
 
-import { busy, ConclaveError } from "../../platform/errors.ts";
+import { busy, ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { ShortLivedMap } from "../../platform/runtime/collections.ts";
 import type { Entry, ProposalOutcome } from "../../raft/index.ts";
 import type { Answer } from "../../transport/mailbox/index.ts";
@@ -140,6 +140,13 @@ function answerWith(answer: Answer<NodeAnswer>, index: number, applied: Applied 
       return;
     case "session-unknown":
       answer.fail(sessionExpired());
+      return;
+    case "machine-switched":
+      if (applied.hasEffect) answer.ok({ type: "done" });
+      else
+        answer.fail(
+          invalidArgument("The machine has thrown an error, or changed its version. See the log of the leader."),
+        );
       return;
     case "ticked":
     case "outcomes-compared":

@@ -168,14 +168,14 @@ export class SnapshotWriter {
 
   /** @param check called before each piece */
   async *#inSlices(pieces: Iterable<Uint8Array>, check: () => void): AsyncGenerator<Uint8Array> {
-    const { clock } = this.#context;
+    const { clock, health } = this.#context;
     let workedMs = 0; // Without the time that the disk takes.
     let startMs = clock.nowMs();
     for (const piece of pieces) {
       workedMs += clock.nowMs() - startMs;
       check();
       yield piece;
-      if (workedMs >= SLICE_MS_MAX) {
+      if (workedMs >= SLICE_MS_MAX && health.pause !== "stopping") {
         await sleep(clock, PAUSE_MS);
         workedMs = 0;
       }

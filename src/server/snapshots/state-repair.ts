@@ -5,12 +5,15 @@
  *
  * If the outcomes of its commands differ from those in the log (`outcome-check.ts`), a majority does not count: the state of
  * any node that has no such difference is right. If no connected node has one, the leader keeps its own.
+ *
+ * A node whose program lacks a machine fetches a state in the same way, see `machine-rollback.ts`. Its files are right.
  */
 
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import { getConfiguration, getLeader, logIndex } from "../../raft/index.ts";
-import type { NodeContext } from "../context.ts";
+import type { NodeMessage } from "../../transport/protocol/node.ts";
+import { isAlone, type NodeContext } from "../context.ts";
 import type { Snapshots } from "./snapshots.ts";
 
 /** The longest time in which another node writes a snapshot. It keeps the snapshot for as long. */
@@ -24,10 +27,24 @@ const COMMIT_TIMEOUT_MS = 10_000;
 const COMMIT_POLL_MS = 20;
 /** A leader retries to transfer its leadership after this many election timeouts. */
 const TRANSFER_RETRY_TIMEOUTS = 4;
+/** A node that lacks a machine stops if no member with a usable state answers within this many election timeouts. */
+const MISSING_TIMEOUTS = 10;
+const MISSING_RETRY_MS = 100;
+
+const FROM_MEMBERS =
+  'Start a program that has it. To roll back, first deploy a "downgrade" for it, or suspend it with `cluster.suspendMachine`.';
+const FROM_FILES =
+  "Start a program that has it. To roll back, stop that one in an orderly way, or suspend the machine with `cluster.suspendMachine`.";
+
+/** Adds the remedy to `Replica.missing`. */
+export const explainMissing = ({ message }: ConclaveError, isOnlyMember: boolean): ConclaveError =>
+  new ConclaveError("MACHINE_MISSING", `${message} ${isOnlyMember ? FROM_FILES : FROM_MEMBERS}`);
+
+type StateRequest = Omit<Extract<NodeMessage, { type: "take-repair-snapshot" }>, "type">;
 
 type StateRepairContext = Pick<
   NodeContext,
-  "clock" | "raft" | "peers" | "health" | "submit" | "wake" | "store" | "onEvent"
+  "clock" | "raft" | "replica" | "peers" | "health" | "submit" | "wake" | "store" | "onEvent" | "fail"
 >;
 
 export class StateRepair {
@@ -48,8 +65,24 @@ export class StateRepair {
 
   /** Continues a repair that a restart has interrupted. */
   resume(): void {
-    const { divergedAt } = this.#context.health;
-    if (divergedAt !== null) this.#begin(divergedAt, []);
+    const { raft, replica, health } = this.#context;
+    if (replica.missing !== null) this.handleMissing(raft.snapshot.index);
+    else if (health.divergedAt !== null) this.#begin(health.divergedAt, []);
+  }
+
+  /** The entry or snapshot at `index` needs a machine that this program does not have. */
+  handleMissing(index: number): void {
+    const { raft, replica, health, onEvent, fail } = this.#context;
+    const { missing } = replica;
+    if (missing === null || this.#stopped) return;
+    if (isAlone(raft)) {
+      fail(explainMissing(missing, true));
+      return;
+    }
+    health.divergedAt ??= index;
+    health.isReplaced = false;
+    onEvent({ type: "machine-missing", index, reason: missing.message });
+    void this.#fetchUsableState(missing, index, this.#supersede());
   }
 
   /** Starts a repair: the state differs from that of `others` at `index`. */
@@ -88,8 +121,9 @@ export class StateRepair {
 
   /** Transfers leadership to another node, because this one cannot answer reads. Called at every maintenance. */
   maintain(): void {
-    const { raft, clock, health, submit } = this.#context;
-    if (health.divergedAt === null || raft.role.name !== "leader" || this.#isByOutcomes) return;
+    const { raft, clock, replica, health, submit } = this.#context;
+    if (health.divergedAt === null || raft.role.name !== "leader" || this.#isByOutcomes || replica.missing !== null)
+      return;
     const nowMs = clock.nowMs();
     if (nowMs < this.#transferMs) return;
     this.#transferMs = nowMs + TRANSFER_RETRY_TIMEOUTS * raft.config.electionTimeoutMaxMs;
@@ -109,13 +143,17 @@ export class StateRepair {
 
   /** @param others null if the caller reports the difference */
   #begin(index: number, others: readonly string[] | null): void {
-    const { health, wake, onEvent } = this.#context;
+    if (others !== null) this.#context.onEvent({ type: "diverged", index, others });
+    void this.#repair(index, this.#supersede());
+  }
+
+  /** Ends earlier repairs. Returns a function that says whether the new one is still needed. */
+  #supersede(): () => boolean {
+    const { health, wake } = this.#context;
     const divergence = ++health.divergences;
-    if (others !== null) onEvent({ type: "diverged", index, others });
     wake(); // Pending reads have to be rejected.
     // The leader may replace the state first, if this node's log is behind.
-    const isNeeded = (): boolean => this.#isCurrent(divergence) && health.divergedAt !== null && !health.isReplaced;
-    void this.#repair(index, isNeeded);
+    return () => this.#isCurrent(divergence) && health.divergedAt !== null && !health.isReplaced;
   }
 
   /** Whether the node runs, and has not found a newer divergence, which starts a repair of its own. */
@@ -135,7 +173,7 @@ export class StateRepair {
       try {
         if (store.suspectSince === null) await this.#write(() => store.markSuspect(since));
         if (id === undefined) throw new ConclaveError("UNREACHABLE", "No other member is connected.");
-        if (await this.#fetchState(id, since, isNeeded)) return;
+        if (await this.#fetchState(id, { agreedAt: this.#isByOutcomes ? 0 : since }, isNeeded)) return;
       } catch (error) {
         if (id !== undefined && hasCode(error, "DIVERGED")) diverged.add(id);
         else if (id !== undefined) diverged.delete(id);
@@ -157,6 +195,28 @@ export class StateRepair {
     return this.#context.health.hasOtherOutcomes === true;
   }
 
+  /** Asks the members in turn for a state that this program can run, until one has it, or the leader refuses. */
+  async #fetchUsableState(missing: ConclaveError, index: number, isNeeded: () => boolean): Promise<void> {
+    const { clock, raft, store, submit, fail } = this.#context;
+    const request = { agreedAt: this.#isByOutcomes ? 0 : (store.suspectSince ?? 0), missingAt: index };
+    for (let answeredMs = clock.nowMs(); isNeeded(); await this.#sleep(MISSING_RETRY_MS)) {
+      let isRefused = false;
+      for (const id of this.#getSources().reverse()) {
+        try {
+          if (!isNeeded() || (await this.#fetchState(id, request, isNeeded))) return;
+        } catch (error) {
+          isRefused ||= hasCode(error, "MACHINE_MISSING");
+          if (!hasCode(error, "BUSY")) continue;
+          answeredMs = clock.nowMs();
+          if (raft.role.name === "leader" && raft.role.transfer === null) submit({ type: "transfer", to: id });
+          if (request.agreedAt > 0) await this.#requestCheck();
+        }
+      }
+      const hasTimedOut = clock.nowMs() - answeredMs > MISSING_TIMEOUTS * raft.config.electionTimeoutMaxMs;
+      if (isNeeded() && (isRefused || hasTimedOut)) fail(explainMissing(missing, false));
+    }
+  }
+
   /** The connected members. The leader has more work than the others, so it is last, unless its outcomes are needed. */
   #getSources(): string[] {
     const { raft, peers } = this.#context;
@@ -167,10 +227,9 @@ export class StateRepair {
   }
 
   /** Returns whether the state was replaced by that of another node. */
-  async #fetchState(id: string, since: number, isNeeded: () => boolean): Promise<boolean> {
+  async #fetchState(id: string, request: StateRequest, isNeeded: () => boolean): Promise<boolean> {
     const { raft, peers } = this.#context;
-    const agreedAt = this.#isByOutcomes ? 0 : since;
-    const answer = await peers.ask(id, { type: "take-repair-snapshot", agreedAt }, SNAPSHOT_TIMEOUT_MS);
+    const answer = await peers.ask(id, { type: "take-repair-snapshot", ...request }, SNAPSHOT_TIMEOUT_MS);
     if (answer.type !== "snapshot") throw new ConclaveError("BAD_MESSAGE", `${id} sent an invalid response.`);
     const index = logIndex(answer.index);
     try {

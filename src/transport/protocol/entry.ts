@@ -2,6 +2,14 @@
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { type Principal, UNRESTRICTED } from "../../platform/security/rights.ts";
+import {
+  type Activation,
+  readActivation,
+  readSuspension,
+  type Suspension,
+  writeActivation,
+  writeSuspension,
+} from "./machine-entries.ts";
 
 /** Commands of one client, in their order. */
 export interface CommandBatch {
@@ -51,8 +59,8 @@ export type Payload =
   | { readonly type: "tick"; readonly readings: readonly ClockReading[] }
   /** Restarts the time to live of those of these leases that have not ended. */
   | { readonly type: "renew-leases"; readonly ids: readonly string[] }
-  /** Creates a machine, or upgrades it to this version. Without a name: activates this protocol version. */
-  | { readonly type: "activate"; readonly name: string; readonly version: number }
+  | ({ readonly type: "activate" } & Activation)
+  | ({ readonly type: "suspend" } & Suspension)
   /** Sets the quota of the state. Without `canRaise` it only lowers it: the leader has not heard from all members. */
   | { readonly type: "set-quota"; readonly bytes: number; readonly canRaise: boolean }
   /** The nodes compare their states after this entry. */
@@ -95,6 +103,7 @@ const PayloadKind = {
   tracedCommands: 10,
   recordBackup: 11,
   recordOutcomes: 12,
+  suspend: 13,
 } as const;
 
 /** The times follow the kind in every payload, so that the leader can write them into the bytes that it received. */
@@ -144,7 +153,9 @@ export function encodePayload(payload: Payload): Uint8Array {
       return writer.finish();
     }
     case "activate":
-      return startPayload(PayloadKind.activate).text(payload.name).u32(payload.version).finish();
+      return writeActivation(startPayload(PayloadKind.activate), payload).finish();
+    case "suspend":
+      return writeSuspension(startPayload(PayloadKind.suspend), payload).finish();
     case "revoke-key":
       return startPayload(PayloadKind.revokeKey).text(payload.id).finish();
     case "set-quota":
@@ -245,11 +256,8 @@ export function decodePayload(bytes: Uint8Array): Payload {
     while (reader.remaining > 0) ids.push(reader.shortText());
     return { type: "renew-leases", ids };
   }
-  if (kind === PayloadKind.activate) {
-    const activation = { type: "activate", name: reader.text(), version: reader.u32() } as const;
-    reader.end();
-    return activation;
-  }
+  if (kind === PayloadKind.activate) return { type: "activate", ...readActivation(reader) };
+  if (kind === PayloadKind.suspend) return { type: "suspend", ...readSuspension(reader) };
   if (kind === PayloadKind.setQuota) {
     const quota = { type: "set-quota", bytes: reader.u53(), canRaise: reader.u8() === 1 } as const;
     reader.end();
@@ -393,7 +401,9 @@ export type Applied =
   | { readonly type: "sessions-expired"; readonly count: number }
   | { readonly type: "ticked" }
   | { readonly type: "leases-renewed" }
-  | { readonly type: "activated"; readonly name: string; readonly version: number }
+  | { readonly type: "protocol-activated"; readonly version: number }
+  /** An activation or suspension. `hasEffect` is false if the machine was in another state, or a function has thrown. */
+  | { readonly type: "machine-switched"; readonly entry: Activation | Suspension; readonly hasEffect: boolean }
   | { readonly type: "quota-set"; readonly hasChanged: boolean }
   | { readonly type: "key-revoked"; readonly id: string }
   | { readonly type: "backup-recorded" }

@@ -35,6 +35,8 @@ export interface MachineDescription {
   readonly key: string | null;
   /** It has no timers, and its state equals the initial one. */
   readonly isEmpty: boolean;
+  /** Null if it runs. */
+  readonly whySuspended: string | null;
 }
 
 /** The parts of a machine's definition that its calls depend on. */

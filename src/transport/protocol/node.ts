@@ -288,8 +288,11 @@ const controlSchema = v.variant("type", [
   /**
    * From a member whose state has diverged, to one whose state was that of the majority at entry `agreedAt` or later: takes a
    * snapshot, and keeps it like one for a backup. With 0, any state will do that is not known to be wrong.
+   * With `missingAt`, the sender's program lacks a machine for that entry.
    */
-  v.object({ type: v.literal("take-repair-snapshot"), agreedAt: count }),
+  v.object({ type: v.literal("take-repair-snapshot"), agreedAt: count, missingAt: v.exactOptional(count) }),
+  /** Suspends a machine, or resumes it. Answered when that is applied. */
+  v.object({ type: v.literal("suspend-machine"), name, isSuspended: v.boolean() }),
   /** Changes the members. Answered when the change is complete. */
   v.object({ type: v.literal("change"), changes: v.pipe(v.array(changeSchema), v.maxLength(CHANGES_MAX)) }),
   v.object({ type: v.literal("members") }),
@@ -341,6 +344,7 @@ export const ANSWER_TYPES = {
   transfer: "done",
   compare: "done",
   "revoke-key": "done",
+  "suspend-machine": "done",
   "take-snapshot": "snapshot",
   "read-snapshot": "chunks",
   "record-backup": "done",
@@ -369,6 +373,7 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   transfer: "admin",
   compare: "admin",
   "revoke-key": "admin",
+  "suspend-machine": "admin",
   "take-snapshot": "admin",
   "read-snapshot": "admin",
   "release-snapshot": "admin",

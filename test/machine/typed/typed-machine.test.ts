@@ -234,7 +234,7 @@ test("a machine can't be called before it is activated", () => {
   assert.is(fixture.do("bank", "open", { name: "ann" }).type, "inactive");
   assert.equal(fixture.machines.supported(), [{ name: "bank", versions: [1], active: null }]);
   fixture.activate("bank");
-  assert.equal(fixture.machines.supported(), [{ name: "bank", versions: [1], active: 1 }]);
+  assert.equal(fixture.machines.supported(), [{ name: "bank", versions: [1], active: 1, oldest: 1, isBuiltIn: false }]);
   assert.is(fixture.do("bank", "open", { name: "ann" }).type, "done");
   assert.throws(() => fixture.activate("other"), /this program does not have/);
 });
@@ -597,7 +597,7 @@ test("a newer program runs the old version until the new one is activated", asyn
   late.activate("bank", 2);
   late.do("bank", "transfer", { from: "ann", to: "bob", amount: 10 });
   assert.equal(piecesOf(late.machines), piecesOf(mixed.machines));
-  assert.throws(() => old.activate("bank", 2), /Update the program/);
+  assert.throws(() => old.activate("bank", 2), /this program has version 1/);
 });
 
 for (const [mistake, definition, why] of [

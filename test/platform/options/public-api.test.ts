@@ -97,6 +97,8 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "ClusterAdmin.transferLeadership(options)": (o) => client.cluster.transferLeadership(null, o),
     "ClusterAdmin.compareStates(options)": (o) => client.cluster.compareStates(o),
     "ClusterAdmin.recordBackup(options)": (o) => client.cluster.recordBackup(o),
+    "ClusterAdmin.suspendMachine(options)": (o) => client.cluster.suspendMachine("a", o),
+    "ClusterAdmin.resumeMachine(options)": (o) => client.cluster.resumeMachine("a", o),
     "ClusterAdmin.revokeKey(options)": (o) => client.cluster.revokeKey("a", o),
     "Counter.add(options)": (o) => counter.add(1, o),
     "Counter.get(options)": (o) => counter.get(o),

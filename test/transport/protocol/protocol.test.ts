@@ -59,6 +59,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   status: fc.record({ type: literal("status") }),
   recording: fc.record({ type: literal("recording"), after: count }),
   "record-backup": fc.record({ type: literal("record-backup") }),
+  "suspend-machine": fc.record({ type: literal("suspend-machine"), name, isSuspended: fc.boolean() }),
   "revoke-key": fc.record({ type: literal("revoke-key"), id: name }),
   recognized: fc.record({ type: literal("recognized") }),
   unrecognized: fc.record({ type: literal("unrecognized") }),

@@ -6,6 +6,7 @@ import type { DirectoryEvent } from "../../../server/directory/index.ts";
 import type { NodeEvent } from "../../../server/index.ts";
 import type { ActorEvent } from "../../../transport/mailbox/index.ts";
 import { describeOwner } from "../../../transport/protocol/entry.ts";
+import { SUSPENSION_REASONS } from "../../../transport/protocol/machine-entries.ts";
 import { byteSize, colourOf, colours, onOneLine } from "./text.ts";
 
 /** Events of a process itself, and of the processes that it starts. */
@@ -73,6 +74,7 @@ const ADMIN_REQUESTS = {
   change: "membership change",
   transfer: "leadership transfer",
   "revoke-key": "revocation of a key",
+  "suspend-machine": "suspension or resumption of a machine",
   "take-snapshot": "backup",
   "start-cluster": "start of a new cluster",
 } as const;
@@ -229,8 +231,18 @@ function describe(event: ProcessEvent): LogMessage {
       return warn(describeResumed(event));
     case "protocol-activated":
       return info(`protocol version ${event.version} is active, nodes of older releases can no longer join`);
+    case "machine-missing":
+      return warn(`waiting for a state that this program can run, at index ${event.index}: ${event.reason}`);
+    case "machine-suspended":
+      return warn(
+        `version ${event.version} of machine "${event.name}" is suspended ${SUSPENSION_REASONS[event.cause]}`,
+      );
+    case "machine-activated":
+      return info(
+        `machine "${event.name}" ${event.from === event.version ? "resumed in" : "went back to"} version ${event.version}`,
+      );
     case "activation-failed":
-      return error(`could not upgrade machine "${event.name}" to version ${event.version}: ${event.reason}`);
+      return error(`could not change machine "${event.name}" to version ${event.version}: ${event.reason}`);
     case "sessions-expired":
       return debug(`expired ${event.count} idle client sessions`);
 

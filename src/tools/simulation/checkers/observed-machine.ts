@@ -1,7 +1,7 @@
 /** Wraps state machines to observe what the replicas apply. */
 
 import { crc32 } from "node:zlib";
-import type { ApplyContext, StateMachine } from "../../../machine/index.ts";
+import type { ApplyContext, MachineVersion, StateMachine } from "../../../machine/index.ts";
 import { OverQuota, UNLIMITED } from "../../../machine/quota.ts";
 import { ByteWriter } from "../../../platform/codec/bytes.ts";
 
@@ -63,6 +63,16 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
       throw error;
     }
   };
+  const switchMachine = (entry: MachineVersion, { index }: ApplyContext, run: () => boolean | undefined): boolean => {
+    beforeCommand(index);
+    const hasEffect = run() === true;
+    observer.applied(
+      index,
+      new ByteWriter().text(entry.name).u32(entry.version).finish(),
+      Uint8Array.of(Number(hasEffect)),
+    );
+    return hasEffect;
+  };
   return overrideMachine(machine, {
     trim: (room, getContext) => {
       const context = getContext("");
@@ -86,17 +96,13 @@ export function observeReplica(machine: StateMachine, observer: ReplicaObserver)
       observer.applied(context.index, command, result);
       return result;
     },
-    fire: (id, data, context) => {
+    fire: (id, data, context, kind) => {
       beforeCommand(context.index);
-      machine.fire?.(id, data, context);
+      machine.fire?.(id, data, context, kind);
       observer.applied(context.index, new ByteWriter().text(id).raw(data).finish(), NO_RESULT);
     },
-    activate: (version, context) => {
-      beforeCommand(context.index);
-      machine.activate?.(version, context);
-      const command = new ByteWriter().text(version.name).u32(version.version).finish();
-      observer.applied(context.index, command, NO_RESULT);
-    },
+    activate: (entry, context) => switchMachine(entry, context, () => machine.activate?.(entry, context)),
+    suspend: (entry, context) => switchMachine(entry, context, () => machine.suspend?.(entry, context)),
     snapshot: () => {
       observer.checkState(digestOf(machine));
       return split(machine.snapshot());

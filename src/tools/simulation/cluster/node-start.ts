@@ -217,9 +217,8 @@ export class NodeStarter {
     }
     if (event.type === "leader-elected" || event.type === "election-started") this.#options.onMoment(event.type, id);
     // If the node has stopped for the error, `onFailed` decides whether it was expected.
-    // An old program may meet a machine that it lacks, and a changed one its replay, before `join` has returned.
-    const mayStopEarly =
-      host.runsOldVersion || (event.type === "handler-failed" && event.error.includes(`"${EDITED_MACHINE}"`));
+    // A changed program may fail in its replay before `join` has returned.
+    const mayStopEarly = event.type === "handler-failed" && event.error.includes(`"${EDITED_MACHINE}"`);
     if (event.type === "handler-failed" && !(host.node === null ? mayStopEarly : host.node.status().failure)) {
       report("no-unexpected-error", `an actor of ${id} failed: ${event.error}`);
     }

@@ -17,6 +17,7 @@ import {
   decodeTypedChanges,
   encodeCall,
 } from "../../../../transport/protocol/machine-calls.ts";
+import type { Suspension } from "../../../../transport/protocol/machine-entries.ts";
 import { targetOf } from "../../../../transport/protocol/target.ts";
 import { overrideMachine } from "../../checkers/observed-machine.ts";
 import type { WorkloadContext } from "../../workload.ts";
@@ -45,6 +46,7 @@ const ROUNDING_MS = 1;
 
 export class LogObserver {
   readonly timers: TimerChecker;
+  onSuspended: (suspension: Suspension) => void = () => {};
   readonly #context: WorkloadContext;
   /** By the name of the state machine. */
   readonly #listeners = new Map<string, ObserverListener[]>();
@@ -111,16 +113,25 @@ export class LogObserver {
           const context = getContext(machine);
           return this.#isNew(context) ? this.#observeTimers(context) : context;
         }),
-      fire: (id, data, context) => {
+      activate: (entry, context) =>
+        machines.activate?.(entry, this.#isNew(context) ? this.#observeTimers(context) : context) === true,
+      suspend: (entry, context) => {
+        const hasEffect = machines.suspend?.(entry, context) === true;
+        if (this.#isNew(context) && hasEffect) this.onSuspended(entry);
+        return hasEffect;
+      },
+      fire: (id, data, context, kind) => {
         if (!this.#isNew(context)) {
-          machines.fire?.(id, data, context);
+          machines.fire?.(id, data, context, kind);
           return;
         }
         if (!this.#attached.delete(id)) this.timers.fire(id);
-        machines.fire?.(id, data, this.#observeTimers(context));
+        machines.fire?.(id, data, this.#observeTimers(context), kind);
         this.#reportKeys(machines);
         const end = id.indexOf(":");
-        this.#report(machines, id.slice(0, end), { type: "timer", id: id.slice(end + 1) });
+        const machine = id.slice(0, end);
+        if (machines.suspended?.().some(({ name }) => name === machine)) return;
+        this.#report(machines, machine, { type: "timer", id: id.slice(end + 1) });
       },
     });
   }

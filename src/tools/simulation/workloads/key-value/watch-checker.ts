@@ -57,8 +57,8 @@ export class WatchChecker {
       this.#applied(decodeCommand(command), context, result);
     });
     return overrideMachine(observed, {
-      fire: (key, data, context) => {
-        machine.fire?.(key, data, context);
+      fire: (key, data, context, kind) => {
+        machine.fire?.(key, data, context, kind);
         // For a replica that fires after the first one, the key is gone, or is that of a later command.
         const { index, position } = this.#expiries.get(key)?.since ?? context;
         if ((context.index - index || context.position - position) > 0) this.#expire(key, context);

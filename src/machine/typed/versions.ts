@@ -1,0 +1,43 @@
+/** The versions of a machine that a program has, and the conversion of a state between them. */
+
+import { ConclaveError } from "../../platform/errors.ts";
+import type { AnyMachine } from "./definition.ts";
+
+/** Returns a definition and the previous ones in its `upgrade`, the newest first. */
+export function versionsOf(newest: AnyMachine): AnyMachine[] {
+  const all: AnyMachine[] = [];
+  for (let at: AnyMachine | undefined = newest; at !== undefined; at = at.upgrade?.from) all.push(at);
+  return all;
+}
+
+export const machineMissing = ({ name, version }: Pick<AnyMachine, "name" | "version">): ConclaveError =>
+  new ConclaveError(
+    "MACHINE_MISSING",
+    `The cluster uses version ${version} of machine "${name}", which this program does not have.`,
+  );
+
+/** Returns the definition of a version: `newest`, or a previous one. @throws ConclaveError `MACHINE_MISSING` */
+export function definitionOf(newest: AnyMachine, version: number): AnyMachine {
+  const found = versionsOf(newest).find((one) => one.version === version);
+  if (found !== undefined) return found;
+  const message = `The cluster uses version ${version} of machine "${newest.name}", but this program has version ${newest.version} and can't convert the state.`;
+  throw new ConclaveError("MACHINE_MISSING", message);
+}
+
+/** Returns the oldest version to which `downgrade` can convert a state of `version`; that one if there is none. */
+export function oldestOf(newest: AnyMachine, version: number): number {
+  let at: AnyMachine | undefined = newest;
+  while (at !== undefined && (at.version > version || at.downgrade !== undefined)) at = at.upgrade?.from;
+  return at?.version ?? version;
+}
+
+/** Returns the functions that convert a state, in the order of their calls. @throws ConclaveError `MACHINE_MISSING` */
+export function conversionsOf(newest: AnyMachine, from: number, to: number): ((state: never) => unknown)[] {
+  const steps = versionsOf(newest).filter(
+    ({ version }) => version > Math.min(from, to) && version <= Math.max(from, to),
+  );
+  if (from < to) return steps.toReversed().flatMap(({ upgrade }) => upgrade?.state ?? []);
+  if (oldestOf(newest, from) <= to) return steps.flatMap(({ downgrade }) => downgrade ?? []);
+  const message = `The cluster has gone back from version ${from} of machine "${newest.name}" to version ${to}, but this program has no "downgrade" for that.`;
+  throw new ConclaveError("MACHINE_MISSING", message);
+}
