@@ -9,6 +9,7 @@ import { type ConsoleCommand, type ConsoleContext, findCommand, parseArguments }
 import { KEY_VALUE_COMMANDS } from "./key-value-commands.ts";
 import type { ListingCommand } from "./listing.ts";
 import { LOCK_LISTINGS } from "./lock-commands.ts";
+import { MACHINE_COMMANDS } from "./machine-commands.ts";
 import { QUEUE_COMMANDS } from "./queue-commands.ts";
 import { QUEUE_LISTINGS } from "./queue-listings.ts";
 import { colours, errorColours, onOneLine } from "./text.ts";
@@ -25,6 +26,7 @@ export const CLIENT_COMMANDS: readonly ConsoleCommand[] = [
   ...LOCK_LISTINGS,
   ...ACTOR_LISTINGS,
   ...ACTOR_COMMANDS,
+  ...MACHINE_COMMANDS,
   ...CLUSTER_COMMANDS,
 ];
 

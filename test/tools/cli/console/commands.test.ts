@@ -75,7 +75,10 @@ class Stub {
   readonly append = this.#record("append");
   readonly transaction = this.#record("transaction");
   readonly list = this.#record("list");
+  readonly machines = this.#record("machines");
   readonly cluster = {
+    suspendMachine: this.#record("suspendMachine"),
+    resumeMachine: this.#record("resumeMachine"),
     status: this.#record("status"),
     compareStates: this.#record("compareStates"),
     /** Returns one member more than the configuration has. */
@@ -131,6 +134,15 @@ const test = suite("console: commands");
 const LINES: readonly (readonly [string, unknown, readonly unknown[], string, unknown])[] = [
   ["put k v", { revision: 4 }, ["put", "k", "v", OPTIONS], "ok, revision 4", { revision: 4 }],
   ["get k", null, ["get", "k", OPTIONS], "(no such key)", null],
+  ["suspend-machine bank", undefined, ["suspendMachine", "bank", OPTIONS], "ok", { name: "bank" }],
+  ["resume-machine bank", undefined, ["resumeMachine", "bank", OPTIONS], "ok", { name: "bank" }],
+  [
+    "machines",
+    [{ name: "locks" }, { name: "bank", version: 2, whySuspended: "by an operator" }],
+    ["machines", OPTIONS],
+    "bank: version 2, suspended by an operator",
+    { machines: [{ name: "bank", version: 2, whySuspended: "by an operator" }] },
+  ],
   ["compare", undefined, ["compareStates", OPTIONS], 'started; "status" and the logs show the result', {}],
   ["get k", { key: "k", value: "v", revision: 4 }, ["get", "k", OPTIONS], "v", { key: "k", value: "v", revision: 4 }],
   [
