@@ -21,6 +21,8 @@ export interface UpgradedCluster {
 
 /** All nodes are upgraded by then. */
 const UPGRADE_MS_MAX = 2_500;
+/** The probability that a founding member is rolled back soon after that. */
+const ROLLBACK_CHANCE = 0.6;
 const RETRY_MS = 50;
 
 export class RollingUpgrade {
@@ -30,6 +32,7 @@ export class RollingUpgrade {
   readonly #options: RollingUpgradeOptions;
   /** The times at which nodes are upgraded that still run the old version. */
   readonly #upgradesMs = new Map<string, number>();
+  #isComplete = false;
 
   constructor(
     context: ClusterContext,
@@ -45,7 +48,10 @@ export class RollingUpgrade {
 
   /** Lets a founding member start with the old version, if there is one. */
   schedule(host: Host): void {
-    this.#useOldVersion(host, this.#context.prng.between(0, UPGRADE_MS_MAX));
+    const { prng, scheduler } = this.#context;
+    if (!this.#useOldVersion(host, prng.between(0, UPGRADE_MS_MAX)) || !prng.chance(ROLLBACK_CHANCE)) return;
+    const [atMs, forMs] = [UPGRADE_MS_MAX + prng.between(0, UPGRADE_MS_MAX), prng.between(0, UPGRADE_MS_MAX)];
+    scheduler.schedule(atMs, "workload", null, () => void (this.#isComplete || this.rollBack(host.id, forMs)));
   }
 
   /** Restarts a node with the old version, and upgrades it again later. Returns false if that is not possible. */
@@ -62,6 +68,7 @@ export class RollingUpgrade {
 
   /** Restarts all nodes that run the old version. */
   complete(): void {
+    this.#isComplete = true;
     this.#upgradesMs.clear();
     for (const { id, runsOldVersion } of this.#hosts.values()) if (runsOldVersion) this.#cluster.kill(id);
   }

@@ -140,7 +140,7 @@ export function featuresWorkload(context: WorkloadContext): Workload {
   return {
     features,
     machine: () => featureContext.log.observe(createProgram(createStore(), getMachines())),
-    oldMachine: () => featureContext.log.observe(createOldProgram(createStore())),
+    oldMachine: () => featureContext.log.observe(createOldProgram(createStore(), getMachines())),
     work: usesKeyValue ? keyValue.work : work,
     needsKeys: workloads.some((workload) => workload.needsKeys),
     quotaOf: (node) => workloads[0]?.quotaOf?.(node),

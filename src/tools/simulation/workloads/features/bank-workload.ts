@@ -1,4 +1,4 @@
-/** Clients of a user's state machine: checks its results, its changes, its timers and its upgrade. */
+/** Clients of a user's state machine: checks its results, its changes, its timers, its upgrade, its rollback and its suspension. */
 
 import type { Emission } from "../../../../client.ts";
 import { Rejection } from "../../../../machine/typed/definition.ts";
@@ -6,7 +6,16 @@ import { hasCode } from "../../../../platform/errors.ts";
 import { isUnavailable } from "../../expected-errors.ts";
 import type { Worker } from "../../workload.ts";
 import { ChangeChecker } from "../change-checker.ts";
-import { ACCOUNTS, type BankChange, type Books, bank, INITIAL_BALANCE, oldBank, type Receipt } from "./bank.ts";
+import {
+  ACCOUNTS,
+  type BankChange,
+  type Books,
+  bank,
+  INITIAL_BALANCE,
+  oldBank,
+  type Receipt,
+  reversibleBank,
+} from "./bank.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 
 type MoveArgs = Parameters<typeof bank.commands.move>[1];
@@ -19,7 +28,13 @@ const SUBSCRIBER_SHARE = 0.4;
 const OLD_CLIENT_SHARE = 0.5;
 /** When a pledge is prolonged shortly before it ends, as a share of its duration. */
 const PROLONG_AT = { min: 0.7, max: 1 };
-/** The time between two commands whose elapsed times are compared. */
+const SUSPENDING_SHARE = 0.02;
+const SUSPENDED_MS_MAX = 500;
+
+/** Too few members have the version of the bank, or it has just changed. */
+function ignoreRefusal(error: unknown): void {
+  if (!hasCode(error, "INVALID_ARGUMENT")) throw error;
+}
 
 export const createBankWorkload: CreateFeatureWorkload = (context) => {
   const { report } = context;
@@ -34,6 +49,10 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
   let newestToken = 0;
   /** The cluster has activated a version of the state machine. */
   let isActive = false;
+  let isSuspended = false;
+  let isSuspendedByOperator = false;
+  let suspensions = 0;
+  const hasDowngrade = context.prng.chance(0.5);
 
   const checkChange = ({ revision, change }: Emission<BankChange>): void => {
     const { account } = change;
@@ -56,8 +75,17 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
     }
   };
 
+  context.log.onSuspended = ({ cause }) => {
+    isSuspended = true;
+    isSuspendedByOperator = cause === "operator";
+    suspensions++;
+    if (cause === "version" && hasDowngrade)
+      report("rollback-without-outage", "the bank is suspended, and could go back");
+  };
+
   context.log.on("bank", (event, machine) => {
     isActive = true;
+    isSuspended = false;
     for (const change of machine.getChanges<BankChange>(changes.revision + 1)) checkChange(change);
     checkBooks(machine.query("books") as Books);
     if (event.type !== "command" || event.result.type !== "done") return;
@@ -92,6 +120,13 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
     }
   };
 
+  /** Timers fall due meanwhile. If the second call fails, a later one resumes the bank. */
+  const suspend = async ({ client, prng, sleep }: Worker): Promise<void> => {
+    await client.cluster.suspendMachine(bank.name).catch(ignoreRefusal);
+    await sleep(prng.skewed(0, SUSPENDED_MS_MAX));
+    await client.cluster.resumeMachine(bank.name).catch(ignoreRefusal);
+  };
+
   const work = async (worker: Worker, timeoutMs: number): Promise<void> => {
     const { client, prng, sleep } = worker;
     const isOldClient = prng.chance(OLD_CLIENT_SHARE);
@@ -124,22 +159,26 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
   };
 
   return {
+    machines: [hasDowngrade ? reversibleBank : bank],
     work: async (worker) => {
       const { client, prng } = worker;
       const timeoutMs = prng.chance(0.2) ? prng.between(1, 100) : prng.between(500, 3_000);
       const isNewClient = !knownClients.has(client);
       knownClients.add(client);
-      const wasActive = isActive;
+      const [wasActive, suspensionsBefore] = [isActive && !isSuspended, suspensions];
       try {
         if (isNewClient && prng.chance(SUBSCRIBER_SHARE)) await subscribe(worker, timeoutMs);
+        else if (isActive && prng.chance(SUSPENDING_SHARE)) await suspend(worker);
         else await work(worker, timeoutMs);
       } catch (error) {
         if (!isUnavailable(error) && !(error instanceof Rejection)) throw error;
-        if (wasActive && hasCode(error, "MACHINE_INACTIVE")) report("upgrade-without-outage", error.message);
+        const isOutage = wasActive && suspensions === suspensionsBefore;
+        if (isOutage && hasCode(error, "MACHINE_INACTIVE")) report("upgrade-without-outage", error.message);
       }
       checkSubscribers();
     },
     findUnreleased: async ({ client }) => {
+      if (isSuspendedByOperator) await client.cluster.resumeMachine(bank.name).catch(ignoreRefusal);
       const { pledged } = await client.machine(bank).books();
       return pledged > 0 ? `${pledged} are still pledged` : null;
     },

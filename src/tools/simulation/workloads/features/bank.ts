@@ -178,3 +178,6 @@ export const bank = machine({
     state: (old: BankState) => ({ ...old, since: 1 }),
   },
 });
+
+/** Lets the cluster go back to version 1. */
+export const reversibleBank = machine({ ...bank, downgrade: ({ since: _, ...old }) => old });

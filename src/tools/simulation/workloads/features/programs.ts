@@ -15,12 +15,13 @@ const limitChanges = (machine: AnyMachine | BuiltInMachine): AnyMachine | BuiltI
     : { ...machine, changes: { ...machine.changes, countMax: CHANGES_MAX } };
 
 const FEATURES = BUILT_IN_MACHINES.map(limitChanges);
-const NEW_MACHINES = [...FEATURES, bank];
 /** An old program has only the features that need no activation. */
 const OLD_MACHINES = [...BUILT_IN_MACHINES.filter((machine) => "create" in machine), oldBank];
 
+const hasBank = (machines: readonly AnyMachine[]): boolean => machines.some(({ name }) => name === bank.name);
+
 /**
- * @param others further machines of users. With them, commands are checked for determinism
+ * @param others further machines of users, or another definition of the bank. With them, commands are checked for determinism
  * @param checkOutcomes false if faults change the state, so that only a comparison of states is to find that
  */
 export const createProgram = (
@@ -28,11 +29,15 @@ export const createProgram = (
   others: readonly AnyMachine[] = [],
   checkOutcomes = true,
 ): StateMachine =>
-  new Machines(keyValueStore, [...NEW_MACHINES, ...others], {
+  new Machines(keyValueStore, [...FEATURES, ...(hasBank(others) ? [] : [bank]), ...others], {
     checkDeterminism: others.length > 0,
     checkOutcomes,
     trusted: FEATURES,
   });
 
-export const createOldProgram = (keyValueStore: StateMachine): StateMachine =>
-  new Machines(keyValueStore, OLD_MACHINES, { checkDeterminism: false, checkOutcomes: true });
+/** If a workload uses the bank, only its version is older. Otherwise the program lacks most machines, as an older release may. */
+export function createOldProgram(keyValueStore: StateMachine, others: readonly AnyMachine[]): StateMachine {
+  const complete = [...FEATURES, ...others].filter(({ name }) => name !== bank.name);
+  const machines = hasBank(others) ? [...complete, oldBank] : OLD_MACHINES;
+  return new Machines(keyValueStore, machines, { checkDeterminism: false, checkOutcomes: true, trusted: FEATURES });
+}
