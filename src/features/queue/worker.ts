@@ -13,7 +13,7 @@ import { type EncodedResult, encodeResult } from "./data.ts";
 import { EVENT_RESULT_BYTES_MAX } from "./events.ts";
 import { type Job, type TakenJob, toReason, waitForRoom } from "./job.ts";
 import { resultNotStored } from "./reader.ts";
-import { ThreadPool } from "./threads/pool.ts";
+import { createThreadPool, type ThreadPool } from "./threads/pool.ts";
 import type { Thrown } from "./threads/protocol.ts";
 
 /**
@@ -106,7 +106,7 @@ export class FunctionWorker<T> implements QueueWorker {
     if (typeof run !== "function" && typeof run?.href !== "string") {
       throw invalidArgument("queue.work needs a function, or the URL of a module. For a path, use `pathToFileURL`.");
     }
-    this.#run = typeof run === "function" ? run : new ThreadPool(source.environment, run);
+    this.#run = typeof run === "function" ? run : createThreadPool(source.environment, run);
     this.#options = options;
     const { concurrency = 1 } = options;
     if (!(Number.isInteger(concurrency) && concurrency > 0 && concurrency <= CONCURRENCY_MAX)) {
@@ -139,7 +139,7 @@ export class FunctionWorker<T> implements QueueWorker {
   }
 
   #closeThreads(): Promise<void> | undefined {
-    return this.#run instanceof ThreadPool ? this.#run.close() : undefined;
+    return typeof this.#run === "function" ? undefined : this.#run.close();
   }
 
   /** Runs one job after the other, until the worker or its client is closed. */
@@ -147,7 +147,7 @@ export class FunctionWorker<T> implements QueueWorker {
     const { signal } = this.#closing;
     while (!signal.aborted) {
       try {
-        if (this.#run instanceof ThreadPool) await this.#run.ready(signal);
+        if (typeof this.#run !== "function") await this.#run.ready(signal);
         await this.#runJob(await this.#source.take(signal));
       } catch (error) {
         if (signal.aborted || hasCode(error, "CLOSED")) return;
@@ -164,7 +164,7 @@ export class FunctionWorker<T> implements QueueWorker {
     void this.#extendUntilEnded(job);
     try {
       const run = this.#run;
-      const returned = run instanceof ThreadPool ? unwrap(await run.run(job)) : encodeResult(await run(job));
+      const returned = typeof run === "function" ? encodeResult(await run(job)) : unwrap(await run.run(job));
       if (!hasCode(job.signal.reason, "RELEASED")) await this.#complete(job, returned);
     } catch (error) {
       if (!job.signal.aborted) await this.#fail(job, error);

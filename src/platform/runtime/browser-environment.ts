@@ -1,14 +1,13 @@
 /** The environment of a client in a browser. */
 
-import { ConclaveError, invalidArgument } from "../errors.ts";
+import { invalidArgument } from "../errors.ts";
 import { TokenAuthenticator } from "../security/token-authenticator.ts";
 import { network } from "./browser-network.ts";
 import { standardClock, standardRandom } from "./clock.ts";
-import type { ClientEnvironment, ProgramThread } from "./environment.ts";
+import type { ClientEnvironment } from "./environment.ts";
 
-export function startJobThread(): ProgramThread {
-  throw new ConclaveError("NOT_SUPPORTED", "A browser can't run jobs in threads. Pass a function to `work`.");
-}
+/** A constant, so that the bundle for browsers leaves out the code for threads. */
+export const startJobThread = null;
 
 interface ClientSecurityOptions {
   readonly key?: string | (() => Promise<string>);

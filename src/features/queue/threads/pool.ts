@@ -113,6 +113,12 @@ class JobThread {
   }
 }
 
+/** @throws ConclaveError `NOT_SUPPORTED` in a browser */
+export function createThreadPool(environment: ClientEnvironment, url: URL): ThreadPool {
+  if (startJobThread !== null) return new ThreadPool(environment, url);
+  throw new ConclaveError("NOT_SUPPORTED", "A browser can't run jobs in threads. Pass a function to `work`.");
+}
+
 export class ThreadPool {
   readonly #environment: ClientEnvironment;
   readonly #url: string;
