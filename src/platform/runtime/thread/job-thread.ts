@@ -1,5 +1,6 @@
 /** Starts a worker thread for the jobs of a queue. */
 
+import process from "node:process";
 import { fileURLToPath } from "node:url";
 import { Worker } from "node:worker_threads";
 import { ConclaveError, messageOf } from "../../errors.ts";
@@ -8,8 +9,10 @@ import type { ProgramThread } from "../environment.ts";
 /** The thread has the flags and variables of the program, whose code it runs. @throws ConclaveError `NOT_SUPPORTED` */
 export function startJobThread(): ProgramThread {
   try {
+    // Node would reject this flag of `node --eval` for a file.
+    const options = process.execArgv.some((flag) => flag.startsWith("--input-type")) ? { execArgv: [] } : {};
     // Bundlers would take `new Worker` for a request to bundle its file.
-    const worker: object = Reflect.construct(Worker, [findFile()]);
+    const worker: object = Reflect.construct(Worker, [findFile(), options]);
     return worker as ProgramThread;
   } catch (cause) {
     throw new ConclaveError("NOT_SUPPORTED", `No thread for jobs can start: ${messageOf(cause)}`, { cause });
