@@ -230,6 +230,13 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "users-see-lock-processes",
+    rule: "Only keys with the verb `manage` can read which process holds a lock.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [{ file: "features/lock/machine.ts", find: ".map(({ token, value }) => ({ token, value }))", replace: "" }],
+  },
+  {
     name: "account-takes-all-leases",
     rule: "An account can open only its share of the leases.",
     ...ADVERSARY,

@@ -56,6 +56,7 @@ const WAIT_MS = 1_000;
 const LAST_WAIT_MS = 10_000;
 const CONTROL_INTERVAL_MS = 200;
 const CONTROL_ATTEMPTS = 50;
+const PROCESS_NAME = "web-1, pid 1";
 
 const PUT = encodeCall(vault, { type: "command", name: "put", args: { name: ADVERSARY, value: VALUE } });
 const CLEAR = encodeCommand({ op: "deletePrefix", prefix: FLOOD_PREFIX });
@@ -230,7 +231,7 @@ class AdversaryWorkload implements FeatureWorkload {
     const adversary = this.#createAdversary(worker, { id });
     const acquire = (): Promise<unknown> => {
       const lease = process.environment.random.id();
-      const args = { name, owner: lease, permits: 2, value: null, wait: false };
+      const args = { name, owner: lease, permits: 2, value: null, wait: false, process: PROCESS_NAME };
       const call = encodeCall(locks, { type: "command", name: "acquire", args });
       return adversary.submit([
         encodeLeaseCommand({ type: "open", id: lease, ttlMs: HELD_TTL_MS }),
@@ -240,6 +241,9 @@ class AdversaryWorkload implements FeatureWorkload {
     try {
       if (prng.chance(0.5)) adversary.session = await other.openSession();
       await acquire();
+      if (JSON.stringify(await client.machine(locks).inspect({ name })).includes(PROCESS_NAME)) {
+        this.#context.report("access-limited", `the users of the lock "${name}" can read the process of its holder`);
+      }
       await Promise.all([client.cluster.revokeKey(id), worker.sleep(prng.skewed(0, 10)).then(acquire)]);
       const { holders } = await client.machine(locks).inspect({ name });
       if (holders.length > 0)
