@@ -1,6 +1,11 @@
 /** The events that a program without `onEvent` gets as process warnings. */
 
-import { describeKeptState, describeOtherOutcomes, describeResumed } from "../machine/index.ts";
+import {
+  describeKeptState,
+  describeNondeterministic,
+  describeOtherOutcomes,
+  describeResumed,
+} from "../machine/index.ts";
 import { describeSecondCluster, QUOTA_REMEDY, VOTE_KEPT } from "../platform/errors.ts";
 import { BLOCK_MS_MAX, warnOnce } from "../platform/runtime/warning.ts";
 import type { NodeEvent } from "../server/index.ts";
@@ -18,6 +23,11 @@ export function warnOfFailures(event: NodeEvent): void {
   if (event.type === "machine-failed") warnOnce(`A state machine has failed: ${event.error}`);
   // A process warning is printed later, and the command may never end.
   else if (event.type === "command-resumed") console.warn(`ConclaveWarning: ${describeResumed(event)}`);
+  else if (event.type === "command-not-deterministic")
+    warnOnce(
+      `Command "${event.command}" of machine "${event.machine}" is not deterministic.`,
+      describeNondeterministic(event),
+    );
   else if (event.type === "outcomes-differ")
     warnOnce(`Machine "${event.machine}" has diverged.`, describeOtherOutcomes(event));
   else if (event.type === "state-kept") warnOnce("Acknowledged outcomes were lost.", describeKeptState(event.index));

@@ -39,6 +39,7 @@ export { Machines } from "./machines.ts";
 export {
   type CommandRun,
   describeKeptState,
+  describeNondeterministic,
   describeOtherOutcomes,
   describeResumed,
   idOfRun,

@@ -43,6 +43,7 @@ export interface ReplayOptions {
 }
 
 const NAMES_MAX = 3;
+const TRIALS_MAX = 1_000;
 const NAME_LENGTH_MAX = 100;
 
 /** Returns the name of a run in `skipCommands`. */
@@ -62,6 +63,10 @@ export class Outcomes {
   lastLogIndex = 0;
   /** Called before each command. */
   onRun: (run: CommandRun, isSkipped: boolean) => void = () => {};
+  /** Called if a command has another outcome than in its trial just before. Null if commands need no trials. */
+  onTrialDiffers: ((run: CommandRun) => void) | null = null;
+  /** The commands that have had a trial since `resetTrials`. */
+  readonly #tried = new Set<string>();
   /** The session of the running command; 0 for a timer. */
   session = 0;
   options: ReplayOptions = {};
@@ -100,6 +105,18 @@ export class Outcomes {
     if (isSkipped) this.#skipped.push(run);
     this.onRun(run, isSkipped);
     return !isSkipped;
+  }
+
+  /** The only member of a cluster has no others to compare with. So it runs a command twice now and then. */
+  isTrialDue({ machine, command, index }: CommandRun): boolean {
+    if (this.onTrialDiffers === null || index <= this.replayEnd || this.#tried.size >= TRIALS_MAX) return false;
+    const { size } = this.#tried;
+    return this.#tried.add(`${machine}.${command.slice(0, NAME_LENGTH_MAX)}`).size > size;
+  }
+
+  /** Each command gets a trial again. */
+  resetTrials(): void {
+    this.#tried.clear();
   }
 
   /** Adds the outcome of a command. */
@@ -198,6 +215,10 @@ export function readOutcomes(reader: ByteReader, into: EntryOutcomes[]): void {
 export const describeOtherOutcomes = (outcomes: Omit<EntryOutcomes, "hash">): string =>
   `OUTCOMES DIFFER: ${describeCommands(outcomes)} had another outcome on this node than on the leader. The machine is ` +
   'not deterministic, or the nodes have different code for one "version". This node copies the state of another one.';
+
+export const describeNondeterministic = ({ machine, command, index }: Omit<CommandRun, "position">): string =>
+  `NOT DETERMINISTIC: ${describeCommands({ machine, commands: [command], index })} had two different outcomes for the ` +
+  "same state. It must use only its state, its arguments and its context. Otherwise the next start can fail with MACHINE_CHANGED.";
 
 export const describeKeptState = (index: number): string =>
   `No connected node has the state that the cluster has acknowledged at index ${index}. It continues with that of this node.`;

@@ -80,6 +80,13 @@ export type MachineEvent =
   /** All members read this protocol version. From now on, older releases cannot read the data. */
   | { readonly type: "protocol-activated"; readonly version: number }
   | { readonly type: "machine-failed"; readonly index: number; readonly error: string }
+  /** The only member of a cluster has run a command twice, as it does now and then, and got two outcomes. */
+  | {
+      readonly type: "command-not-deterministic";
+      readonly machine: string;
+      readonly command: string;
+      readonly index: number;
+    }
   /**
    * The log does not say that this command was completed before the node started. It runs as soon as the listener returns,
    * so log this synchronously: the command may never end. `id` is its name in the option `skipCommands`.

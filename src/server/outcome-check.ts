@@ -24,6 +24,8 @@ const SLOW_MS = 100;
 /** More than a hash needs in a record, with the longest name of a machine. */
 const HASH_BYTES = 256;
 const FINISH_POLL_MS = 2;
+/** On a single node, each command has at most one trial in this time. */
+const TRIAL_INTERVAL_MS = 5_000;
 
 interface Parts {
   readonly applier: Applier;
@@ -36,6 +38,8 @@ export class OutcomeCheck {
   readonly #context: NodeContext;
   readonly #parts: Parts;
   readonly #alarm: Alarm;
+  readonly #hasOutcomes: boolean;
+  #trialsResetMs = Number.NEGATIVE_INFINITY;
   /** The end of the log at the start. The last process may have run the commands up to it. */
   readonly #startIndex: number;
   readonly #records: OutcomeRecords;
@@ -52,13 +56,14 @@ export class OutcomeCheck {
     const { clock, raft, replica, wake, records = new OutcomeRecords() } = context;
     this.#context = context;
     this.#parts = parts;
+    this.#hasOutcomes = replica.hasOutcomes;
     this.#alarm = new Alarm(clock, wake);
     this.#startIndex = raft.log.lastIndex;
     this.#records = records;
     replica.outcomes.skippedByLeader = records.skipped;
     replica.outcomes.lastLogIndex = raft.log.lastIndex;
     replica.outcomes.onRun = (run, isSkipped) => this.#handleRun(run, isSkipped);
-    const mayRerun = replica.hasOutcomes && raft.log.lastIndex > replica.appliedIndex;
+    const mayRerun = this.#hasOutcomes && raft.log.lastIndex > replica.appliedIndex;
     if (!mayRerun || getConfiguration(raft).members.length <= 1) return;
     this.#pausedUntilMs = clock.nowMs() + raft.config.electionTimeoutMinMs;
     parts.applier.pause();
@@ -106,6 +111,7 @@ export class OutcomeCheck {
     const { outcomes } = replica;
     if (raft.role.name === "leader") outcomes.replayEnd = Math.min(outcomes.replayEnd, raft.role.noopIndex);
     else if (this.#held.length > 0) this.#held.length = 0; // Their proposals have failed.
+    if (this.#hasOutcomes) this.#prepareTrials();
     if (this.#pausedUntilMs !== null) this.#resumeReplay(this.#pausedUntilMs);
   }
 
@@ -188,6 +194,17 @@ export class OutcomeCheck {
     this.#pausedUntilMs = null;
     this.#parts.applier.resume();
   }
+
+  #prepareTrials(): void {
+    const { raft, replica } = this.#context;
+    replica.outcomes.onTrialDiffers = getConfiguration(raft).members.length === 1 ? this.#reportTrial : null;
+    if (raft.nowMs < this.#trialsResetMs + TRIAL_INTERVAL_MS) return;
+    this.#trialsResetMs = raft.nowMs;
+    replica.outcomes.resetTrials();
+  }
+
+  readonly #reportTrial = ({ machine, command, index }: CommandRun): void =>
+    this.#context.onEvent({ type: "command-not-deterministic", machine, command, index });
 
   #handleRun(run: CommandRun, isSkipped: boolean): void {
     const { machine, command, index } = run;

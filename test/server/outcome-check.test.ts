@@ -122,6 +122,26 @@ test("a single node refuses code that changes any outcome, and starts again with
     assert.equal([cluster.fatal.all, eventsOf(cluster, "command-resumed")], [[], []]);
   }));
 
+test("a single node names a command that is not deterministic, and applies it once", () =>
+  withBank(1, async (cluster) => {
+    const api = (await cluster.client()).machine(bank);
+    let runs = 0;
+    await restart(
+      cluster,
+      extended((state) => void Object.assign(state, { runs: runs++ })),
+    );
+    await api.pay(5);
+    await sleep(5_000);
+    await outcomeOf(api.pay(500));
+    await sleep(5_000);
+    assert.equal(eventsOf(cluster, "command-not-deterministic"), []);
+    await api.pay(1);
+    const reports = eventsOf(cluster, "command-not-deterministic").map(
+      ({ machine, command }) => `${machine}.${command}`,
+    );
+    assert.equal([reports, await api.cents()], [["bank.pay"], 94]);
+  }));
+
 test("a member with an empty disk refuses changed code", () =>
   withBank(3, async (cluster) => {
     await (await cluster.client()).machine(bank).pay(1);

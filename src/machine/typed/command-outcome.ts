@@ -3,44 +3,82 @@
 import { decodeState } from "../../platform/codec/value-codec.ts";
 import { failureCodeOf } from "../../transport/protocol/machine-calls.ts";
 import type { CommandRun, Outcomes } from "../outcomes.ts";
+import { OverQuota } from "../quota.ts";
 import { hashValue } from "./change-hash.ts";
 import type { CommandEffects } from "./command-effects.ts";
 
-/** The hash of all that a command has done so far. */
+const FAILED = hashValue(false);
+
 export class CommandOutcome {
-  hash = 0;
+  /** The command runs only for its hash, and changes nothing. It needs its own copy of the arguments. */
+  readonly isTrial: boolean;
+  /** That of a failure, until the command has ended in another way. */
+  hash = FAILED;
+  isDone = false;
+  /** The hash of all that the command has done so far. */
+  #partial = 0;
+
+  constructor(isTrial: boolean) {
+    this.isTrial = isTrial;
+  }
 
   /** @param value may contain drafts */
   add(value: unknown): void {
-    this.hash = hashValue(value, this.hash);
+    this.#partial = hashValue(value, this.#partial);
   }
 
-  /** Adds the emitted changes in their order, and the timers and attachments in any. */
-  addEffects({ emitted, timers, attachments }: CommandEffects): void {
+  /** Adds the hash of the state's change, the emitted changes in their order, and the timers and attachments in any. */
+  addChanges(stateHash: number, { emitted, timers, attachments }: CommandEffects): void {
+    this.add(stateHash);
     for (const { key, bytes } of emitted) this.add([key, decodeState(bytes)]);
-    if (timers.size + attachments.size === 0) return;
-    const decode = (calls: CommandEffects["attachments"]): unknown =>
-      new Map(Array.from(calls, ([id, call]) => [id, call && { ...call, data: decodeState(call.data) }]));
-    this.add([decode(timers), decode(attachments)]);
+    if (timers.size + attachments.size > 0) this.add([decodeCalls(timers), decodeCalls(attachments)]);
+    if (!this.isTrial) return;
+    this.hash = this.#partial;
+    throw END_OF_TRIAL;
+  }
+
+  /** Returns the encoded result. */
+  end(result: Uint8Array): Uint8Array {
+    const code = failureCodeOf(result);
+    this.isDone = code === null;
+    this.hash = code === null ? this.#partial : hashValue(code);
+    return result;
   }
 }
 
+const decodeCalls = (calls: CommandEffects["attachments"]): unknown =>
+  new Map(Array.from(calls, ([id, call]) => [id, call && { ...call, data: decodeState(call.data) }]));
+
+type Run = (outcome: CommandOutcome) => Uint8Array;
+
+/** Ends a trial before it changes the state. */
+const END_OF_TRIAL = new Error("the trial has ended");
+
 /** Runs a command, adds its outcome to `outcomes`, and returns its encoded result. */
-export function runWithOutcome(
-  outcomes: Outcomes,
-  command: CommandRun,
-  run: (outcome: CommandOutcome) => Uint8Array,
-): Uint8Array {
-  const outcome = new CommandOutcome();
-  /** False if the command throws, null if it is done. */
-  let failure: string | false | null = false;
+export function runWithOutcome(outcomes: Outcomes, command: CommandRun, run: Run): Uint8Array {
+  const outcome = new CommandOutcome(false);
+  let trial: CommandOutcome | null = null;
   try {
-    if (!outcomes.begin(command))
+    if (!outcomes.begin(command)) {
       throw new Error(`"${command.command}" is skipped, because an operator has named it in skipCommands`);
-    const result = run(outcome);
-    failure = failureCodeOf(result);
-    return result;
+    }
+    if (outcomes.isTrialDue(command)) trial = runTrial(run);
+    return outcome.end(run(outcome));
+  } catch (error) {
+    if (error instanceof OverQuota) trial = null; // A trial ends before it asks the quota.
+    throw error;
   } finally {
-    outcomes.add(command, failure === null ? outcome.hash : hashValue(failure), failure === null);
+    outcomes.add(command, outcome.hash, outcome.isDone);
+    if (trial !== null && trial.hash !== outcome.hash) outcomes.onTrialDiffers?.(command);
   }
+}
+
+function runTrial(run: Run): CommandOutcome {
+  const trial = new CommandOutcome(true);
+  try {
+    trial.end(run(trial));
+  } catch {
+    // `END_OF_TRIAL`, or the command has failed.
+  }
+  return trial;
 }

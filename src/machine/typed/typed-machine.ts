@@ -113,7 +113,9 @@ export class TypedMachine implements StateMachine {
     return this.#observe(call.name, context, (outcome) =>
       this.#state.definition.timerCommands?.includes(call.name)
         ? rejected("BAD_CALL", `Only timers and leases can call "${call.name}".`)
-        : this.#answer(call, (args) => this.#run(call.name, args, context, outcome)),
+        : this.#answer(outcome?.isTrial ? { ...call, args: plainCopy(call.args) } : call, (args) =>
+            this.#run(call.name, args, context, outcome),
+          ),
     );
   }
 
@@ -165,7 +167,9 @@ export class TypedMachine implements StateMachine {
     if (!Object.hasOwn(commands, command)) {
       throw new TypeError(`version ${version} of "${name}" has no command "${command}", which a timer or lease calls`);
     }
-    this.#observe(command, context, (outcome) => catchRejection(() => this.#run(command, args, context, outcome)));
+    this.#observe(command, context, (outcome) =>
+      catchRejection(() => this.#run(command, outcome?.isTrial ? plainCopy(args) : args, context, outcome)),
+    );
   }
 
   /** Converts the state to a newer or older version. @throws like `checkConversion` */
@@ -324,10 +328,13 @@ export class TypedMachine implements StateMachine {
           outcome?.add(value);
           return encoded;
         }),
-      { admit, onHash: outcome && ((hash) => outcome.add(hash)), sharesLeaves: definition.sharesLeaves },
+      {
+        admit,
+        onHash: outcome && ((hash) => outcome.addChanges(hash, effects)),
+        sharesLeaves: definition.sharesLeaves,
+      },
     );
     effects.end();
-    outcome?.addEffects(effects);
     const growth = bytesBefore === null ? 0 : this.#bytesOf(key) - bytesBefore;
     context.quota.record(definition.name, key, effects.account, growth);
     for (const charge of effects.charges) context.quota.record(definition.name, ...charge);

@@ -1,6 +1,11 @@
 /** The log level and message of every event. `events.md` lists them all; a test keeps it up to date. */
 
-import { describeKeptState, describeOtherOutcomes, describeResumed } from "../../../machine/index.ts";
+import {
+  describeKeptState,
+  describeNondeterministic,
+  describeOtherOutcomes,
+  describeResumed,
+} from "../../../machine/index.ts";
 import { describeSecondCluster, QUOTA_REMEDY, VOTE_KEPT } from "../../../platform/errors.ts";
 import type { DirectoryEvent } from "../../../server/directory/index.ts";
 import type { NodeEvent } from "../../../server/index.ts";
@@ -227,6 +232,8 @@ function describe(event: ProcessEvent): LogMessage {
 
     case "machine-failed":
       return error(`state machine threw an error at index ${event.index}: ${event.error}`);
+    case "command-not-deterministic":
+      return error(describeNondeterministic(event));
     case "command-resumed":
       return warn(describeResumed(event));
     case "protocol-activated":

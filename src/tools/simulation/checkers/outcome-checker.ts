@@ -96,7 +96,9 @@ export class OutcomeChecker {
       run.committedIndex = Math.min(event.lastIndex, this.#raftChecker.committedIndex);
     } else if (event.type === "command-resumed") run.resumedIndex = event.index;
     else if (event.type === "snapshot-taken") this.#expose(run, event.index, `${id} has written a snapshot`);
-    else if (event.type === "outcomes-differ" && event.machine !== EDITED_MACHINE) {
+    else if (event.type === "command-not-deterministic") {
+      this.#report("outcomes-kept", `${id} reports that ${event.machine} is not deterministic at entry ${event.index}`);
+    } else if (event.type === "outcomes-differ" && event.machine !== EDITED_MACHINE) {
       this.#report("outcomes-kept", `${id} reports other outcomes of ${event.machine} at entry ${event.index}`);
     }
     if (this.#exposed.length > 0) this.#checkExposed();

@@ -92,6 +92,7 @@ const SAMPLES: Samples = {
   "machine-suspended": { type: "machine-suspended", name: "bank", version: 2, cause: "version" },
   "machine-activated": { type: "machine-activated", name: "bank", version: 1, from: 2 },
   "machine-failed": { type: "machine-failed", index: 4, error: "it broke" },
+  "command-not-deterministic": { type: "command-not-deterministic", machine: "bank", command: "pay", index: 4 },
   "command-resumed": { type: "command-resumed", machine: "bank", command: "pay", index: 4, id: "bank.pay@4.0" },
   "pre-vote-started": { type: "pre-vote-started", ...at, reason: "leader-link-lost" },
   "election-started": { type: "election-started", ...at, isTransfer: true },
