@@ -235,6 +235,10 @@ export class Machines implements StateMachine {
       machine.skipNumbers(this.#lastUsed);
       this.#set(name, machine);
     }
+    const active = this.#active.get(name);
+    if (context !== undefined && active instanceof TypedMachine && !(present instanceof SuspendedMachine)) {
+      active.addStateToOutcomes(context);
+    }
     return true;
   }
 

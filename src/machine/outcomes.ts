@@ -16,7 +16,7 @@ import { hashValue } from "./typed/change-hash.ts";
 
 /** The commands of one machine in one entry. */
 export interface EntryOutcomes extends OutcomeHash {
-  /** Their first names, for messages. */
+  /** Their first names, for messages. None if the entry has created or converted the state. */
   readonly commands: readonly string[];
 }
 
@@ -53,8 +53,10 @@ export const idOfRun = ({ machine, command, index, position }: CommandRun): stri
 export const isIdOfRun = (text: string): boolean => /^[\w-]+\..*@\d+\.\d+$/s.test(text);
 
 /** Returns, for example, `command "pay" of machine "bank" at index 12`. */
-const describeCommands = ({ machine, commands, index }: Omit<EntryOutcomes, "hash">): string =>
-  `command ${commands.map((name) => JSON.stringify(name)).join(" or ")} of machine "${machine}" at index ${index}`;
+const describeCommands = ({ machine, commands, index }: Omit<EntryOutcomes, "hash">): string => {
+  const names = commands.map((name) => JSON.stringify(name)).join(" or ");
+  return `${names === "" ? "the initial state or upgrade" : `command ${names}`} of machine "${machine}" at index ${index}`;
+};
 
 export class Outcomes {
   /** The entries up to this index are a replay: the node has not seen a leader commit them. */
@@ -128,7 +130,7 @@ export class Outcomes {
     const before = pending[at]?.index === index ? pending[at] : undefined;
     const names = before?.commands ?? [];
     const name = shorten(command, NAME_LENGTH_MAX);
-    const commands = names.length === NAMES_MAX || names.includes(name) ? names : [...names, name];
+    const commands = name === "" || names.length === NAMES_MAX || names.includes(name) ? names : [...names, name];
     pending[before === undefined ? pending.length : at] = {
       index,
       machine,

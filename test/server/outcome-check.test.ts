@@ -113,6 +113,11 @@ test("a single node refuses code that changes any outcome, and starts again with
       await restart(cluster, pay);
       assert.match(await takeRefusal(cluster), /command "pay" of machine "bank" at index \d+ .*next "version"/, name);
     }
+    await cluster.stop("n1");
+    await cluster.start("n1", {
+      machine: machineOf({ machines: [{ ...bank, state: () => ({ cents: 100, fee: 1 }) }] }),
+    });
+    assert.match(await takeRefusal(cluster), /the initial state or upgrade of machine "bank"/);
     await restart(cluster, (state, cents) => {
       if (!cents) throw new TypeError("other text");
       if (state.cents < cents) throw new Rejection("TOO_MUCH", { cents }, "other text");

@@ -22,6 +22,7 @@ import { isChangesQuery } from "../../transport/protocol/target.ts";
 import type { ApplyContext, ChangeListener, QueryTime, Sender, StateMachine } from "../machine.ts";
 import type { Room, Share } from "../quota.ts";
 import { sizeOf } from "../size.ts";
+import { hashValue } from "./change-hash.ts";
 import { CommandEffects, decodeDeferredCall } from "./command-effects.ts";
 import { type CommandOutcome, runWithOutcome } from "./command-outcome.ts";
 import { type AnyMachine, Rejection } from "./definition.ts";
@@ -175,6 +176,13 @@ export class TypedMachine implements StateMachine {
   /** Converts the state to a newer or older version. @throws like `checkConversion` */
   convertTo(version: number): void {
     this.#state = this.#converted(version);
+  }
+
+  /** The functions that create and convert a state have to be deterministic like commands. */
+  addStateToOutcomes({ outcomes, index, position }: ApplyContext): void {
+    if (this.#options.checkOutcomes !== true) return;
+    const { definition, userState } = this.#state;
+    outcomes?.add({ machine: definition.name, command: "", index, position }, hashValue(userState.root), true);
   }
 
   /** Checks that the current state can be converted. @throws ConclaveError `MACHINE_FAILED`, `MACHINE_MISSING` */
