@@ -371,6 +371,42 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "aborted-method-takes-effect",
+    rule: "A method that is aborted changes nothing, even if it returns later.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/method-run.ts",
+        find: "    this.#reason = reason; //",
+        replace: '    if (reason.code !== "LOST") return;\n    this.#reason = reason; //',
+      },
+    ],
+  },
+  {
+    name: "stream-skips-items",
+    rule: "A stream has no gaps.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [{ file: "features/actors/stream-reader.ts", find: "start > this.#received || ", replace: "" }],
+  },
+  {
+    name: "stream-item-before-save",
+    rule: "A caller gets an item only after the changes before it are saved.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/actor-streams.ts",
+        find: "resolve: stream.add }, accepted);",
+        replace: "resolve: () => {} }, accepted);\n      stream.add(answer);",
+      },
+    ],
+  },
+  {
     name: "actor-call-overtakes",
     rule: "An actor accepts a call only behind the earlier one of its caller.",
     profile: "calm",

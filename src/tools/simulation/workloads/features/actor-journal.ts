@@ -40,6 +40,7 @@ export const nameOf = (id: string): string => `${TYPE}/${id}`;
 export const NAMES = [...KEPT_IDS, DESTROYED_ID].map(nameOf);
 
 const IDLE_MS = 300;
+export const HANG_MS = 1_000;
 const CALLS_KEPT = 4;
 
 const createState = (): JournalState => ({ dropped: 0, calls: [] });
@@ -73,6 +74,23 @@ export function createJournal({ version, onRun, getSavedLength, shouldRefuse, sl
         if (durationMs > 0) await sleep(durationMs);
         refuseSometimes();
         return entry;
+      },
+      /** Streams an entry for each of some calls. */
+      async *addAll(context, calls: readonly string[], durationMs: number) {
+        for (const call of calls) {
+          onRun(context, call);
+          const entry = append(context, call);
+          context.broadcast(call);
+          await sleep(durationMs);
+          yield entry;
+        }
+        refuseSometimes();
+      },
+      /** Ignores its signal, and uses its context long after its caller has given up. */
+      async hang(context, call: string) {
+        await sleep(HANG_MS);
+        append(context, call);
+        context.broadcast(call);
       },
       end(context, call: string): Entry {
         onRun(context, call);

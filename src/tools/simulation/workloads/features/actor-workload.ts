@@ -1,5 +1,6 @@
 /** Clients that run virtual actors, and call those of each other: one call after the other, or many at once. */
 
+import { unknownOutcome } from "../../../../client/errors.ts";
 import { Actors } from "../../../../features/actors/client.ts";
 import type { ActorClient } from "../../../../features/actors/definition.ts";
 import { actors } from "../../../../features/actors/machine.ts";
@@ -12,6 +13,7 @@ import {
   createJournal,
   DESTROYED_ID,
   type Entry,
+  HANG_MS,
   type Journal,
   KEPT_IDS,
   LAST_ID,
@@ -28,6 +30,7 @@ import { connectWith, hasKeys } from "./tokens.ts";
 const DURATION_MS_MAX = 200;
 const SLOW_SHARE = 0.05;
 const CANCEL_SHARE = 0.05;
+const ITEM_DELAYS_MS = [0, 5, 20];
 const TIMEOUTS_MS = [150, 600, 3_000, 3_000];
 /** Each run picks one of these values, and of the following ones. */
 const REFUSED_SHARES = [0.05, 0.1, 0.5];
@@ -181,7 +184,8 @@ class ActorWorkload implements FeatureWorkload {
     const choice = worker.prng.next();
     const count = 1 + worker.prng.below(CALLS_MAX);
     if (choice < 0.03) await this.#checkStatus(worker);
-    else if (choice < 0.1) await this.#subscribe(worker, member);
+    else if (choice < 0.06) await this.#hang(worker, member);
+    else if (choice < 0.12) await this.#subscribe(worker, member);
     else if (choice < 0.5) await Promise.all(Array.from({ length: count }, () => this.#call(worker, member)));
     else for (let i = 0, isAnswered = true; i < count && isAnswered; i++) isAnswered = await this.#call(worker, member);
   }
@@ -262,7 +266,8 @@ class ActorWorkload implements FeatureWorkload {
     const durationMs = prng.chance(SLOW_SHARE) ? prng.between(0, DURATION_MS_MAX) : 0;
     const choice = prng.next();
     if (choice < 0.63) this.#order.made(caller, call);
-    if (choice < 0.5) this.#checkEntry(call, await get(id).add(call, durationMs));
+    if (choice < 0.05) await this.#readStream(prng, get(id), call);
+    else if (choice < 0.5) this.#checkEntry(call, await get(id).add(call, durationMs));
     else if (choice < 0.6) this.#checkEntry(call, await get(DESTROYED_ID).add(call, durationMs));
     else if (choice < 0.63) this.#checkEntry(call, await get(DESTROYED_ID).end(call));
     else if (choice < 0.75) {
@@ -278,6 +283,35 @@ class ActorWorkload implements FeatureWorkload {
       await get(callerId).schedule("forwardScheduled", call, false);
     } else if (choice < 0.97) await this.#read(get(id), nameOf(id), prng.chance(0.3));
     else await this.#callWrongly(get(id), call, prng.below(3));
+  }
+
+  /** A stream has no gaps, and each item is saved before it arrives. The caller may leave early. */
+  async #readStream(prng: Worker["prng"], journal: JournalClient, first: string): Promise<void> {
+    const calls = [first, ...Array.from({ length: prng.below(CALLS_MAX) }, (_, i) => `${first}.${i}`)];
+    const wanted = 1 + prng.below(2 * calls.length);
+    let count = 0;
+    try {
+      for await (const entry of journal.addAll(calls, prng.pick(ITEM_DELAYS_MS))) {
+        this.#checkEntry(calls[count] ?? "", entry);
+        if (++count === wanted) return;
+      }
+    } catch (error) {
+      // It keeps what it has saved so far.
+      if (isUnavailable(error) || hasCode(error, "LOST", "ABORTED", "CLOSED"))
+        throw unknownOutcome("it streams", error);
+      if (!(error instanceof Rejection)) throw error;
+    }
+    if (count !== calls.length) this.#report(`the stream ${first} ends after ${count} of ${calls.length} items`);
+  }
+
+  /** A method that is aborted, by its caller or by an operator, never takes effect. */
+  async #hang({ prng, client, sleep }: Worker, member: Member): Promise<void> {
+    const [id, call] = [prng.pick(this.#ids), `${++this.#created}`];
+    const options = { timeoutMs: HANG_MS / 5 };
+    this.#failed.add(call);
+    const hanging = member.actors.get(member.journal, id, options).hang(call);
+    const aborting = sleep(prng.between(0, HANG_MS / 2)).then(() => client.actors.abort(member.journal, id, options));
+    await Promise.allSettled([hanging, aborting]);
   }
 
   #checkEntry(call: string, entry: Entry): void {
