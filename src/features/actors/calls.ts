@@ -28,10 +28,10 @@ import {
   type Sending,
 } from "./messages.ts";
 import type { MethodRun } from "./method-run.ts";
-import { Call, type CallOwner } from "./open-call.ts";
+import { Call, type CallOwner, type Link } from "./open-call.ts";
 import type { Placement } from "./placement.ts";
 import { GENERATION_MS } from "./saved-calls.ts";
-import { holdBack, type Link, Sequences } from "./sequences.ts";
+import { holdBack, Sequences } from "./sequences.ts";
 import { splitName } from "./state.ts";
 import { isStreamItems, type StreamRequest } from "./stream-messages.ts";
 import { asIterable, StreamReader } from "./stream-reader.ts";

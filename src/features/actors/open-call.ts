@@ -10,10 +10,17 @@ import type { Backoff } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import { type ActorCall, idOf } from "./messages.ts";
 import type { MethodRun } from "./method-run.ts";
-import type { Link } from "./sequences.ts";
 
 /** The fields that all attempts of a call share. */
 type CallFields = Omit<ActorCall, "caller" | "account" | "attempt" | "sinceMs" | "token" | "timeoutMs" | "place">;
+
+/** A call in its sequence: see `sequences.ts`. */
+export interface Link {
+  readonly call: Call;
+  readonly position: number;
+  previous: Link | null;
+  next: Link | null;
+}
 
 export interface CallOwner {
   /** The error of a call that has not reached an actor before its deadline. */

@@ -5,19 +5,11 @@
 
 import { type CallPlace, SEQUENCE_WINDOW } from "./messages.ts";
 import type { MethodRun } from "./method-run.ts";
-import type { Call } from "./open-call.ts";
+import type { Call, Link } from "./open-call.ts";
 
 interface Sequence {
   first: Link;
   last: Link;
-}
-
-/** A call in its sequence. */
-export interface Link {
-  readonly call: Call;
-  readonly position: number;
-  previous: Link | null;
-  next: Link | null;
 }
 
 export class Sequences {
