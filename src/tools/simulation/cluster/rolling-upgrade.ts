@@ -21,8 +21,9 @@ export interface UpgradedCluster {
 
 /** All nodes are upgraded by then. */
 const UPGRADE_MS_MAX = 2_500;
-/** The probability that a founding member is rolled back soon after that. */
-const ROLLBACK_CHANCE = 0.6;
+/** The share of upgrades that are quick, and after which the nodes are rolled back at these times. */
+const ROLLBACK_CHANCE = 0.5;
+const ROLLBACK_MS = { min: 1_000, max: 1_600 };
 const RETRY_MS = 50;
 
 export class RollingUpgrade {
@@ -32,6 +33,7 @@ export class RollingUpgrade {
   readonly #options: RollingUpgradeOptions;
   /** The times at which nodes are upgraded that still run the old version. */
   readonly #upgradesMs = new Map<string, number>();
+  readonly #hasRollback: boolean;
   #isComplete = false;
 
   constructor(
@@ -44,13 +46,15 @@ export class RollingUpgrade {
     this.#hosts = hosts;
     this.#cluster = cluster;
     this.#options = options;
+    this.#hasRollback = options.createOldMachine !== null && context.prng.chance(ROLLBACK_CHANCE);
   }
 
   /** Lets a founding member start with the old version, if there is one. */
   schedule(host: Host): void {
     const { prng, scheduler } = this.#context;
-    if (!this.#useOldVersion(host, prng.between(0, UPGRADE_MS_MAX)) || !prng.chance(ROLLBACK_CHANCE)) return;
-    const [atMs, forMs] = [UPGRADE_MS_MAX + prng.between(0, UPGRADE_MS_MAX), prng.between(0, UPGRADE_MS_MAX)];
+    this.#useOldVersion(host, prng.between(0, this.#hasRollback ? ROLLBACK_MS.min / 2 : UPGRADE_MS_MAX));
+    if (!this.#hasRollback) return;
+    const [atMs, forMs] = [prng.between(ROLLBACK_MS.min, ROLLBACK_MS.max), prng.between(0, UPGRADE_MS_MAX)];
     scheduler.schedule(atMs, "workload", null, () => void (this.#isComplete || this.rollBack(host.id, forMs)));
   }
 
