@@ -111,10 +111,10 @@ export class DeadlockDetector {
     return undefined;
   }
 
-  #probeSoon(): void {
-    const method = this.#running;
-    const rounds = (method && marks.get(method)?.rounds) ?? 0;
-    this.#alarm.setFor(this.#owner.environment.clock.nowMs() + Math.min(FIRST_PROBE_MS * 2 ** rounds, REPEAT_MS));
+  /** However many calls arrive, a method sends about one probe each millisecond at most. */
+  #probeSoon(delayMs = FIRST_PROBE_MS): void {
+    const count = this.#running?.openCalls?.size ?? 0;
+    this.#alarm.setFor(this.#owner.environment.clock.nowMs() + Math.max(delayMs, count));
   }
 
   /** A method without open calls needs no probe: if a later call closes a cycle, that causes one. */
@@ -124,7 +124,7 @@ export class DeadlockDetector {
     const own = this.#marksOf(method);
     const probe = { origin: own.id, round: ++own.rounds, path: [titleOf(method.call)] };
     for (const [id, name] of method.openCalls) this.#owner.sendProbe(name, { ...probe, first: id, last: id });
-    this.#probeSoon();
+    this.#probeSoon(Math.min(FIRST_PROBE_MS * 2 ** own.rounds, REPEAT_MS));
   }
 
   #marksOf(method: CallingMethod): Marks {

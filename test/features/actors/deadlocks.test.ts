@@ -96,6 +96,18 @@ test("a cycle is found among parallel calls, and through methods that wait for t
   assert.equal(await codesOf(of("a").pay(["b"]), of("b").relay("relay", ["c", "a"])), ["CALL_CYCLE"]);
 });
 
+test("many cycles in a row are found without delay, although their methods have waited for long", async () => {
+  await using cluster = await startCluster();
+  const ids = [..."abcd"];
+  const payments = Array.from({ length: 60 }, (_, i) =>
+    cluster.client
+      .actor(account, ids[i % 4] ?? "", { timeoutMs: 9_000 })
+      .pay([ids[(i + 1 + ((i >> 2) % 3)) % 4] ?? ""]),
+  );
+  assert.equal(new Set((await errorsOf(payments)).map(({ code }) => code)), new Set(["CALL_CYCLE"]));
+  assert.is(await sumOf(cluster.client, ids), 0);
+});
+
 test("a cycle of a scheduled and a one-way call is found", async () => {
   await using cluster = await startCluster();
   const { client } = cluster;
