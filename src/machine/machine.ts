@@ -259,7 +259,7 @@ export interface SupportedMachine {
   readonly isBuiltIn?: boolean;
 }
 
-/** @internal A machine that is suspended. */
+/** A machine that is suspended. */
 export interface SuspendedState extends MachineVersion {
   readonly cause: SuspensionCause;
   /** The versions in which it can resume, the newest first. */

@@ -107,7 +107,7 @@ export const queueQueries = {
 export function ownJob(
   state: State,
   request: JobRequest,
-  { account, revision }: Pick<QueryContext, "account" | "revision">,
+  { account, revision }: { readonly account: string | null; readonly revision: number },
 ): JobAnswer {
   const { queue, id, serial, isBrief } = request;
   const open = state.queues.get(queue)?.jobs.get(id);

@@ -63,7 +63,8 @@ export class JobReader<T> {
     return job?.item === undefined ? null : toJobInfo(job);
   }
 
-  async getJobs({ state, limit = 100, after, name, isBrief, ...options }: GetJobsOptions): Promise<ListedJob<T>[]> {
+  async getJobs(given: GetJobsOptions): Promise<ListedJob<T>[]> {
+    const { state, limit = 100, after, name, isBrief, ...options } = given;
     const listed: ListedJob<T>[] = [];
     let cursor = after === undefined ? null : parseCursor(after);
     do {
