@@ -7,7 +7,8 @@
  * import { oneProcessModule } from "conclave/adapters/nestjs-schedule";
  *
  * // For `@Module` of the application:
- * const imports = [ScheduleModule.forRoot(), oneProcessModule({ application: "shop", client, registry: SchedulerRegistry })];
+ * const oneProcess = oneProcessModule({ application: "shop", client, registry: SchedulerRegistry });
+ * const imports = [ScheduleModule.forRoot(), oneProcess];
  * ```
  */
 
@@ -83,7 +84,8 @@ class OneProcessModule {}
  * import { oneProcessModule } from "conclave/adapters/nestjs-schedule";
  *
  * // For `@Module` of the application:
- * const imports = [ScheduleModule.forRoot(), oneProcessModule({ application: "shop", client, registry: SchedulerRegistry })];
+ * const oneProcess = oneProcessModule({ application: "shop", client, registry: SchedulerRegistry });
+ * const imports = [ScheduleModule.forRoot(), oneProcess];
  * ```
  */
 export function oneProcessModule(options: OneProcessModuleOptions): NestModule {
@@ -135,8 +137,8 @@ const metadata = Reflect as unknown as {
  * its own, which calls its override of the method, if it has one.
  *
  * A process that can't reach the cluster makes the run later, unless the next one is due by then. With the option
- * `waitForCompletion` of `@Cron`, a run is also skipped while another process still makes the previous one. `@Interval` has only
- * the option `onError`.
+ * `waitForCompletion` of `@Cron`, a run is also skipped while another process still makes the previous one.
+ * `@Interval` has only the option `onError`.
  *
  * @example
  * ```ts

@@ -21,7 +21,7 @@ interface IdleTaker {
 }
 
 interface IdleClient {
-  /** Those that have not been notified. Never empty. */
+  /** The takers that have not been notified. Never empty. */
   readonly takers: OrderedSet;
   /** The position in `turns`; null while the client is passed over. */
   position: number | null;
@@ -100,7 +100,7 @@ export function notifyTakers(queue: IdleQueue, context: Context, countMin = 0): 
   }
 }
 
-/** A taker has not answered its notification. It stays, because its answer or its leave ends the silence of its client. */
+/** Passes over the client of a late taker, until that taker asks for a job or leaves. */
 export function passOver(queue: IdleQueue, taker: string, context: Context): void {
   const { idle } = queue;
   const late = idle.takers.get(taker);
