@@ -72,12 +72,13 @@ export class Actors {
         this.#subscribe(name, onMessage, subscribeOptions),
     };
     for (const method of Object.keys(methods as object)) {
-      client[method] = (...args: readonly unknown[]) =>
-        this.#calls.call(
-          { kind: "call", name, version, method, from, isOrdered: !interleave.includes(method) },
-          args,
-          options,
-        );
+      client[method] = (...args: readonly unknown[]) => {
+        const isOrdered = !interleave.includes(method);
+        const result = this.#calls.call({ kind: "call", name, version, method, from, isOrdered }, args, options);
+        // The loop gets the error of a stream, even if it begins later.
+        if (isAsyncGenerator((methods as AnyActor["methods"])[method])) result.catch(() => {});
+        return result;
+      };
     }
     return client as ActorClient<M>;
   }
@@ -153,3 +154,6 @@ export class Actors {
     return null;
   }
 }
+
+const isAsyncGenerator = (method: unknown): boolean =>
+  (method as { [Symbol.toStringTag]?: string } | null)?.[Symbol.toStringTag] === "AsyncGeneratorFunction";

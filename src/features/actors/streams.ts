@@ -17,9 +17,13 @@ import { type StreamItems, type StreamRequest, WINDOW_BYTES, WINDOW_ITEMS } from
 /** Sends items to the caller. */
 export type SendItems = (message: StreamItems) => Promise<unknown> | undefined;
 
+type SaveItem = (item: Uint8Array) => Promise<void> | null;
+
 /** The most streams of one host, and of one account there. */
 const STREAMS_MAX = 10_000;
 const ACCOUNT_STREAMS_MAX = 64;
+/** A stream counts as another one for each time that its arguments have this size. */
+const ARGS_BYTES = 128 * 1024;
 /** The largest encoded item. It has to fit into one message with the rest of the window. */
 const ITEM_BYTES_MAX = 512 * 1024;
 /** A caller that sends nothing for this time is gone. */
@@ -43,19 +47,21 @@ export class Streams {
 
   /** @param onClose called when the caller has everything, or is gone. @throws ConclaveError `BUSY` */
   open(run: MethodRun, isExclusive: boolean, onClose: () => void): Stream {
-    const { account } = run.call;
-    const isShareUsed = account !== null && this.#shares.usedBy(account) >= ACCOUNT_STREAMS_MAX;
+    const { account, args } = run.call;
+    const weight = 1 + Math.floor(args.byteLength / ARGS_BYTES);
+    const isShareUsed = account !== null && this.#shares.usedBy(account) + weight > ACCOUNT_STREAMS_MAX;
     if (isShareUsed || this.#open.size >= STREAMS_MAX || this.#shares.roomOf(account, STREAMS_MAX) <= 0) {
       throw new InvalidCall("BUSY", "The process of the actor has too many open streams. End some, or retry later.");
     }
     const id = idOf(run.call);
     const stream = new Stream(this.#clock, run, isExclusive, () => {
       if (this.#open.get(id) === stream) this.#open.delete(id);
-      this.#shares.add(account, -1);
+      // The method of a user may run on.
+      void stream.produced.then(() => this.#shares.add(account, -weight));
       onClose();
     });
     this.#open.set(id, stream);
-    this.#shares.add(account, 1);
+    this.#shares.add(account, weight);
     return stream;
   }
 
@@ -99,6 +105,8 @@ export class Stream {
   #closesAtMs = Number.POSITIVE_INFINITY;
   /** The caller gets nothing more. */
   hasLeft = false;
+  /** Resolves when the method has ended. */
+  produced = Promise.resolve();
 
   constructor(clock: Clock, run: MethodRun, isExclusive: boolean, onClose: () => void) {
     this.#clock = clock;
@@ -115,7 +123,13 @@ export class Stream {
    *
    * @param save keeps its changes before an item, and passes that to `add` afterwards. It may make the method wait
    */
-  async produce(items: AsyncIterable<unknown>, save: (item: Uint8Array) => Promise<void> | null): Promise<void> {
+  produce(items: AsyncIterable<unknown>, save: SaveItem): Promise<void> {
+    const result = this.#produce(items, save);
+    this.produced = result.catch(() => {});
+    return result;
+  }
+
+  async #produce(items: AsyncIterable<unknown>, save: SaveItem): Promise<void> {
     const { run } = this;
     const iterator = items[Symbol.asyncIterator]();
     try {

@@ -84,6 +84,9 @@ test("items arrive as they are produced, and the changes before each one are sav
     assert.equal(await collect(one.relay("other")), range(3));
     assert.equal(await collect(one.relay(`${id}`)), ["CALL_CYCLE"]);
     assert.equal(await collect(one.items() as never), ["INVALID_ARGUMENT"]);
+    const late = client.actor(agent, "1", { signal: AbortSignal.abort() }).count(1, 0);
+    await sleep(10);
+    assert.equal(await collect(late), ["ABORTED"]);
     await one.countLater();
     await sleep(100);
     assert.is(await one.items(), 7);
