@@ -39,6 +39,7 @@ export class Running {
   errors = "";
   readonly #waiting = new Set<() => void>();
   #over = false;
+  #guard: ChildProcess | null = null;
 
   constructor(command: string, args: readonly string[], env: Readonly<Record<string, string>> = {}, cwd = ".") {
     this.child = spawn(command, args, { cwd, stdio: ["pipe", "pipe", "pipe"], env: { ...process.env, ...env } });
@@ -95,6 +96,26 @@ export class Running {
     // Not `child.kill`: after it, Deno reports the signal in place of the exit code.
     if (this.child.exitCode === null && this.child.signalCode === null) process.kill(this.pid, signal);
     await this.exited;
+  }
+
+  /** Stops the process with SIGSTOP. If the test is killed before `resume`, a shell kills it: it would stay otherwise. */
+  pause(): void {
+    const guard = spawn("sh", ["-c", `read -r word || kill -KILL ${this.pid}`], {
+      stdio: ["pipe", "ignore", "ignore"],
+    });
+    this.#guard = guard;
+    void this.exited.then(() => this.#endGuard());
+    process.kill(this.pid, "SIGSTOP");
+  }
+
+  resume(): void {
+    process.kill(this.pid, "SIGCONT");
+    this.#endGuard();
+  }
+
+  #endGuard(): void {
+    this.#guard?.stdin?.end("resumed\n");
+    this.#guard = null;
   }
 
   #wake(): void {
