@@ -152,7 +152,7 @@ test.virtual(
 );
 
 test.virtual(
-  "finished jobs take a small part of the quota, and those of a busy queue give way before those of a quiet one",
+  "finished jobs take a small part of the quota, and a busy queue loses its own, and not those of a quiet one",
   withHosts(async (hosts) => {
     const client = await startOne(hosts);
     const [quiet, busy] = [client.queue("quiet"), client.queue("busy", { itemsMax: 1 })];

@@ -27,7 +27,7 @@ interface Limits {
 interface List {
   /** The keys of its jobs, the oldest first. */
   readonly order: OrderedSet;
-  /** Those of the job that has finished last, with its account if they were its own. */
+  /** The limits of the job that has finished last, with its account if they were its own. */
   count: number;
   ageMs: number;
   account: string | null;
@@ -43,7 +43,7 @@ export interface History {
   readonly jobs: Map<string, FinishedJob>;
   /** The lists that have jobs, by queue and kind. */
   readonly lists: Map<string, List>;
-  /** The keys of `lists`, in the order in which they give way. */
+  /** The keys of `lists`, in the order in which they lose jobs if memory is short. */
   readonly turns: OrderedSet;
   bytes: number;
 }

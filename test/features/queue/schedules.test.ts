@@ -1,0 +1,183 @@
+/** The schedules in the state machine of work queues. */
+
+import * as fc from "fast-check";
+import * as assert from "uvu/assert";
+import type { AssignedJob } from "../../../src/features/queue/state.ts";
+import { MISSED_RUNS } from "../../../src/features/schedule/last-runs.ts";
+import { runs, suite } from "../../support/suite.ts";
+import { EMPTY, TestQueues, VISIBLE_MS } from "./test-queues.ts";
+
+const test = suite("queue: schedules");
+
+const START_MS = 1_700_000_000_000;
+const MINUTE_MS = 60_000;
+
+test("a schedule adds one job for each time, which the client that takes the last job has computed", () => {
+  const machine = new TestQueues();
+  assert.is(machine.schedule(START_MS + MINUTE_MS), null);
+  assert.is(machine.schedule(START_MS + 2 * MINUTE_MS), null, "another process creates the same schedule");
+  machine.pass(MINUTE_MS - 100);
+  assert.equal(machine.counts(), EMPTY);
+  machine.pass(100);
+  assert.equal(machine.counts(), { ...EMPTY, waiting: 1 });
+  machine.pass(5 * MINUTE_MS);
+  assert.equal(machine.counts(), { ...EMPTY, waiting: 1 }, "jobs do not accumulate");
+  assert.not(
+    machine.command("discard", { queue: "q", id: `schedule:s:${START_MS + MINUTE_MS}` }),
+    "this would end the schedule",
+  );
+  const job = machine.takeReady("1");
+  assert.equal([job.id, [...job.item]], [`schedule:s:${START_MS + MINUTE_MS}`, [4]]);
+  const pending = { id: "s", cron: "* * * * *", timeZone: "UTC", lastMs: START_MS + MINUTE_MS };
+  assert.equal(job.schedule, { ...pending, afterMs: START_MS + 6 * MINUTE_MS });
+  machine.continueSchedule(pending.lastMs, START_MS + 7 * MINUTE_MS);
+  machine.continueSchedule(pending.lastMs, START_MS + 8 * MINUTE_MS);
+  assert.is(machine.takeReady("1").schedule, undefined);
+  assert.ok(machine.ack(job));
+  machine.pass(MINUTE_MS);
+  assert.is(machine.takeReady("2").id, `schedule:s:${START_MS + 7 * MINUTE_MS}`);
+  machine.pass(VISIBLE_MS);
+  assert.is(
+    machine.takeReady("3").schedule?.lastMs,
+    START_MS + 7 * MINUTE_MS,
+    "the client was killed before it has computed it",
+  );
+});
+
+test("a host whose clock is ahead does not make a schedule skip a time", () => {
+  const machine = new TestQueues();
+  machine.schedule(START_MS + 500 * MINUTE_MS);
+  assert.is(machine.schedule(START_MS + MINUTE_MS), null);
+  machine.pass(MINUTE_MS);
+  assert.is(machine.takeReady("1").id, `schedule:s:${START_MS + MINUTE_MS}`);
+});
+
+test("a schedule can catch up on the times that have passed", () => {
+  const machine = new TestQueues();
+  machine.schedule(START_MS + MINUTE_MS, { missed: "all" });
+  machine.pass(3 * MINUTE_MS + 100);
+  const ids: string[] = [];
+  for (let job = machine.take("t", false); job !== null; job = machine.take("t", false)) {
+    ids.push(job.id);
+    machine.continueSchedule(job.schedule?.lastMs ?? 0, (job.schedule?.afterMs ?? 0) + MINUTE_MS);
+    machine.ack(job);
+  }
+  assert.equal(
+    ids,
+    [1, 2, 3].map((minutes) => `schedule:s:${START_MS + minutes * MINUTE_MS}`),
+  );
+  assert.equal(machine.query("schedules", { queue: "q" }), [
+    { id: "s", cron: "* * * * *", timeZone: "UTC", nextMs: START_MS + 4 * MINUTE_MS },
+  ]);
+});
+
+test("a schedule that skips missed runs deletes a job that is taken more than a minute late, and continues", () => {
+  const machine = new TestQueues();
+  const timesMs = [1, 2, 3].map((hours) => START_MS + hours * 60 * MINUTE_MS) as [number, number, number];
+  machine.schedule(timesMs[0], { missed: "skip" });
+  machine.pass(61 * MINUTE_MS, 10_000);
+  const late = machine.takeReady("1");
+  assert.ok(machine.continueSchedule(timesMs[0], timesMs[1]));
+  assert.ok(machine.ack(late));
+  machine.pass(61 * MINUTE_MS, 10_000);
+  machine.takeReady("2");
+  for (let i = 0; i < 2; i++) assert.not(machine.continueSchedule(timesMs[1], timesMs[2]));
+  assert.equal(machine.counts(), EMPTY);
+  machine.pass(59 * MINUTE_MS, 10_000);
+  assert.is(machine.takeReady("3").id, `schedule:s:${timesMs[2]}`);
+});
+
+test("a taker whose job was skipped before it could fetch it keeps its next job when its lease ends", () => {
+  const machine = new TestQueues();
+  const firstMs = START_MS + MINUTE_MS;
+  machine.schedule(firstMs, { missed: "skip" });
+  machine.pass(3 * MINUTE_MS, 10_000);
+  machine.takeReady("slow");
+  machine.take("next");
+  machine.pass(VISIBLE_MS);
+  assert.not(machine.continueSchedule(firstMs, firstMs + 60 * MINUTE_MS));
+  machine.push("a");
+  const job = machine.take("next");
+  machine.endLease("next");
+  assert.ok(job !== null && machine.ack(job));
+});
+
+test("a client whose clock is late does not repeat a time, also if the schedule was changed or deleted", () => {
+  const machine = new TestQueues();
+  const firstMs = START_MS + MINUTE_MS;
+  machine.schedule(firstMs);
+  machine.pass(MINUTE_MS);
+  const job = machine.takeReady("1");
+  machine.continueSchedule(firstMs, firstMs + MINUTE_MS);
+  assert.is(machine.schedule(firstMs, { cron: "*/2 * * * *" }), firstMs);
+  assert.is(machine.schedule(firstMs + 2 * MINUTE_MS, { cron: "*/2 * * * *" }), null);
+  assert.ok(machine.ack(job));
+  const unschedule = (): boolean => machine.command("unschedule", { queue: "q", id: "s" });
+  assert.ok(unschedule());
+  assert.not(unschedule());
+  machine.command("discard", { queue: "q", id: job.id });
+  assert.is(machine.timers, 0);
+  assert.is(machine.schedule(firstMs), firstMs, "the job of that time is done");
+  assert.equal(machine.query("list", { queue: "", after: "", limit: 10 }).items, []);
+  assert.is(machine.schedule(firstMs + MINUTE_MS), null);
+});
+
+test("whichever clients fail, and whatever their clocks show, a schedule adds one job for each time, and continues", () => {
+  const steps = fc.array(fc.record({ step: fc.nat(6), which: fc.nat(2), ms: fc.nat(90_000) }), {
+    minLength: 40,
+    maxLength: 40,
+  });
+  const nextMinute = (afterMs: number): number => (Math.floor(afterMs / MINUTE_MS) + 1) * MINUTE_MS;
+  void fc.assert(
+    fc.property(steps, (script) => {
+      const machine = new TestQueues();
+      const seen = new Set<string>();
+      const taken = new Map<number, AssignedJob>();
+      const schedule = (which: number): void => {
+        const clockMs = machine.timeMs + (which - 1) * MINUTE_MS;
+        for (let afterMs: number | null = clockMs; afterMs !== null; ) {
+          const nextMs: number = nextMinute(afterMs);
+          afterMs = machine.schedule(nextMs, { missed: MISSED_RUNS[which] ?? "last" });
+        }
+      };
+      const take = (which: number, survives: boolean): void => {
+        const job = machine.take(`taker ${which}`, false);
+        if (job === null) return;
+        if (job.attempt === 1 && job.token !== taken.get(which)?.token) {
+          assert.not(seen.has(job.id), `${job.id} is added again`);
+          seen.add(job.id);
+        }
+        taken.set(which, job);
+        if (job.schedule === undefined || !survives) return;
+        machine.continueSchedule(job.schedule.lastMs, nextMinute(job.schedule.afterMs));
+      };
+      const ack = (which: number): void => {
+        const job = taken.get(which);
+        if (job !== undefined) machine.ack(job);
+      };
+      for (const { step, which, ms } of script) {
+        if (step === 0) schedule(which);
+        if (step === 1) take(which, ms % 4 > 0);
+        if (step === 2) ack(which);
+        if (step === 3 || step === 4) machine.pass(ms, 5_000);
+        if (step === 4) {
+          take(which, true);
+          ack(which);
+        }
+        if (step === 5) machine.timeMs += (ms % 10_000) - 5_000;
+        if (step === 6 && which === 0) machine.command("unschedule", { queue: "q", id: "s" });
+      }
+      schedule(1);
+      const before = seen.size;
+      for (let i = 0; i < 12; i++) {
+        machine.pass(MINUTE_MS, 5_000);
+        take(0, true);
+        ack(0);
+      }
+      assert.ok(seen.size >= before + 3, "the schedule continues");
+    }),
+    { numRuns: runs(80) },
+  );
+});
+
+test.run();
