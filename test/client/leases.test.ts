@@ -98,6 +98,7 @@ test("a program that computes its times to live does not collect empty leases", 
     held = next;
   }
   await held.release();
+  await sleep(100); // Until the leader has recorded the outcomes.
   // Each empty lease is ended at its first renewal, by an entry of its own.
   assert.is(await countEntries(cluster, () => sleep(25_000)), 1);
 });
@@ -123,7 +124,8 @@ test("a thousand handles cost as many entries as one, and many clients share ent
     [one, await countEntries(cluster, () => sleep(3_000))].map((count) => count <= 6),
     [true, true],
   );
-  assert.ok((await countEntries(cluster, () => client.close())) <= 4, "each entry ends 500 attachments");
+  const closing = await countEntries(cluster, () => client.close());
+  assert.ok(closing <= 4 + 2, "each entry ends 500 attachments, and two record outcomes");
   const others = await Promise.all(Array.from({ length: 20 }, () => cluster.connect()));
   await Promise.all(others.map((other, i) => join(other, `${i}`, 3_000)));
   assert.ok((await countEntries(cluster, () => sleep(3_000))) <= 12);
