@@ -21,6 +21,7 @@ type Context = ActorContext<JournalState>;
 /** The part of the methods that depends on the process that runs them. */
 export interface JournalHost {
   readonly version: number;
+  readonly hasDowngrade: boolean;
   /** Called at the start of each method that can change the state. */
   onRun(context: Context, call: string): void;
   /** Returns the number of calls that an actor has saved. */
@@ -52,7 +53,7 @@ const OTHER = actor({
   methods: { add: (_context, call: string, _durationMs: number): Entry => ({ call, position: 0 }) },
 });
 
-export function createJournal({ version, onRun, getSavedLength, shouldRefuse, sleep }: JournalHost) {
+export function createJournal({ version, hasDowngrade, onRun, getSavedLength, shouldRefuse, sleep }: JournalHost) {
   const append = ({ id, state }: Context, call: string): Entry => {
     const droppable = id === DESTROYED_ID ? 0 : getSavedLength(id) - CALLS_KEPT - state.dropped;
     state.dropped += state.calls.splice(0, Math.max(0, droppable)).length;
@@ -66,6 +67,7 @@ export function createJournal({ version, onRun, getSavedLength, shouldRefuse, sl
     version,
     state: createState,
     upgrade: (old: JournalState) => old,
+    ...(hasDowngrade && { downgrade: (state: JournalState) => state }),
     methods: {
       async add(context, call: string, durationMs: number) {
         onRun(context, call);

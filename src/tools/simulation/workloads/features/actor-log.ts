@@ -1,6 +1,6 @@
 /** The owners of actors, and the calls that have taken effect, according to the log. */
 
-import type { SaveRequest } from "../../../../features/actors/machine.ts";
+import type { HostRequest, SaveRequest } from "../../../../features/actors/machine.ts";
 import {
   decodeSlots,
   keptSlotOf,
@@ -30,6 +30,8 @@ export class ActorLog implements GrantLog {
   readonly #positions = new Map<string, number>();
   /** The id of the last save of each actor. A save that is sent again changes nothing. */
   readonly #saveIds = new Map<string, number>();
+  /** An actor was saved that version 1 can't read. */
+  #isConverted = false;
 
   constructor(context: FeatureContext) {
     this.#context = context;
@@ -75,8 +77,22 @@ export class ActorLog implements GrantLog {
     for (const name of NAMES) {
       const [, id] = splitName(name);
       const owner = slots.find(({ slot }) => slot === keptSlotOf(id)) ?? slots[slotOf(id)];
-      if (owner !== undefined) this.#updateOwner(name, owner);
+      if (owner === undefined) continue;
+      if (owner.token !== this.#owners.get(name)?.token) this.#checkVersion(name, owner, machine);
+      this.#updateOwner(name, owner);
     }
+  }
+
+  /** A new owner can read the actor if any host can, and it converts none that an older host could still run. */
+  #checkVersion(name: string, { slot, owner }: SlotOwner, machine: MachineReader): void {
+    if (this.#owners.get(name)?.slot !== slot) return; // It was kept, and its slot has got that owner earlier.
+    const hosts = (machine.query("hosts") as HostRequest[]).flatMap(({ host, types }) =>
+      types.filter((type) => type.name === splitName(name)[0]).map((type) => ({ ...type, host })),
+    );
+    const own = hosts.find(({ host }) => host === owner);
+    if (own === undefined || hosts.every(({ version }) => version === own.version)) return;
+    const isWrong = own.version === 1 ? this.#isConverted : !this.#isConverted && own.hasDowngrade !== true;
+    if (isWrong) this.#report(`${name} moves to version ${own.version}, although a host has the other one`);
   }
 
   #updateOwner(name: string, slot: SlotOwner): void {
@@ -96,6 +112,7 @@ export class ActorLog implements GrantLog {
     if (!NAMES.includes(name)) return;
     if (!this.isHolder(name, token))
       this.#report(`${name} is saved with token ${token}, which is not that of its owner`);
+    this.#isConverted ||= actor !== null && actor.version > 1 && actor.previous === undefined;
     if (this.#saveIds.get(name) === saveId) return;
     this.#saveIds.set(name, saveId);
     // The state does not show the calls before a `destroy`.

@@ -9,6 +9,7 @@ import { Rejection } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import { isUnavailable } from "../../expected-errors.ts";
 import type { Worker } from "../../workload.ts";
+import { HAZARD_NAMES, type HazardHost, Hazards } from "./actor-hazards.ts";
 import {
   createJournal,
   DESTROYED_ID,
@@ -48,7 +49,9 @@ const CALLS_MAX = 12;
 const HOST_LEAVE_SHARE = 0.03;
 const CALLER_LEAVE_SHARE = 0.3;
 /** The share of runs in which some processes have a second version of the type. */
-const VERSIONS_CHANCE = 0.15;
+const VERSIONS_CHANCE = 0.2;
+/** The share of these runs in which it has a `downgrade`. */
+const DOWNGRADE_CHANCE = 0.5;
 const LATE_MS_MAX = 2_500;
 /** Some are so late that the cluster has forgotten their calls, if the run lasts that long. */
 const VERY_LATE_SHARE = 0.1;
@@ -62,7 +65,9 @@ const FOLLOWED_MAX = 3;
 const LIMITED_SHARE = 0.6;
 /** The share of runs with wallets, and of their operations that use them. */
 const WALLETS_SHARE = 0.4;
-const ALL_NAMES = [...NAMES, ...WALLET_NAMES];
+/** The share of runs with hazards, and of their operations that use them. */
+const HAZARDS_SHARE = 0.25;
+const ALL_NAMES = [...NAMES, ...WALLET_NAMES, ...HAZARD_NAMES];
 const SUBJECTS = ["ann", "bob"];
 
 type JournalClient = ActorClient<Journal["methods"]>;
@@ -75,6 +80,7 @@ interface Member {
   readonly journal: Journal;
   readonly actors: Actors;
   readonly isHost: boolean;
+  readonly host: HazardHost;
   /** The client through which `actors` calls: that of the worker, or one with a limited key. */
   readonly client: Worker["client"];
 }
@@ -96,7 +102,9 @@ class ActorWorkload implements FeatureWorkload {
   readonly #grants: GrantChecker;
   readonly #wallets: Wallets | null;
   readonly #order: OrderChecker;
+  readonly #hazards: Hazards | null;
   readonly #hasVersions: boolean;
+  readonly #hasDowngrade: boolean;
   readonly #refusedShare: number;
   readonly #lateShare: number;
   readonly #hostCount: number;
@@ -124,6 +132,8 @@ class ActorWorkload implements FeatureWorkload {
     this.#order = new OrderChecker(context);
     this.#log.onAdd = (name, call) => this.#order.tookEffect(name, call);
     this.#hasVersions = context.prng.chance(VERSIONS_CHANCE);
+    this.#hasDowngrade = context.prng.chance(DOWNGRADE_CHANCE);
+    this.#hazards = context.prng.chance(HAZARDS_SHARE) ? new Hazards(context) : null;
     this.#refusedShare = context.prng.pick(REFUSED_SHARES);
     this.#lateShare = context.prng.pick(LATE_SHARES);
     this.#hostCount = context.prng.pick(HOST_COUNTS);
@@ -155,6 +165,11 @@ class ActorWorkload implements FeatureWorkload {
   }
 
   async findUnreleased(worker: Worker): Promise<string | null> {
+    // Faults may have ended three hosts of a call.
+    for await (const { id, actor } of worker.client.actors.listSetAside()) {
+      if (NAMES.includes(actor)) await worker.client.actors.retry(id);
+      else if (HAZARD_NAMES.includes(actor)) await worker.client.actors.discard(id);
+    }
     const pending = [...this.#scheduled].find((call) => this.#log.findCall(call) === null);
     let missing = pending === undefined ? this.#findMissed() : `the scheduled call ${pending} has not run`;
     missing ??= (await this.#wallets?.findUnfinished(worker)) ?? null;
@@ -181,6 +196,8 @@ class ActorWorkload implements FeatureWorkload {
   async #operate(worker: Worker, member: Member): Promise<void> {
     if (this.#wallets !== null && worker.prng.chance(WALLETS_SHARE))
       return this.#wallets.operate(worker, member.actors);
+    if (this.#hazards !== null && worker.prng.chance(HAZARDS_SHARE))
+      return this.#hazards.operate(worker, member.actors);
     const choice = worker.prng.next();
     const count = 1 + worker.prng.below(CALLS_MAX);
     if (choice < 0.03) await this.#checkStatus(worker);
@@ -197,16 +214,18 @@ class ActorWorkload implements FeatureWorkload {
       ? connectWith(worker, { id: "callers", subject: prng.pick(SUBJECTS), allow: { actors: ALL_NAMES } })
       : worker.client;
     const journal = this.#createJournal(worker, version);
+    const host: HazardHost = { lease: null, isClosing: false };
+    const types = [journal, this.#wallets?.define(worker), this.#hazards?.define(worker, host)];
     const started = new Actors({
       environment: process.environment,
       messenger: createLateMessenger({ ...worker, client }, this.#lateShare),
-      definitions: isHost ? [journal, ...(this.#wallets === null ? [] : [this.#wallets.define(worker)])] : [],
+      definitions: isHost ? types.filter((type) => type !== undefined) : [],
       zone: null,
-      leases: client.leases,
+      leases: { create: (...args) => (host.lease = client.leases.create(...args)) },
       ttlMs: this.#ttlMs,
       machine: () => client.machine(actors),
     });
-    const member = { worker, journal, actors: started, isHost, client };
+    const member = { worker, journal, actors: started, isHost, host, client };
     this.#members.set(worker.client, member);
     return member;
   }
@@ -214,6 +233,7 @@ class ActorWorkload implements FeatureWorkload {
   #createJournal(worker: Worker, version: number): Journal {
     return createJournal({
       version,
+      hasDowngrade: this.#hasDowngrade && version > 1,
       onRun: ({ id, token, signal }, call) => {
         const grant = { name: nameOf(id), token, signal };
         const owner = `${worker.name} ${id} ${token}`;
@@ -255,8 +275,9 @@ class ActorWorkload implements FeatureWorkload {
       if (error instanceof Rejection && error.code === "REFUSED") return true;
       if (isUnavailable(error) || hasCode(error, "CLOSED", "ABORTED")) return false;
       // All hosts of the new version have left.
-      if (this.#hasVersions && hasCode(error, "MACHINE_MISSING")) return false;
-      throw error;
+      if (!this.#hasVersions || !hasCode(error, "MACHINE_MISSING")) throw error;
+      if (this.#hasDowngrade) this.#report(`version 2 has a downgrade, but ${error.message}`);
+      return false;
     }
   }
 
@@ -400,6 +421,7 @@ class ActorWorkload implements FeatureWorkload {
 }
 
 async function leave(member: Member): Promise<void> {
+  member.host.isClosing = true;
   await member.actors.close();
   if (member.client !== member.worker.client) await member.client.close();
 }

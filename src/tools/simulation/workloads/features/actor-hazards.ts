@@ -1,0 +1,111 @@
+/** Actors whose methods end their hosts, or outlast the move of their slots. */
+
+import type { LeaseHandle } from "../../../../client/lease.ts";
+import type { Actors } from "../../../../features/actors/client.ts";
+import { actor } from "../../../../features/actors/definition.ts";
+import type { TakenCalls } from "../../../../features/actors/due-actors.ts";
+import { hasCode } from "../../../../platform/errors.ts";
+import type { Worker } from "../../workload.ts";
+import { type FeatureContext, isExpected } from "./feature.ts";
+import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
+
+/** The process that runs the methods. */
+export interface HazardHost {
+  /** The lease with which it runs actors now. */
+  lease: LeaseHandle | null;
+  isClosing: boolean;
+}
+
+const TYPE = "hazard";
+/** The actor whose scheduled call ends its host, those with other scheduled calls, and those that never save. */
+const POISON_ID = "poison";
+const INNOCENT_IDS = [..."abcd"];
+const SLOW_IDS = [..."wxyz"];
+export const HAZARD_NAMES = [POISON_ID, ...INNOCENT_IDS, ...SLOW_IDS].map((id) => `${TYPE}/${id}`);
+const TIMEOUT_MS = 3_000;
+const DURATION_MS_MAX = 1_000;
+const CRASHES_MIN = 3;
+const CRASHES_MAX = 4;
+
+export class Hazards {
+  readonly #context: FeatureContext;
+  /** How often hosts have taken each call, by its id. */
+  readonly #takes = new Map<string, number>();
+  /** The ids of the calls that are set aside. */
+  #setAside = new Set<string>();
+  /** The host that has taken the poison last, and the hosts that it has ended. */
+  #poisonedHost = "";
+  readonly #crashedHosts = new Set<string>();
+
+  constructor(context: FeatureContext) {
+    this.#context = context;
+    context.log.on("actors", (event, machine) => this.#applied(event, machine));
+  }
+
+  define({ sleep }: Worker, host: HazardHost = { lease: null, isClosing: false }) {
+    return actor({
+      name: TYPE,
+      state: () => ({ hasPoison: false }),
+      methods: {
+        poison({ state, schedule }): void {
+          if (!state.hasPoison) schedule(0, "crash");
+          state.hasPoison = true;
+        },
+        crash: (): void => {
+          // A host that has begun to close is not expected to stay.
+          if (!host.isClosing) this.#crashedHosts.add(this.#poisonedHost);
+          if (this.#crashedHosts.size > CRASHES_MAX) this.#report(`one call ends ${this.#crashedHosts.size} hosts`);
+          void host.lease?.release();
+        },
+        plan: ({ schedule }, durationMs: number): void => void schedule(0, "work", durationMs),
+        work: (_context, durationMs: number) => sleep(durationMs),
+        think: async ({ id, signal }, durationMs: number): Promise<void> => {
+          const { lease } = host;
+          await sleep(durationMs);
+          if (hasCode(signal.reason, "LOST") && lease?.isHeld === true) {
+            this.#report(`a method of ${TYPE}/${id} is aborted, although its host has its lease`);
+          }
+        },
+      },
+    });
+  }
+
+  async operate(worker: Worker, actors: Actors): Promise<void> {
+    const { prng } = worker;
+    const get = (id: string) => actors.get(this.define(worker), id, { timeoutMs: TIMEOUT_MS });
+    const durationMs = prng.between(0, DURATION_MS_MAX);
+    // The slots move when the poison has ended a host, and when that has joined again.
+    for (const id of SLOW_IDS) {
+      get(id)
+        .think(durationMs)
+        .catch((error) => isExpected(error) || this.#report(`a slow call fails: ${error}`));
+    }
+    const calls = prng.chance(0.5) ? INNOCENT_IDS.map((id) => get(id).plan(durationMs)) : [];
+    await Promise.all([...calls, get(POISON_ID).poison()]);
+  }
+
+  #applied(event: ObservedMachineEvent, machine: MachineReader): void {
+    if (event.type === "command" && event.name === "takeCalls" && event.result.type === "done") {
+      for (const { id, name } of (event.result.value as TakenCalls).actors.flat()) {
+        this.#takes.set(id, (this.#takes.get(id) ?? 0) + 1);
+        if (name === `${TYPE}/${POISON_ID}`) this.#poisonedHost = (event.args as { host: string }).host;
+      }
+      return;
+    }
+    const { calls } = machine.query("setAside", { skip: 0 }) as { calls: { id: string; method: string }[] };
+    // The id of the event is that of a host whose lease has ended.
+    for (const { id, method } of event.type === "timer" ? calls : []) {
+      if (this.#setAside.has(id)) continue;
+      const takes = this.#takes.get(id) ?? 0;
+      if (takes < CRASHES_MIN) this.#report(`a call of ${method} is set aside after ${takes} runs`);
+      if (method !== "crash" && event.type === "timer" && this.#crashedHosts.has(event.id)) {
+        this.#report(`a call of ${method} is set aside, because another one has ended its host`);
+      }
+    }
+    this.#setAside = new Set(calls.map(({ id }) => id));
+  }
+
+  #report(detail: string): void {
+    this.#context.report("actors-exact", detail);
+  }
+}

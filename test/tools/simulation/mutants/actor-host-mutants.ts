@@ -1,0 +1,90 @@
+/** Mutants of the hosts of actors: their crashes, handovers and versions. */
+
+import type { Mutant } from "./mutant.ts";
+
+export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
+  {
+    name: "crashes-of-call-not-counted",
+    rule: "A scheduled call that ends its process is set aside after at most four crashes.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      { file: "features/actors/machine.ts", find: "if (!isClosed) countCrashes", replace: "if (false) countCrashes" },
+    ],
+  },
+  {
+    name: "innocent-call-set-aside",
+    rule: "A call is not set aside for the crash of another one.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/due-actors.ts",
+        find: "if (isAlone && call.crashes >= CRASHES_MAX)",
+        replace: "if (call.crashes >= CRASHES_MAX)",
+      },
+      { file: "features/actors/due-actors.ts", find: "CRASHES_OF_SUSPECT = 2", replace: "CRASHES_OF_SUSPECT = 9" },
+    ],
+  },
+  {
+    name: "call-set-aside-after-one-crash",
+    rule: "A call is not set aside because one process has ended.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/due-actors.ts",
+        find: "if (isAlone && call.crashes >= CRASHES_MAX)",
+        replace: "if (isAlone)",
+      },
+    ],
+  },
+  {
+    name: "method-aborted-by-move",
+    rule: "A method is not aborted because its slot moves.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/running-slots.ts",
+        find: "    const kept = this.#keepActors(slot);",
+        replace:
+          "    for (const actor of [...slot.actors.values()]) actor.stop();\n    const kept = this.#keepActors(slot);",
+      },
+    ],
+  },
+  {
+    name: "canary-converts-actors",
+    rule: "Without a downgrade, a newer host gets no actors while an older one runs.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [{ file: "features/actors/versions.ts", find: " && readerOf(host) <= oldest", replace: "" }],
+  },
+  {
+    name: "older-host-takes-converted-actors",
+    rule: "An older host gets no converted actors while a newer one runs.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/versions.ts",
+        find: "state.types.get(name)?.neededVersion ?? 0, newest",
+        replace: "0, newest",
+      },
+    ],
+  },
+  {
+    name: "downgraded-state-not-read",
+    rule: "With a downgrade, the version before reads every save.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [{ file: "features/actors/saved-state.ts", find: "saved.previous !== undefined", replace: "false" }],
+  },
+];
