@@ -393,7 +393,7 @@ export class Client extends BaseClient {
 
   /**
    * Releases all locks, leases and jobs, and closes the connection. Open calls fail with `CLOSED`, or with `UNKNOWN_OUTCOME` if
-   * they were sent.
+   * they were sent. A process that runs actors first waits for their methods, up to their `maxCloseMs`.
    *
    * @example
    * ```ts

@@ -222,7 +222,7 @@ export class AwakeActor {
   /** Whether a further call has to wait for the next owner. */
   #isMovingFor(interleaves: boolean): boolean {
     if (interleaves && this.#lastRuns !== null) return !this.#lastRuns.some((run) => this.#runs.has(run));
-    return this.#drained !== null && this.#runs.size === 0;
+    return this.#drained !== null && this.#runs.size === 0 && !this.#hasStreams;
   }
 
   /** Stops at once. The changes of calls without an answer are lost, unless their save is in progress. */
