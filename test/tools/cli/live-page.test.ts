@@ -56,7 +56,9 @@ withPage("the data has keys, services and machines", async (url, { client }) => 
     ["a/bytes 0x01ff", "a/text hello", "workers/1 idle lease", "workers/2 gone ttl"],
   );
   assert.equal(instances.items, [{ service: "search", id: "1", address: "ws://one", meta: "{ zone: 'a' }" }]);
-  assert.equal(machines.items, [{ name: "tally", version: 2, queries: ["count", "all"], key: "name", isEmpty: true, whySuspended: null }]);
+  assert.equal(machines.items, [
+    { name: "tally", version: 2, queries: ["count", "all"], key: "name", isEmpty: true, whySuspended: null },
+  ]);
 
   const filtered = await readData(url, "prefix=se");
   assert.equal([filtered.keys.items, filtered.instances.items?.length], [[], 1]);
