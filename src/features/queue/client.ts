@@ -12,7 +12,7 @@ import {
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
-import { invalidArgument, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { checkOptions, rejectInvalid } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { isAborted } from "../../platform/runtime/abort.ts";
@@ -22,7 +22,7 @@ import { translateRejections } from "../shared/rejections.ts";
 import { nextChange } from "../shared/watch-state.ts";
 import { encodeData } from "./data.ts";
 import { eventTopic, type QueueEvent, toQueueEvent } from "./events.ts";
-import { type Job, type QueueClientOptions, TakenJob, waitForRoom } from "./job.ts";
+import { type Job, type QueueClientOptions, TakenJob } from "./job.ts";
 import type { queues } from "./machine.ts";
 import {
   type BulkJob,
@@ -266,4 +266,9 @@ function toRepetition({ cron, timeZone, everyMs }: ScheduleOptions): Repetition 
 /** Returns a function that finds the first time after another one. */
 async function parseRepetition({ cron, timeZone, everyMs }: Repetition): Promise<(afterMs: number) => number> {
   return everyMs === undefined ? parseCron(cron, timeZone) : (afterMs) => (Math.floor(afterMs / everyMs) + 1) * everyMs;
+}
+
+/** Lets a taker try again if even the reserve of the quota is used up: jobs that end make room. */
+function waitForRoom(error: unknown): never {
+  throw hasCode(error, "QUOTA_EXCEEDED") ? new ConclaveError("BUSY", error.message, { cause: error }) : error;
 }

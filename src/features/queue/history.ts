@@ -98,7 +98,8 @@ export function remember(history: History, queue: string, id: string, job: Finis
     Object.assign(list, { count, ageMs, account: own === undefined ? null : (options?.account ?? null) });
     trim(history, queue, kind, context);
   }
-  makeRoom(history, context);
+  // Enough steps to remove as many bytes as were added, also from small jobs.
+  makeRoom(history, context, STEPS_MAX + (2 * sizeOfJob(id, job)) / JOB_BYTES);
 }
 
 /** Removes the finished job with an id, because another job takes that. */
@@ -133,11 +134,11 @@ export function expire(history: History, queue: string, kind: ListKind, context:
 }
 
 /** Removes the oldest jobs of the largest lists, until the history fits into the memory that the quota leaves for it. */
-export function makeRoom(history: History, context: Context): void {
+export function makeRoom(history: History, context: Context, stepsMax = STEPS_MAX): void {
   if (history.bytes === 0) return;
   const { historyBytes } = context;
   for (let steps = 0; history.bytes > historyBytes; steps++) {
-    if (steps === STEPS_MAX) {
+    if (steps >= stepsMax) {
       context.setTimer("history", 0, "historyFull");
       return;
     }

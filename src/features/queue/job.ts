@@ -259,8 +259,3 @@ export class TakenJob<T> implements Job<T> {
 
 /** Cuts off the text of an error, so that it can be stored. */
 export const toReason = (text: string): string => text.slice(0, REASON_LENGTH_MAX).toWellFormed();
-
-/** Lets a taker try again if even the reserve of the quota is used up: jobs that end make room. */
-export function waitForRoom(error: unknown): never {
-  throw hasCode(error, "QUOTA_EXCEEDED") ? new ConclaveError("BUSY", error.message, { cause: error }) : error;
-}

@@ -334,6 +334,7 @@ export function finish(state: State, queue: QueueState, id: string, outcome: Out
   const times = { createdAt, processedAt, finishedAt: context.timeMs, sinceMs: context.elapsedMs };
   const finished = { serial, options, position, attempts, progress, reason, item, ...times, ...outcome };
   deleteJob(queue, id, job, context);
+  context.skipQuota(); // If active jobs have used up the reserve, only their end makes room.
   remember(state.history, queue.name, id, finished, context);
   deleteIfEmpty(state, queue);
 }

@@ -11,7 +11,7 @@ import { decodeError } from "../../platform/runtime/thread/bridge.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import { type EncodedResult, encodeResult } from "./data.ts";
 import { EVENT_RESULT_BYTES_MAX } from "./events.ts";
-import { type Job, type TakenJob, toReason, waitForRoom } from "./job.ts";
+import { type Job, type TakenJob, toReason } from "./job.ts";
 import { resultNotStored } from "./reader.ts";
 import { createThreadPool, type ThreadPool } from "./threads/pool.ts";
 import type { Thrown } from "./threads/protocol.ts";
@@ -180,7 +180,7 @@ export class FunctionWorker<T> implements QueueWorker {
     let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
     const ack = (): Promise<void> =>
       job.complete(outcome, { signal }).catch((error: unknown) => {
-        if (outcome.result === undefined || !hasCode(error, "QUOTA_EXCEEDED", "TOO_LARGE")) waitForRoom(error);
+        if (outcome.result === undefined || !hasCode(error, "TOO_LARGE")) throw error;
         outcome = { resultError: toReason(messageOf(error)) };
         return ack();
       });

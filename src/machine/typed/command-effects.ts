@@ -46,6 +46,7 @@ export class CommandEffects implements CommandContext {
   /** The arguments of `Charges.record` for data outside of the part of the command's key. */
   readonly charges: (readonly [key: string, account: string | null, growth: number])[] = [];
   usesReserve = false;
+  skipsQuota = false;
   /** The last number that was used for an id or a token. */
   serial: number;
   readonly #definition: AnyMachine;
@@ -105,6 +106,10 @@ export class CommandEffects implements CommandContext {
 
   useReserve(): void {
     this.usesReserve = true;
+  }
+
+  skipQuota(): void {
+    this.skipsQuota = true;
   }
 
   chargeTo(account: string | null): void {

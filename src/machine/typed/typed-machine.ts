@@ -317,7 +317,8 @@ export class TypedMachine implements StateMachine {
     const effects = new CommandEffects(definition, context, this.#state.serial, changes.lastRevision);
     const key = keyOf(definition, args) ?? "";
     let bytesBefore: number | null = null;
-    const admit = (growth: number): void =>
+    const admit = (growth: number): void => {
+      if (effects.skipsQuota) return;
       context.quota.admit(growth, userState.bytes, {
         machine: definition.name,
         share: () => this.#shareOf(key),
@@ -326,6 +327,7 @@ export class TypedMachine implements StateMachine {
         timers: effects.timers,
         attachments: effects.attachments,
       });
+    };
     const result = userState.change(
       (draft) =>
         encodeRejection(() => {
