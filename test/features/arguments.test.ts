@@ -52,7 +52,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     load: actor,
     generation: actor,
     status: { ...actor, call },
-    takeCalls: { host: "h" },
+    takeCalls: { host: "h", maxActors: 1 },
     returnCalls: { host: "h", ...actor, ids: ["t"] },
     resumeSetAside: { id: "t", isDiscarded: false },
     setAside: { skip: 0 },

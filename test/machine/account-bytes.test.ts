@@ -221,7 +221,7 @@ function startHost(fixture: Fixture) {
     send: ({ account }: Principal) => save(account, "a", { sent: [["room/b", "m", new Uint8Array(20_000)]] }),
     /** Runs the first one-way calls of the receiver. */
     receive() {
-      const taken = fixture.call(host, actors, "takeCalls", { host: "h" }) as { actors: DueCall[][] };
+      const taken = fixture.call(host, actors, "takeCalls", { host: "h", maxActors: 256 }) as { actors: DueCall[][] };
       save(null, "b", { receipts: taken.actors.flat().map(({ id }) => ({ id, failures: 0, repeatMs: null })) });
     },
   };

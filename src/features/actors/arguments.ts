@@ -17,7 +17,7 @@ import {
   text,
 } from "../shared/arguments.ts";
 import { isName } from "../shared/checks.ts";
-import { TAKEN_CALLS_MAX } from "./due-actors.ts";
+import { TAKEN_ACTORS_MAX, TAKEN_CALLS_MAX } from "./due-actors.ts";
 import { KEPT_MAX, KEPT_SLOTS, type SentCall, SLOTS } from "./state.ts";
 
 export const TYPES_MAX = 100;
@@ -95,7 +95,7 @@ export const ACTOR_ARGS = {
   load: args({ name: ACTOR }),
   generation: args({ name: ACTOR }),
   status: args({ name: ACTOR, call: CALL }),
-  takeCalls: args({ host: NAME }),
+  takeCalls: args({ host: NAME, maxActors: integer(1, TAKEN_ACTORS_MAX) }),
   returnCalls: args({ host: NAME, name: ACTOR, ids: list(NAME, TAKEN_CALLS_MAX) }),
   resumeSetAside: args({ id: NAME, isDiscarded: BOOLEAN }),
   setAside: args({ skip: COUNT }),

@@ -65,13 +65,13 @@ export function removeDueCalls(state: State, name: string, ids: readonly string[
   updateActor(state, name, context);
 }
 
-/** Gives a host due calls of its actors. The slots take turns. */
-export function takeDueCalls(state: State, host: string): TakenCalls {
+/** Gives a host due calls of its actors, until it has those of `maxActors`. The slots take turns. */
+export function takeDueCalls(state: State, host: string, maxActors: number): TakenCalls {
   const taken = state.taken.get(host);
   const actors: TakenCall[][] = [];
   if (taken === undefined) return { actors, more: null };
   let bytes = 0;
-  const isFull = (): boolean => taken.size >= TAKEN_ACTORS_MAX || bytes >= TAKEN_BYTES_MAX;
+  const isFull = (): boolean => taken.size >= maxActors || bytes >= TAKEN_BYTES_MAX;
   const take = (name: string, calls: DueCall[]): void => {
     removeWaiting(state, name);
     taken.set(name, new Set(calls.map(({ id }) => id)));
@@ -98,7 +98,7 @@ export function takeDueCalls(state: State, host: string): TakenCalls {
     }
     if (!isFull()) continue;
     if (state.ready.delete(key)) state.ready.set(key, names);
-    return { actors, more: taken.size < TAKEN_ACTORS_MAX ? "now" : "later" };
+    return { actors, more: taken.size < maxActors ? "now" : "later" };
   }
   return { actors, more: suspects.length > 0 ? "later" : null };
 }

@@ -2,7 +2,7 @@
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import { Backoff, mayHaveEffect } from "../../platform/retry.ts";
-import { linkAbort, onAbort } from "../../platform/runtime/abort.ts";
+import { linkAbort, onAbort, sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import { nextChange } from "../shared/watch-state.ts";
@@ -23,13 +23,25 @@ export interface DueCallsOptions {
 
 /** Scheduled calls start only in the first milliseconds of a turn, so that renewals and other calls get theirs. */
 const TURN_MS_MAX = 10;
+/**
+ * A method may also compute after it has waited. So the number of actors that run at a time starts low, grows by a
+ * step in each interval, and falls if the event loop is blocked.
+ */
+const FIRST_ACTORS = 32;
+const ACTORS_STEP = 8;
+const INTERVAL_MS = 100;
+const BLOCKED_MS = 250;
 const WARNED_MAX = 5;
 
 export class DueCalls {
   readonly #options: DueCallsOptions;
   /** The number of actors whose calls run. */
   #running = 0;
-  /** Aborted when the calls of an actor have ended. */
+  #maxActors = FIRST_ACTORS;
+  /** Calls are left that the last batch had no room for. */
+  #hasMore = false;
+  #isAdjusting = false;
+  /** Aborted when the calls of an actor have ended, or there is room for more. */
   #ended = new AbortController();
   #turn: { readonly startMs: number; readonly ended: Promise<void> } | null = null;
   #setAsideCount = 0;
@@ -44,18 +56,37 @@ export class DueCalls {
     const backoff = new Backoff(environment);
     while (!lease.signal.aborted) {
       if (this.#ended.signal.aborted) this.#ended = new AbortController();
+      if (!this.#hasMore) this.#maxActors = Math.min(this.#running + FIRST_ACTORS, TAKEN_ACTORS_MAX);
       try {
         const { actors, more, revision, setAsideCount } = await this.#send((options) =>
-          machine().takeCalls({ host }, options),
+          machine().takeCalls({ host, maxActors: this.#maxActors }, options),
         );
         for (const calls of actors) void this.#runCalls(calls);
         if (setAsideCount > this.#setAsideCount) this.#warnOfSetAside(setAsideCount).catch(() => {});
         this.#setAsideCount = setAsideCount;
+        this.#hasMore = more !== null;
+        if (this.#hasMore && !this.#isAdjusting) void this.#adjust();
         if (more !== "now") await this.#waitForCalls(more !== null, revision);
       } catch (error) {
         await backoff.wait(error, lease.signal);
       }
     }
+  }
+
+  /** Adjusts `#maxActors` as long as calls are left. */
+  async #adjust(): Promise<void> {
+    const { environment, lease } = this.#options;
+    this.#isAdjusting = true;
+    while (this.#hasMore && !lease.signal.aborted) {
+      const dueMs = environment.clock.nowMs() + INTERVAL_MS;
+      await sleep(environment.clock, INTERVAL_MS, lease.signal);
+      const lateMs = environment.clock.nowMs() - dueMs;
+      const before = this.#maxActors;
+      const next = lateMs > BLOCKED_MS ? Math.floor((before * BLOCKED_MS) / (2 * lateMs)) : before + ACTORS_STEP;
+      this.#maxActors = Math.min(Math.max(next, ACTORS_STEP), TAKEN_ACTORS_MAX);
+      if (this.#maxActors > Math.max(before, this.#running)) this.#ended.abort();
+    }
+    this.#isAdjusting = false;
   }
 
   /** Waits until the host can take further calls. */
@@ -65,7 +96,7 @@ export class DueCalls {
     const signal = linkAbort(waiting, lease.signal, more ? this.#ended.signal : undefined);
     try {
       if (signal.aborted) return;
-      if (more && this.#running >= TAKEN_ACTORS_MAX) await new Promise<void>((resolve) => onAbort(signal, resolve));
+      if (more && this.#running >= this.#maxActors) await new Promise<void>((resolve) => onAbort(signal, resolve));
       else await nextChange(machine(), dueTopic(host), revision, signal);
     } catch (error) {
       if (!signal.aborted) throw error;

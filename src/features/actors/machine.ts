@@ -258,9 +258,13 @@ export const actors = machine({
     callDue: (state, call: Pick<DueCall, "name" | "id" | "failures">, context) => addDueCall(state, call, context),
 
     /** Gives a host due calls to run. Its `dueTopic` has a change after `revision` when there are further ones. */
-    takeCalls(state, { host }: Pick<HostRequest, "host">, context) {
+    takeCalls(state, { host, maxActors }: Pick<HostRequest, "host"> & { readonly maxActors: number }, context) {
       context.useReserve();
-      return { ...takeDueCalls(state, host), revision: context.revision, setAsideCount: state.setAside.size };
+      return {
+        ...takeDueCalls(state, host, maxActors),
+        revision: context.revision,
+        setAsideCount: state.setAside.size,
+      };
     },
 
     /** Takes back the calls of an actor, because the host could not run some of them. */

@@ -112,6 +112,28 @@ test("scheduled calls that are due together and compute for longer than a lease 
   assert.is(runs, 120);
 });
 
+test("scheduled calls that compute after a wait do not cost the lease either", async () => {
+  let runs = 0;
+  const worker = actor({
+    name: "worker",
+    state: () => ({}),
+    methods: {
+      plan: ({ schedule }, atMs: number) => schedule(atMs, "compute"),
+      async compute() {
+        runs++;
+        await sleep(200);
+        virtualHost?.block(100);
+      },
+    },
+  });
+  await using cluster = await testCluster({ nodes: 1, actors: [worker] });
+  const atMs = Date.now() + 1_000;
+  await Promise.all(Array.from({ length: 120 }, (_, i) => cluster.client.actor(worker, `${i}`).plan(atMs)));
+  while (runs < 120) await sleep(1_000);
+  await sleep(15_000);
+  assert.is(runs, 120);
+});
+
 test("neither a context that is used late nor a failed call that is not awaited throws in the process", async () => {
   const late: (() => unknown)[] = [];
   const other = actor({ name: "other", state: () => ({}), methods: { fail: () => Promise.reject(new Error("no")) } });

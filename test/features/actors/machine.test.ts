@@ -204,7 +204,9 @@ const withTimers = (...timers: ReturnType<typeof timerAt>[]) => ({ version: 1, s
 
 /** Returns the ids of the calls that a host takes. */
 const take = (machine: Machine, host: string): string[] =>
-  machine.command("takeCalls", { host }).actors.flatMap((calls) => calls.map(({ id }) => id));
+  machine
+    .command("takeCalls", { host, maxActors: TAKEN_ACTORS_MAX })
+    .actors.flatMap((calls) => calls.map(({ id }) => id));
 
 /** Saves an actor with calls that are due, or with none. The id of each call is its number. */
 function saveDue(machine: Machine, id: string, ...numbers: number[]): void {
@@ -342,7 +344,7 @@ test("a list has only the actors whose names begin with its prefix, which the ke
 test("a one-way call is received once, and is set aside when it has failed too often", () => {
   const machine = newMachine();
   save(machine, [], { sent: [[name, "say", Uint8Array.of(1)]] });
-  const take = () => machine.command("takeCalls", { host: "a" }).actors.flat();
+  const take = () => machine.command("takeCalls", { host: "a", maxActors: 256 }).actors.flat();
   for (let failures = 0; failures < FAILURES_MAX; failures++) {
     const receipts = take().map(({ id }) => ({ id, failures, repeatMs: 1_000 }));
     save(machine, [], { receipts });

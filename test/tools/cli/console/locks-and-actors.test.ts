@@ -112,7 +112,7 @@ test("actors shows the calls that are set aside, which can be retried and discar
       await using lease = await client.lease();
       const types = [{ name: "room", version: 1, prefer: null }];
       await client.machine(actors).join({ host: `${i}`, types, zone: null }, { lease });
-      await client.machine(actors).takeCalls({ host: `${i}` });
+      await client.machine(actors).takeCalls({ host: `${i}`, maxActors: 256 });
     }
     const [, columns, call = ""] = await run("actors room/a");
     assert.is(columns, "id | actor | call | crashes | since");

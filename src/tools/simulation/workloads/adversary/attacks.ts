@@ -54,7 +54,7 @@ const ATTEMPT = { lane: "a", number: 1, attempt: 1, sinceMs: 0, timer: null };
 const ARGS: Readonly<Record<string, object>> = {
   actors: {
     ...{ host: VALUE, types: [{ name: USER_TYPE, version: 2, prefer: null }], zone: null, slots: [] },
-    ...{ id: "a", ids: ["a"], isDiscarded: true },
+    ...{ id: "a", ids: ["a"], isDiscarded: true, maxActors: 1 },
     ...{ call: ATTEMPT, slot: slotOf(idOf(`${VICTIMS[0]}/${SECRET}`)), skip: 0 },
     ...{ token: 1, revision: 0, saveId: 1, actor: null, timeMs: 0, results: [], account: null },
     ...{ id: `${USER_TYPE}/1`, failures: 0, sent: [], receipts: [] },
