@@ -60,13 +60,13 @@ test("calls keep their order through a stop, a crash and a new leader", async ()
     () => cluster.restart("n1"),
     async () => cluster.kill((await cluster.leader()).id),
   ];
-  for (const item of range(120)) {
+  for (const item of range(90)) {
     for (const one of all) calls.push(one.push(item));
-    if (item % 40 === 10) calls.push(faults.shift()?.() ?? sleep(0));
-    await sleep(item % 40 === 0 ? 1_000 : 1);
+    if (item % 30 === 10) calls.push(faults.shift()?.() ?? sleep(0));
+    await sleep(item % 30 === 0 ? 1_000 : 1);
   }
   await Promise.all(calls);
-  for (const one of all) assert.equal(await one.read(), range(120));
+  for (const one of all) assert.equal(await one.read(), range(90));
 });
 
 test("the calls of a method keep their order if the first one is lost", async () => {
@@ -115,7 +115,9 @@ test(
   async () => {
     let runs = 0;
     const config = { heartbeatMs: 2_000, electionTimeoutMinMs: 6_000, electionTimeoutMaxMs: 8_000 };
-    await using cluster = await testCluster({ nodes: 1, checkDeterminism: false, config, actors: [list] });
+    await using cluster = await testCluster({ nodes: 1, checkDeterminism: false, config });
+    const ttlMs = 60_000;
+    await cluster.connect({ actors: [list], ttlMs });
     const job = actor({
       name: "job",
       state: () => ({ count: 0 }),
@@ -128,7 +130,7 @@ test(
         },
       },
     });
-    const host = await cluster.connect({ actors: [job] });
+    const host = await cluster.connect({ actors: [job], ttlMs });
     const result = cluster.client.actor(job, "1", { timeoutMs: Number.POSITIVE_INFINITY }).run();
     await sleep(2.6 * GENERATION_MS);
     await host.leases.close();

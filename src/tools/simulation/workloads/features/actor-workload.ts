@@ -203,6 +203,7 @@ class ActorWorkload implements FeatureWorkload {
     if (choice < 0.03) await this.#checkStatus(worker);
     else if (choice < 0.06) await this.#hang(worker, member);
     else if (choice < 0.12) await this.#subscribe(worker, member);
+    else if (choice < 0.3) await this.#addInOrder(worker, member, count);
     else if (choice < 0.5) await Promise.all(Array.from({ length: count }, () => this.#call(worker, member)));
     else for (let i = 0, isAnswered = true; i < count && isAnswered; i++) isAnswered = await this.#call(worker, member);
   }
@@ -253,18 +254,28 @@ class ActorWorkload implements FeatureWorkload {
     });
   }
 
-  /** Makes a random call. Returns false if it has no answer. */
-  async #call(worker: Worker, member: Member): Promise<boolean> {
+  /** Makes calls of one actor without waiting between them. */
+  async #addInOrder(worker: Worker, member: Member, count: number): Promise<void> {
+    const id = worker.prng.pick(this.#ids);
+    await Promise.all(Array.from({ length: count }, () => this.#call(worker, member, id)));
+  }
+
+  /** Makes a random call. Returns false if it has no answer. @param addTo the actor whose `add` it calls */
+  async #call(worker: Worker, member: Member, addTo?: string): Promise<boolean> {
     const { client, prng } = worker;
     const cancelling = prng.chance(CANCEL_SHARE) ? new AbortController() : null;
     if (cancelling !== null) void worker.sleep(prng.skewed(0, DURATION_MS_MAX)).then(() => cancelling.abort());
     const options = { timeoutMs: prng.pick(TIMEOUTS_MS), ...(cancelling && { signal: cancelling.signal }) };
-    const isOwn = prng.chance(0.8);
+    const isOwn = addTo !== undefined || prng.chance(0.8);
     const get = (id: string): JournalClient =>
       isOwn ? member.actors.get(member.journal, id, options) : client.actor(member.journal, id, options);
     const call = `${++this.#created}`;
     try {
-      await this.#callMethod(worker, get, call, isOwn ? member : client);
+      if (addTo === undefined) await this.#callMethod(worker, get, call, isOwn ? member : client);
+      else {
+        this.#order.made(member, call);
+        this.#checkEntry(call, await get(addTo).add(call, 0));
+      }
       this.#context.count("actorCalls");
       return true;
     } catch (error) {
