@@ -423,6 +423,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
   {
     name: "unsaved-call-runs-after-later-one",
     rule: "A call that has changed nothing does not run again after a later one has taken effect.",
+    rare: "Its answer has to be lost while its actor moves. features/actors/order.test.ts detects it.",
     profile: "faulty",
     features: ["actors"],
     caughtBy: ["actors-exact"],
