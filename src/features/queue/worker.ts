@@ -66,8 +66,8 @@ export interface QueueWorker {
 }
 
 const CONCURRENCY_MAX = 1_000;
-/** A running job is extended this often within `visibleMs`. */
-const EXTENSIONS_PER_DEADLINE = 3;
+/** A running job is extended when this part of `visibleMs` is left. */
+const EXTENSION_AT_REMAINING = 2 / 3;
 
 export interface WorkerSource<T> {
   readonly environment: ClientEnvironment;
@@ -184,7 +184,9 @@ export class FunctionWorker<T> implements QueueWorker {
         outcome = { resultError: toReason(messageOf(error)) };
         return ack();
       });
-    await retryUntilAvailable(this.#source.environment, ack, signal); // After its time, others get the job.
+    await retryUntilAvailable(this.#source.environment, ack, signal).catch((error: unknown) => {
+      throw hasCode(error, "ABORTED") ? signal.reason : error; // After its time, others get the job.
+    });
     const hasResult = outcome.resultError === undefined && (outcome.result?.byteLength ?? 0) <= EVENT_RESULT_BYTES_MAX;
     job.publish({ type: "completed", id, attempt, result: hasResult ? outcome.result : undefined, hasResult });
     if (outcome.resultError === undefined) return;
@@ -228,7 +230,8 @@ export class FunctionWorker<T> implements QueueWorker {
     const { signal } = job;
     try {
       for (;;) {
-        await sleep(environment.clock, visibleMs / EXTENSIONS_PER_DEADLINE, signal);
+        // The time of a job counts from the last request, so a late answer shortens this wait.
+        await sleep(environment.clock, Math.max(0, job.remainingMs - visibleMs * EXTENSION_AT_REMAINING), signal);
         signal.throwIfAborted();
         await retryUntilAvailable(environment, () => job.extend({ signal, timeoutMs: visibleMs }), signal);
       }

@@ -167,4 +167,37 @@ test("subscribers of a queue get only messages that are events", () =>
     assert.equal(first, event);
   }));
 
+test("a worker keeps its job through two interruptions, of which the first has delayed an extension", () =>
+  withClients(async ([a], cluster) => {
+    const { client } = cluster.node("n2");
+    const calls = new Calls();
+    await using _worker = client.queue<string>("work", { visibleMs: 30_000 }).work(calls.run);
+    await pushAll(a.queue("work"), "1");
+    await calls.when(1);
+    const interrupt = async (afterMs: number, forMs: number): Promise<void> => {
+      await sleep(afterMs);
+      isolate(cluster, "n2");
+      await sleep(forMs);
+      cluster.heal();
+    };
+    await interrupt(9_000, 15_000);
+    await interrupt(8_000, 9_000);
+    const isLost = calls.jobs[0]?.signal.aborted;
+    calls.endAll();
+    assert.not(isLost);
+  }));
+
+test("`onError` gets `LOST` for a job whose function has ended too late", () =>
+  withClients(async ([a], cluster) => {
+    const { client } = cluster.node("n2");
+    const { promise: reported, resolve: onError } = Promise.withResolvers<unknown>();
+    const run = async ({ signal }: Job<string>): Promise<void> => {
+      isolate(cluster, "n2");
+      await whenAborted(signal);
+    };
+    await pushAll(a.queue("work"), "1");
+    await using _worker = client.queue<string>("work", { visibleMs: 1_000 }).work(run, { onError });
+    assert.is(await codeOf(reported.then((error) => Promise.reject(error))), "LOST");
+  }));
+
 test.run();
