@@ -1,6 +1,5 @@
 /** A cluster whose nodes are embedded in test programs, and programs that are its clients. Each runs as a process. */
 
-import { type ChildProcess, spawn } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
@@ -58,7 +57,6 @@ export class EmbeddedCluster {
   readonly #config: object;
   readonly #programs = new Set<Program>();
   readonly #clients: Client[] = [];
-  readonly #guards = new Map<Program, ChildProcess>();
 
   private constructor([directoryPort, ...ports]: readonly number[], settings: object) {
     this.urls = new Map(ports.map((port, i) => [`n${i + 1}`, `ws://127.0.0.1:${port}`]));
@@ -101,29 +99,9 @@ export class EmbeddedCluster {
     return client;
   }
 
-  /** Pauses a process. If the test is killed before `resume`, a shell kills the paused process, which would stay otherwise. */
-  pause(program: Program): void {
-    const guard = spawn("sh", ["-c", `read -r word || kill -KILL ${program.pid}`], {
-      stdio: ["pipe", "ignore", "ignore"],
-    });
-    this.#guards.set(program, guard);
-    process.kill(program.pid, "SIGSTOP");
-  }
-
-  resume(program: Program): void {
-    process.kill(program.pid, "SIGCONT");
-    this.#endGuard(program);
-  }
-
-  #endGuard(program: Program): void {
-    this.#guards.get(program)?.stdin?.end("resumed\n");
-    this.#guards.delete(program);
-  }
-
   /** Kills all programs, and removes the data. */
   async stop(): Promise<void> {
     await Promise.all([...this.#programs].map((program) => program.kill("SIGKILL")));
-    for (const program of this.#guards.keys()) this.#endGuard(program);
     await Promise.all(this.#clients.map((client) => client.close()));
     rmSync(this.folder, { recursive: true, force: true });
   }

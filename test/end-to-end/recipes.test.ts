@@ -89,14 +89,14 @@ test.slow(
       /** @returns the time of the pause */
       const pause = (program: Program): number => {
         timeline.add(program.name, "is paused by SIGSTOP");
-        cluster.pause(program);
+        program.pause();
         return performance.now();
       };
       /** Resumes a program after three times the lease. @returns the index of its next line */
       const resume = async (program: Program, pausedMs: number): Promise<number> => {
         await sleepUntil(pausedMs, 3 * TTL_MS);
         timeline.add(program.name, "continues after SIGCONT");
-        cluster.resume(program);
+        program.resume();
         return program.lines.length;
       };
 
