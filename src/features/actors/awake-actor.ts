@@ -16,6 +16,7 @@ import { callMethod, warnOfFailure } from "./call-method.ts";
 import type { AcceptedCalls, CallOrder } from "./call-order.ts";
 import { DeadlockDetector, type DetectorOwner } from "./deadlocks.ts";
 import type { Actor, ActorClient } from "./definition.ts";
+import type { GetMachine } from "./machine-calls.ts";
 import {
   type ActorAnswer,
   type ActorCall,
@@ -34,6 +35,7 @@ export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner
   readonly id: string;
   readonly order: CallOrder;
   readonly streams: Streams;
+  readonly getMachine: GetMachine;
   /** Returns another actor for a method of this one. */
   getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions, from: MethodRun): ActorClient<M>;
   /** The actor has stopped: it was idle, or is lost. */
@@ -347,7 +349,7 @@ export class AwakeActor {
   }
 
   #contextOf({ caller }: ActorCall, from: MethodRun, state: object, timers: readonly ActorTimer[] | null): CallContext {
-    const { id, token, definition, environment, getActor } = this.#options;
+    const { id, token, definition, environment, getActor, getMachine } = this.#options;
     return new CallContext({
       id,
       caller,
@@ -356,6 +358,7 @@ export class AwakeActor {
       timers,
       methods: definition.methods,
       run: from,
+      getMachine,
       createId: () => environment.random.id(),
       getActor: (other, otherId, options) => getActor(other, otherId, options, from),
     });

@@ -18,6 +18,7 @@ import {
   nameOfActor,
   type OneWayClient,
 } from "./definition.ts";
+import { bindToRun, type GetMachine } from "./machine-calls.ts";
 import type { MethodRun } from "./method-run.ts";
 import { type ActorTimer, type SentCall, splitName } from "./state.ts";
 
@@ -30,6 +31,7 @@ export interface CallContextOptions {
   readonly timers: readonly ActorTimer[] | null;
   readonly methods: Readonly<Record<string, unknown>>;
   readonly run: Pick<MethodRun, "call" | "signal" | "isAborted">;
+  readonly getMachine: GetMachine;
   createId(): string;
   getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions): ActorClient<M>;
 }
@@ -153,6 +155,8 @@ export class CallContext implements ActorContext<object> {
     checkOptions("actor", options, CALL_OPTIONS);
     return this.#options.getActor(definition, id, options);
   };
+
+  readonly machine: GetMachine = (definition) => bindToRun(this.#options.getMachine(definition), this.#options.run);
 
   readonly send = <State, M>(definition: Actor<State, M>, id: string): OneWayClient<M> => {
     const name = nameOfActor(definition, id);

@@ -4,6 +4,7 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
 import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
@@ -12,6 +13,7 @@ import type { Probe } from "./deadlocks.ts";
 import { type Actor, type ActorClient, type AnyActor, nameOfActor } from "./definition.ts";
 import { ActorHost, type ActorHostOptions } from "./host.ts";
 import type { actors } from "./machine.ts";
+import type { GetMachine } from "./machine-calls.ts";
 import { GAP, type Messenger, REPEAT_MS } from "./messages.ts";
 import type { MethodRun } from "./method-run.ts";
 import { Placement } from "./placement.ts";
@@ -22,8 +24,14 @@ export interface ActorsOptions extends Pick<ActorHostOptions, "leases" | "ttlMs"
   /** The types of actors that this process runs. */
   readonly definitions: readonly AnyActor[];
   readonly zone: string | null;
+  /** Without it, methods can't call state machines. */
+  readonly getMachine?: GetMachine;
   machine(): ClientOf<typeof actors>;
 }
+
+const noMachines: GetMachine = ({ name }) => {
+  throw invalidArgument(`The actors of this client can't call the machine "${name}".`);
+};
 
 export class Actors {
   readonly #messenger: Messenger;
@@ -33,7 +41,7 @@ export class Actors {
   #host: ActorHost | null = null;
   readonly #calls: ActorCalls;
 
-  constructor({ environment, messenger, definitions, zone, machine, leases, ttlMs }: ActorsOptions) {
+  constructor({ environment, messenger, definitions, zone, machine, leases, ttlMs, getMachine = noMachines }: ActorsOptions) {
     const placement = new Placement({
       environment,
       machine,
@@ -46,7 +54,7 @@ export class Actors {
     const getActor: ActorHostOptions["getActor"] = (definition, id, options, from) =>
       this.get(definition, id, options, from);
     const sendProbe = (name: string, probe: Probe): void => this.#sendProbe(name, probe);
-    this.#hostOptions = { ...shared, zone, leases, ttlMs, machine, getActor, sendProbe };
+    this.#hostOptions = { ...shared, zone, leases, ttlMs, machine, getActor, getMachine, sendProbe };
     if (definitions.length > 0) this.run(definitions);
     this.#calls = new ActorCalls({ ...shared, machine, getHost: () => this.#host });
   }

@@ -6,6 +6,7 @@ import type { StandardSchema } from "../../machine/typed/definition.ts";
 import { type ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { TOPIC_LENGTH_MAX } from "../../transport/protocol/topics.ts";
+import type { GetMachine } from "./machine-calls.ts";
 
 /**
  * Defines a type of virtual actors. Each actor of the type has an id and a state of its own. It runs in one process at a time.
@@ -186,6 +187,11 @@ export interface ActorContext<State = unknown> {
    * its method throws, it is called again after a growing delay, and later calls do not wait for that.
    */
   send<OtherState, M>(definition: Actor<OtherState, M>, id: string): OneWayClient<M>;
+  /**
+   * Returns a state machine, as `client.machine` does. Its calls wait until `signal` is aborted. A command is not undone if this
+   * method fails, and is applied again if this method runs again: pass an id by which it recognizes a repetition.
+   */
+  readonly machine: GetMachine;
 }
 
 /** The methods of an actor for one-way calls. */

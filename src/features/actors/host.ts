@@ -38,7 +38,7 @@ import { splitName } from "./state.ts";
 import { readStreamRequest, STREAM, type StreamItems } from "./stream-messages.ts";
 import { Streams } from "./streams.ts";
 
-export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor" | "sendProbe"> {
+export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor" | "getMachine" | "sendProbe"> {
   readonly environment: ClientEnvironment;
   readonly definitions: readonly AnyActor[];
   readonly zone: string | null;
@@ -284,7 +284,7 @@ class Membership {
     const [type, id] = splitName(name);
     const present = actors.get(id);
     if (present !== undefined) return present;
-    const { environment, machine, getActor, sendProbe } = this.#options;
+    const { environment, machine, getActor, getMachine, sendProbe } = this.#options;
     const definition = this.#definitions.get(type);
     if (definition === undefined) throw new TypeError(`this process can't run "${name}"`);
     const actor = new AwakeActor({
@@ -299,6 +299,7 @@ class Membership {
       order: this.#order,
       streams: this.streams,
       getActor,
+      getMachine,
       sendProbe,
       onStopped: () => this.#slots.remove(name, slot),
     });
