@@ -9,7 +9,7 @@ import { sleep } from "../platform/runtime/abort.ts";
 import { Alarm } from "../platform/runtime/alarm.ts";
 import { type Entry, getConfiguration, type Message } from "../raft/index.ts";
 import type { AppliedEntry, Applier } from "./applier.ts";
-import { isStateRight, type NodeContext } from "./context.ts";
+import { isAlone, isStateRight, type NodeContext } from "./context.ts";
 import { OutcomeRecords } from "./outcome-records.ts";
 import type { Proposals } from "./requests/proposals.ts";
 import type { Snapshots } from "./snapshots/snapshots.ts";
@@ -133,12 +133,21 @@ export class OutcomeCheck {
     this.#propose(0);
   }
 
-  /** Waits until the commands that this leader has applied have a record, but at most for an election timeout. */
+  /**
+   * Waits until the commands that this leader has applied have a record, but at most for an election timeout. The only
+   * member accepts no further ones, and waits for all in its log: its next start would report them as endless.
+   */
   async finish(): Promise<void> {
-    const { clock, raft, replica } = this.#context;
+    const { clock, raft, replica, health } = this.#context;
     const { appliedIndex, outcomes } = replica;
+    const isLast = this.#hasOutcomes && isAlone(raft);
+    if (isLast) health.pause = "stopping";
+    const isPending = (): boolean =>
+      isLast
+        ? replica.appliedIndex < raft.log.lastIndex || Number.isFinite(outcomes.firstPendingIndex)
+        : outcomes.firstPendingIndex <= appliedIndex;
     const endMs = clock.nowMs() + raft.config.electionTimeoutMaxMs;
-    while (outcomes.firstPendingIndex <= appliedIndex && this.#canPropose && clock.nowMs() < endMs) {
+    while (isPending() && this.#canPropose && clock.nowMs() < endMs) {
       this.proposeNow();
       await sleep(clock, FINISH_POLL_MS);
     }

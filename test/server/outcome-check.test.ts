@@ -194,6 +194,19 @@ test("a rejection is answered only when its record is committed", () =>
     assert.is(cluster.node("n1").status().commitIndex, answered);
   }));
 
+test("the only node records the outcomes of all commands before it stops under load", () =>
+  withBank(1, async (cluster) => {
+    const api = (await cluster.client()).machine(bank);
+    await api.pay(1);
+    const calls: Promise<unknown>[] = [];
+    const pay = async (): Promise<void> => {
+      for (; calls.length < 100; await sleep(0.2)) calls.push(api.pay(-1));
+    };
+    await Promise.all([pay(), sleep(10).then(() => restart(cluster, original))]);
+    await Promise.all(calls);
+    assert.equal([eventsOf(cluster, "command-resumed"), await api.cents()], [[], 199]);
+  }));
+
 test("followers with other outcomes name the command and copy the leader's state, even if they are the majority", () =>
   withBank(3, async (cluster) => {
     const leader = await cluster.leader();
