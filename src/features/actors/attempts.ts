@@ -168,7 +168,7 @@ const NEW: CallStatus = { type: "new" };
 
 const orNull = <T>(request: Promise<T>): Promise<T | null> => request.catch(() => null);
 
-const isUnsaved = (answer: ActorAnswer): boolean =>
+export const isUnsaved = (answer: ActorAnswer): boolean =>
   answer.type === "failed" || (answer.type === "done" && !answer.isSaved);
 
 /** Returns the answer that follows from the status of a call; null if its method has to run. */

@@ -86,7 +86,7 @@ export class ActorCalls implements CallOwner {
     this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, callsMax: CALLS_MAX });
     this.#alarm = new Alarm(environment.clock, () => this.#repeatDue());
     this.#lanes = new Lanes(environment, machine);
-    placement.onChange(() => this.#ownersChanged());
+    placement.onChange((isAfterCrash) => this.#ownersChanged(isAfterCrash));
   }
 
   /** Runs a method of an actor, wherever that is. */
@@ -298,10 +298,8 @@ export class ActorCalls implements CallOwner {
     }
   }
 
-  /** The owner of an actor that moves answers all calls, but its answers may arrive after the news of the next owner. */
   #markReceived(call: Call, token: number): void {
-    const present = this.#options.placement.find(call.fields.name);
-    if (present?.token === token && !present.isMoving) call.receivedBy = token;
+    if (this.#options.placement.find(call.fields.name)?.token === token) call.receivedBy = token;
   }
 
   #received(host: string): void {
@@ -385,11 +383,14 @@ export class ActorCalls implements CallOwner {
   }
 
   /** Sends the calls again whose actors have new owners. */
-  #ownersChanged(): void {
+  #ownersChanged(isAfterCrash: boolean): void {
     for (const [host, probe] of this.#probes) if (probe.isReleased) this.#probes.delete(host);
     for (const call of [...this.#open.values()]) {
       const present = this.#options.placement.find(call.fields.name);
-      if (call.receivedBy !== null && call.receivedBy !== present?.token && !call.countCrash()) continue;
+      if (call.receivedBy !== null && call.receivedBy !== present?.token) {
+        call.receivedBy = null;
+        if (isAfterCrash && !call.countCrash()) continue;
+      }
       if (present !== null && present.owner !== null && present.token !== call.token) this.#restart(call);
     }
   }

@@ -6,12 +6,12 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
-import { onAbort } from "../../platform/runtime/abort.ts";
+import { onAbort, sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { translateRejections } from "../shared/rejections.ts";
-import { Attempts } from "./attempts.ts";
+import { Attempts, isUnsaved } from "./attempts.ts";
 import { AwakeActor, type AwakeActorOptions } from "./awake-actor.ts";
 import { CallOrder } from "./call-order.ts";
 import { type Probe, readProbe } from "./deadlocks.ts";
@@ -27,6 +27,7 @@ import {
   idOf,
   type Messenger,
   MOVED,
+  REPEAT_MS,
   type StatusAnswer,
   sortByWork,
 } from "./messages.ts";
@@ -264,18 +265,22 @@ class Membership {
     await this.#slots.keepUntil(name, this.#answer(call, reply));
   }
 
-  async #answer(call: ActorCall, reply: (answer: ActorAnswer) => Promise<unknown>): Promise<void> {
+  async #answer(call: ActorCall, reply: (answer: ActorAnswer) => Promise<number>): Promise<void> {
     const answer = await this.#remoteCalls.handle(call);
     try {
-      await reply(answer);
+      if ((await reply(answer)) === 0) await this.#waitForRepetition(answer);
     } catch (error) {
-      // Without an answer, the caller repeats the call.
-      if (!hasCode(error, "TOO_LARGE")) return;
+      if (!hasCode(error, "TOO_LARGE")) return this.#waitForRepetition(answer);
       // Any other error would tell the caller that the call has changed nothing.
       const code = answer.type === "done" && answer.isSaved ? "UNKNOWN_OUTCOME" : error.code;
       const failure = { isRejection: false, isPublic: true, code, message: messageOf(error), details: {} };
       await reply({ type: "failed", error: failure }).catch(() => {});
     }
+  }
+
+  /** Without an answer, the caller repeats the call. Only this process knows one that is not saved, so the actor stays. */
+  async #waitForRepetition(answer: ActorAnswer): Promise<void> {
+    if (isUnsaved(answer)) await sleep(this.#options.environment.clock, REPEAT_MS, this.#lease.signal);
   }
 
   /** Returns an actor, and loads it first if it sleeps. */

@@ -192,7 +192,7 @@ export const actors = machine({
       state.hosts.delete(host);
       releaseKept(state, host, context);
       takeBackCalls(state, host);
-      placeSlots(state, context);
+      placeSlots(state, context, !isClosed);
       for (const type of [...state.types.keys()]) deleteIfUnused(state, type);
     },
 

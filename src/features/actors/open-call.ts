@@ -132,7 +132,6 @@ export class Call extends OpenCall<unknown> {
 
   /** The owner that had the call has ended. Returns false if that ends the call too, because it may be the cause. */
   countCrash(): boolean {
-    this.receivedBy = null;
     if (this.hasEnded || ++this.#crashes < CRASHES_MAX) return true;
     const { name, method } = this.fields;
     const why = `${CRASHES_MAX} processes have ended or stalled while they had the call ${name}.${method}`;

@@ -23,14 +23,14 @@ export class Placement {
   readonly #types = new Map<string, Map<number, SlotOwner>>();
   /** Why the owners of a type cannot be watched, by type. */
   readonly #errors = new Map<string, unknown>();
-  readonly #listeners = new Set<() => void>();
+  readonly #listeners = new Set<(isAfterCrash: boolean) => void>();
 
   constructor(options: PlacementOptions) {
     this.#options = options;
   }
 
   /** Calls a listener after every change. Returns a function that removes it. */
-  onChange(listener: () => void): () => void {
+  onChange(listener: (isAfterCrash: boolean) => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }
@@ -75,7 +75,8 @@ export class Placement {
             }
           }
           this.#errors.delete(type);
-          for (const listener of [...this.#listeners]) listener();
+          const isAfterCrash = update.type !== "current" && "isAfterCrash" in update.change;
+          for (const listener of [...this.#listeners]) listener(isAfterCrash);
         }
       } catch (error) {
         this.#errors.set(type, error);

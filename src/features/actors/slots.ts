@@ -39,7 +39,7 @@ export function releaseKept(state: State, host: string, context: Context): void 
 }
 
 /** Gives slots without an owner to hosts, and asks hosts with too many slots to release some. */
-export function placeSlots(state: State, context: Context): void {
+export function placeSlots(state: State, context: Context, isAfterCrash = false): void {
   const closing = new Set([...state.hosts].filter(([, { types }]) => types.length === 0).map(([host]) => host));
   for (const [name, type] of state.types) {
     const { owners, tokens, moving } = type;
@@ -70,7 +70,8 @@ export function placeSlots(state: State, context: Context): void {
       moving.add(slot);
       changed.add(slot);
     }
-    if (changed.size > 0) context.emit(encodeSlots(type, changed), `${name}/`);
+    if (changed.size === 0) continue;
+    context.emit({ ...encodeSlots(type, changed), ...(isAfterCrash && { isAfterCrash }) }, `${name}/`);
   }
   notifyOwners(state, context);
 }

@@ -168,6 +168,8 @@ export interface SlotChange {
   readonly hosts: readonly string[];
   /** Four numbers for each slot: the slot, the position of its owner in `hosts` or -1, the token, and 1 if it is moving. */
   readonly slots: readonly number[];
+  /** The lease of their last owner has ended, and it had not closed. */
+  readonly isAfterCrash?: true;
 }
 
 export interface OwnedSlot {

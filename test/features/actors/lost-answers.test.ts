@@ -1,0 +1,62 @@
+/** Processes that close while their answers are lost, as they are when the leader changes. */
+
+import * as assert from "uvu/assert";
+import { Actors } from "../../../src/features/actors/client.ts";
+import type { AnyActor } from "../../../src/features/actors/definition.ts";
+import { actors } from "../../../src/features/actors/machine.ts";
+import type { Messenger } from "../../../src/features/actors/messages.ts";
+import { actor, Rejection } from "../../../src/index.ts";
+import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
+import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+
+const test = virtualSuite("actors: lost answers");
+
+/** Starts a host whose first answer reaches no caller. */
+async function startHost(cluster: TestCluster, definition: AnyActor): Promise<Actors> {
+  const client = await cluster.connect();
+  let answers = 0;
+  const send: Messenger["send"] = async (route, ...rest) =>
+    route.type === "answer" && answers++ === 0 ? 0 : client.messenger.send(route, ...rest);
+  return new Actors({
+    environment: await createClientEnvironment({}),
+    messenger: { send, listen: (...args) => client.messenger.listen(...args) },
+    definitions: [definition],
+    zone: null,
+    leases: client.leases,
+    machine: () => client.machine(actors),
+  });
+}
+
+test("processes that close do not count as crashes of a call", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const slow = actor({ name: "slow", state: () => ({}), methods: { work: () => sleep(500) }, maxCloseMs: 10 });
+  const first = await startHost(cluster, slow);
+  const working = cluster.client.actor(slow, "a").work();
+  await sleep(200);
+  await first.close();
+  const second = await startHost(cluster, slow);
+  await sleep(200);
+  await second.close();
+  await cluster.connect({ actors: [slow] });
+  await working;
+});
+
+test("a process that closes waits for the caller of a failed method to ask again, so that it runs once", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  let runs = 0;
+  const charge = async (): Promise<void> => {
+    runs++;
+    await sleep(500);
+    throw new Rejection("DECLINED");
+  };
+  const card = actor({ name: "card", state: () => ({}), methods: { charge } });
+  const first = await startHost(cluster, card);
+  const charging = cluster.client.actor(card, "a").charge();
+  await sleep(200);
+  await Promise.all([first.close(), cluster.connect({ actors: [card] }), charging.catch(() => {})]);
+  assert.equal([await charging.catch(({ code }) => code), runs], ["DECLINED", 1]);
+});
+
+test.run();
