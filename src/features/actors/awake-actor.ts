@@ -30,12 +30,14 @@ import { givenUpError, MethodRun, type RunOwner } from "./method-run.ts";
 import { isCrashError } from "./open-call.ts";
 import { type ActorTimer, isSentCall, type TakenCall } from "./state.ts";
 import type { Streams } from "./streams.ts";
+import type { Turns } from "./turns.ts";
 
 export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner, "sendProbe"> {
   readonly id: string;
   readonly order: CallOrder;
   readonly streams: Streams;
   readonly getMachine: GetMachine;
+  readonly turns: Turns;
   /** Returns another actor for a method of this one. */
   getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions, from: MethodRun): ActorClient<M>;
   /** The actor has stopped: it was idle, or is lost. */
@@ -45,8 +47,6 @@ export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner
 interface QueuedDue {
   /** Scheduled and one-way calls, in their order. */
   readonly due: readonly TakenCall[];
-  /** Returns null if such a call can start now. */
-  readonly waitForTurn: () => Promise<void> | null;
 }
 
 interface QueuedMessage {
@@ -168,10 +168,10 @@ export class AwakeActor {
   }
 
   /** Runs scheduled and one-way calls. Resolves with false if some may not have run, or may not be saved. */
-  async handleDue(due: QueuedDue["due"], waitForTurn: QueuedDue["waitForTurn"]): Promise<boolean> {
+  async handleDue(due: QueuedDue["due"]): Promise<boolean> {
     this.#usedMs = this.#options.environment.clock.nowMs();
     const answer = await new Promise((resolve) => {
-      this.#waiting.push({ due, waitForTurn, resolve });
+      this.#waiting.push({ due, resolve });
       this.#work();
     });
     if (answer === MOVED) await this.#store.saving; // The calls that have run must not be taken again.
@@ -277,8 +277,10 @@ export class AwakeActor {
     for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
       if (this.#isMovingFor(false)) return this.#rejectWaiting();
       const account = "call" in next ? next.call.account : null;
-      if (account !== this.#store.account && this.#store.saving !== null) {
-        await this.#store.saving;
+      const saving = account === this.#store.account ? null : this.#store.saving;
+      const delay = saving ?? this.#options.turns.wait("due" in next ? "due" : "call");
+      if (delay !== null) {
+        await delay;
         continue;
       }
       this.#store.account = account;
@@ -378,6 +380,8 @@ export class AwakeActor {
     this.#busy++;
     try {
       await this.#loading;
+      const { turns } = this.#options;
+      for (let turn = turns.wait("call"); turn !== null; turn = turns.wait("call")) await turn;
       if (!this.#payFor(call)) return MOVED;
       const saved = this.#store.savedBytes;
       const context = this.#contextOf(call, from, decodeState(saved) as object, null);
@@ -402,7 +406,7 @@ export class AwakeActor {
   }
 
   /** Runs the first of some due calls, unless it was cancelled. The others take turns with the calls that wait. */
-  async #runDue({ due: [first, ...due], waitForTurn }: QueuedDue, resolve: PendingAnswer["resolve"]): Promise<void> {
+  async #runDue({ due: [first, ...due] }: QueuedDue, resolve: PendingAnswer["resolve"]): Promise<void> {
     if (first === undefined) return resolve(MOVED);
     const { id, failures, sent, isDiscarded } = first;
     const find = (): ActorTimer | undefined =>
@@ -411,14 +415,13 @@ export class AwakeActor {
         : { ...sent, id, failures, atMs: 0 };
     // If the save of its cancellation fails, the call is still due.
     while (find() === undefined && this.#store.saving !== null) await this.#store.saving;
-    for (let turn = waitForTurn(); turn !== null; turn = waitForTurn()) await turn;
     if (this.#isLost) return resolve(MOVED);
     const timer = find();
     const onSaved = due.length === 0 ? resolve : () => {};
     if (timer === undefined) onSaved(MOVED);
     else if (isDiscarded) this.#store.discard(timer, onSaved);
     else await this.#runTimer(timer, onSaved);
-    if (due.length > 0) this.#waiting.push({ due, waitForTurn, resolve });
+    if (due.length > 0) this.#waiting.push({ due, resolve });
   }
 
   async #runTimer(timer: ActorTimer, resolve: (answer: ActorAnswer) => void): Promise<void> {

@@ -21,11 +21,9 @@ export interface DueCallsOptions {
   wake(name: string): AwakeActor | null;
 }
 
-/** Scheduled calls start only in the first milliseconds of a turn, so that renewals and other calls get theirs. */
-const TURN_MS_MAX = 10;
 /**
- * A method may also compute after it has waited. So the number of actors that run at a time starts low, grows by a
- * step in each interval, and falls if the event loop is blocked.
+ * `Turns` does not help if methods compute after they have waited. So the number of actors that run at a time starts
+ * low, grows by a step in each interval, and falls if the event loop is blocked.
  */
 const FIRST_ACTORS = 32;
 const ACTORS_STEP = 8;
@@ -43,7 +41,6 @@ export class DueCalls {
   #isAdjusting = false;
   /** Aborted when the calls of an actor have ended, or there is room for more. */
   #ended = new AbortController();
-  #turn: { readonly startMs: number; readonly ended: Promise<void> } | null = null;
   #setAsideCount = 0;
 
   constructor(options: DueCallsOptions) {
@@ -110,7 +107,7 @@ export class DueCalls {
     const { environment, host, lease, machine, wake } = this.#options;
     const name = calls[0]?.name ?? "";
     this.#running++;
-    const haveRun = (await wake(name)?.handleDue(calls, this.#waitForTurn)) === true;
+    const haveRun = (await wake(name)?.handleDue(calls)) === true;
     const ids = calls.map(({ id }) => id);
     for (const backoff = new Backoff(environment); !haveRun && !lease.signal.aborted; ) {
       try {
@@ -134,18 +131,6 @@ export class DueCalls {
       throw error;
     }
   }
-
-  /** Returns null if a call can start now, and otherwise the end of this turn of the event loop. */
-  readonly #waitForTurn = (): Promise<void> | null => {
-    const { clock } = this.#options.environment;
-    this.#turn ??= {
-      startMs: clock.nowMs(),
-      ended: new Promise<void>((resolve) => clock.defer(resolve)).then(() => {
-        this.#turn = null;
-      }),
-    };
-    return clock.nowMs() - this.#turn.startMs < TURN_MS_MAX ? null : this.#turn.ended;
-  };
 
   async #warnOfSetAside(count: number): Promise<void> {
     const { environment, machine } = this.#options;

@@ -38,6 +38,7 @@ import { warnOfConversion } from "./saved-state.ts";
 import { splitName } from "./state.ts";
 import { readStreamRequest, STREAM, type StreamItems } from "./stream-messages.ts";
 import { Streams } from "./streams.ts";
+import { Turns } from "./turns.ts";
 
 export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor" | "getMachine" | "sendProbe"> {
   readonly environment: ClientEnvironment;
@@ -137,6 +138,7 @@ class Membership {
   readonly #definitions: ReadonlyMap<string, AnyActor>;
   readonly #slots: RunningSlots;
   readonly #order: CallOrder;
+  readonly #turns: Turns;
   readonly #attempts: Attempts;
   readonly #remoteCalls: RemoteCalls;
   readonly #dueCalls: DueCalls;
@@ -150,7 +152,8 @@ class Membership {
     this.id = options.environment.random.id();
     const { environment, machine } = options;
     this.#slots = new RunningSlots({ ...options, host: this.id, lease: this.#lease });
-    this.streams = new Streams(environment.clock);
+    this.#turns = new Turns(environment.clock);
+    this.streams = new Streams(environment.clock, this.#turns);
     this.#order = new CallOrder(environment.clock);
     const cancel = (call: ActorCall): void => this.#findAwake(call.name)?.cancel(call);
     this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call), cancel });
@@ -303,6 +306,7 @@ class Membership {
       broadcast: (message) => void this.#broadcast(name, message),
       order: this.#order,
       streams: this.streams,
+      turns: this.#turns,
       getActor,
       getMachine,
       sendProbe,

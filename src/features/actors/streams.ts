@@ -13,6 +13,7 @@ import type { MethodRun } from "./method-run.ts";
 import { withoutInternals } from "./remote-calls.ts";
 import { laneOf } from "./saved-calls.ts";
 import { type StreamItems, type StreamRequest, WINDOW_BYTES, WINDOW_ITEMS } from "./stream-messages.ts";
+import type { Turns } from "./turns.ts";
 
 /** Sends items to the caller. */
 export type SendItems = (message: StreamItems) => Promise<unknown> | undefined;
@@ -28,17 +29,17 @@ const ARGS_BYTES = 128 * 1024;
 const ITEM_BYTES_MAX = 512 * 1024;
 /** A caller that sends nothing for this time is gone. */
 const SILENT_MS = 10 * REPEAT_MS;
-/** A method that never waits lets the process send its items after this time. */
-const TURN_MS = 5;
 
 export class Streams {
   readonly #clock: Clock;
+  readonly #turns: Turns;
   /** By the id of the call. */
   readonly #open = new Map<string, Stream>();
   readonly #shares = new Shares();
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, turns: Turns) {
     this.#clock = clock;
+    this.#turns = turns;
   }
 
   has(call: ActorCall): boolean {
@@ -54,7 +55,7 @@ export class Streams {
       throw new InvalidCall("BUSY", "The process of the actor has too many open streams. End some, or retry later.");
     }
     const id = idOf(run.call);
-    const stream = new Stream(this.#clock, run, isExclusive, () => {
+    const stream = new Stream(this.#clock, this.#turns, run, isExclusive, () => {
       if (this.#open.get(id) === stream) this.#open.delete(id);
       // The method of a user may run on.
       void stream.produced.then(() => this.#shares.add(account, -weight));
@@ -81,6 +82,7 @@ export class Streams {
 export class Stream {
   readonly run: MethodRun;
   readonly #clock: Clock;
+  readonly #turns: Turns;
   /** Other calls of the actor wait for it. */
   readonly #isExclusive: boolean;
   readonly #onClose: () => void;
@@ -108,8 +110,9 @@ export class Stream {
   /** Resolves when the method has ended. */
   produced = Promise.resolve();
 
-  constructor(clock: Clock, run: MethodRun, isExclusive: boolean, onClose: () => void) {
+  constructor(clock: Clock, turns: Turns, run: MethodRun, isExclusive: boolean, onClose: () => void) {
     this.#clock = clock;
+    this.#turns = turns;
     this.run = run;
     this.#isExclusive = isExclusive;
     this.#onClose = onClose;
@@ -133,15 +136,12 @@ export class Stream {
     const { run } = this;
     const iterator = items[Symbol.asyncIterator]();
     try {
-      for (let turnMs = this.#clock.nowMs(); ; ) {
+      for (;;) {
         while (this.#isFull) await this.#waitForReader();
         const waitMs = Math.max(run.call.time?.waitMs ?? 0, this.hasLeft ? 1 : 0);
-        if (waitMs > 0 || this.#clock.nowMs() - turnMs >= TURN_MS) {
-          await run.waitFor(
-            waitMs > 0 ? sleep(this.#clock, waitMs) : new Promise<void>((end) => this.#clock.defer(end)),
-          );
-          turnMs = this.#clock.nowMs();
-        }
+        if (waitMs > 0) await run.waitFor(sleep(this.#clock, waitMs));
+        for (let turn = this.#turns.wait("item"); turn !== null; turn = this.#turns.wait("item"))
+          await run.waitFor(turn);
         run.throwIfAborted();
         if (!this.hasLeft) run.restartDeadline();
         const { done, value } = (await run.waitFor(keepBuiltIns(() => iterator.next()))) as IteratorResult<unknown>;

@@ -1,0 +1,47 @@
+/**
+ * Keeps methods that compute from blocking the event loop one after the other, which would cost the host its lease.
+ * Methods start only in the first milliseconds of a turn of the loop.
+ */
+
+import type { Clock } from "../../platform/runtime/environment.ts";
+
+/** Each kind has its own time in a turn, so that thousands of one kind do not delay the others. */
+type Kind = "call" | "due" | "item";
+
+const TURN_MS_MAX = 10;
+/** A renewal takes several turns, so a long turn is followed by a pause. */
+const LONG_TURN_MS = 100;
+const PAUSE_SHARE = 0.1;
+const PAUSE_MS_MAX = 500;
+
+export class Turns {
+  readonly #clock: Clock;
+  #turn: { readonly startsAt: Record<Kind, number | null>; readonly ended: Promise<void> } | null = null;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /** Returns null if a method can start now, without an `await` before it. Otherwise ask again after the promise. */
+  wait(kind: Kind): Promise<void> | null {
+    const nowMs = this.#clock.nowMs();
+    this.#turn ??= { startsAt: { call: null, due: null, item: null }, ended: this.#end(nowMs) };
+    const { startsAt, ended } = this.#turn;
+    startsAt[kind] ??= nowMs;
+    return nowMs - startsAt[kind] < TURN_MS_MAX ? null : ended;
+  }
+
+  #end(startedAt: number): Promise<void> {
+    return new Promise((resolve) => {
+      const end = (): void => {
+        this.#turn = null;
+        resolve();
+      };
+      this.#clock.defer(() => {
+        const turnMs = this.#clock.nowMs() - startedAt;
+        if (turnMs <= LONG_TURN_MS) end();
+        else this.#clock.setTimer(Math.min(turnMs * PAUSE_SHARE, PAUSE_MS_MAX), end);
+      });
+    });
+  }
+}
