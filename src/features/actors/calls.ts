@@ -25,6 +25,7 @@ import {
   isAnswerMessage,
   type Messenger,
   REPEAT_MS,
+  REPEAT_MS_MAX,
   type Sending,
 } from "./messages.ts";
 import type { MethodRun } from "./method-run.ts";
@@ -54,8 +55,6 @@ interface Method extends Pick<ActorCall, "kind" | "name" | "version" | "method">
 
 /** A call with a longer timeout may outlast its generation. */
 const LONG_MS = GENERATION_MS / 2;
-/** A call is repeated at least this often, so that its host knows that the caller still waits. */
-const REPEAT_MS_MAX = 10 * REPEAT_MS;
 /** Calls that are due within this time are repeated together. */
 const CHECK_MS = 25;
 const CALLS_MAX = 100_000;

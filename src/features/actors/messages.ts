@@ -175,6 +175,8 @@ export const DEFAULT_TIMEOUT_MS = 30_000;
 
 /** Messages may be lost, so a call without an answer is sent again after this time. */
 export const REPEAT_MS = 1_000;
+/** A call is repeated at least this often, so that its host knows that the caller still waits. */
+export const REPEAT_MS_MAX = 10 * REPEAT_MS;
 
 /** Broadcast in place of messages that may be lost. */
 export const GAP = null;

@@ -4,15 +4,17 @@
  */
 
 import type { Clock, Timer } from "../../platform/runtime/environment.ts";
-import { type ActorAnswer, type ActorCall, idOf, REPEAT_MS } from "./messages.ts";
+import { type ActorAnswer, type ActorCall, REPEAT_MS_MAX } from "./messages.ts";
 
 interface RecentAnswer {
   readonly answer: ActorAnswer;
+  readonly number: number;
   readonly attempt: number;
   readonly endMs: number;
 }
 
-const KEPT_MS = 2 * REPEAT_MS;
+/** Longer than the delay of a repetition, together with a pause of one of the processes. */
+const KEPT_MS = 2 * REPEAT_MS_MAX;
 const BYTES_MAX = 16 * 1024 * 1024;
 /** About the memory that an answer takes without its result. */
 const ANSWER_BYTES = 500;
@@ -20,14 +22,15 @@ const ANSWER_BYTES = 500;
 const sizeOf = (answer: ActorAnswer): number => ANSWER_BYTES + (answer.type === "done" ? answer.result.byteLength : 0);
 
 /** A scheduled method that is repeated after a failure needs new answers. */
-const keyOf = (call: ActorCall): string => (call.timer === null ? idOf(call) : `${idOf(call)}.${call.timer.failures}`);
+const keyOf = ({ lane, timer }: ActorCall): string => (timer === null ? lane : `${lane}.${timer.failures}`);
 
 export class RecentAnswers {
   readonly #clock: Clock;
-  /** Oldest first. */
+  /** The last one of each lane, oldest first. A caller continues in a lane only when it has the answer. */
   readonly #answers = new Map<string, RecentAnswer>();
   #bytes = 0;
   #timer: Timer | null = null;
+  #hasStopped = false;
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -36,19 +39,21 @@ export class RecentAnswers {
   /** Returns null if the call is not a later attempt: then the method that makes it runs again, and needs a new answer. */
   get(call: ActorCall): ActorAnswer | null {
     const recent = this.#answers.get(keyOf(call));
-    return recent !== undefined && call.attempt > recent.attempt ? recent.answer : null;
+    return recent?.number === call.number && call.attempt > recent.attempt ? recent.answer : null;
   }
 
   add(call: ActorCall, answer: ActorAnswer): void {
     const id = keyOf(call);
+    if (this.#hasStopped || (this.#answers.get(id)?.number ?? 0) > call.number) return;
     this.#remove(id);
-    this.#answers.set(id, { answer, attempt: call.attempt, endMs: this.#clock.nowMs() + KEPT_MS });
+    this.#answers.set(id, { answer, number: call.number, attempt: call.attempt, endMs: this.#clock.nowMs() + KEPT_MS });
     this.#bytes += sizeOf(answer);
     this.#removeOld();
     this.#timer ??= this.#clock.setTimer(KEPT_MS, () => this.#expire());
   }
 
   stop(): void {
+    this.#hasStopped = true;
     this.#timer?.cancel();
   }
 
