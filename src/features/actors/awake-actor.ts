@@ -186,7 +186,7 @@ export class AwakeActor {
   /** Ends a call that waits or runs, because its caller no longer waits. */
   cancel(call: ActorCall): void {
     const isSame = ({ lane, number }: ActorCall): boolean => number === call.number && lane === call.lane;
-    for (const run of this.#runs) if (isSame(run.call)) run.cancel();
+    for (const run of this.#runs) if (isSame(run.call)) run.cancel(call.timeoutMs <= 0);
     const index = this.#waiting.findIndex((queued) => "call" in queued && isSame(queued.call));
     if (index >= 0) this.#waiting.splice(index, 1)[0]?.resolve(failed(givenUpError(call)));
   }

@@ -19,8 +19,6 @@ export class CallingMethod {
   readonly chain: readonly string[];
   /** The attempts that were made to run this method. */
   attempt: number;
-  /** When the caller of this method no longer waits. Never for a user, who could stop it between two calls. */
-  deadlineMs: number;
   /** The generation for the calls of this method. Null for a scheduled method, whose calls are kept with its timer. */
   sinceMs: number | null;
   timer: CallingTimer | null;
@@ -38,11 +36,10 @@ export class CallingMethod {
   /** How often this method has made each call, by its content. */
   readonly #counts = new Map<string, number>();
 
-  constructor(call: ActorCall, deadlineMs: number, sinceMs: number | null, getLostSignal: () => AbortSignal) {
+  constructor(call: ActorCall, sinceMs: number | null, getLostSignal: () => AbortSignal) {
     this.call = call;
     this.chain = [...call.chain, idOf(call)];
     this.attempt = call.attempt;
-    this.deadlineMs = call.account === null ? deadlineMs : Number.POSITIVE_INFINITY;
     this.sinceMs = sinceMs;
     this.timer = call.timer;
     this.root = call.root;
@@ -53,7 +50,6 @@ export class CallingMethod {
   startStreaming(): void {
     this.isStreaming = true;
     this.attempt = 1;
-    this.deadlineMs = Number.POSITIVE_INFINITY;
     this.sinceMs = null;
     this.timer = null;
     this.root = undefined;

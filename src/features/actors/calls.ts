@@ -101,10 +101,8 @@ export class ActorCalls implements CallOwner {
   async #call(
     { kind, name, version, method, from, isOrdered, traceparent }: Method & Pick<ActorCall, "traceparent">,
     given: readonly unknown[],
-    { timeoutMs: requestedMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
+    { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
   ): Promise<unknown> {
-    const nowMs = this.#options.environment.clock.nowMs();
-    const timeoutMs = Math.min(requestedMs, Math.max(0, (from?.deadlineMs ?? Number.POSITIVE_INFINITY) - nowMs));
     if (from?.signal.aborted === true) throw abortedError(from.signal);
     const args = convertArgument(`${name}.${method}: `, () => encodeValue(given));
     const create = (start: CallStart<unknown>): Call => {

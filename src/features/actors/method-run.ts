@@ -49,7 +49,7 @@ export class MethodRun extends CallingMethod {
 
   /** @param expiresAtMs when the caller no longer waits; infinite if there is no caller */
   constructor(owner: RunOwner, call: ActorCall, expiresAtMs: number, sinceMs: number | null) {
-    super(call, expiresAtMs, sinceMs, owner.getLostSignal);
+    super(call, sinceMs, owner.getLostSignal);
     this.#owner = owner;
     this.#expiresAtMs = expiresAtMs;
     const requestedMs = call.account === null ? call.timeoutMs : Math.min(call.timeoutMs, USER_RUN_MS_MAX);
@@ -112,10 +112,13 @@ export class MethodRun extends CallingMethod {
     });
   }
 
-  /** Aborts the run for its caller. A user can't stop a method between two calls of other actors. */
-  cancel(): void {
+  /**
+   * Aborts the run for its caller. Calls of other actors can't be undone, so after one, neither a timeout nor a user
+   * stops the method.
+   */
+  cancel(hasTimedOut = false): void {
     this.#expiresAtMs = Number.POSITIVE_INFINITY;
-    if (this.#hasEnded || (this.call.account !== null && this.hasCalled)) return;
+    if (this.#hasEnded || (this.hasCalled && (hasTimedOut || this.call.account !== null))) return;
     this.#abort(
       new ConclaveError("ABORTED", "The caller has cancelled the call or timed out."),
       givenUpError(this.call),
@@ -147,7 +150,7 @@ export class MethodRun extends CallingMethod {
   #checkTime(): void {
     if (this.#hasEnded) return;
     const nowMs = this.#owner.clock.nowMs();
-    if (nowMs >= this.#expiresAtMs) this.cancel();
+    if (nowMs >= this.#expiresAtMs) this.cancel(true);
     if (nowMs < this.#endsAtMs) return;
     const what = `${this.call.name}.${this.call.method} was aborted after ${Math.round(this.limitMs)} ms`;
     this.abort(new InvalidCall("TIMEOUT", `${what}. If it needs more time, raise \`maxRunMs\` of its type.`));

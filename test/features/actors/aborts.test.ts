@@ -78,6 +78,27 @@ test("a signal cancels one call: while it runs, while it waits, and in the actor
   assert.equal(new Set(reasons()), new Set(["ABORTED"]));
 });
 
+test("the timeout of a caller does not stop a method between two actors, so no money appears", async () => {
+  const account = actor({
+    name: "account",
+    state: () => ({ cents: 0 }),
+    methods: {
+      add: ({ state }, cents: number) => (state.cents += cents),
+      async pay(context, to: string): Promise<void> {
+        context.state.cents--;
+        await context.actor(account, to).add(1);
+        await sleep(30);
+      },
+    },
+  });
+  await using cluster = await testCluster({ nodes: 1, actors: [account] });
+  const read = (id: string) => cluster.client.actor(account, id).add(0);
+  await read("ann");
+  const ann = cluster.client.actor(account, "ann", { timeoutMs: 80 });
+  await Promise.allSettled(Array.from({ length: 5 }, () => ann.pay("bob")));
+  assert.equal([await read("ann"), await read("bob")], [-3, 3]);
+});
+
 test("a method fails after `maxRunMs`, and a scheduled one is then repeated", async () => {
   const { stuck, reasons } = createStuck({ maxRunMs: 200 });
   await using cluster = await testCluster({ nodes: 1, actors: [stuck] });

@@ -385,6 +385,14 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "timeout-stops-calling-method",
+    rule: "The timeout of its caller does not stop a method that has called another actor.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [{ file: "features/actors/method-run.ts", find: "(hasTimedOut || this", replace: "(this" }],
+  },
+  {
     name: "stream-skips-items",
     rule: "A stream has no gaps.",
     profile: "calm",

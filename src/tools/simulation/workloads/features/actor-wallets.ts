@@ -120,9 +120,12 @@ export class Wallets {
         visit: async (context: Context, to: string | null, call: string, durationMs: number): Promise<null> => {
           increment(this.#visits, call);
           await sleep(durationMs);
+          if (to === null || context.signal.aborted) return null;
           try {
-            if (to !== null) await context.actor(OTHER, to).note(call);
+            await context.actor(OTHER, to).note(call);
           } catch (error) {
+            // Nobody cancels a visit.
+            if (hasCode(context.signal.reason, "ABORTED")) this.#report(`a timeout stops visit ${call} in its call`);
             if (!hasCode(error, "CALL_CYCLE")) throw error;
             this.#rejected.add(call);
             if (this.#isAcyclic) this.#report(`there is no cycle, but ${error.message}`);
@@ -141,7 +144,7 @@ export class Wallets {
   /** Makes some calls at once. */
   async operate(worker: Worker, actors: Actors): Promise<void> {
     const { prng } = worker;
-    const wallet = (id: string) => actors.get(this.define(worker), id, { timeoutMs: TIMEOUT_MS });
+    const wallet = (id: string, timeoutMs = TIMEOUT_MS) => actors.get(this.define(worker), id, { timeoutMs });
     const transfer = (id: string): Promise<void> => {
       const amounts = Array.from({ length: 1 + prng.below(TRANSFERS_MAX) }, () => prng.below(100));
       return wallet(id).transfer(prng.pick(IDS), amounts, prng.chance(FAILURE_SHARE));
@@ -149,7 +152,8 @@ export class Wallets {
     const visit = async (id: string): Promise<void> => {
       const others = IDS.filter((other) => other > id || !this.#isAcyclic);
       const to = others.length === 0 ? null : prng.pick(others);
-      await wallet(id).visit(to, `${++this.#created}`, prng.between(0, DURATION_MS_MAX));
+      const timeoutMs = prng.pick([TIMEOUT_MS, DURATION_MS_MAX]);
+      await wallet(id, timeoutMs).visit(to, `${++this.#created}`, prng.between(0, DURATION_MS_MAX));
     };
     for (const outcome of await Promise.allSettled(IDS.map(prng.chance(0.6) ? transfer : visit))) {
       if (outcome.status === "fulfilled" || outcome.reason?.code === "REFUSED") continue;
