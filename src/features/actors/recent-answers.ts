@@ -3,6 +3,7 @@
  * must not run a second time.
  */
 
+import { encodeValue } from "../../platform/codec/value-codec.ts";
 import type { Clock, Timer } from "../../platform/runtime/environment.ts";
 import { type ActorAnswer, type ActorCall, REPEAT_MS_MAX } from "./messages.ts";
 
@@ -10,6 +11,7 @@ interface RecentAnswer {
   readonly answer: ActorAnswer;
   readonly number: number;
   readonly attempt: number;
+  readonly bytes: number;
   readonly endMs: number;
 }
 
@@ -19,7 +21,8 @@ const BYTES_MAX = 16 * 1024 * 1024;
 /** About the memory that an answer takes without its result. */
 const ANSWER_BYTES = 500;
 
-const sizeOf = (answer: ActorAnswer): number => ANSWER_BYTES + (answer.type === "done" ? answer.result.byteLength : 0);
+const sizeOf = (answer: ActorAnswer): number =>
+  ANSWER_BYTES + (answer.type === "done" ? answer.result : encodeValue(answer)).byteLength;
 
 /** A scheduled method that is repeated after a failure needs new answers. */
 const keyOf = ({ lane, timer }: ActorCall): string => (timer === null ? lane : `${lane}.${timer.failures}`);
@@ -46,8 +49,9 @@ export class RecentAnswers {
     const id = keyOf(call);
     if (this.#hasStopped || (this.#answers.get(id)?.number ?? 0) > call.number) return;
     this.#remove(id);
-    this.#answers.set(id, { answer, number: call.number, attempt: call.attempt, endMs: this.#clock.nowMs() + KEPT_MS });
-    this.#bytes += sizeOf(answer);
+    const bytes = sizeOf(answer);
+    this.#answers.set(id, { answer, bytes, number: call.number, attempt: call.attempt, endMs: this.#clock.nowMs() + KEPT_MS });
+    this.#bytes += bytes;
     this.#removeOld();
     this.#timer ??= this.#clock.setTimer(KEPT_MS, () => this.#expire());
   }
@@ -71,8 +75,7 @@ export class RecentAnswers {
   }
 
   #remove(id: string): void {
-    const recent = this.#answers.get(id);
-    if (recent !== undefined) this.#bytes -= sizeOf(recent.answer);
+    this.#bytes -= this.#answers.get(id)?.bytes ?? 0;
     this.#answers.delete(id);
   }
 }
