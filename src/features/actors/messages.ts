@@ -121,7 +121,7 @@ export function failed(error: unknown, where = ""): ActorAnswer {
   }
   const isPublic = isRejection || error instanceof InvalidCall;
   const details = plainOrNull(error.details);
-  return { type: "failed", error: { isRejection, isPublic, code: error.code, message, details } };
+  return { type: "failed", error: { isRejection, isPublic, code: messageOf(error.code), message, details } };
 }
 
 /** Returns the error for the caller. */
@@ -130,10 +130,10 @@ export function errorOfAnswer({ isRejection, code, message, details }: FailedCal
   return new ConclaveError(isErrorCode(code) ? code : "ACTOR_FAILED", message, { details: { ...(details as object) } });
 }
 
-/** Returns a value that can be sent, or null. */
+/** Returns details that can be sent, or null. A message has them three levels deep. */
 function plainOrNull(value: unknown): unknown {
   try {
-    return decodeValue(encodeValue(value, { bytesMax: ANSWER_BYTES_MAX }));
+    return (decodeValue(encodeValue([[[value]]], { bytesMax: ANSWER_BYTES_MAX })) as [[[unknown]]])[0][0][0];
   } catch {
     return null;
   }
