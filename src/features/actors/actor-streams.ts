@@ -31,16 +31,17 @@ export class ActorStreams {
   readonly #options: ActorStreamsOptions;
   /** The streams whose callers still read, even if their methods have ended. */
   readonly open = new Set<Stream>();
-  #isClosing = false;
+  /** Null unless the process closes. */
+  #closingSince: number | null = null;
 
   constructor(options: ActorStreamsOptions) {
     this.#options = options;
   }
 
   /** The process closes, and does not wait for endless streams. */
-  limit(): void {
-    this.#isClosing = true;
-    for (const stream of this.open) stream.limit();
+  limit(nowMs: number): void {
+    this.#closingSince ??= nowMs;
+    for (const stream of this.open) stream.limit(this.#closingSince);
   }
 
   /** Runs a method for which the other calls wait. */
@@ -80,7 +81,7 @@ export class ActorStreams {
     from.stream = stream;
     from.startStreaming();
     this.open.add(stream);
-    if (this.#isClosing) stream.limit();
+    if (this.#closingSince !== null) stream.limit(this.#closingSince);
     return stream;
   }
 

@@ -206,7 +206,8 @@ export class AwakeActor {
    */
   drain(isClosing: boolean): Promise<void> {
     if (isClosing) this.#lastRuns ??= [...this.#runs];
-    if (isClosing && (this.#runs.size > 0 || this.#hasStreams)) this.#streams.limit();
+    const { clock } = this.#options.environment;
+    if (isClosing && (this.#runs.size > 0 || this.#hasStreams)) this.#streams.limit(clock.nowMs());
     this.#drained ??= this.#drain();
     return this.#drained;
   }

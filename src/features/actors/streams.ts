@@ -194,8 +194,8 @@ export class Stream {
   }
 
   /** The process closes. It waits for the stream as long as for one more item. */
-  limit(): void {
-    this.#closesAtMs = Math.min(this.#closesAtMs, this.#clock.nowMs() + this.run.limitMs);
+  limit(closingSince: number): void {
+    this.#closesAtMs = closingSince + this.run.limitMs;
     this.#alarm.setFor(this.#closesAtMs);
   }
 

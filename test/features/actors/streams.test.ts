@@ -152,6 +152,18 @@ test("a process that closes waits for a stream, but not for an endless one", asy
   assert.equal([await streams[0], (await streams[1])?.at(-1)], [range(5), "LOST"]);
 });
 
+test("a stream that begins while its process closes does not prolong that", async () => {
+  const { agent } = createAgent({ maxRunMs: 1_000 });
+  await using cluster = await testCluster({ nodes: 1 });
+  const host = await cluster.connect({ actors: [agent] });
+  const watch = () => collect(cluster.client.actor(agent, "1").watch(ENDLESS, 100));
+  const first = watch();
+  await sleep(500);
+  void host.close();
+  await sleep(750);
+  assert.equal([await watch(), (await first).at(-1)], [[0, 1, "LOST"], "LOST"]);
+});
+
 test("a stream ends when its caller is gone", async () => {
   const { agent, seen } = createAgent();
   await using cluster = await testCluster({ nodes: 1, actors: [agent] });
