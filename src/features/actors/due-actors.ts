@@ -152,7 +152,8 @@ export function resumeSetAside(state: State, id: string, isDiscarded: boolean, c
   const call = state.setAside.get(id)?.call;
   if (call === undefined) return false;
   state.setAside.delete(id);
-  const resumed: DueCall = { ...call, isDiscarded };
+  // To run alone, it would hold up all other due calls of its host, until the longest has ended.
+  const resumed: DueCall = { ...call, crashes: Math.min(call.crashes, CRASHES_OF_SUSPECT), isDiscarded };
   addDueCall(state, resumed, context);
   return true;
 }

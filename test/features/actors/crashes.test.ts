@@ -25,6 +25,8 @@ async function startMailer(cluster: TestCluster) {
         world.crashes++;
         host.leases.loseAll("the process has crashed");
       },
+      hang: () => new Promise(() => {}),
+      planHang: ({ schedule }: Context) => schedule(0, "hang"),
       plan: ({ schedule }: Context, to: string) => schedule(Date.now() + 100, "mail", to),
       read: ({ state }: Context) => state.mails,
     },
@@ -41,7 +43,7 @@ async function listSetAside({ client }: TestCluster) {
 
 test("a scheduled call that ends its process is set aside, the calls beside it are not, and it can be retried", async () => {
   await using cluster = await testCluster({ nodes: 1 });
-  const { world, get } = await startMailer(cluster);
+  const { world, mailer, get } = await startMailer(cluster);
   const [id] = await Promise.all([get("a").plan("bad"), get("a").plan("ann"), get("b").plan("bob")]);
   await sleep(3_000);
   const [{ setAsideAt: _, ...call } = { setAsideAt: 0 }, ...others] = await listSetAside(cluster);
@@ -51,9 +53,12 @@ test("a scheduled call that ends its process is set aside, the calls beside it a
   await sleep(1_000);
   assert.equal([world.crashes, (await listSetAside(cluster)).length], [4, 1]);
   world.isCorrected = true;
+  await get("stuck").planHang(); // The retry waits for no other call.
+  await sleep(100);
   await cluster.client.actors.retry(id);
   await sleep(1_000);
   assert.equal([await get("a").read(), await cluster.client.actors.retry(id)], [["ann", "bad"], false]);
+  await cluster.client.actors.abort(mailer, "stuck");
 });
 
 test("a one-way call that ends its process is set aside, later ones follow in order, and it can be discarded", async () => {
