@@ -337,7 +337,7 @@ export class AwakeActor {
       const text = shorten(`${call.method}: ${messageOf(error)}`, ERROR_LENGTH_MAX);
       if (from.stream?.hasLeft !== true) this.#lastError = text;
       if (timer !== null && !isSentCall(timer.id)) this.#store.repeatLater(timer);
-      else if (timer !== null) warnOfFailure(this.#options, call, error);
+      if (timer !== null) warnOfFailure(this.#options, call, error);
       // Each repetition would end further processes.
       if (timer !== null && timer.failures > 0 && isCrashError(error)) this.#store.setAside(timer);
       answer = failed(error, `${this.#options.name}.${call.method}`);

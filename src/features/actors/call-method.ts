@@ -12,6 +12,7 @@ import { checkCall } from "./check-call.ts";
 import type { AnyActor } from "./definition.ts";
 import type { ActorCall } from "./messages.ts";
 import type { MethodRun } from "./method-run.ts";
+import { isSentCall } from "./state.ts";
 
 /** The outcome of a method that has returned. */
 export interface MethodOutcome {
@@ -62,14 +63,15 @@ export async function callMethod(
   }
 }
 
-/** Warns that the method of a one-way call has failed, because no caller gets its error. */
+/** Warns that the method of a scheduled or one-way call has failed, because no caller gets its error. */
 export function warnOfFailure(
   { definition, environment }: { readonly definition: AnyActor; readonly environment: ClientEnvironment },
-  { name, method }: ActorCall,
+  { name, method, lane }: ActorCall,
   error: unknown,
 ): void {
   const { warn = warnOnce } = environment;
-  warn(`A one-way call of ${definition.name}.${method} has failed, and is repeated.`, `${name}: ${messageOf(error)}`);
+  const kind = isSentCall(lane) ? "one-way" : "scheduled";
+  warn(`A ${kind} call of ${definition.name}.${method} has failed, and is repeated.`, `${name}: ${messageOf(error)}`);
 }
 
 const isAsyncIterable = (value: unknown): value is AsyncIterable<unknown> =>

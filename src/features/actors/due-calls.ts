@@ -4,7 +4,7 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import { Backoff, mayHaveEffect } from "../../platform/retry.ts";
 import { linkAbort, onAbort, sleep } from "../../platform/runtime/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { warnOnce } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/warning.ts";
 import { nextChange } from "../shared/watch-state.ts";
 import type { AwakeActor } from "./awake-actor.ts";
 import { dueTopic, TAKEN_ACTORS_MAX } from "./due-actors.ts";
@@ -132,14 +132,14 @@ export class DueCalls {
     }
   }
 
+  /** Does not use `warnOnce`, whose limit the errors of one type of actors can use up. */
   async #warnOfSetAside(count: number): Promise<void> {
     const { environment, machine } = this.#options;
-    const { warn = warnOnce } = environment;
-    const { calls } = await machine().setAside({ skip: Math.max(0, count - WARNED_MAX) });
+    const { calls } = await machine().setAside({ skip: Math.max(this.#setAsideCount, count - WARNED_MAX) });
     for (const { id, actor, method, crashes } of calls) {
       const remedy = `Correct the method, and call \`client.actors.retry("${id}")\`, or \`discard\`.`;
       const why = crashes === 0 ? "it has failed for a day" : `${crashes} processes have ended while it ran`;
-      warn(`The call ${actor}.${method} is set aside: ${why}.`, remedy);
+      (environment.warn ?? warn)(`The call ${actor}.${method} is set aside: ${why}.`, remedy);
     }
   }
 }

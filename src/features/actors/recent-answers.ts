@@ -50,7 +50,13 @@ export class RecentAnswers {
     if (this.#hasStopped || (this.#answers.get(id)?.number ?? 0) > call.number) return;
     this.#remove(id);
     const bytes = sizeOf(answer);
-    this.#answers.set(id, { answer, bytes, number: call.number, attempt: call.attempt, endMs: this.#clock.nowMs() + KEPT_MS });
+    this.#answers.set(id, {
+      answer,
+      bytes,
+      number: call.number,
+      attempt: call.attempt,
+      endMs: this.#clock.nowMs() + KEPT_MS,
+    });
     this.#bytes += bytes;
     this.#removeOld();
     this.#timer ??= this.#clock.setTimer(KEPT_MS, () => this.#expire());

@@ -10,6 +10,9 @@ import { sleep } from "../../support/virtual-time.ts";
 
 const test = virtualSuite("actors: aborted methods");
 
+const warnings: string[] = [];
+process.on("warning", ({ message }) => warnings.push(message));
+
 /** Returns a type whose method `hang` ignores its signal, and the contexts of its runs. */
 function createStuck(options: { maxRunMs?: number } = {}) {
   const runs: ActorContext<{ count: number }>[] = [];
@@ -107,6 +110,7 @@ test("a method fails after `maxRunMs`, and a scheduled one is then repeated", as
   assert.is(await codeOf(one.payAndHang()), "UNKNOWN_OUTCOME");
   await one.hangLater();
   await sleep(1_600);
+  assert.ok(warnings.includes("A scheduled call of stuck.hang has failed, and is repeated."));
   assert.equal([await one.add(), reasons()], [1, Array(4).fill("TIMEOUT")]);
 });
 
