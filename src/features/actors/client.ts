@@ -41,7 +41,16 @@ export class Actors {
   #host: ActorHost | null = null;
   readonly #calls: ActorCalls;
 
-  constructor({ environment, messenger, definitions, zone, machine, leases, ttlMs, getMachine = noMachines }: ActorsOptions) {
+  constructor({
+    environment,
+    messenger,
+    definitions,
+    zone,
+    machine,
+    leases,
+    ttlMs,
+    getMachine = noMachines,
+  }: ActorsOptions) {
     const placement = new Placement({
       environment,
       machine,
