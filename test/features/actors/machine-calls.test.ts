@@ -53,10 +53,10 @@ test("a method that was aborted can't call a machine", async () => {
 
 test("a call of a machine waits for the cluster for longer than the timeout of the client", async () => {
   await using cluster = await testCluster({ machines: [tally] });
-  const patient = actor({ ...clerk, maxRunMs: 20_000 });
-  const host = await cluster.connect({ actors: [patient], timeoutMs: 1_000 });
-  await host.actor(patient, "a").add(0, 0);
-  const adding = host.actor(patient, "a").add(2, 100);
+  const slowClerk = actor({ ...clerk, maxRunMs: 20_000 });
+  const host = await cluster.connect({ actors: [slowClerk], timeoutMs: 1_000 });
+  await host.actor(slowClerk, "a").add(0, 0);
+  const adding = host.actor(slowClerk, "a").add(2, 100);
   await sleep(50);
   cluster.partition(cluster.ids, ["client"]);
   await sleep(3_000);
