@@ -38,7 +38,8 @@ import { ADVERSARY, allowFor, createUser, idOf, NEWS, USER_TYPE, type User, VICT
 import { ScopeChecker } from "./scope-checker.ts";
 import { listen, OPERATIONS, type Victim } from "./victims.ts";
 
-const QUOTA_BYTES = 512 * 1024;
+/** An eighth of the room for accounts has to hold the locks, actors and two queues of a victim. */
+const QUOTA_BYTES = 768 * 1024;
 /** An account gets less than a sixteenth of the quota, and a key with its charge takes more than 256 bytes. */
 const OWN_KEYS_MAX = QUOTA_BYTES / 16 / 256;
 const FLOOD_PREFIX = `${ADVERSARY}/flood/`;
