@@ -186,6 +186,22 @@ test.virtual.slow(
   }),
 );
 
+test.virtual(
+  "a full queue goes on after the errors of its jobs have used up the reserve",
+  withHosts(async (hosts) => {
+    const queue = (await startOne(hosts)).queue("mail", { defaultJobOptions: { backoff: 3_600_000 } });
+    const ids = await queue.pushBulk(Array.from({ length: 100 }, (_, item) => ({ item })));
+    for (const item of [LARGE, LARGE.slice(0, 2_000)]) await flood(() => queue.push(item, { priority: 1 }));
+    for (const id of ids) {
+      const job = await queue.take({ signal: AbortSignal.timeout(10_000) });
+      await job.nack({ reason: `${id} ${"é€".repeat(500)}` });
+    }
+    const lengths = (await queue.getJobs({ state: "delayed" })).map(({ failedReason }) => failedReason?.length);
+    assert.equal([lengths.length, lengths[0], lengths.at(-1)], [100, 1_000, 80]);
+    await (await queue.take()).ack();
+  }),
+);
+
 test.virtual.slow(
   "timers count for their machine, and one that grows without end is delayed until there is room",
   withHosts(async (hosts) => {

@@ -98,6 +98,8 @@ export interface QueueClientOptions {
 }
 
 const DOUBLED_MS_MAX = 24 * 60 * 60 * 1_000;
+/** With a reason of this length, a job that has failed an attempt takes less memory than an active one. */
+const BRIEF_REASON_LENGTH = 80;
 
 export class TakenJob<T> implements Job<T> {
   readonly id: string;
@@ -191,7 +193,10 @@ export class TakenJob<T> implements Job<T> {
   async fail({ delayMs, reason, isUnrecoverable }: Failure, options: CallOptions): Promise<JobState | null> {
     this.#expiringSignal.abort(this.#releasedError());
     const failure = { delayMs: toDuration(delayMs), reason: reason && toReason(reason), isUnrecoverable };
-    return this.#end((report) => this.#client.machine().nack({ ...report, ...failure }, options));
+    return this.#end((report, isBrief) => {
+      const brief = isBrief && reason !== undefined && { reason: toReason(reason.slice(0, BRIEF_REASON_LENGTH)) };
+      return this.#client.machine().nack({ ...report, ...failure, ...brief }, options);
+    });
   }
 
   /** Returns the delay after this attempt. @param firstMs the first of the doubling delays of a job without `backoff` */
@@ -236,15 +241,14 @@ export class TakenJob<T> implements Job<T> {
     return { ...this.#taker, id: this.id, serial: this.#serial, token: this.token };
   }
 
-  /** Sends the command that ends the attempt, with the last progress if the quota has room for that. */
-  async #end<R>(send: (report: Report) => Promise<R>): Promise<R> {
+  /** Sends the command that ends the attempt, with the last progress. If the quota has no room, sends a brief one. */
+  async #end<R>(send: (report: Report, isBrief: boolean) => Promise<R>): Promise<R> {
     const progress = this.#progress?.flush();
-    if (progress === undefined) return translateRejections(send(this.#takenJob));
     try {
-      return await translateRejections(send({ ...this.#takenJob, progress }));
+      return await translateRejections(send({ ...this.#takenJob, ...(progress && { progress }) }, false));
     } catch (error) {
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
-      return translateRejections(send(this.#takenJob));
+      return translateRejections(send(this.#takenJob, true));
     }
   }
 

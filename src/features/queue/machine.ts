@@ -122,6 +122,8 @@ export const queues = machine({
       const hasJob = queue.takers.has(taker);
       removeIdle(queue, taker, context);
       const first = hasJob || queue.isPaused ? null : takeFirst(queue, context);
+      // Jobs grow when they fail. If they have used up the reserve, only a job that ends makes room, so one has to start.
+      if (first !== null && queue.takers.size === 0) context.skipQuota();
       if (first !== null) assign(queue, { taker, visibleMs, attemptsMax }, ...first, context);
       else if (wait && !hasJob) {
         if (queue.idle.takers.size >= IDLE_MAX) {

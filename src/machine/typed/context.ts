@@ -75,7 +75,7 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
   clearCharges(group: string): void;
   /** @internal The memory that a record of recent events in the state may take. It is less than the reserve. */
   readonly historyBytes: number;
-  /** @internal Lets this command pass without room. Nothing but a record within `historyBytes` may grow by it. */
+  /** @internal Lets this command pass without room. The machine has to bound what grows by it. */
   skipQuota(): void;
   /**
    * Applies a command of this machine once, when the lease of the running command is released or expires. Replaces an
