@@ -173,7 +173,7 @@ export const queues = machine({
     },
 
     /** Reports a failed attempt. Returns the new state of the job; null if another taker has it. */
-    nack(state, request: Report & Failure, context) {
+    nack(state, request: Report & Omit<Failure, "isStalled">, context) {
       report(state, request, context);
       return failAttempt(state, request, request, context);
     },
@@ -217,7 +217,7 @@ export const queues = machine({
 
     /** A job was not acknowledged in time. Committed by the timer that `restartDeadline` starts. */
     jobExpired(state, job: OfTakenJob, context): void {
-      failAttempt(state, job, { delayMs: 0, reason: "not acknowledged in time" }, context);
+      failAttempt(state, job, { delayMs: 0, reason: "not acknowledged in time", isStalled: true }, context);
     },
 
     /** Committed by the timer that `notifyTakers` starts. */

@@ -12,7 +12,10 @@ export interface JobOptions {
   readonly name?: string;
   /** Jobs with a lower number are taken first. From 0 to 2,097,152; default 0. */
   readonly priority?: number;
-  /** The job has failed after this many attempts. Default: `attemptsMax` of the client that takes it. */
+  /**
+   * The job has failed after this many attempts. It gets one more if the last is not acknowledged in time, for example
+   * because its worker was killed. Default: `attemptsMax` of the client that takes it, without that addition.
+   */
   readonly attempts?: number;
   /** The delay between attempts. A number is a fixed one, in milliseconds. Default: `backoffMs` of the worker. */
   readonly backoff?: Backoff | number;

@@ -302,19 +302,23 @@ export interface Failure {
   readonly reason?: string | undefined;
   /** There is no next attempt. */
   readonly isUnrecoverable?: boolean | undefined;
+  /** The taker has not answered, so the job may not even have started. */
+  readonly isStalled?: true;
 }
 
 /** Ends an attempt that has failed. Returns the new state of the job; null if the taker does not have it. */
 export function failAttempt(
   state: State,
   { id, ...taken }: OfTakenJob,
-  { delayMs, reason, isUnrecoverable }: Failure,
+  { delayMs, reason, isUnrecoverable, isStalled }: Failure,
   context: Context,
 ): OpenJob["state"] | "failed" | null {
   const found = findTaken(state, { id, ...taken });
   if (found === null) return null;
   const { queue, job } = found;
-  const attemptsMax = job.options?.attempts ?? queue.takers.get(taken.taker)?.attemptsMax ?? 1;
+  const own = job.options?.attempts;
+  // As in BullMQ, where `attempts: 1` is the default, and one killed worker does not fail a job.
+  const attemptsMax = own === undefined ? (queue.takers.get(taken.taker)?.attemptsMax ?? 1) : own + (isStalled ? 1 : 0);
   const hasAttempt = isUnrecoverable !== true && (job.attempts ?? 1) < attemptsMax;
   job.reason = reason;
   // Without its last job, a schedule would not continue: no client has computed the next time yet.

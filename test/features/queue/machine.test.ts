@@ -48,6 +48,19 @@ test("a job that is not acknowledged in time can be taken again, and its first t
   assert.not(machine.ack(first));
 });
 
+test("a job gets one more than its own attempts if the last is not acknowledged in time, and not if that fails", () => {
+  const machine = new TestQueues();
+  for (const id of ["a", "b", "c"]) machine.pushWith(id, { attempts: 1 });
+  machine.nack(machine.takeReady("1"));
+  for (const taker of ["2", "3"]) machine.takeReady(taker);
+  machine.advance(VISIBLE_MS);
+  assert.equal(machine.counts(), { ...EMPTY, waiting: 2, failed: 1 });
+  machine.nack(machine.takeReady("4"));
+  assert.is(machine.takeReady("5").attempt, 2);
+  machine.advance(VISIBLE_MS);
+  assert.equal(machine.counts(), { ...EMPTY, failed: 3 });
+});
+
 test("a job has failed after too many attempts, until it is retried or discarded", () => {
   const machine = new TestQueues();
   for (const id of ["a", "b", "c"]) machine.push(id);

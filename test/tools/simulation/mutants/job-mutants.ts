@@ -86,6 +86,14 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "features/queue/progress.ts", find: "return this.#unstored;", replace: "return undefined;" }],
   },
   {
+    name: "stalled-job-fails",
+    rule: "A job gets one more than its own attempts if the last is not acknowledged in time.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [{ file: "features/queue/machine.ts", find: ", isStalled: true }", replace: " }" }],
+  },
+  {
     name: "debounce-changes-active-job",
     rule: "Debouncing adds a new job if a worker has started the earlier one.",
     profile: "calm",

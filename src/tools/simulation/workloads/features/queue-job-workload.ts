@@ -7,11 +7,12 @@ import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 
 const OPTIONS = { visibleMs: 2_000 };
 const WAIT_MS = 3_000;
+const ABANDONED_MS = 200;
 /** The outcome of a job that was removed is kept for a minute. */
 const KEPT_MS = 60_000;
 const KEEP = { count: 2, ageMs: 500 };
 
-type Operation = (worker: Worker, queue: Queue<number>) => Promise<void>;
+type Operation = (worker: Worker, queue: Queue<number>, name: string) => Promise<void>;
 
 const take = (worker: Worker, queue: Queue<number>): Promise<Job<number>> =>
   queue.take({ signal: abortAfter(worker, WAIT_MS) });
@@ -48,7 +49,7 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
     await queue.discard("a");
   };
 
-  const keepSome = async (worker: Worker, queue: Queue<number>, name: string): Promise<void> => {
+  const keepSome: Operation = async (worker, queue, name) => {
     expiring.add(name);
     const ids = await queue.pushBulk([1, 2, 3].map((item) => ({ item, removeOnComplete: KEEP })));
     for (const _ of ids) await (await take(worker, queue)).ack();
@@ -88,6 +89,15 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
     if (state !== "failed") report(`a job without an attempt left is ${state}`);
   };
 
+  const abandon: Operation = async (worker, queue, name) => {
+    const id = await queue.push(1, { attempts: 1, removeOnComplete: true, removeOnFail: KEEP });
+    await take(worker, worker.client.queue(name, { visibleMs: ABANDONED_MS }));
+    await worker.sleep(2 * ABANDONED_MS);
+    const job = await queue.getJob(id);
+    if (job?.state === "failed" && job.attemptsMade === 1) report("a job has failed because one worker was silent");
+    if (job?.state !== "failed") await (await take(worker, queue)).ack();
+  };
+
   const failForGood: Operation = async (worker, queue) => {
     const id = await queue.push(1, { attempts: 5, backoff: 50, removeOnFail: KEEP });
     await using _running = queue.work(() => Promise.reject(new UnrecoverableError("unrecoverable")));
@@ -103,8 +113,8 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
   return {
     work: (worker) => {
       const name = `jobs ${++created}`;
-      const operation = worker.prng.pick([useIdAgain, keepSome, debounce, throttle, postponeAndFail, failForGood]);
-      return operation(worker, worker.client.queue<number>(name, OPTIONS), name);
+      const operations = [useIdAgain, keepSome, debounce, throttle, postponeAndFail, abandon, failForGood];
+      return worker.prng.pick(operations)(worker, worker.client.queue<number>(name, OPTIONS), name);
     },
     findUnreleased: async ({ client }) => {
       for (const name of expiring) {
