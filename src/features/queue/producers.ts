@@ -29,7 +29,7 @@ export interface DeduplicationOptions {
   readonly extend?: boolean;
   /**
    * The item and the options replace those of the other job, whose delay starts again. If a worker has already started
-   * that job, a new one is added.
+   * that job, a new one is added, and the other has no further attempt.
    */
   readonly replace?: boolean;
 }
@@ -142,7 +142,10 @@ function pushOne(state: State, queue: QueueState, request: NewJob, context: Cont
       context.setTimer(timerOf(queue, key), ttlMs, "deduplicationExpired", { queue: queue.name, id: key });
     }
     const other = present === undefined ? undefined : queue.jobs.get(present.job);
-    const isReplaced = replace && other !== undefined && canReplace(other, key, account);
+    const isOutdated = replace && other !== undefined && canReplace(other, key, account);
+    // A worker that has the job would not see the new item.
+    const isReplaced = isOutdated && other.state !== "active";
+    if (isOutdated && !isReplaced) other.hasSuccessor = true;
     const isAdded = present === undefined || (replace && !isReplaced);
     const job = isAdded ? id : present.job;
     queue.deduplications.set(key, { job, hasTtl });
@@ -153,9 +156,11 @@ function pushOne(state: State, queue: QueueState, request: NewJob, context: Cont
   return { id, isDuplicate: false };
 }
 
-/** A worker that has the job would not see the new item. A user must not change the job of another. */
-const canReplace = ({ state, options }: OpenJob, key: string, account: string | null): boolean =>
-  state !== "active" && options?.deduplicationId === key && (account === null || options.account === account);
+/** A user must not change the job of another. */
+const canReplace = ({ options }: OpenJob, key: string, account: string | null): boolean =>
+  options?.deduplicationId === key && (account === null || options.account === account);
+
+const NOT_STARTED = { attempts: 0, processedAt: undefined, progress: undefined, reason: undefined };
 
 function replaceJob(
   queue: QueueState,
@@ -170,7 +175,7 @@ function replaceJob(
   queue.bytes += bytesOf(id, item) - bytesOf(id, job.item);
   job.item = item;
   job.options = options;
-  if (job.attempts !== undefined) job.attempts = 0;
+  if (job.attempts !== undefined) Object.assign(job, NOT_STARTED);
   if (options.owner !== undefined) job.isWatched = true;
   if (isMoved) enqueueAfter(queue, id, job, delayMs, context);
   else emitChange(queue, id, job, context);

@@ -66,6 +66,8 @@ export interface OpenJob extends JobRecord {
   taken?: { readonly taker: string; readonly token: number } | undefined;
   /** Its changes are emitted on `jobTopic`. */
   isWatched?: true;
+  /** Debouncing has added a job with a later item. A retry of this one could undo the work of that. */
+  hasSuccessor?: true;
 }
 
 /** How the last attempt of a job has ended. */

@@ -319,7 +319,7 @@ export function failAttempt(
   const own = job.options?.attempts;
   // As in BullMQ, where `attempts: 1` is the default, and one killed worker does not fail a job.
   const attemptsMax = own === undefined ? (queue.takers.get(taken.taker)?.attemptsMax ?? 1) : own + (isStalled ? 1 : 0);
-  const hasAttempt = isUnrecoverable !== true && (job.attempts ?? 1) < attemptsMax;
+  const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && (job.attempts ?? 1) < attemptsMax;
   job.reason = reason;
   // Without its last job, a schedule would not continue: no client has computed the next time yet.
   if (!hasAttempt && pendingSchedule(queue, id, job, context) === null) {

@@ -117,6 +117,22 @@ test("debouncing replaces the item and restarts the delay, and adds a job if the
   assert.equal([machine.job("4")?.item, machine.query("status", { queue: "q" }).bytes], [Uint8Array.of(5), 10]);
 });
 
+test("debouncing starts a job again that waits for a retry, and does not retry one that has a successor", () => {
+  const machine = new TestQueues();
+  const push = (n: number) =>
+    machine.pushWith(`${n}`, { item: Uint8Array.of(n), deduplication: { id: "d", replace: true } });
+  push(1);
+  const failure = { delayMs: 500, reason: "old", progress: Uint8Array.of(50) };
+  machine.command("nack", { ...machine.taken(machine.takeReady("1")), ...failure });
+  push(2);
+  const { attemptsMade, reason, progress } = machine.job("1") ?? {};
+  assert.equal([attemptsMade, reason, progress], [0, undefined, undefined]);
+  const job = machine.takeReady("2");
+  push(3);
+  machine.nack(job);
+  assert.equal([machine.ids("waiting"), machine.ids("failed")], [["3"], ["1"]]);
+});
+
 test("after any additions and removals, waiting jobs are listed and taken by priority, and then in order", () => {
   const priority = fc.oneof(fc.constantFrom(0, 1, 31, 32, 1_024, PRIORITY_MAX), fc.nat(PRIORITY_MAX));
   const steps = fc.array(fc.record({ priority, discarded: fc.nat(30) }), { minLength: 25, maxLength: 25 });

@@ -102,10 +102,18 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/producers.ts",
-        find: 'state !== "active" && options?.deduplicationId',
-        replace: "options?.deduplicationId",
+        find: 'isOutdated && other.state !== "active"',
+        replace: "isOutdated",
       },
     ],
+  },
+  {
+    name: "debounce-retries-old-item",
+    rule: "A job is not retried after debouncing has added one with a later item.",
+    profile: "calm",
+    features: ["queue-jobs"],
+    caughtBy: ["jobs-exact"],
+    edits: [{ file: "features/queue/state.ts", find: " && job.hasSuccessor !== true", replace: "" }],
   },
   {
     name: "throttle-ends-with-job",

@@ -63,7 +63,7 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
     await queue.push(1, { ...options, removeOnComplete: true });
     const job = await take(worker, queue);
     for (const item of [2, 3]) await queue.push(item, { ...options, removeOnComplete: true });
-    await job.ack();
+    await (worker.prng.chance(0.5) ? job.ack() : job.nack());
     const { waiting, delayed } = await queue.getJobCounts();
     if (waiting + delayed !== 1) report(`debouncing leaves ${waiting + delayed} jobs`);
     const last = await take(worker, queue);
