@@ -101,7 +101,12 @@ export class JobReader<T> {
     // Unlike a query, a command does not overtake the `push` before it. But a key that can only read may watch its jobs.
     let method: "job" | "watchJob" = isBrief ? "watchJob" : "job";
     for (let serial: number | undefined; ; ) {
-      const read = () => this.#read(method, { queue: this.#queue, id, serial, isBrief }, options);
+      const request = { queue: this.#queue, id, serial, isBrief };
+      const read = () =>
+        this.#read(method, request, options).catch((error: unknown) => {
+          if (request.serial !== undefined || method === "job" || !hasCode(error, "FORBIDDEN")) throw error;
+          return this.#read("job", request, options);
+        });
       const { job, revision } = await retryUntilAvailable(this.#client.environment, read, signal);
       if (job === null) throw notFound(id);
       serial = job.serial;

@@ -1,7 +1,7 @@
 /** Queues that users with tokens add jobs to. */
 
 import * as assert from "uvu/assert";
-import { outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
+import { keyFor, outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 
 const test = virtualSuite("queues: users with tokens");
@@ -53,6 +53,16 @@ test("a user follows the jobs that it owns, and reads neither those of others no
     assert.is(await eve.getJob(id), null);
     const calls = [eve.result(id), eve.watchJob(id).next(), ann.getJobs({ state: "failed" }), ann.retry(id)];
     assert.equal(await Promise.all(calls.map(outcomeOf)), ["JOB_NOT_FOUND", "JOB_NOT_FOUND", "FORBIDDEN", "FORBIDDEN"]);
+  }));
+
+test("a user who can't send commands waits for the result of its job", () =>
+  withKeyedCluster(1, async ({ start, connect }) => {
+    const mail = (await start("n1")).client.queue("mail");
+    const key = keyFor({ right: "read", subject: "ann", id: "ann", allow: { queues: { read: ["mail"] } } });
+    const ann = (await connect({ key })).queue("mail");
+    const id = await mail.push(1, { owner: "ann", delayMs: 1_000 });
+    await using _worker = mail.work(() => 7);
+    assert.is(await ann.result(id), 7);
   }));
 
 test("a producer can neither replace the job of another, nor make the queue forget it", () =>
