@@ -143,9 +143,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [
-      { file: "features/queue/state.ts", find: "job.options?.attempts ?? queue.takers", replace: "queue.takers" },
-    ],
+    edits: [{ file: "features/queue/state.ts", find: "own = job.options?.attempts;", replace: "own = undefined;" }],
   },
   {
     name: "unrecoverable-job-retried",
