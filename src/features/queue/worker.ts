@@ -68,6 +68,9 @@ export interface QueueWorker {
 const CONCURRENCY_MAX = 1_000;
 /** A running job is extended when this part of `visibleMs` is left. */
 const EXTENSION_AT_REMAINING = 2 / 3;
+/** After jobs have blocked the event loop this long, the next waits, so that the client can acknowledge and extend. */
+const TURN_MS_MAX = 100;
+const PAUSE_MS = 10;
 
 export interface WorkerSource<T> {
   readonly environment: ClientEnvironment;
@@ -99,6 +102,8 @@ export class FunctionWorker<T> implements QueueWorker {
   readonly #closing = new AbortController();
   readonly #running = new Set<TakenJob<T>>();
   readonly #ended: Promise<unknown>;
+  /** When the first job has started in this turn of the event loop; null if none has. */
+  #turnStartMs: number | null = null;
 
   constructor(source: WorkerSource<T>, run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T>) {
     checkOptions("queue.work", options, WORK_OPTIONS);
@@ -163,6 +168,10 @@ export class FunctionWorker<T> implements QueueWorker {
     this.#running.add(job);
     void this.#extendUntilEnded(job);
     try {
+      while (!this.#canStart()) {
+        await sleep(this.#source.environment.clock, PAUSE_MS);
+        if (job.signal.aborted) return;
+      }
       const run = this.#run;
       const returned = typeof run === "function" ? encodeResult(await run(job)) : unwrap(await run.run(job));
       if (!hasCode(job.signal.reason, "RELEASED")) await this.#complete(job, returned);
@@ -172,6 +181,17 @@ export class FunctionWorker<T> implements QueueWorker {
     } finally {
       this.#running.delete(job);
     }
+  }
+
+  /** Jobs that were taken together would otherwise compute in one turn, and all be lost if that exceeds `visibleMs`. */
+  #canStart(): boolean {
+    const { clock } = this.#source.environment;
+    if (this.#turnStartMs !== null) return clock.nowMs() - this.#turnStartMs < TURN_MS_MAX;
+    this.#turnStartMs = clock.nowMs();
+    clock.defer(() => {
+      this.#turnStartMs = null;
+    });
+    return true;
   }
 
   /** Completes a job also if its result can't be stored: it must not run again because of that. */

@@ -41,6 +41,20 @@ const pushAll = async (queue: Queue<string>, ...items: readonly string[]): Promi
   for (const item of items) await queue.push(item, { id: item });
 };
 
+test("jobs that were taken together, and each block the event loop, run once", ({ block }) =>
+  withClients(async ([a]) => {
+    const queue = a.queue<number>("work");
+    const ids = await queue.pushBulk(Array.from({ length: 20 }, (_, item) => ({ item })));
+    let runs = 0;
+    const compute = (): void => {
+      runs++;
+      block(2_000);
+    };
+    await using _worker = queue.work(compute, { concurrency: 20 });
+    for (const id of ids) await queue.result(id);
+    assert.is(runs, 20);
+  }));
+
 test("a worker runs a limited number of jobs at once, and waits for them when it is closed", () =>
   withClients(async ([a, b]) => {
     const queue = a.queue<string>("work");
