@@ -122,7 +122,7 @@ export const queues = machine({
       const hasJob = queue.takers.has(taker);
       removeIdle(queue, taker, context);
       const first = hasJob || queue.isPaused ? null : takeFirst(queue, context);
-      // Jobs grow when they fail. If they have used up the reserve, only a job that ends makes room, so one has to start.
+      // Jobs grow when they fail. If that has used up the reserve, one still has to start: only its end makes room.
       if (first !== null && queue.takers.size === 0) context.skipQuota();
       if (first !== null) assign(queue, { taker, visibleMs, attemptsMax }, ...first, context);
       else if (wait && !hasJob) {
