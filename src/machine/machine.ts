@@ -130,11 +130,17 @@ export interface StateMachine {
    * functions throw
    * @internal
    */
-  activate?(activation: Activation, context: ApplyContext): boolean;
+  activate?(activation: Activation, context: SwitchContext): boolean;
   /** @internal Checks that `activate` would succeed now. The leader calls it before it proposes an activation. */
   checkActivation?(activation: Activation): void;
   /** @internal Suspends a machine. Returns and throws like `activate`. */
-  suspend?(suspension: Suspension, context: ApplyContext): boolean;
+  suspend?(suspension: Suspension, context: SwitchContext): boolean;
+}
+
+/** @internal */
+export interface SwitchContext extends ApplyContext {
+  /** Reports the error of a command that has waited for the machine to resume. */
+  readonly onFailure?: (error: unknown) => void;
 }
 
 /** The cause of a call of `StateMachine.fire`. */

@@ -28,6 +28,7 @@ import {
   type StateMachine,
   type SupportedMachine,
   type SuspendedState,
+  type SwitchContext,
   undeclaredScope,
 } from "./machine.ts";
 import { type NamedMachine, NamedMachinesReader, namesPiece, piecesOf, rootPieces } from "./machines-snapshot.ts";
@@ -91,8 +92,7 @@ export class Machines implements StateMachine {
   }
 
   get hasOutcomes(): boolean {
-    const { checkOutcomes = false, trusted = [] } = this.#options;
-    return checkOutcomes && [...this.#definitions.values()].some((definition) => !trusted.includes(definition));
+    return [...this.#definitions.keys()].some((name) => this.#checksOutcomes(name));
   }
 
   trim(room: Room, getContext: (machine: string) => ApplyContext): void {
@@ -221,23 +221,22 @@ export class Machines implements StateMachine {
     return [...this.#active.values()].filter((machine) => machine instanceof SuspendedMachine);
   }
 
-  activate(activation: Activation, context?: ApplyContext): boolean {
+  activate(activation: Activation, context?: SwitchContext): boolean {
     const { name, version } = activation;
     const present = this.#active.get(name);
     if (!isExpected(present, activation)) return false;
-    if (present instanceof TypedMachine) present.convertTo(version);
-    else if (present instanceof SuspendedMachine) {
-      const machine = this.#resume(present, version);
-      this.#set(name, machine);
-      if (context !== undefined) present.catchUp(machine, this.#contextFor(name, context));
-    } else {
-      const machine = this.#create(name, version);
-      machine.skipNumbers(this.#lastUsed);
-      this.#set(name, machine);
-    }
-    const active = this.#active.get(name);
-    if (context !== undefined && active instanceof TypedMachine && !(present instanceof SuspendedMachine)) {
-      active.addStateToOutcomes(context);
+    const machine = this.#switch(name, context, () => {
+      if (present instanceof TypedMachine) {
+        present.convertTo(version);
+        return present;
+      }
+      const created = this.#create(name, version);
+      if (present instanceof SuspendedMachine) present.loadInto(created);
+      else created.skipNumbers(this.#lastUsed);
+      return created;
+    });
+    if (present instanceof SuspendedMachine && context !== undefined) {
+      present.catchUp(machine, this.#contextFor(name, context), context.onFailure);
     }
     return true;
   }
@@ -249,23 +248,37 @@ export class Machines implements StateMachine {
     else if (present instanceof TypedMachine) present.checkConversion(version);
   }
 
-  suspend({ name, version, oldest, cause }: Suspension): boolean {
+  suspend({ name, version, oldest, cause }: Suspension, context?: SwitchContext): boolean {
     const present = this.#active.get(name);
     if (present?.version !== version) return false;
-    if (present instanceof TypedMachine) this.#set(name, SuspendedMachine.of(name, present, oldest, cause));
-    else if (present instanceof SuspendedMachine && cause === "operator") present.cause = cause;
+    if (present instanceof TypedMachine) {
+      this.#switch(name, context, () => SuspendedMachine.of(name, present, oldest, cause));
+    } else if (present instanceof SuspendedMachine && cause === "operator") present.cause = cause;
     else return false;
     return true;
   }
 
-  #set(name: string, machine: NamedMachine): void {
-    this.#active = new Map([...new Map(this.#active).set(name, machine)].sort(([a], [b]) => (a < b ? -1 : 1)));
+  /**
+   * Replaces a machine. That has an outcome like a command, also if it fails: the functions that create, convert, save
+   * and load a state can change, too.
+   */
+  #switch(name: string, context: ApplyContext | undefined, getMachine: () => NamedMachine): NamedMachine {
+    let machine: NamedMachine | null = null;
+    try {
+      machine = getMachine();
+      this.#active = new Map([...new Map(this.#active).set(name, machine)].sort(([a], [b]) => (a < b ? -1 : 1)));
+      return machine;
+    } finally {
+      if (context !== undefined && this.#checksOutcomes(name)) {
+        const hash = machine instanceof TypedMachine ? machine.hashState() : Number(machine !== null);
+        context.outcomes?.add({ machine: name, command: "", index: context.index, position: 0 }, hash, true);
+      }
+    }
   }
 
-  #resume(suspended: SuspendedMachine, version: number): TypedMachine {
-    const machine = this.#create(suspended.name, version) as TypedMachine; // Only those are suspended.
-    suspended.loadInto(machine);
-    return machine;
+  #checksOutcomes(name: string): boolean {
+    const { checkOutcomes = false, trusted = [] } = this.#options;
+    return checkOutcomes && this.#definitions.has(name) && !trusted.includes(this.#definitions.get(name));
   }
 
   #contextFor(name: string, context: ApplyContext): ApplyContext {
@@ -295,7 +308,7 @@ export class Machines implements StateMachine {
     if (definition !== undefined) {
       const isTrusted = this.#options.trusted?.includes(definition) === true;
       const checkDeterminism = this.#options.checkDeterminism && !isTrusted;
-      const checkOutcomes = this.#options.checkOutcomes === true && !isTrusted;
+      const checkOutcomes = this.#checksOutcomes(name);
       return new TypedMachine(definition, version, { checkDeterminism, checkOutcomes, isTrusted }, onChange);
     }
     const builtIn = this.#builtIn.get(name)?.create();

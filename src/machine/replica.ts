@@ -283,7 +283,8 @@ export class Replica {
 
   /** A function of the machine that throws does so on every replica, so all go on. */
   #switchMachine(entry: Extract<Payload, { type: "activate" | "suspend" }>): Applied {
-    const context = this.#nextContext(this.#quota.forAttachment);
+    const onFailure = (error: unknown): void => this.#onFailure(this.#appliedIndex, messageOf(error));
+    const context = { ...this.#nextContext(this.#quota.forAttachment), onFailure };
     let hasEffect = false;
     try {
       const machine = this.#machine;
@@ -292,7 +293,7 @@ export class Replica {
     } catch (error) {
       if (hasCode(error, "MACHINE_MISSING")) this.missing = error;
       if (this.missing !== null) throw error;
-      this.#onFailure(this.#appliedIndex, messageOf(error));
+      onFailure(error);
     }
     this.#onChange(null);
     return { type: "machine-switched", entry, hasEffect };

@@ -68,7 +68,7 @@ export class SuspendedMachine implements NamedMachine {
   }
 
   /** Loads the state into a new machine with one of the `versions`. @throws any error of its `snapshot.load` */
-  loadInto(machine: TypedMachine): void {
+  loadInto(machine: NamedMachine): void {
     const loader = machine.loadSnapshot();
     for (const piece of this.#states.get(machine.version) ?? []) loader.add(piece);
     loader.finish();
@@ -78,22 +78,18 @@ export class SuspendedMachine implements NamedMachine {
   /**
    * Passes the missed calls to the machine that has resumed. Timers are set again, so that one can still clear another.
    * Attachments fire at once, before a command can attach the same id again.
-   *
-   * @throws the first error of a command, after all have run
    */
-  catchUp(machine: TypedMachine, context: ApplyContext): void {
-    const errors: unknown[] = [];
+  catchUp(machine: NamedMachine, context: ApplyContext, onFailure?: (error: unknown) => void): void {
     for (const { kind, id, data, account } of this.#missed) {
       if (kind === "timer") context.timers.set(id, 0, { data, account });
     }
     for (const [position, { kind, id, data, account }] of this.#missed.entries()) {
       try {
-        if (kind === "attachment") machine.fire(id, data, { ...context, position, account });
+        if (kind === "attachment") machine.fire?.(id, data, { ...context, position, account });
       } catch (error) {
-        errors.push(error);
+        onFailure?.(error);
       }
     }
-    if (errors.length > 0) throw errors[0];
   }
 
   describe(): MachineDescription {

@@ -18,7 +18,7 @@ import {
   type MachineInterface,
   type TypedChangesPage,
 } from "../../transport/protocol/machine-calls.ts";
-import { isChangesQuery } from "../../transport/protocol/target.ts";
+import { describeCall, isChangesQuery } from "../../transport/protocol/target.ts";
 import type { ApplyContext, ChangeListener, QueryTime, Sender, StateMachine } from "../machine.ts";
 import type { Room, Share } from "../quota.ts";
 import { sizeOf } from "../size.ts";
@@ -109,7 +109,10 @@ export class TypedMachine implements StateMachine {
 
   apply(bytes: Uint8Array, context: ApplyContext): Uint8Array {
     const call = this.#decode(bytes, context);
-    if (call.type === "invalid") return rejected("BAD_CALL", call.reason);
+    // Code with another `key` may have accepted it.
+    if (call.type === "invalid") {
+      return this.#observe(describeCall(bytes).name, context, () => rejected("BAD_CALL", call.reason));
+    }
     if (call.type !== "command") return rejected("BAD_CALL", "This is not a command.");
     return this.#observe(call.name, context, (outcome) =>
       this.#state.definition.timerCommands?.includes(call.name)
@@ -164,13 +167,13 @@ export class TypedMachine implements StateMachine {
     if (this.#options.isTrusted !== true) noteArguments(data);
     const { command, args } = decodeDeferredCall(data);
     const { name, version, commands } = this.#state.definition;
-    // Another version has set it.
-    if (!Object.hasOwn(commands, command)) {
-      throw new TypeError(`version ${version} of "${name}" has no command "${command}", which a timer or lease calls`);
-    }
-    this.#observe(command, context, (outcome) =>
-      catchRejection(() => this.#run(command, outcome?.isTrial ? plainCopy(args) : args, context, outcome)),
-    );
+    this.#observe(command, context, (outcome) => {
+      // Another version has set it.
+      if (!Object.hasOwn(commands, command)) {
+        throw new TypeError(`version ${version} of "${name}" has no command "${command}", which a timer or lease calls`);
+      }
+      return catchRejection(() => this.#run(command, outcome?.isTrial ? plainCopy(args) : args, context, outcome));
+    });
   }
 
   /** Converts the state to a newer or older version. @throws like `checkConversion` */
@@ -178,11 +181,9 @@ export class TypedMachine implements StateMachine {
     this.#state = this.#converted(version);
   }
 
-  /** The functions that create and convert a state have to be deterministic like commands. */
-  addStateToOutcomes({ outcomes, index, position }: ApplyContext): void {
-    if (this.#options.checkOutcomes !== true) return;
-    const { definition, userState } = this.#state;
-    outcomes?.add({ machine: definition.name, command: "", index, position }, hashValue(userState.root), true);
+  /** Takes as long as a copy of the state. */
+  hashState(): number {
+    return hashValue(this.#state.userState.root);
   }
 
   /** Checks that the current state can be converted. @throws ConclaveError `MACHINE_FAILED`, `MACHINE_MISSING` */
