@@ -31,8 +31,8 @@ export interface CommandRun {
 /** The decisions of an operator about the replay of the log. */
 export interface ReplayOptions {
   /**
-   * After `MACHINE_CHANGED`, whose message has the value: lets the node start although the entries up to this index have
-   * other outcomes than before. It copies the state of another node. If none has the acknowledged state, that is lost.
+   * After `MACHINE_CHANGED`, whose message has the value: lets the node start although an entry up to this index has
+   * another outcome than before. It copies the state of another node. If none has the acknowledged state, that is lost.
    */
   readonly acceptReplay?: number | undefined;
   /**
@@ -74,6 +74,8 @@ export class Outcomes {
   options: ReplayOptions = {};
   /** The commands that a later record in the log names as skipped. They need no option. */
   skippedByLeader: Pick<ReadonlySet<string>, "size" | "has"> = new Set();
+  /** The state is given up, so the rest of the replay may differ, too. The log may have grown since the refusal. */
+  #isAccepted = false;
   /** The skipped commands without a record. */
   #skipped: CommandRun[] = [];
   /** The outcomes without a record, in the order of the log. This is the only part that is replicated. */
@@ -155,8 +157,11 @@ export class Outcomes {
     const own = this.#pending.slice(0, this.#countThrough(through));
     const recorded = new Map(hashes.map(({ index, machine, hash }) => [`${index} ${machine}`, hash]));
     const differing = own.filter(({ index, machine, hash }) => (recorded.get(`${index} ${machine}`) ?? hash) !== hash);
-    const refused = differing.find((one) => this.#isReplayed(one) && one.index > (this.options.acceptReplay ?? 0));
-    if (refused !== undefined) throw this.#refuse(refused, index);
+    const replayed = differing.find((one) => this.#isReplayed(one));
+    if (replayed !== undefined && !this.#isAccepted) {
+      if (replayed.index > (this.options.acceptReplay ?? 0)) throw this.#refuse(replayed, index);
+      this.#isAccepted = true;
+    }
     this.#pending.splice(0, own.length);
     this.#skipped = this.#skipped.filter((run) => run.index > through);
     for (const [session, failedIndex] of this.#failures) if (failedIndex <= through) this.#failures.delete(session);
@@ -193,9 +198,9 @@ export class Outcomes {
     const skipped = this.#skipped.find((run) => run.machine === machine && run.index === index);
     const remedy =
       skipped === undefined
-        ? 'Its code has changed: start the previous code, and put the change into the next "version" of the machine. If ' +
-          "the code is the same, the machine is not deterministic: correct it, and start with the option acceptReplay: " +
-          `${Math.max(recordIndex, this.lastLogIndex)}. Acknowledged outcomes can then be lost.`
+        ? 'Its code has changed: start the previous code, and put the change into the next "version" of the machine; ' +
+          "in development, you can delete the data instead. If the code is the same, the machine is not deterministic: " +
+          `correct it, and start with the option acceptReplay: ${Math.max(recordIndex, this.lastLogIndex)}. Acknowledged outcomes can then be lost.`
         : `A leader has completed it, so it can't be skipped: remove "${idOfRun(skipped)}" from the option skipCommands.`;
     return new ConclaveError(
       "MACHINE_CHANGED",
