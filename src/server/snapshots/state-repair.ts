@@ -177,7 +177,8 @@ export class StateRepair {
       } catch (error) {
         if (id !== undefined && hasCode(error, "DIVERGED")) diverged.add(id);
         else if (id !== undefined) diverged.delete(id);
-        const canKeep = this.#isByOutcomes && raft.role.name === "leader" && isNeeded();
+        // A restart forgets why the state is suspect.
+        const canKeep = (this.#isByOutcomes || isAlone(raft)) && raft.role.name === "leader" && isNeeded();
         if (canKeep && this.#getSources().every((source) => diverged.has(source))) {
           this.#keepState("state-kept", since);
           return;
