@@ -54,6 +54,8 @@ export class MachineRollback {
   readonly #parts: RollbackParts;
   /** The suspended machines that were reported. */
   #reported: readonly string[] = [];
+  /** The machines that have failed to resume. No request waits for them. */
+  readonly #failed = new Set<string>();
 
   constructor(context: RollbackContext, parts: RollbackParts) {
     this.#context = context;
@@ -89,8 +91,12 @@ export class MachineRollback {
       throw busy("The leader is behind.", RETRY_MS);
     }
     const entry = this.#getRequested(name, isSuspended);
+    const { proposals, snapshots } = this.#parts;
+    const fail: typeof answer.fail = (error) => answer.fail(error);
+    // A program without the machine needs that snapshot, and may be started right after the answer.
+    const ok = (done: NodeAnswer): void => void snapshots.take().then(() => answer.ok(done), fail);
     if (entry === null) answer.ok({ type: "done" });
-    else this.#parts.proposals.propose(entry, answer, peer);
+    else proposals.propose(entry, isSuspended ? { ok, fail } : answer, peer);
   }
 
   /** Lets the only member leave data with which a program can start that has an older version of a machine. */
@@ -121,19 +127,18 @@ export class MachineRollback {
     // Then a start needs neither the previous version, nor the `upgrade` or `downgrade` as they are now.
     const isPlain = hasEffect && !("cause" in entry) && version === (from ?? 1);
     if (!isPlain) this.#parts.snapshots.take().catch(() => {});
-    this.update(!hasEffect && from !== undefined);
+    if (!hasEffect && from !== undefined) this.#failed.add(name);
+    this.update();
   }
 
-  /**
-   * Reports suspended machines. Holds requests back while those resume that were suspended only for a restart.
-   *
-   * @param hasFailed an attempt to resume has failed
-   */
-  update(hasFailed = false): void {
+  /** Reports suspended machines. Holds requests back while those resume that were suspended only for a restart. */
+  update(): void {
     const { raft, replica, health, onEvent } = this.#context;
     const { suspended } = replica;
-    const canResume = suspended.some((one) => one.cause === "stop" && this.#parts.activation.toResume(one) !== null);
-    health.pause = canResume && isAlone(raft) && !hasFailed ? "resuming" : null;
+    const canResume = suspended.some(
+      (one) => one.cause === "stop" && !this.#failed.has(one.name) && this.#parts.activation.toResume(one) !== null,
+    );
+    health.pause = canResume && isAlone(raft) ? "resuming" : null;
     if (health.pause !== null) return;
     for (const { name, version, cause } of suspended) {
       if (!this.#reported.includes(name)) onEvent({ type: "machine-suspended", name, version, cause });
