@@ -1,7 +1,7 @@
 /** Snapshots of a state in the custom format of its machine, see `MachineOptions.snapshot`. */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
-import { messageOf } from "../../platform/errors.ts";
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { PIECE_BYTES_MAX } from "../pieces.ts";
 import type { SnapshotFormat } from "./definition.ts";
 
@@ -53,7 +53,9 @@ export class CustomStateReader {
     try {
       return this.#format.load(bytes);
     } catch (cause) {
-      throw new RangeError(`"${this.#machineName}" can't load its state: ${messageOf(cause)}`, { cause });
+      const remedy = 'Correct its "snapshot.load". Another format needs the next "version".';
+      const message = `"${this.#machineName}" can't load its state: ${messageOf(cause)}. ${remedy}`;
+      throw new ConclaveError("MACHINE_FAILED", message, { cause });
     }
   }
 }

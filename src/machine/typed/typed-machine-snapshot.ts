@@ -59,7 +59,7 @@ const Piece = { head: 1, changes: 2, state: 3 } as const;
 /**
  * Returns the current state in pieces. It may change while they are read.
  *
- * @throws any error of the machine's `snapshot.save`
+ * @throws ConclaveError `MACHINE_FAILED` if the machine's `snapshot.save` fails
  */
 export function snapshotPieces(state: TypedMachineState): Iterable<Uint8Array> {
   const { definition, changes, serial } = state;
@@ -72,9 +72,14 @@ export function snapshotPieces(state: TypedMachineState): Iterable<Uint8Array> {
 /** Encodes the user's state as plain values, or in the custom format of the machine. */
 function userStatePieces({ definition: { name, snapshot }, userState }: TypedMachineState): Iterable<Uint8Array> {
   if (snapshot === undefined) return userState.snapshot();
-  const bytes: unknown = userState.read((state) => snapshot.save(state as never));
-  if (!(bytes instanceof Uint8Array)) throw new TypeError(`"snapshot.save" of "${name}" has to return a Uint8Array`);
-  return splitSnapshot(bytes);
+  try {
+    const bytes: unknown = userState.read((state) => snapshot.save(state as never));
+    if (bytes instanceof Uint8Array) return splitSnapshot(bytes);
+    throw new TypeError(`"snapshot.save" of "${name}" has to return a Uint8Array`);
+  } catch (cause) {
+    const message = `"${name}" can't save its state: ${messageOf(cause)}. The log grows until "snapshot.save" is corrected.`;
+    throw new ConclaveError("MACHINE_FAILED", message, { cause });
+  }
 }
 
 type UserStateReader = PlainStateReader | CustomStateReader;

@@ -195,7 +195,7 @@ export class TypedMachine implements StateMachine {
    * Returns the pieces of a snapshot for the active version, and for each older one down to `oldest`. Those for which
    * `downgrade` throws are left out.
    *
-   * @throws ConclaveError `MACHINE_MISSING`; any error of the machine's `snapshot.save`
+   * @throws ConclaveError `MACHINE_MISSING`; `MACHINE_FAILED` if the machine's `snapshot.save` fails
    */
   *snapshotsDownTo(oldest: number): Generator<readonly [version: number, pieces: Uint8Array[]]> {
     for (const { version } of versionsOf(definitionOf(this.#newest, this.version))) {

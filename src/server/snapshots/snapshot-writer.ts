@@ -162,6 +162,9 @@ export class SnapshotWriter {
       for (const { reject } of requests) reject(error);
       this.#nextBytes = wal.bytes + limits.logBytesMax * CHECK_SHARE;
       if (!this.#stopped) onEvent({ type: "snapshot-failed", reason: messageOf(error) });
+      if (hasCode(error, "MACHINE_FAILED")) {
+        onEvent({ type: "machine-failed", index: replica.appliedIndex, error: error.message });
+      }
       closePieces(pieces);
     }
   }
