@@ -1,0 +1,200 @@
+/** Machines whose other functions than commands are broken or have changed, and the remedies for a refused start. */
+
+import * as assert from "uvu/assert";
+import { type AnyMachine, type JoinOptions, machine, type NodeEvent } from "../../src/index.ts";
+import { codeOf, eventually } from "../support/network.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
+import { type Hosts, peersOf, withHosts } from "./hosts.ts";
+
+const test = virtualSuite("node: broken machines");
+
+const IDS = ["a", "b", "c"];
+const LONG = { timeoutMs: 60_000 };
+
+const fail = (): never => {
+  throw new Error("a bug");
+};
+
+const till = machine({
+  name: "till",
+  version: 1,
+  state: () => ({ euros: 0 }),
+  key: "clerk",
+  commands: {
+    add: (state, { euros }: { euros: number; clerk?: string }) => (state.euros += euros),
+    failAtEnd: (_, __: null, context) => context.attach("end", "fail"),
+    fail,
+  },
+  queries: { euros: (state) => state.euros },
+});
+
+const upgradeWith = (state: (old: { euros: number }) => { euros: number }) =>
+  machine({ ...till, version: 2, upgrade: { from: till, state } });
+
+/** Returns a function that starts or restarts a member. */
+function starter(hosts: Hosts, ids: readonly string[], events: NodeEvent[] = []) {
+  const started = new Set<string>();
+  return async (id: string, machines: readonly AnyMachine[], options: Partial<JoinOptions> = {}) => {
+    if (started.delete(id)) await hosts.stop(id);
+    const onEvent = (event: NodeEvent): void => void events.push(event);
+    const node = await hosts.start(id, { peers: peersOf(...ids), machines, onEvent, ...options });
+    started.add(id);
+    return node;
+  };
+}
+
+const untilReady = (hosts: Hosts, id: string): Promise<void> =>
+  eventually(`${id} to be ready`, async () => (await hosts.readyz(id)) === "ok");
+
+async function refusalOf(hosts: Hosts, id: string): Promise<string> {
+  await eventually(`${id} to stop`, () => hosts.failureOf(id) !== null);
+  assert.is(hosts.failureOf(id), "MACHINE_CHANGED");
+  return hosts.node(id).status().failure?.message ?? "";
+}
+
+const acceptedIn = (message: string) => ({ acceptReplay: Number(/acceptReplay: (\d+)/.exec(message)?.[1]) });
+
+test(
+  "a replay is refused if commands no longer run at all",
+  withHosts(async (hosts) => {
+    const start = starter(hosts, ["a"]);
+    await (await start("a", [till])).client.machine(till).add({ euros: 1, clerk: "ann" }, LONG);
+    const { key: _, ...withoutKey } = till;
+    for (const changed of [{ ...till, state: () => ({ euros: Date.now() }) }, withoutKey]) {
+      await start("a", [changed]);
+      await refusalOf(hosts, "a");
+    }
+    assert.is(await (await start("a", [till])).client.machine(till).euros(undefined, LONG), 1);
+  }),
+);
+
+test(
+  "a member on which an upgrade throws copies the state of the others",
+  withHosts(async (hosts) => {
+    const events: NodeEvent[] = [];
+    const start = starter(hosts, IDS, events);
+    await Promise.all(IDS.map((id) => start(id, [till])));
+    const client = await hosts.client(...IDS);
+    await client.machine(till).add({ euros: 1 }, LONG);
+    for (const id of IDS) {
+      await start(id, [upgradeWith(id === "a" ? fail : (old) => old)]);
+      await untilReady(hosts, id);
+      if (id === "b") await client.cluster.transferLeadership("b", LONG);
+    }
+    await eventually("a repair", () => events.some(({ type }) => type === "repaired"));
+  }),
+);
+
+test(
+  "acceptReplay starts a member although the others have run more commands since its message",
+  withHosts(async (hosts) => {
+    const start = starter(hosts, IDS);
+    await Promise.all(IDS.map((id) => start(id, [till])));
+    const api = (await hosts.client(...IDS)).machine(till);
+    await api.add({ euros: 1 }, LONG);
+    await sleep(100);
+    const corrected = machine({ ...till, commands: { ...till.commands, add: () => 0 } });
+    await start("a", [corrected]);
+    const options = acceptedIn(await refusalOf(hosts, "a"));
+    for (let i = 0; i < 3; i++) await api.add({ euros: 1 }, LONG).then(() => sleep(100));
+    await start("a", [corrected], options);
+    await untilReady(hosts, "a");
+  }),
+);
+
+test(
+  "the only member starts after a crash during its repair",
+  withHosts(async (hosts) => {
+    const start = starter(hosts, ["a"]);
+    await (await start("a", [till])).client.machine(till).add({ euros: 1 }, LONG);
+    const changed = { ...till, state: () => ({ euros: 10 }) };
+    await start("a", [changed]);
+    let image = hosts.imageOf("a");
+    const onEvent = ({ type }: NodeEvent): void => {
+      if (type === "snapshot-taken") image = hosts.imageOf("a");
+    };
+    await start("a", [changed], { ...acceptedIn(await refusalOf(hosts, "a")), onEvent });
+    await untilReady(hosts, "a");
+    await hosts.replaceDisk("a", image, { peers: peersOf("a"), machines: [changed] });
+    await untilReady(hosts, "a");
+  }),
+);
+
+test(
+  "a program without a machine starts after a crash right after its suspension",
+  withHosts(async (hosts) => {
+    const { client } = await starter(hosts, ["a"])("a", [till]);
+    await client.machine(till).add({ euros: 1 }, LONG);
+    const disk = hosts.disks.get("a") ?? assert.unreachable();
+    const rename = disk.rename.bind(disk);
+    disk.rename = (from, to) => sleep(500).then(() => rename(from, to));
+    await client.cluster.suspendMachine("till");
+    const node = await hosts.replaceDisk("a", hosts.imageOf("a"), { peers: peersOf("a") });
+    await node.client.put("k", "v", LONG);
+  }),
+);
+
+test(
+  "a machine resumes although the command of a lease throws",
+  withHosts(async (hosts) => {
+    const events: NodeEvent[] = [];
+    const { client } = await starter(hosts, ["a"], events)("a", [till]);
+    const lease = await client.lease();
+    await client.machine(till).failAtEnd(null, { lease, ...LONG });
+    await client.cluster.suspendMachine("till");
+    await lease.release();
+    await client.cluster.resumeMachine("till");
+    assert.ok(events.some(({ type }) => type === "machine-failed"));
+  }),
+);
+
+const snapshot = {
+  save: ({ euros }: { euros: number }) => Uint8Array.of(euros),
+  load: ([euros = 0]: Uint8Array) => ({ euros }),
+};
+
+test(
+  "keys and other machines go on at once if a machine can't resume after a restart",
+  withHosts(async (hosts) => {
+    const start = starter(hosts, ["a"]);
+    const sound = machine({ ...upgradeWith((old) => old), snapshot });
+    const other1 = machine({ ...till, name: "zoo" });
+    const other = machine({ ...other1, version: 2, upgrade: { from: other1, state: (old: { euros: number }) => old } });
+    const { client } = await start("a", [sound, other]);
+    for (const one of [sound, other]) await client.machine(one).add({ euros: 1 }, LONG);
+    const node = await start("a", [{ ...sound, snapshot: { ...snapshot, load: fail } }, other]);
+    await untilReady(hosts, "a");
+    await sleep(100);
+    await node.client.put("k", "v", { timeoutMs: 100 });
+    assert.is(await node.client.machine(other).euros(), 1);
+    assert.is(await (await start("a", [sound, other])).client.machine(till).euros(undefined, LONG), 1);
+  }),
+);
+
+test(
+  "a node that can't load a snapshot says why",
+  withHosts(async (hosts) => {
+    const start = starter(hosts, ["a"]);
+    const { client } = await start("a", [{ ...till, snapshot }]);
+    await client.machine(till).add({ euros: 1 }, LONG);
+    for await (const _ of client.cluster.backup());
+    const error = await start("a", [{ ...till, snapshot: { ...snapshot, load: fail } }]).catch((error) => error);
+    assert.is(error.code, "MACHINE_FAILED", String(error));
+  }),
+);
+
+test(
+  "a machine that can't save its state is reported, and keys go on",
+  withHosts(async (hosts) => {
+    const events: NodeEvent[] = [];
+    const broken = { ...till, snapshot: { ...snapshot, save: fail } };
+    const { client } = await starter(hosts, ["a"], events)("a", [broken]);
+    await client.machine(till).add({ euros: 1 }, LONG);
+    assert.is(await codeOf(client.cluster.backup().next()), "MACHINE_FAILED");
+    assert.ok(events.some((event) => event.type === "machine-failed" && /"till" can't save/.test(event.error)));
+    await client.put("k", "v");
+  }),
+);
+
+test.run();
