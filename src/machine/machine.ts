@@ -137,7 +137,7 @@ export interface StateMachine {
   suspend?(suspension: Suspension, context: SwitchContext): boolean;
 }
 
-/** @internal */
+/** The context in which a machine is activated or suspended. */
 export interface SwitchContext extends ApplyContext {
   /** Reports the error of a command that has waited for the machine to resume. */
   readonly onFailure?: (error: unknown) => void;

@@ -8,8 +8,7 @@ import { isSameText } from "../platform/codec/bytes.ts";
 import type { Metric } from "../platform/codec/prometheus.ts";
 import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
-import { tracing } from "../platform/runtime/tracing.ts";
-import { type Principal, type Scope, UNRESTRICTED } from "../platform/security/rights.ts";
+import { type Scope, UNRESTRICTED } from "../platform/security/rights.ts";
 import {
   type Applied,
   type CommandBatch,
@@ -20,20 +19,19 @@ import {
   type Payload,
   timesOf,
 } from "../transport/protocol/entry.ts";
-import { callsAmong, decodeLeaseCommand, isLeaseCommand } from "../transport/protocol/leases.ts";
+import { callsAmong } from "../transport/protocol/leases.ts";
 import type { Activation } from "../transport/protocol/machine-entries.ts";
-import { describeCall, type Target } from "../transport/protocol/target.ts";
+import type { Target } from "../transport/protocol/target.ts";
 import { Charges } from "./charges.ts";
 import { ClientSessions } from "./client-sessions.ts";
 import { advanceTime, type ClusterTime } from "./cluster-time.ts";
-import { type Deadline, Deadlines } from "./deadlines.ts";
+import { CommandRunner, type ReplicaTracer } from "./command-runner.ts";
+import { Deadlines } from "./deadlines.ts";
 import { limitFailures, type OnMachineFailure } from "./failure-reports.ts";
 import { Leases } from "./leases.ts";
 import {
-  type ApplyContext,
   type ChangeListener,
   callFor,
-  type DeferredKind,
   type Sender,
   type StateMachine,
   type SupportedMachine,
@@ -41,7 +39,7 @@ import {
   undeclaredScope,
 } from "./machine.ts";
 import { Outcomes } from "./outcomes.ts";
-import { OverQuota, type Quota, ReplicaQuota } from "./quota.ts";
+import { ReplicaQuota } from "./quota.ts";
 import {
   chargePieces,
   checkProtocolVersion,
@@ -62,17 +60,6 @@ export interface ReplicaSnapshot {
   readonly pieces: IterableIterator<Uint8Array>;
 }
 
-/** The traced commands for which a replica publishes `conclave.apply`. */
-export interface ReplicaTracer {
-  /** The id of the node. */
-  readonly node: string;
-  /** The last entry in the log when the node started. The node may have applied the entries up to this one before. */
-  readonly afterIndex: number;
-}
-
-/** A timer whose command finds no room in the quota fires again after this time. */
-const POSTPONED_MS = 5_000;
-
 export class Replica {
   /** The time of day of the last backup that was recorded or restored; 0 if there was none. */
   lastBackupMs = 0;
@@ -84,6 +71,7 @@ export class Replica {
   missing: ConclaveError | null = null;
   readonly #machine: StateMachine;
   readonly #onFailure: OnMachineFailure;
+  readonly #runner: CommandRunner;
   #protocolVersion = FIRST_PROTOCOL_VERSION;
   #sessions = new ClientSessions();
   #charges = new Charges();
@@ -95,17 +83,15 @@ export class Replica {
     charges: () => this.#charges,
   });
   #appliedIndex = 0;
-  /** The number of commands, timers and attachments that the machine has got from the last entry. */
-  #position = 0;
   #deadlines = new Deadlines(this.#charges.shares);
   #leases = new Leases(this.#deadlines, this.#charges.shares);
   #isRestoring = false;
   #onChange: ChangeListener = () => {};
-  #tracer: ReplicaTracer | null = null;
 
   constructor(machine: StateMachine, onFailure: OnMachineFailure = () => {}) {
     this.#machine = machine;
     this.#onFailure = limitFailures(onFailure, () => this.time.elapsedMs);
+    this.#runner = new CommandRunner(machine, this.#quota, this.outcomes, this.#onFailure);
   }
 
   get appliedIndex(): number {
@@ -132,7 +118,7 @@ export class Replica {
 
   /** Publishes `conclave.apply` for traced commands. Without this, the replica publishes nothing. */
   setTracer(tracer: ReplicaTracer): void {
-    this.#tracer = tracer;
+    this.#runner.tracer = tracer;
   }
 
   /** Sets the listener that receives the topic of every change. */
@@ -232,10 +218,10 @@ export class Replica {
     if (decoded.type === "record-outcomes") return this.outcomes.compare(decoded, index);
     this.outcomes.session = decoded.type === "commands" ? decoded.session : 0;
     this.#deadlines.time = advanceTime(this.time, term, times, decoded.type === "tick" ? decoded.readings : []);
-    this.#position = 0;
+    this.#runner.beginEntry(index, this.#deadlines, this.#leases);
     this.#leases.beginEntry(this.#quota.bytes);
     const applied = this.#applyPayload(index, decoded, times.timeMs);
-    this.#machine.trim?.(this.#quota.room, () => this.#nextContext());
+    this.#machine.trim?.(this.#quota.room, () => this.#runner.nextContext());
     return applied;
   }
 
@@ -253,8 +239,8 @@ export class Replica {
       }
       case "tick":
         for (const deadline of this.#deadlines.takeDue()) {
-          if (deadline.kind === "lease") this.#leases.end(deadline.id, this.#fire);
-          else this.#fireTimer(deadline);
+          if (deadline.kind === "lease") this.#leases.end(deadline.id, this.#runner.fire);
+          else this.#runner.fireTimer(deadline);
         }
         return { type: "ticked" };
       case "renew-leases":
@@ -271,7 +257,7 @@ export class Replica {
       case "revoke-key":
         this.#revokedKeys = new Set([...this.#revokedKeys, decoded.id]);
         this.#sessions.endAllOf(decoded.id);
-        this.#leases.endAllOf(decoded.id, this.#fire);
+        this.#leases.endAllOf(decoded.id, this.#runner.fire);
         return { type: "key-revoked", id: decoded.id };
       case "record-backup":
         this.lastBackupMs = timeMs;
@@ -284,7 +270,7 @@ export class Replica {
   /** A function of the machine that throws does so on every replica, so all go on. */
   #switchMachine(entry: Extract<Payload, { type: "activate" | "suspend" }>): Applied {
     const onFailure = (error: unknown): void => this.#onFailure(this.#appliedIndex, messageOf(error));
-    const context = { ...this.#nextContext(this.#quota.forAttachment), onFailure };
+    const context = { ...this.#runner.nextContext(this.#quota.forAttachment), onFailure };
     let hasEffect = false;
     try {
       const machine = this.#machine;
@@ -432,7 +418,7 @@ export class Replica {
   #applyBatch(batch: CommandBatch): Applied {
     const { commands, traceparents, principal = UNRESTRICTED } = batch;
     const apply = (position: number): Outcome =>
-      this.#applyCommand(commands[position] as Uint8Array, traceparents?.[position] ?? "", principal);
+      this.#runner.applyCommand(commands[position] as Uint8Array, traceparents?.[position] ?? "", principal);
     // The leader may have proposed the batch before it had applied the revocation, in the session of another key.
     const isRevoked = principal.keyIds.some((id) => this.#revokedKeys.has(id));
     const isOwn = !isRevoked && this.canUseSession(batch.session, batch.secret);
@@ -440,67 +426,5 @@ export class Replica {
     if (outcomes === null) return { type: "session-unknown" };
     if (!this.outcomes.hasPendingFailure(batch.session)) return { type: "outcomes", outcomes };
     return { type: "outcomes", outcomes, hasPendingFailure: true };
-  }
-
-  #nextContext(quota: Quota = this.#quota, { caller, account }: Sender = UNRESTRICTED): ApplyContext {
-    const { time, timers } = this.#deadlines;
-    const { timeMs, elapsedMs } = time;
-    const { attachments } = this.#leases;
-    const [index, position] = [this.#appliedIndex, this.#position++];
-    return { index, position, timeMs, elapsedMs, caller, account, timers, attachments, quota, outcomes: this.outcomes };
-  }
-
-  /** Unlike an attachment, a timer can set itself again, and so grow without end. */
-  #fireTimer({ kind, id, data, account }: Deadline): void {
-    if (!this.#fire(id, data, account, "timer")) this.#deadlines.set(kind, id, POSTPONED_MS, data, account);
-  }
-
-  /** Returns false if the quota has no room. */
-  readonly #fire = (
-    id: string,
-    data: Uint8Array,
-    account: string | null,
-    kind: DeferredKind = "attachment",
-  ): boolean => {
-    const quota = kind === "timer" ? this.#quota.forTimer : this.#quota.forAttachment;
-    try {
-      this.#machine.fire?.(id, data, this.#nextContext(quota, { caller: null, account }), kind);
-    } catch (error) {
-      if (error instanceof OverQuota) return false;
-      this.#onFailure(this.#appliedIndex, messageOf(error));
-    }
-    return true;
-  };
-
-  #applyCommand(command: Uint8Array, traceparent: string, principal: Principal): Outcome {
-    try {
-      if (!isLeaseCommand(command)) return { type: "applied", result: this.#trace(command, traceparent, principal) };
-      const result = this.#leases.apply(
-        decodeLeaseCommand(command),
-        (call) => this.#trace(call, traceparent, principal),
-        this.#fire,
-        principal,
-      );
-      return { type: "applied", result };
-    } catch (error) {
-      if (error instanceof OverQuota) return { type: "over-quota", ...error.owner };
-      this.#onFailure(this.#appliedIndex, messageOf(error));
-      return { type: "failed" };
-    }
-  }
-
-  #trace(command: Uint8Array, traceparent: string, sender: Sender): Uint8Array {
-    const tracer = this.#tracer;
-    const index = this.#appliedIndex;
-    const isTraced = traceparent !== "" && tracer !== null && index > tracer.afterIndex;
-    if (!isTraced || !tracing.apply.hasSubscribers) return this.#run(command, sender);
-    const trace = { ...describeCall(command), node: tracer.node, index, traceparent };
-    return tracing.apply.traceSync(trace, () => this.#run(command, sender));
-  }
-
-  #run(command: Uint8Array, sender: Sender): Uint8Array {
-    const result = this.#machine.apply(callFor(this.#machine, command), this.#nextContext(this.#quota, sender));
-    if (!(result instanceof Uint8Array)) throw new TypeError("the machine's result is not a Uint8Array");
-    return result;
   }
 }

@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { type AnyMachine, type JoinOptions, machine, type NodeEvent } from "../../src/index.ts";
+import type { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -126,7 +127,7 @@ test(
   withHosts(async (hosts) => {
     const { client } = await starter(hosts, ["a"])("a", [till]);
     await client.machine(till).add({ euros: 1 }, LONG);
-    const disk = hosts.disks.get("a") ?? assert.unreachable();
+    const disk = hosts.disks.get("a") as MemoryDisk;
     const rename = disk.rename.bind(disk);
     disk.rename = (from, to) => sleep(500).then(() => rename(from, to));
     await client.cluster.suspendMachine("till");
@@ -191,7 +192,7 @@ test(
     const broken = { ...till, snapshot: { ...snapshot, save: fail } };
     const { client } = await starter(hosts, ["a"], events)("a", [broken]);
     await client.machine(till).add({ euros: 1 }, LONG);
-    assert.is(await codeOf(client.cluster.backup().next()), "MACHINE_FAILED");
+    assert.is(await codeOf(client.cluster.backup()[Symbol.asyncIterator]().next()), "MACHINE_FAILED");
     assert.ok(events.some((event) => event.type === "machine-failed" && /"till" can't save/.test(event.error)));
     await client.put("k", "v");
   }),

@@ -170,7 +170,9 @@ export class TypedMachine implements StateMachine {
     this.#observe(command, context, (outcome) => {
       // Another version has set it.
       if (!Object.hasOwn(commands, command)) {
-        throw new TypeError(`version ${version} of "${name}" has no command "${command}", which a timer or lease calls`);
+        throw new TypeError(
+          `version ${version} of "${name}" has no command "${command}", which a timer or lease calls`,
+        );
       }
       return catchRejection(() => this.#run(command, outcome?.isTrial ? plainCopy(args) : args, context, outcome));
     });

@@ -9,7 +9,12 @@ import { DISCOVERY_MESSAGES, descriptionSchema } from "./discovery.ts";
 import { commandsIn, decodeList, isBatch, READINGS_MAX } from "./entry.ts";
 import { address, leaderViewSchema } from "./leader.ts";
 import { callsAmong, LEASE_ID } from "./leases.ts";
+import { changeSchema, memberSchema } from "./members.ts";
+import { statusSchema } from "./node-status.ts";
 import { type Target, targetOf } from "./target.ts";
+
+export type { Member, MembershipChange, MemberView } from "./members.ts";
+export type { NodeStatus } from "./node-status.ts";
 
 export const NODE_ACTOR = "node";
 
@@ -28,99 +33,9 @@ export const QUERIES_MAX = 2_048;
 
 const name = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
 const text = v.pipe(v.string(), v.minLength(1), v.maxLength(255));
-const priority = v.pipe(v.number(), v.safeInteger());
 const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
 const watermark = v.pipe(v.tuple([count, count, count]), v.readonly());
 const bytes = v.custom<Uint8Array>((value) => value instanceof Uint8Array, "bytes");
-
-/** A member of the cluster, with its role and the planned change of its role. */
-export interface MemberView {
-  readonly id: string;
-  readonly url: string;
-  /**
-   * `voter` and `learner` are permanent. The others last while a membership change is in progress: `incoming` becomes a voter,
-   * `demoting` becomes a learner, and `leaving` is removed.
-   */
-  readonly role: "voter" | "learner" | "incoming" | "demoting" | "leaving";
-  readonly priority: number;
-  /** Identifies the data directory with which the member has joined. Null until then. */
-  readonly incarnation: string | null;
-  /** Set for a learner that becomes a voter when it has caught up. `replaces` is the voter that it replaces, if any. */
-  readonly promotion: { readonly replaces: string | null } | null;
-}
-
-const memberSchema: v.GenericSchema<unknown, MemberView> = v.object({
-  id: name,
-  url: v.string(),
-  role: v.picklist(["voter", "learner", "incoming", "demoting", "leaving"]),
-  priority,
-  incarnation: v.nullable(v.string()),
-  promotion: v.nullable(v.object({ replaces: v.nullable(v.string()) })),
-});
-
-/** The status of a node, as reported by itself. */
-export interface NodeStatus {
-  readonly id: string;
-  /** The version of Conclave that the node runs. */
-  readonly version: string;
-  /**
-   * `joining`: the node does not vote until every other node has registered it. `stopped`: it was closed, or has failed; see
-   * `failure`.
-   */
-  readonly role: "joining" | "learner" | "follower" | "pre-candidate" | "candidate" | "leader" | "stopped";
-  /** When the node took this role, in Unix time by its own clock. */
-  readonly roleSinceMs: number;
-  /** Why the node has stopped by itself; null if it runs or was closed. */
-  readonly failure: { readonly code: string; readonly message: string } | null;
-  readonly term: number;
-  readonly leader: string | null;
-  readonly lastIndex: number;
-  /** The last entry that is durable on this node's disk. */
-  readonly durableIndex: number;
-  readonly commitIndex: number;
-  readonly appliedIndex: number;
-  readonly sessions: number;
-  /** The estimated memory of the replicated state, in bytes. Caches do not count, because they can be evicted. */
-  readonly stateBytes: number;
-  /** The limit of `stateBytes`; null until a leader has set it. */
-  readonly quotaBytes: number | null;
-  /** The last entry that its newest snapshot includes. */
-  readonly snapshotIndex: number;
-  /**
-   * The result of the last comparison of the replicated states. `sound`: no difference was found. `disputed`: the states of the
-   * nodes differ, and no majority agrees. `diverged`: the majority has another state than this node, which rejects requests
-   * until it is repaired.
-   */
-  readonly state: "sound" | "disputed" | "diverged";
-  /** True if the disk with the log is full. The node writes nothing until space is free. */
-  readonly isDiskFull: boolean;
-  /** The longest recent delay of the event loop. */
-  readonly lagMs: number;
-  /** Whether the node has a link to each of the other members. */
-  readonly links: Readonly<Record<string, boolean>>;
-}
-
-const statusSchema: v.GenericSchema<unknown, NodeStatus> = v.object({
-  id: v.string(),
-  version: v.string(),
-  role: v.picklist(["joining", "learner", "follower", "pre-candidate", "candidate", "leader", "stopped"]),
-  roleSinceMs: count,
-  failure: v.nullable(v.object({ code: v.string(), message: v.string() })),
-  term: count,
-  leader: v.nullable(v.string()),
-  lastIndex: count,
-  durableIndex: count,
-  commitIndex: count,
-  appliedIndex: count,
-  sessions: count,
-  stateBytes: count,
-  quotaBytes: v.nullable(count),
-  snapshotIndex: count,
-  state: v.picklist(["sound", "disputed", "diverged"]),
-  isDiskFull: v.boolean(),
-  lagMs: count,
-  links: v.record(v.string(), v.boolean()),
-});
 
 const controlAnswerSchema = v.variant("type", [
   v.object({ type: v.literal("session"), session: count }),
@@ -156,43 +71,8 @@ export type NodeAnswer =
   | { readonly type: "results"; readonly index: number; readonly results: Uint8Array }
   | v.InferOutput<typeof controlAnswerSchema>;
 
-/** A node with its address. */
-export interface Member {
-  readonly id: string;
-  readonly url: string;
-}
-
 const incarnation = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
 const digest = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
-
-/** A change of one member. Several can be requested at once; they take effect together. */
-export type MembershipChange =
-  /** Adds a learner. With `votes`, it becomes a voter when it has caught up. */
-  | {
-      readonly type: "add";
-      readonly id: string;
-      readonly url: string;
-      readonly votes: boolean;
-      readonly priority: number;
-    }
-  | { readonly type: "remove"; readonly id: string }
-  /** Makes a learner a voter when it has caught up. Rejected if the learner has never been reached. */
-  | { readonly type: "promote"; readonly id: string }
-  /** Makes a voter a learner. */
-  | { readonly type: "demote"; readonly id: string }
-  /** Replaces a member by a new one, when that has caught up. */
-  | { readonly type: "replace"; readonly id: string; readonly by: string; readonly url: string }
-  /** Sets the priority. Nodes with a higher priority are preferred as leader. */
-  | { readonly type: "set-priority"; readonly id: string; readonly priority: number };
-
-const changeSchema: v.GenericSchema<unknown, MembershipChange> = v.variant("type", [
-  v.object({ type: v.literal("add"), id: name, url: address, votes: v.boolean(), priority }),
-  v.object({ type: v.literal("remove"), id: name }),
-  v.object({ type: v.literal("promote"), id: name }),
-  v.object({ type: v.literal("demote"), id: name }),
-  v.object({ type: v.literal("replace"), id: name, by: name, url: address }),
-  v.object({ type: v.literal("set-priority"), id: name, priority }),
-]);
 
 /** The most state machines of a cluster, and the most versions of each that a node supports. */
 const MACHINES_MAX = 1_000;

@@ -101,7 +101,11 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     ...ADVERSARY,
     caughtBy: ["access-limited"],
     edits: [
-      { file: "machine/replica.ts", find: "        this.#leases.endAllOf(decoded.id, this.#fire);\n", replace: "" },
+      {
+        file: "machine/replica.ts",
+        find: "        this.#leases.endAllOf(decoded.id, this.#runner.fire);\n",
+        replace: "",
+      },
     ],
   },
   {

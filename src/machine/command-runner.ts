@@ -1,0 +1,126 @@
+/** Passes the commands, timers and attachments of an entry to the machine of a replica, each with its context. */
+
+import { messageOf } from "../platform/errors.ts";
+import { tracing } from "../platform/runtime/tracing.ts";
+import { type Principal, UNRESTRICTED } from "../platform/security/rights.ts";
+import type { Outcome } from "../transport/protocol/entry.ts";
+import { decodeLeaseCommand, isLeaseCommand } from "../transport/protocol/leases.ts";
+import { describeCall } from "../transport/protocol/target.ts";
+import type { Deadline, Deadlines } from "./deadlines.ts";
+import type { OnMachineFailure } from "./failure-reports.ts";
+import type { Leases } from "./leases.ts";
+import { type ApplyContext, callFor, type DeferredKind, type Sender, type StateMachine } from "./machine.ts";
+import type { Outcomes } from "./outcomes.ts";
+import { OverQuota, type Quota, type ReplicaQuota } from "./quota.ts";
+
+/** The traced commands for which a replica publishes `conclave.apply`. */
+export interface ReplicaTracer {
+  /** The id of the node. */
+  readonly node: string;
+  /** The last entry in the log when the node started. The node may have applied the entries up to this one before. */
+  readonly afterIndex: number;
+}
+
+/** A timer whose command finds no room in the quota fires again after this time. */
+const POSTPONED_MS = 5_000;
+
+export class CommandRunner {
+  tracer: ReplicaTracer | null = null;
+  readonly #machine: StateMachine;
+  readonly #quota: ReplicaQuota;
+  readonly #outcomes: Outcomes;
+  readonly #onFailure: OnMachineFailure;
+  #index = 0;
+  /** The number of commands, timers and attachments that the machine has got from the entry. */
+  #position = 0;
+  #deadlines!: Deadlines;
+  #leases!: Leases;
+
+  constructor(machine: StateMachine, quota: ReplicaQuota, outcomes: Outcomes, onFailure: OnMachineFailure) {
+    this.#machine = machine;
+    this.#quota = quota;
+    this.#outcomes = outcomes;
+    this.#onFailure = onFailure;
+  }
+
+  /** Must precede all other calls for an entry. A snapshot may have replaced the deadlines and leases since the last. */
+  beginEntry(index: number, deadlines: Deadlines, leases: Leases): void {
+    this.#index = index;
+    this.#position = 0;
+    this.#deadlines = deadlines;
+    this.#leases = leases;
+  }
+
+  nextContext(quota: Quota = this.#quota, { caller, account }: Sender = UNRESTRICTED): ApplyContext {
+    const { time, timers } = this.#deadlines;
+    const { timeMs, elapsedMs } = time;
+    const { attachments } = this.#leases;
+    const [index, position] = [this.#index, this.#position++];
+    return {
+      index,
+      position,
+      timeMs,
+      elapsedMs,
+      caller,
+      account,
+      timers,
+      attachments,
+      quota,
+      outcomes: this.#outcomes,
+    };
+  }
+
+  /** Unlike an attachment, a timer can set itself again, and so grow without end. */
+  fireTimer({ kind, id, data, account }: Deadline): void {
+    if (!this.fire(id, data, account, "timer")) this.#deadlines.set(kind, id, POSTPONED_MS, data, account);
+  }
+
+  /** Returns false if the quota has no room. */
+  readonly fire = (
+    id: string,
+    data: Uint8Array,
+    account: string | null,
+    kind: DeferredKind = "attachment",
+  ): boolean => {
+    const quota = kind === "timer" ? this.#quota.forTimer : this.#quota.forAttachment;
+    try {
+      this.#machine.fire?.(id, data, this.nextContext(quota, { caller: null, account }), kind);
+    } catch (error) {
+      if (error instanceof OverQuota) return false;
+      this.#onFailure(this.#index, messageOf(error));
+    }
+    return true;
+  };
+
+  applyCommand(command: Uint8Array, traceparent: string, principal: Principal): Outcome {
+    try {
+      if (!isLeaseCommand(command)) return { type: "applied", result: this.#trace(command, traceparent, principal) };
+      const result = this.#leases.apply(
+        decodeLeaseCommand(command),
+        (call) => this.#trace(call, traceparent, principal),
+        this.fire,
+        principal,
+      );
+      return { type: "applied", result };
+    } catch (error) {
+      if (error instanceof OverQuota) return { type: "over-quota", ...error.owner };
+      this.#onFailure(this.#index, messageOf(error));
+      return { type: "failed" };
+    }
+  }
+
+  #trace(command: Uint8Array, traceparent: string, sender: Sender): Uint8Array {
+    const tracer = this.tracer;
+    const index = this.#index;
+    const isTraced = traceparent !== "" && tracer !== null && index > tracer.afterIndex;
+    if (!isTraced || !tracing.apply.hasSubscribers) return this.#run(command, sender);
+    const trace = { ...describeCall(command), node: tracer.node, index, traceparent };
+    return tracing.apply.traceSync(trace, () => this.#run(command, sender));
+  }
+
+  #run(command: Uint8Array, sender: Sender): Uint8Array {
+    const result = this.#machine.apply(callFor(this.#machine, command), this.nextContext(this.#quota, sender));
+    if (!(result instanceof Uint8Array)) throw new TypeError("the machine's result is not a Uint8Array");
+    return result;
+  }
+}

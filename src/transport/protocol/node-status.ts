@@ -1,0 +1,69 @@
+/** The answer of a node to the request for its status. */
+
+import * as v from "valibot";
+
+const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
+
+/** The status of a node, as reported by itself. */
+export interface NodeStatus {
+  readonly id: string;
+  /** The version of Conclave that the node runs. */
+  readonly version: string;
+  /**
+   * `joining`: the node does not vote until every other node has registered it. `stopped`: it was closed, or has failed; see
+   * `failure`.
+   */
+  readonly role: "joining" | "learner" | "follower" | "pre-candidate" | "candidate" | "leader" | "stopped";
+  /** When the node took this role, in Unix time by its own clock. */
+  readonly roleSinceMs: number;
+  /** Why the node has stopped by itself; null if it runs or was closed. */
+  readonly failure: { readonly code: string; readonly message: string } | null;
+  readonly term: number;
+  readonly leader: string | null;
+  readonly lastIndex: number;
+  /** The last entry that is durable on this node's disk. */
+  readonly durableIndex: number;
+  readonly commitIndex: number;
+  readonly appliedIndex: number;
+  readonly sessions: number;
+  /** The estimated memory of the replicated state, in bytes. Caches do not count, because they can be evicted. */
+  readonly stateBytes: number;
+  /** The limit of `stateBytes`; null until a leader has set it. */
+  readonly quotaBytes: number | null;
+  /** The last entry that its newest snapshot includes. */
+  readonly snapshotIndex: number;
+  /**
+   * The result of the last comparison of the replicated states. `sound`: no difference was found. `disputed`: the states of the
+   * nodes differ, and no majority agrees. `diverged`: the majority has another state than this node, which rejects requests
+   * until it is repaired.
+   */
+  readonly state: "sound" | "disputed" | "diverged";
+  /** True if the disk with the log is full. The node writes nothing until space is free. */
+  readonly isDiskFull: boolean;
+  /** The longest recent delay of the event loop. */
+  readonly lagMs: number;
+  /** Whether the node has a link to each of the other members. */
+  readonly links: Readonly<Record<string, boolean>>;
+}
+
+export const statusSchema: v.GenericSchema<unknown, NodeStatus> = v.object({
+  id: v.string(),
+  version: v.string(),
+  role: v.picklist(["joining", "learner", "follower", "pre-candidate", "candidate", "leader", "stopped"]),
+  roleSinceMs: count,
+  failure: v.nullable(v.object({ code: v.string(), message: v.string() })),
+  term: count,
+  leader: v.nullable(v.string()),
+  lastIndex: count,
+  durableIndex: count,
+  commitIndex: count,
+  appliedIndex: count,
+  sessions: count,
+  stateBytes: count,
+  quotaBytes: v.nullable(count),
+  snapshotIndex: count,
+  state: v.picklist(["sound", "disputed", "diverged"]),
+  isDiskFull: v.boolean(),
+  lagMs: count,
+  links: v.record(v.string(), v.boolean()),
+});
