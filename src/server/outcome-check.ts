@@ -4,7 +4,7 @@
  * without a record, and the next leader records its own outcomes for them.
  */
 
-import { type CommandRun, idOfRun } from "../machine/index.ts";
+import type { CommandRun } from "../machine/index.ts";
 import { sleep } from "../platform/runtime/abort.ts";
 import { Alarm } from "../platform/runtime/alarm.ts";
 import { type Entry, getConfiguration, type Message } from "../raft/index.ts";
@@ -216,11 +216,8 @@ export class OutcomeCheck {
     this.#context.onEvent({ type: "command-not-deterministic", machine, command, index });
 
   #handleRun(run: CommandRun, isSkipped: boolean): void {
-    const { machine, command, index } = run;
     // New members then do not come across the command.
     if (isSkipped) this.#parts.snapshots.force();
-    else if (index <= this.#startIndex && index > this.#records.through) {
-      this.#context.onEvent({ type: "command-resumed", machine, command, index, id: idOfRun(run) });
-    }
+    else if (run.index <= this.#startIndex) this.#records.reportIfUnrecorded(run, this.#context.onEvent);
   }
 }

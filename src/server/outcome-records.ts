@@ -1,13 +1,21 @@
 /** Summarizes the records of outcomes in the log of a node, committed or not, before the node applies them. */
 
+import { type CommandRun, idOfRun } from "../machine/index.ts";
 import { type Entry, EntryKind } from "../raft/index.ts";
 import { recordHeadOf } from "../transport/protocol/entry.ts";
+import type { NodeEvent } from "./events.ts";
 
 export class OutcomeRecords {
   /** The last entry that a record covers. */
   through = 0;
   /** The commands that a leader has skipped, each with the index of its record. */
   readonly skipped = new Map<string, number>();
+
+  /** Names a command from before the start if no record says that it has ended. */
+  reportIfUnrecorded(run: CommandRun, onEvent: (event: NodeEvent) => void): void {
+    const { machine, command, index } = run;
+    if (index > this.through) onEvent({ type: "command-resumed", machine, command, index, id: idOfRun(run) });
+  }
 
   /** Adds an entry of the log. It replaces those from its index on. */
   add({ index, kind, payload }: Entry): void {

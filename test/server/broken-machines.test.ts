@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { type AnyMachine, type JoinOptions, machine, type NodeEvent } from "../../src/index.ts";
-import type { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -119,6 +119,23 @@ test(
     await untilReady(hosts, "a");
     await hosts.replaceDisk("a", image, { peers: peersOf("a"), machines: [changed] });
     await untilReady(hosts, "a");
+  }),
+);
+
+test(
+  "a node that forces a new cluster names a command that has not ended",
+  withHosts(async (hosts) => {
+    const events: NodeEvent[] = [];
+    let image = new MemoryDisk();
+    const hang = (): void => {
+      image = hosts.imageOf("a");
+    };
+    const endless = machine({ ...till, commands: { hang } });
+    const { client } = await starter(hosts, ["a"])("a", [endless]);
+    await client.machine(endless).hang(undefined, LONG);
+    const onEvent = (event: NodeEvent): void => void events.push(event);
+    await hosts.replaceDisk("a", image, { peers: peersOf("a"), machines: [endless], forceNewCluster: "a", onEvent });
+    assert.ok(events.some((event) => event.type === "command-resumed" && event.command === "hang"));
   }),
 );
 

@@ -79,6 +79,9 @@ export async function forceNewCluster(
     replica.outcomes.options = options;
     replica.outcomes.skippedByLeader = recovery.records.skipped;
     replica.outcomes.lastLogIndex = log.lastIndex;
+    replica.outcomes.onRun = (run, isSkipped) => {
+      if (!isSkipped) recovery.records.reportIfUnrecorded(run, onEvent);
+    };
     if (snapshot.index > replica.appliedIndex) await replica.restore(snapshot.index, store.read(snapshot.index));
     await applyAll(replica, log, wal);
     const { lastIndex, lastTerm } = log;

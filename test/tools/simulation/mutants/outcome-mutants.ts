@@ -35,7 +35,7 @@ export const OUTCOME_MUTANTS: readonly Mutant[] = [
   }),
   mutant("resumed-command-not-named", "A node that starts names each command without a record before it runs it.", {
     file: "server/outcome-check.ts",
-    find: "index <= this.#startIndex && index > this.#records.through",
-    replace: "index < this.#startIndex && index > this.#records.through",
+    find: "run.index <= this.#startIndex",
+    replace: "run.index < this.#startIndex",
   }),
 ];
