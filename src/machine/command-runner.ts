@@ -43,7 +43,7 @@ export class CommandRunner {
     this.#onFailure = onFailure;
   }
 
-  /** Must precede all other calls for an entry. A snapshot may have replaced the deadlines and leases since the last. */
+  /** Must precede all other calls for an entry. A snapshot may have replaced the deadlines and leases. */
   beginEntry(index: number, deadlines: Deadlines, leases: Leases): void {
     this.#index = index;
     this.#position = 0;

@@ -199,8 +199,9 @@ export class Outcomes {
     const remedy =
       skipped === undefined
         ? 'Its code has changed: start the previous code, and put the change into the next "version" of the machine; ' +
-          "in development, you can delete the data instead. If the code is the same, the machine is not deterministic: " +
-          `correct it, and start with the option acceptReplay: ${Math.max(recordIndex, this.lastLogIndex)}. Acknowledged outcomes can then be lost.`
+          "in development, you can delete the data instead. If the code is the same, the machine is not " +
+          "deterministic: correct it, and start with the option " +
+          `acceptReplay: ${Math.max(recordIndex, this.lastLogIndex)}. Acknowledged outcomes can then be lost.`
         : `A leader has completed it, so it can't be skipped: remove "${idOfRun(skipped)}" from the option skipCommands.`;
     return new ConclaveError(
       "MACHINE_CHANGED",

@@ -77,7 +77,8 @@ function userStatePieces({ definition: { name, snapshot }, userState }: TypedMac
     if (bytes instanceof Uint8Array) return splitSnapshot(bytes);
     throw new TypeError(`"snapshot.save" of "${name}" has to return a Uint8Array`);
   } catch (cause) {
-    const message = `"${name}" can't save its state: ${messageOf(cause)}. The log grows until "snapshot.save" is corrected.`;
+    const remedy = 'The log grows until its "snapshot.save" is corrected.';
+    const message = `"${name}" can't save its state: ${messageOf(cause)}. ${remedy}`;
     throw new ConclaveError("MACHINE_FAILED", message, { cause });
   }
 }
