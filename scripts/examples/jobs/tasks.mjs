@@ -1,0 +1,17 @@
+/** The kinds of jobs, by name. A job runs again if its worker is killed, so each has to be safe to repeat. */
+
+import { setTimeout as sleep } from "node:timers/promises";
+
+/** Stands for slow work, such as a call of another service. */
+const renderPage = ({ title }, page, signal) => sleep(200, `${title}, page ${page}`, { signal });
+
+export const tasks = {
+  async report(job) {
+    const texts = [];
+    for (let page = 1; page <= job.item.pages; page++) {
+      texts.push(await renderPage(job.item, page, job.signal)); // Aborted before another worker gets the job.
+      await job.progress(Math.round((100 * page) / job.item.pages));
+    }
+    return texts;
+  },
+};

@@ -1,0 +1,67 @@
+/**
+ * The role `web`: adds jobs, and reports their state. It stores nothing, so each web process answers for all jobs.
+ *
+ *     curl localhost:3000/jobs --json '{"name": "report", "title": "Sales", "pages": 20}'    # {"id":"ID"}
+ *     curl localhost:3000/jobs/ID                                                            # {"state":"active",...}
+ *
+ * Ids are random, and each request that has one can read its job. With logins, also check who has added the job.
+ */
+
+import { readFileSync } from "node:fs";
+import Fastify from "fastify";
+import { ConclaveError } from "../../../src/index.ts"; // In your program: "conclave".
+import { tasks } from "./tasks.mjs";
+
+const PAGE = readFileSync(new URL("page.html", import.meta.url));
+const TEXT = { type: "string", minLength: 1, maxLength: 100 };
+const schema = {
+  headers: { type: "object", properties: { "idempotency-key": TEXT } },
+  body: {
+    type: "object",
+    required: ["name", "title", "pages"],
+    properties: {
+      name: { enum: Object.keys(tasks) },
+      title: TEXT,
+      pages: { type: "integer", minimum: 1, maximum: 100 },
+    },
+  },
+};
+
+export async function start(queue) {
+  const app = Fastify();
+  app.get("/", (_request, reply) => reply.type("text/html").send(PAGE));
+
+  app.post("/jobs", { schema }, async (request, reply) => {
+    const { name, title, pages } = request.body;
+    // A request without an answer, or with 503, may have added its job. With the same key, it is safe to repeat.
+    const key = request.headers["idempotency-key"];
+    const deduplication = key === undefined ? undefined : { id: key, ttlMs: 600_000 };
+    const id = await queue.push({ title, pages }, { name, deduplication });
+    return reply.code(202).header("location", `/jobs/${id}`).send({ id });
+  });
+
+  app.get("/jobs/:id", async (request, reply) => {
+    const job = await queue.getJob(request.params.id);
+    if (job === null) return reply.code(404).send({ message: "There is no such job, or it has expired." });
+    const { state, progress = 0, result } = job; // Not `failedReason`: the texts of errors are not for users.
+    return { state, progress, result };
+  });
+
+  app.setErrorHandler((error, _request, reply) => {
+    if (error.statusCode < 500) return reply.code(error.statusCode).send({ message: error.message });
+    console.error(error);
+    // For example, the cluster has no leader, or the queue is full.
+    if (error instanceof ConclaveError) return reply.code(503).send({ message: "Try again later." });
+    return reply.code(500).send({ message: "The server has failed." });
+  });
+
+  const { PORT = "3000", HOST = "127.0.0.1" } = process.env;
+  console.log(await app.listen({ port: Number(PORT), host: HOST }));
+  return {
+    async stop() {
+      // `close` waits for the requests in progress, but also for connections that browsers open in advance.
+      setTimeout(() => app.server.closeAllConnections(), 3_000).unref();
+      await app.close();
+    },
+  };
+}

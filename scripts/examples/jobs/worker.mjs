@@ -1,0 +1,21 @@
+/** The role `worker`: runs the jobs of the queue. */
+
+import { tasks } from "./tasks.mjs";
+
+function run(job) {
+  // During a deployment, a newer web process may add a kind of job that only newer workers have.
+  if (!Object.hasOwn(tasks, job.name)) return job.moveToDelayed({ delayMs: 1_000 });
+  return tasks[job.name](job);
+}
+
+function onError(error, job) {
+  if (job === null) throw error; // The worker has stopped, so the process ends.
+  console.error(`Attempt ${job.attempt} of job ${job.id} has failed:`, error);
+}
+
+export function start(queue) {
+  const worker = queue.work(run, { concurrency: 10, onError });
+  console.log("waiting for jobs");
+  // Lets running jobs end. Most platforms kill a process 30 s after SIGTERM: before that, other workers get the rest.
+  return { stop: () => worker.close({ timeoutMs: 25_000 }) };
+}
