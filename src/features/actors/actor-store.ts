@@ -43,8 +43,10 @@ export interface ActorStoreOptions {
 interface StoreOwner {
   /** Whether another process can run the actor, or this one runs it again. */
   isLost(): boolean;
-  /** Stops the actor, because a save has failed. */
+  /** Stops the actor, because the cluster may have another state. */
   stop(): void;
+  /** The cluster has rejected a save. The calls that wait must not overtake those whose changes are dropped. */
+  onRejected(): void;
 }
 
 /** A call that has ended, and waits until everything before it is saved. */
@@ -77,6 +79,7 @@ export class ActorStore {
   #revision = 0;
   /** The state as it was saved last, for methods that interleave. Null if the actor has none. */
   #savedBytes: Uint8Array | null = null;
+  #savedTimers: readonly ActorTimer[] = [];
   #hasChanged = false;
   /** The account of the calls that are not saved yet. Each save has one, so that it fails only for its own share. */
   account: string | null = null;
@@ -91,6 +94,8 @@ export class ActorStore {
   #unsavedBytes = 0;
   saving: Promise<void> | null = null;
   hasLoaded = false;
+  /** A save was rejected. Until `rollBack`, the state has changes that will never be saved. */
+  isRejected = false;
 
   constructor(options: ActorStoreOptions, owner: StoreOwner) {
     this.#options = options;
@@ -120,11 +125,22 @@ export class ActorStore {
       signal,
     );
     this.#revision = revision;
-    this.#isDestroyed = actor === null;
     this.#savedBytes = actor && readState(definition, name, actor);
-    this.#bytes = this.#savedBytes ?? this.#bytes;
-    this.timers = actor?.timers ?? [];
+    this.#savedTimers = actor?.timers ?? [];
+    this.rollBack();
     this.hasLoaded = true;
+  }
+
+  /** Returns to the last save. Neither a save nor a method that can change the state may be in progress. */
+  rollBack(): void {
+    this.#isDestroyed = this.#savedBytes === null;
+    this.#bytes = this.#savedBytes ?? this.#bytes;
+    this.#state = null;
+    this.timers = this.#savedTimers;
+    this.#hasChanged = false;
+    this.#unsavedBytes = 0;
+    this.isRejected = false;
+    for (const list of [this.#sent, this.#receipts, this.#overtaken, this.#setAside]) list.length = 0;
   }
 
   /** Returns the state for the next method. Its changes are dropped, unless `commit` follows. */
@@ -181,6 +197,10 @@ export class ActorStore {
 
   /** Answers a call that has ended, as soon as everything before it is saved. @param accepted the calls of its caller */
   answer(ended: PendingAnswer, accepted?: AcceptedCalls): void {
+    if (this.isRejected) {
+      ended.resolve(MOVED);
+      return;
+    }
     for (const call of accepted?.end(ended.call, ended.answer) ?? []) {
       this.#overtaken.push(call);
       this.#unsavedBytes += OVERTAKEN_BYTES + call[1].byteLength;
@@ -220,7 +240,10 @@ export class ActorStore {
           const isRepeated = error instanceof Rejection && ["LOST", "REPEATED"].includes(error.code);
           const isLost = this.#owner.isLost() || isRepeated || hasCode(error, "CLOSED", "UNKNOWN_OUTCOME");
           for (const { resolve } of ended) resolve(isLost ? MOVED : failed(translateRejection(error)));
-          this.#owner.stop();
+          this.isRejected = true;
+          this.stop();
+          if (isLost) this.#owner.stop();
+          else this.#owner.onRejected();
           return;
         }
       }
@@ -261,6 +284,7 @@ export class ActorStore {
       try {
         this.#revision = await machine().save(request);
         this.#savedBytes = actor === null ? null : state;
+        this.#savedTimers = actor?.timers ?? [];
         return;
       } catch (error) {
         // After an unknown outcome, the machine recognizes the same save.

@@ -68,7 +68,8 @@ const IDLE_CHECK_MS_MIN = 10;
 export class AwakeActor {
   readonly #options: AwakeActorOptions;
   readonly #runOwner: RunOwner;
-  readonly #identity = Symbol();
+  /** Changes when a save is rejected. */
+  #identity = Symbol();
   /** The method that runs, and those that interleave. */
   readonly #runs = new Set<MethodRun>();
   /** Created when a method uses its signal. */
@@ -99,7 +100,8 @@ export class AwakeActor {
     const { environment, definition } = options;
     this.#runOwner = { clock: environment.clock, definition, getLostSignal: () => this.#getSignal() };
     this.#usedMs = options.environment.clock.nowMs();
-    this.#store = new ActorStore(options, { isLost: () => this.#isLost, stop: () => this.stop() });
+    const onRejected = (): void => this.#dropUnsaved();
+    this.#store = new ActorStore(options, { isLost: () => this.#isLost, stop: () => this.stop(), onRejected });
     this.#loading = this.#store.load();
     const ended = (): void => void this.#busy--;
     this.#loading.then(ended, ended); // The calls report an error.
@@ -109,6 +111,11 @@ export class AwakeActor {
   /** Another process can run the actor, or this one runs it again. */
   get #isLost(): boolean {
     return this.#hasStopped || this.#options.lease.aborted;
+  }
+
+  /** The changes of the method that runs can't be saved. */
+  get #isStale(): boolean {
+    return this.#isLost || this.#store.isRejected;
   }
 
   get #hasStreams(): boolean {
@@ -170,12 +177,13 @@ export class AwakeActor {
   /** Runs scheduled and one-way calls. Resolves with false if some may not have run, or may not be saved. */
   async handleDue(due: QueuedDue["due"]): Promise<boolean> {
     this.#usedMs = this.#options.environment.clock.nowMs();
+    const identity = this.#identity;
     const answer = await new Promise((resolve) => {
       this.#waiting.push({ due, resolve });
       this.#work();
     });
     if (answer === MOVED) await this.#store.saving; // The calls that have run must not be taken again.
-    return answer !== MOVED && !this.#isLost;
+    return answer !== MOVED && !this.#isLost && identity === this.#identity;
   }
 
   /** Whether a method that runs waits for a call with this chain. */
@@ -240,6 +248,14 @@ export class AwakeActor {
     this.#options.onStopped();
   }
 
+  /** The calls behind a rejected save have to be sent again. Methods that interleave do not depend on it. */
+  #dropUnsaved(): void {
+    this.#identity = Symbol();
+    this.#rejectWaiting();
+    const run = [...this.#runs].find(({ call }) => call === this.#running);
+    run?.abort(new ConclaveError("LOST", `An earlier change of "${this.#options.name}" could not be saved.`));
+  }
+
   #lostError(): ConclaveError {
     return new ConclaveError("LOST", `Another process can run "${this.#options.name}" now.`);
   }
@@ -284,6 +300,7 @@ export class AwakeActor {
         await delay;
         continue;
       }
+      if (this.#store.isRejected) this.#store.rollBack();
       this.#store.account = account;
       this.#waiting.shift();
       const { resolve } = next;
@@ -323,7 +340,7 @@ export class AwakeActor {
       const produce =
         sent && ((items: AsyncIterable<unknown>) => this.#streams.produce(items, { from, context, resolve }, accepted));
       const outcome = await callMethod(this.#options, from, context, produce);
-      if (this.#isLost) return (from.stream?.end ?? resolve)(MOVED);
+      if (this.#isStale) return (from.stream?.end ?? resolve)(MOVED);
       // A user could repeat a call that is not saved, and only some of the method's calls would take effect again.
       const mustSave = timer !== null || (call.account !== null && from.hasCalled && from.stream === null);
       answer = {
@@ -333,7 +350,7 @@ export class AwakeActor {
       };
       broadcasts = outcome.effects.broadcasts;
     } catch (error) {
-      if (this.#isLost) return (from.stream?.end ?? resolve)(MOVED);
+      if (this.#isStale) return (from.stream?.end ?? resolve)(MOVED);
       const text = shorten(`${call.method}: ${messageOf(error)}`, ERROR_LENGTH_MAX);
       if (from.stream?.hasLeft !== true) this.#lastError = text;
       if (timer !== null && !isSentCall(timer.id)) this.#store.repeatLater(timer);
@@ -416,13 +433,14 @@ export class AwakeActor {
         : { ...sent, id, failures, atMs: 0 };
     // If the save of its cancellation fails, the call is still due.
     while (find() === undefined && this.#store.saving !== null) await this.#store.saving;
-    if (this.#isLost) return resolve(MOVED);
+    if (this.#isStale) return resolve(MOVED);
     const timer = find();
     const onSaved = due.length === 0 ? resolve : () => {};
     if (timer === undefined) onSaved(MOVED);
     else if (isDiscarded) this.#store.discard(timer, onSaved);
     else await this.#runTimer(timer, onSaved);
-    if (due.length > 0) this.#waiting.push({ due, resolve });
+    if (this.#store.isRejected) resolve(MOVED);
+    else if (due.length > 0) this.#waiting.push({ due, resolve });
   }
 
   async #runTimer(timer: ActorTimer, resolve: (answer: ActorAnswer) => void): Promise<void> {

@@ -183,4 +183,40 @@ test("commands of a machine have the same outcomes with and without snapshots in
   );
 });
 
+test("a save that is rejected undoes its calls, keeps the later ones in order, and ends no stream that interleaves", async () => {
+  let isFull = true;
+  const list = actor({
+    name: "list",
+    version: 2,
+    state: () => ({ items: [] as string[] }),
+    upgrade: (old: { items: string[] }) => old,
+    downgrade: (state) => (isFull && state.items.includes("large") ? (null as never) : state),
+    methods: {
+      async push({ state }, item: string) {
+        if (item !== "large") await sleep(10);
+        return state.items.push(item);
+      },
+      pushLater(context): void {
+        for (const item of ["a", "large", "b"]) context.send(list, context.id).push(item);
+      },
+      read: ({ state }) => state.items,
+      async *watch() {
+        yield await sleep(10_000).then(() => "last");
+      },
+    },
+    interleave: ["watch"],
+  });
+  await using cluster = await testCluster({ nodes: 1, actors: [list] });
+  const one = cluster.client.actor(list, "1");
+  const watching = one.watch()[Symbol.asyncIterator]().next();
+  await one.push("1");
+  const pushed = ["large", "2", "3"].map((item) => one.push(item).catch(({ code }) => code));
+  assert.equal(await Promise.all(pushed), ["ACTOR_FAILED", 2, 3]);
+  await one.pushLater();
+  await sleep(500);
+  isFull = false;
+  assert.is((await watching).value, "last");
+  assert.equal(await one.read(), ["1", "2", "3", "a", "large", "b"]);
+});
+
 test.run();

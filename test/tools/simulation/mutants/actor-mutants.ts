@@ -105,8 +105,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/actor-store.ts",
-        find: "    this.#state = null;\n",
-        replace: "    this.#state = state;\n",
+        find: "    this.#state = null;\n    return state;",
+        replace: "    this.#state = state;\n    return state;",
       },
     ],
   },
@@ -288,8 +288,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/actor-store.ts",
-        find: "this.#isDestroyed = actor === null;",
-        replace: "this.#isDestroyed = actor === null || revision > 0;",
+        find: "this.#isDestroyed = this.#savedBytes === null;",
+        replace: "this.#isDestroyed = this.#savedBytes === null || this.#revision > 0;",
       },
     ],
   },
@@ -365,7 +365,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/actor-store.ts",
-        find: "this.timers = actor?.timers ?? [];",
+        find: "this.timers = this.#savedTimers;",
         replace: "this.timers = [];",
       },
     ],
