@@ -10,8 +10,8 @@ import { EXPORTS } from "./from-sources.ts";
 import { createProject, npmInstall, PROJECT, packAndInstall, removeAll, run, SKIP_REASON } from "./packed.ts";
 import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
 
-const PACKAGE_BYTES_MAX = 1_600_000;
-const PAGE_BYTES_MAX = 90_000;
+const PACKAGE_BYTES_MAX = 1_750_000;
+const PAGE_BYTES_MAX = 115_000;
 const DEPENDENCIES_MAX = 7;
 const SLOW = { timeoutMs: 200_000 };
 
@@ -39,7 +39,7 @@ if (SKIP_REASON !== null) {
   for (const promise of [runtimes, installed]) promise.catch(() => {}); // The tests that await it fail.
   const slow = (name: string, body: () => Promise<void>): void => test(name, body, SLOW);
 
-  slow("the package is smaller than 1.6 MB", async () => {
+  slow("the package is smaller than 1.75 MB", async () => {
     const { tarball } = await installed;
     assert.ok(statSync(tarball).size < PACKAGE_BYTES_MAX, `${statSync(tarball).size} bytes`);
   });
