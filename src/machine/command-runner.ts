@@ -51,7 +51,8 @@ export class CommandRunner {
     this.#leases = leases;
   }
 
-  nextContext(quota: Quota = this.#quota, { caller, account }: Sender = UNRESTRICTED): ApplyContext {
+  nextContext(quota: Quota = this.#quota, sender: Sender = UNRESTRICTED): ApplyContext {
+    const { caller, account } = sender;
     const { time, timers } = this.#deadlines;
     const { timeMs, elapsedMs } = time;
     const { attachments } = this.#leases;
