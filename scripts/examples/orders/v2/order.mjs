@@ -1,0 +1,45 @@
+/**
+ * Version 2 of an order has a parcel, with the time of its shipment. Processes of both versions run orders side by side,
+ * and call each other: so the methods keep their names and arguments, and `read` only gets another field.
+ */
+
+import { actor } from "../../../../src/index.ts"; // In your program: "conclave".
+import { createShipment } from "../carrier.mjs";
+import { PAY_WITHIN_MS, order as v1 } from "../v1/order.mjs";
+import { stock } from "./stock.mjs";
+
+const upgrade = ({ status, items, trackingNumber }) => ({ status, parcel: { items, trackingNumber, shippedAt: null } });
+
+export const order = actor({
+  ...v1,
+  version: 2,
+  state: () => upgrade(v1.state()),
+  upgrade,
+  // An order loses `shippedAt` if version 1 changes it.
+  downgrade: ({ status, parcel: { items, trackingNumber } }) => ({ status, items, trackingNumber }),
+  methods: {
+    ...v1.methods, // `pay`, `expire` and `release` use only the status.
+
+    place({ state, schedule }, items) {
+      if (state.status !== "new") return;
+      state.status = "placed";
+      state.parcel.items = items;
+      schedule(Date.now() + PAY_WITHIN_MS, "expire");
+    },
+
+    async reserve({ id, state, machine }) {
+      if (state.status !== "placed") return;
+      await machine(stock).reserve({ order: id, items: state.parcel.items });
+      state.status = "reserved";
+    },
+
+    async ship({ id, state, signal }) {
+      // The request has to stay the same: version 1 may have sent it before, with the same idempotency key.
+      state.parcel.trackingNumber = await createShipment(id, state.parcel.items, signal);
+      state.parcel.shippedAt = new Date();
+      state.status = "shipped";
+    },
+
+    read: ({ state }) => ({ status: state.status, ...state.parcel }),
+  },
+});
