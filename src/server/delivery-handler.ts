@@ -179,6 +179,9 @@ export class DeliveryHandler {
       case "machines":
         machineActivation.handleVersions(peer, message.machines);
         return;
+      case "replay-checked":
+        machineActivation.handleReplayChecked(peer);
+        return;
       case "state-digest":
         if (peers.isTrusted(peer)) stateCheck.handleDigest(peer.hello.name, message);
         return;

@@ -5,6 +5,8 @@
  * undone until the last member is upgraded. But new machines start. `machine-rollback.ts` handles a member that lacks an
  * active version. A suspended machine resumes as soon as a quorum has its version, unless an operator has suspended it.
  *
+ * Also tells which new replicas have checked their replay of the log: only those get a vote.
+ *
  * Activates protocol versions in the same way, but only while all members are connected.
  */
 
@@ -30,6 +32,9 @@ export class MachineActivation {
   readonly #proposed = new Map<string, string>();
   /** The versions, the members or the leader may have changed since the last check. */
   #hasChanged = true;
+  #isReplayChecked = false;
+  /** The other replicas that have checked their replay. */
+  readonly #checked = new WeakSet<Peer>();
 
   constructor(context: ActivationContext) {
     this.#context = context;
@@ -49,6 +54,25 @@ export class MachineActivation {
     if (!this.#connected.has(peer)) this.#sendVersions(peer);
     this.#connected.set(peer, new Map(machines.map(({ name, versions }) => [name, versions])));
     this.checkAgain();
+  }
+
+  /** Called in every turn in which this replica has caught up. */
+  reportReplay(): void {
+    const { replica, peers } = this.#context;
+    if (this.#isReplayChecked || replica.outcomes.isUnchecked()) return;
+    this.#isReplayChecked = true;
+    for (const peer of peers.all) this.#sendReplayChecked(peer);
+  }
+
+  handleReplayChecked(peer: Peer): void {
+    this.#checked.add(peer);
+  }
+
+  /** Whether another replica may still stop with `MACHINE_CHANGED`. */
+  isReplaying(id: string): boolean {
+    const { replica, peers } = this.#context;
+    const peer = peers.get(id);
+    return replica.hasOutcomes && (peer === null || !this.#checked.has(peer));
   }
 
   handleLinkLost(peer: Peer): void {
@@ -157,6 +181,11 @@ export class MachineActivation {
     const { replica, peers } = this.#context;
     const machines = replica.supported.map(({ name, versions }) => ({ name, versions: [...versions] }));
     if (machines.length > 0) peers.send(peer, { type: "machines", machines });
+    this.#sendReplayChecked(peer);
+  }
+
+  #sendReplayChecked(peer: Peer): void {
+    if (this.#isReplayChecked) this.#context.peers.send(peer, { type: "replay-checked" });
   }
 
   /** Tries an activation on this node, so that one that fails does not take the time of all nodes. */

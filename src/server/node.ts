@@ -283,6 +283,8 @@ export class NodeActor {
     snapshots.run();
     announcer.run();
     this.#parts.readiness.run();
+    if (this.#parts.discovery !== null && this.#parts.readiness.hasCaughtUp)
+      this.#parts.machineActivation.reportReplay();
     this.#tickAlarm.setFor(effects.deadlineMs);
     this.#record();
     this.#context.onTurn?.();

@@ -5,7 +5,8 @@ import { type AnyMachine, type JoinOptions, machine, type NodeEvent } from "../.
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
-import { sleep } from "../support/virtual-time.ts";
+import { sleep, virtualHost } from "../support/virtual-time.ts";
+import { getVoters, until, withReplicas } from "./discovery/replicas.ts";
 import { type Hosts, peersOf, withHosts } from "./hosts.ts";
 
 const test = virtualSuite("node: broken machines");
@@ -101,6 +102,25 @@ test(
     for (let i = 0; i < 3; i++) await api.add({ euros: 1 }, LONG).then(() => sleep(100));
     await start("a", [corrected], options);
     await untilReady(hosts, "a");
+  }),
+);
+
+test(
+  "new replicas whose code has changed get no vote, and those with the same code do",
+  withReplicas(async (replicas) => {
+    const first = await replicas.found(1, { machines: [till] });
+    for (let left = 100; left > 0; left--) await first.client.machine(till).add({ euros: left > 1 ? 1 : 2 }, LONG);
+    await sleep(100);
+    const add = (state: { euros: number }): number => {
+      virtualHost?.block(10); // It takes longer to apply the log than to store it.
+      return ++state.euros;
+    };
+    const machines = [{ ...till, commands: { ...till.commands, add } }];
+    const codes = await Promise.all([2, 3].map((number) => codeOf(replicas.start(number, { machines }))));
+    await sleep(1_000);
+    assert.equal([codes, await getVoters(first)], [["MACHINE_CHANGED", "MACHINE_CHANGED"], "r1"]);
+    await Promise.all([4, 5].map((number) => replicas.start(number, { machines: [till] })));
+    await until(async () => (await getVoters(first)) === "r1,r4,r5");
   }),
 );
 

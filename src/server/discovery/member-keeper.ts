@@ -50,7 +50,7 @@ export class MemberKeeper {
   readonly #admission: Admission;
   readonly #membership: Pick<Membership, "isLeaving">;
   readonly #changes: Pick<MembershipChanges, "submit">;
-  readonly #machines: Pick<MachineActivation, "canRunActive">;
+  readonly #machines: Pick<MachineActivation, "canRunActive" | "isReplaying">;
   /** The requests that the next change fulfils, by id. */
   readonly #joining = new Map<string, JoinRequest>();
   readonly #leaving = new Map<string, Departure>();
@@ -62,7 +62,7 @@ export class MemberKeeper {
     admission: Admission,
     membership: Pick<Membership, "isLeaving">,
     changes: Pick<MembershipChanges, "submit">,
-    machines: Pick<MachineActivation, "canRunActive">,
+    machines: Pick<MachineActivation, "canRunActive" | "isReplaying">,
   ) {
     this.#context = context;
     this.#admission = admission;
@@ -145,20 +145,22 @@ export class MemberKeeper {
     return successor !== undefined;
   }
 
-  #describe({ id, role }: Member, leader: Leader): Candidate {
+  #describe(member: Member, leader: Leader): Candidate {
+    const { id, role } = member;
     const { raft, peers, discovery } = this.#context;
     const place = id === raft.config.id ? discovery?.place : peers.get(id)?.hello.place;
     const { zone = "", host = id } = place ?? {};
-    return { id, isVoter: role !== "learner", state: this.#getState(id, leader), zone, host };
+    return { id, isVoter: role !== "learner", state: this.#getState(member, leader), zone, host };
   }
 
-  #getState(id: string, leader: Leader): Candidate["state"] {
+  #getState({ id, role }: Member, leader: Leader): Candidate["state"] {
     const { raft } = this.#context;
     if (this.#leaving.has(id)) return "leaving";
     if (this.#isAbsent(id, leader)) return "absent";
     if (id !== raft.config.id && this.#admission.isDiskFull(id)) return "absent"; // It adds nothing to a majority.
     // It stores entries sooner than it applies them, so it seems to keep up until it stops.
     if (id !== raft.config.id && !this.#machines.canRunActive(id)) return "behind";
+    if (role === "learner" && this.#machines.isReplaying(id)) return "behind";
     const isReady = id === raft.config.id || canKeepUp(raft, leader, id);
     return isReady ? "ready" : "behind";
   }

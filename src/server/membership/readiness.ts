@@ -65,6 +65,11 @@ export class Readiness {
     return this.#sent?.commitIndex ?? 0;
   }
 
+  /** Whether this node has applied what the leader had a moment ago. */
+  get hasCaughtUp(): boolean {
+    return this.#wasRoundShort;
+  }
+
   handleMessage(peer: Peer, message: Message): void {
     const { type, term } = message;
     if (type === "heartbeat" && message.commitIndex >= this.leaderCommit) this.#awaitedHeartbeats--;
@@ -142,7 +147,8 @@ export class Readiness {
       this.#whyBehind() ??
       this.#whyNoMember(getConfiguration(raft)) ??
       this.#whyNoMember(getConfigurationAt(raft, raft.commitIndex)) ??
-      this.#whyNotStarted()
+      this.#whyNotStarted() ??
+      (replica.outcomes.isUnchecked() ? "it has not checked its replay of the log yet" : null)
     );
   }
 

@@ -159,6 +159,8 @@ const controlSchema = v.variant("type", [
       v.maxLength(MACHINES_MAX),
     ),
   }),
+  /** The sender has applied the log with the outcomes that it records. Sent then, and over later links. */
+  v.object({ type: v.literal("replay-checked") }),
   /** The digest of the sender's state after the entry `index`. Only digests of the same form can be compared. */
   v.object({ type: v.literal("state-digest"), index: count, form: v.pipe(v.string(), v.maxLength(32)), digest }),
   /** Lets the members compare their states. Answered when the leader has applied the entry at which they do. */
@@ -274,6 +276,7 @@ export const NODE_RIGHTS: Rights<NodeMessage> = {
   "not-a-member": "node",
   "disk-full": "node",
   machines: "node",
+  "replay-checked": "node",
   "state-digest": "node",
   "take-repair-snapshot": "node",
 };

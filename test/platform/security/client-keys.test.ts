@@ -42,6 +42,7 @@ const MESSAGES_OF_NODES: readonly NodeMessage[] = [
   { type: "disk-full", isFull: true },
   { type: "clocks", readings: [] },
   { type: "machines", machines: [] },
+  { type: "replay-checked" },
   { type: "state-digest", index: 1, form: "1", digest: "x" },
   { type: "take-repair-snapshot", agreedAt: 0 },
 ];

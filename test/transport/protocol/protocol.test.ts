@@ -99,6 +99,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   "start-cluster": fc.record({ type: literal("start-cluster"), isForced: fc.boolean() }),
   leave: fc.record({ type: literal("leave"), term: count }),
   compare: fc.record({ type: literal("compare") }),
+  "replay-checked": fc.record({ type: literal("replay-checked") }),
   "take-repair-snapshot": fc.record({ type: literal("take-repair-snapshot"), agreedAt: count }),
   change: fc.record({ type: literal("change"), changes: fc.array(change, { maxLength: 5 }) }),
   members: fc.record({ type: literal("members") }),
