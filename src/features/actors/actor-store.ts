@@ -263,7 +263,8 @@ export class ActorStore {
     const results = ended.flatMap(({ call, answer }) =>
       call !== null && answer.type === "done" && answer.isSaved ? [[attemptOf(call), answer.result] as const] : [],
     );
-    const actor = this.#isDestroyed ? null : { ...writeState(definition, name, state), timers: this.timers };
+    const saved = this.#isDestroyed ? null : writeState(definition, name, state, environment.warn);
+    const actor = saved && { ...saved, timers: this.timers };
     const saveId = Math.floor(environment.random.next() * 2 ** 48);
     const request = {
       name,

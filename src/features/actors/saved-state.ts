@@ -33,7 +33,12 @@ export function readState({ version = 1, upgrade }: AnyActor, name: string, save
 }
 
 /** Returns an encoded state as it is saved. @throws ConclaveError `ACTOR_FAILED` if `downgrade` fails */
-export function writeState(definition: AnyActor, name: string, state: Uint8Array): SavedState {
+export function writeState(
+  definition: AnyActor,
+  name: string,
+  state: Uint8Array,
+  warn: ClientEnvironment["warn"] = warnOnce,
+): SavedState {
   const { version = 1, downgrade } = definition;
   if (downgrade === undefined) return { version, state };
   try {
@@ -42,7 +47,7 @@ export function writeState(definition: AnyActor, name: string, state: Uint8Array
     return { version, state, previous: encodeState(name, previous) };
   } catch (cause) {
     const message = `The \`downgrade\` of "${definition.name}" has failed, so nothing was saved: ${messageOf(cause)}`;
-    warnOnce(message, cause instanceof Error ? cause.stack : undefined);
+    warn(message, (cause instanceof Error && cause.stack) || "");
     throw new ConclaveError("ACTOR_FAILED", message, { cause });
   }
 }

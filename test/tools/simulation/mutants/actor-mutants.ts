@@ -393,6 +393,20 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "features/actors/method-run.ts", find: "(hasTimedOut || this", replace: "(this" }],
   },
   {
+    name: "rejected-save-keeps-state",
+    rule: "After a save is rejected, the actor continues with the state that it has saved last.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [
+      {
+        file: "features/actors/awake-actor.ts",
+        find: "this.#store.rollBack();",
+        replace: "this.#store.isRejected = false;",
+      },
+    ],
+  },
+  {
     name: "stream-skips-items",
     rule: "A stream has no gaps.",
     profile: "calm",

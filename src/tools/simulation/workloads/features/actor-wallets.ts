@@ -32,6 +32,7 @@ const TIMEOUT_MS = 3_000;
 const DURATION_MS_MAX = 100;
 const TRANSFERS_MAX = 5;
 const FAILURE_SHARE = 0.1;
+const REJECTED_SHARE = 0.05;
 /** The share of runs in which a wallet calls only those after it, so that there is no cycle. */
 const ACYCLIC_CHANCE = 0.3;
 
@@ -93,6 +94,10 @@ export class Wallets {
     return actor({
       name: TYPE,
       state: createState,
+      // A `downgrade` that fails rejects a save, as a full quota does.
+      version: 2,
+      upgrade: (state: WalletState) => state,
+      downgrade: (state) => (prng.chance(REJECTED_SHARE) ? (null as never) : state),
       private: ["receive"],
       methods: {
         transfer({ id, state, send }: Context, to: string, amounts: readonly number[], fails: boolean): void {
@@ -157,6 +162,7 @@ export class Wallets {
     };
     for (const outcome of await Promise.allSettled(IDS.map(prng.chance(0.6) ? transfer : visit))) {
       if (outcome.status === "fulfilled" || outcome.reason?.code === "REFUSED") continue;
+      if (hasCode(outcome.reason, "ACTOR_FAILED") && outcome.reason.message.includes("downgrade")) continue;
       if (!isExpected(outcome.reason)) throw outcome.reason;
     }
   }
