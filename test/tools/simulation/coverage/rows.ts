@@ -31,6 +31,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
   ],
   "threads, locks of the operating system, and Next.js": [
     "platform/runtime/thread/",
+    "features/queue/threads/",
     "join/thread/",
     "join/one-host/",
     "join/takeover",
