@@ -74,6 +74,7 @@ export const EXCLUDED_FUNCTIONS: Readonly<Record<string, RegExp>> = {
   "called only by `conclave copy`":
     /^features\/(rate-limit\/\w+.ts (limitOfKey|isSharedKey)|schedule\/\w+.ts (list|get))$/,
   "called only by `conclave backup`": /^(backup.ts (testRestore|isEmpty)|storage\/backup-file.ts readBackupHead)$/,
+  "warnings of the process": /^features\/\S+ (#warn|warnOf\w+)$/,
   "real servers": /^join\/embedded-node.ts onServerClose$/,
   "real disks": /^platform\/config\/config.ts (readConfig|describeReadError)$/,
 };

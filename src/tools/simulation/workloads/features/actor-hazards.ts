@@ -1,4 +1,4 @@
-/** Actors whose methods end their hosts, or outlast the move of their slots. */
+/** Actors whose methods end their hosts, outlast the move of their slots, or are stuck. */
 
 import type { LeaseHandle } from "../../../../client/lease.ts";
 import type { Actors } from "../../../../features/actors/client.ts";
@@ -21,7 +21,9 @@ const TYPE = "hazard";
 const POISON_ID = "poison";
 const INNOCENT_IDS = [..."abcd"];
 const SLOW_IDS = [..."wxyz"];
-export const HAZARD_NAMES = [POISON_ID, ...INNOCENT_IDS, ...SLOW_IDS].map((id) => `${TYPE}/${id}`);
+const STUCK_ID = "stuck";
+const ITEMS = 3;
+export const HAZARD_NAMES = [POISON_ID, STUCK_ID, ...INNOCENT_IDS, ...SLOW_IDS].map((id) => `${TYPE}/${id}`);
 const TIMEOUT_MS = 3_000;
 const DURATION_MS_MAX = 1_000;
 const CRASHES_MIN = 3;
@@ -45,7 +47,8 @@ export class Hazards {
   define({ sleep }: Worker, host: HazardHost = { lease: null, isClosing: false }) {
     return actor({
       name: TYPE,
-      state: () => ({ hasPoison: false }),
+      state: () => ({ hasPoison: false, isStuck: false }),
+      interleave: ["count"],
       methods: {
         poison({ state, schedule }): void {
           if (!state.hasPoison) schedule(0, "crash");
@@ -56,6 +59,14 @@ export class Hazards {
           if (!host.isClosing) this.#crashedHosts.add(this.#poisonedHost);
           if (this.#crashedHosts.size > CRASHES_MAX) this.#report(`one call ends ${this.#crashedHosts.size} hosts`);
           void host.lease?.release();
+        },
+        hang: async ({ state }): Promise<void> => {
+          if (state.isStuck) this.#report("a method that was aborted has changed the state");
+          state.isStuck = true;
+          await new Promise(() => {});
+        },
+        async *count() {
+          for (let item = 0; item < ITEMS; item++) yield item;
         },
         plan: ({ schedule }, durationMs: number): void => void schedule(0, "work", durationMs),
         work: (_context, durationMs: number) => sleep(durationMs),
@@ -73,6 +84,7 @@ export class Hazards {
   async operate(worker: Worker, actors: Actors): Promise<void> {
     const { prng } = worker;
     const get = (id: string) => actors.get(this.define(worker), id, { timeoutMs: TIMEOUT_MS });
+    if (prng.chance(0.3)) return this.#abortStuck(worker, actors);
     const durationMs = prng.between(0, DURATION_MS_MAX);
     // The slots move when the poison has ended a host, and when that has joined again.
     for (const id of SLOW_IDS) {
@@ -82,6 +94,17 @@ export class Hazards {
     }
     const calls = prng.chance(0.5) ? INNOCENT_IDS.map((id) => get(id).plan(durationMs)) : [];
     await Promise.all([...calls, get(POISON_ID).poison()]);
+  }
+
+  /** A stream that interleaves passes the stuck method, which an operator then aborts. */
+  async #abortStuck(worker: Worker, actors: Actors): Promise<void> {
+    const definition = this.define(worker);
+    const stuck = actors.get(definition, STUCK_ID, { timeoutMs: TIMEOUT_MS });
+    stuck.hang().catch((error) => isExpected(error) || this.#report(`a stuck call fails: ${error}`));
+    const items: number[] = [];
+    for await (const item of stuck.count()) items.push(item);
+    if (items.length !== ITEMS || items.some((item, i) => item !== i)) this.#report(`a stream has the items ${items}`);
+    await worker.client.actors.abort(definition, STUCK_ID);
   }
 
   #applied(event: ObservedMachineEvent, machine: MachineReader): void {
