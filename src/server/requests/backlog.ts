@@ -97,7 +97,9 @@ export class Backlog {
       throw this.#busy(`Too many ${name} of this key wait.`);
     }
     if (waitMsMax === Number.POSITIVE_INFINITY) return;
-    if (count === 0 && this.#requests.size < BLOCKED_COUNT_MAX && this.#options.isBlocked()) return;
+    // On slow disks one of the node's own entries, such as ticks and renewals, can always be waiting.
+    const isOnlyClient = link !== null && this.#usageByLink.size === 0;
+    if (count === 0 && this.#requests.size < BLOCKED_COUNT_MAX && (isOnlyClient || this.#options.isBlocked())) return;
     const nowMs = clock.nowMs();
     if (this.#oldestMs(nowMs) >= waitMsMax || bytes >= this.#drainRate.roomBytes(nowMs)) {
       throw this.#busy(`Too many ${name} wait on this node to be processed within ${waitMsMax} ms.`);
