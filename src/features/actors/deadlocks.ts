@@ -151,7 +151,7 @@ const probeSchema = v.object({
   path: v.array(v.string()),
 });
 
-/** Returns null if a message is no probe, or is from a user. */
+/** Returns null if a message is not a probe, or is from a user. */
 export function readProbe({ body, account }: Forwarded): Probe | null {
   try {
     return account === null ? v.parse(probeSchema, decodeFromUser(body), { abortEarly: true }) : null;

@@ -14,7 +14,7 @@ export interface StreamReaderOptions {
   readonly clock: Clock;
   /** The id of the call. */
   readonly id: string;
-  /** Such as `agent/1.answer`. */
+  /** The actor and the method, such as `agent/1.answer`. */
   readonly title: string;
   /** The longest wait for an item. */
   readonly timeoutMs: number;
@@ -22,7 +22,7 @@ export interface StreamReaderOptions {
   /** Whether the actor has another host than that of the stream. */
   hasMoved(): boolean;
   send(request: StreamRequest): Promise<unknown> | undefined;
-  /** Called when the reader needs no more messages. */
+  /** Called when the reader no longer needs messages. */
   onClose(): void;
 }
 

@@ -5,5 +5,5 @@ import { isPermitted } from "./permissions.ts";
 
 const host = isPermitted({ name: "sys", kind: "hostname" }) ? hostname() : "unknown host";
 
-/** Such as `web-1, pid 4711`. */
+/** Returns, for example, `web-1, pid 4711`. */
 export const PROCESS_NAME: string = `${host}, pid ${process.pid}`;

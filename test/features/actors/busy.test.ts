@@ -1,4 +1,4 @@
-/** Methods that compute are no failure: nothing runs again because of them. */
+/** Methods that compute are not a failure: nothing runs again because of them. */
 
 import * as assert from "uvu/assert";
 import { actor } from "../../../src/index.ts";

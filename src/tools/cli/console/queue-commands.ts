@@ -9,7 +9,7 @@ import { onOneLine } from "./text.ts";
 const BATCH = 200;
 
 interface JobChange extends Pick<ConsoleCommand, "name" | "aliases" | "help" | "complete"> {
-  /** Such as "removed". */
+  /** The word for the result, such as "removed". */
   readonly done: string;
   /** Says which jobs the command can change. */
   readonly rule: string;

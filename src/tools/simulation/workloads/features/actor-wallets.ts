@@ -129,7 +129,7 @@ export class Wallets {
           try {
             await context.actor(OTHER, to).note(call);
           } catch (error) {
-            // Nobody cancels a visit.
+            // No caller cancels a visit.
             if (hasCode(context.signal.reason, "ABORTED")) this.#report(`a timeout stops visit ${call} in its call`);
             if (!hasCode(error, "CALL_CYCLE")) throw error;
             this.#rejected.add(call);

@@ -120,7 +120,7 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
     }
   };
 
-  /** Timers fall due meanwhile. If the second call fails, a later one resumes the bank. */
+  /** Timers fall due during the suspension. If the second call fails, a later one resumes the bank. */
   const suspend = async ({ client, prng, sleep }: Worker): Promise<void> => {
     await client.cluster.suspendMachine(bank.name).catch(ignoreRefusal);
     await sleep(prng.skewed(0, SUSPENDED_MS_MAX));
