@@ -33,17 +33,14 @@ export interface Suspension {
   readonly cause: SuspensionCause;
 }
 
-export function writeActivation(writer: ByteWriter, { name, version, from }: Activation): ByteWriter {
-  writer.text(name).u32(version);
-  return from === undefined ? writer : writer.u32(from);
-}
+export const writeActivation = (writer: ByteWriter, { name, version, from = 0 }: Activation): ByteWriter =>
+  writer.text(name).u32(version).u32(from);
 
 /** Reads the rest of a payload. @throws RangeError if it is invalid */
 export function readActivation(reader: ByteReader): Activation {
-  const [name, version] = [reader.text(), reader.u32()];
-  const from = reader.remaining === 0 ? {} : { from: reader.u32() };
+  const [name, version, from] = [reader.text(), reader.u32(), reader.u32()];
   reader.end();
-  return { name, version, ...from };
+  return from === 0 ? { name, version } : { name, version, from };
 }
 
 export const writeSuspension = (writer: ByteWriter, { name, version, oldest, cause }: Suspension): ByteWriter =>

@@ -60,7 +60,12 @@ const payload: fc.Arbitrary<Payload> = fc.oneof(
     readings: fc.array(record({ term: fc.maxSafeNat(), clockMs: fc.maxSafeNat(), ageMs: fc.maxSafeNat() })),
   }),
   record({ type: fc.constant("activate" as const), name: fc.string(), version: fc.nat(2 ** 32 - 1) }),
-  record({ type: fc.constant("activate" as const), name: fc.string(), version: fc.nat(), from: fc.nat() }),
+  record({
+    type: fc.constant("activate" as const),
+    name: fc.string(),
+    version: fc.nat(),
+    from: fc.integer({ min: 1 }),
+  }),
   record({
     type: fc.constant("suspend" as const),
     name: fc.string(),
