@@ -177,7 +177,7 @@ test("commands of a machine have the same outcomes with and without snapshots in
       return `${outcome} ${state.bytes} ${describe(state.root)}`;
     });
   };
-  fc.assert(
+  return fc.assert(
     fc.property(program, (calls) => assert.equal(run(calls, true), run(calls, false))),
     { numRuns: runs(500) },
   );
