@@ -4,6 +4,7 @@ import { setImmediate } from "node:timers/promises";
 import { createCommand, fail, integer } from "../../src/tools/cli/processes/command.ts";
 import { type Call, measureSpeed, PendingJobs, setupText, speedText } from "./comparison.ts";
 import { sleep } from "./leader-changes.ts";
+import { installPackages } from "./postgres/packages.ts";
 import { type JobQueue, QUEUES } from "./postgres/queues.ts";
 import { PostgresServer } from "./postgres-server.ts";
 
@@ -36,9 +37,10 @@ function inBatches(addJobs: (ids: readonly string[]) => Promise<unknown>): (id: 
 }
 
 async function main(): Promise<void> {
+  const packages = installPackages();
   const server = await PostgresServer.start({ fsync: "on", synchronous_commit: "on" });
   const [row] = await server.sql<{ server_version: string }>("show server_version");
-  console.log(setupText(`PostgreSQL ${row?.server_version.split(" ")[0]}`, ["pg-boss", "graphile-worker", "pg"]));
+  console.log(setupText(`PostgreSQL ${row?.server_version.split(" ")[0]}, ${packages}`, ["pg"]));
   const queues = new Map<string, JobQueue>();
   const jobs = new Map<string, Call>();
   for (const [name, start] of Object.entries(QUEUES)) {

@@ -3,12 +3,11 @@
 import { fork } from "node:child_process";
 import { once } from "node:events";
 import * as path from "node:path";
-import { Logger, makeWorkerUtils, run } from "graphile-worker";
-import { PgBoss } from "pg-boss";
 import { postgres } from "../../../src/adapters/postgres/index.ts";
 import { join } from "../../../src/index.ts";
 import { fail } from "../../../src/tools/cli/processes/command.ts";
 import type { PostgresServer } from "../postgres-server.ts";
+import { loadPackage } from "./packages.ts";
 
 export interface JobQueue {
   /** Resolves when the job is stored. */
@@ -65,12 +64,13 @@ const startBesideNode: StartQueue = async ({ url }, runJob) => {
 
 /** Notifications wake the worker, which fetches and completes jobs in batches. */
 const startPgBoss: StartQueue = async (server, runJob) => {
+  const { PgBoss } = loadPackage("pg-boss");
   const boss = new PgBoss({ connectionString: server.url, max: CONNECTIONS, useListenNotify: true });
   boss.on("error", fail);
   await boss.start();
   await boss.createQueue(QUEUE, { notify: true });
   const polling = { pollingIntervalSeconds: 0.5, notifyPollingIntervalSeconds: 0.5, burstWhenBatchFull: true };
-  await boss.work<{ id: string }>(QUEUE, { batchSize: CONCURRENCY, ...polling }, async (jobs) => {
+  await boss.work(QUEUE, { batchSize: CONCURRENCY, ...polling }, async (jobs: { data: { id: string } }[]) => {
     for (const { data } of jobs) runJob(data.id);
   });
   return {
@@ -87,13 +87,14 @@ const startPgBoss: StartQueue = async (server, runJob) => {
 
 /** Has the settings of its page "Performance". */
 const startGraphileWorker: StartQueue = async (server, runJob) => {
+  const { Logger, makeWorkerUtils, run } = loadPackage("graphile-worker");
   const batching = { localQueue: { size: 500 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 };
   const runner = await run({
     preset: { worker: { connectionString: server.url, concurrentJobs: 24, maxPoolSize: CONNECTIONS, ...batching } },
-    taskList: { [QUEUE]: (payload) => runJob((payload as { id: string }).id) },
+    taskList: { [QUEUE]: ({ id }: { id: string }) => runJob(id) },
     crontab: "",
     noHandleSignals: true,
-    logger: new Logger(() => (level, message) => {
+    logger: new Logger(() => (level: string, message: string) => {
       if (level === "error") console.error(message);
     }),
   });
