@@ -9,6 +9,7 @@ import { ConclaveError, invalidArgument, messageOf, shorten } from "../../platfo
 import type { Timer } from "../../platform/runtime/environment.ts";
 import { HANDLED_BYTES_PER_MS } from "../../platform/security/shares.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
+import type { Turns } from "../shared/turns.ts";
 import { ActorStore, type ActorStoreOptions, type PendingAnswer } from "./actor-store.ts";
 import { ActorStreams } from "./actor-streams.ts";
 import { CallContext } from "./call-context.ts";
@@ -30,7 +31,6 @@ import { givenUpError, MethodRun, type RunOwner } from "./method-run.ts";
 import { isCrashError } from "./open-call.ts";
 import { type ActorTimer, isSentCall, type TakenCall } from "./state.ts";
 import type { Streams } from "./streams.ts";
-import type { Turns } from "./turns.ts";
 
 export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner, "sendProbe"> {
   readonly id: string;

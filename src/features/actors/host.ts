@@ -11,6 +11,7 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { translateRejections } from "../shared/rejections.ts";
+import { Turns } from "../shared/turns.ts";
 import { Attempts, isUnsaved } from "./attempts.ts";
 import { AwakeActor, type AwakeActorOptions } from "./awake-actor.ts";
 import { CallOrder } from "./call-order.ts";
@@ -38,7 +39,6 @@ import { warnOfConversion } from "./saved-state.ts";
 import { splitName } from "./state.ts";
 import { readStreamRequest, STREAM, type StreamItems } from "./stream-messages.ts";
 import { Streams } from "./streams.ts";
-import { Turns } from "./turns.ts";
 
 export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor" | "getMachine" | "sendProbe"> {
   readonly environment: ClientEnvironment;

@@ -7,13 +7,13 @@ import { keepBuiltIns } from "../../platform/runtime/built-ins.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import { HANDLED_BYTES_PER_MS, Shares } from "../../platform/security/shares.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
+import type { Turns } from "../shared/turns.ts";
 import { encode } from "./call-context.ts";
 import { type ActorAnswer, type ActorCall, failed, InvalidCall, idOf, MOVED, REPEAT_MS } from "./messages.ts";
 import type { MethodRun } from "./method-run.ts";
 import { withoutInternals } from "./remote-calls.ts";
 import { laneOf } from "./saved-calls.ts";
 import { type StreamItems, type StreamRequest, WINDOW_BYTES, WINDOW_ITEMS } from "./stream-messages.ts";
-import type { Turns } from "./turns.ts";
 
 /** Sends items to the caller. */
 export type SendItems = (message: StreamItems) => Promise<unknown> | undefined;
