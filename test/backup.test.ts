@@ -58,7 +58,7 @@ test.virtual.slow("a node keeps a snapshot while a client reads it as a backup, 
       }
       while (snapshots() > 1) await fill();
     },
-    { limits: { logBytesMax: 200_000, segmentBytesMax: 50_000 } },
+    { limits: { maxLogBytes: 200_000, maxSegmentBytes: 50_000 } },
   ),
 );
 

@@ -33,7 +33,7 @@ const values = createCommand("npm run bench:actors --")
   .parse()
   .opts();
 
-const PROCESSES_MAX = 4;
+const MAX_PROCESSES = 4;
 const MANY = 100_000;
 const AWAKE = 10_000;
 const CONNECTIONS = 10;
@@ -109,7 +109,7 @@ class ActorBench {
 /** Measures calls with and without a save, to one actor and to many, with one process that runs them or several. */
 async function measureSpeed(bench: ActorBench, seconds: number): Promise<string> {
   const rows: string[][] = [];
-  while (bench.processes.length < PROCESSES_MAX) {
+  while (bench.processes.length < MAX_PROCESSES) {
     await bench.addProcess();
     const processes = `${bench.processes.length}`;
     for (const count of [1, MANY]) {

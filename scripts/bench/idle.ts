@@ -8,7 +8,7 @@ import type { LoadProcess } from "./load-process.ts";
 import type { BenchPlan } from "./plan.ts";
 import type { IdleClientsResult, IdleResult, Skipped } from "./results.ts";
 import { rounded } from "./samples.ts";
-import { openFilesMax, type ProcessUsage, usageOf } from "./usage.ts";
+import { maxOpenFiles, type ProcessUsage, usageOf } from "./usage.ts";
 
 const IDLE_SECONDS = 20;
 /** The time before the measurement, in which the cluster starts and V8 compiles the code. */
@@ -51,22 +51,22 @@ export async function usageOfProcesses(
 }
 
 /** With more clients, the load process would be the bottleneck. */
-const CLIENTS_PER_PROCESS_MAX = 2_500;
+const MAX_CLIENTS_PER_PROCESS = 2_500;
 /** An upper bound for open files that are not connections of clients. */
 const OTHER_FILES = 200;
 const CLIENTS_SETTLE_MS = 3_000;
 
 /** The number of clients in each load process, or why this computer cannot run them. */
-export function clientsPerProcess(clients: number, nodes: number, filesMax: number): readonly number[] | Skipped {
+export function clientsPerProcess(clients: number, nodes: number, maxFiles: number): readonly number[] | Skipped {
   const needed = clients + OTHER_FILES;
-  if (needed > filesMax) {
+  if (needed > maxFiles) {
     return {
-      skipped: `a node with ${clients} clients needs ${needed} open files, and the limit is ${filesMax} (ulimit -Hn)`,
+      skipped: `a node with ${clients} clients needs ${needed} open files, and the limit is ${maxFiles} (ulimit -Hn)`,
     };
   }
   // While it searches for the leader, a client has connections to the directory and to every node.
-  const possible = Math.floor((filesMax - OTHER_FILES) / (nodes + 1));
-  const perProcess = Math.max(1, Math.min(CLIENTS_PER_PROCESS_MAX, possible));
+  const possible = Math.floor((maxFiles - OTHER_FILES) / (nodes + 1));
+  const perProcess = Math.max(1, Math.min(MAX_CLIENTS_PER_PROCESS, possible));
   const processes = Math.ceil(clients / perProcess);
   return Array.from({ length: processes }, (_, i) => Math.floor((clients + i) / processes));
 }
@@ -78,7 +78,7 @@ export async function measureIdleClients(
   name: string,
   clients: number,
 ): Promise<IdleClientsResult | Skipped> {
-  const parts = clientsPerProcess(clients, nodes, openFilesMax());
+  const parts = clientsPerProcess(clients, nodes, maxOpenFiles());
   if ("skipped" in parts) return parts;
   return benchRun.withCluster(nodes, (cluster) =>
     benchRun.withClient(cluster, async (client) => {

@@ -11,12 +11,12 @@ import { median, rounded } from "./samples.ts";
 
 const ROUNDS = 10;
 const KEYS = 1_000;
-const FAILOVER_NODES_MIN = 3;
-const TRANSFER_NODES_MIN = 2;
+const MIN_FAILOVER_NODES = 3;
+const MIN_TRANSFER_NODES = 2;
 
 /** Kills the leader repeatedly. It is restarted and catches up before the next round. @throws Failure, ConclaveError */
 export async function measureFailover(benchRun: BenchRun, plan: BenchPlan): Promise<Pauses | Skipped> {
-  if (plan.nodes < FAILOVER_NODES_MIN) return { skipped: `needs at least ${FAILOVER_NODES_MIN} nodes` };
+  if (plan.nodes < MIN_FAILOVER_NODES) return { skipped: `needs at least ${MIN_FAILOVER_NODES} nodes` };
   return measurePauses(benchRun, plan, "failover", async (client, cluster) => {
     const { id, term } = await untilLeader(client);
     await cluster.kill(id);
@@ -28,7 +28,7 @@ export async function measureFailover(benchRun: BenchRun, plan: BenchPlan): Prom
 
 /** Transfers leadership repeatedly. @throws Failure, ConclaveError */
 export async function measureTransfer(benchRun: BenchRun, plan: BenchPlan): Promise<Pauses | Skipped> {
-  if (plan.nodes < TRANSFER_NODES_MIN) return { skipped: `needs at least ${TRANSFER_NODES_MIN} nodes` };
+  if (plan.nodes < MIN_TRANSFER_NODES) return { skipped: `needs at least ${MIN_TRANSFER_NODES} nodes` };
   return measurePauses(benchRun, plan, "transfer", transferLeadership);
 }
 
@@ -70,7 +70,7 @@ export const sleep = (ms: number): Promise<void> => new Promise((resolve) => set
 
 const TIMEOUT_MS = 60_000;
 const POLL_INTERVAL_MS = 20;
-const TRANSFER_ATTEMPTS_MAX = 5;
+const MAX_TRANSFER_ATTEMPTS = 5;
 
 /** Returns the leader as soon as there is one that `matches`. @throws Failure after a minute */
 export function untilLeader(
@@ -100,7 +100,7 @@ export async function transferLeadership(client: Client): Promise<LeaderInfo> {
       return await untilLeader(client, (leader) => leader.term > term);
     } catch (error) {
       // On a busy computer, the other node may be too slow to take over.
-      if (!hasCode(error, "TRANSFER_FAILED") || attempt === TRANSFER_ATTEMPTS_MAX) throw error;
+      if (!hasCode(error, "TRANSFER_FAILED") || attempt === MAX_TRANSFER_ATTEMPTS) throw error;
     }
   }
 }

@@ -12,7 +12,7 @@ const KEY_DIGITS = 15;
 /** Keys have 16 bytes, like those of the ceiling. */
 export const KEY_PREFIX = "k";
 /** Each value starts with the number of the put that wrote it. */
-export const VALUE_BYTES_MIN = 10;
+export const MIN_VALUE_BYTES = 10;
 const INITIAL_SIZE = 65_536;
 const UNACKNOWLEDGED = 0;
 

@@ -3,12 +3,12 @@
 import { type Command, InvalidArgumentError } from "commander";
 import { invalidArgument } from "../../src/platform/errors.ts";
 import { integer } from "../../src/tools/cli/processes/command.ts";
-import { VALUE_BYTES_MIN } from "./ledger.ts";
+import { MIN_VALUE_BYTES } from "./ledger.ts";
 import { COMPARED, DEFAULT_WORKLOADS, WORKLOADS, workloadsNamed } from "./workloads.ts";
 
-const NODES_MAX = 31;
-const VALUE_BYTES_MAX = 1024 * 1024;
-const SECONDS_MAX = 3_600;
+const MAX_NODES = 31;
+const MAX_VALUE_BYTES = 1024 * 1024;
+const MAX_SECONDS = 3_600;
 
 const WORKLOADS_HELP = `
 Throughput workloads, with connections x callers per connection:
@@ -39,8 +39,8 @@ export const define = (command: Command) =>
       "Starts a cluster of real processes, measures it under load, and checks every result. Its data is in the " +
         "temporary folder, which should be on a real disk: TMPDIR=DIR selects another one.",
     )
-    .option("--nodes <n>", "the number of nodes", integer(1, NODES_MAX), 3)
-    .option("--value <bytes>", "the size of the values", integer(VALUE_BYTES_MIN, VALUE_BYTES_MAX), 64)
+    .option("--nodes <n>", "the number of nodes", integer(1, MAX_NODES), 3)
+    .option("--value <bytes>", "the size of the values", integer(MIN_VALUE_BYTES, MAX_VALUE_BYTES), 64)
     .option("--seconds <n>", "the duration of each throughput workload", seconds({ canBeZero: false }), 5)
     .option(
       "--warm-up <n>",
@@ -91,8 +91,8 @@ const seconds =
   ({ canBeZero }: { readonly canBeZero: boolean }) =>
   (text: string): number => {
     const value = Number(text);
-    if (text.trim() !== "" && (value > 0 || (canBeZero && value === 0)) && value <= SECONDS_MAX) return value;
-    throw new InvalidArgumentError(`Use a number ${canBeZero ? "from" : "above"} 0 to ${SECONDS_MAX}.`);
+    if (text.trim() !== "" && (value > 0 || (canBeZero && value === 0)) && value <= MAX_SECONDS) return value;
+    throw new InvalidArgumentError(`Use a number ${canBeZero ? "from" : "above"} 0 to ${MAX_SECONDS}.`);
   };
 
 function readWorkloads(text: string | undefined): readonly string[] {

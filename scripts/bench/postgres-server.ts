@@ -17,7 +17,7 @@ const DEBIAN = "/usr/lib/postgresql";
 const NOBODY = 65_534;
 const IS_ROOT = process.getuid?.() === 0;
 const ENVIRONMENT = { PATH: process.env["PATH"], LC_ALL: "C" };
-const LOG_LINES_MAX = 200;
+const MAX_LOG_LINES = 200;
 
 /** Returns the path of a program: from the PATH, or from Debian's newest PostgreSQL. */
 function findProgram(name: string, debianPackage: string): string {
@@ -89,7 +89,7 @@ class Server {
     this.#child = child;
     return new Promise((resolve, reject) => {
       createInterface({ input: child.stderr }).on("line", (line) => {
-        if (this.log.push(line) > LOG_LINES_MAX) this.log.shift();
+        if (this.log.push(line) > MAX_LOG_LINES) this.log.shift();
         if (ready.test(line)) resolve();
       });
       child.once("error", reject);

@@ -15,11 +15,11 @@ const { rounds, seconds } = createCommand("npm run bench:postgres --")
   .parse()
   .opts();
 
-const FINISH_MS_MAX = 30_000;
+const MAX_FINISH_MS = 30_000;
 
 /** A caller does not wait until the end of its job is stored, because graphile-worker does not report that. */
 async function checkFinished(name: string, queue: JobQueue): Promise<void> {
-  const endMs = performance.now() + FINISH_MS_MAX;
+  const endMs = performance.now() + MAX_FINISH_MS;
   while ((await queue.countJobs()) > 0) {
     if (performance.now() > endMs) throw new Error(`${name} has not stored the end of all jobs.`);
     await sleep(10);

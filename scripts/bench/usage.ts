@@ -44,7 +44,7 @@ export function psUsage(text: string): ProcessUsage {
 }
 
 /** The highest number of open files, and so of connections, that a process can have. */
-export function openFilesMax(): number {
+export function maxOpenFiles(): number {
   if (process.platform === "win32") return Number.POSITIVE_INFINITY;
   const limit = execFileSync("sh", ["-c", "ulimit -Hn"], { encoding: "utf8" }).trim();
   return limit === "unlimited" ? Number.POSITIVE_INFINITY : Number(limit);

@@ -30,7 +30,7 @@ const { out, serve } = createCommand("npm run docs --")
 const PROJECT = path.join(import.meta.dirname, "..", "..");
 const PACKAGE = "conclave";
 /** Highlighting the long source files would take most of the time. */
-const HIGHLIGHTED_LENGTH_MAX = 4_000;
+const MAX_HIGHLIGHTED_LENGTH = 4_000;
 
 /** The groups of the sidebar. A guide belongs to the first one that matches its path. */
 const GROUPS = {
@@ -119,7 +119,7 @@ function pageOf(file: string): string {
 
 function codeBlockOf(file: string): string {
   const text = read(file).trimEnd();
-  const isHighlighted = text.length < HIGHLIGHTED_LENGTH_MAX && /\.(ts|mjs|json)$/.test(file);
+  const isHighlighted = text.length < MAX_HIGHLIGHTED_LENGTH && /\.(ts|mjs|json)$/.test(file);
   return `~~~~${isHighlighted ? "ts" : "text"}\n${text}\n~~~~\n`;
 }
 

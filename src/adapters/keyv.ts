@@ -12,7 +12,7 @@
 
 import type { Client } from "../client.ts";
 import type { KeySpace } from "../features/key-value/client.ts";
-import { TRANSACTION_LENGTH_MAX } from "../features/key-value/payloads.ts";
+import { MAX_TRANSACTION_LENGTH } from "../features/key-value/payloads.ts";
 import { CACHES, prefixOf } from "../features/key-value/spaces.ts";
 import type { TransactionOperation } from "../features/key-value/transactions.ts";
 import { FIRST_PAGE_LIMIT, nextPageLimit } from "../features/shared/watch-state.ts";
@@ -27,9 +27,9 @@ export interface KeyvStoreOptions {
 }
 
 /** The most calls that a method has open at a time. The client sends them together. */
-const CALLS_MAX = 1_000;
+const MAX_CALLS = 1_000;
 /** The most text that `setMany` puts in one transaction, in UTF-16 units. A single entry may be longer. */
-const TRANSACTION_TEXT_MAX = 100_000;
+const MAX_TRANSACTION_TEXT = 100_000;
 
 type ErrorListener = (error: ConclaveError) => void;
 
@@ -105,7 +105,7 @@ export class KeyvStore {
       const put = { put: this.#prefix + key, value: String(value), ttlMs: ttlMsOf(ttl) };
       const last = transactions.at(-1);
       const added = put.put.length + put.value.length;
-      const fits = last !== undefined && last.length < TRANSACTION_LENGTH_MAX && length + added <= TRANSACTION_TEXT_MAX;
+      const fits = last !== undefined && last.length < MAX_TRANSACTION_LENGTH && length + added <= MAX_TRANSACTION_TEXT;
       if (fits) last.push(put);
       else transactions.push([put]);
       length = fits ? length + added : added;
@@ -168,8 +168,8 @@ async function mapInGroups<Item, Result>(
   call: (item: Item) => Promise<Result>,
 ): Promise<Result[]> {
   const results: Result[] = [];
-  for (let i = 0; i < items.length; i += CALLS_MAX) {
-    results.push(...(await Promise.all(items.slice(i, i + CALLS_MAX).map(call))));
+  for (let i = 0; i < items.length; i += MAX_CALLS) {
+    results.push(...(await Promise.all(items.slice(i, i + MAX_CALLS).map(call))));
   }
   return results;
 }

@@ -27,7 +27,7 @@ import { sleep } from "../platform/runtime/abort.ts";
 import { standardClock, standardRandom } from "../platform/runtime/clock.ts";
 
 /** `using` extends a lock no more often than this, whatever its threshold. */
-const EXTEND_EVERY_MS_MIN = 50;
+const MIN_EXTEND_EVERY_MS = 50;
 
 /** The settings of `Redlock`, with the same defaults as in the package `redlock`. */
 export interface Settings {
@@ -317,7 +317,7 @@ export class Redlock extends EventEmitter {
           expiring.expireAt(lock.expiresAtMs);
           restarted.abort();
         };
-        const delayMs = Math.max(EXTEND_EVERY_MS_MIN, expiring.remainingMs - automaticExtensionThreshold);
+        const delayMs = Math.max(MIN_EXTEND_EVERY_MS, expiring.remainingMs - automaticExtensionThreshold);
         await sleep(environment.clock, delayMs, ended.signal, restarted.signal);
         ended.signal.throwIfAborted();
         if (restarted.signal.aborted) continue;

@@ -33,10 +33,10 @@ export interface BackupPart {
 }
 
 /** The longest time without progress. Taking a snapshot of a large state takes longest. */
-const STALL_MS_MAX = 60_000;
+const MAX_STALL_MS = 60_000;
 const PART_TIMEOUT_MS = 10_000;
 /** After this many failures of one part, another node takes over. */
-const PART_FAILURES_MAX = 6;
+const MAX_PART_FAILURES = 6;
 
 /** A snapshot that the node at `url` keeps for this client. */
 type KeptSnapshot = AnswerTo<{ type: "take-snapshot" }> & { readonly url: string };
@@ -45,7 +45,7 @@ type Chunks = AnswerTo<{ type: "read-snapshot"; index: number; offset: number }>
 /** See `ClusterAdmin.backup`. */
 export async function* readBackup(
   options: BackupsOptions,
-  { node, signal, timeoutMs: stallMs = STALL_MS_MAX }: BackupOptions,
+  { node, signal, timeoutMs: stallMs = MAX_STALL_MS }: BackupOptions,
 ): AsyncGenerator<BackupPart, void, undefined> {
   const { environment, leaderTracker } = options;
   const backoff = new Backoff(environment);
@@ -102,7 +102,7 @@ async function* readParts(
   leftMs: () => number,
   signal: AbortSignal | undefined,
 ): AsyncGenerator<BackupPart, void, undefined> {
-  const options = { to: { url }, repeatable: true, failuresMax: PART_FAILURES_MAX, signal };
+  const options = { to: { url }, repeatable: true, maxFailures: MAX_PART_FAILURES, signal };
   let source: string | null = null;
   for (let offset = 0; offset < total; ) {
     const chunks = await requests.run({ ...options, timeoutMs: leftMs() }, (attempt) =>

@@ -72,7 +72,7 @@ export interface CallsOptions {
   readonly environment: Pick<ClientEnvironment, "clock" | "closed">;
   /** For calls without a timeout of their own. */
   readonly timeoutMs: number | undefined;
-  readonly callsMax: number;
+  readonly maxCalls: number;
 }
 
 type Call = OpenCall<never>;
@@ -106,13 +106,13 @@ export class Calls {
 
   /** @throws ConclaveError `CLOSED`, `BUSY`, `INVALID_ARGUMENT`, `ABORTED` */
   open<T, C extends Call>(options: OpenOptions<C>, create: (start: CallStart<T>) => C): Promise<T> {
-    const { environment, callsMax } = this.#options;
+    const { environment, maxCalls } = this.#options;
     const { signal } = options;
     const chosenMs = options.timeoutMs ?? this.#options.timeoutMs;
     const timeoutMs = chosenMs ?? DEFAULT_TIMEOUT_MS;
     if (this.#isClosed) return Promise.reject(closedError());
-    if (this.#open.size >= callsMax) {
-      return Promise.reject(new ConclaveError("BUSY", `This client has ${callsMax} open calls, which is its limit.`));
+    if (this.#open.size >= maxCalls) {
+      return Promise.reject(new ConclaveError("BUSY", `This client has ${maxCalls} open calls, which is its limit.`));
     }
     if (!(timeoutMs >= 0)) {
       return Promise.reject(invalidArgument(`timeoutMs must be a number from 0 on, not ${timeoutMs}.`));

@@ -41,7 +41,7 @@ export interface ClientEvents {
 type CommandTrace = TraceContexts["conclave.command"];
 type Listeners = { readonly [Name in keyof ClientEvents]: Set<(value: ClientEvents[Name]) => void> };
 
-const DEFAULT_CALLS_MAX = 100_000;
+const DEFAULT_MAX_CALLS = 100_000;
 /**
  * A link is closed if nothing was received for this long. Shorter than the timeout of calls: the address of a node that
  * has lost its power may not answer at all, while the node has returned with another one.
@@ -50,7 +50,7 @@ const SILENCE_MAX_MS = 4_000;
 /** Leaves a node whose program is blocked for 2 s the time to answer. */
 const PING_AFTER_MS = 1_500;
 /** Holds all small messages of subscriptions that can arrive in one turn, so that none is lost. */
-const MAILBOX_MAX = 1_000_000;
+const MAX_MAILBOX_SIZE = 1_000_000;
 
 export class ClientActor implements StateMachineClient {
   /** With the signal `closed`. */
@@ -91,10 +91,10 @@ export class ClientActor implements StateMachineClient {
         this.#leaderTracker.linkFailed(url, closing);
       },
       verify: async (remote, dialedUrl) => this.#knownCluster.verify(remote, dialedUrl),
-      backoff: { ...DEFAULT_BACKOFF, longestMs: options.redialMsMax ?? DEFAULT_BACKOFF.longestMs },
-      mailboxMax: MAILBOX_MAX,
+      backoff: { ...DEFAULT_BACKOFF, longestMs: options.maxRedialMs ?? DEFAULT_BACKOFF.longestMs },
+      maxMailboxSize: MAX_MAILBOX_SIZE,
       linkLimits: {
-        messageBytesMax: options.messageBytesMax ?? DEFAULT_LIMITS.messageBytesMax,
+        maxMessageBytes: options.maxMessageBytes ?? DEFAULT_LIMITS.maxMessageBytes,
         pingAfterMs: PING_AFTER_MS,
         silenceMaxMs: SILENCE_MAX_MS,
       },
@@ -126,8 +126,8 @@ export class ClientActor implements StateMachineClient {
       onChange: (leader) => this.#emit("leader", leader),
       onLinkFailed: (failure) => this.#emit("link-failed", failure),
     });
-    const { timeoutMs, callsMax = DEFAULT_CALLS_MAX } = options;
-    const base = { environment, leaderTracker: this.#leaderTracker, timeoutMs, callsMax };
+    const { timeoutMs, maxCalls = DEFAULT_MAX_CALLS } = options;
+    const base = { environment, leaderTracker: this.#leaderTracker, timeoutMs, maxCalls };
     this.#requests = new Requests(base);
     const shared = { ...base, requests: this.#requests, lastSeen: this.lastSeen };
     this.#commands = new Commands(shared);
@@ -135,8 +135,8 @@ export class ClientActor implements StateMachineClient {
     this.#queries = new Queries(shared);
     this.#watches = new Watches({ ...shared, queries: this.#queries, commands: this.#commands });
     this.cluster = createClusterAdmin(shared);
-    const { valueBytesMax = DEFAULT_LIMITS.valueBytesMax } = options;
-    this.topics = new Topics({ ...shared, context, system: this.#system, valueBytesMax });
+    const { maxValueBytes = DEFAULT_LIMITS.maxValueBytes } = options;
+    this.topics = new Topics({ ...shared, context, system: this.#system, maxValueBytes });
     this.#machineOptions = { ...shared, client: this };
     this.#leaderTracker.start();
   }

@@ -15,7 +15,7 @@ export type NodeReport =
 
 const STATUS_TIMEOUT_MS = 1_000;
 /** A report is about the present, so its request is not repeated. */
-const ONE_ATTEMPT = { repeatable: true, failuresMax: 1, timeoutMs: STATUS_TIMEOUT_MS };
+const ONE_ATTEMPT = { repeatable: true, maxFailures: 1, timeoutMs: STATUS_TIMEOUT_MS };
 
 /** Creates the object. The constructor is private, so that the messages between nodes do not become part of the public API. */
 export let createClusterAdmin: (options: BackupsOptions) => ClusterAdmin;

@@ -5,7 +5,12 @@
 
 import { Rejection } from "../machine/typed/definition.ts";
 import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
-import { CLIENT_BATCH_MAX, CLIENT_WINDOW_MAX, NAMED_BATCH_BYTES_MAX, NAMED_BATCH_MAX } from "../platform/limits.ts";
+import {
+  MAX_CLIENT_BATCH_SIZE,
+  MAX_CLIENT_WINDOW,
+  MAX_NAMED_BATCH_BYTES,
+  MAX_NAMED_BATCH_SIZE,
+} from "../platform/limits.ts";
 import { isRetryable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { TraceContexts } from "../platform/runtime/tracing.ts";
@@ -115,7 +120,7 @@ export class Commands {
     this.#calls = new Calls(options);
     this.#queue = options.requests.createQueue({
       to: "leader",
-      batchMax: CLIENT_BATCH_MAX,
+      maxBatchSize: MAX_CLIENT_BATCH_SIZE,
       admit: (command, batch) => this.#admit(command, batch),
       send: (attempt, batch) =>
         this.#session === null ? this.#openSession(attempt) : this.#send(attempt, this.#session, batch),
@@ -157,14 +162,14 @@ export class Commands {
     if (this.#session === null || first?.attempt?.hasEffect === false) return command === first;
     if (batch.length > 0 && !isForRootMachine(command.bytes)) {
       const bytes = batch.reduce((sum, { byteLength }) => sum + byteLength, command.byteLength);
-      if (batch.length >= NAMED_BATCH_MAX || bytes > NAMED_BATCH_BYTES_MAX) return false;
+      if (batch.length >= MAX_NAMED_BATCH_SIZE || bytes > MAX_NAMED_BATCH_BYTES) return false;
     }
     const last = batch.at(-1);
     if (last !== undefined && last.number + 1 !== (command.number || this.#nextNumber)) return false;
     if (command.number !== 0) return true;
     for (const { from } of this.#holds) if (command.position >= from) return false;
     // A leader would reject more unanswered commands of one client.
-    if (this.#nextNumber - this.#floor >= CLIENT_WINDOW_MAX) return false;
+    if (this.#nextNumber - this.#floor >= MAX_CLIENT_WINDOW) return false;
     command.number = this.#nextNumber++;
     return true;
   }

@@ -110,20 +110,20 @@ interface Step extends Readings {
 const NEVER = Number.POSITIVE_INFINITY;
 /** Directories have this time to report a leader before the nodes are asked as well. It doubles with every round. */
 const ROUND_MS = 100;
-const ROUND_MS_MAX = 1_000;
+const MAX_ROUND_MS = 1_000;
 /**
  * Idle clients connect to a new leader after a random delay between these, to avoid a thundering herd: thousands of new
  * links at once would keep the leader from its work.
  */
-const IDLE_CONNECT_MS_MIN = 2_000;
-const IDLE_CONNECT_MS_MAX = 10_000;
+const MIN_IDLE_CONNECT_MS = 2_000;
+const MAX_IDLE_CONNECT_MS = 10_000;
 /**
  * If a call is open for this long, the leader may have been cut off together with those that would report the next one,
- * so all nodes are asked. Not shorter than `proposalWaitMsMax`, because calls of a busy leader may take that long.
+ * so all nodes are asked. Not shorter than `maxProposalWaitMs`, because calls of a busy leader may take that long.
  */
 const HANG_MS = 2_000;
 /** The most sources that are remembered. */
-const SOURCES_MAX = 128;
+const MAX_SOURCES = 128;
 
 export function createSearch(directories: readonly string[], nodes: readonly string[], ownNode: string | null): Search {
   const sources = new Map<string, Source>();
@@ -251,7 +251,7 @@ function handleReport(step: Step, { term, leader }: LeaderView, isFromDirectory:
   }
   search.dueMs.round = NEVER;
   if (search.dueMs.connect !== NEVER) return;
-  search.dueMs.connect = step.nowMs + IDLE_CONNECT_MS_MIN + step.random * (IDLE_CONNECT_MS_MAX - IDLE_CONNECT_MS_MIN);
+  search.dueMs.connect = step.nowMs + MIN_IDLE_CONNECT_MS + step.random * (MAX_IDLE_CONNECT_MS - MIN_IDLE_CONNECT_MS);
 }
 
 /**
@@ -286,7 +286,7 @@ function addNode({ sources, report, connected }: Search, url: string, id: string
   if (source.isDirectory) return source;
   source.id = id;
   sources.delete(url);
-  if (sources.size >= SOURCES_MAX) {
+  if (sources.size >= MAX_SOURCES) {
     const oldest = [...sources].find(
       ([old, { isSeed }]) => !isSeed && old !== report.leader?.url && old !== connected?.url,
     );
@@ -349,7 +349,7 @@ function resume(step: Step): void {
 
 function scheduleRound({ search, nowMs, random }: Step): void {
   if (search.dueMs.round !== NEVER || search.connected !== null) return;
-  search.dueMs.round = nowMs + Math.min(ROUND_MS * 2 ** search.rounds, ROUND_MS_MAX) * (0.5 + random);
+  search.dueMs.round = nowMs + Math.min(ROUND_MS * 2 ** search.rounds, MAX_ROUND_MS) * (0.5 + random);
 }
 
 /** One round: asks every source for the leader. Rounds follow until a leader is connected. */

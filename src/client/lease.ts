@@ -3,7 +3,7 @@
  *
  * The client counts the time to live from before it sent the last renewal, and the cluster from when the leader
  * received it. So the signals of the handles are aborted before the cluster ends the lease, unless the client's clock
- * is slower than `CLOCK_DRIFT_MAX` allows.
+ * is slower than `MAX_CLOCK_DRIFT` allows.
  */
 
 /// <reference lib="esnext.disposable" preserve="true" />
@@ -11,15 +11,15 @@
 import { ConclaveError, hasCode } from "../platform/errors.ts";
 import { checkBeforeRead } from "../platform/runtime/abort.ts";
 import type { ClientEnvironment, Timer } from "../platform/runtime/environment.ts";
-import { BLOCK_MS_MAX, warnOnce } from "../platform/runtime/warning.ts";
+import { MAX_BLOCK_MS, warnOnce } from "../platform/runtime/warning.ts";
 import type { Lease } from "./options.ts";
 
 /** The share by which the client's clock may run slower than the leader's. */
-export const CLOCK_DRIFT_MAX = 0.01;
+export const MAX_CLOCK_DRIFT = 0.01;
 /** The number of renewals within a time to live. */
 export const RENEWALS_PER_TTL = 5;
 /** The timer of a lease also fires between renewals, to notice blocks of the event loop. */
-const CHECK_MS_MIN = 500;
+const MIN_CHECK_MS = 500;
 
 const BLOCKED =
   "The event loop was blocked, or the process suspended, for so long that it can lose its locks, singletons and " +
@@ -27,7 +27,7 @@ const BLOCKED =
   "`join` or `connect`, and in calls that have their own.";
 
 /** The part of a time to live that the client can rely on. */
-export const safeTtlMs = (ttlMs: number): number => ttlMs * (1 - CLOCK_DRIFT_MAX);
+export const safeTtlMs = (ttlMs: number): number => ttlMs * (1 - MAX_CLOCK_DRIFT);
 
 /** The leases of a cluster, or of another backend such as etcd. The client chooses their ids. */
 export interface LeaseBackend {
@@ -188,7 +188,7 @@ export class SharedLease {
     const intervalMs = this.ttlMs / RENEWALS_PER_TTL;
     if (nowMs >= this.#sentMs + intervalMs) void this.#renew();
     if (this.#endReason !== null) return;
-    const checkMs = nowMs + Math.max(CHECK_MS_MIN, intervalMs / 4);
+    const checkMs = nowMs + Math.max(MIN_CHECK_MS, intervalMs / 4);
     this.#dueMs = Math.min(this.#sentMs + intervalMs, this.#expiresAtMs, checkMs);
     this.#setTimer(this.#dueMs - nowMs, () => this.#keepAlive());
   }
@@ -214,7 +214,7 @@ export class SharedLease {
   #warnOfBlock(hasExpired: boolean): void {
     const { clock, warn = warnOnce } = this.context.environment;
     const lateMs = clock.nowMs() - this.#dueMs;
-    if (this.handles.size === 0 || lateMs <= Math.max(this.ttlMs / 4, hasExpired ? 0 : BLOCK_MS_MAX)) return;
+    if (this.handles.size === 0 || lateMs <= Math.max(this.ttlMs / 4, hasExpired ? 0 : MAX_BLOCK_MS)) return;
     const result = hasExpired ? "has expired" : "was at risk";
     warn(BLOCKED, `It was blocked for at least ${Math.round(lateMs)} ms. A lease of ${this.ttlMs} ms ${result}.`);
   }
@@ -226,7 +226,7 @@ export class SharedLease {
 }
 
 /** A process that stops with the rest of its cluster does not wait longer for a release. */
-const RELEASE_MS_MAX = 5_000;
+const MAX_RELEASE_MS = 5_000;
 
 export class LeaseHandle implements Lease {
   /** Set by `Leases.grant`. */
@@ -334,7 +334,7 @@ export class LeaseHandle implements Lease {
     if (this.isHeld) this.abort(released);
     if (this.#work !== null) await this.#work;
     const removed = lease.remove(this, this.#attachingCalls > 0 && !this.#isForgotten);
-    await waitAtMost(lease.context.environment, Math.min(lease.ttlMs, RELEASE_MS_MAX), removed);
+    await waitAtMost(lease.context.environment, Math.min(lease.ttlMs, MAX_RELEASE_MS), removed);
   }
 
   #endError(): unknown {

@@ -10,8 +10,8 @@ import {
   encodeLeaseCommand,
   type LeaseCommand,
   type LeaseResult,
-  TTL_MS_MAX,
-  TTL_MS_MIN,
+  MAX_TTL_MS,
+  MIN_TTL_MS,
 } from "../transport/protocol/leases.ts";
 import type { Commands } from "./commands.ts";
 import { abortedError, closedError } from "./errors.ts";
@@ -25,7 +25,7 @@ import type { Requests } from "./requests.ts";
  */
 export const DEFAULT_TTL_MS = 10_000;
 /** Closing a client waits at most this time for the end of its leases. Otherwise they expire later. */
-export const CLOSE_MS_MAX = 500;
+export const MAX_CLOSE_MS = 500;
 const REOPEN_MS = 1_000;
 /** A new generation of the cluster opens no lease at first. All callers wait for that: it ends within a minute. */
 const TOO_EARLY = "The cluster was just restored or forced, and waits until earlier locks and leases have expired.";
@@ -41,8 +41,8 @@ export interface AcquireOptions {
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function checkTtl(ttlMs = DEFAULT_TTL_MS): void {
-  if (ttlMs >= TTL_MS_MIN && ttlMs <= TTL_MS_MAX) return;
-  throw invalidArgument(`ttlMs must be a number from ${TTL_MS_MIN} to ${TTL_MS_MAX}, not ${ttlMs}.`);
+  if (ttlMs >= MIN_TTL_MS && ttlMs <= MAX_TTL_MS) return;
+  throw invalidArgument(`ttlMs must be a number from ${MIN_TTL_MS} to ${MAX_TTL_MS}, not ${ttlMs}.`);
 }
 
 export class Leases {
@@ -183,7 +183,7 @@ export class Leases {
     };
     if (releases.length + this.#ending.size > 0) {
       const confirmed = Promise.all(releases).then(() => Promise.all(this.#ending));
-      return waitAtMost(this.#context.environment, CLOSE_MS_MAX, confirmed).then(stop);
+      return waitAtMost(this.#context.environment, MAX_CLOSE_MS, confirmed).then(stop);
     }
     stop();
     return null;

@@ -60,7 +60,7 @@ export interface MachineClientOptions {
   readonly client: StateMachineClient;
   readonly environment: ClientEnvironment;
   readonly timeoutMs: number | undefined;
-  readonly callsMax: number;
+  readonly maxCalls: number;
 }
 
 /** Returns the object with the methods. */

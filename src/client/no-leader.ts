@@ -13,7 +13,7 @@ export interface KeyState {
 }
 
 /** The most addresses that an error lists. */
-const LISTED_MAX = 10;
+const MAX_LISTED = 10;
 
 /**
  * Returns `NO_LEADER`, or the error with which all addresses have rejected the key.
@@ -33,8 +33,8 @@ export function noLeaderError(
     url,
     reason: linkedTo !== null ? "it knows no leader" : (failure?.reason ?? "it has not answered"),
   }));
-  const listed = attempts.slice(0, LISTED_MAX).map(({ url, reason }) => `${url}: ${reason.replace(/\.$/, "")}`);
-  if (attempts.length > LISTED_MAX) listed.push(`and ${attempts.length - LISTED_MAX} more`);
+  const listed = attempts.slice(0, MAX_LISTED).map(({ url, reason }) => `${url}: ${reason.replace(/\.$/, "")}`);
+  if (attempts.length > MAX_LISTED) listed.push(`and ${attempts.length - MAX_LISTED} more`);
   const tried = `Tried ${listed.join("; ")}.`;
   const code = findRejection(all);
   if (code === undefined) {

@@ -16,7 +16,7 @@ export interface ConnectOptions {
   /** @internal The URL of the node in this process. */
   readonly ownNode?: string;
   /** @internal The longest delay before the next attempt to connect. */
-  readonly redialMsMax?: number;
+  readonly maxRedialMs?: number;
   /** @internal Explains a timeout, in place of the list of addresses that were tried. */
   readonly explainTimeout?: () => string;
   /** @internal Returns why the node is `BUSY`, if this process knows more than the node. */
@@ -45,13 +45,13 @@ export interface ConnectOptions {
    */
   readonly ttlMs?: number | undefined;
   /** Longer keys are rejected with `TOO_LARGE`. Must not exceed the limit of the nodes. Default 1 KiB. */
-  readonly keyBytesMax?: number;
+  readonly maxKeyBytes?: number;
   /** Larger values are rejected with `TOO_LARGE`. Must not exceed the limit of the nodes. Default 1 MiB. */
-  readonly valueBytesMax?: number;
+  readonly maxValueBytes?: number;
   /** The largest message on a link. Must be the same as on the nodes. Default 8 MiB. */
-  readonly messageBytesMax?: number;
+  readonly maxMessageBytes?: number;
   /** The most open calls; more are rejected with `BUSY`. Default 100,000. */
-  readonly callsMax?: number;
+  readonly maxCalls?: number;
   /** Clock, randomness and network. Default: those of the runtime. */
   readonly environment?: ClientEnvironment;
 }

@@ -3,9 +3,9 @@
  */
 
 import { hasCode } from "../platform/errors.ts";
-import { CLIENT_READS_MAX } from "../platform/limits.ts";
+import { MAX_CLIENT_READS } from "../platform/limits.ts";
 import { decodeList, encodeList } from "../transport/protocol/entry.ts";
-import { type Consistency, QUERIES_MAX } from "../transport/protocol/node.ts";
+import { type Consistency, MAX_QUERIES } from "../transport/protocol/node.ts";
 import { type CallStart, Calls, type CallsOptions } from "./call.ts";
 import { invalidResponse } from "./errors.ts";
 import type { LastSeenIndex } from "./last-seen-index.ts";
@@ -15,7 +15,7 @@ import type { Requests } from "./requests.ts";
 
 const READ: RequestKind = { isRepeatable: true, isWrite: false };
 /** The most queues that are kept for later queries. */
-const QUEUES_MAX = 100;
+const MAX_QUEUES = 100;
 
 class Query extends Request<Uint8Array> {
   readonly bytes: Uint8Array;
@@ -54,14 +54,14 @@ export class Queries {
     const to = node !== undefined ? { id: node } : consistency === "stale" ? "any" : "leader";
     const queue: RequestQueue<Query> = this.#options.requests.createQueue({
       to,
-      batchMax: QUERIES_MAX,
-      windowMax: CLIENT_READS_MAX,
+      maxBatchSize: MAX_QUERIES,
+      maxWindow: MAX_CLIENT_READS,
       // The nodes are behind the last seen index. They never reach it if all their disks were rolled back: a
       // linearizable read corrects it.
       send: (attempt, batch) =>
         this.#send(attempt, batch, queue.lastErrors.some(isBehind) ? "linearizable" : consistency, to !== "leader"),
     });
-    if (this.#queues.size >= QUEUES_MAX) this.#queues.clear();
+    if (this.#queues.size >= MAX_QUEUES) this.#queues.clear();
     this.#queues.set(key, queue);
     return queue;
   }
@@ -73,7 +73,7 @@ export class Queries {
     const minIndex = consistency === "stale" ? seenBefore : 0;
     const queries = encodeList(batch.map(({ bytes }) => bytes));
     const answer = await attempt.ask({ type: "queries", consistency, anywhere, minIndex, queries });
-    const results = decodeList(answer.results, QUERIES_MAX);
+    const results = decodeList(answer.results, MAX_QUERIES);
     if (results.length !== batch.length) throw invalidResponse();
     // A lease read does not prove that the answer is the newest: that depends on the clocks.
     if (consistency === "linearizable") lastSeen.advanceFromLeader(answer.index, seenBefore);

@@ -4,7 +4,7 @@
  */
 
 import { ConclaveError, hasCode, retryAfterMs } from "../platform/errors.ts";
-import { CLIENT_BATCH_BYTES_MAX, CLIENT_WINDOW_BYTES_MAX } from "../platform/limits.ts";
+import { MAX_CLIENT_BATCH_BYTES, MAX_CLIENT_WINDOW_BYTES } from "../platform/limits.ts";
 import { Backoff, isNodeFault, isRetryable, mayHaveEffect } from "../platform/retry.ts";
 import { Alarm } from "../platform/runtime/alarm.ts";
 import { runSoon } from "../platform/runtime/clock.ts";
@@ -42,7 +42,7 @@ export class Request<T = never> extends OpenCall<T> {
   /** It is a write, and an earlier attempt may have taken effect. */
   isUncertain = false;
   /** The failure of a batch that it was in, and half the size of that batch. */
-  split: { readonly error: ConclaveError; readonly batchMax: number } | null = null;
+  split: { readonly error: ConclaveError; readonly maxBatchSize: number } | null = null;
 
   constructor(start: CallStart<T>, kind: RequestKind, byteLength = 0) {
     super(start);
@@ -116,14 +116,14 @@ export interface RouteOptions {
   /** A final error that is the fault of a node ends a request only when all nodes have answered with one. */
   readonly asksAllNodes?: boolean;
   /** After this many failures, a request ends with the last error. */
-  readonly failuresMax?: number;
+  readonly maxFailures?: number;
 }
 
 export interface QueueOptions<R> extends RouteOptions {
   /** The most requests in one attempt. Default 1. */
-  readonly batchMax?: number;
+  readonly maxBatchSize?: number;
   /** The most unanswered attempts. */
-  readonly windowMax?: number;
+  readonly maxWindow?: number;
   /** Returns false if a request has to wait, or can't join the batch. Otherwise it is sent. */
   admit?(request: R, batch: readonly R[]): boolean;
   /** Sends a batch, and ends its requests with their results. Those that stay open are sent again. */
@@ -289,21 +289,21 @@ export class RequestQueue<R extends Request> {
   }
 
   #nextBatch(): R[] {
-    const { admit, windowMax = Number.POSITIVE_INFINITY } = this.#options;
+    const { admit, maxWindow = Number.POSITIVE_INFINITY } = this.#options;
     const batch: R[] = [];
-    if (this.#attempts.size >= windowMax || this.#sentBytes >= CLIENT_WINDOW_BYTES_MAX) return batch;
-    let batchMax = this.#options.batchMax ?? 1;
+    if (this.#attempts.size >= maxWindow || this.#sentBytes >= MAX_CLIENT_WINDOW_BYTES) return batch;
+    let maxBatchSize = this.#options.maxBatchSize ?? 1;
     let bytes = 0;
     for (; this.#next !== null; this.#next = this.#next.after) {
       const request = this.#next.item;
       if (request.attempt !== null) continue;
       if (request.split !== null) {
-        batchMax = Math.min(batchMax, request.split.batchMax);
+        maxBatchSize = Math.min(maxBatchSize, request.split.maxBatchSize);
         // One after the other, so that large answers do not fill the link.
         if (this.#attempts.size > 0 && hasCode(request.split.error, "ANSWER_TOO_LARGE")) break;
       }
       bytes += request.byteLength;
-      if (batch.length >= batchMax || (batch.length > 0 && bytes > CLIENT_BATCH_BYTES_MAX)) break;
+      if (batch.length >= maxBatchSize || (batch.length > 0 && bytes > MAX_CLIENT_BATCH_BYTES)) break;
       if (admit?.(request, batch) === false) break;
       batch.push(request);
     }
@@ -345,18 +345,18 @@ export class RequestQueue<R extends Request> {
 
   #handleError(attempt: Attempt, error: ConclaveError): void {
     if (attempt.waiting === 0) return;
-    const { to, asksAllNodes = false, failuresMax = Number.POSITIVE_INFINITY } = this.#options;
+    const { to, asksAllNodes = false, maxFailures = Number.POSITIVE_INFINITY } = this.#options;
     const open = this.recall(attempt, mayHaveEffect(error));
     if (!isRetryable(error) && !(asksAllNodes && isNodeFault(error))) {
       // The batch is halved until the request that fails is alone.
-      const split = attempt.batch.length === 1 ? null : { error, batchMax: Math.ceil(attempt.batch.length / 2) };
+      const split = attempt.batch.length === 1 ? null : { error, maxBatchSize: Math.ceil(attempt.batch.length / 2) };
       for (const request of open) {
         if (split === null) request.cancel(error);
         else request.split = split;
       }
       return;
     }
-    const isLast = ++this.#failures >= failuresMax;
+    const isLast = ++this.#failures >= maxFailures;
     for (const request of open)
       if (isLast || (request.isUncertain && !request.kind.isRepeatable)) request.cancel(error);
     if (to !== "leader") {

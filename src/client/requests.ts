@@ -36,7 +36,7 @@ export class Requests {
   constructor(options: RequestsOptions) {
     this.#context = { ...options, active: new List() };
     // The limit is for the calls of the program. Watches and renewals must go on when it is reached.
-    this.#calls = new Calls({ ...options, callsMax: Number.POSITIVE_INFINITY });
+    this.#calls = new Calls({ ...options, maxCalls: Number.POSITIVE_INFINITY });
   }
 
   /**

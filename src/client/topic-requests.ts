@@ -1,7 +1,7 @@
 /** Sends requests about topics to the leader, in their order. */
 
 import { hasCode, retryAfterMs } from "../platform/errors.ts";
-import { CLIENT_WINDOW_MAX } from "../platform/limits.ts";
+import { MAX_CLIENT_WINDOW } from "../platform/limits.ts";
 import { retryUntilAvailable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import { warnOnce } from "../platform/runtime/warning.ts";
@@ -51,7 +51,7 @@ export class TopicRequests {
     this.#calls = new Calls(options);
     this.#queue = options.requests.createQueue({
       to: "leader",
-      windowMax: CLIENT_WINDOW_MAX,
+      maxWindow: MAX_CLIENT_WINDOW,
       send: (attempt, batch) => this.#send(attempt, batch),
     });
   }

@@ -2,18 +2,18 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { decodeFromUser, decodeUntrusted, encodeValue, USER_NUMERIC_KEYS_MAX } from "../platform/codec/value-codec.ts";
+import { decodeFromUser, decodeUntrusted, encodeValue, MAX_USER_NUMERIC_KEYS } from "../platform/codec/value-codec.ts";
 import { checkSize, convertArgument, invalidArgument } from "../platform/errors.ts";
 import type { OptionTypes } from "../platform/options.ts";
 import { onAbort } from "../platform/runtime/abort.ts";
 import type { Timer } from "../platform/runtime/environment.ts";
 import type { ActorSystem, Peer } from "../transport/mailbox/index.ts";
 import {
-  MEMBER_BYTES_MAX,
+  MAX_MEMBER_BYTES,
+  MAX_TOPIC_LENGTH,
   type MessageKind,
   SUBSCRIPTIONS,
   subscriberProtocol,
-  TOPIC_LENGTH_MAX,
   TOPICS_ACTOR,
   type TopicNotification,
 } from "../transport/protocol/topics.ts";
@@ -70,7 +70,7 @@ export type Route = Omit<RequestFields, "value">;
 
 export interface TopicsOptions extends TopicRequestsOptions {
   readonly system: ActorSystem;
-  readonly valueBytesMax: number;
+  readonly maxValueBytes: number;
 }
 
 export class Topics {
@@ -108,9 +108,9 @@ export class Topics {
   /** Like `publish`, for any kind of message. */
   async send(route: Route, message: unknown, options: OpenOptions<Request> = {}): Promise<number> {
     checkTopic(route.topic);
-    const value = encodeMessage(message, this.#options.valueBytesMax);
+    const value = encodeMessage(message, this.#options.maxValueBytes);
     // Subscribers would drop a message that is beyond their limits.
-    const isLarge = route.type === "publish" && value.byteLength > USER_NUMERIC_KEYS_MAX;
+    const isLarge = route.type === "publish" && value.byteLength > MAX_USER_NUMERIC_KEYS;
     if (isLarge) convertArgument("", () => decodeFromUser(value));
     return this.#requests.ask({ ...route, value }, options);
   }
@@ -150,7 +150,7 @@ export class Topics {
   async presence(topic: string, options: PresenceOptions): Promise<Presence> {
     checkTopic(topic);
     const { value } = options;
-    return this.#memberLists.open(topic, value === undefined ? null : encodeMessage(value, MEMBER_BYTES_MAX), options);
+    return this.#memberLists.open(topic, value === undefined ? null : encodeMessage(value, MAX_MEMBER_BYTES), options);
   }
 
   /** A leader is connected. It may be the same one again, in a new term or over a new link. */
@@ -223,14 +223,14 @@ export class Topics {
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 function checkTopic(topic: unknown): void {
-  if (typeof topic === "string" && topic !== "" && topic.length <= TOPIC_LENGTH_MAX && topic.isWellFormed()) return;
-  throw invalidArgument(`A topic must be a string with 1 to ${TOPIC_LENGTH_MAX} characters.`);
+  if (typeof topic === "string" && topic !== "" && topic.length <= MAX_TOPIC_LENGTH && topic.isWellFormed()) return;
+  throw invalidArgument(`A topic must be a string with 1 to ${MAX_TOPIC_LENGTH} characters.`);
 }
 
 /** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
-function encodeMessage(message: unknown, bytesMax: number): Uint8Array {
+function encodeMessage(message: unknown, maxBytes: number): Uint8Array {
   const bytes = convertArgument("The message is not plain data: ", () => encodeValue(message));
-  checkSize("message", bytes.byteLength, bytesMax);
+  checkSize("message", bytes.byteLength, maxBytes);
   return bytes;
 }
 

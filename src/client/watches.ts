@@ -32,7 +32,7 @@ const FIRST_POLL_MS = 500;
 /** The time for the answer to arrive. */
 const POLL_GRACE_MS = 1_000;
 /** The most changes in one page, and so in memory. */
-const PAGE_MAX = 1_000;
+const MAX_PAGE_SIZE = 1_000;
 /** For one attempt to find the start of a watch. A rejected key is reported after this time. */
 const START_TIMEOUT_MS = 5_000;
 
@@ -59,7 +59,7 @@ interface Watch<Change> {
    * The node that answered last, and the leader at that time. The watch stays with that node until the leader changes.
    */
   last: { readonly url: string; readonly leader: ConnectedLeader | null } | null;
-  pageMax: number;
+  maxPageSize: number;
 }
 
 export class Watches {
@@ -80,7 +80,11 @@ export class Watches {
         fromRevision === undefined ? this.#findStart(source, signal, callerSignal) : Promise.resolve(fromRevision);
       start.catch(() => {}); // The first `next` reports it.
       if (fromRevision === undefined) this.#options.commands.holdUntil(start);
-      return this.#changes({ source, node: node ?? null, signal, last: null, pageMax: PAGE_MAX }, start, controller);
+      return this.#changes(
+        { source, node: node ?? null, signal, last: null, maxPageSize: MAX_PAGE_SIZE },
+        start,
+        controller,
+      );
     });
   }
 
@@ -145,18 +149,18 @@ export class Watches {
     const { url } = attempt;
     const id = ++this.#lastId;
     const waitMs = url === watch.last?.url ? POLL_MS : FIRST_POLL_MS;
-    const message = { type: "poll", id, waitMs, query: watch.source.query(from, watch.pageMax) } as const;
+    const message = { type: "poll", id, waitMs, query: watch.source.query(from, watch.maxPageSize) } as const;
     try {
       const { result } = await attempt.ask(message, { ...attempt.options, timeoutMs: waitMs + POLL_GRACE_MS });
       watch.last = { url, leader: leaderTracker.leader };
       if (result !== null) return decodeResponse("BAD_MESSAGE", () => checkPage(watch.source.read(result), from));
     } catch (error) {
       if (hasCode(error, "ABORTED", "TIMEOUT")) leaderTracker.tell(url, { type: "end-poll", id });
-      if (!hasCode(error, "ANSWER_TOO_LARGE") || watch.pageMax === 1) {
+      if (!hasCode(error, "ANSWER_TOO_LARGE") || watch.maxPageSize === 1) {
         watch.last = null;
         throw error;
       }
-      watch.pageMax = Math.ceil(watch.pageMax / 2);
+      watch.maxPageSize = Math.ceil(watch.maxPageSize / 2);
     }
     return { type: "changes", changes: [], nextRevision: from };
   }

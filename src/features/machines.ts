@@ -13,8 +13,8 @@ import { RATE_LIMIT_SPACE } from "./rate-limit/placement.ts";
 import { schedules } from "./schedule/machine.ts";
 
 /** The changes that a key space keeps. Clients that miss some read the keys again. */
-const WATCHED: FeedBounds = { countMax: 4_096, bytesMax: 1024 * 1024 };
-const NOT_WATCHED: FeedBounds = { countMax: 0, bytesMax: 0 };
+const WATCHED: FeedBounds = { maxCount: 4_096, maxBytes: 1024 * 1024 };
+const NOT_WATCHED: FeedBounds = { maxCount: 0, maxBytes: 0 };
 
 const keySpace = (bounds: FeedBounds, space: Space): BuiltInMachine => ({
   name: space.name,

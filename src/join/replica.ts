@@ -57,10 +57,10 @@ export const REPLICA_OPTIONS: OptionTypes<ReplicaOptions> = {
 };
 
 /** A new container is listed under its name within this time. */
-const LISTED_MS_MAX = 30_000;
+const MAX_LISTED_MS = 30_000;
 const LOOKUP_RETRY_MS = 500;
 /** It is a text in the hello of each link. */
-const ZONE_CHARS_MAX = 255;
+const MAX_ZONE_CHARS = 255;
 
 export const isReplica = <Options extends object = ReplicaOptions>(options: object | null): options is Options =>
   (options as Partial<ReplicaOptions> | null)?.discover !== undefined;
@@ -81,8 +81,8 @@ export async function prepareReplica(given: ReplicaOptions): Promise<PreparedRep
   }
   const { discover, claim, dataDir = DEFAULT_DATA_DIR, config: settings, ...common } = given;
   checkJoinOptions({ ...common, id: "", dataDir });
-  if ((given.zone ?? "").length > ZONE_CHARS_MAX) {
-    throw invalidArgument(`The option "zone" of join can have at most ${ZONE_CHARS_MAX} characters.`);
+  if ((given.zone ?? "").length > MAX_ZONE_CHARS) {
+    throw invalidArgument(`The option "zone" of join can have at most ${MAX_ZONE_CHARS} characters.`);
   }
   const urls = parseDiscover(discover);
   const environment = given.environment ?? realEnvironment;
@@ -119,7 +119,7 @@ async function findOwnAddress(
     if (isUrl(`ws://${ipVersionOf(bare) === 6 ? `[${bare}]` : bare}:1`)) return bare;
     throw invalidArgument(`"${host}" in the option "host" of join is not an address such as 10.0.0.5, without a port.`);
   }
-  const endMs = clock.nowMs() + LISTED_MS_MAX;
+  const endMs = clock.nowMs() + MAX_LISTED_MS;
   for (;;) {
     const { resolved: listed, failure } = await resolveAll(resolver, clock, urls);
     const problem = failure === null ? "has no address yet" : `can't be resolved (${failure})`;

@@ -81,7 +81,7 @@ export async function startConfiguredNode(options: ConfiguredNodeOptions): Promi
       allowedOrigins: config.allowedOrigins,
       dataDir,
       timing: { heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs },
-      clockDriftMax: config.clockDriftMax,
+      maxClockDrift: config.maxClockDrift,
       quotaBytes: config.quotaBytes,
       limits: config.limits,
     });

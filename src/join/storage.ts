@@ -43,7 +43,7 @@ export interface StorageOptions extends Omit<ReplicaOptions, (typeof OTHER_OPTIO
 }
 
 const STORAGE_OPTIONS = { ...REPLICA_OPTIONS, discover: "unknown?", storage: "unknown", port: "number?" };
-const PORT_MAX = 65_535;
+const MAX_PORT = 65_535;
 
 export const hasStorage = (options: object | null): options is StorageOptions =>
   (options as Partial<StorageOptions> | null)?.storage !== undefined;
@@ -59,8 +59,8 @@ export async function joinStorage(options: StorageOptions): Promise<ClusterNode>
   if (other !== undefined) {
     throw invalidArgument(`The option "${other}" of join has no effect beside "storage". Leave it out.`);
   }
-  if (!Number.isInteger(port) || port < 0 || port > PORT_MAX) {
-    throw invalidArgument(`The option "port" of join must be a whole number up to ${PORT_MAX}, not ${port}.`);
+  if (!Number.isInteger(port) || port < 0 || port > MAX_PORT) {
+    throw invalidArgument(`The option "port" of join must be a whole number up to ${MAX_PORT}, not ${port}.`);
   }
   checkJoinOptions({ ...common, id: "", dataDir: "" } as JoinOptions);
   return storage.join(options);

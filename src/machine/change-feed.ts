@@ -16,8 +16,8 @@ export interface FeedChange {
 
 /** How many changes are kept. Not a setting of a node, because the states of replicas would differ. */
 export interface FeedBounds {
-  readonly countMax: number;
-  readonly bytesMax: number;
+  readonly maxCount: number;
+  readonly maxBytes: number;
 }
 
 export interface FeedOptions<Change> extends FeedBounds {
@@ -36,10 +36,10 @@ export interface FeedQuery {
 }
 
 /** A page ends at these limits, so that reading it does not block the node. */
-const PAGE_BYTES_MAX = 256 * 1024;
-const PAGE_SCANNED_MAX = 10_000;
+const MAX_PAGE_BYTES = 256 * 1024;
+const MAX_PAGE_SCANNED = 10_000;
 /** A watch that has no news continues at a later revision after this many changes of other keys. */
-const BEHIND_MAX = 1_000;
+const MAX_BEHIND = 1_000;
 /** The memory of a change beside its bytes and its key. */
 const CHANGE_BYTES = 256;
 
@@ -54,7 +54,7 @@ export class ChangeFeed<Change extends FeedChange> {
   #addedBytes = 0;
   #memoryBytes = 0;
   /** The last argument of `trim`. Only for watches, because snapshots do not have it. */
-  #memoryBytesMax = Number.POSITIVE_INFINITY;
+  #maxMemoryBytes = Number.POSITIVE_INFINITY;
   /** For exact matches: the last revision of each key that still has changes. */
   readonly #lastOfKey: Map<string, number> | null;
   #lastRevision: number;
@@ -113,9 +113,9 @@ export class ChangeFeed<Change extends FeedChange> {
   }
 
   /** Drops the oldest changes until the others fit into the memory that the quota leaves for them. */
-  trim(memoryBytesMax: number): void {
-    this.#memoryBytesMax = memoryBytesMax;
-    if (this.#memoryBytes > memoryBytesMax) this.#dropBeyond(memoryBytesMax);
+  trim(maxMemoryBytes: number): void {
+    this.#maxMemoryBytes = maxMemoryBytes;
+    if (this.#memoryBytes > maxMemoryBytes) this.#dropBeyond(maxMemoryBytes);
   }
 
   /** Returns a copy of the changes, oldest first. */
@@ -136,20 +136,20 @@ export class ChangeFeed<Change extends FeedChange> {
     const page = this.read(query);
     if (page.type === "compacted" || page.changes.length > 0) return page;
     // The watch would scan the same changes again, and never get to those after a full page.
-    const hasScannedMany = this.#mayHaveChanges(query) && page.nextRevision - query.fromRevision >= BEHIND_MAX;
+    const hasScannedMany = this.#mayHaveChanges(query) && page.nextRevision - query.fromRevision >= MAX_BEHIND;
     return hasScannedMany || this.isOutdated(query.fromRevision) ? page : null;
   }
 
   /** Whether a watch has to continue from a later revision soon, because changes from this one on will be dropped. */
   isOutdated(fromRevision: number): boolean {
-    const countMax = Math.min(this.#options.countMax, this.#memoryBytesMax / (2 * CHANGE_BYTES));
-    const bytesMax = Math.min(this.#options.bytesMax, this.#memoryBytesMax / 2);
+    const maxCount = Math.min(this.#options.maxCount, this.#maxMemoryBytes / (2 * CHANGE_BYTES));
+    const maxBytes = Math.min(this.#options.maxBytes, this.#maxMemoryBytes / 2);
     const behind = this.#lastRevision + 1 - fromRevision;
     if (behind <= 0) return false;
-    const isHalfFull = this.count * 2 > countMax || this.bytes * 2 > bytesMax;
-    if (behind * 2 >= this.count && (isHalfFull || behind >= BEHIND_MAX)) return true;
+    const isHalfFull = this.count * 2 > maxCount || this.bytes * 2 > maxBytes;
+    if (behind * 2 >= this.count && (isHalfFull || behind >= MAX_BEHIND)) return true;
     // A few large changes can take the place of many small ones.
-    return this.#bytesFrom(Math.max(fromRevision, this.firstRevision)) * 8 > bytesMax;
+    return this.#bytesFrom(Math.max(fromRevision, this.firstRevision)) * 8 > maxBytes;
   }
 
   #mayHaveChanges({ key, fromRevision }: FeedQuery): boolean {
@@ -159,11 +159,11 @@ export class ChangeFeed<Change extends FeedChange> {
   #scan({ key, fromRevision, limit }: FeedQuery): ChangesPage<Change> {
     const { match, bytesOf } = this.#options;
     const changes: Change[] = [];
-    const end = fromRevision + PAGE_SCANNED_MAX;
+    const end = fromRevision + MAX_PAGE_SCANNED;
     let revision = fromRevision;
     let bytes = 0;
     let isInTransaction = false;
-    while (isInTransaction || (revision < end && changes.length < limit && bytes < PAGE_BYTES_MAX)) {
+    while (isInTransaction || (revision < end && changes.length < limit && bytes < MAX_PAGE_BYTES)) {
       const change = this.#changes[this.#positionOf(revision)];
       if (change === undefined) break;
       revision++;
@@ -176,10 +176,10 @@ export class ChangeFeed<Change extends FeedChange> {
     return { type: "changes", changes, nextRevision: revision };
   }
 
-  #dropBeyond(memoryBytesMax: number): void {
-    const { countMax, bytesMax } = this.#options;
+  #dropBeyond(maxMemoryBytes: number): void {
+    const { maxCount, maxBytes } = this.#options;
     while (this.count > 0) {
-      const isTooLarge = this.count > countMax || this.bytes > bytesMax || this.memoryBytes > memoryBytesMax;
+      const isTooLarge = this.count > maxCount || this.bytes > maxBytes || this.memoryBytes > maxMemoryBytes;
       if (!(isTooLarge || this.#isCut)) return;
       this.#dropOldest();
     }

@@ -50,8 +50,8 @@ export class ClientSessions {
   }
 
   /** See `Shares.roomOf`. */
-  roomOf(account: string | null, sessionsMax: number): number {
-    return this.#countShares.roomOf(account, sessionsMax);
+  roomOf(account: string | null, maxSessions: number): number {
+    return this.#countShares.roomOf(account, maxSessions);
   }
 
   open(id: number, secret: string, principal: Principal): void {

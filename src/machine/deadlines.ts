@@ -34,7 +34,7 @@ export interface Deadline {
 type Order = Tree<Deadline, undefined>;
 
 /** Bounds the work of a tick. */
-export const FIRED_PER_KIND_MAX = 500;
+export const MAX_FIRED_PER_KIND = 500;
 const NO_DATA = new Uint8Array(0);
 
 const newOrder = (): Order => emptyTree((a, b) => a.dueMs - b.dueMs || a.sequence - b.sequence);
@@ -107,7 +107,7 @@ export class Deadlines {
    */
   *takeDue(): Generator<Deadline> {
     for (const kind of KINDS) {
-      for (let left = FIRED_PER_KIND_MAX; left > 0; left--) {
+      for (let left = MAX_FIRED_PER_KIND; left > 0; left--) {
         const first = this.#orders[kind].minKey();
         if (first === undefined || first.dueMs >= this.#nowMs(kind)) break;
         this.#remove(first);

@@ -6,8 +6,8 @@ import { shorten } from "../platform/errors.ts";
 export type OnMachineFailure = (index: number, error: string) => void;
 
 const PERIOD_MS = 10_000;
-const REPORTS_PER_PERIOD_MAX = 10;
-const ERROR_LENGTH_MAX = 1_000;
+const MAX_REPORTS_PER_PERIOD = 10;
+const MAX_ERROR_LENGTH = 1_000;
 
 /** Returns a function that passes on the first failures of each period, with shortened texts. */
 export function limitFailures(onFailure: OnMachineFailure, getElapsedMs: () => number): OnMachineFailure {
@@ -17,6 +17,6 @@ export function limitFailures(onFailure: OnMachineFailure, getElapsedMs: () => n
     const now = Math.floor(getElapsedMs() / PERIOD_MS);
     count = now === period ? count + 1 : 1;
     period = now;
-    if (count <= REPORTS_PER_PERIOD_MAX) onFailure(index, shorten(error, ERROR_LENGTH_MAX));
+    if (count <= MAX_REPORTS_PER_PERIOD) onFailure(index, shorten(error, MAX_ERROR_LENGTH));
   };
 }

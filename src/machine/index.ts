@@ -49,7 +49,7 @@ export {
 export { type Quota, WARNING_SHARE } from "./quota.ts";
 export { Replica } from "./replica.ts";
 export { checkProtocolVersion } from "./replica-snapshot.ts";
-export { sessionsMaxOf } from "./session.ts";
+export { maxSessionsOf } from "./session.ts";
 export {
   type AnyMachine,
   type Changes,

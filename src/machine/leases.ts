@@ -8,7 +8,7 @@
  */
 
 import { type ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
-import { LEASES_MAX } from "../platform/limits.ts";
+import { MAX_LEASES } from "../platform/limits.ts";
 import { emptyTree, type Tree } from "../platform/runtime/tree.ts";
 import { type Principal, UNRESTRICTED } from "../platform/security/rights.ts";
 import { Shares } from "../platform/security/shares.ts";
@@ -18,11 +18,11 @@ import { checkTimer, type Deadlines } from "./deadlines.ts";
 import { DeferredSizes, sizeOfDeferred } from "./deferred-sizes.ts";
 import type { Attachments } from "./machine.ts";
 import { packPieces } from "./pieces.ts";
-import { countMaxOf } from "./quota.ts";
+import { maxCountOf } from "./quota.ts";
 import { sizeOfPrincipal } from "./session.ts";
 
 /** Bounds the work of an entry. Beyond this number, each command or deadline fires only one attachment. */
-export const FIRED_PER_ENTRY_MAX = 500;
+export const MAX_FIRED_PER_ENTRY = 500;
 const Item = { lease: 0, attachment: 1, holder: 2, attachmentWithHolder: 3 } as const;
 /** The time to live of a lease that has ended, and exists only until its attachments have fired. */
 const ENDED = 0;
@@ -78,7 +78,7 @@ export class Leases {
   /** Of all leases so far, also those that have ended. */
   #longestTtlMs = 0;
   #firedInEntry = 0;
-  #leasesMax = LEASES_MAX;
+  #maxLeases = MAX_LEASES;
 
   /** @param accountBytes the stored bytes of each account, to which its attachments are added */
   constructor(deadlines: Pick<Deadlines, "set" | "clear" | "dueInMs">, accountBytes = new Shares()) {
@@ -102,7 +102,7 @@ export class Leases {
   }
 
   beginEntry(quotaBytes: number): void {
-    this.#leasesMax = Math.min(LEASES_MAX, countMaxOf(quotaBytes, LEASE_BYTES));
+    this.#maxLeases = Math.min(MAX_LEASES, maxCountOf(quotaBytes, LEASE_BYTES));
     this.#firedInEntry = 0;
   }
 
@@ -204,7 +204,7 @@ export class Leases {
   }
 
   #hasRoomFor({ account }: Principal): boolean {
-    return this.#leases.size < this.#leasesMax && this.#shares.roomOf(account, this.#leasesMax) > 0;
+    return this.#leases.size < this.#maxLeases && this.#shares.roomOf(account, this.#maxLeases) > 0;
   }
 
   #setHolder(id: string, holder: Principal): void {
@@ -234,7 +234,7 @@ export class Leases {
   /** Fires the attachments whose keys have the prefix, as far as this entry allows. Returns false if some are left. */
   #fire(prefix: string, fire: Fire): boolean {
     for (let count = 0, next = this.#first(prefix); next !== null; count++, next = this.#first(prefix)) {
-      if (count > 0 && this.#firedInEntry >= FIRED_PER_ENTRY_MAX) return false;
+      if (count > 0 && this.#firedInEntry >= MAX_FIRED_PER_ENTRY) return false;
       this.#firedInEntry++;
       this.#remove(next.id);
       fire(next.id, next.data, next.holder.account);

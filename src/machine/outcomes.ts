@@ -42,9 +42,9 @@ export interface ReplayOptions {
   readonly skipCommands?: readonly string[] | undefined;
 }
 
-const NAMES_MAX = 3;
-const TRIALS_MAX = 1_000;
-const NAME_LENGTH_MAX = 100;
+const MAX_NAMES = 3;
+const MAX_TRIALS = 1_000;
+const MAX_NAME_LENGTH = 100;
 
 /** Returns the name of a run in `skipCommands`. */
 export const idOfRun = ({ machine, command, index, position }: CommandRun): string =>
@@ -113,9 +113,9 @@ export class Outcomes {
 
   /** The only member of a cluster has no others to compare with. So it runs a command twice now and then. */
   isTrialDue({ machine, command, index }: CommandRun): boolean {
-    if (this.onTrialDiffers === null || index <= this.replayEnd || this.#tried.size >= TRIALS_MAX) return false;
+    if (this.onTrialDiffers === null || index <= this.replayEnd || this.#tried.size >= MAX_TRIALS) return false;
     const { size } = this.#tried;
-    return this.#tried.add(`${machine}.${command.slice(0, NAME_LENGTH_MAX)}`).size > size;
+    return this.#tried.add(`${machine}.${command.slice(0, MAX_NAME_LENGTH)}`).size > size;
   }
 
   /** Each command gets a trial again. */
@@ -131,8 +131,8 @@ export class Outcomes {
     while (pending[at]?.index === index && pending[at]?.machine !== machine) at--;
     const before = pending[at]?.index === index ? pending[at] : undefined;
     const names = before?.commands ?? [];
-    const name = shorten(command, NAME_LENGTH_MAX);
-    const commands = name === "" || names.length === NAMES_MAX || names.includes(name) ? names : [...names, name];
+    const name = shorten(command, MAX_NAME_LENGTH);
+    const commands = name === "" || names.length === MAX_NAMES || names.includes(name) ? names : [...names, name];
     pending[before === undefined ? pending.length : at] = {
       index,
       machine,
@@ -141,9 +141,9 @@ export class Outcomes {
     };
   }
 
-  /** Returns a record of the first pending outcomes: about `countMax`, but all of an entry. */
-  getRecord(countMax: number): OutcomeRecord {
-    const through = this.#pending[Math.min(countMax, this.#pending.length) - 1]?.index ?? 0;
+  /** Returns a record of the first pending outcomes: about `maxCount`, but all of an entry. */
+  getRecord(maxCount: number): OutcomeRecord {
+    const through = this.#pending[Math.min(maxCount, this.#pending.length) - 1]?.index ?? 0;
     const skipped = this.#skipped.filter(({ index }) => index <= through).map(idOfRun);
     return { type: "record-outcomes", through, skipped, hashes: this.#pending.slice(0, this.#countThrough(through)) };
   }
@@ -232,6 +232,6 @@ export const describeKeptState = (index: number): string =>
   `No connected node has the state that the cluster has acknowledged at index ${index}. It continues with that of this node.`;
 
 export const describeResumed = (run: Omit<CommandRun, "position"> & { readonly id: string }): string =>
-  `Running ${describeCommands({ ...run, commands: [shorten(run.command, NAME_LENGTH_MAX)] })}, which may not have ended ` +
+  `Running ${describeCommands({ ...run, commands: [shorten(run.command, MAX_NAME_LENGTH)] })}, which may not have ended ` +
   "before the restart. If this is the last such line before the process hangs or dies, correct the command, or start " +
-  `all nodes with the option skipCommands: [${JSON.stringify(shorten(run.id, 3 * NAME_LENGTH_MAX))}].`;
+  `all nodes with the option skipCommands: [${JSON.stringify(shorten(run.id, 3 * MAX_NAME_LENGTH))}].`;

@@ -3,8 +3,8 @@
 import { ByteWriter } from "../platform/codec/bytes.ts";
 
 /** A piece ends when it has reached this size. Its last item can exceed it. */
-export const PIECE_BYTES_MAX = 64 * 1024;
-const BUFFER_BYTES = PIECE_BYTES_MAX + 8 * 1024;
+export const MAX_PIECE_BYTES = 64 * 1024;
+const BUFFER_BYTES = MAX_PIECE_BYTES + 8 * 1024;
 
 /** Yields at least one piece. Each starts with `head`, and has as many items as fit. */
 export function* packPieces<Item>(
@@ -14,7 +14,7 @@ export function* packPieces<Item>(
 ): Generator<Uint8Array> {
   let piece = new ByteWriter().raw(head); // Most lists are short.
   for (const item of items) {
-    if (piece.length >= PIECE_BYTES_MAX) {
+    if (piece.length >= MAX_PIECE_BYTES) {
       yield piece.finish();
       piece = new ByteWriter(BUFFER_BYTES).raw(head);
     }

@@ -107,7 +107,7 @@ const ACCOUNT_RESERVE_BYTES = 64 * 1024;
 export const WARNING_SHARE = 0.7;
 
 /** Returns how many sessions or leases of a size there may be. */
-export const countMaxOf = (quotaBytes: number, bytes: number): number =>
+export const maxCountOf = (quotaBytes: number, bytes: number): number =>
   Math.floor((quotaBytes * CLIENTS_SHARE) / bytes);
 
 /** A quota that rejects nothing. */

@@ -187,8 +187,8 @@ export class Replica {
   }
 
   /** Returns how many more sessions an account may open. */
-  sessionRoomOf(account: string | null, sessionsMax: number): number {
-    return this.#sessions.roomOf(account, sessionsMax);
+  sessionRoomOf(account: string | null, maxSessions: number): number {
+    return this.#sessions.roomOf(account, maxSessions);
   }
 
   /** False if the session has ended, or belongs to another client. One above the applied index may still be opened. */

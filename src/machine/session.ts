@@ -3,7 +3,7 @@
 import type { Tree } from "../platform/runtime/tree.ts";
 import type { Principal } from "../platform/security/rights.ts";
 import type { Outcome } from "../transport/protocol/entry.ts";
-import { CLIENTS_SHARE, countMaxOf } from "./quota.ts";
+import { CLIENTS_SHARE, maxCountOf } from "./quota.ts";
 import { BINARY_BYTES, sizeOfText } from "./size.ts";
 
 export interface Session {
@@ -43,14 +43,14 @@ export const newSession = (snapshotCount: number, secret: string, principal: Pri
 export const SESSION_BYTES = 256;
 const OUTCOME_BYTES = 64;
 
-export const sessionsMaxOf = (quotaBytes: number): number => countMaxOf(quotaBytes, SESSION_BYTES);
+export const maxSessionsOf = (quotaBytes: number): number => maxCountOf(quotaBytes, SESSION_BYTES);
 
-/** The limit for the stored results of all sessions. When it is reached, each session can still store `SHARE_BYTES_MIN`. */
-const STORED_BYTES_MAX = 64 * 1024 * 1024;
-const SHARE_BYTES_MAX = 4 * 1024 * 1024;
-const SHARE_BYTES_MIN = 32 * 1024;
+/** The limit for the stored results of all sessions. When it is reached, each session can still store `MIN_SHARE_BYTES`. */
+const MAX_STORED_BYTES = 64 * 1024 * 1024;
+const MAX_SHARE_BYTES = 4 * 1024 * 1024;
+const MIN_SHARE_BYTES = 32 * 1024;
 /** An account has many sessions. */
-const ACCOUNT_SHARE_BYTES_MIN = 1024;
+const MIN_ACCOUNT_SHARE_BYTES = 1024;
 
 /**
  * Returns how many bytes of results one session may store. If it has more, no further commands are applied until the client
@@ -61,9 +61,9 @@ const ACCOUNT_SHARE_BYTES_MIN = 1024;
  * @param getRoom returns how much of a limit the other sessions of its account leave
  */
 export function storedShare(storedBytes: number, quotaBytes: number, getRoom: (limit: number) => number): number {
-  const limit = Math.min(STORED_BYTES_MAX, quotaBytes * CLIENTS_SHARE);
-  const share = Math.max(SHARE_BYTES_MIN, Math.min(SHARE_BYTES_MAX, (limit - storedBytes) / 4));
-  return Math.min(share, Math.max(ACCOUNT_SHARE_BYTES_MIN, getRoom(limit)));
+  const limit = Math.min(MAX_STORED_BYTES, quotaBytes * CLIENTS_SHARE);
+  const share = Math.max(MIN_SHARE_BYTES, Math.min(MAX_SHARE_BYTES, (limit - storedBytes) / 4));
+  return Math.min(share, Math.max(MIN_ACCOUNT_SHARE_BYTES, getRoom(limit)));
 }
 
 /** Returns the memory that a session or a lease needs for its client. */

@@ -21,15 +21,15 @@ const ENTRY_BYTES = 48;
 /** A typed array and its buffer, without the bytes. */
 export const BINARY_BYTES = 224;
 /** Objects share the keys that a program names. Keys from data, such as ids, are many or look different. */
-const SHARED_KEYS_MAX = 16;
-const SHARED_KEY_LENGTH_MAX = 32;
+const MAX_SHARED_KEYS = 16;
+const MAX_SHARED_KEY_LENGTH = 32;
 /** A key that is not shared, in a hash table, or with a hidden class of its own. */
 const DICTIONARY_KEY_BYTES = 96;
 const OWN_KEY_BYTES = 160;
 /** Up to this length, a loop is faster than a regular expression. */
-const SHORT_TEXT_MAX = 24;
+const MAX_SHORT_TEXT = 24;
 /** The size of a container is remembered if measuring it takes this many steps. */
-const STEPS_MAX = 64;
+const MAX_STEPS = 64;
 
 /** The sizes of large containers. This only saves time: no size depends on it. */
 const knownSizes = new WeakMap<object, number>();
@@ -38,7 +38,7 @@ let steps = 0;
 
 /** Engines store a text in one byte for each character, unless it has one that needs two. */
 export function isTwoByteText(text: string): boolean {
-  if (text.length > SHORT_TEXT_MAX) return /[\u0100-\uffff]/.test(text);
+  if (text.length > MAX_SHORT_TEXT) return /[\u0100-\uffff]/.test(text);
   for (let i = 0; i < text.length; i++) if (text.charCodeAt(i) > 0xff) return true;
   return false;
 }
@@ -57,7 +57,7 @@ export function sizeOf(value: unknown): number {
   if (known !== undefined) return known;
   const start = steps;
   const size = shallowSizeOf(value) + contentSizeOf(value);
-  if (steps - start >= STEPS_MAX) {
+  if (steps - start >= MAX_STEPS) {
     knownSizes.set(value, size);
     steps = start;
   }
@@ -78,7 +78,7 @@ export function shallowSizeOf(value: unknown): number {
   const keys = Object.keys(value);
   let size = OBJECT_BYTES;
   for (const key of keys) {
-    if (keys.length > SHARED_KEYS_MAX) size += DICTIONARY_KEY_BYTES + sizeOfText(key);
+    if (keys.length > MAX_SHARED_KEYS) size += DICTIONARY_KEY_BYTES + sizeOfText(key);
     else size += isSharedKey(key) ? PROPERTY_BYTES : OWN_KEY_BYTES + sizeOfText(key);
   }
   return size;
@@ -86,7 +86,7 @@ export function shallowSizeOf(value: unknown): number {
 
 /** Whether a key has only letters and underscores. A loop is faster than a regular expression here. */
 function isSharedKey(key: string): boolean {
-  if (key.length === 0 || key.length > SHARED_KEY_LENGTH_MAX) return false;
+  if (key.length === 0 || key.length > MAX_SHARED_KEY_LENGTH) return false;
   for (let i = 0; i < key.length; i++) {
     const code = key.charCodeAt(i);
     if (!((code >= 0x61 && code <= 0x7a) || (code >= 0x41 && code <= 0x5a) || code === 0x5f)) return false;
@@ -111,5 +111,5 @@ export function updateSize(container: object, growth: number): void {
   const known = knownSizes.get(container);
   if (known !== undefined) knownSizes.set(container, known + growth);
   // While that takes little time: later it may have millions of entries.
-  else if ((container instanceof Map || container instanceof Set) && container.size >= STEPS_MAX) sizeOf(container);
+  else if ((container instanceof Map || container instanceof Set) && container.size >= MAX_STEPS) sizeOf(container);
 }

@@ -172,9 +172,9 @@ export function convertArgument<T>(prefix: string, run: () => T): T {
 }
 
 /** @throws ConclaveError `TOO_LARGE` */
-export function checkSize(what: string, bytes: number, bytesMax: number): void {
-  if (bytes <= bytesMax) return;
-  throw new ConclaveError("TOO_LARGE", `The ${what} has ${bytes} bytes. The limit is ${bytesMax}.`);
+export function checkSize(what: string, bytes: number, maxBytes: number): void {
+  if (bytes <= maxBytes) return;
+  throw new ConclaveError("TOO_LARGE", `The ${what} has ${bytes} bytes. The limit is ${maxBytes}.`);
 }
 
 /** Creates a `BUSY` error that asks the client to retry after a delay. */
@@ -198,5 +198,5 @@ export function messageOf(thrown: unknown): string {
 }
 
 /** Cuts off a text that may come from a client. The result can always be sent. */
-export const shorten = (text: string, lengthMax: number): string =>
-  (text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text).toWellFormed();
+export const shorten = (text: string, maxLength: number): string =>
+  (text.length > maxLength ? `${text.slice(0, maxLength)}…` : text).toWellFormed();

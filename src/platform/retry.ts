@@ -117,10 +117,10 @@ export const isNodeFault = (error: unknown): boolean => failureOf(error).isNodeF
 export const mayHaveEffect = (error: unknown): boolean => isNodeFault(error) && outcomeOf(error) !== "not-done";
 
 /** The delay after the first failure. It doubles with each further one. */
-const DELAY_MS_MIN = 20;
-const DELAY_MS_MAX = 1_000;
+const MIN_DELAY_MS = 20;
+const MAX_DELAY_MS = 1_000;
 /** The longest delay that a server can ask for. */
-const REQUESTED_MS_MAX = 5_000;
+const MAX_REQUESTED_MS = 5_000;
 
 type RetryEnvironment = Pick<ClientEnvironment, "clock" | "random" | "closed">;
 
@@ -147,19 +147,19 @@ export class Backoff {
     const nowMs = clock.nowMs();
     const requestedMs = retryAfterMs(error);
     if (requestedMs !== null) {
-      const delayMs = Math.min(Math.max(requestedMs, DELAY_MS_MIN), REQUESTED_MS_MAX) * (1 + random.next() / 2);
+      const delayMs = Math.min(Math.max(requestedMs, MIN_DELAY_MS), MAX_REQUESTED_MS) * (1 + random.next() / 2);
       this.#requestedUntilMs = Math.max(this.#requestedUntilMs, nowMs + delayMs);
     } else if (nowMs >= this.#untilMs) {
       // An attempt that took long has waited enough by itself.
-      if (nowMs - this.#untilMs > DELAY_MS_MAX) this.#failures = 0;
-      this.#untilMs = nowMs + Math.min(DELAY_MS_MIN * 2 ** this.#failures++, DELAY_MS_MAX) * (0.5 + random.next() / 2);
+      if (nowMs - this.#untilMs > MAX_DELAY_MS) this.#failures = 0;
+      this.#untilMs = nowMs + Math.min(MIN_DELAY_MS * 2 ** this.#failures++, MAX_DELAY_MS) * (0.5 + random.next() / 2);
     }
   }
 
   /** Goes back to the shortest delay. One that a server has asked for still applies. */
   reset(): void {
     if (this.#failures === 0) return;
-    if (this.#failures > 1) this.#untilMs = Math.min(this.#untilMs, this.#environment.clock.nowMs() + DELAY_MS_MIN);
+    if (this.#failures > 1) this.#untilMs = Math.min(this.#untilMs, this.#environment.clock.nowMs() + MIN_DELAY_MS);
     this.#failures = 0;
   }
 

@@ -85,7 +85,7 @@ export interface LogRead {
   readonly from: LogIndex;
   readonly through: LogIndex;
   /** Stop at this size, but read at least one entry. */
-  readonly bytesMax: number;
+  readonly maxBytes: number;
 }
 
 /**

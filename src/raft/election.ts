@@ -47,7 +47,7 @@ export function handleElectionTimeout(raft: Raft, effects: Effects, role: Follow
 const isWritingVote = (raft: Raft): boolean => raft.persistsInFlight.some(({ hasNewVote }) => hasNewVote);
 
 /** Limits the wait for other disks, in election timeouts: a write may also have waited for space, or for a pause. */
-const FLUSH_WAIT_TIMEOUTS_MAX = 4;
+const MAX_FLUSH_WAIT_TIMEOUTS = 4;
 
 /**
  * A new term or vote is durable, after `writeMs`. Other servers with such a disk need up to twice that time for their
@@ -56,7 +56,7 @@ const FLUSH_WAIT_TIMEOUTS_MAX = 4;
 export function handleVotePersisted(raft: Raft, writeMs: number): void {
   const { role, config, nowMs } = raft;
   if (role.name === "leader" || getLeader(raft) !== null) return;
-  const waitMs = Math.min(2 * writeMs, FLUSH_WAIT_TIMEOUTS_MAX * config.electionTimeoutMaxMs);
+  const waitMs = Math.min(2 * writeMs, MAX_FLUSH_WAIT_TIMEOUTS * config.electionTimeoutMaxMs);
   raft.votesDueMs = nowMs + waitMs;
   role.electionDeadlineMs = Math.max(role.electionDeadlineMs, nowMs) + waitMs;
 }
@@ -198,7 +198,7 @@ export function hasLeaderContact(raft: Raft): boolean {
   return (isFollowing || hasLeases(raft)) && raft.nowMs - raft.leaderContactMs < raft.config.electionTimeoutMinMs;
 }
 
-const hasLeases = ({ config }: Raft): boolean => config.clockDriftMax !== null;
+const hasLeases = ({ config }: Raft): boolean => config.maxClockDrift !== null;
 
 /** The election restriction: the candidate's log must be at least as up-to-date as this one (paper, section 5.4.1). */
 function isLogUpToDate(raft: Raft, { lastLogTerm, lastLogIndex }: RequestVote): boolean {
@@ -375,10 +375,10 @@ export function handleLinkLost(raft: Raft, effects: Effects, peer: NodeId): void
 }
 
 /** A leader that has not heard from a quorum for this many election timeouts gets no extra time after a stall. */
-export const STALLED_LEADER_TIMEOUTS_MAX = 2;
+export const MAX_STALLED_LEADER_TIMEOUTS = 2;
 
 /** Stalls in a row after which a server no longer postpones its election. */
-const STALLS_MAX = 8;
+const MAX_STALLS = 8;
 
 /**
  * The process did not run for a while. Heartbeats of a healthy leader may be unread, so the election is postponed by
@@ -391,13 +391,13 @@ export function handleStall(raft: Raft): void {
     // The clock may have stopped too, so the start of the lease is no longer certain.
     role.leaseUntilMs = -Infinity;
     role.unconfirmedRounds = [];
-    const isReachable = hasRespondedWithin(raft, role, STALLED_LEADER_TIMEOUTS_MAX * config.electionTimeoutMinMs);
+    const isReachable = hasRespondedWithin(raft, role, MAX_STALLED_LEADER_TIMEOUTS * config.electionTimeoutMinMs);
     if (!hasQuorum(getConfiguration(raft), isReachable)) return;
     role.quorumDeadlineMs = raft.nowMs + config.electionTimeoutMinMs;
     role.stalledMs = raft.nowMs;
     return;
   }
-  if (raft.stalls >= STALLS_MAX) return;
+  if (raft.stalls >= MAX_STALLS) return;
   if (role.name === "follower" && role.preVoteReason === "leader-link-lost") return;
   raft.stalls++;
   // The random part keeps servers that stalled together, on one host, from starting elections at the same time.

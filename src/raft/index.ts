@@ -55,7 +55,7 @@ export {
   type ServerInstance,
 } from "./configuration.ts";
 export type * from "./effects.ts";
-export { STALLED_LEADER_TIMEOUTS_MAX } from "./election.ts";
+export { MAX_STALLED_LEADER_TIMEOUTS } from "./election.ts";
 export { Log, type Position } from "./log.ts";
 export { canChangeMembers } from "./membership.ts";
 export type * from "./messages.ts";

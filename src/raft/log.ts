@@ -138,10 +138,10 @@ export class Log {
   }
 
   /**
-   * Returns the entries from `from` to `through`, up to `bytesMax` bytes but at least one. Returns `null` if the first
+   * Returns the entries from `from` to `through`, up to `maxBytes` bytes but at least one. Returns `null` if the first
    * of them is no longer in memory.
    */
-  slice(from: LogIndex, bytesMax: number, through: LogIndex = this.#lastIndex): Entry[] | null {
+  slice(from: LogIndex, maxBytes: number, through: LogIndex = this.#lastIndex): Entry[] | null {
     if (from > through) return [];
     const firstCached = this.#lastIndex - (this.#cache.length - this.#head) + 1;
     if (from < firstCached) return null;
@@ -151,15 +151,15 @@ export class Log {
       const entry = this.#cache[i];
       if (entry == null || entry.index > through) break;
       bytes += entryBytes(entry);
-      if (bytes > bytesMax && entries.length > 0) break;
+      if (bytes > maxBytes && entries.length > 0) break;
       entries.push(entry);
     }
     return entries;
   }
 
-  /** Removes the oldest entries from memory, none after `through`, until at most `bytesMax` bytes are left. */
-  evict(through: LogIndex, bytesMax: number): void {
-    this.#dropCached((entry) => entry.index <= through && this.#cacheBytes > bytesMax);
+  /** Removes the oldest entries from memory, none after `through`, until at most `maxBytes` bytes are left. */
+  evict(through: LogIndex, maxBytes: number): void {
+    this.#dropCached((entry) => entry.index <= through && this.#cacheBytes > maxBytes);
   }
 
   #dropCached(isDropped: (oldest: Entry) => boolean): void {

@@ -95,13 +95,13 @@ function checkConfirmedRounds(raft: Raft, effects: Effects, leader: Leader): voi
  * election timeout after they received it. Their clocks may run faster than the leader's.
  */
 function renewLease(raft: Raft, leader: Leader, confirmed: number): void {
-  const { clockDriftMax, electionTimeoutMinMs } = raft.config;
+  const { maxClockDrift, electionTimeoutMinMs } = raft.config;
   let sentMs = -Infinity;
   while (leader.unconfirmedRounds[0] !== undefined && leader.unconfirmedRounds[0].round <= confirmed) {
     sentMs = leader.unconfirmedRounds.shift()?.sentMs ?? sentMs;
   }
-  if (clockDriftMax === null) return;
-  leader.leaseUntilMs = Math.max(leader.leaseUntilMs, sentMs + electionTimeoutMinMs * (1 - clockDriftMax));
+  if (maxClockDrift === null) return;
+  leader.leaseUntilMs = Math.max(leader.leaseUntilMs, sentMs + electionTimeoutMinMs * (1 - maxClockDrift));
 }
 
 function answerRead(raft: Raft, effects: Effects, requester: ReadRequester, index: LogIndex): void {

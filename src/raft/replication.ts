@@ -92,19 +92,19 @@ export function replicate(raft: Raft, effects: Effects): void {
 }
 
 function replicateTo(raft: Raft, effects: Effects, follower: Progress): void {
-  const { appendsInFlightMax, appendBytesInFlightMax, appendBytesMax } = raft.config;
+  const { maxAppendsInFlight, maxAppendBytesInFlight, maxAppendBytes } = raft.config;
   if (follower.nextIndex <= raft.log.base.index) {
     sendInstallSnapshot(raft, effects, follower);
     return;
   }
   while (!follower.isReadingDisk) {
-    const windowMax = follower.mode === "probe" ? 1 : appendsInFlightMax;
-    if (follower.inFlight.length >= windowMax || follower.inFlightBytes >= appendBytesInFlightMax) return;
+    const maxWindow = follower.mode === "probe" ? 1 : maxAppendsInFlight;
+    if (follower.inFlight.length >= maxWindow || follower.inFlightBytes >= maxAppendBytesInFlight) return;
     if (follower.mode === "replicate" && follower.nextIndex > raft.log.lastIndex) return;
-    const entries = raft.log.slice(follower.nextIndex, appendBytesMax);
+    const entries = raft.log.slice(follower.nextIndex, maxAppendBytes);
     if (entries === null) {
       const { id: to, nextIndex: from } = follower;
-      effects.logReads.push({ to, from, through: raft.log.lastIndex, bytesMax: appendBytesMax });
+      effects.logReads.push({ to, from, through: raft.log.lastIndex, maxBytes: maxAppendBytes });
       follower.isReadingDisk = true;
       return;
     }

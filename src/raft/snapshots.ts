@@ -108,7 +108,7 @@ function resetLogOnDisk(raft: Raft, base: Position): void {
 }
 
 /** How long the leader keeps entries for a follower that does not respond, in election timeouts. */
-const SILENT_TIMEOUTS_MAX = 10;
+const MAX_SILENT_TIMEOUTS = 10;
 
 /**
  * Returns the last index up to which the log may be compacted. Keeps entries that a responding follower needs,
@@ -119,7 +119,7 @@ export function getCompactableIndex(raft: Raft): LogIndex {
   let compactable: number = Math.min(snapshot.index, appliedIndex);
   const followers = role.name === "leader" ? role.followers.values() : [];
   for (const { id, pendingSnapshot, matchIndex, lastContactMs } of followers) {
-    if (raft.nowMs - lastContactMs > SILENT_TIMEOUTS_MAX * config.electionTimeoutMaxMs) continue;
+    if (raft.nowMs - lastContactMs > MAX_SILENT_TIMEOUTS * config.electionTimeoutMaxMs) continue;
     if (pendingSnapshot !== null) compactable = Math.min(compactable, pendingSnapshot.index);
     else if (raft.linked.has(id)) compactable = Math.min(compactable, matchIndex);
   }

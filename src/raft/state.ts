@@ -221,7 +221,7 @@ export function createRaft(config: RaftConfig, recovered: RecoveredState, nowMs:
     nowMs,
     randomState: mixSeed(seed),
     // This server may have heard from a leader just before it restarted, and must not break that leader's lease.
-    leaderContactMs: config.clockDriftMax === null ? -Infinity : nowMs,
+    leaderContactMs: config.maxClockDrift === null ? -Infinity : nowMs,
     matchedIndex: NO_INDEX,
     failedElections: 0,
     votesDueMs: -Infinity,
@@ -354,15 +354,15 @@ export function getRetryTimeouts(config: Pick<RaftConfig, "electionTimeoutMinMs"
 
 /** With leases, an earlier leader may still serve reads, so a server has to wait for a whole election timeout. */
 export function randomRetryTimeoutMs(raft: Raft): number {
-  if (raft.config.clockDriftMax !== null) return randomElectionTimeoutMs(raft);
+  if (raft.config.maxClockDrift !== null) return randomElectionTimeoutMs(raft);
   const { minMs, maxMs } = getRetryTimeouts(raft.config);
   return minMs + nextRandom(raft) * (maxMs - minMs);
 }
 
-const BACK_OFF_FACTOR_MAX = 32;
+const MAX_BACK_OFF_FACTOR = 32;
 
 /** Returns 1, doubled for each failed election: the voters may need more time, or the candidates more distance. */
-export const getBackOffFactor = (raft: Raft): number => Math.min(2 ** raft.failedElections, BACK_OFF_FACTOR_MAX);
+export const getBackOffFactor = (raft: Raft): number => Math.min(2 ** raft.failedElections, MAX_BACK_OFF_FACTOR);
 
 /**
  * Returns a short random delay before an election that does not wait for the election timeout. Its maximum backs off up

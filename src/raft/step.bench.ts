@@ -29,11 +29,11 @@ function follower(): Raft {
     electionTimeoutMinMs: 300,
     electionTimeoutMaxMs: 600,
     earlyElectionDelayMaxMs: 10,
-    appendBytesMax: 1024 * 1024,
-    appendsInFlightMax: 64,
-    appendBytesInFlightMax: 4 * 1024 * 1024,
-    logCacheBytesMax: 1024 * 1024,
-    clockDriftMax: null,
+    maxAppendBytes: 1024 * 1024,
+    maxAppendsInFlight: 64,
+    maxAppendBytesInFlight: 4 * 1024 * 1024,
+    maxLogCacheBytes: 1024 * 1024,
+    maxClockDrift: null,
   };
   const members = IDS.map((id) => ({ id, url: `ws://${id}` }));
   const recovered = {

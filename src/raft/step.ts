@@ -88,7 +88,7 @@ export function step(raft: Raft, inputs: readonly RaftInput[], nowMs: number): E
   if (raft.role.name === "leader") continueChange(raft, effects, raft.role);
   replicate(raft, effects); // After all inputs, so that one message carries the entries of the whole batch.
   if (raft.role.name === "leader") continueTransfer(raft, effects, raft.role);
-  raft.log.evict(Math.min(raft.appliedIndex, raft.durableIndex) as LogIndex, raft.config.logCacheBytesMax);
+  raft.log.evict(Math.min(raft.appliedIndex, raft.durableIndex) as LogIndex, raft.config.maxLogCacheBytes);
   effects.persist = nextPersist(raft);
   effects.commitIndex = raft.commitIndex;
   effects.deadlineMs = getDeadlineMs(raft);

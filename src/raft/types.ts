@@ -66,19 +66,19 @@ export interface RaftConfig {
    */
   readonly earlyElectionDelayMaxMs: number;
   /** The most bytes of entries in one AppendEntries. An entry that is larger than this is sent alone. */
-  readonly appendBytesMax: number;
+  readonly maxAppendBytes: number;
   /** The most unacknowledged AppendEntries per follower. */
-  readonly appendsInFlightMax: number;
+  readonly maxAppendsInFlight: number;
   /** The most bytes of entries in unacknowledged AppendEntries per follower. */
-  readonly appendBytesInFlightMax: number;
+  readonly maxAppendBytesInFlight: number;
   /**
    * The most bytes of applied and durable entries to keep in memory. A follower that needs older entries waits until
    * they are read from the disk.
    */
-  readonly logCacheBytesMax: number;
+  readonly maxLogCacheBytes: number;
   /**
    * How much faster one clock in the cluster may run than another: 0.01 for 1 %. Leaders then serve reads under a lease
    * (thesis, section 6.4.1). Null disables leases. Must be the same on all servers: followers keep to the leases.
    */
-  readonly clockDriftMax: number | null;
+  readonly maxClockDrift: number | null;
 }

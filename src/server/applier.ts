@@ -4,9 +4,9 @@ import { type Entry, EntryKind, type LogIndex, logIndex, NO_INDEX } from "../raf
 import type { Applied } from "../transport/protocol/entry.ts";
 import type { NodeContext } from "./context.ts";
 
-const SLICE_BYTES_MAX = 256 * 1024;
+const MAX_SLICE_BYTES = 256 * 1024;
 /** How long one turn may apply entries, and how long it may answer reads. */
-export const TURN_MS_MAX = 5;
+export const MAX_TURN_MS = 5;
 
 export interface AppliedEntry {
   readonly entry: Entry;
@@ -60,7 +60,7 @@ export class Applier {
   /** Applies entries for as long as a turn may take, and returns them one by one. */
   *run(): Generator<AppliedEntry> {
     const { clock, replica, wake } = this.#context;
-    const endMs = clock.nowMs() + TURN_MS_MAX;
+    const endMs = clock.nowMs() + MAX_TURN_MS;
     while (!this.#isReading && !this.isCurrent && !this.isPaused && replica.missing === null) {
       const entries = this.#getNext();
       if (entries === null) {
@@ -87,13 +87,13 @@ export class Applier {
     // The state may have been replaced by an older one since they were read.
     this.#entriesRead = entries[0]?.index === next ? entries : [];
     if (this.#entriesRead.length > 0) return this.#entriesRead;
-    return this.#context.raft.log.slice(next, SLICE_BYTES_MAX, this.#commitIndex);
+    return this.#context.raft.log.slice(next, MAX_SLICE_BYTES, this.#commitIndex);
   }
 
   #read(): void {
     const { readLog, wake } = this.#context;
     this.#isReading = true;
-    void readLog(logIndex(this.appliedIndex + 1), this.#commitIndex, SLICE_BYTES_MAX).then((entries) => {
+    void readLog(logIndex(this.appliedIndex + 1), this.#commitIndex, MAX_SLICE_BYTES).then((entries) => {
       this.#isReading = false;
       this.#entriesRead = entries;
       wake();

@@ -113,7 +113,7 @@ export interface NodeContext extends NodeResources {
   /** Requests another turn, for example to continue work that would take too long in this one. */
   readonly wake: () => void;
   /** Reads entries from the log file. Returns none if the log was compacted past `from`. */
-  readonly readLog: (from: LogIndex, through: LogIndex, bytesMax: number) => Promise<readonly Entry[]>;
+  readonly readLog: (from: LogIndex, through: LogIndex, maxBytes: number) => Promise<readonly Entry[]>;
   /** Stops the node for good. */
   readonly fail: (error: unknown) => void;
 }

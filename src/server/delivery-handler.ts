@@ -34,7 +34,7 @@ const mixedShapes = (): ConclaveError =>
 const NO_MEMBERS = "A cluster with the option `storage` has no members to change. Start or stop replicas instead.";
 
 /** Replicas keep the ids of revoked keys in memory. */
-const REVOKED_KEYS_MAX = 10_000;
+const MAX_REVOKED_KEYS = 10_000;
 
 export class DeliveryHandler {
   readonly #context: NodeContext;
@@ -293,7 +293,7 @@ export class DeliveryHandler {
           answer.ok({ type: "done" });
           return;
         }
-        if (this.#context.replica.revokedKeys.size >= REVOKED_KEYS_MAX) {
+        if (this.#context.replica.revokedKeys.size >= MAX_REVOKED_KEYS) {
           throw new ConclaveError("BUSY", "Too many keys were revoked. Replace the key of the cluster instead.");
         }
         proposals.propose({ type: "revoke-key", id: message.id }, answer, peer);

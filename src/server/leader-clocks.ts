@@ -11,7 +11,7 @@
 
 import { type Entry, EntryKind } from "../raft/index.ts";
 import type { Peer } from "../transport/mailbox/index.ts";
-import { type ClockReading, READINGS_MAX, timesOf } from "../transport/protocol/entry.ts";
+import { type ClockReading, MAX_READINGS, timesOf } from "../transport/protocol/entry.ts";
 import type { NodeContext } from "./context.ts";
 
 type LeaderClocksContext = Pick<NodeContext, "clock" | "raft" | "replica" | "peers">;
@@ -57,7 +57,7 @@ export class LeaderClocks {
     const known = this.#readings.get(term);
     if (known !== undefined && (clockMs - known.clockMs || known.takenMs - takenMs) <= 0) return;
     this.#readings.set(term, { clockMs, takenMs });
-    if (this.#readings.size > READINGS_MAX) this.#readings.delete(Math.min(...this.#readings.keys()));
+    if (this.#readings.size > MAX_READINGS) this.#readings.delete(Math.min(...this.#readings.keys()));
   }
 
   sendTo(peer: Peer): void {

@@ -65,7 +65,7 @@ export class NodeActor {
       health: { divergedAt: null, isReplaced: false, divergences: 0, pause: null },
       submit: (input) => this.#submit(input),
       wake: () => this.#wake(),
-      readLog: (from, through, bytesMax) => this.#readLog(from, through, bytesMax),
+      readLog: (from, through, maxBytes) => this.#readLog(from, through, maxBytes),
       fail: (error) => this.#fail(error),
     };
     this.#parts = createParts(this.#context);
@@ -269,8 +269,8 @@ export class NodeActor {
 
     outbox.send(effects.messages);
     outbox.sendAfterPersist(effects.messagesAfterPersist);
-    for (const { to, from, through, bytesMax } of effects.logReads) {
-      void this.#readLog(from, through, bytesMax).then((entries) => submit({ type: "log-read", to, entries }));
+    for (const { to, from, through, maxBytes } of effects.logReads) {
+      void this.#readLog(from, through, maxBytes).then((entries) => submit({ type: "log-read", to, entries }));
     }
     snapshots.carryOut(effects);
     proposals.handleCommitted(effects.commitIndex);
@@ -413,10 +413,10 @@ export class NodeActor {
     this.#actor.post({ type: "wake-up" });
   }
 
-  async #readLog(from: LogIndex, through: LogIndex, bytesMax: number): Promise<readonly Entry[]> {
+  async #readLog(from: LogIndex, through: LogIndex, maxBytes: number): Promise<readonly Entry[]> {
     const { wal, raft } = this.#context;
     try {
-      const stored = await wal.read(from, through, bytesMax, (index) => raft.log.termAt(index as LogIndex));
+      const stored = await wal.read(from, through, maxBytes, (index) => raft.log.termAt(index as LogIndex));
       return stored.map(toEntry);
     } catch (error) {
       if (!hasCode(error, "COMPACTED")) this.#fail(error);

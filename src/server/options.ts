@@ -95,7 +95,7 @@ export interface NodeOptions extends ReplayOptions {
    * Allows reads with `consistency: "lease"`. The value is the most by which one clock of the cluster may run faster than
    * another, as a share below 1, and must be the same on all nodes. Leases make failovers slower. By default there are none.
    */
-  readonly clockDriftMax?: number | null | undefined;
+  readonly maxClockDrift?: number | null | undefined;
   /** The largest quota that this node accepts. By default it follows from the memory of the environment. */
   readonly quotaBytes?: number | null | undefined;
   readonly onEvent: (event: NodeEvent) => void;

@@ -70,8 +70,8 @@ export class Outbox {
    * and repetitions would fill it until the link breaks. Dropping them is safe: the core will repeat them later.
    */
   #isClogged(peer: Peer, message: Message): boolean {
-    const { appendBytesInFlightMax } = this.#context.raft.config;
-    return message.type === "append-entries" && peer.bufferedBytes >= 2 * appendBytesInFlightMax;
+    const { maxAppendBytesInFlight } = this.#context.raft.config;
+    return message.type === "append-entries" && peer.bufferedBytes >= 2 * maxAppendBytesInFlight;
   }
 }
 

@@ -177,7 +177,7 @@ export class OutcomeCheck {
     };
     this.#isProposed = true;
     this.#proposedMs = nowMs;
-    const record = replica.outcomes.getRecord(Math.ceil(limits.messageBytesMax / HASH_BYTES));
+    const record = replica.outcomes.getRecord(Math.ceil(limits.maxMessageBytes / HASH_BYTES));
     this.#parts.proposals.propose(record, { ok: end, fail: end });
     return true;
   }

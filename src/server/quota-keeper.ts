@@ -5,7 +5,7 @@
  */
 
 import { WARNING_SHARE } from "../machine/index.ts";
-import { QUOTA_BYTES_MIN } from "../platform/limits.ts";
+import { MIN_QUOTA_BYTES } from "../platform/limits.ts";
 import { getConfiguration } from "../raft/index.ts";
 import type { Applied, Payload, QuotaOwner } from "../transport/protocol/entry.ts";
 import type { NodeContext } from "./context.ts";
@@ -24,7 +24,7 @@ const RELIEF_FACTOR = 0.85;
 /** Returns the quota that a node can hold; undefined if its memory has no limit. */
 export function getDefaultQuota(memoryBytes = Number.POSITIVE_INFINITY): number | undefined {
   const quotaMiB = Math.floor((memoryBytes - NODE_BYTES) / MEMORY_PER_QUOTA / MiB);
-  return Number.isFinite(quotaMiB) ? Math.max(QUOTA_BYTES_MIN, quotaMiB * MiB) : undefined;
+  return Number.isFinite(quotaMiB) ? Math.max(MIN_QUOTA_BYTES, quotaMiB * MiB) : undefined;
 }
 
 type KeeperContext = Pick<NodeContext, "raft" | "replica" | "peers" | "quotaBytes" | "onEvent">;

@@ -62,7 +62,7 @@ export class Recovery implements LogHandler {
   readonly records = new OutcomeRecords();
   readonly #snapshot: Snapshot;
   readonly #log: Log;
-  readonly #cacheBytesMax: number;
+  readonly #maxCacheBytes: number;
   #configurations: ConfigurationEntry[] = [];
   #hardState: HardState = { term: NO_TERM, votedFor: null, commitIndex: NO_INDEX };
   /** The end of the log file so far. */
@@ -71,9 +71,9 @@ export class Recovery implements LogHandler {
   #continuesSnapshot: boolean;
 
   /** @param snapshot see `getLatestSnapshot` */
-  constructor(snapshot: Snapshot, cacheBytesMax: number) {
+  constructor(snapshot: Snapshot, maxCacheBytes: number) {
     this.#snapshot = snapshot;
-    this.#cacheBytesMax = cacheBytesMax;
+    this.#maxCacheBytes = maxCacheBytes;
     this.#log = new Log({ index: snapshot.index, term: snapshot.term });
     this.#continuesSnapshot = snapshot.index === 0;
   }
@@ -98,7 +98,7 @@ export class Recovery implements LogHandler {
     if (!this.#continuesSnapshot) return;
     while ((this.#configurations.at(-1)?.index ?? 0) >= entry.index) this.#configurations.pop();
     this.#log.append(entry);
-    this.#log.evict(this.#log.lastIndex, this.#cacheBytesMax);
+    this.#log.evict(this.#log.lastIndex, this.#maxCacheBytes);
     addRevokedKey(this.revokedKeys, entry);
     this.records.add(entry);
     if (entry.kind === EntryKind.configuration) {

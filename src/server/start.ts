@@ -65,9 +65,9 @@ const EARLY_ELECTION_DELAY_MAX_MS = 30;
 const TRANSFER_POLL_MS = 2;
 const TRANSFER_RETRY_MS = 100;
 /** A replica that has a leader, and does not become ready, lets its program start after this time. */
-const SETTLE_MS_MAX = 300_000;
+const MAX_SETTLE_MS = 300_000;
 const SETTLE_POLL_MS = 20;
-const CONNECT_FAILURES_MAX = 1_000;
+const MAX_CONNECT_FAILURES = 1_000;
 const STARTING = { code: CloseCode.goingAway, reason: "the node is starting" };
 
 /**
@@ -164,7 +164,7 @@ export async function startNode(given: NodeOptions): Promise<RunningNode> {
     let running = await openLog(options, identity, restarts);
     isRunning = true;
     // Without a readiness probe, a deployment stops old replicas as soon as the programs of the new ones answer.
-    const endMs = clock.nowMs() + (options.discovery === undefined ? 0 : SETTLE_MS_MAX);
+    const endMs = clock.nowMs() + (options.discovery === undefined ? 0 : MAX_SETTLE_MS);
     while (clock.nowMs() < endMs && (restart !== null || !running.hasSettled())) await sleep(clock, SETTLE_POLL_MS);
     if (startFailures !== null && restart === null && running.status().role === "stopped") {
       isClosed = true;
@@ -233,15 +233,15 @@ async function openLog(options: NodeOptions, identity: IdentityFile, restarts: R
   const { environment, dataDir, limits, onEvent } = options;
   const { disk, clock } = environment;
   const holder: ActorHolder = { node: null, topics: null };
-  const chunkBytesMax = Math.floor(limits.messageBytesMax / 2);
+  const maxChunkBytes = Math.floor(limits.maxMessageBytes / 2);
   const { clusterId, clusterSalt: salt } = identity;
   if (clusterId !== null) await installNewClusterSnapshot({ disk, folder: dataDir, salt }, clusterId);
-  const store = await SnapshotStore.open(disk, dataDir, { salt, chunkBytesMax });
-  const recovery = new Recovery(getLatestSnapshot(store, identity), limits.logCacheBytesMax);
+  const store = await SnapshotStore.open(disk, dataDir, { salt, maxChunkBytes });
+  const recovery = new Recovery(getLatestSnapshot(store, identity), limits.maxLogCacheBytes);
   const walOptions = {
     salt: identity.salt,
     reserveBytes: disk.isAppendOnly ? 0 : RESERVE_BYTES,
-    segmentBytesMax: limits.segmentBytesMax,
+    maxSegmentBytes: limits.maxSegmentBytes,
     clock,
     onFull: (isFull: boolean) => {
       onEvent({ type: isFull ? "disk-full" : "disk-has-space" });
@@ -333,13 +333,13 @@ async function startActor(
     features: backup === undefined ? [] : [HAS_BACKUP],
     url,
     backoff: getBackoff(options.timing),
-    linkLimits: { messageBytesMax: limits.messageBytesMax, sendBufferBytesMax: limits.sendBufferBytesMax },
-    mailboxMax: limits.mailboxMax,
+    linkLimits: { maxMessageBytes: limits.maxMessageBytes, maxSendBufferBytes: limits.maxSendBufferBytes },
+    maxMailboxSize: limits.maxMailboxSize,
     verify: async (remote, dialedUrl) =>
       holder.node === null ? STARTING : holder.node.verifyLink(remote, dialedUrl).catch(checkDisk),
     onEvent,
     onConnectFailed: (to, { reason }) => {
-      if (connectFailures.size >= CONNECT_FAILURES_MAX) connectFailures.clear();
+      if (connectFailures.size >= MAX_CONNECT_FAILURES) connectFailures.clear();
       connectFailures.set(to, reason);
     },
   });
@@ -367,13 +367,13 @@ async function startActor(
       const { node, topics } = holder;
       return node === null || topics === null ? "" : node.metrics({ connections: system.connectionCount, topics });
     };
-    const { connectionsMax } = limits;
+    const { maxConnections } = limits;
     const ui = {
       getPage,
       getRecording: (after: number): string => holder.node?.recording(after) ?? "",
       isMemberOrigin: (origin: string): boolean => holder.node?.isMemberOrigin(origin) ?? false,
     };
-    await system.listen({ host, port, allowedOrigins, connectionsMax, whyNotReady, getMetrics, ui });
+    await system.listen({ host, port, allowedOrigins, maxConnections, whyNotReady, getMetrics, ui });
   } catch (error) {
     await system.close();
     if (!hasCode(error, "ADDRESS_IN_USE", "LISTEN_FAILED")) throw error;
@@ -456,7 +456,7 @@ async function transferLeadership(node: NodeActor, clock: Clock, timeoutMs: numb
 }
 
 function getRaftConfig(
-  { id, timing, limits, clockDriftMax = null }: NodeOptions,
+  { id, timing, limits, maxClockDrift = null }: NodeOptions,
   { incarnation }: IdentityFile,
 ): RaftConfig {
   // `timing` may be an object with other settings, which the core must not keep: its state is recorded.
@@ -468,11 +468,11 @@ function getRaftConfig(
     electionTimeoutMinMs,
     electionTimeoutMaxMs,
     earlyElectionDelayMaxMs: Math.min(EARLY_ELECTION_DELAY_MAX_MS, timing.electionTimeoutMinMs / 2),
-    appendBytesMax: Math.min(limits.appendBytesMax, limits.messageBytesMax - APPEND_HEADROOM_BYTES),
-    appendsInFlightMax: limits.appendsInFlightMax,
-    appendBytesInFlightMax: limits.appendBytesInFlightMax,
-    logCacheBytesMax: limits.logCacheBytesMax,
-    clockDriftMax,
+    maxAppendBytes: Math.min(limits.maxAppendBytes, limits.maxMessageBytes - APPEND_HEADROOM_BYTES),
+    maxAppendsInFlight: limits.maxAppendsInFlight,
+    maxAppendBytesInFlight: limits.maxAppendBytesInFlight,
+    maxLogCacheBytes: limits.maxLogCacheBytes,
+    maxClockDrift,
   };
 }
 

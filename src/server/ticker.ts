@@ -9,7 +9,7 @@ import type { LeaderClocks } from "./leader-clocks.ts";
 import type { Proposals } from "./requests/proposals.ts";
 
 /** Deadlines within this time share a tick. It also leaves time for other work while very many are due. */
-const INTERVAL_MS_MIN = 5;
+const MIN_INTERVAL_MS = 5;
 /** A wall clock that has moved by more than this against the monotonic one was set. */
 const WALL_STEP_MS = 1_000;
 const FIRST_PROGRESS_MS = 1_000;
@@ -45,7 +45,7 @@ export class Ticker {
       this.#resumedMs = readings.every((reading) => reading.term === term) && role.noopIndex > 1 ? clock.nowMs() : null;
       this.#tick(readings);
     } else if (replica.deadlines.size > 0) {
-      const atMs = Math.max(this.#getNextMs(), this.#tickedMs + INTERVAL_MS_MIN);
+      const atMs = Math.max(this.#getNextMs(), this.#tickedMs + MIN_INTERVAL_MS);
       if (atMs <= clock.nowMs()) this.#tick([]);
       else this.#alarm.setFor(atMs);
     }

@@ -13,10 +13,10 @@ import { clusterSaltOf } from "./identity.ts";
 import { readSnapshot, type VerifiedSnapshot, verifySnapshot } from "./snapshot-file.ts";
 import {
   addChunk,
-  CHUNK_BYTES_MAX,
   CHUNK_HEADER_BYTES,
   ChunkKind,
   INITIAL_PROGRESS,
+  MAX_CHUNK_BYTES,
   readChunk,
   writeChunk,
 } from "./snapshot-format.ts";
@@ -95,7 +95,7 @@ async function readBackupHeader(disk: Disk, path: string): Promise<BackupHeader>
   let file: DiskFile | null = null;
   try {
     file = await disk.open(path, "reading");
-    const bytes = await file.read(0, 2 * (CHUNK_HEADER_BYTES + CHUNK_BYTES_MAX));
+    const bytes = await file.read(0, 2 * (CHUNK_HEADER_BYTES + MAX_CHUNK_BYTES));
     const result = readChunk(NO_SALT, bytes, 0);
     if (result.type !== "chunk" || result.chunk.kind !== ChunkKind.backup) {
       throw dataError(path, 0, "this is not the header of a backup");

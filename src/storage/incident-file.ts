@@ -10,10 +10,10 @@ import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
 import { checkVersion, dataError, toDiskError } from "./files.ts";
 import {
-  CHUNK_BYTES_MAX,
   CHUNK_HEADER_BYTES,
   type Chunk,
   ChunkKind,
+  MAX_CHUNK_BYTES,
   readChunk,
   writeChunk,
 } from "./snapshot-format.ts";
@@ -56,8 +56,8 @@ export class IncidentWriter {
   add(piece: Uint8Array): Promise<void> {
     const chunks: Pick<Chunk, "kind" | "content">[] = [];
     let rest = piece;
-    for (; rest.byteLength > CHUNK_BYTES_MAX; rest = rest.subarray(CHUNK_BYTES_MAX)) {
-      chunks.push({ kind: ChunkKind.part, content: rest.subarray(0, CHUNK_BYTES_MAX) });
+    for (; rest.byteLength > MAX_CHUNK_BYTES; rest = rest.subarray(MAX_CHUNK_BYTES)) {
+      chunks.push({ kind: ChunkKind.part, content: rest.subarray(0, MAX_CHUNK_BYTES) });
     }
     return this.#write([...chunks, { kind: ChunkKind.piece, content: rest }]);
   }
@@ -117,7 +117,7 @@ async function* chunksIn(file: DiskFile, path: string): AsyncGenerator<Chunk> {
   if (size === 0) throw dataError(path, 0, "the file is empty");
   let count = 0;
   for (let at = 0; at < size; ) {
-    const bytes = await file.read(at, CHUNK_HEADER_BYTES + CHUNK_BYTES_MAX); // At least one chunk.
+    const bytes = await file.read(at, CHUNK_HEADER_BYTES + MAX_CHUNK_BYTES); // At least one chunk.
     let end = 0;
     let result = readChunk(NO_SALT, bytes, 0);
     for (; result.type === "chunk"; result = readChunk(NO_SALT, bytes, end)) {

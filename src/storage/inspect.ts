@@ -74,7 +74,7 @@ export interface Inspection extends LogReport {
   readonly damage: Damage | null;
 }
 
-const ATTEMPTS_MAX = 5;
+const MAX_ATTEMPTS = 5;
 
 /**
  * Inspects the data directory of a node. The node may be running.
@@ -89,7 +89,7 @@ export async function inspect(disk: Disk, folder: string): Promise<Inspection> {
     } catch (error) {
       // A running node has deleted a file after the folder was listed.
       const isDeleted = isNotFoundError(error) || (error instanceof Error && isNotFoundError(error.cause));
-      if (!isDeleted || attempt === ATTEMPTS_MAX) throw toDiskError(error, `${folder} can't be read`);
+      if (!isDeleted || attempt === MAX_ATTEMPTS) throw toDiskError(error, `${folder} can't be read`);
     }
   }
 }

@@ -5,7 +5,6 @@ import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
 import { dataError, toDiskError } from "./files.ts";
 import {
   addChunk,
-  CHUNK_BYTES_MAX,
   CHUNK_HEADER_BYTES,
   type Chunk,
   ChunkKind,
@@ -15,6 +14,7 @@ import {
   encodeHeader,
   INITIAL_PROGRESS,
   isConsistent,
+  MAX_CHUNK_BYTES,
   readChunk,
   type SnapshotHeader,
   type SnapshotInfo,
@@ -55,9 +55,9 @@ export async function writeSnapshot(
   salt: number,
   header: SnapshotHeader,
   pieces: Pieces,
-  chunkBytesMax = CHUNK_BYTES_MAX,
+  maxChunkBytes = MAX_CHUNK_BYTES,
 ): Promise<SnapshotInfo> {
-  const partBytes = Math.min(chunkBytesMax, CHUNK_BYTES_MAX);
+  const partBytes = Math.min(maxChunkBytes, MAX_CHUNK_BYTES);
   let progress = INITIAL_PROGRESS;
   let buffer = new ByteWriter(BUFFER_BYTES);
   let written = 0;
@@ -97,7 +97,7 @@ export async function writeSnapshot(
 export function readSnapshotInfo(disk: Disk, path: string, salt: number): Promise<SnapshotInfo> {
   return withFile(disk, path, async (file) => {
     const bytes = await file.size();
-    const first = readChunk(salt, await file.read(0, CHUNK_HEADER_BYTES + CHUNK_BYTES_MAX), 0);
+    const first = readChunk(salt, await file.read(0, CHUNK_HEADER_BYTES + MAX_CHUNK_BYTES), 0);
     const header = first.type === "chunk" ? addChecked(path, 0, INITIAL_PROGRESS, first.chunk).header : null;
     if (header === null) throw dataError(path, 0, "the header is invalid");
     const endOffset = Math.max(bytes - END_CHUNK_BYTES, 0);
@@ -150,15 +150,15 @@ export async function* readSnapshot(disk: Disk, path: string, salt: number, star
 }
 
 /**
- * Reads whole chunks: as many as fit in `bytesMax`, and at least one.
+ * Reads whole chunks: as many as fit in `maxBytes`, and at least one.
  *
  * @param offset the offset of a chunk
  * @throws ConclaveError `DATA_CORRUPT` if a chunk is damaged, or if none starts at `offset`; `DISK_FAILED`
  */
-export function readChunks(disk: Disk, path: string, salt: number, offset: number, bytesMax: number): Promise<Chunks> {
+export function readChunks(disk: Disk, path: string, salt: number, offset: number, maxBytes: number): Promise<Chunks> {
   return withFile(disk, path, async (file) => {
     const size = await file.size();
-    let bytes = await file.read(offset, Math.max(bytesMax, CHUNK_HEADER_BYTES));
+    let bytes = await file.read(offset, Math.max(maxBytes, CHUNK_HEADER_BYTES));
     let result = readChunk(salt, bytes, 0);
     if (result.type === "incomplete" && offset + result.end <= size) {
       bytes = await file.read(offset, result.end);

@@ -22,7 +22,7 @@ export interface SnapshotOptions {
   /** The salt of the checksums, the same on all members of the cluster; see `clusterSaltOf`. */
   readonly salt: number;
   /** A chunk is sent as a whole, so it has to fit into a message. Default: as much as the format allows. */
-  readonly chunkBytesMax?: number;
+  readonly maxChunkBytes?: number;
 }
 
 const FINAL = /^snapshot-(\d{16})\.snap$/;
@@ -55,16 +55,16 @@ export class SnapshotStore {
   readonly #disk: Disk;
   readonly #folder: string;
   readonly #salt: number;
-  readonly #chunkBytesMax: number | undefined;
+  readonly #maxChunkBytes: number | undefined;
   readonly #infos = new Map<number, SnapshotInfo>();
   #receiver: SnapshotReceiver | null = null;
   #suspectSince: number | null = null;
 
-  private constructor(disk: Disk, folder: string, { salt, chunkBytesMax }: SnapshotOptions) {
+  private constructor(disk: Disk, folder: string, { salt, maxChunkBytes }: SnapshotOptions) {
     this.#disk = disk;
     this.#folder = folder;
     this.#salt = salt;
-    this.#chunkBytesMax = chunkBytesMax;
+    this.#maxChunkBytes = maxChunkBytes;
   }
 
   /**
@@ -183,19 +183,19 @@ export class SnapshotStore {
   }
 
   /**
-   * Reads whole chunks for another node: as many as fit in `bytesMax`, and at least one.
+   * Reads whole chunks for another node: as many as fit in `maxBytes`, and at least one.
    *
    * @param offset 0, or `next` of the previous result
    * @throws ConclaveError `COMPACTED` if there is no such snapshot, `DATA_CORRUPT` if it is damaged, `INVALID_ARGUMENT` if it
    * is intact and no chunk starts at `offset`, `DISK_FAILED`
    */
-  async readChunks(index: number, offset: number, bytesMax: number): Promise<Chunks> {
+  async readChunks(index: number, offset: number, maxBytes: number): Promise<Chunks> {
     const path = this.#existing(index);
     if (offset >= (this.#infos.get(index)?.bytes ?? 0)) {
       throw invalidArgument(`${path} ends before offset ${offset}.`);
     }
     try {
-      return await readChunks(this.#disk, path, this.#salt, offset, bytesMax);
+      return await readChunks(this.#disk, path, this.#salt, offset, maxBytes);
     } catch (error) {
       if (!hasCode(error, "DATA_CORRUPT")) throw error;
       // The other node may have asked for an invalid offset. That must not make an intact snapshot count as damaged.
@@ -273,7 +273,7 @@ export class SnapshotStore {
   async #writeDraft(draft: string, header: SnapshotHeader, pieces: Pieces): Promise<SnapshotInfo> {
     const file = await this.#disk.open(draft, "create");
     try {
-      return await writeSnapshot(file, this.#salt, header, pieces, this.#chunkBytesMax);
+      return await writeSnapshot(file, this.#salt, header, pieces, this.#maxChunkBytes);
     } finally {
       await file.close();
     }

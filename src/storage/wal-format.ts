@@ -209,10 +209,10 @@ export function readFrame(salt: number, bytes: Uint8Array, offset: number): WalF
 /** Whether a valid frame header with a higher number than `frame` follows somewhere after `offset`. */
 export function hasLaterFrame(salt: number, bytes: Uint8Array, offset: number, frame: number): boolean {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-  const laterMax = frame + 1 + bytes.byteLength / FRAME_HEADER_BYTES;
+  const maxLater = frame + 1 + bytes.byteLength / FRAME_HEADER_BYTES;
   for (let at = offset + 1; at + FRAME_HEADER_BYTES <= bytes.byteLength; at++) {
     const later = view.getUint32(at + 12, true) + view.getUint32(at + 16, true) * 2 ** 32;
-    if (later > frame && later <= laterMax && readFrameHeader(salt, bytes, at) !== null) return true;
+    if (later > frame && later <= maxLater && readFrameHeader(salt, bytes, at) !== null) return true;
   }
   return false;
 }

@@ -20,7 +20,7 @@ const READ_BYTES = 256 * 1024;
 export interface ReadRange {
   readonly from: number;
   readonly through: number;
-  readonly bytesMax: number;
+  readonly maxBytes: number;
   readonly termAt: (index: number) => number | null;
 }
 
@@ -116,10 +116,10 @@ class EntryCollector implements RecordHandler {
   }
 
   entry(entry: StoredEntry): void {
-    const { bytesMax, termAt } = this.#range;
+    const { maxBytes, termAt } = this.#range;
     if (this.isDone || entry.index !== this.#next || entry.term !== termAt(entry.index)) return;
     this.#bytes += entry.payload.byteLength + FRAME_HEADER_BYTES;
-    this.#isFull = this.#bytes > bytesMax && this.entries.length > 0;
+    this.#isFull = this.#bytes > maxBytes && this.entries.length > 0;
     if (!this.#isFull) this.entries.push(entry);
   }
 

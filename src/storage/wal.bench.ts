@@ -11,7 +11,7 @@ import { MemoryDisk } from "../platform/runtime/memory-disk.ts";
 import { RESERVE_BYTES, Wal } from "./wal.ts";
 import { type Batch, encodeFrame } from "./wal-format.ts";
 
-const SEGMENT_BYTES_MAX = 8 * 1024 * 1024;
+const MAX_SEGMENT_BYTES = 8 * 1024 * 1024;
 const SALT = 1;
 
 const batchAt = (index: number, bytes: number): Batch => ({
@@ -22,7 +22,7 @@ const batchAt = (index: number, bytes: number): Batch => ({
 
 async function openLog(disk: Disk, folder: string): Promise<(bytes: number) => Promise<void>> {
   const options = {
-    segmentBytesMax: SEGMENT_BYTES_MAX,
+    maxSegmentBytes: MAX_SEGMENT_BYTES,
     reserveBytes: RESERVE_BYTES,
     salt: SALT,
     clock: standardClock,

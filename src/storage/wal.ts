@@ -38,7 +38,7 @@ import { type RecoveredLog, recoverLog } from "./wal-recovery.ts";
 
 export interface WalOptions {
   /** A segment that has reached this size is followed by a new one. */
-  readonly segmentBytesMax: number;
+  readonly maxSegmentBytes: number;
   /**
    * How much space is reserved at a time for small frames. A flush is faster if the file does not grow, since only the
    * data has to be written, and not the file's new size.
@@ -52,11 +52,11 @@ export interface WalOptions {
 }
 
 /** Larger frames would delay the first appends in them. */
-const FRAME_BYTES_MAX = 4 * 1024 * 1024;
+const MAX_FRAME_BYTES = 4 * 1024 * 1024;
 /** A value for `reserveBytes`: it takes some tenths of a millisecond to write, and suffices for hundreds of frames. */
 export const RESERVE_BYTES = 256 * 1024;
 /** For a larger frame, reserving space costs more than it saves. */
-const SMALL_FRAME_BYTES_MAX = 16 * 1024;
+const MAX_SMALL_FRAME_BYTES = 16 * 1024;
 const DISK_FULL_RETRY_MS = 500;
 
 interface PendingAppend {
@@ -163,7 +163,7 @@ export class Wal {
   }
 
   /**
-   * Reads the entries from `from` through `through`: at least one, and no more than fit in `bytesMax` with their overhead.
+   * Reads the entries from `from` through `through`: at least one, and no more than fit in `maxBytes` with their overhead.
    * Returns none if the first one is overwritten during the read.
    *
    * @param termAt returns the term of the valid entry at an index: the file may also hold entries that were overwritten
@@ -172,10 +172,10 @@ export class Wal {
   read(
     from: number,
     through: number,
-    bytesMax: number,
+    maxBytes: number,
     termAt: (index: number) => number | null,
   ): Promise<StoredEntry[]> {
-    return readEntries(this.#data, this.#index, { from, through, bytesMax, termAt });
+    return readEntries(this.#data, this.#index, { from, through, maxBytes, termAt });
   }
 
   /**
@@ -243,7 +243,7 @@ export class Wal {
     let bytes = 0;
     const end = this.#pendingAppends.findIndex(({ batch }, i) => {
       bytes += batchBytes(batch);
-      return i > 0 && bytes > FRAME_BYTES_MAX;
+      return i > 0 && bytes > MAX_FRAME_BYTES;
     });
     return this.#pendingAppends.splice(0, end < 0 ? Number.POSITIVE_INFINITY : end);
   }
@@ -291,8 +291,8 @@ export class Wal {
   /** Writes a frame and makes it durable. @throws ConclaveError `DISK_FULL`, and then nothing has changed */
   async #write(batches: readonly Batch[]): Promise<void> {
     const index = this.#index;
-    const { clock, segmentBytesMax } = this.#options;
-    if (index.end >= segmentBytesMax) await this.#startSegment(index.newestSegment + 1);
+    const { clock, maxSegmentBytes } = this.#options;
+    if (index.end >= maxSegmentBytes) await this.#startSegment(index.newestSegment + 1);
     const file = this.#file;
     if (file === null) throw new Error("the log is closed");
     const { end } = index;
@@ -311,9 +311,9 @@ export class Wal {
 
   /** Writes zeros after a small frame if the reserved space is used up. They are not a valid frame. */
   async #reserveAfter(file: DiskFile, end: number, frameBytes: number): Promise<void> {
-    const { reserveBytes, segmentBytesMax } = this.#options;
-    const bytes = Math.min(reserveBytes, segmentBytesMax - end);
-    if (end <= this.#reservedTo || frameBytes > SMALL_FRAME_BYTES_MAX || bytes <= 0) return;
+    const { reserveBytes, maxSegmentBytes } = this.#options;
+    const bytes = Math.min(reserveBytes, maxSegmentBytes - end);
+    if (end <= this.#reservedTo || frameBytes > MAX_SMALL_FRAME_BYTES || bytes <= 0) return;
     try {
       await file.write(end, [new Uint8Array(bytes)]);
       this.#reservedTo = end + bytes;

@@ -5,7 +5,7 @@ import { ConclaveError } from "../../src/client.ts";
 import { encodePage } from "../../src/features/key-value/answers.ts";
 import { realEnvironment } from "../../src/index.ts";
 import { busy, retryAfterMs } from "../../src/platform/errors.ts";
-import { CLIENT_READS_MAX, CLIENT_WINDOW_BYTES_MAX } from "../../src/platform/limits.ts";
+import { MAX_CLIENT_READS, MAX_CLIENT_WINDOW_BYTES } from "../../src/platform/limits.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import type { NodeAnswer } from "../../src/transport/protocol/node.ts";
 import { codeOf, turns } from "../support/network.ts";
@@ -123,11 +123,11 @@ test("a client limits the bytes of its unanswered commands, and sends more after
   withFakes(async (fakes) => {
     const client = await connectWithSession(fakes);
     const value = "x".repeat(MiB);
-    const count = (3 * CLIENT_WINDOW_BYTES_MAX) / MiB;
+    const count = (3 * MAX_CLIENT_WINDOW_BYTES) / MiB;
     const answers: (() => void)[] = [];
     fakes.n1.commandScript = [times(1_000, (batch, answer) => void answers.push(() => fakes.n1.apply(batch, answer)))];
     const puts = Array.from({ length: count }, (_, i) => client.put(`k${i}`, value));
-    const window = CLIENT_WINDOW_BYTES_MAX / MiB;
+    const window = MAX_CLIENT_WINDOW_BYTES / MiB;
     await fakes.n1.batches.first(1 + window);
     await turns(50);
     assert.is(answers.length, window);
@@ -145,14 +145,14 @@ test("a client limits the number of its unanswered read requests", () =>
     const abort = new AbortController();
     const reads: Promise<unknown>[] = [];
     const read = (): void => void reads.push(codeOf(client.get("a", { signal: abort.signal })));
-    for (let i = 0; i < CLIENT_READS_MAX + 50; i++) {
+    for (let i = 0; i < MAX_CLIENT_READS + 50; i++) {
       read();
       await null;
       await null;
     }
-    await fakes.n1.reads.first(CLIENT_READS_MAX);
+    await fakes.n1.reads.first(MAX_CLIENT_READS);
     await turns(20);
-    assert.is(fakes.n1.reads.all.length, CLIENT_READS_MAX);
+    assert.is(fakes.n1.reads.all.length, MAX_CLIENT_READS);
     abort.abort();
     assert.equal(new Set(await Promise.all(reads)), new Set(["ABORTED"]));
   }));
@@ -161,17 +161,17 @@ test("reads that waited for earlier answers share one request", () =>
   withFakes(async (fakes) => {
     const client = await connectWithSession(fakes);
     const open: (() => void)[] = [];
-    fakes.n1.readScript = [times(CLIENT_READS_MAX, (_read, answer) => void open.push(() => answer.ok(PAGE)))];
+    fakes.n1.readScript = [times(MAX_CLIENT_READS, (_read, answer) => void open.push(() => answer.ok(PAGE)))];
     const reads: Promise<unknown>[] = [];
-    for (let i = 0; i < CLIENT_READS_MAX + 1; i++) {
+    for (let i = 0; i < MAX_CLIENT_READS + 1; i++) {
       reads.push(client.get("a"));
       await null;
       await null;
     }
-    await fakes.n1.reads.first(CLIENT_READS_MAX);
+    await fakes.n1.reads.first(MAX_CLIENT_READS);
     for (const answer of open) answer();
     await Promise.all(reads);
-    assert.is(fakes.n1.reads.all.length, CLIENT_READS_MAX + 1);
+    assert.is(fakes.n1.reads.all.length, MAX_CLIENT_READS + 1);
   }));
 
 test("an invalid `retryAfterMs` is ignored", () => {

@@ -14,15 +14,15 @@ const ORIGIN = Uint8Array.of(7, 7, 7);
 const STATE = Uint8Array.from({ length: 10 }, (_, i) => i);
 const WHOLE = [...ORIGIN, ...STATE];
 
-/** Lets a node serve a snapshot, at most `bytesMax` at a time. Returns the list to which it adds each request. */
-function serveSnapshot(node: FakeNode, source = "s", requests: string[] = [], bytesMax = 4): string[] {
+/** Lets a node serve a snapshot, at most `maxBytes` at a time. Returns the list to which it adds each request. */
+function serveSnapshot(node: FakeNode, source = "s", requests: string[] = [], maxBytes = 4): string[] {
   const script = (message: NodeMessage, answer: Answer<NodeAnswer>): boolean => {
     if (message.type === "take-snapshot") {
       requests.push(`${node.id} take`);
       answer.ok({ type: "snapshot", index: 5, total: STATE.byteLength, origin: ORIGIN });
     } else if (message.type === "read-snapshot") {
       requests.push(`${node.id} read ${message.offset}`);
-      const bytes = STATE.slice(message.offset, message.offset + bytesMax);
+      const bytes = STATE.slice(message.offset, message.offset + maxBytes);
       const end = message.offset + bytes.byteLength;
       const next = end === STATE.byteLength ? null : end;
       answer.ok({ type: "chunks", bytes, next, total: STATE.byteLength, source });

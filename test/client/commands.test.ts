@@ -421,20 +421,20 @@ test("a call removes its listener from the signal", () =>
   }));
 
 for (const [what, options, call] of [
-  ["a key", { keyBytesMax: 4 }, (client: Client) => client.put("12345", "")],
-  ["a key in UTF-8", { keyBytesMax: 4 }, (client: Client) => client.delete("éé€")],
-  ["a key to read", { keyBytesMax: 4 }, (client: Client) => client.get("12345")],
-  ["a prefix", { keyBytesMax: 4 }, (client: Client) => client.list("12345")],
-  ["text", { valueBytesMax: 4 }, (client: Client) => client.put("k", "12345")],
-  ["text in UTF-8", { valueBytesMax: 4 }, (client: Client) => client.put("k", "€€")],
-  ["bytes", { valueBytesMax: 4 }, (client: Client) => client.put("k", new Uint8Array(5))],
-  ["a value to append", { valueBytesMax: 4 }, (client: Client) => client.append("k", "12345")],
-  ["a value to swap in", { valueBytesMax: 4 }, (client: Client) => client.cas("k", { value: "" }, "12345")],
-  ["an expected value", { valueBytesMax: 4 }, (client: Client) => client.cas("k", { value: "12345" }, "")],
+  ["a key", { maxKeyBytes: 4 }, (client: Client) => client.put("12345", "")],
+  ["a key in UTF-8", { maxKeyBytes: 4 }, (client: Client) => client.delete("éé€")],
+  ["a key to read", { maxKeyBytes: 4 }, (client: Client) => client.get("12345")],
+  ["a prefix", { maxKeyBytes: 4 }, (client: Client) => client.list("12345")],
+  ["text", { maxValueBytes: 4 }, (client: Client) => client.put("k", "12345")],
+  ["text in UTF-8", { maxValueBytes: 4 }, (client: Client) => client.put("k", "€€")],
+  ["bytes", { maxValueBytes: 4 }, (client: Client) => client.put("k", new Uint8Array(5))],
+  ["a value to append", { maxValueBytes: 4 }, (client: Client) => client.append("k", "12345")],
+  ["a value to swap in", { maxValueBytes: 4 }, (client: Client) => client.cas("k", { value: "" }, "12345")],
+  ["an expected value", { maxValueBytes: 4 }, (client: Client) => client.cas("k", { value: "12345" }, "")],
 ] as const) {
   test(`${what} that is too large is rejected with TOO_LARGE, and is not sent`, () =>
     withFakes(async (fakes) => {
-      const client = await connectWithSession(fakes, { keyBytesMax: 4, valueBytesMax: 4, ...options });
+      const client = await connectWithSession(fakes, { maxKeyBytes: 4, maxValueBytes: 4, ...options });
       assert.is(await codeOf(call(client)), "TOO_LARGE");
       await client.put("k", "1");
       assert.is(fakes.n1.batches.all.length, 2);
@@ -444,7 +444,7 @@ for (const [what, options, call] of [
 
 test("keys and values may have exactly the largest size, measured in UTF-8", () =>
   withFakes(async (fakes) => {
-    const client = await fakes.client({ nodes: [fakes.n1.url], keyBytesMax: 6, valueBytesMax: 6 });
+    const client = await fakes.client({ nodes: [fakes.n1.url], maxKeyBytes: 6, maxValueBytes: 6 });
     await client.put("€€", "éé€".slice(1));
     await client.put("123456", new Uint8Array(6));
     await client.put("", "");
@@ -487,9 +487,9 @@ for (const [what, call] of [
   );
 }
 
-test("a call above `callsMax` is rejected with BUSY, until another one has ended", () =>
+test("a call above `maxCalls` is rejected with BUSY, until another one has ended", () =>
   withFakes(async (fakes) => {
-    const client = await connectWithSession(fakes, { callsMax: 2 });
+    const client = await connectWithSession(fakes, { maxCalls: 2 });
     const open = [client.put("a", "1"), client.put("b", "1")];
     assert.is(await codeOf(client.put("c", "1")), "BUSY");
     await Promise.all(open);
@@ -498,7 +498,7 @@ test("a call above `callsMax` is rejected with BUSY, until another one has ended
 
 test("a command that the state machine rejects ends with the code of the rejection", () =>
   withFakes(async (fakes) => {
-    const client = await connectWithSession(fakes, { valueBytesMax: 5 });
+    const client = await connectWithSession(fakes, { maxValueBytes: 5 });
     await client.put("text", "abc");
     assert.is(await codeOf(client.increment("text")), "NOT_A_NUMBER");
     assert.is(await codeOf(client.append("text", new Uint8Array(1))), "WRONG_TYPE");
@@ -634,7 +634,7 @@ test("after an invalid answer to the request for a session, the client asks agai
 test.virtual.slow("150,000 commands that wait when the session expires succeed in a new session", () =>
   withFakes(async (fakes) => {
     const count = 150_000;
-    const client = await connectWithSession(fakes, { callsMax: count, timeoutMs: 60_000 });
+    const client = await connectWithSession(fakes, { maxCalls: count, timeoutMs: 60_000 });
     fakes.n1.commandScript = [once((_batch, answer) => answer.fail(scriptedError("SESSION_EXPIRED")))];
     const results = await Promise.all(Array.from({ length: count }, (_, i) => client.put(`k${i % 100}`, "1")));
     assert.is(results.length, count);

@@ -24,12 +24,12 @@ import {
 import { type LeaderView, NO_LEADER } from "../../src/transport/protocol/leader.ts";
 import {
   type Consistency,
+  MAX_QUERIES,
   type MemberView,
   NODE_ACTOR,
   type NodeAnswer,
   type NodeMessage,
   nodeProtocol,
-  QUERIES_MAX,
 } from "../../src/transport/protocol/node.ts";
 import { TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../../src/transport/protocol/topics.ts";
 import { Events } from "../support/network.ts";
@@ -158,7 +158,7 @@ export class FakeNode {
             this.#commands(message.batch, answer);
             break;
           case "queries":
-            this.#queries({ ...message, queries: decodeList(message.queries, QUERIES_MAX) }, answer);
+            this.#queries({ ...message, queries: decodeList(message.queries, MAX_QUERIES) }, answer);
             break;
           case "poll":
             this.#poll({ ...message, query: decodeQuery(message.query) }, answer);

@@ -38,7 +38,7 @@ test("the process exits after a client with open calls was closed", async () => 
   assert.equal(await run("close-and-exit"), ["UNKNOWN_OUTCOME", "CLOSED", "CLOSED", "CLOSED"]);
 });
 
-test("a value that is too large for any message ends with TOO_LARGE, whatever `valueBytesMax` says", async () => {
+test("a value that is too large for any message ends with TOO_LARGE, whatever `maxValueBytes` says", async () => {
   assert.is(await run("too-large-for-any-message"), "TOO_LARGE");
 });
 

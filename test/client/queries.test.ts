@@ -137,9 +137,9 @@ test("a signal aborts a read before and after it was sent", () =>
     }
   }));
 
-test("a read above `callsMax` is rejected with BUSY", () =>
+test("a read above `maxCalls` is rejected with BUSY", () =>
   withFakes(async ({ client, n1 }) => {
-    const reader = await client({ nodes: [n1.url], callsMax: 1 });
+    const reader = await client({ nodes: [n1.url], maxCalls: 1 });
     const open = reader.get("a");
     assert.is(await codeOf(reader.get("b")), "BUSY");
     await open;

@@ -72,7 +72,7 @@ test("topics and messages that are not valid are rejected", async () => {
   }
   assert.is(await codeOf(client.publish("a", () => {})), "INVALID_ARGUMENT");
   assert.is(await codeOf(client.publish("a", "x".repeat(2 ** 20))), "TOO_LARGE");
-  const careless = await cluster.connect({ valueBytesMax: 2 ** 21 });
+  const careless = await cluster.connect({ maxValueBytes: 2 ** 21 });
   assert.is(await codeOf(careless.publish("a", "x".repeat(2 ** 20))), "TOO_LARGE", "the leader checks it, too");
   assert.throws(() => machine({ name: "topics", version: 1, state: () => ({}), commands: {} }), /another name/);
 });

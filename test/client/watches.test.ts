@@ -223,7 +223,7 @@ test("a watch ends with COMPACTED and the first available revision if its next c
       assert.is((await watch.next()).done, true, "the watch has ended");
       assert.equal(await take(writer.watch("", { fromRevision: 3 }), 2), ["+c=c @3", "+d=d @4"]);
     },
-    { countMax: 2, bytesMax: 1_000 },
+    { maxCount: 2, maxBytes: 1_000 },
   ));
 
 test("a watch requests the next page only after the last one was read", () =>

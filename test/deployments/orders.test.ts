@@ -14,7 +14,7 @@ const test = suite("deployments: the example with orders");
 
 const SEED = Number(process.env["CONCLAVE_TEST_SEED"] ?? 1);
 const FAULTS_IN_EACH_STAGE = 2;
-const PAUSE_MS_MAX = 12_000;
+const MAX_PAUSE_MS = 12_000;
 
 /** Causes faults with a canary, halfway through a deployment, after it, and halfway through its rollback. */
 async function runStages(setup: Setup, shop: Shop): Promise<void> {
@@ -35,7 +35,7 @@ async function runStages(setup: Setup, shop: Shop): Promise<void> {
     const fault = pick(faults);
     console.log(`${setup}: ${fault} ${target.name}${target === leader ? ", the leader" : ""}`);
     if (fault === "kill") await shop.kill(target);
-    else await shop.pause(target, fault === "pause" ? random() * PAUSE_MS_MAX : undefined);
+    else await shop.pause(target, fault === "pause" ? random() * MAX_PAUSE_MS : undefined);
   };
   const causeFaults = (): Promise<void> =>
     shop.allowFailures(async () => {

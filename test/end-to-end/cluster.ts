@@ -125,7 +125,7 @@ export class Running {
 }
 
 /** The first call waits until all processes have started, which takes seconds on a busy host. */
-export const START_MS_MAX = 60_000;
+export const MAX_START_MS = 60_000;
 
 /** The time between two checks of a condition. Without it, the test would take the processors from the nodes. */
 export const POLL_MS = 20;
@@ -209,7 +209,7 @@ export class Cluster {
 
   async client(options: { readonly timeoutMs?: number } = {}): Promise<Client> {
     const urls = { directories: [this.directoryUrl], nodes: [...this.urls.values()] };
-    const client = await connect({ ...urls, timeoutMs: START_MS_MAX, ...options });
+    const client = await connect({ ...urls, timeoutMs: MAX_START_MS, ...options });
     this.#clients.push(client);
     return client;
   }

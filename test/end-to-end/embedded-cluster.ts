@@ -8,7 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type Client, type ConnectOptions, connect } from "../../src/client.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import type { NodeStatus } from "../../src/transport/protocol/node.ts";
-import { command, type LogLine, POLL_MS, Running, START_MS_MAX } from "./cluster.ts";
+import { command, type LogLine, MAX_START_MS, POLL_MS, Running } from "./cluster.ts";
 import type { MemberSettings } from "./programs/member.ts";
 
 /** A process that runs one of the programs in `programs/`. */
@@ -94,7 +94,7 @@ export class EmbeddedCluster {
   }
 
   async client(options: Partial<ConnectOptions> = {}): Promise<Client> {
-    const client = await connect({ nodes: [...this.urls.values()], timeoutMs: START_MS_MAX, ...options });
+    const client = await connect({ nodes: [...this.urls.values()], timeoutMs: MAX_START_MS, ...options });
     this.#clients.push(client);
     return client;
   }

@@ -65,7 +65,7 @@ test.slow(
           assert.is.not(type, "handler-failed", name);
         }
       },
-      { limits: { valueBytesMax: 500_000, messageBytesMax: 1_500_000 } },
+      { limits: { maxValueBytes: 500_000, maxMessageBytes: 1_500_000 } },
     ),
 );
 

@@ -8,7 +8,7 @@ import { assertLinearizable, RecordedLoad } from "./recorded-load.ts";
 const test = suite("end-to-end: linearizability");
 
 /** The test kills further leaders until a call has an unknown outcome. */
-const KILLS_MIN = 3;
+const MIN_KILLS = 3;
 /** The number of successful calls between a failover and the next kill. */
 const CALLS = 200;
 
@@ -30,7 +30,7 @@ test.slow(
       const load = new RecordedLoad();
       const { history } = load;
       const callers = await load.start(cluster);
-      for (let kills = 0; kills < KILLS_MIN || load.unknownOutcomes === 0; kills++) {
+      for (let kills = 0; kills < MIN_KILLS || load.unknownOutcomes === 0; kills++) {
         await Promise.race([killLeader(cluster, load), ...callers]);
       }
       load.stop();

@@ -89,7 +89,7 @@ test.slow(
           `${acknowledged.length - writesBefore} writes were acknowledged during the stall, and the first reads of ${stalled.name} returned them`,
         ]);
       },
-      { clockDriftMax: 0.01 },
+      { maxClockDrift: 0.01 },
     ),
   { timeoutMs: 60_000 },
 );

@@ -19,7 +19,7 @@ import { suite } from "../support/suite.ts";
 const test = suite("examples");
 
 const FOLDER = path.join(PROJECT, "scripts", "examples");
-const LINES_MAX = 80;
+const MAX_LINES = 80;
 
 type Run = (name: string, args?: readonly string[], env?: Readonly<Record<string, string>>) => Running;
 
@@ -57,7 +57,7 @@ test("each file in scripts/examples has fewer than 80 lines", () => {
   assert.ok(files.length >= 3);
   for (const file of files) {
     const lines = readFileSync(path.join(FOLDER, file), "utf8").split("\n").length - 1;
-    assert.ok(lines < LINES_MAX, `${file} has ${lines} lines`);
+    assert.ok(lines < MAX_LINES, `${file} has ${lines} lines`);
   }
 });
 

@@ -72,9 +72,9 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     release: owner,
   },
   queues: {
-    push: { ...job, item: bytes, delayMs: 0, itemsMax: 10, bytesMax: 100, ...jobOptions, deduplication },
-    pushBulk: { queue: "q", jobs: [{ id: "b", item: bytes, delayMs: 0 }], itemsMax: 10, bytesMax: 100 },
-    take: { queue: "q", taker: "t", client: "c", wait: true, visibleMs: 100, attemptsMax: 1 },
+    push: { ...job, item: bytes, delayMs: 0, maxItems: 10, maxBytes: 100, ...jobOptions, deduplication },
+    pushBulk: { queue: "q", jobs: [{ id: "b", item: bytes, delayMs: 0 }], maxItems: 10, maxBytes: 100 },
+    take: { queue: "q", taker: "t", client: "c", wait: true, visibleMs: 100, maxAttempts: 1 },
     extend: taken,
     progress: { ...taken, progress: bytes },
     watchJob: { ...job, serial: 1, isBrief: true },
@@ -193,7 +193,7 @@ test("the job of a schedule with the longest id can be acknowledged", () => {
   const machine = new TestMachine(queues);
   const times = { cron: "* * * * *", timeZone: "UTC", missed: "all", timeMs: machine.timeMs } as const;
   machine.command("schedule", { queue: "q", id: "s".repeat(512), item: bytes, priority: 0, ...times });
-  const { job } = machine.command("take", { queue: "q", taker: "t", wait: false, visibleMs: 100, attemptsMax: 1 });
+  const { job } = machine.command("take", { queue: "q", taker: "t", wait: false, visibleMs: 100, maxAttempts: 1 });
   assert.ok(machine.command("ack", { queue: "q", taker: "t", id: job?.id ?? "", token: job?.token ?? 0 }));
 });
 

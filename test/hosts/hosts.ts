@@ -13,7 +13,7 @@ import { IS_QUICK_RUN, type Suite, suite } from "../support/suite.ts";
 /** Set in the process that runs the tests. */
 const INSIDE = "CONCLAVE_TEST_HOSTS";
 /** The process ends this long after the last test. */
-const EXIT_MS_MAX = 5_000;
+const MAX_EXIT_MS = 5_000;
 const NETWORK = "10.77.0";
 const NAMES_FILE = "/run/hosts";
 /** Packets to this address are lost, because no host has it. */
@@ -50,7 +50,7 @@ export function hostSuite(title: string, prepare = async (): Promise<object> => 
   if (IS_QUICK_RUN) return test;
   if (process.env[INSIDE] !== undefined) {
     // A test that has exceeded its time limit may still run.
-    test.after(() => void setTimeout(() => process.exit(1), EXIT_MS_MAX).unref());
+    test.after(() => void setTimeout(() => process.exit(1), MAX_EXIT_MS).unref());
     return test;
   }
   const { status, stderr, error } = runInNamespaces(["true"], "pipe");

@@ -31,7 +31,7 @@ export const room = actor({
 });
 const rooms = new Set<AbortSignal>();
 
-const WAIT_MS_MAX = 60_000;
+const MAX_WAIT_MS = 60_000;
 const ACCURATE_CLOCKS = { min: 1, max: 1 };
 
 export class Programs {
@@ -106,7 +106,7 @@ export class Programs {
   async until(condition: () => boolean): Promise<number> {
     const startMs = this.nowMs;
     while (!condition()) {
-      if (this.nowMs - startMs > WAIT_MS_MAX) throw new Error(`${condition} did not become true.`);
+      if (this.nowMs - startMs > MAX_WAIT_MS) throw new Error(`${condition} did not become true.`);
       await this.run(1);
     }
     return this.nowMs - startMs;

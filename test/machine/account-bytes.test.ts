@@ -177,7 +177,7 @@ test("the attachments of released locks count for their account, with the ids of
 
 test("accounts that take turns with a lock and with jobs get their bytes back", async () => {
   const fixture = new Fixture();
-  const take = { queue: "mail", visibleMs: 1_000, attemptsMax: 9, wait: true };
+  const take = { queue: "mail", visibleMs: 1_000, maxAttempts: 9, wait: true };
   for (let i = 0; i < 2_000; i++) {
     for (const sender of [EVE, ANN]) {
       fixture.call(sender, locks, "acquire", { name: "a", owner: sender.caller, permits: 1, value: null, wait: true });
@@ -185,7 +185,7 @@ test("accounts that take turns with a lock and with jobs get their bytes back", 
     for (const sender of [EVE, ANN]) fixture.lease(sender, { type: "release", id: `${sender.caller}`, handle: 1 });
     const ofJob = { queue: "mail", id: `${i}` };
     fixture.call(EVE, queues, "take", { ...take, taker: "eve" });
-    fixture.call(ANN, queues, "push", { ...ofJob, item: new Uint8Array(9), delayMs: 5, itemsMax: 9, bytesMax: MiB });
+    fixture.call(ANN, queues, "push", { ...ofJob, item: new Uint8Array(9), delayMs: 5, maxItems: 9, maxBytes: MiB });
     fixture.advance(10);
     const { job } = fixture.call(EVE, queues, "take", { ...take, taker: "eve" }) as { job: { token: number } };
     assert.ok(fixture.call(EVE, queues, "ack", { ...ofJob, taker: "eve", token: job.token }));

@@ -1,7 +1,7 @@
 /** The replica computes the time of the cluster from the log, and fires the deadlines that are due at a tick. */
 
 import * as assert from "uvu/assert";
-import { Deadlines, FIRED_PER_KIND_MAX } from "../../src/machine/deadlines.ts";
+import { Deadlines, MAX_FIRED_PER_KIND } from "../../src/machine/deadlines.ts";
 import { type ApplyContext, Replica } from "../../src/machine/index.ts";
 import { type ClockReading, encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
 import { encodeBytesCall } from "../../src/transport/protocol/target.ts";
@@ -128,11 +128,11 @@ test("a timer that sets itself again without a delay fires once in each tick, an
 
 test("a tick fires a bounded number of timers, and a lease does not wait for them", () => {
   const deadlines = new Deadlines();
-  for (let i = 0; i < 4 * FIRED_PER_KIND_MAX; i++) deadlines.timers.set(`${i}`, 1, { monotonic: i % 2 === 0 });
+  for (let i = 0; i < 4 * MAX_FIRED_PER_KIND; i++) deadlines.timers.set(`${i}`, 1, { monotonic: i % 2 === 0 });
   deadlines.set("lease", "0", 9);
   deadlines.time = { ...deadlines.time, elapsedMs: 10, uptimeMs: 10 };
   const [first, ...others] = deadlines.takeDue();
-  assert.equal([first?.kind, others.length, deadlines.size], ["lease", 2 * FIRED_PER_KIND_MAX, 2 * FIRED_PER_KIND_MAX]);
+  assert.equal([first?.kind, others.length, deadlines.size], ["lease", 2 * MAX_FIRED_PER_KIND, 2 * MAX_FIRED_PER_KIND]);
 });
 
 test("with a reading of the last leader's clock, timers are on time whatever the wall clocks show", () => {

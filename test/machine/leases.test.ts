@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { type ApplyContext, Replica, type StateMachine } from "../../src/machine/index.ts";
-import { FIRED_PER_ENTRY_MAX } from "../../src/machine/leases.ts";
-import { LEASES_MAX } from "../../src/platform/limits.ts";
+import { MAX_FIRED_PER_ENTRY } from "../../src/machine/leases.ts";
+import { MAX_LEASES } from "../../src/platform/limits.ts";
 import { type Principal, UNRESTRICTED } from "../../src/platform/security/rights.ts";
 import { type Applied, encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
 import { decodeLeaseResult, encodeLeaseCommand, type LeaseCommand } from "../../src/transport/protocol/leases.ts";
@@ -99,15 +99,15 @@ test("a release fires the attachments of its handle, except those that were deta
 test("an entry fires a bounded number of attachments, and a lease that has begun to end can't be renewed", () => {
   const fixture = new Fixture();
   const many = (prefix: string): string =>
-    Array.from({ length: FIRED_PER_ENTRY_MAX * 2 }, (_, i) => prefix + i).join(" ");
+    Array.from({ length: MAX_FIRED_PER_ENTRY * 2 }, (_, i) => prefix + i).join(" ");
   fixture.send(open("a"), call("a", 1, many("x")), call("a", 2, many("y")));
   const release = { type: "release", id: "a", handle: 1 } as const;
   assert.equal(fixture.send(release, release), ["attached", "attached"]);
-  assert.is(fixture.tick(0).length, FIRED_PER_ENTRY_MAX + 1);
-  assert.is(fixture.tick(TTL_MS + 1).length, FIRED_PER_ENTRY_MAX);
+  assert.is(fixture.tick(0).length, MAX_FIRED_PER_ENTRY + 1);
+  assert.is(fixture.tick(TTL_MS + 1).length, MAX_FIRED_PER_ENTRY);
   fixture.entry({ type: "renew-leases", ids: ["a"] });
   const counts = [1, 1, 1].map((ms) => fixture.tick(ms).length);
-  assert.equal(counts, [FIRED_PER_ENTRY_MAX, FIRED_PER_ENTRY_MAX - 1, 0]);
+  assert.equal(counts, [MAX_FIRED_PER_ENTRY, MAX_FIRED_PER_ENTRY - 1, 0]);
   assert.is(fixture.replica.leases.size, 0);
 });
 
@@ -159,7 +159,7 @@ test("invalid commands of leases fail, and so does attaching without a lease", (
 
 test.slow("the number of leases is bounded", () => {
   const fixture = new Fixture();
-  for (let i = 0; i < LEASES_MAX; i += 1_000)
+  for (let i = 0; i < MAX_LEASES; i += 1_000)
     fixture.send(...Array.from({ length: 1_000 }, (_, j) => open(`${i + j}`)));
   assert.equal(fixture.send(open("a"), { type: "end", id: "0" }, open("a")), ["full", "empty", "empty"]);
 });

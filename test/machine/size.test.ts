@@ -20,7 +20,7 @@ const test = suite("size of the state");
 
 const STATE_BYTES = 6 * 1024 * 1024;
 const BATCH = 20;
-const NO_HISTORY = { countMax: 0, bytesMax: 0 };
+const NO_HISTORY = { maxCount: 0, maxBytes: 0 };
 
 const things = machine({
   name: "things",
@@ -35,7 +35,7 @@ const put = (key: string, value: Value, expiry?: number, space?: string): Uint8A
   encodeCommand({ op: "put", key, value, expiry }, space);
 const push = (i: number, delayMs: number): Uint8Array => {
   const job = { id: `${i}`.padStart(21, "x"), item: new Uint8Array(20), delayMs };
-  return call(queues, "push", { queue: "mail", ...job, itemsMax: 1e6, bytesMax: 1e9 });
+  return call(queues, "push", { queue: "mail", ...job, maxItems: 1e6, maxBytes: 1e9 });
 };
 const thing = (i: number, value: unknown): Uint8Array => call(things, "set", [`id ${i}`, value]);
 const savedActor = (i: number) => ({

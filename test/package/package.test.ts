@@ -10,9 +10,9 @@ import { EXPORTS } from "./from-sources.ts";
 import { createProject, npmInstall, PROJECT, packAndInstall, removeAll, run, SKIP_REASON } from "./packed.ts";
 import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
 
-const PACKAGE_BYTES_MAX = 1_750_000;
-const PAGE_BYTES_MAX = 115_000;
-const DEPENDENCIES_MAX = 7;
+const MAX_PACKAGE_BYTES = 1_750_000;
+const MAX_PAGE_BYTES = 115_000;
+const MAX_DEPENDENCIES = 7;
 const SLOW = { timeoutMs: 200_000 };
 
 /** One version of each release line of Node. The first is the oldest supported one. */
@@ -41,7 +41,7 @@ if (SKIP_REASON !== null) {
 
   slow("the package is smaller than 1.75 MB", async () => {
     const { tarball } = await installed;
-    assert.ok(statSync(tarball).size < PACKAGE_BYTES_MAX, `${statSync(tarball).size} bytes`);
+    assert.ok(statSync(tarball).size < MAX_PACKAGE_BYTES, `${statSync(tarball).size} bytes`);
   });
 
   slow("the package contains only code, types and documentation", async () => {
@@ -74,7 +74,7 @@ if (SKIP_REASON !== null) {
   slow("the package has at most seven dependencies, without install scripts", async () => {
     const { project } = await installed;
     const { dependencies } = manifestOf(path.join(project, "node_modules", "conclave"));
-    assert.ok(Object.keys(dependencies).length <= DEPENDENCIES_MAX);
+    assert.ok(Object.keys(dependencies).length <= MAX_DEPENDENCIES);
     for (const name of readdirSync(path.join(project, "node_modules")).filter((entry) => !entry.startsWith("."))) {
       assert.ok(name === "conclave" || name in dependencies, `${name} is installed as well`);
       const { scripts = {} } = manifestOf(path.join(project, "node_modules", name));
@@ -156,7 +156,7 @@ if (SKIP_REASON !== null) {
       const { package: folder } = await installed;
       const text = readFileSync(path.join(folder, "dist", "client.min.js"), "utf8");
       const bytes = gzipSync(text, { level: 9 }).byteLength;
-      assert.ok(bytes < PAGE_BYTES_MAX, `${bytes} bytes`);
+      assert.ok(bytes < MAX_PAGE_BYTES, `${bytes} bytes`);
       assert.equal(text.match(/\bimport\b[^)]*|\brequire\b(?!-)|\beval\b|\bFunction\(/g), ["import(`./croner.min.js`"]);
       assert.type((await import(path.join(folder, "dist", "croner.min.js"))).Cron, "function");
       const page = await import(path.join(folder, "dist", "client.min.js"));

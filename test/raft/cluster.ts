@@ -15,11 +15,11 @@ import {
 import {
   DEFAULTS,
   type InitialDisk,
+  MAX_STEPS,
   type RaftSettings,
   Server,
   type ServerClock,
   type ServerOptions,
-  STEPS_MAX,
   type StepListener,
 } from "./server.ts";
 
@@ -236,7 +236,7 @@ export class Cluster {
         (id) => this.canFetchSnapshot(id) && among.includes(this.#servers.get(id)?.snapshotToFetch?.from ?? ""),
       );
     for (let rounds = 0; busy().length > 0 || fetchers().length > 0; rounds++) {
-      assert.ok(rounds < STEPS_MAX, "the cluster never stops sending messages");
+      assert.ok(rounds < MAX_STEPS, "the cluster never stops sending messages");
       for (const [from, to] of busy()) while (this.deliver(from, to));
       for (const id of fetchers()) this.fetchSnapshot(id);
     }
@@ -257,7 +257,7 @@ export class Cluster {
   #pass(ms: number, afterEachTimer: () => void): this {
     const endMs = this.clock.nowMs + ms;
     for (let timers = 0; ; timers++) {
-      assert.ok(timers < STEPS_MAX, "a timer expires again and again at the same time");
+      assert.ok(timers < MAX_STEPS, "a timer expires again and again at the same time");
       const next = this.running.sort((a, b) => a.deadlineMs - b.deadlineMs)[0];
       if (next === undefined || next.deadlineMs > endMs) break;
       next.waitForDeadline();

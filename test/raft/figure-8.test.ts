@@ -12,7 +12,7 @@ const SERVERS = ["S1", "S2", "S3", "S4", "S5"];
 function upToC(): Cluster {
   // Each AppendEntries has one entry, so that entry 2 can arrive without entry 3.
   const cluster = new Cluster(SERVERS, Object.fromEntries(SERVERS.map((id) => [id, { log: [1] }])), {
-    appendBytesMax: 1,
+    maxAppendBytes: 1,
   });
 
   // (a) S1 is the leader of term 2 and replicates entry 2 only to S2.

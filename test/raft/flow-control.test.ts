@@ -37,8 +37,8 @@ test("as long as the leader does not know where the logs match, it sends one App
   assert.is(first(appendsTo(a, "b")).entries.length, 5);
 });
 
-test("at most `appendsInFlightMax` AppendEntries are in flight to a follower", () => {
-  const a = leaderA({ appendsInFlightMax: 3 });
+test("at most `maxAppendsInFlight` AppendEntries are in flight to a follower", () => {
+  const a = leaderA({ maxAppendsInFlight: 3 });
   a.outbox = [];
   for (let i = 0; i < 10; i++) a.propose(`x = ${i}`);
   assert.equal(
@@ -53,7 +53,7 @@ test("at most `appendsInFlightMax` AppendEntries are in flight to a follower", (
 });
 
 test("an acknowledgement covers all earlier AppendEntries", () => {
-  const a = leaderA({ appendsInFlightMax: 3 });
+  const a = leaderA({ maxAppendsInFlight: 3 });
   for (let i = 0; i < 3; i++) a.propose(`x = ${i}`);
   a.outbox = [];
   a.receive("b", appendEntriesAccepted(1, 4));
@@ -62,8 +62,8 @@ test("an acknowledgement covers all earlier AppendEntries", () => {
   assert.is(appendsTo(a, "b").length, 3);
 });
 
-test("at most `appendBytesInFlightMax` bytes are in flight, plus one AppendEntries", () => {
-  const a = leaderA({ appendsInFlightMax: 100, appendBytesMax: 150, appendBytesInFlightMax: 300 });
+test("at most `maxAppendBytesInFlight` bytes are in flight, plus one AppendEntries", () => {
+  const a = leaderA({ maxAppendsInFlight: 100, maxAppendBytes: 150, maxAppendBytesInFlight: 300 });
   a.outbox = [];
   for (let i = 0; i < 20; i++) a.propose("0123456789"); // 42 bytes each.
   const bytes = appendsTo(a, "b").flatMap(({ entries }) => entries).length * 42;
@@ -73,8 +73,8 @@ test("at most `appendBytesInFlightMax` bytes are in flight, plus one AppendEntri
   assert.is(a.raft.role.name === "leader" && a.raft.role.followers.get("b")?.inFlightBytes, 0);
 });
 
-test("an AppendEntries has at most `appendBytesMax` bytes, unless a single entry is larger", () => {
-  const a = leaderA({ appendBytesMax: 100 });
+test("an AppendEntries has at most `maxAppendBytes` bytes, unless a single entry is larger", () => {
+  const a = leaderA({ maxAppendBytes: 100 });
   a.outbox = [];
   const propose = (text: string) => ({ type: "propose", ticket: 0, payload: new TextEncoder().encode(text) }) as const;
   a.step(propose("0123456789"), propose("0123456789"), propose("0123456789"), propose("x".repeat(500)), propose("z"));
@@ -100,7 +100,7 @@ test("proposals of one step are sent in one AppendEntries and written together",
 });
 
 test("entries that are no longer in memory are read from disk for a follower that needs them", () => {
-  const cluster = new Cluster(["a", "b", "c"], {}, { logCacheBytesMax: 100, appendBytesMax: 120 });
+  const cluster = new Cluster(["a", "b", "c"], {}, { maxLogCacheBytes: 100, maxAppendBytes: 120 });
   const a = cluster.elect("a");
   cluster.crash("c");
   for (let i = 0; i < 30; i++) {
@@ -122,7 +122,7 @@ test("entries that are no longer in memory are read from disk for a follower tha
 });
 
 test("entries that were read from disk are not sent if the follower has acknowledged them in the meantime", () => {
-  const a = leaderA({ logCacheBytesMax: 0 });
+  const a = leaderA({ maxLogCacheBytes: 0 });
   for (let index = 2; index <= 5; index++) {
     a.propose(`x = ${index}`);
     a.receive("b", appendEntriesAccepted(1, index));
@@ -139,7 +139,7 @@ test("entries that were read from disk are not sent if the follower has acknowle
 });
 
 test("entries that were read from disk are not sent if the link to the follower is lost", () => {
-  const a = leaderA({ logCacheBytesMax: 0 });
+  const a = leaderA({ maxLogCacheBytes: 0 });
   a.receive("c", appendEntriesAccepted(1, 1));
   a.propose("x = 1");
   a.receive("b", appendEntriesAccepted(1, 2));
@@ -153,7 +153,7 @@ test("entries that were read from disk are not sent if the link to the follower 
 });
 
 test("entries that were read from disk are not sent if another leader has replaced them in the meantime", () => {
-  const a = leaderA({ logCacheBytesMax: 0 });
+  const a = leaderA({ maxLogCacheBytes: 0 });
   a.propose("committed");
   a.receive("b", appendEntriesAccepted(1, 2));
   a.propose("lost"); // Entry 3 of term 1.
@@ -177,7 +177,7 @@ test("entries that were read from disk are not sent if another leader has replac
 });
 
 test("entries stay in memory until they are applied and durable", () => {
-  const a = serverA({}, { logCacheBytesMax: 0 });
+  const a = serverA({}, { maxLogCacheBytes: 0 });
   makeLeader(a);
   a.isDiskSlow = true;
   a.propose("x = 1");

@@ -20,8 +20,8 @@ const test = suite("raft: golden");
 const FOLDER = path.join(import.meta.dirname, "golden");
 const { GOLDEN, SCRIPT = "" } = process.env;
 /** One difference usually causes all that follow. */
-const DIFFERENCES_SHOWN_MAX = 3;
-const DIFFERENCE_LINES_MAX = 40;
+const MAX_DIFFERENCES_SHOWN = 3;
+const MAX_DIFFERENCE_LINES = 40;
 
 const shorten = (list: readonly string[], max: number): string =>
   [...list.slice(0, max), ...(list.length > max ? [`... and ${list.length - max} more`] : [])].join("\n");
@@ -32,14 +32,14 @@ function compare(script: GoldenScript, { outputs, failure }: PlayResult): void {
     const actual = outputs[i];
     if (actual === undefined || actual.join("\n") === expected.join("\n")) return [];
     const diff = diffOfLines(actual.join("\n"), expected.join("\n")).replaceAll("·", " ");
-    return [`${script.file}:${line}: ${command}\n${shorten(diff.split("\n"), DIFFERENCE_LINES_MAX)}`];
+    return [`${script.file}:${line}: ${command}\n${shorten(diff.split("\n"), MAX_DIFFERENCE_LINES)}`];
   });
   if (differences.length === 0 && failure === null) return;
   const name = path.basename(script.file, ".txt");
   const advice = `behaviour has changed. If this is intended, run GOLDEN=write SCRIPT=${name} node test/raft/golden.test.ts and review the diff`;
   throw new assert.Assertion({
     message: failure?.message ?? advice,
-    details: shorten(differences, DIFFERENCES_SHOWN_MAX),
+    details: shorten(differences, MAX_DIFFERENCES_SHOWN),
     generated: false,
     operator: "golden",
     expects: null,

@@ -18,7 +18,7 @@ import { makeLeader, type RaftSettings, type Server, serverA } from "./server.ts
 const test = suite("raft: leases");
 
 const DRIFT = 0.1;
-const LEASES: RaftSettings = { clockDriftMax: DRIFT };
+const LEASES: RaftSettings = { maxClockDrift: DRIFT };
 
 /** Returns server "a", the leader of term 1, which has committed its no-op. */
 function leaderA(settings: RaftSettings = LEASES): Server {

@@ -74,7 +74,7 @@ test("appending throws if there would be a gap or a decreasing term", () => {
 test("a slice has at most the given number of bytes, but at least one entry", () => {
   const log = logOf(1, 1, 1, 1);
   const bytes = entryBytes(first(entriesOf([1])));
-  const length = (bytesMax: number) => log.slice(logIndex(2), bytesMax)?.length;
+  const length = (maxBytes: number) => log.slice(logIndex(2), maxBytes)?.length;
 
   assert.equal([0, bytes, 2 * bytes - 1, 2 * bytes, ALL].map(length), [1, 1, 1, 2, 3]);
   assert.equal(log.slice(logIndex(2), ALL, logIndex(3)), entriesOf([1, 1], 2));
@@ -190,8 +190,8 @@ class Model {
     return this.entries.slice(this.evicted).reduce((sum, entry) => sum + entryBytes(entry), 0);
   }
 
-  evict(through: number, bytesMax: number): void {
-    while (this.cacheBytes > bytesMax && this.evicted < Math.min(through, this.entries.length)) this.evicted++;
+  evict(through: number, maxBytes: number): void {
+    while (this.cacheBytes > maxBytes && this.evicted < Math.min(through, this.entries.length)) this.evicted++;
   }
 
   compact(index: number): void {
@@ -214,13 +214,13 @@ class Model {
     return index === 0 ? 0 : (this.entries[index - 1]?.term ?? null);
   }
 
-  slice(from: number, bytesMax: number, through: number): Entry[] | null {
+  slice(from: number, maxBytes: number, through: number): Entry[] | null {
     if (from > Math.min(through, this.entries.length)) return [];
     if (from <= this.evicted) return null;
     let bytes = 0;
     return this.entries.slice(from - 1, through).filter((entry, i) => {
       bytes += entryBytes(entry);
-      return i === 0 || bytes <= bytesMax;
+      return i === 0 || bytes <= maxBytes;
     });
   }
 }
@@ -230,11 +230,11 @@ test("after any operations the log behaves like the simple implementation", () =
     fc.record({ do: fc.constant("append" as const), back: fc.constant(0), newTerm: fc.boolean(), size: fc.nat(9) }),
     fc.record({ do: fc.constant("append" as const), back: fc.constant(0), newTerm: fc.boolean(), size: fc.nat(9) }),
     fc.record({ do: fc.constant("append" as const), back: fc.nat(6), newTerm: fc.boolean(), size: fc.nat(9) }),
-    fc.record({ do: fc.constant("evict" as const), through: fc.nat(30), bytesMax: fc.nat(400) }),
+    fc.record({ do: fc.constant("evict" as const), through: fc.nat(30), maxBytes: fc.nat(400) }),
     fc.record({ do: fc.constant("compact" as const), index: fc.nat(20) }),
     fc.record({ do: fc.constant("reset" as const), after: fc.nat(3) }),
   );
-  const question = fc.record({ from: fc.integer({ min: 1, max: 30 }), bytesMax: fc.nat(300), through: fc.nat(30) });
+  const question = fc.record({ from: fc.integer({ min: 1, max: 30 }), maxBytes: fc.nat(300), through: fc.nat(30) });
   fc.assert(
     fc.property(
       fc.array(operation, { maxLength: 60 }),
@@ -244,8 +244,8 @@ test("after any operations the log behaves like the simple implementation", () =
         const model = new Model();
         for (const operation of operations) {
           if (operation.do === "evict") {
-            log.evict(logIndex(operation.through), operation.bytesMax);
-            model.evict(operation.through, operation.bytesMax);
+            log.evict(logIndex(operation.through), operation.maxBytes);
+            model.evict(operation.through, operation.maxBytes);
           } else if (operation.do === "compact") {
             const index = Math.min(operation.index, model.entries.length);
             log.compact(logIndex(index));
@@ -281,8 +281,8 @@ test("after any operations the log behaves like the simple implementation", () =
           const last = terms.filter((other) => other <= value).length;
           assert.is(log.lastIndexUpToTerm(term(value)), last < model.base ? 0 : last);
         }
-        for (const { from, bytesMax, through } of questions) {
-          assert.equal(log.slice(logIndex(from), bytesMax, logIndex(through)), model.slice(from, bytesMax, through));
+        for (const { from, maxBytes, through } of questions) {
+          assert.equal(log.slice(logIndex(from), maxBytes, logIndex(through)), model.slice(from, maxBytes, through));
         }
       },
     ),

@@ -39,14 +39,14 @@ const { SEED, RUNS = IS_QUICK_RUN ? "15" : "300" } = process.env;
 const seeds = SEED === undefined ? Array.from({ length: Number(RUNS) }, (_, i) => i + 1) : [Number(SEED)];
 
 /** With at least this many runs, each kind of fault must have occurred. */
-const COVERAGE_RUNS_MIN = 200;
+const MIN_COVERAGE_RUNS = 200;
 
 /** The number of runs in which every step is repeated. */
 const REPEATED_RUNS = 10;
 
 /** Small limits, so that all of them are reached. */
-const SETTINGS: RaftSettings = { appendBytesMax: 700, appendsInFlightMax: 2, logCacheBytesMax: 900 };
-const CLOCK_DRIFT_MAX = 0.2;
+const SETTINGS: RaftSettings = { maxAppendBytes: 700, maxAppendsInFlight: 2, maxLogCacheBytes: 900 };
+const MAX_CLOCK_DRIFT = 0.2;
 
 const INITIAL_SERVERS = ["a", "b", "c", "d", "e"];
 const NEW_SERVERS = ["v", "w", "x", "y"];
@@ -99,7 +99,7 @@ class RandomRun {
     this.cluster = new Cluster(
       ids,
       {},
-      { ...SETTINGS, clockDriftMax: this.#hasLeases ? CLOCK_DRIFT_MAX : null },
+      { ...SETTINGS, maxClockDrift: this.#hasLeases ? MAX_CLOCK_DRIFT : null },
       seed,
       (...step) => {
         checker?.checkStep(...step);
@@ -202,7 +202,7 @@ class RandomRun {
     return [this.#anyId(), this.#anyId()];
   }
   #clockRate(): number {
-    return this.#hasLeases ? 1 + (CLOCK_DRIFT_MAX * this.#below(11)) / 10 : 1;
+    return this.#hasLeases ? 1 + (MAX_CLOCK_DRIFT * this.#below(11)) / 10 : 1;
   }
   #earliest(): Server | undefined {
     return this.cluster.running.sort((a, b) => a.deadlineMs - b.deadlineMs)[0];
@@ -466,7 +466,7 @@ test(`the invariants hold in ${seeds.length} runs of ${STEPS} random steps, and 
     const keys = Object.keys(results[0] ?? {}) as (keyof RunResult)[];
     console.log(Object.fromEntries(keys.map((key) => [key, average(key)])));
   }
-  if (seeds.length < COVERAGE_RUNS_MIN) return;
+  if (seeds.length < MIN_COVERAGE_RUNS) return;
   // The runs cover all kinds of events.
   assert.ok(average("elections") >= 2 && average("committed") >= 5 && average("changes") >= 1);
   for (const key of [

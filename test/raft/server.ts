@@ -60,11 +60,11 @@ export const DEFAULTS = {
   electionTimeoutMinMs: 100,
   electionTimeoutMaxMs: 200,
   earlyElectionDelayMaxMs: 10,
-  appendBytesMax: 1000,
-  appendsInFlightMax: 4,
-  appendBytesInFlightMax: 4000,
-  logCacheBytesMax: 1_000_000,
-  clockDriftMax: null,
+  maxAppendBytes: 1000,
+  maxAppendsInFlight: 4,
+  maxAppendBytesInFlight: 4000,
+  maxLogCacheBytes: 1_000_000,
+  maxClockDrift: null,
 } as const satisfies RaftSettings;
 
 /** The snapshot of a server that has yet to join the cluster. */
@@ -82,7 +82,7 @@ interface Write {
 export type StepListener = (server: Server, events: readonly RaftInput[], effects: Effects) => void;
 
 /** A loop with more steps is considered endless. */
-export const STEPS_MAX = 10_000;
+export const MAX_STEPS = 10_000;
 
 export interface ServerOptions {
   readonly id: NodeId;
@@ -253,7 +253,7 @@ export class Server {
     const sentBefore = this.outbox.length;
     let batch: readonly RaftInput[] = inputs;
     for (let steps = 0; batch.length > 0; steps++) {
-      assert.ok(steps < STEPS_MAX, `${this.id} never stops`);
+      assert.ok(steps < MAX_STEPS, `${this.id} never stops`);
       const { term, commitIndex } = this.raft;
       this.#nextInputs = [];
       const effects = step(this.raft, batch, this.#nowMs());
@@ -372,12 +372,12 @@ export class Server {
     const lastWrite = this.writes.at(-1);
     if (lastWrite === undefined) for (const outgoing of messagesAfterPersist) this.#send(outgoing);
     else lastWrite.messages.push(...messagesAfterPersist);
-    for (const { to, from, through, bytesMax } of logReads) {
+    for (const { to, from, through, maxBytes } of logReads) {
       let bytes = 0;
       const base = this.disk.base.index;
       const entries = this.disk.entries.slice(from - base - 1, through - base).filter((entry, i) => {
         bytes += entryBytes(entry);
-        return i === 0 || bytes <= bytesMax;
+        return i === 0 || bytes <= maxBytes;
       });
       (this.isLogReadSlow ? this.pendingLogReads : this.#nextInputs).push({ type: "log-read", to, entries });
     }

@@ -417,7 +417,7 @@ test("entries after the snapshot that a follower is fetching are kept, unless it
 });
 
 test("entries that were read from disk are not sent if they have been compacted in the meantime", () => {
-  const a = serverA({}, { logCacheBytesMax: 0 });
+  const a = serverA({}, { maxLogCacheBytes: 0 });
   makeLeader(a);
   for (let index = 1; index <= 5; index++) {
     a.receive("b", appendEntriesAccepted(1, index));

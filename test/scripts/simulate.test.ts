@@ -118,15 +118,15 @@ const planOf = (line: string) =>
 
 test("--seed, --seeds and --minutes determine the number of runs; without them, simulate runs for one minute", () => {
   const read = (line: string) => {
-    const { firstSeed, seedsMax, minutesMax } = planOf(line);
-    return { firstSeed, seedsMax, minutesMax };
+    const { firstSeed, maxSeeds, maxMinutes } = planOf(line);
+    return { firstSeed, maxSeeds, maxMinutes };
   };
   const unlimited = Number.POSITIVE_INFINITY;
-  assert.equal(read("--seed 7"), { firstSeed: 7, seedsMax: 1, minutesMax: unlimited });
-  assert.equal(read("--seed 7 --seeds 3"), { firstSeed: 7, seedsMax: 3, minutesMax: unlimited });
-  assert.equal(read("--seed 7 --minutes 2.5"), { firstSeed: 7, seedsMax: unlimited, minutesMax: 2.5 });
-  assert.equal(read("--seeds 3"), { firstSeed: null, seedsMax: 3, minutesMax: unlimited });
-  assert.equal(read(""), { firstSeed: null, seedsMax: unlimited, minutesMax: 1 });
+  assert.equal(read("--seed 7"), { firstSeed: 7, maxSeeds: 1, maxMinutes: unlimited });
+  assert.equal(read("--seed 7 --seeds 3"), { firstSeed: 7, maxSeeds: 3, maxMinutes: unlimited });
+  assert.equal(read("--seed 7 --minutes 2.5"), { firstSeed: 7, maxSeeds: unlimited, maxMinutes: 2.5 });
+  assert.equal(read("--seeds 3"), { firstSeed: null, maxSeeds: 3, maxMinutes: unlimited });
+  assert.equal(read(""), { firstSeed: null, maxSeeds: unlimited, maxMinutes: 1 });
 });
 
 test("one seed uses the adversarial profile by default, and several use all profiles in turn", () => {

@@ -32,12 +32,12 @@ const { SEED, RUNS = "4" } = process.env;
 const FIRST_SEED = 48;
 const seeds = SEED === undefined ? Array.from({ length: Number(RUNS) }, (_, i) => FIRST_SEED + i) : [Number(SEED)];
 const LINKS_PER_RUN = 50;
-const MESSAGES_MAX = 30;
-const MESSAGE_BYTES_MAX = 8 * 1024 * 1024;
+const MAX_MESSAGES = 30;
+const MAX_MESSAGE_BYTES = 8 * 1024 * 1024;
 
 /** Returns recorded messages in random order, most of them changed. */
 const createMessages = (recorded: readonly Uint8Array[], prng: Prng): Uint8Array[] =>
-  Array.from({ length: prng.below(MESSAGES_MAX) }, () => variantOf(prng.pick(recorded), prng));
+  Array.from({ length: prng.below(MAX_MESSAGES) }, () => variantOf(prng.pick(recorded), prng));
 
 const ping = frame(LinkKind.ping);
 const isOver = (end: End): boolean => end.events.all.some(({ type }) => type === "close");
@@ -48,7 +48,7 @@ const hasPong = (end: End): boolean =>
 
 /** Repeats a recorded handshake, sends random messages, and waits until the peer has read them. */
 async function attack(url: string, conversations: readonly Conversation[], prng: Prng): Promise<void> {
-  const end = connect(network, url, MESSAGE_BYTES_MAX);
+  const end = connect(network, url, MAX_MESSAGE_BYTES);
   await end.events.when("the opening");
   const handshake = prng.pick(conversations).dialer.slice(0, 2);
   for (const [i, message] of handshake.entries()) {
@@ -64,7 +64,7 @@ async function attack(url: string, conversations: readonly Conversation[], prng:
 
 /** Starts a server that repeats a recorded handshake, and then sends random messages. */
 const listenAdversarial = (conversations: readonly Conversation[], prng: Prng): Promise<Listener> =>
-  network.listen({ ...LISTEN, messageBytesMax: MESSAGE_BYTES_MAX }, (socket) => {
+  network.listen({ ...LISTEN, maxMessageBytes: MAX_MESSAGE_BYTES }, (socket) => {
     const [hello = ping, accepted = ping] = prng.pick(conversations).acceptor;
     const recorded = conversations.flatMap(({ acceptor }) => acceptor.slice(2));
     const answers = [
@@ -81,10 +81,10 @@ const listenAdversarial = (conversations: readonly Conversation[], prng: Prng): 
   });
 
 /** Enough for an election on a busy host. */
-const SERVES_MS_MAX = 20_000;
+const MAX_SERVES_MS = 20_000;
 
 async function checkServes(cluster: InProcessCluster): Promise<void> {
-  const options = { directories: [cluster.directoryUrl], cluster: CLUSTER, timeoutMs: SERVES_MS_MAX };
+  const options = { directories: [cluster.directoryUrl], cluster: CLUSTER, timeoutMs: MAX_SERVES_MS };
   await using client = await connectClient(options);
   await client.put("k", "v");
   assert.is((await client.get("k"))?.value, "v");
@@ -165,7 +165,7 @@ test("a message of 200,000 empty frames closes its link, before, during and afte
     const empty = [LinkKind.ping, FIRST_FREE_KIND].map((kind) => join(new Array(200_000).fill(frame(kind))));
     for (const url of [directoryUrl, ...members.map((member) => member.url)]) {
       for (const message of empty) {
-        const ends = [1, 2, 3].map(() => connect(network, url, MESSAGE_BYTES_MAX));
+        const ends = [1, 2, 3].map(() => connect(network, url, MAX_MESSAGE_BYTES));
         for (const { events } of ends) await events.when("the opening");
         const [first, second, third] = ends;
         first?.socket.send(message);

@@ -61,11 +61,11 @@ function follower(seed: number, below: Below): Raft {
     electionTimeoutMinMs: 300,
     electionTimeoutMaxMs: 600,
     earlyElectionDelayMaxMs: 30,
-    appendBytesMax: 100,
-    appendsInFlightMax: 4,
-    appendBytesInFlightMax: 1_000,
-    logCacheBytesMax: 1_000_000,
-    clockDriftMax: null,
+    maxAppendBytes: 100,
+    maxAppendsInFlight: 4,
+    maxAppendBytesInFlight: 1_000,
+    maxLogCacheBytes: 1_000_000,
+    maxClockDrift: null,
   };
   const recovered = {
     hardState: { term: term(3), votedFor: null, commitIndex: logIndex(5 + below(entries + 1)) },

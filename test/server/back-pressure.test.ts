@@ -63,10 +63,10 @@ const batchOf = (session: number, first: number, bytes: number) =>
   }) as const;
 
 /** Sends commands until one is rejected. Returns the number of accepted ones, and the error. */
-async function flood(node: NodeRef, session: number, bytes: number, countMax = 1_000) {
+async function flood(node: NodeRef, session: number, bytes: number, maxCount = 1_000) {
   let rejection: ConclaveError | null = null;
   let accepted = 0;
-  for (let i = 1; i <= countMax && rejection === null; i++) {
+  for (let i = 1; i <= maxCount && rejection === null; i++) {
     accepted++;
     node.ask(batchOf(session, i, bytes), LONG).catch((error: unknown) => {
       if (!(error instanceof ConclaveError) || error.code !== "BUSY") return;
@@ -96,7 +96,7 @@ test("a connection with as many commands as it may have does not block another o
       for (const member of [n2, n3]) member.acceptsEntries = true;
       assert.equal(typesOf(await result), ["applied"]);
     },
-    { linkProposalsMax: 4, proposalsMax: 64 },
+    { maxLinkProposals: 4, maxProposals: 64 },
   ));
 
 test.slow("a connection with as many bytes of commands as it may have does not block another one", () =>
@@ -110,7 +110,7 @@ test.slow("a connection with as many bytes of commands as it may have does not b
       for (const member of [n2, n3]) member.acceptsEntries = true;
     },
     // On a busy host, the node would otherwise reject commands because it is slow.
-    { linkProposalBytesMax: 100 * KiB, proposalWaitMsMax: 600_000 },
+    { maxLinkProposalBytes: 100 * KiB, maxProposalWaitMs: 600_000 },
   ),
 );
 
@@ -147,7 +147,7 @@ test("a connection with as many or as large reads as it may have does not block 
         for (const member of [n2, n3]) member.answersHeartbeats = false;
       }
     },
-    { linkReadsMax: 4, linkReadBytesMax: 100 * KiB },
+    { maxLinkReads: 4, maxLinkReadBytes: 100 * KiB },
   ));
 
 test("the calls of one client succeed while another one floods the leader", () =>
@@ -174,7 +174,7 @@ test("the calls of one client succeed while another one floods the leader", () =
       await flooded;
       assert.ok(rejections > 0, "no command was rejected");
     },
-    { limits: { linkProposalsMax: 32, sessionWindowMax: 4_096 } },
+    { limits: { maxLinkProposals: 32, maxSessionWindow: 4_096 } },
   ));
 
 test("if no disk is fast enough, the commands that wait are limited, and the others are rejected at once", () =>
@@ -190,7 +190,7 @@ test("if no disk is fast enough, the commands that wait are limited, and the oth
       assert.ok(raft.log.cacheBytes - before < 150 * KiB, `${raft.log.cacheBytes} bytes`);
       assert.ok(disk.writtenBytes < 150 * KiB, `${disk.writtenBytes} bytes were written ahead of the flush`);
     },
-    { proposalBytesMax: 200 * KiB, linkProposalBytesMax: 100 * KiB },
+    { maxProposalBytes: 200 * KiB, maxLinkProposalBytes: 100 * KiB },
   ));
 
 test.slow(
@@ -213,7 +213,7 @@ test.slow(
           if (!hasCode(outcome, "BUSY")) break; // The disk has caught up.
         }
       },
-      { proposalBytesMax: 200 * KiB, logCacheBytesMax: 10 * KiB },
+      { maxProposalBytes: 200 * KiB, maxLogCacheBytes: 10 * KiB },
     ),
 );
 
@@ -238,7 +238,7 @@ test("commands are rejected while the oldest one has waited for too long, and ac
       assert.equal(typesOf(await accepted), ["applied"]);
       await openSession(second);
     },
-    { proposalWaitMsMax: 100 },
+    { maxProposalWaitMs: 100 },
   ));
 
 test.slow(
@@ -256,7 +256,7 @@ test.slow(
         assert.ok(((await retryMsOf(sendCommands(ref, session, [put("a", "1")]))) ?? 0) > 0, "during a transfer");
         assert.is(await transfer, "TRANSFER_FAILED", "n2 starts no election");
       },
-      { sessionsMax: 1, sessionWindowMax: 2 },
+      { maxSessions: 1, maxSessionWindow: 2 },
     ),
 );
 

@@ -10,7 +10,7 @@ export class CloggedNetwork {
   cloggedPeer: string | null = null;
   /** The size of the messages to it, now and at most. */
   heldBytes = 0;
-  heldBytesMax = 0;
+  maxHeldBytes = 0;
 
   readonly network: Network = {
     ...realEnvironment.network,
@@ -47,6 +47,6 @@ export class CloggedNetwork {
 
   #hold(bytes: number): void {
     this.heldBytes += bytes;
-    this.heldBytesMax = Math.max(this.heldBytesMax, this.heldBytes);
+    this.maxHeldBytes = Math.max(this.maxHeldBytes, this.heldBytes);
   }
 }

@@ -316,7 +316,7 @@ test("the number of open sessions is limited, and each one that ends allows anot
       await cluster.eventsOf("n1").when("the end of a session", ({ type }) => type === "sessions-expired");
       await openSession(node);
     },
-    { limits: { sessionsMax: 2, sessionTimeoutMs: 200 } },
+    { limits: { maxSessions: 2, sessionTimeoutMs: 200 } },
   ));
 
 test("a session in use does not expire while idle ones do", () =>
@@ -497,7 +497,7 @@ test("a node that cannot store the incarnation of a member stops, because it cou
     { idle: true },
   ));
 
-const TINY = { logCacheBytesMax: 2_048, appendBytesMax: 4_096 };
+const TINY = { maxLogCacheBytes: 2_048, maxAppendBytes: 4_096 };
 
 test("entries that are no longer in memory are read from the disk, replicated to a follower, and applied there", () =>
   withNodes(
@@ -537,7 +537,7 @@ test("a node whose log is much larger than its cache applies all entries after a
       await cluster.start("n1");
       assert.is((await client.list("k", { limit: 1_000 })).entries.length, 200);
     },
-    { limits: { ...TINY, segmentBytesMax: 100_000 } },
+    { limits: { ...TINY, maxSegmentBytes: 100_000 } },
   ));
 
 test("a leader that is closed transfers leadership first", () =>

@@ -15,7 +15,7 @@ import { ASK, flush, openSession, put, sendCommands } from "./requests.ts";
 
 /** Long enough that no election timeout or lease ends during a test. */
 const SLOW = { heartbeatMs: 500, electionTimeoutMinMs: 3_000, electionTimeoutMaxMs: 4_000 };
-const LEASES = { clockDriftMax: 0.1 };
+const LEASES = { maxClockDrift: 0.1 };
 /** Later than any term that n1 may have started. */
 const TERM = term(1_000);
 

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import type { Client } from "../../src/index.ts";
-import { FIRED_PER_KIND_MAX } from "../../src/machine/deadlines.ts";
+import { MAX_FIRED_PER_KIND } from "../../src/machine/deadlines.ts";
 import { Machines, machine } from "../../src/machine/index.ts";
 import type { Limits } from "../../src/platform/limits.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
@@ -178,7 +178,7 @@ test(
       await client.cluster.transferLeadership(late);
       await fixture.expectAfter(6_000);
     },
-    { logBytesMax: 32 * 1024 },
+    { maxLogBytes: 32 * 1024 },
   ),
 );
 
@@ -210,7 +210,7 @@ test(
 test(
   "waiting writes no entry, and timers that fall due together share a few",
   withFixture(1, async (fixture) => {
-    const count = 3 * FIRED_PER_KIND_MAX;
+    const count = 3 * MAX_FIRED_PER_KIND;
     await fixture.set(20_000, count);
     const index = await fixture.lastIndex();
     await sleep(19_900);

@@ -9,7 +9,7 @@ import { withNodes } from "./in-process.ts";
 
 const test = virtualSuite("node: file descriptors");
 
-const limits = { segmentBytesMax: 4_096, logBytesMax: 16_384, logCacheBytesMax: 2_048 };
+const limits = { maxSegmentBytes: 4_096, maxLogBytes: 16_384, maxLogCacheBytes: 2_048 };
 
 /** Writes enough for new segments and snapshots. */
 async function write(client: Client): Promise<void> {

@@ -365,7 +365,7 @@ test.virtual.slow(
         assert.ok(count("snapshot-taken") > 3, `${count("snapshot-taken")} snapshots`);
         assert.equal([count("diverged"), count("states-differ"), count("comparison-failed")], [0, 0, 0]);
       },
-      { idle: true, limits: { logBytesMax: 64 * 1024, segmentBytesMax: 16 * 1024 } },
+      { idle: true, limits: { maxLogBytes: 64 * 1024, maxSegmentBytes: 16 * 1024 } },
     ),
 );
 

@@ -43,7 +43,7 @@ export interface NodeChanges extends ReplayOptions {
   /** Members through which the node joins. */
   readonly joinUrls?: readonly string[];
   readonly forceNewCluster?: string;
-  readonly clockDriftMax?: number;
+  readonly maxClockDrift?: number;
   readonly onEvent?: (event: NodeEvent) => void;
   readonly onStart?: (raft: Raft) => void;
 }
@@ -121,7 +121,7 @@ export class InProcessCluster {
       machine: changes.machine ?? new KeyValueMachine(),
       timing: this.timing,
       limits: { ...this.#limits, ...changes.limits },
-      clockDriftMax: changes.clockDriftMax,
+      maxClockDrift: changes.maxClockDrift,
       onEvent: changes.onEvent ?? ((event) => this.eventsOf(id).add(event)),
       onFatal: (error) => this.fatal.add({ id, error }),
       ...(changes.onStart === undefined ? {} : { onStart: changes.onStart }),

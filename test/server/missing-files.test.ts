@@ -37,7 +37,7 @@ for (const prefix of ["identity", "wal-", "snapshot-"]) {
         assert.is(cluster.fatal.all[0]?.error.code, "DATA_CORRUPT");
         assert.match(cluster.fatal.all[0]?.error.message ?? "", `${path} is missing`);
       },
-      { limits: { segmentBytesMax: 4_096, logBytesMax: 16_384 } },
+      { limits: { maxSegmentBytes: 4_096, maxLogBytes: 16_384 } },
     ));
 }
 

@@ -21,10 +21,10 @@ const MEMBERS = ["n1", "n2", "n3"].map((id) => ({ id, url: `ws://${id}:7000` }))
 async function startNode(): Promise<{ readonly node: NodeActor; deliver(delivery: NodeDelivery): void }> {
   const disk = new MemoryDisk(["/n1"]);
   const start = { index: logIndex(0), term: term(0), configuration: createConfiguration(MEMBERS) };
-  const recovery = new Recovery(start, DEFAULT_LIMITS.logCacheBytesMax);
+  const recovery = new Recovery(start, DEFAULT_LIMITS.maxLogCacheBytes);
   const { clock } = realEnvironment;
-  const { segmentBytesMax } = DEFAULT_LIMITS;
-  const wal = await Wal.open(disk, "/n1", { clock, salt: 1, segmentBytesMax, reserveBytes: 0 }, recovery);
+  const { maxSegmentBytes } = DEFAULT_LIMITS;
+  const wal = await Wal.open(disk, "/n1", { clock, salt: 1, maxSegmentBytes, reserveBytes: 0 }, recovery);
   const actor: ActorContext<WakeUp> = {
     name: "node",
     ref: () => {
@@ -37,15 +37,15 @@ async function startNode(): Promise<{ readonly node: NodeActor; deliver(delivery
   const config = {
     id: "n1",
     incarnation: "n1",
-    clockDriftMax: null,
+    maxClockDrift: null,
     heartbeatMs: 60_000,
     electionTimeoutMinMs: 600_000,
     electionTimeoutMaxMs: 900_000,
     earlyElectionDelayMaxMs: 600_000,
-    appendBytesMax: 1_024,
-    appendsInFlightMax: 1,
-    appendBytesInFlightMax: 1_024,
-    logCacheBytesMax: 1_024,
+    maxAppendBytes: 1_024,
+    maxAppendsInFlight: 1,
+    maxAppendBytesInFlight: 1_024,
+    maxLogCacheBytes: 1_024,
   };
   const resources = {
     clock,

@@ -27,7 +27,7 @@ test("an old snapshot is removed after a restart, even if the log does not grow"
       await cluster.start("n1");
       await eventually("the old snapshot to be removed", () => !disk.paths().includes(old));
     },
-    { limits: { logBytesMax: 64 * 1024, segmentBytesMax: 8 * 1024 } },
+    { limits: { maxLogBytes: 64 * 1024, maxSegmentBytes: 8 * 1024 } },
   ));
 
 test("old snapshots are removed even if a slow follower still needs the log before them", async () => {

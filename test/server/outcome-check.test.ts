@@ -173,7 +173,7 @@ test("until its replay is checked, a node writes no snapshot and answers queries
     )) {
       await cluster.stop(id);
     }
-    await start(cluster, "n1", CHANGES["only the state"] as Pay, { limits: { logBytesMax: 64 * 1024 } });
+    await start(cluster, "n1", CHANGES["only the state"] as Pay, { limits: { maxLogBytes: 64 * 1024 } });
     const stale = { consistency: "stale", timeoutMs: 5_000 } as const;
     assert.is((await client.get("key", stale))?.value, "value");
     assert.is(await codeOf(client.machine(bank).cents(undefined, stale)), "BUSY");

@@ -113,7 +113,7 @@ test("a session that was rejected during a transfer of leadership does not count
       assert.is(await transfer, "TRANSFER_FAILED");
       await openSession(node);
     },
-    { sessionsMax: 1 },
+    { maxSessions: 1 },
   ));
 
 test("a transfer target that has all entries receives the request to start an election", () =>
@@ -158,7 +158,7 @@ test("the number of uncommitted commands is limited", () =>
       await Promise.all(open);
       assert.equal(typesOf(await sendCommands(node, session, [put("a", "1")], { first: 3 })), ["applied"]);
     },
-    { proposalsMax: 4 }, // A connection may use as much as is still free.
+    { maxProposals: 4 }, // A connection may use as much as is still free.
   ));
 
 test("the number of reads that wait for a majority is limited, and stale reads do not wait", () =>
@@ -178,7 +178,7 @@ test("the number of reads that wait for a majority is limited, and stale reads d
       for (const member of [n2, n3]) member.answersHeartbeats = true;
       await Promise.allSettled(open);
     },
-    { readsMax: 4 },
+    { maxReads: 4 },
   ));
 
 test("a leader that cannot reach a majority answers no linearizable read", () =>
@@ -204,7 +204,7 @@ test("the number of unanswered commands of a session is limited", () =>
       assert.is(await codeOf(sendCommands(node, session, three.slice(1), { first: 2 })), "BUSY");
       assert.equal(typesOf(await sendCommands(node, session, three.slice(1))), ["applied", "applied"]);
     },
-    { sessionWindowMax: 2 },
+    { maxSessionWindow: 2 },
   ));
 
 test("an invalid message of a member is reported, and the node continues", () =>
@@ -279,7 +279,7 @@ test("the largest command that fits into a message does not block the cluster", 
       const next = await openSession(node);
       assert.equal(typesOf(await sendCommands(node, next, [put("k", "1")])), ["applied"]);
     },
-    { messageBytesMax: 64 * 1024, appendBytesMax: 16 * 1024 },
+    { maxMessageBytes: 64 * 1024, maxAppendBytes: 16 * 1024 },
   ));
 
 test("a follower names the leader in its answer to every request that needs one", () =>

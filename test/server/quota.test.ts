@@ -155,7 +155,7 @@ test.virtual(
   "finished jobs take a small part of the quota, and a busy queue loses its own, and not those of a quiet one",
   withHosts(async (hosts) => {
     const client = await startOne(hosts);
-    const [quiet, busy] = [client.queue("quiet"), client.queue("busy", { itemsMax: 1 })];
+    const [quiet, busy] = [client.queue("quiet"), client.queue("busy", { maxItems: 1 })];
     await quiet.push("kept", { id: "a" });
     await (await quiet.take()).ack({ result: 7 });
     for (let i = 0; i < 30; i++) {

@@ -14,7 +14,7 @@ import { Recovery } from "../../src/server/recovery.ts";
 import type { StoredEntry } from "../../src/storage/index.ts";
 import { suite } from "../support/suite.ts";
 
-const CACHE_BYTES_MAX = 1_000_000;
+const MAX_CACHE_BYTES = 1_000_000;
 
 const test = suite("node: recovery");
 
@@ -40,7 +40,7 @@ function termsOf({ recovered }: Recovery): number[] {
 
 /** Recovers a log that has never been compacted. */
 function recoverWith(snapshot: Snapshot): Recovery {
-  const recovery = new Recovery(snapshot, CACHE_BYTES_MAX);
+  const recovery = new Recovery(snapshot, MAX_CACHE_BYTES);
   recovery.base(0, 0);
   return recovery;
 }
@@ -76,12 +76,12 @@ test("a log that ends before the snapshot needs a reset", () => {
 });
 
 test("a compacted log is recovered, unless entries between the snapshot and its start are missing", () => {
-  const recovery = new Recovery(snapshotAt(5, 2), CACHE_BYTES_MAX);
+  const recovery = new Recovery(snapshotAt(5, 2), MAX_CACHE_BYTES);
   recovery.base(4, 2);
   recovery.entry(entryOf(5, 2));
   recovery.entry(entryOf(6, 2));
   assert.equal(termsOf(recovery), [2]);
-  const withGap = new Recovery(snapshotAt(3, 2), CACHE_BYTES_MAX);
+  const withGap = new Recovery(snapshotAt(3, 2), MAX_CACHE_BYTES);
   assert.throws(() => withGap.base(4, 2), /starts after entry 4, but the newest snapshot ends at entry 3/);
 });
 

@@ -17,7 +17,7 @@ const TERM = term(1_000);
 /** The most that a link sends in one message. */
 const MESSAGE_BYTES = 8 * 1024 * 1024 - 64 * 1024;
 /** With more than this in the send buffer, the link would break. */
-const BUFFERED_BYTES_MAX = 32 * 1024 * 1024;
+const MAX_BUFFERED_BYTES = 32 * 1024 * 1024;
 
 const [cluster = "", n1 = "", n2 = "", n3 = "", bytes = "0"] = process.argv.slice(2);
 
@@ -41,7 +41,7 @@ function startMember(name: string, url: string, onMessage: (message: Message) =>
     };
   });
   return (message) => {
-    if ((peer?.bufferedBytes ?? 0) < BUFFERED_BYTES_MAX) node.tell({ type: "raft", packed: encodeMessage(message) });
+    if ((peer?.bufferedBytes ?? 0) < MAX_BUFFERED_BYTES) node.tell({ type: "raft", packed: encodeMessage(message) });
   };
 }
 

@@ -10,7 +10,7 @@ import { withNodes } from "./in-process.ts";
 const test = virtualSuite("node: slow disk");
 
 /** Two for the election, one for the first entry of the term, one for the write, and as many for a failed election. */
-const FLUSHES_MAX = 8;
+const MAX_FLUSHES = 8;
 
 for (const nodes of [3, 5]) {
   for (const flushMs of [1, 100, 400, 2_000]) {
@@ -36,7 +36,7 @@ for (const nodes of [3, 5]) {
             const startMs = performance.now();
             await client.put("k", "2", { timeoutMs: 60_000 });
             const tookMs = performance.now() - startMs;
-            assert.ok(tookMs < 300 + FLUSHES_MAX * flushMs, `${tookMs} ms`);
+            assert.ok(tookMs < 300 + MAX_FLUSHES * flushMs, `${tookMs} ms`);
           },
           { idle: true },
         ));

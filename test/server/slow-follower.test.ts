@@ -14,13 +14,13 @@ import { openSession, put, sendCommands } from "./requests.ts";
 const KiB = 1024;
 
 const LIMITS = {
-  messageBytesMax: 256 * KiB,
-  sendBufferBytesMax: 512 * KiB,
-  appendBytesMax: 64 * KiB,
-  appendBytesInFlightMax: 128 * KiB,
-  logCacheBytesMax: 100 * KiB,
+  maxMessageBytes: 256 * KiB,
+  maxSendBufferBytes: 512 * KiB,
+  maxAppendBytes: 64 * KiB,
+  maxAppendBytesInFlight: 128 * KiB,
+  maxLogCacheBytes: 100 * KiB,
 };
-const WINDOW_BYTES = LIMITS.appendBytesInFlightMax;
+const WINDOW_BYTES = LIMITS.maxAppendBytesInFlight;
 const TIMING = { heartbeatMs: 50, electionTimeoutMinMs: 200, electionTimeoutMaxMs: 250 };
 /** How many times the leader has to probe the follower in each test. */
 const PROBES = 6;
@@ -87,10 +87,10 @@ test("a follower that does not read keeps its link, and the data that waits for 
     clogged.cloggedPeer = "n2";
     const next = await commit(session, 2_048 * KiB, 1);
     await waitForProbes(nodes, session, next);
-    assert.ok(clogged.heldBytesMax > WINDOW_BYTES, `only ${clogged.heldBytesMax} bytes were held`);
-    const mostBytes = WINDOW_BYTES + 2 * LIMITS.appendBytesMax; // Probes contain no entries.
-    assert.ok(clogged.heldBytesMax < mostBytes, `${clogged.heldBytesMax} bytes were held`);
-    assert.ok(raft.log.cacheBytes <= LIMITS.logCacheBytesMax, `${raft.log.cacheBytes} bytes in the log`);
+    assert.ok(clogged.maxHeldBytes > WINDOW_BYTES, `only ${clogged.maxHeldBytes} bytes were held`);
+    const mostBytes = WINDOW_BYTES + 2 * LIMITS.maxAppendBytes; // Probes contain no entries.
+    assert.ok(clogged.maxHeldBytes < mostBytes, `${clogged.maxHeldBytes} bytes were held`);
+    assert.ok(raft.log.cacheBytes <= LIMITS.maxLogCacheBytes, `${raft.log.cacheBytes} bytes in the log`);
     assert.is(cluster.node("n1").status().links["n2"], true, "the link was not closed");
     assert.is(cluster.node("n1").status().term, 1);
   }));
@@ -127,11 +127,11 @@ test.virtual.slow(
         .flatMap((message) => (message.type === "append-entries" ? [message] : []));
       const bytes = sent.flatMap(({ entries }) => entries).reduce((sum, { payload }) => sum + payload.byteLength, 0);
       assert.ok(bytes > WINDOW_BYTES / 2, `only ${bytes} bytes were sent`);
-      const mostBytes = WINDOW_BYTES + LIMITS.appendBytesMax; // Probes contain no entries.
+      const mostBytes = WINDOW_BYTES + LIMITS.maxAppendBytes; // Probes contain no entries.
       assert.ok(bytes < mostBytes, `${bytes} bytes were sent`);
-      assert.ok(raft.log.cacheBytes <= LIMITS.logCacheBytesMax, `${raft.log.cacheBytes} bytes in the log`);
+      assert.ok(raft.log.cacheBytes <= LIMITS.maxLogCacheBytes, `${raft.log.cacheBytes} bytes in the log`);
       const progress = raft.role.name === "leader" ? raft.role.followers.get("n2") : undefined;
-      assert.ok((progress?.inFlightBytes ?? Number.NaN) <= WINDOW_BYTES + LIMITS.appendBytesMax);
+      assert.ok((progress?.inFlightBytes ?? Number.NaN) <= WINDOW_BYTES + LIMITS.maxAppendBytes);
     }),
 );
 

@@ -12,11 +12,11 @@ const test = suite("storage: compaction");
 const random = { next: () => 0.5, id: () => "incarnation" };
 
 /** Opens the data directory of a node. */
-async function start(disk: MemoryDisk, segmentBytesMax: number) {
+async function start(disk: MemoryDisk, maxSegmentBytes: number) {
   const { salt, clusterSalt } = await IdentityFile.open({ disk, random }, FOLDER, "cluster", "n1", []);
   const store = await SnapshotStore.open(disk, FOLDER, { salt: clusterSalt });
   const found = new PlainLog();
-  const wal = await Wal.open(disk, FOLDER, { ...walOptions(segmentBytesMax), salt }, found);
+  const wal = await Wal.open(disk, FOLDER, { ...walOptions(maxSegmentBytes), salt }, found);
   return { store, wal, found };
 }
 
@@ -53,9 +53,9 @@ test("after a crash at any moment, snapshot and log together hold all durable en
     fc.asyncProperty(
       fc.array(step, { minLength: 1, maxLength: 9 }),
       fc.constantFrom(1, 150, 400),
-      async (steps, segmentBytesMax) => {
+      async (steps, maxSegmentBytes) => {
         const disk = new MemoryDisk([FOLDER]);
-        const { store, wal } = await start(disk, segmentBytesMax);
+        const { store, wal } = await start(disk, maxSegmentBytes);
         const durable: Batch[] = [];
         const crashes: CrashState[] = [];
         let next: Batch[] = [];
@@ -111,17 +111,17 @@ test("after a crash at any moment, snapshot and log together hold all durable en
             await store.keepOnly(new Set([index]));
           }
         }
-        for (const crash of crashes) await check(crash, segmentBytesMax);
+        for (const crash of crashes) await check(crash, maxSegmentBytes);
       },
     ),
     { numRuns: runs(50) },
   );
 });
 
-async function check({ disk, batches, snapshot }: CrashState, segmentBytesMax: number): Promise<void> {
+async function check({ disk, batches, snapshot }: CrashState, maxSegmentBytes: number): Promise<void> {
   const { damage } = await inspect(disk, FOLDER);
   assert.is(damage, null);
-  const { store, found } = await start(disk, segmentBytesMax);
+  const { store, found } = await start(disk, maxSegmentBytes);
   const covered = store.latest?.index ?? 0;
   assert.ok(covered >= snapshot, "the last durable snapshot exists, or a newer one");
   assert.ok(found.start <= covered, "no entry is missing between the snapshot and the log");

@@ -23,10 +23,10 @@ const BEGINNING = { index: logIndex(0), term: term(0), configuration: EMPTY_CONF
 const identityOn = (disk: MemoryDisk): Promise<IdentityFile> =>
   IdentityFile.open({ disk, random }, FOLDER, "cluster", "n1", []);
 
-async function startOn(disk: MemoryDisk, segmentBytesMax = 1 << 20): Promise<{ wal: Wal; found: PlainLog }> {
+async function startOn(disk: MemoryDisk, maxSegmentBytes = 1 << 20): Promise<{ wal: Wal; found: PlainLog }> {
   const found = new PlainLog();
   const { salt } = await identityOn(disk);
-  return { wal: await Wal.open(disk, FOLDER, { ...walOptions(segmentBytesMax), salt }, found), found };
+  return { wal: await Wal.open(disk, FOLDER, { ...walOptions(maxSegmentBytes), salt }, found), found };
 }
 
 /** Returns a disk that throws on every change. */
@@ -55,8 +55,8 @@ const BATCHES: readonly Batch[] = [
   batchOf(4, 4),
 ];
 
-async function logOn(disk: MemoryDisk, segmentBytesMax?: number): Promise<void> {
-  const { wal } = await startOn(disk, segmentBytesMax);
+async function logOn(disk: MemoryDisk, maxSegmentBytes?: number): Promise<void> {
+  const { wal } = await startOn(disk, maxSegmentBytes);
   for (const batch of BATCHES) await wal.append(batch);
   await wal.close();
 }

@@ -96,8 +96,8 @@ export class ManualTimers {
   }
 }
 
-export const walOptions = (segmentBytesMax = 1 << 20): WalOptions => ({
-  segmentBytesMax,
+export const walOptions = (maxSegmentBytes = 1 << 20): WalOptions => ({
+  maxSegmentBytes,
   reserveBytes: 100,
   salt: SALT,
   clock: new ManualTimers(),
@@ -105,11 +105,11 @@ export const walOptions = (segmentBytesMax = 1 << 20): WalOptions => ({
 
 export async function openLog(
   disk: MemoryDisk,
-  segmentBytesMax?: number,
+  maxSegmentBytes?: number,
   options: Partial<WalOptions> = {},
 ): Promise<{ wal: Wal; found: PlainLog }> {
   const found = new PlainLog();
-  const wal = await Wal.open(disk, FOLDER, { ...walOptions(segmentBytesMax), ...options }, found);
+  const wal = await Wal.open(disk, FOLDER, { ...walOptions(maxSegmentBytes), ...options }, found);
   return { wal, found };
 }
 

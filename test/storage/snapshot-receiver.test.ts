@@ -33,9 +33,9 @@ const offeredBy = ({ info: { index, term, bytes } }: Sender, id = "sender"): Inc
 });
 
 /** Sends all missing chunks. */
-async function send({ store }: Sender, receiver: SnapshotReceiver, bytesMax = 1): Promise<void> {
+async function send({ store }: Sender, receiver: SnapshotReceiver, maxBytes = 1): Promise<void> {
   for (let done = false; !done; ) {
-    const chunks = await store.readChunks(INDEX, receiver.offset, bytesMax);
+    const chunks = await store.readChunks(INDEX, receiver.offset, maxBytes);
     await receiver.write(chunks.bytes);
     done = chunks.done;
   }
@@ -63,15 +63,15 @@ test("readChunks returns consecutive whole chunks, as many as fit", async () => 
   const single = await chunksOf(sender);
   assert.is(single.length, 40 + 3 + 3 + 2);
   assert.equal(Buffer.concat(single), Buffer.from(whole));
-  for (const bytesMax of [1, 50, 100, 1000, 300_000, 1e7]) {
+  for (const maxBytes of [1, 50, 100, 1000, 300_000, 1e7]) {
     let next = 0;
     for (let done = false, i = 0; !done; ) {
-      const chunks = await sender.store.readChunks(INDEX, next, bytesMax);
+      const chunks = await sender.store.readChunks(INDEX, next, maxBytes);
       let fit = 0;
       let count = 0;
       for (; i + count < single.length; count++) {
         const more = fit + (single[i + count]?.byteLength ?? 0);
-        if (more > bytesMax && count > 0) break;
+        if (more > maxBytes && count > 0) break;
         fit = more;
       }
       assert.equal(
@@ -110,13 +110,13 @@ test("readChunks reports chunks in the wrong order as damage", async () => {
 });
 
 test("a received snapshot is equal to the sent one, and survives a crash once it is finished", async () => {
-  for (const bytesMax of [1, 100, 1e6]) {
+  for (const maxBytes of [1, 100, 1e6]) {
     const sender = await senderOf();
     const disk = new MemoryDisk([FOLDER]);
     const store = await openStore(disk);
     const receiver = await store.receive(offeredBy(sender));
     assert.is(receiver.offset, 0);
-    await send(sender, receiver, bytesMax);
+    await send(sender, receiver, maxBytes);
     assert.is(store.latest, null);
     assert.equal(await receiver.finish(), sender.info);
     assert.equal(store.latest, sender.info);
@@ -421,7 +421,7 @@ test("a start deletes a partial file if there is a snapshot of the same or a lat
 test("the snapshot arrives intact despite any repetitions, damage, crashes, restarts and full disks", async () => {
   const step = fc.record({
     type: fc.constantFrom("send", "send", "send", "repeat", "damage", "crash", "restart", "full"),
-    bytesMax: fc.nat(120),
+    maxBytes: fc.nat(120),
     kept: fc.double({ min: 0, max: 1, noNaN: true }),
   });
   await fc.assert(
@@ -433,7 +433,7 @@ test("the snapshot arrives intact despite any repetitions, damage, crashes, rest
         const sender = await senderOf(pieces);
         let disk = new MemoryDisk([FOLDER]);
         let receiver = await (await openStore(disk)).receive(offeredBy(sender));
-        for (const { type, bytesMax, kept } of steps) {
+        for (const { type, maxBytes, kept } of steps) {
           if (type === "crash" || type === "restart") {
             const left = Math.floor(kept * disk.unsyncedBytes);
             disk = type === "restart" ? disk.kill() : disk.crash({ bytesKept: left, namesKept: 1, tail: "garbage" });
@@ -441,7 +441,7 @@ test("the snapshot arrives intact despite any repetitions, damage, crashes, rest
             continue;
           }
           if (receiver.offset === sender.info.bytes) continue;
-          const { bytes } = await sender.store.readChunks(INDEX, receiver.offset, bytesMax);
+          const { bytes } = await sender.store.readChunks(INDEX, receiver.offset, maxBytes);
           if (type === "full") disk.failNext("write", "ENOSPC", Math.floor(kept * bytes.byteLength));
           const at = Math.floor(kept * (bytes.byteLength - 1));
           if (type === "damage") bytes[at] = (bytes[at] ?? 0) ^ 1;

@@ -16,9 +16,9 @@ const pathOf = (segment: number): string => `${FOLDER}/wal-${String(segment).pad
 const oneTo = (last: number, term = 1): Batch[] => Array.from({ length: last }, (_, i) => batchOf(i + 1, term));
 
 /** A log with a segment for every batch, the first of them in segment 2. */
-async function logWith(batches: readonly Batch[], segmentBytesMax = 1): Promise<{ disk: MemoryDisk; wal: Wal }> {
+async function logWith(batches: readonly Batch[], maxSegmentBytes = 1): Promise<{ disk: MemoryDisk; wal: Wal }> {
   const disk = new MemoryDisk([FOLDER]);
-  const { wal } = await openLog(disk, segmentBytesMax);
+  const { wal } = await openLog(disk, maxSegmentBytes);
   for (const one of batches) await wal.append(one);
   return { disk, wal };
 }
@@ -92,10 +92,10 @@ test("an entry can overwrite one from a deleted segment", async () => {
 });
 
 test("a reset discards all entries, and the log continues after it", async () => {
-  for (const segmentBytesMax of [1, 200, 1 << 20]) {
+  for (const maxSegmentBytes of [1, 200, 1 << 20]) {
     const reset = batch([], { term: 3, votedFor: null, commitIndex: 10 }, { index: 10, term: 3 });
-    const { disk, wal } = await logWith([...oneTo(3), reset, batchOf(11, 3), batchOf(12, 3)], segmentBytesMax);
-    for (const log of [wal, (await openLog(disk.crash(), segmentBytesMax)).wal]) {
+    const { disk, wal } = await logWith([...oneTo(3), reset, batchOf(11, 3), batchOf(12, 3)], maxSegmentBytes);
+    for (const log of [wal, (await openLog(disk.crash(), maxSegmentBytes)).wal]) {
       assert.equal((await log.read(11, 12, 1e6, () => 3)).length, 2);
       for (const index of [1, 3, 10]) assert.is(await codeOf(log.read(index, 12, 1e6, () => 1)), "COMPACTED");
       assert.is(await codeOf(log.read(13, 13, 1e6, () => 3)), "DATA_CORRUPT");
@@ -324,9 +324,9 @@ interface CrashState {
 
 test("a crash at any moment loses no entry after the snapshot, no term and no vote, while segments are created and deleted", async () => {
   await fc.assert(
-    fc.asyncProperty(steps, fc.integer({ min: 1, max: 400 }), async (all, segmentBytesMax) => {
+    fc.asyncProperty(steps, fc.integer({ min: 1, max: 400 }), async (all, maxSegmentBytes) => {
       let disk = new MemoryDisk([FOLDER]);
-      let { wal } = await openLog(disk, segmentBytesMax);
+      let { wal } = await openLog(disk, maxSegmentBytes);
       const durable: Batch[] = [];
       let snapshot = 0;
       let term = 1;
@@ -370,7 +370,7 @@ test("a crash at any moment loses no entry after the snapshot, no term and no vo
           await wal.close();
           disk = disk.crash();
           disk.onOperation = watch;
-          const opened = await openLog(disk, segmentBytesMax);
+          const opened = await openLog(disk, maxSegmentBytes);
           wal = opened.wal;
           assert.equal(opened.found.lines(snapshot), log.lines(snapshot));
         }
@@ -381,7 +381,7 @@ test("a crash at any moment loses no entry after the snapshot, no term and no vo
         }
       }
       for (const crash of crashes) {
-        const { found } = await openLog(crash.disk, segmentBytesMax);
+        const { found } = await openLog(crash.disk, maxSegmentBytes);
         assert.ok(found.start <= crash.snapshot, "there is no gap after the snapshot");
         const lines = String(found.lines(crash.snapshot));
         assert.ok(

@@ -14,10 +14,10 @@ const test = suite("storage: log after a crash");
 /** Returns a disk on which all batches but the last are durable, and the last is written but not synced. */
 async function duringSync(
   batches: readonly Batch[],
-  { segmentBytesMax, reserveBytes = 100 }: Partial<WalOptions> = {},
+  { maxSegmentBytes, reserveBytes = 100 }: Partial<WalOptions> = {},
 ): Promise<MemoryDisk> {
   const disk = new MemoryDisk([FOLDER]);
-  const { wal } = await openLog(disk, segmentBytesMax, { reserveBytes });
+  const { wal } = await openLog(disk, maxSegmentBytes, { reserveBytes });
   for (const batch of batches.slice(0, -1)) await wal.append(batch);
   const gate = disk.hold("sync");
   for (const batch of batches.slice(-1)) void wal.append(batch);
@@ -64,14 +64,14 @@ test("a torn write in reserved space is truncated, and the log continues there",
 });
 
 test("reserved space that a crash leaves in an older segment is ignored", async () => {
-  for (let segmentBytesMax = 100; segmentBytesMax < 500; segmentBytesMax += 9) {
+  for (let maxSegmentBytes = 100; maxSegmentBytes < 500; maxSegmentBytes += 9) {
     const disk = new MemoryDisk([FOLDER]);
-    const { wal } = await openLog(disk, segmentBytesMax, { reserveBytes: 150 });
+    const { wal } = await openLog(disk, maxSegmentBytes, { reserveBytes: 150 });
     const batches = Array.from({ length: 12 }, (_, i) => batchOf(i + 1));
     for (const one of batches) await wal.append(one);
     for (const crashed of [disk.crash(), disk.crash({ bytesKept: disk.unsyncedBytes }), disk.kill()]) {
-      const { found } = await openLog(crashed, segmentBytesMax);
-      assert.equal(found.lines(), logOf(batches).lines(), `segments of ${segmentBytesMax} bytes`);
+      const { found } = await openLog(crashed, maxSegmentBytes);
+      assert.equal(found.lines(), logOf(batches).lines(), `segments of ${maxSegmentBytes} bytes`);
     }
   }
 });
@@ -84,10 +84,10 @@ test("a complete last frame is kept, even if it was not reported as durable", as
 
 test("records that are found after the previous process was killed are durable, even if that had not synced them", async () => {
   const batches = [batchOf(1), batchOf(2)];
-  for (const segmentBytesMax of [1 << 20, 1]) {
-    const disk = (await duringSync(batches, { segmentBytesMax })).kill();
+  for (const maxSegmentBytes of [1 << 20, 1]) {
+    const disk = (await duringSync(batches, { maxSegmentBytes })).kill();
     const found = await linesOn(disk);
-    assert.equal(await linesOn(disk.crash()), found, `segments of ${segmentBytesMax} bytes`);
+    assert.equal(await linesOn(disk.crash()), found, `segments of ${maxSegmentBytes} bytes`);
   }
 });
 
@@ -215,13 +215,13 @@ test("the log equals a simple one after any appends, overwrites, crashes and res
     fc.asyncProperty(
       fc.array(step, { maxLength: 25 }),
       fc.integer({ min: 1, max: 400 }),
-      async (steps, segmentBytesMax) => {
+      async (steps, maxSegmentBytes) => {
         let disk = new MemoryDisk([FOLDER]);
-        let { wal } = await openLog(disk, segmentBytesMax);
+        let { wal } = await openLog(disk, maxSegmentBytes);
         let term = 1;
         let durable: Batch[] = [];
         const reopen = async (): Promise<string[]> => {
-          const opened = await openLog(disk, segmentBytesMax);
+          const opened = await openLog(disk, maxSegmentBytes);
           wal = opened.wal;
           return opened.found.lines();
         };

@@ -12,9 +12,9 @@ import { batchOf, FOLDER, linesOn, logOf, openLog, PlainLog, SALT, walOptions } 
 const test = suite("storage: damaged log");
 const BATCHES = [batchOf(1), batchOf(2), batchOf(3), batchOf(2, 2), batchOf(3, 2), batchOf(4, 2)];
 
-async function closedLog(segmentBytesMax: number): Promise<MemoryDisk> {
+async function closedLog(maxSegmentBytes: number): Promise<MemoryDisk> {
   const disk = new MemoryDisk([FOLDER]);
-  const { wal } = await openLog(disk, segmentBytesMax);
+  const { wal } = await openLog(disk, maxSegmentBytes);
   for (const batch of BATCHES) await wal.append(batch);
   await wal.close();
   return disk;
@@ -43,9 +43,9 @@ async function flipEveryBit(disk: MemoryDisk, lines: readonly string[]): Promise
   }
 }
 
-for (const segmentBytesMax of [1 << 20, 200, 1]) {
-  test(`every flipped bit is detected in segments of ${segmentBytesMax} bytes`, async () => {
-    await flipEveryBit(await closedLog(segmentBytesMax), logOf(BATCHES).lines());
+for (const maxSegmentBytes of [1 << 20, 200, 1]) {
+  test(`every flipped bit is detected in segments of ${maxSegmentBytes} bytes`, async () => {
+    await flipEveryBit(await closedLog(maxSegmentBytes), logOf(BATCHES).lines());
   });
 }
 

@@ -22,13 +22,13 @@ interface TestLog {
   append(index: number): Promise<void>;
 }
 
-async function open(disk: MemoryDisk, segmentBytesMax?: number): Promise<TestLog> {
+async function open(disk: MemoryDisk, maxSegmentBytes?: number): Promise<TestLog> {
   const clock = new ManualTimers();
   const reports: boolean[] = [];
   const durable: number[] = [];
   // Without reserved space, each write needs exactly its own size.
   const options = { reserveBytes: 0, clock, onFull: (isFull: boolean) => void reports.push(isFull) };
-  const { wal } = await openLog(disk, segmentBytesMax, options);
+  const { wal } = await openLog(disk, maxSegmentBytes, options);
   const append = (index: number): Promise<void> => wal.append(batchOf(index)).then(() => void durable.push(index));
   return { disk, wal, clock, reports, durable, append };
 }
@@ -151,9 +151,9 @@ test("another error while a write waits for space makes the log fail", async () 
 });
 
 test("close does not wait for space: waiting appends fail, and the log can be opened again", async () => {
-  for (const segmentBytesMax of [1 << 20, 1]) {
+  for (const maxSegmentBytes of [1 << 20, 1]) {
     const disk = new MemoryDisk([FOLDER]);
-    const log = await open(disk, segmentBytesMax);
+    const log = await open(disk, maxSegmentBytes);
     await log.append(1);
     disk.freeBytes = 30;
     const appends = [codeOf(log.append(2))];
@@ -165,7 +165,7 @@ test("close does not wait for space: waiting appends fail, and the log can be op
     assert.equal(log.clock.delays, [], "the timer is cancelled");
     await log.wal.close();
 
-    const again = await open(disk, segmentBytesMax);
+    const again = await open(disk, maxSegmentBytes);
     assert.is(again.wal.tornBytes, 0);
     disk.freeBytes = 1000;
     await again.append(2);
@@ -253,9 +253,9 @@ test("all appends are durable in their order, however often the disk is full", a
     fc.asyncProperty(
       fc.array(fc.record({ size: fc.nat(300), room: fc.nat(500) }), { minLength: 1, maxLength: 20 }),
       fc.integer({ min: 1, max: 600 }),
-      async (steps, segmentBytesMax) => {
+      async (steps, maxSegmentBytes) => {
         const disk = new MemoryDisk([FOLDER]);
-        const log = await open(disk, segmentBytesMax);
+        const log = await open(disk, maxSegmentBytes);
         const order: number[] = [];
         const batches = steps.map(({ size }, i) => batch([entry(i + 1, 1, new Uint8Array(size).fill(i))]));
         const appends: Promise<void>[] = [];

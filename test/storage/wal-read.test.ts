@@ -11,35 +11,35 @@ const test = suite("storage: reading the log");
 const ENTRY_OVERHEAD_BYTES = 20;
 
 async function logWith(
-  segmentBytesMax: number,
+  maxSegmentBytes: number,
   batches: readonly Batch[],
 ): Promise<{ disk: MemoryDisk; wal: Wal; log: PlainLog }> {
   const disk = new MemoryDisk([FOLDER]);
-  const { wal } = await openLog(disk, segmentBytesMax);
+  const { wal } = await openLog(disk, maxSegmentBytes);
   for (const batch of batches) await wal.append(batch);
   return { disk, wal, log: logOf(batches) };
 }
 
 /** The expected result of `read`. */
-function expected(log: PlainLog, from: number, through: number, bytesMax: number): StoredEntry[] {
+function expected(log: PlainLog, from: number, through: number, maxBytes: number): StoredEntry[] {
   const taken: StoredEntry[] = [];
   let bytes = 0;
   for (const one of log.entries.slice(from - 1, through)) {
     bytes += one.payload.byteLength + ENTRY_OVERHEAD_BYTES;
-    if (bytes > bytesMax && taken.length > 0) break;
+    if (bytes > maxBytes && taken.length > 0) break;
     taken.push(one);
   }
   return taken;
 }
 
-async function readsEverywhere(wal: Wal, log: PlainLog, bytesMaxes: readonly number[]): Promise<void> {
+async function readsEverywhere(wal: Wal, log: PlainLog, maxSizes: readonly number[]): Promise<void> {
   const last = log.entries.length;
   for (let from = 1; from <= last; from++) {
     for (const through of new Set([from, Math.min(from + 3, last), last])) {
-      for (const bytesMax of bytesMaxes) {
-        const read = await wal.read(from, through, bytesMax, log.termAt);
-        const context = `${from} through ${through} in ${bytesMax} bytes`;
-        assert.equal(read, expected(log, from, through, bytesMax), context);
+      for (const maxBytes of maxSizes) {
+        const read = await wal.read(from, through, maxBytes, log.termAt);
+        const context = `${from} through ${through} in ${maxBytes} bytes`;
+        assert.equal(read, expected(log, from, through, maxBytes), context);
       }
     }
   }
@@ -48,18 +48,18 @@ async function readsEverywhere(wal: Wal, log: PlainLog, bytesMaxes: readonly num
 const entries = (first: number, count: number, term: number, size = (index: number) => index % 40): Batch =>
   batch(Array.from({ length: count }, (_, i) => entry(first + i, term, new Uint8Array(size(first + i)).fill(term))));
 
-for (const segmentBytesMax of [1, 150, 1000, 1 << 20]) {
-  test(`any range can be read from segments of ${segmentBytesMax} bytes, before and after a restart`, async () => {
+for (const maxSegmentBytes of [1, 150, 1000, 1 << 20]) {
+  test(`any range can be read from segments of ${maxSegmentBytes} bytes, before and after a restart`, async () => {
     const batches = [entries(1, 3, 1), entries(4, 1, 1), entries(5, 7, 1), entries(12, 30, 2)];
-    const { disk, wal, log } = await logWith(segmentBytesMax, batches);
+    const { disk, wal, log } = await logWith(maxSegmentBytes, batches);
     await readsEverywhere(wal, log, [0, 1, 60, 200, 1e6]);
     await wal.close();
     await readsEverywhere((await openLog(disk.crash())).wal, log, [100, 1e6]);
   });
 
-  test(`overwritten entries are not read from segments of ${segmentBytesMax} bytes`, async () => {
+  test(`overwritten entries are not read from segments of ${maxSegmentBytes} bytes`, async () => {
     const state = { term: 1, votedFor: null, commitIndex: 0 };
-    const { disk, wal, log } = await logWith(segmentBytesMax, [
+    const { disk, wal, log } = await logWith(maxSegmentBytes, [
       entries(1, 10, 1),
       entries(4, 2, 2),
       batch([], state),

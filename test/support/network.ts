@@ -240,9 +240,9 @@ export function handlersFor(events: Events<SocketEvent>): SocketHandlers {
   };
 }
 
-export function connect(over: Network, url: string, messageBytesMax = 1_000): End {
+export function connect(over: Network, url: string, maxMessageBytes = 1_000): End {
   const events = new Events<SocketEvent>();
-  return { socket: over.connect(url, { messageBytesMax }, handlersFor(events)), events };
+  return { socket: over.connect(url, { maxMessageBytes }, handlersFor(events)), events };
 }
 
 export interface TestServer {
@@ -254,9 +254,9 @@ export interface TestServer {
 export const LISTEN: ListenOptions = {
   host: "127.0.0.1",
   port: 0,
-  messageBytesMax: 1_000,
+  maxMessageBytes: 1_000,
   allowedOrigins: [],
-  connectionsMax: 100,
+  maxConnections: 100,
 };
 
 const openListeners = new Set<Listener>();

@@ -25,8 +25,8 @@ import {
 import { connect, type End, Events, serve, type TestServer } from "./network.ts";
 
 export const LIMITS: LinkLimits = {
-  messageBytesMax: 20_000,
-  sendBufferBytesMax: 100_000,
+  maxMessageBytes: 20_000,
+  maxSendBufferBytes: 100_000,
   connectTimeoutMs: 2_000,
   handshakeTimeoutMs: 2_000,
   pingAfterMs: 2_000,
@@ -121,7 +121,7 @@ export const bodies = (end: LinkEnd): (number | undefined)[] =>
 
 /** Listens, and makes a link of every connection. */
 export const linkServer = (end: LinkEnd): Promise<TestServer> =>
-  serve({ messageBytesMax: end.owner.limits.messageBytesMax }, (socket) => void Link.accept(end.owner, socket));
+  serve({ maxMessageBytes: end.owner.limits.maxMessageBytes }, (socket) => void Link.accept(end.owner, socket));
 
 /** Makes a link over a real connection, from `dialer` to `acceptor`. */
 export async function withLink(

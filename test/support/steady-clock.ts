@@ -11,7 +11,7 @@ import type { Clock } from "../../src/platform/runtime/environment.ts";
 
 const TICK_MS = 25;
 /** Less than an election timeout. */
-const STEP_MS_MAX = 100;
+const MAX_STEP_MS = 100;
 
 /** The variables that give this clock to a child process on Node, for commands whose timeouts a test can't set. */
 export const STEADY_CHILD: Readonly<Record<string, string>> =
@@ -30,7 +30,7 @@ let skippedMs = 0;
 
 function nowMs(): number {
   const realMs = real.nowMs();
-  if (users > 0) skippedMs += Math.max(0, realMs - lastReadMs - STEP_MS_MAX);
+  if (users > 0) skippedMs += Math.max(0, realMs - lastReadMs - MAX_STEP_MS);
   lastReadMs = realMs;
   return realMs - skippedMs;
 }

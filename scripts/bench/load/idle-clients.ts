@@ -5,7 +5,7 @@ import type { IdleClientsJob } from "../job.ts";
 import { progressReporter, type SendReport } from "./callers.ts";
 
 /** How many clients connect at the same time. */
-const CONNECTING_MAX = 50;
+const MAX_CONNECTING = 50;
 
 /** Connects the clients, and then reports each leader that all of them know, until the process ends. */
 export async function runIdleClients(
@@ -40,7 +40,7 @@ export async function runIdleClients(
       onConnected();
     }
   };
-  await Promise.all(Array.from({ length: Math.min(CONNECTING_MAX, clients) }, connectInTurn));
+  await Promise.all(Array.from({ length: Math.min(MAX_CONNECTING, clients) }, connectInTurn));
   report({ type: "ready" });
   return new Promise(() => {});
 }

@@ -50,7 +50,7 @@ async function readCall(clients: readonly Client[], writers: Writers, { keys, op
 }
 
 /** The speed at a milestone is that of the last puts before it, at most this many. */
-const MEASURED_PUTS_MAX = 500_000;
+const MAX_MEASURED_PUTS = 500_000;
 
 /** @throws Failure, ConclaveError */
 export async function runGrowth(clients: readonly Client[], job: GrowthJob, report: SendReport): Promise<void> {
@@ -65,7 +65,7 @@ export async function runGrowth(clients: readonly Client[], job: GrowthJob, repo
       onResult,
     });
   for (const commands of job.milestones) {
-    await putUntil(commands - Math.min(MEASURED_PUTS_MAX, commands / 2));
+    await putUntil(commands - Math.min(MAX_MEASURED_PUTS, commands / 2));
     report({ type: "milestone", commands, figures: await putUntil(commands) });
   }
   await writers.check();

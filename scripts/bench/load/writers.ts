@@ -47,15 +47,15 @@ export class Writers {
   }
 }
 
-const PAGE_BYTES_MAX = 2 * 1024 * 1024;
-const PAGE_ENTRIES_MAX = 5_000;
+const MAX_PAGE_BYTES = 2 * 1024 * 1024;
+const MAX_PAGE_ENTRIES = 5_000;
 const ENTRY_OVERHEAD_BYTES = 64;
 
 /** Reads all entries and the revision of the store, in which no client writes now. */
 async function readAll(client: Store, valueBytes: number) {
   const entries = new Map<string, StoredValue>();
-  const entriesPerPage = Math.floor(PAGE_BYTES_MAX / (valueBytes + ENTRY_OVERHEAD_BYTES));
-  const limit = Math.max(1, Math.min(PAGE_ENTRIES_MAX, entriesPerPage));
+  const entriesPerPage = Math.floor(MAX_PAGE_BYTES / (valueBytes + ENTRY_OVERHEAD_BYTES));
+  const limit = Math.max(1, Math.min(MAX_PAGE_ENTRIES, entriesPerPage));
   for (let after = ""; ; ) {
     const page = await client.list(KEY_PREFIX, { limit, after });
     for (const { key, value, revision } of page.entries) entries.set(key, { value, revision });

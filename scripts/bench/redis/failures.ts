@@ -29,14 +29,14 @@ const CLIENTS = 3;
 /** Locks that the processes compete for. */
 const LOCKS = 10;
 /** Each lock is held for a random time up to this one. */
-const HOLD_MS_MAX = 30_000;
+const MAX_HOLD_MS = 30_000;
 const STEP_MS = 20;
 const JOB_MS = 100;
 /** Jobs that each process runs at the same time. */
 const CONCURRENCY = 20;
 const ADD_INTERVAL_MS = 10;
 /** BullMQ needs up to a minute to repeat a job whose result was lost. */
-const DRAIN_MS_MAX = 90_000;
+const MAX_DRAIN_MS = 90_000;
 const RETRY_DELAY_MS = 100;
 /** Longer than any of the systems needs to replace its primary or leader. */
 const FREEZE_MS = 15_000;
@@ -83,7 +83,7 @@ export async function countDamage(
   ending.abort();
   onProgress(`${system.name}: waiting for the last jobs`);
   await Promise.all(loops);
-  const endMs = performance.now() + DRAIN_MS_MAX;
+  const endMs = performance.now() + MAX_DRAIN_MS;
   while (system.hasJobs && (await clients[0]?.countJobs()) !== 0 && performance.now() < endMs) await sleep(STEP_MS);
   await Promise.all(clients.map((client) => client.close()));
   return { system: system.name, failures: times, locks, jobs: system.hasJobs ? jobs : null, lockPausesMs, jobPausesMs };
@@ -93,7 +93,7 @@ export async function countDamage(
 function useLock(client: SystemClient, name: string, locks: LockTally, ending: AbortSignal): Promise<void> {
   return client.withLock(name, (lock) =>
     locks.hold(name, lock, async () => {
-      const endMs = performance.now() + Math.random() * HOLD_MS_MAX;
+      const endMs = performance.now() + Math.random() * MAX_HOLD_MS;
       while (!lock.signal.aborted && !ending.aborted && performance.now() < endMs) await sleep(STEP_MS);
     }),
   );

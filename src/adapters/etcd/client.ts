@@ -23,7 +23,7 @@ import { etcdRuns } from "./runs.ts";
 import { EtcdSpace } from "./space.ts";
 
 /** Options of `connect` for etcd. */
-export interface EtcdOptions extends Pick<ConnectOptions, "keyBytesMax" | "valueBytesMax" | "callsMax" | "ttlMs"> {
+export interface EtcdOptions extends Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes" | "maxCalls" | "ttlMs"> {
   /** The URLs of the members of the etcd cluster, `http://host:2379` or `https://host:2379`. One that answers is enough. */
   readonly nodes: readonly string[];
   /**
@@ -45,14 +45,14 @@ export const ETCD_OPTIONS: OptionTypes<EtcdOptions> = {
   user: { name: "string", password: "string" },
   tls: { ca: "string?", cert: "string?", key: "string?" },
   timeoutMs: "number?",
-  keyBytesMax: "number?",
-  valueBytesMax: "number?",
-  callsMax: "number?",
+  maxKeyBytes: "number?",
+  maxValueBytes: "number?",
+  maxCalls: "number?",
   ttlMs: "number?",
 };
 
 const DEFAULT_TIMEOUT_MS = 5_000;
-const DEFAULT_CALLS_MAX = 10_000;
+const DEFAULT_MAX_CALLS = 10_000;
 
 /**
  * A connection to an etcd cluster, as returned by `connect` from `conclave/etcd`. It has the methods of a Conclave client that etcd
@@ -72,16 +72,16 @@ export class EtcdClient extends BaseClient {
   /** @internal Use `connect`. */
   constructor({ nodes, prefix = "", user, tls, ...options }: EtcdOptions) {
     const base = { clock: standardClock, random: standardRandom, network };
-    const { timeoutMs = DEFAULT_TIMEOUT_MS, callsMax = DEFAULT_CALLS_MAX } = options;
+    const { timeoutMs = DEFAULT_TIMEOUT_MS, maxCalls = DEFAULT_MAX_CALLS } = options;
     const urls = parseUrls(nodes);
     checkSecurity(urls, user, tls);
     checkTtl(options.ttlMs);
-    const gateway = new Gateway({ environment: base, http: new HttpClient(tls), urls, user, timeoutMs, callsMax });
+    const gateway = new Gateway({ environment: base, http: new HttpClient(tls), urls, user, timeoutMs, maxCalls });
     const { environment } = gateway;
     const owned = (kind: string): OwnedRecords => new OwnedRecords(gateway, `${prefix}${RECORD_MARK}${kind}/`);
     const leaseBackend = new EtcdLeases(gateway, owned("leases"));
     const leases = new Leases(environment, leaseBackend, options.ttlMs);
-    const store = { ...options, environment, gateway, prefix, timeoutMs, callsMax, leases };
+    const store = { ...options, environment, gateway, prefix, timeoutMs, maxCalls, leases };
     const shared = new SharedLeases(gateway);
     const spaces = new Map<string, EtcdSpace>();
     const space = (name: string): EtcdSpace => {

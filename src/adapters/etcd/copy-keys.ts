@@ -33,7 +33,7 @@ export interface Comparison {
   readonly revision: number;
 }
 
-export const WRITES_MAX = 64;
+export const MAX_WRITES = 64;
 const PAGE_TIMEOUT_MS = 60_000;
 /** Times to live that differ by less count as the same: etcd rounds them to seconds, and they pass during the copy. */
 const TTL_TOLERANCE_MS = 3_000;
@@ -69,7 +69,7 @@ class Writer {
 
   /** Resolves as soon as there is room for the next write. @throws the error of an earlier one */
   async write(key: string, value: Content | null): Promise<void> {
-    while (this.#open.size >= WRITES_MAX && !this.#open.has(key)) await Promise.race(this.#open.values());
+    while (this.#open.size >= MAX_WRITES && !this.#open.has(key)) await Promise.race(this.#open.values());
     if (this.#error !== null) throw this.#error;
     this.#next.set(key, value);
     if (this.#open.has(key)) return;

@@ -18,10 +18,10 @@ import {
   type Comparison,
   followChanges,
   type KeyCopyOptions,
+  MAX_WRITES,
   readAll,
   retryWrite,
   type Store,
-  WRITES_MAX,
   writeDifferences,
 } from "./copy-keys.ts";
 import { describeTooLarge, findLeftBehind } from "./left-behind.ts";
@@ -53,7 +53,7 @@ export interface Copied {
 }
 
 /** At the end, things that are different are written and compared again at most so often. */
-const PASSES_MAX = 5;
+const MAX_PASSES = 5;
 const COPY_AGAIN = "Other keys were copied. Remove these and copy again with --replace, or also use --leave-behind.";
 
 /**
@@ -107,7 +107,7 @@ export async function copyState(options: CopyOptions): Promise<Copied> {
     await followChanges(store, first[0].revision, signal);
   } while (!signal.aborted);
 
-  for (let pass = 0; pass < PASSES_MAX; pass++) {
+  for (let pass = 0; pass < MAX_PASSES; pass++) {
     const [compared, runs] = await Promise.all([copyKeys(), copyRuns(options)]);
     const all = [...compared, runs];
     if (all.some(({ different }) => different > 0)) continue;
@@ -130,8 +130,8 @@ async function callAll<Item>(
   items: readonly Item[],
   call: (item: Item) => Promise<unknown>,
 ): Promise<void> {
-  for (let i = 0; i < items.length; i += WRITES_MAX) {
-    await Promise.all(items.slice(i, i + WRITES_MAX).map((item) => retryWrite(environment, () => call(item))));
+  for (let i = 0; i < items.length; i += MAX_WRITES) {
+    await Promise.all(items.slice(i, i + MAX_WRITES).map((item) => retryWrite(environment, () => call(item))));
   }
 }
 

@@ -31,9 +31,9 @@ export function dueOf(lease: string): StoredEntry["due"] {
 export type TimedWrite = Write & { readonly due?: StoredEntry["due"] };
 
 /** A shared lease lasts at least this long, so that it outlasts the request that uses it. */
-const SHARED_MS_MIN = 10_000;
+const MIN_SHARED_MS = 10_000;
 /** A shared lease ends at most by this share of a time to live later than its key. */
-const SHARED_DELAY_MAX = 1 / 8;
+const MAX_SHARED_DELAY = 1 / 8;
 
 /** The leases that delete the expired keys of spaces. A client has fewer than 20 in use for each time to live. */
 export class SharedLeases {
@@ -49,8 +49,8 @@ export class SharedLeases {
   async get(ttlMs: number, options: CallOptions): Promise<string> {
     const { clock, random } = this.#gateway.environment;
     const nowMs = clock.nowMs();
-    const leastMs = Math.max(ttlMs, SHARED_MS_MIN);
-    const stepMs = 2 ** Math.floor(Math.log2(leastMs * SHARED_DELAY_MAX));
+    const leastMs = Math.max(ttlMs, MIN_SHARED_MS);
+    const stepMs = 2 ** Math.floor(Math.log2(leastMs * MAX_SHARED_DELAY));
     const endMs = Math.ceil((nowMs + leastMs) / stepMs) * stepMs;
     const lease = this.#leases.get(endMs) ?? { id: leaseIdOf(random.id()), isGranted: false };
     if (lease.isGranted) return lease.id;

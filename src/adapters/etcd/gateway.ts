@@ -17,7 +17,7 @@ export interface GatewayOptions {
   readonly urls: readonly URL[];
   readonly user: { readonly name: string; readonly password: string } | undefined;
   readonly timeoutMs: number;
-  readonly callsMax: number;
+  readonly maxCalls: number;
 }
 
 export interface UrgentCallOptions extends CallOptions {
@@ -74,7 +74,7 @@ const CERTIFICATE_WITH_NAME =
   "An etcd cluster with users rejects the certificate of this client, because it has a common name. Use one without, and the option `user`.";
 const MAKE_ROOM = "Compact and defragment etcd, or raise its --quota-backend-bytes. Then run `etcdctl alarm disarm`.";
 /** A request that is not repeatable is not sent again with less time than this. */
-const ATTEMPT_MS_MIN = 50;
+const MIN_ATTEMPT_MS = 50;
 /** A member that does not answer a repeatable request in this time is left for the next one. Doubled with each attempt. */
 const ATTEMPT_TIMEOUT_MS = 1_500;
 
@@ -117,12 +117,12 @@ export class Gateway {
    * @throws ConclaveError `UNKNOWN_OUTCOME` if a request that is not repeatable may have taken effect
    */
   async call<Response>(path: string, request: object, options: GatewayCallOptions): Promise<Response> {
-    const { environment, callsMax } = this.#options;
+    const { environment, maxCalls } = this.#options;
     const { timeoutMs = this.#options.timeoutMs, signal, isRepeatable, isUrgent = false } = options;
     checkTimeout(timeoutMs);
     if (this.#closing.signal.aborted) throw closedError();
     if (isAborted(signal)) throw abortedError(signal);
-    if (this.#openCalls >= callsMax && !isUrgent) throw tooManyCalls(callsMax);
+    if (this.#openCalls >= maxCalls && !isUrgent) throw tooManyCalls(maxCalls);
     const body = JSON.stringify(request);
     const deadlineMs = environment.clock.nowMs() + timeoutMs;
     let last = new AttemptFailure("no member has answered", false);
@@ -132,7 +132,7 @@ export class Gateway {
       for (let attemptMs = ATTEMPT_TIMEOUT_MS; ; attemptMs *= 2) {
         const leftMs = deadlineMs - environment.clock.nowMs();
         // A last attempt without enough time would only make a certain outcome uncertain.
-        const isLast = attemptMs > ATTEMPT_TIMEOUT_MS && !isRepeatable && leftMs < ATTEMPT_MS_MIN;
+        const isLast = attemptMs > ATTEMPT_TIMEOUT_MS && !isRepeatable && leftMs < MIN_ATTEMPT_MS;
         if (leftMs <= 0 || isLast) throw lateError(timeoutMs, last);
         try {
           const answerTimeoutMs = isRepeatable ? attemptMs : timeoutMs;
@@ -411,8 +411,8 @@ export function checkTimeout(timeoutMs: number): void {
   if (!(timeoutMs >= 0)) throw invalidArgument(`timeoutMs must be a number from 0 on, not ${timeoutMs}.`);
 }
 
-export const tooManyCalls = (callsMax: number): ConclaveError =>
-  new ConclaveError("BUSY", `This client has ${callsMax} open calls, which is its limit.`);
+export const tooManyCalls = (maxCalls: number): ConclaveError =>
+  new ConclaveError("BUSY", `This client has ${maxCalls} open calls, which is its limit.`);
 
 const unknownOutcome = (failure: AttemptFailure): ConclaveError =>
   new ConclaveError("UNKNOWN_OUTCOME", `The command was sent, but etcd did not confirm it: ${failure.message}`);

@@ -23,7 +23,7 @@ import type { KeyValueStore, PutOptions } from "../../features/key-value/client.
 import {
   type Expected,
   keysOf,
-  LIST_LIMIT_MAX,
+  MAX_LIST_LIMIT,
   type TransactionCommand,
   type Value,
 } from "../../features/key-value/payloads.ts";
@@ -60,7 +60,7 @@ import {
   type WithHeader,
 } from "./records.ts";
 
-export interface EtcdKeyValueOptions extends Pick<ConnectOptions, "keyBytesMax" | "valueBytesMax"> {
+export interface EtcdKeyValueOptions extends Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes"> {
   readonly environment: ClientEnvironment;
   readonly gateway: Gateway;
   /** The first characters of all keys in etcd. */
@@ -82,7 +82,7 @@ export type Plan<Result> = (context: Omit<PlanContext, "work">) => {
 };
 
 /** The longest random wait after another client has changed a key between its read and its write. */
-const CONFLICT_DELAY_MS_MAX = 100;
+const MAX_CONFLICT_DELAY_MS = 100;
 
 export class EtcdKeyValue implements KeyValueStore {
   readonly #options: EtcdKeyValueOptions;
@@ -121,7 +121,7 @@ export class EtcdKeyValue implements KeyValueStore {
         if (entries.length > limit) return { entries: entries.slice(0, limit), more: true, revision };
         if (entries.length > 0 || !more) return { entries, more, revision };
         // All keys of the page have expired, and many more may follow.
-        [from, count] = [last, Math.min(2 * count, LIST_LIMIT_MAX)];
+        [from, count] = [last, Math.min(2 * count, MAX_LIST_LIMIT)];
       } catch (error) {
         // Early releases of etcd 3.4 limit an answer to 4 MiB.
         if (!hasCode(error, "TOO_LARGE") || count === 1) throw error;
@@ -251,7 +251,7 @@ export class EtcdKeyValue implements KeyValueStore {
       if (found.succeeded) return { result, before, revision: found.revision };
       // The answer has the keys. So the next attempt is ahead of the client that has won, which has to read them first.
       if (attempt % 2 === 1) continue;
-      await sleep(clock, Math.min(2 ** attempt, CONFLICT_DELAY_MS_MAX) * random.next());
+      await sleep(clock, Math.min(2 ** attempt, MAX_CONFLICT_DELAY_MS) * random.next());
       found = await this.#records.readTogether(reads, rest());
     }
   }

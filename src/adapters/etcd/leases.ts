@@ -8,9 +8,9 @@ import { leaseIdOf, type OwnedRecords } from "./owned-records.ts";
 import { isLeaseMissing } from "./records.ts";
 
 /** The shortest time to live that etcd grants with its default settings, and the unit of all. */
-const TTL_MS_MIN = 2_000;
+const MIN_TTL_MS = 2_000;
 const TTL_UNIT_MS = 1_000;
-const ENDING_MAX = 10_000;
+const MAX_ENDING = 10_000;
 const REPEATABLE = { isRepeatable: true } as const;
 
 export const leaseLost = (): ConclaveError => new ConclaveError("LOST", "The lease has ended.");
@@ -47,7 +47,7 @@ export class EtcdLeases implements LeaseBackend {
   }
 
   roundTtlMs(ttlMs: number): number {
-    return Math.max(TTL_MS_MIN, Math.ceil(ttlMs / TTL_UNIT_MS) * TTL_UNIT_MS);
+    return Math.max(MIN_TTL_MS, Math.ceil(ttlMs / TTL_UNIT_MS) * TTL_UNIT_MS);
   }
 
   async open(id: string, ttlMs: number): Promise<void> {
@@ -70,7 +70,7 @@ export class EtcdLeases implements LeaseBackend {
   async end(id: string, options: CallOptions = {}): Promise<true> {
     this.#ending.add(id);
     // Not every caller repeats a call that has failed.
-    if (this.#ending.size > ENDING_MAX) this.#ending.delete(this.#ending.values().next().value ?? id);
+    if (this.#ending.size > MAX_ENDING) this.#ending.delete(this.#ending.values().next().value ?? id);
     try {
       await this.#gateway.call("lease/revoke", { ID: leaseIdOf(id) }, { ...options, ...REPEATABLE });
     } catch (error) {

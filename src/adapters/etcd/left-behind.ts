@@ -14,13 +14,13 @@ import { KEY_START } from "./records.ts";
 /** Returns a number with its noun, such as "2 jobs". */
 export const counted = (count: number, one: string, many = `${one}s`): string => `${count} ${count === 1 ? one : many}`;
 
-const KEY_SHOWN_MAX = 200;
+const MAX_KEY_SHOWN = 200;
 
 const quote = (name: string): string => JSON.stringify(name);
 
 /** Returns a line for each key that the target has rejected, with its reason. */
 export const describeTooLarge = (noun: string, reasons: ReadonlyMap<string, string>): string[] =>
-  [...reasons].map(([key, reason]) => `${noun} ${quote(shorten(key, KEY_SHOWN_MAX))}: ${reason.replace(/\.$/, "")}`);
+  [...reasons].map(([key, reason]) => `${noun} ${quote(shorten(key, MAX_KEY_SHOWN))}: ${reason.replace(/\.$/, "")}`);
 
 /** Returns a line for each thing. Locks, leases, registrations and barriers end with their processes, and have none. */
 export async function findLeftBehind(client: Client): Promise<string[]> {

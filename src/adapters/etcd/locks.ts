@@ -24,9 +24,9 @@ interface LockValue {
 }
 
 /** A waiting client reads one key for each permit. */
-const PERMITS_MAX = 1_000;
+const MAX_PERMITS = 1_000;
 /** A waiting client reads its position again after this time. If its watch had stalled, it would block all others. */
-const WATCH_MS_MAX = 10_000;
+const MAX_WATCH_MS = 10_000;
 
 interface Position {
   readonly record: Record;
@@ -78,7 +78,7 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
   /** Creates the record of an owner whose lease is open. Returns null if the lock is not free, and `wait` is false. */
   const enter = async ({ name, owner, permits, value, wait }: LockRequest, options: CallOptions) => {
     checkNames(name, owner);
-    checkInteger("permits", permits, 1, PERMITS_MAX);
+    checkInteger("permits", permits, 1, MAX_PERMITS);
     if (!name.isWellFormed()) throw invalidArgument("A name must not have lone surrogates.");
     // Without `wait`, the record is only created if the lock is free: it would delay others otherwise.
     const condition = wait ? [] : [{ ...records.range(prefixOf(name)), target: "CREATE", create_revision: "0" }];
@@ -106,7 +106,7 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
       // A lock is free when the owner before this one is gone. A permit can come from any of the holders.
       const watched = others.length === 0 ? next.key : prefixOf(owner.name);
       const watch = new AbortController();
-      const timer = environment.clock.setTimer(WATCH_MS_MAX, () => watch.abort());
+      const timer = environment.clock.setTimer(MAX_WATCH_MS, () => watch.abort());
       try {
         for await (const { type } of records.changes(watched, position.revision + 1, linkAbort(watch, signal))) {
           if (type === "delete") break;

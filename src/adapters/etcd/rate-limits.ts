@@ -18,7 +18,7 @@ import { onAbort, sleep } from "../../platform/runtime/abort.ts";
 import { checkTimeout, tooManyCalls } from "./gateway.ts";
 import type { EtcdKeyValue, EtcdKeyValueOptions, Plan } from "./key-value.ts";
 
-type Options = Pick<EtcdKeyValueOptions, "environment" | "timeoutMs"> & { readonly callsMax: number };
+type Options = Pick<EtcdKeyValueOptions, "environment" | "timeoutMs"> & { readonly maxCalls: number };
 type Store = Pick<EtcdKeyValue, "modify" | "put">;
 type Results = Map<Call, unknown>;
 
@@ -26,7 +26,7 @@ const ATTEMPTS_WITHOUT_TURN = 4;
 /** A client that fails in its turn delays the others by this time. */
 const TURN_MS = 1_000;
 /** The longest random wait before a client looks again whether the turn of another one has ended. */
-const POLL_MS_MAX = 200;
+const MAX_POLL_MS = 200;
 
 interface Call {
   readonly args: unknown;
@@ -51,11 +51,11 @@ export class RateLimitUpdates {
 
   /** Returns the result of `updateRateLimit`. @throws ConclaveError `UNKNOWN_OUTCOME` if the call may be counted */
   add(key: string, args: unknown, { timeoutMs = this.#options.timeoutMs, signal }: CallOptions): Promise<unknown> {
-    const { environment, callsMax } = this.#options;
+    const { environment, maxCalls } = this.#options;
     return new Promise((resolve, reject) => {
       checkTimeout(timeoutMs);
       if (signal?.aborted === true) throw abortedError(signal);
-      if (this.#count >= callsMax) throw tooManyCalls(callsMax);
+      if (this.#count >= maxCalls) throw tooManyCalls(maxCalls);
       const calls = this.#calls.get(key) ?? new Set();
       const giveUp = (cause: unknown): void => call.reject(call.isSent ? mayBeCounted(cause) : cause);
       const timer = environment.clock.setTimer(timeoutMs, () => giveUp(timeoutError(timeoutMs)));
@@ -111,7 +111,7 @@ export class RateLimitUpdates {
     for (;;) {
       const { result } = await this.#store.modify([key, turn], plan, rest());
       if (result instanceof Map) return result;
-      if (result === "wait") await sleep(clock, random.next() * POLL_MS_MAX);
+      if (result === "wait") await sleep(clock, random.next() * MAX_POLL_MS);
       else {
         [ownId, attempts] = [random.id(), 0];
         await this.#store.put(turn, ownId, { ...rest(), ttlMs: TURN_MS });

@@ -98,7 +98,7 @@ export interface RecordChange {
   readonly more: boolean;
 }
 
-const PAGE_MAX = 1_000;
+const MAX_PAGE_SIZE = 1_000;
 
 export class Records {
   readonly #gateway: Gateway;
@@ -154,7 +154,7 @@ export class Records {
 
   /** Returns records with a prefix after `after`, in order. */
   page(prefix: string, after: string, options: CallOptions): Promise<EntryPage<Record>> {
-    return this.read({ ...this.range(prefix, after), limit: PAGE_MAX }, options);
+    return this.read({ ...this.range(prefix, after), limit: MAX_PAGE_SIZE }, options);
   }
 
   async read(request: object, options: CallOptions): Promise<EntryPage<Record>> {

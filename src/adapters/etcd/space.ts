@@ -10,7 +10,7 @@ import { RateLimitUpdates } from "./rate-limits.ts";
 export class EtcdSpace extends EtcdKeyValue implements KeySpace {
   readonly #updates: RateLimitUpdates;
 
-  constructor(options: EtcdKeyValueOptions & { readonly callsMax: number }) {
+  constructor(options: EtcdKeyValueOptions & { readonly maxCalls: number }) {
     super(options);
     this.#updates = new RateLimitUpdates(this, options);
   }

@@ -16,10 +16,10 @@ export type Query = (text: string, values?: unknown[]) => Promise<readonly Row[]
 type PoolClient = Awaited<ReturnType<PostgresPool["connect"]>>;
 
 /** A silent connection is replaced after this time. It doubles with each timeout, so that slow statements end, too. */
-const TIMEOUT_MS_MIN = 3_000;
-const TIMEOUT_MS_MAX = 60_000;
+const MIN_TIMEOUT_MS = 3_000;
+const MAX_TIMEOUT_MS = 60_000;
 /** After failures for this time, a process that starts gives up, and a running one warns. */
-const FAILING_MS_MAX = 5_000;
+const MAX_FAILING_MS = 5_000;
 /** Returns a row if the program has left a transaction open in its pool. No write would be committed then. */
 const IN_TRANSACTION = "SELECT 1 WHERE transaction_timestamp() <> statement_timestamp()";
 
@@ -35,7 +35,7 @@ export class Connection {
   #client: Promise<PoolClient> | null = null;
   /** Attempts run one after the other. */
   #last: Promise<unknown> = Promise.resolve();
-  #timeoutMs = TIMEOUT_MS_MIN;
+  #timeoutMs = MIN_TIMEOUT_MS;
   /** Lets the present attempt fail. */
   #giveUp: (error: Error) => void = () => {};
 
@@ -73,7 +73,7 @@ export class Connection {
         return result;
       } catch (error) {
         if (!hasCode(error, "DATABASE_UNREACHABLE", "DATABASE_REJECTED") || isMissingTable(error)) throw error;
-        const isLate = clock.nowMs() - startMs >= FAILING_MS_MAX;
+        const isLate = clock.nowMs() - startMs >= MAX_FAILING_MS;
         if (signal === null && (isLate || error.code === "DATABASE_REJECTED")) throw error;
         if (isLate) warnOnce(`Calls wait for the database. ${error.message}`);
         await backoff.wait(error, signal ?? undefined);
@@ -123,7 +123,7 @@ export class Connection {
   }
 
   #allow(ms: number): void {
-    this.#timeoutMs = Math.min(Math.max(ms, TIMEOUT_MS_MIN), TIMEOUT_MS_MAX);
+    this.#timeoutMs = Math.min(Math.max(ms, MIN_TIMEOUT_MS), MAX_TIMEOUT_MS);
   }
 
   #connect(): Promise<PoolClient> {

@@ -8,9 +8,9 @@ import type { Disk, DiskFile, FolderLock, OpenMode } from "../../platform/runtim
 import type { Epoch } from "./epoch.ts";
 
 /** Bytes wait for a flush until there are this many. Appends to the log wait for one such write. */
-const BUFFER_BYTES_MAX = 512 * 1024;
+const MAX_BUFFER_BYTES = 512 * 1024;
 /** They also wait while this many bytes of a file are deleted. */
-const DELETE_BYTES_MAX = 1024 * 1024;
+const MAX_DELETE_BYTES = 1024 * 1024;
 /** Files are read in pieces of this size: smaller ones need more round trips, and heartbeats wait for larger ones. */
 const READ_BYTES = 2 * 1024 * 1024;
 
@@ -148,7 +148,7 @@ export class TableDisk implements Disk {
     file.buffer ??= new ByteWriter(bytes);
     for (const chunk of chunks) file.buffer.raw(chunk);
     file.size += bytes;
-    if (file.buffer.length >= BUFFER_BYTES_MAX) await this.#flush(file);
+    if (file.buffer.length >= MAX_BUFFER_BYTES) await this.#flush(file);
   }
 
   #flush(file: File): Promise<void> {
@@ -162,7 +162,7 @@ export class TableDisk implements Disk {
   /** Works in the background. If the lock is lost before the end, the next holder goes on. */
   #deleteIfUnused({ id, name, size, openCount }: File): void {
     const deleteFrom = async (end: number): Promise<void> => {
-      const start = Math.max(0, end - DELETE_BYTES_MAX);
+      const start = Math.max(0, end - MAX_DELETE_BYTES);
       await this.#epoch.write({ type: "delete", file: id, start });
       if (start > 0) await deleteFrom(start);
     };

@@ -13,7 +13,7 @@ import { type Change, type Fence, type FileRow, fenceAfter, type Tables } from "
 /** The holder writes at least this often, to show that it runs. */
 const HEARTBEAT_MS = 400;
 /** The others take over after this time without a write. It allows for a block of the event loop of 2 s. */
-export const SILENCE_MS_MAX = 3_000;
+export const MAX_SILENCE_MS = 3_000;
 
 const RENEW: Change = { type: "renew" };
 
@@ -53,7 +53,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   ): Promise<Epoch | null> {
     const epoch = new Epoch(tables, clock, seen);
     const { lost } = epoch;
-    const giveUp = (): void => void sleep(clock, SILENCE_MS_MAX, lost).then(() => epoch.#lose());
+    const giveUp = (): void => void sleep(clock, MAX_SILENCE_MS, lost).then(() => epoch.#lose());
     onAbort(lost, onAbort(closing, giveUp));
     await epoch.write({ type: "acquire", holder }).catch(() => {});
     if (lost.aborted) return null;

@@ -29,7 +29,7 @@ import { openPool } from "./pool.ts";
 import { DEFAULT_SCHEMA, Tables } from "./tables.ts";
 
 /** Attempts to connect cross a network here. */
-const REDIAL_MS_MAX = 100;
+const MAX_REDIAL_MS = 100;
 
 /** @throws ConclaveError as `join` */
 export async function joinPostgres(
@@ -48,12 +48,12 @@ export async function joinPostgres(
   });
   const { resolver = realResolver } = environment;
   const lock = new DatabaseLock(tables, environment, resolver.getHostName() ?? "a replica");
-  const { keyBytesMax, valueBytesMax, messageBytesMax } = config.limits;
+  const { maxKeyBytes, maxValueBytes, maxMessageBytes } = config.limits;
   const { ttlMs, zone } = options;
   const participant = new Participant<StorageOptions, HeldDatabaseLock>({
     lock,
     environment: { ...environment, network: lock.observe(environment.network) },
-    clientOptions: { ttlMs, zone, keyBytesMax, valueBytesMax, messageBytesMax, redialMsMax: REDIAL_MS_MAX },
+    clientOptions: { ttlMs, zone, maxKeyBytes, maxValueBytes, maxMessageBytes, maxRedialMs: MAX_REDIAL_MS },
     starterOf: () => nodeStarter({ tables, options, config, environment }),
   });
   lock.getSeenIndex = () => Client.getLastSeenIndex(participant.client);

@@ -1,6 +1,6 @@
 /**
  * The lock in the database, as one process sees it. The process takes over if the holder has released the lock, has been
- * silent for `SILENCE_MS_MAX`, or no longer listens. A wrong guess is safe, because the fence stops the old holder.
+ * silent for `MAX_SILENCE_MS`, or no longer listens. A wrong guess is safe, because the fence stops the old holder.
  *
  * It also notices if the database goes back in time. Each holder records at which index it has found the log. A process
  * gets answers only from the holder that it has last seen in the tables, and remembers their highest index. If that holder
@@ -13,9 +13,9 @@ import { ConclaveError } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import { type Environment, type Network, NOTHING_LISTENS } from "../../platform/runtime/environment.ts";
 import { CloseCode } from "../../transport/link/index.ts";
-import { Epoch, SILENCE_MS_MAX } from "./epoch.ts";
+import { Epoch, MAX_SILENCE_MS } from "./epoch.ts";
 import { isMissingTable } from "./errors.ts";
-import { type ClusterRow, EPOCHS_MAX, type Tables } from "./tables.ts";
+import { type ClusterRow, MAX_EPOCHS, type Tables } from "./tables.ts";
 
 /** How often a process looks at the lock: while it is connected to the node, and while it is not. */
 const POLL_MS = 500;
@@ -86,7 +86,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     const activeMs = Math.max(this.#changedMs - POLL_MS, this.#tables.connection.failedMs);
     const silentMs = Math.min(idleMs, clock.nowMs() - activeMs);
     const isFenced = status === "recover" && url !== null;
-    const isFree = holder === null || holder === this.#own || isFenced || silentMs > SILENCE_MS_MAX;
+    const isFree = holder === null || holder === this.#own || isFenced || silentMs > MAX_SILENCE_MS;
     if (isFree || url === null) this.#contact = null;
     else if (this.#contact?.holder === holder) this.#contact.confirmedMs = clock.nowMs() - idleMs;
     else this.#contact = { ...NO_CONTACT, holder, url, sinceMs: clock.nowMs() };
@@ -206,7 +206,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
 
 /** @param row as it was read for `known`, whose holder or an earlier one has committed the index */
 function hasLostWrites(row: ClusterRow, known: ClusterRow, committedIndex: number): boolean {
-  const isKept = row.epoch - known.epoch < EPOCHS_MAX;
+  const isKept = row.epoch - known.epoch < MAX_EPOCHS;
   return (isKept && !row.hasHolder) || (row.startIndex !== null && row.startIndex < committedIndex);
 }
 

@@ -28,7 +28,7 @@ export interface OpenPool {
 }
 
 /** Ends attempts to connect for which nothing waits any more. */
-const CONNECT_MS_MAX = 15_000;
+const MAX_CONNECT_MS = 15_000;
 
 /** @throws ConclaveError `INVALID_ARGUMENT`, `NOT_SUPPORTED` */
 export async function openPool(database: unknown): Promise<OpenPool> {
@@ -38,7 +38,7 @@ export async function openPool(database: unknown): Promise<OpenPool> {
   const name = nameOf(database);
   const { Pool } = await loadPg();
   const settings = { connectionString: database, fallback_application_name: "conclave" };
-  const pool = new Pool({ ...settings, connectionTimeoutMillis: CONNECT_MS_MAX });
+  const pool = new Pool({ ...settings, connectionTimeoutMillis: MAX_CONNECT_MS });
   pool.on("error", () => {}); // Of a connection that is no longer in use.
   return { pool, name, close: () => void pool.end() };
 }

@@ -17,7 +17,7 @@ import type { OpenPool } from "./pool.ts";
 
 export const DEFAULT_SCHEMA = "conclave";
 /** The number of rows that `epochs` keeps. */
-export const EPOCHS_MAX = 100;
+export const MAX_EPOCHS = 100;
 const VERSION = 1;
 
 /** A process sets "rolled-back". Only an operator sets "recover", which the next holder changes to "running". */
@@ -254,7 +254,7 @@ function statementOf(change: Change, s: string): { set?: string; also?: string[]
         set: ", status = 'running', founded_at = CASE status WHEN 'recover' THEN now() ELSE founded_at END",
         also: [
           `INSERT INTO ${s}.epochs SELECT epoch, holder, $5 FROM fence`,
-          `DELETE FROM ${s}.epochs old USING fence WHERE old.epoch <= fence.epoch - ${EPOCHS_MAX}`,
+          `DELETE FROM ${s}.epochs old USING fence WHERE old.epoch <= fence.epoch - ${MAX_EPOCHS}`,
         ],
         values: [change.lastIndex],
       };

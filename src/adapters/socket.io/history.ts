@@ -35,7 +35,7 @@ export interface HistoryOptions {
 }
 
 /** With more events than this, none can be recovered. */
-const EVENTS_MAX = 100_000;
+const MAX_EVENTS = 100_000;
 
 export class History {
   readonly #options: HistoryOptions;
@@ -82,7 +82,7 @@ export class History {
       this.#events.delete(position);
       this.#deleted.set(from, number);
     }
-    if (this.#events.size > EVENTS_MAX) this.clear();
+    if (this.#events.size > MAX_EVENTS) this.clear();
   }
 
   /** Deletes all events. Has to be called if some may be missing. */

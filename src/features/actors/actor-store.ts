@@ -59,9 +59,9 @@ export interface PendingAnswer {
 }
 
 /** The largest encoded result of a call that changes the state. */
-const RESULT_BYTES_MAX = 256 * 1024;
+const MAX_RESULT_BYTES = 256 * 1024;
 /** While more bytes of results and one-way calls wait for a save, the actor handles no other calls. */
-const UNSAVED_BYTES_MAX = 256 * 1024;
+const MAX_UNSAVED_BYTES = 256 * 1024;
 /** About the size of an overtaken call in a save, without its answer. */
 const OVERTAKEN_BYTES = 200;
 const OVERTAKEN_MESSAGE =
@@ -114,7 +114,7 @@ export class ActorStore {
 
   /** Whether the next call has to wait for the save. */
   get isFull(): boolean {
-    return this.#unsavedBytes > UNSAVED_BYTES_MAX;
+    return this.#unsavedBytes > MAX_UNSAVED_BYTES;
   }
 
   async load(): Promise<void> {
@@ -157,7 +157,7 @@ export class ActorStore {
     const hasEffects = effects.hasTimers || effects.isDestroyed || effects.sent.length > 0;
     const hasChanged = mustSave || hasEffects || !isSame(bytes, this.#bytes);
     if (hasChanged && isOvertaken) throw new InvalidCall("ANSWER_TOO_LARGE", OVERTAKEN_MESSAGE);
-    if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, RESULT_BYTES_MAX);
+    if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, MAX_RESULT_BYTES);
     this.#bytes = bytes;
     this.timers = effects.timers;
     if (hasChanged) this.#isDestroyed = effects.isDestroyed;

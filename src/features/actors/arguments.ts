@@ -17,22 +17,22 @@ import {
   text,
 } from "../shared/arguments.ts";
 import { isName } from "../shared/checks.ts";
-import { TAKEN_ACTORS_MAX, TAKEN_CALLS_MAX } from "./due-actors.ts";
-import { KEPT_MAX, KEPT_SLOTS, type SentCall, SLOTS } from "./state.ts";
+import { MAX_TAKEN_ACTORS, MAX_TAKEN_CALLS } from "./due-actors.ts";
+import { KEPT_SLOTS, MAX_KEPT, type SentCall, SLOTS } from "./state.ts";
 
-export const TYPES_MAX = 100;
+export const MAX_TYPES = 100;
 /** The most scheduled calls of one actor. */
-export const TIMERS_MAX = 100;
-export const TIME_MS_MAX = 8_640_000_000_000_000;
-const ACTOR_NAME_LENGTH_MAX = 1_024;
-const LANE_LENGTH_MAX = 300;
-const ROOT_LENGTH_MAX = 512;
+export const MAX_TIMERS = 100;
+export const MAX_TIME_MS = 8_640_000_000_000_000;
+const MAX_ACTOR_NAME_LENGTH = 1_024;
+const MAX_LANE_LENGTH = 300;
+const MAX_ROOT_LENGTH = 512;
 
 const TYPE = matching<string>((type) => isName(type) && !type.includes("/"), 'a name without "/"');
 /** The type and the id of an actor, such as `room/lobby`, or only `room/`. */
 const ACTOR = matching<string>(
-  (name) => typeof name === "string" && name.length <= ACTOR_NAME_LENGTH_MAX && name.indexOf("/") > 0,
-  `a type, "/" and an id, with at most ${ACTOR_NAME_LENGTH_MAX} characters`,
+  (name) => typeof name === "string" && name.length <= MAX_ACTOR_NAME_LENGTH && name.indexOf("/") > 0,
+  `a type, "/" and an id, with at most ${MAX_ACTOR_NAME_LENGTH} characters`,
 );
 const VERSION = integer(1, 2 ** 31);
 const SLOT = integer(0, SLOTS - 1);
@@ -41,20 +41,20 @@ const RELEASED_SLOT = fields({
   type: TYPE,
   slot: integer(0, SLOTS + KEPT_SLOTS - 1),
   token: COUNT,
-  kept: v.optional(list(KEPT_SLOT, KEPT_MAX)),
+  kept: v.optional(list(KEPT_SLOT, MAX_KEPT)),
 });
-const TIME = number(0, TIME_MS_MAX);
+const TIME = number(0, MAX_TIME_MS);
 
 /** A host checks this before it runs a call, which would otherwise fail the save of other calls. */
 export const CALLING_TIMER = v.nullable(fields({ name: ACTOR, id: NAME, failures: COUNT }));
 
 const CALL = fields({
-  lane: text(LANE_LENGTH_MAX),
+  lane: text(MAX_LANE_LENGTH),
   number: COUNT,
   attempt: COUNT,
   sinceMs: COUNT,
   timer: CALLING_TIMER,
-  root: v.optional(text(ROOT_LENGTH_MAX)),
+  root: v.optional(text(MAX_ROOT_LENGTH)),
 });
 const TIMER = fields({ id: NAME, atMs: TIME, method: NAME, args: BYTES, failures: COUNT });
 const RESULT = v.strictTuple([CALL, BYTES], "must be a call and its result");
@@ -67,24 +67,24 @@ export const ACTOR_ARGS = {
     host: NAME,
     types: list(
       fields({ name: TYPE, version: VERSION, hasDowngrade: v.optional(BOOLEAN), prefer: v.nullable(NAME) }),
-      TYPES_MAX,
+      MAX_TYPES,
     ),
     zone: v.nullable(NAME),
     process: PROCESS,
   }),
-  release: args({ host: NAME, slots: list(RELEASED_SLOT, TYPES_MAX * SLOTS) }),
+  release: args({ host: NAME, slots: list(RELEASED_SLOT, MAX_TYPES * SLOTS) }),
   save: args({
     name: ACTOR,
     token: COUNT,
     revision: integer(0, Number.MAX_SAFE_INTEGER - 1),
     saveId: COUNT,
     actor: v.nullable(
-      fields({ version: VERSION, state: BYTES, previous: v.optional(BYTES), timers: list(TIMER, TIMERS_MAX) }),
+      fields({ version: VERSION, state: BYTES, previous: v.optional(BYTES), timers: list(TIMER, MAX_TIMERS) }),
     ),
     timeMs: TIME,
     results: list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT),
     overtaken: v.optional(list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT)),
-    account: v.nullable(text(LANE_LENGTH_MAX)),
+    account: v.nullable(text(MAX_LANE_LENGTH)),
     sent: v.optional(list<SentCall>(SENT_CALL)),
     setAside: v.optional(list(fields({ id: NAME, failures: COUNT }))),
     receipts: v.optional(list(RECEIPT)),
@@ -95,8 +95,8 @@ export const ACTOR_ARGS = {
   load: args({ name: ACTOR }),
   generation: args({ name: ACTOR }),
   status: args({ name: ACTOR, call: CALL }),
-  takeCalls: args({ host: NAME, maxActors: integer(1, TAKEN_ACTORS_MAX) }),
-  returnCalls: args({ host: NAME, name: ACTOR, ids: list(NAME, TAKEN_CALLS_MAX) }),
+  takeCalls: args({ host: NAME, maxActors: integer(1, MAX_TAKEN_ACTORS) }),
+  returnCalls: args({ host: NAME, name: ACTOR, ids: list(NAME, MAX_TAKEN_CALLS) }),
   resumeSetAside: args({ id: NAME, isDiscarded: BOOLEAN }),
   setAside: args({ skip: COUNT }),
   list: args({ name: ACTOR, slot: SLOT, skip: COUNT }),

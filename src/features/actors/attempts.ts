@@ -38,10 +38,10 @@ interface OpenAttempt {
 /** Long calls are kept in the cluster after each such time. */
 const SWEEP_MS = GENERATION_MS / 8;
 /** A caller that has not repeated its call for about a minute is gone. */
-const SILENT_SWEEPS_MAX = 4;
+const MAX_SILENT_SWEEPS = 4;
 
 /** The most repeated calls that a host knows by their ids. */
-export const REPEATED_MAX = 10_000;
+export const MAX_REPEATED = 10_000;
 
 export class Attempts {
   readonly #options: AttemptsOptions;
@@ -140,7 +140,7 @@ export class Attempts {
     for (const open of this.#running.values()) {
       const { call, isOld } = open;
       open.isOld = true;
-      if (++open.silentSweeps > SILENT_SWEEPS_MAX) cancel(call);
+      if (++open.silentSweeps > MAX_SILENT_SWEEPS) cancel(call);
       // After a failure, the next sweep is early enough.
       if (isOld && call.root !== undefined) void orNull(machine().keepCall({ name: call.name, call: attemptOf(call) }));
     }
@@ -157,7 +157,7 @@ export class Attempts {
   #rememberRepeated(call: ActorCall): void {
     this.#repeated.set(idOf(call), call.sinceMs);
     for (const [id, sinceMs] of this.#repeated) {
-      if (this.#repeated.size <= REPEATED_MAX) return;
+      if (this.#repeated.size <= MAX_REPEATED) return;
       this.#repeated.delete(id);
       this.#forgottenMs = Math.max(this.#forgottenMs, sinceMs);
     }

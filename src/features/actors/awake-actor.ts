@@ -59,11 +59,11 @@ type QueuedCall = (QueuedMessage | QueuedDue) & {
   readonly resolve: (answer: ActorAnswer) => void;
 };
 
-const WAITING_MAX = 10_000;
+const MAX_WAITING = 10_000;
 /** The text of an error may quote the arguments. A status has those of many actors. */
-const ERROR_LENGTH_MAX = 1_000;
+const MAX_ERROR_LENGTH = 1_000;
 const IDLE_AFTER_MS = 60_000;
-const IDLE_CHECK_MS_MIN = 10;
+const MIN_IDLE_CHECK_MS = 10;
 
 export class AwakeActor {
   readonly #options: AwakeActorOptions;
@@ -159,8 +159,8 @@ export class AwakeActor {
       if (call.place !== null) return { type: "interleaves" };
       return this.#isMovingFor(true) && !this.isAwaiting(call.chain) ? MOVED : this.#interleave(call);
     }
-    if (this.#waiting.length >= WAITING_MAX) {
-      return failed(new ConclaveError("BUSY", `${WAITING_MAX} calls already wait for "${name}".`));
+    if (this.#waiting.length >= MAX_WAITING) {
+      return failed(new ConclaveError("BUSY", `${MAX_WAITING} calls already wait for "${name}".`));
     }
     const accepted = this.#options.order.accept(this.#identity, call);
     if (accepted === null) return MOVED;
@@ -351,7 +351,7 @@ export class AwakeActor {
       broadcasts = outcome.effects.broadcasts;
     } catch (error) {
       if (this.#isStale) return (from.stream?.end ?? resolve)(MOVED);
-      const text = shorten(`${call.method}: ${messageOf(error)}`, ERROR_LENGTH_MAX);
+      const text = shorten(`${call.method}: ${messageOf(error)}`, MAX_ERROR_LENGTH);
       if (from.stream?.hasLeft !== true) this.#lastError = text;
       if (timer !== null && !isSentCall(timer.id)) this.#store.repeatLater(timer);
       if (timer !== null) warnOfFailure(this.#options, call, error);
@@ -468,7 +468,7 @@ export class AwakeActor {
       this.stop();
       return;
     }
-    const delayMs = Math.max(leftMs > 0 ? leftMs : idleAfterMs, IDLE_CHECK_MS_MIN);
+    const delayMs = Math.max(leftMs > 0 ? leftMs : idleAfterMs, MIN_IDLE_CHECK_MS);
     this.#idleTimer = clock.setTimer(delayMs, () => this.#checkIdle());
   }
 }

@@ -6,10 +6,10 @@ import { validateArgs } from "../../machine/typed/validate-args.ts";
 import { textBytes } from "../../platform/codec/bytes.ts";
 import { encodeValue, TooManyBytes } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
-import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
+import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
-import { SENT_CALL, TIME_MS_MAX, TIMERS_MAX } from "./arguments.ts";
+import { MAX_TIME_MS, MAX_TIMERS, SENT_CALL } from "./arguments.ts";
 import {
   type Actor,
   type ActorClient,
@@ -51,13 +51,13 @@ export interface CallEffects {
 type Receiver = Pick<AnyActor, "name" | "args">;
 
 /** The largest encoded arguments of a scheduled or one-way call. */
-const ARGS_BYTES_MAX = 32 * 1024;
+const MAX_ARGS_BYTES = 32 * 1024;
 /** The largest size of the one-way calls of one method. They have to fit into its save, beside the state. */
-const SENT_BYTES_MAX = 256 * 1024;
+const MAX_SENT_BYTES = 256 * 1024;
 /** At least the bytes that a save adds to the names and arguments of a one-way call. */
 const SENT_OVERHEAD_BYTES = 32;
 /** The largest encoded message to subscribers. */
-const MESSAGE_BYTES_MAX = 1_000_000;
+const MAX_MESSAGE_BYTES = 1_000_000;
 
 /** Its methods are properties, so that programs can take them out of the object. */
 export class CallContext implements ActorContext<object> {
@@ -68,7 +68,7 @@ export class CallContext implements ActorContext<object> {
   readonly #options: CallContextOptions;
   readonly #broadcasts: Uint8Array[] = [];
   /** The room that is left for the messages of this call. */
-  #bytesLeft = ANSWER_BYTES_MAX;
+  #bytesLeft = MAX_ANSWER_BYTES;
   readonly #sent: SentCall[] = [];
   #sentBytes = 0;
   #timers: readonly ActorTimer[];
@@ -106,14 +106,14 @@ export class CallContext implements ActorContext<object> {
     const { hasTimers, sentBytes } = this.effects;
     this.#hasTimers = false;
     this.#sentBytes = 0;
-    this.#bytesLeft = ANSWER_BYTES_MAX;
+    this.#bytesLeft = MAX_ANSWER_BYTES;
     const [broadcasts, sent] = [this.#broadcasts.splice(0), this.#sent.splice(0)];
     return { timers: this.#timers, hasTimers, isDestroyed: false, broadcasts, sent, sentBytes };
   }
 
   readonly broadcast = (message: unknown): void => {
     if (!this.#checkRunning()) return;
-    const bytes = encode("message", message, Math.min(MESSAGE_BYTES_MAX, this.#bytesLeft));
+    const bytes = encode("message", message, Math.min(MAX_MESSAGE_BYTES, this.#bytesLeft));
     this.#bytesLeft -= bytes.byteLength;
     this.#broadcasts.push(bytes);
   };
@@ -122,15 +122,15 @@ export class CallContext implements ActorContext<object> {
     if (!this.#checkRunning()) return "";
     const atMs = Number(at);
     if (this.#options.timers === null) throw invalidArgument("A method that interleaves can't schedule calls.");
-    if (!(atMs >= 0 && atMs <= TIME_MS_MAX))
+    if (!(atMs >= 0 && atMs <= MAX_TIME_MS))
       throw invalidArgument(`${at} is not a time at which a call can be scheduled.`);
     if (!Object.hasOwn(this.#options.methods, method))
       throw invalidArgument(`There is no method "${method}" to schedule.`);
-    if (this.#timers.length >= TIMERS_MAX) {
-      throw new ConclaveError("BUSY", `An actor can have at most ${TIMERS_MAX} scheduled calls.`);
+    if (this.#timers.length >= MAX_TIMERS) {
+      throw new ConclaveError("BUSY", `An actor can have at most ${MAX_TIMERS} scheduled calls.`);
     }
     const id = this.#options.createId();
-    const encoded = encode("arguments of a scheduled call", args, ARGS_BYTES_MAX);
+    const encoded = encode("arguments of a scheduled call", args, MAX_ARGS_BYTES);
     this.#timers = [...this.#timers, { id, atMs, method, args: encoded, failures: 0 }];
     this.#hasTimers = true;
     return id;
@@ -170,12 +170,12 @@ export class CallContext implements ActorContext<object> {
   #send(receiver: Receiver, name: string, method: string, args: readonly unknown[]): void {
     if (!this.#checkRunning()) return;
     if (this.#options.timers === null) throw invalidArgument("A method that interleaves can't send calls.");
-    const call = [name, method, encode("arguments of a one-way call", args, ARGS_BYTES_MAX)] as const;
+    const call = [name, method, encode("arguments of a one-way call", args, MAX_ARGS_BYTES)] as const;
     if (!v.is(SENT_CALL, call)) throw invalidArgument(`"${name}" can't have a method "${method}".`);
     // The receiver can't report invalid arguments to this method.
     validateArgs(receiver, method, args);
     const bytes = this.#sentBytes + SENT_OVERHEAD_BYTES + textBytes(name + method) + call[2].byteLength;
-    checkSize("list of one-way calls of one method", bytes, SENT_BYTES_MAX);
+    checkSize("list of one-way calls of one method", bytes, MAX_SENT_BYTES);
     this.#sentBytes = bytes;
     this.#sent.push(call);
   }
@@ -199,11 +199,11 @@ function warnOfLateUse({ name, method }: MethodRun["call"]): void {
 }
 
 /** @throws ConclaveError `TOO_LARGE` */
-export function encode(what: string, value: unknown, bytesMax: number): Uint8Array {
+export function encode(what: string, value: unknown, maxBytes: number): Uint8Array {
   try {
-    return encodeValue(value, { bytesMax });
+    return encodeValue(value, { maxBytes });
   } catch (error) {
     if (!(error instanceof TooManyBytes)) throw error;
-    throw new ConclaveError("TOO_LARGE", `The ${what} exceeds the limit of ${bytesMax} bytes.`);
+    throw new ConclaveError("TOO_LARGE", `The ${what} exceeds the limit of ${maxBytes} bytes.`);
   }
 }

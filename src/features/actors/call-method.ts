@@ -1,7 +1,7 @@
 /** Calls the function of a method, with checked arguments. */
 
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
-import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
+import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { keepBuiltIns, noteArguments, restoreBuiltIns } from "../../platform/runtime/built-ins.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../platform/runtime/tracing.ts";
@@ -51,7 +51,7 @@ export async function callMethod(
   const trace: TraceContexts["conclave.actor"] = { phase: "run", name, method, traceparent };
   try {
     const value = await tracing.actor.trace(trace, () => trace.around?.(run) ?? run()).finally(restoreBuiltIns);
-    const result = encode("result", value, ANSWER_BYTES_MAX);
+    const result = encode("result", value, MAX_ANSWER_BYTES);
     time?.charge(result.byteLength / HANDLED_BYTES_PER_MS);
     return { result, state: context.state, effects: context.effects };
   } catch (error) {

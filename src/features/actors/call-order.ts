@@ -20,8 +20,8 @@ interface UnsavedAnswer {
 }
 
 /** A larger result is not saved. Its method runs again, but can't change anything. */
-const RESULT_BYTES_MAX = 1_024;
-const MESSAGE_LENGTH_MAX = 200;
+const MAX_RESULT_BYTES = 1_024;
+const MAX_MESSAGE_LENGTH = 200;
 const NONE: readonly OvertakenCall[] = [];
 
 /** The calls of one caller that one awake actor has accepted, each behind the one before it. */
@@ -65,7 +65,7 @@ export class AcceptedCalls {
   }
 
   #addUnsaved(call: ActorCall, answer: ActorAnswer): void {
-    const isLarge = answer.type === "done" && answer.result.byteLength > RESULT_BYTES_MAX;
+    const isLarge = answer.type === "done" && answer.result.byteLength > MAX_RESULT_BYTES;
     const position = call.place?.[0] ?? 0;
     const count = this.#unsaved.push({
       position,
@@ -115,9 +115,9 @@ export class CallOrder {
 }
 
 function withSmallError(answer: ActorAnswer): ActorAnswer {
-  if (answer.type !== "failed" || encodeValue(answer).byteLength <= RESULT_BYTES_MAX) return answer;
+  if (answer.type !== "failed" || encodeValue(answer).byteLength <= MAX_RESULT_BYTES) return answer;
   const [code = "", message = ""] = [answer.error.code, answer.error.message].map((text) =>
-    shorten(text, MESSAGE_LENGTH_MAX),
+    shorten(text, MAX_MESSAGE_LENGTH),
   );
   return { type: "failed", error: { ...answer.error, code, message, details: null } };
 }

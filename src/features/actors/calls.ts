@@ -23,9 +23,9 @@ import {
   errorOfAnswer,
   idOf,
   isAnswerMessage,
+  MAX_REPEAT_MS,
   type Messenger,
   REPEAT_MS,
-  REPEAT_MS_MAX,
   type Sending,
 } from "./messages.ts";
 import type { MethodRun } from "./method-run.ts";
@@ -57,7 +57,7 @@ interface Method extends Pick<ActorCall, "kind" | "name" | "version" | "method">
 const LONG_MS = GENERATION_MS / 2;
 /** Calls that are due within this time are repeated together. */
 const CHECK_MS = 25;
-const CALLS_MAX = 100_000;
+const MAX_CALLS = 100_000;
 
 const WITHDRAWN = new ConclaveError("ABORTED", "The attempt is no longer needed.");
 
@@ -82,7 +82,7 @@ export class ActorCalls implements CallOwner {
   constructor(options: ActorCallsOptions) {
     const { environment, placement, machine } = options;
     this.#options = options;
-    this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, callsMax: CALLS_MAX });
+    this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, maxCalls: MAX_CALLS });
     this.#alarm = new Alarm(environment.clock, () => this.#repeatDue());
     this.#lanes = new Lanes(environment, machine);
     placement.onChange((isAfterCrash) => this.#ownersChanged(isAfterCrash));
@@ -219,7 +219,7 @@ export class ActorCalls implements CallOwner {
     const attempt = ++call.attempt;
     call.token = token;
     call.host = owner;
-    this.#repeatAt(call, nowMs + Math.min(REPEAT_MS * attempt, REPEAT_MS_MAX));
+    this.#repeatAt(call, nowMs + Math.min(REPEAT_MS * attempt, MAX_REPEAT_MS));
     const { name, ...stated } = fields;
     const place = this.#sequences.placeOf(call);
     const message = { ...stated, place, attempt, sinceMs: call.sinceMs, token, timeoutMs: call.deadlineMs - nowMs };

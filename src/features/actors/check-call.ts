@@ -9,7 +9,7 @@ import { type ActorCall, InvalidCall } from "./messages.ts";
 import { isSentCall } from "./state.ts";
 
 /** A function can't be called with many more. */
-const ARGS_MAX = 1_000;
+const MAX_ARGS = 1_000;
 
 /** Returns the arguments for the method. @throws InvalidCall `INVALID_ARGUMENT`, `FORBIDDEN`, `MACHINE_INACTIVE` */
 export function checkCall(definition: AnyActor, call: ActorCall, isScheduled: boolean): readonly unknown[] {
@@ -36,8 +36,8 @@ export function checkCall(definition: AnyActor, call: ActorCall, isScheduled: bo
 function decodeArgs({ name, method, args, account }: ActorCall): readonly unknown[] {
   try {
     const decoded = account === null ? decodeUntrusted(args) : decodeFromUser(args);
-    if (Array.isArray(decoded) && decoded.length <= ARGS_MAX) return decoded;
-    throw new TypeError(`the arguments must be a list of at most ${ARGS_MAX} values`);
+    if (Array.isArray(decoded) && decoded.length <= MAX_ARGS) return decoded;
+    throw new TypeError(`the arguments must be a list of at most ${MAX_ARGS} values`);
   } catch (error) {
     throw new InvalidCall("INVALID_ARGUMENT", `${name}.${method}: ${messageOf(error)}`);
   }

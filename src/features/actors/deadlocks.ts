@@ -56,7 +56,7 @@ interface Marks {
 /** Most calls wait for a shorter time, and cause no probe. */
 const FIRST_PROBE_MS = 10;
 const PATH_MAX = 8;
-const ORIGINS_MAX = 10_000;
+const MAX_ORIGINS = 10_000;
 
 const marks = new WeakMap<CallingMethod, Marks>();
 
@@ -94,7 +94,7 @@ export class DeadlockDetector {
         this.#owner.reject(waiting, errorOf(waiting, probe));
     } else if (waiting !== undefined && id > probe.origin) this.#probeSoon();
     else if (probe.round > (passed.get(probe.origin) ?? 0)) {
-      if (passed.size >= ORIGINS_MAX) passed.clear();
+      if (passed.size >= MAX_ORIGINS) passed.clear();
       passed.set(probe.origin, probe.round);
       const path = probe.path.length > PATH_MAX ? probe.path : [...probe.path, titleOf(method.call)];
       for (const [last, name] of method.openCalls) this.#owner.sendProbe(name, { ...probe, last, path });

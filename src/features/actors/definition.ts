@@ -5,7 +5,7 @@ import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
 import type { StandardSchema } from "../../machine/typed/definition.ts";
 import { type ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
-import { TOPIC_LENGTH_MAX } from "../../transport/protocol/topics.ts";
+import { MAX_TOPIC_LENGTH } from "../../transport/protocol/topics.ts";
 import type { GetMachine } from "./machine-calls.ts";
 
 /**
@@ -50,7 +50,7 @@ export function actor<State extends object, M extends ActorMethods<State>>(
   if (!ACTOR_NAME.test(name)) {
     throw invalid('needs a name that starts with a letter and has at most 63 letters, digits, "-" and "_"');
   }
-  if (!Number.isInteger(version) || version < 1 || version >= VERSION_MAX) {
+  if (!Number.isInteger(version) || version < 1 || version >= MAX_VERSION) {
     throw invalid("needs a whole number from 1 on as its version");
   }
   if (options.downgrade !== undefined && (version === 1 || options.upgrade === undefined)) {
@@ -79,15 +79,15 @@ export function nameOfActor<State, M>(definition: Actor<State, M>, id: string): 
   if (typeof type !== "string" || typeof methods !== "object" || methods === null || Array.isArray(methods)) {
     throw invalidArgument('A type of actors must have a name and methods: { name: "room", methods: { say: null } }.');
   }
-  const idLengthMax = TOPIC_LENGTH_MAX - `${type}/`.length;
-  if (typeof id !== "string" || id === "" || id.length > idLengthMax || !id.isWellFormed()) {
-    throw invalidArgument(`The id of an actor must be a valid string with 1 to ${idLengthMax} characters.`);
+  const maxIdLength = MAX_TOPIC_LENGTH - `${type}/`.length;
+  if (typeof id !== "string" || id === "" || id.length > maxIdLength || !id.isWellFormed()) {
+    throw invalidArgument(`The id of an actor must be a valid string with 1 to ${maxIdLength} characters.`);
   }
   return `${type}/${id}`;
 }
 
 const ACTOR_NAME = /^[A-Za-z][A-Za-z0-9_-]{0,62}$/;
-const VERSION_MAX = 2 ** 31;
+const MAX_VERSION = 2 ** 31;
 /** Names that a method can't have, because they mean something else on the client's object. */
 const RESERVED_NAMES = ["subscribe", "then", "constructor", "__proto__"];
 

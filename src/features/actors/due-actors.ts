@@ -23,15 +23,15 @@ import {
 type Context = CommandContext<DueNotice>;
 
 /** The most actors whose scheduled calls one host runs at a time. */
-export const TAKEN_ACTORS_MAX = 256;
+export const MAX_TAKEN_ACTORS = 256;
 /** No further actor is added to an answer of about this size. */
-const TAKEN_BYTES_MAX = 1024 * 1024;
+const MAX_TAKEN_BYTES = 1024 * 1024;
 /** The most calls of one actor in a batch. With the largest arguments, they fit into one answer. */
-export const TAKEN_CALLS_MAX = 100;
+export const MAX_TAKEN_CALLS = 100;
 const TAKEN_CALL_BYTES = 200;
 const CRASHES_OF_SUSPECT = 2;
-export const CRASHES_MAX = 3;
-const POSTPONED_MS_MAX = 60_000;
+export const MAX_CRASHES = 3;
+const MAX_POSTPONED_MS = 60_000;
 
 /** The topic that tells a host to take due calls. No type of actors has this prefix. */
 export const dueTopic = (host: string): string => `/${host}`;
@@ -71,7 +71,7 @@ export function takeDueCalls(state: State, host: string, maxActors: number): Tak
   const actors: TakenCall[][] = [];
   if (taken === undefined) return { actors, more: null };
   let bytes = 0;
-  const isFull = (): boolean => taken.size >= maxActors || bytes >= TAKEN_BYTES_MAX;
+  const isFull = (): boolean => taken.size >= maxActors || bytes >= MAX_TAKEN_BYTES;
   const take = (name: string, calls: DueCall[]): void => {
     removeWaiting(state, name);
     taken.set(name, new Set(calls.map(({ id }) => id)));
@@ -83,11 +83,11 @@ export function takeDueCalls(state: State, host: string, maxActors: number): Tak
   if (suspects.length > 0 && mostCrashes(state, taken) < CRASHES_OF_SUSPECT) {
     const [name = ""] = suspects;
     const calls = firstCalls(state, name);
-    const mustRunAlone = calls.some(({ crashes }) => crashes >= CRASHES_MAX);
+    const mustRunAlone = calls.some(({ crashes }) => crashes >= MAX_CRASHES);
     if (mustRunAlone && taken.size > 0) return { actors, more: "later" };
     take(name, calls);
   }
-  if (mostCrashes(state, taken) >= CRASHES_MAX) return { actors, more: "later" };
+  if (mostCrashes(state, taken) >= MAX_CRASHES) return { actors, more: "later" };
   for (const key of [...state.ready.keys()]) {
     const names = state.ready.get(key) ?? new Set();
     const [first = ""] = names;
@@ -126,7 +126,7 @@ export function returnDueCalls(
   taken?.delete(name);
   const { returns } = call;
   setIn(state.due, name, call.id, { ...call, returns: returns + 1 });
-  const delayMs = returns === 0 ? 0 : Math.min(500 * 2 ** returns, POSTPONED_MS_MAX);
+  const delayMs = returns === 0 ? 0 : Math.min(500 * 2 ** returns, MAX_POSTPONED_MS);
   context.setTimer(`resume ${name}`, delayMs, "resumeCalls", { name });
 }
 
@@ -139,7 +139,7 @@ export function countCrashes(state: State, host: string, context: Context): void
       const before = state.due.get(name)?.get(id);
       if (before === undefined) continue;
       const call = { ...before, crashes: before.crashes + 1 };
-      if (isAlone && call.crashes >= CRASHES_MAX) {
+      if (isAlone && call.crashes >= MAX_CRASHES) {
         removeDueCalls(state, name, [id], context);
         state.setAside.set(id, { call, setAsideAt: context.timeMs });
       } else setIn(state.due, name, id, call);
@@ -220,7 +220,7 @@ function firstCalls({ due }: State, name: string): DueCall[] {
   const calls: DueCall[] = [];
   for (const call of due.get(name)?.values() ?? []) {
     if (call.crashes >= CRASHES_OF_SUSPECT) return calls.length === 0 ? [call] : calls;
-    if (calls.push(call) === TAKEN_CALLS_MAX) break;
+    if (calls.push(call) === MAX_TAKEN_CALLS) break;
   }
   return calls;
 }

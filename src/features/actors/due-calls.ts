@@ -7,7 +7,7 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import { nextChange } from "../shared/watch-state.ts";
 import type { AwakeActor } from "./awake-actor.ts";
-import { dueTopic, TAKEN_ACTORS_MAX } from "./due-actors.ts";
+import { dueTopic, MAX_TAKEN_ACTORS } from "./due-actors.ts";
 import type { actors } from "./machine.ts";
 import type { TakenCall } from "./state.ts";
 
@@ -29,7 +29,7 @@ const FIRST_ACTORS = 32;
 const ACTORS_STEP = 8;
 const INTERVAL_MS = 100;
 const BLOCKED_MS = 250;
-const WARNED_MAX = 5;
+const MAX_WARNED = 5;
 
 export class DueCalls {
   readonly #options: DueCallsOptions;
@@ -53,7 +53,7 @@ export class DueCalls {
     const backoff = new Backoff(environment);
     while (!lease.signal.aborted) {
       if (this.#ended.signal.aborted) this.#ended = new AbortController();
-      if (!this.#hasMore) this.#maxActors = Math.min(this.#running + FIRST_ACTORS, TAKEN_ACTORS_MAX);
+      if (!this.#hasMore) this.#maxActors = Math.min(this.#running + FIRST_ACTORS, MAX_TAKEN_ACTORS);
       try {
         const { actors, more, revision, setAsideCount } = await this.#send((options) =>
           machine().takeCalls({ host, maxActors: this.#maxActors }, options),
@@ -80,7 +80,7 @@ export class DueCalls {
       const lateMs = environment.clock.nowMs() - dueMs;
       const before = this.#maxActors;
       const next = lateMs > BLOCKED_MS ? Math.floor((before * BLOCKED_MS) / (2 * lateMs)) : before + ACTORS_STEP;
-      this.#maxActors = Math.min(Math.max(next, ACTORS_STEP), TAKEN_ACTORS_MAX);
+      this.#maxActors = Math.min(Math.max(next, ACTORS_STEP), MAX_TAKEN_ACTORS);
       if (this.#maxActors > Math.max(before, this.#running)) this.#ended.abort();
     }
     this.#isAdjusting = false;
@@ -135,7 +135,7 @@ export class DueCalls {
   /** Does not use `warnOnce`, whose limit the errors of one type of actors can use up. */
   async #warnOfSetAside(count: number): Promise<void> {
     const { environment, machine } = this.#options;
-    const { calls } = await machine().setAside({ skip: Math.max(this.#setAsideCount, count - WARNED_MAX) });
+    const { calls } = await machine().setAside({ skip: Math.max(this.#setAsideCount, count - MAX_WARNED) });
     for (const { id, actor, method, crashes } of calls) {
       const remedy = `Correct the method, and call \`client.actors.retry("${id}")\`, or \`discard\`.`;
       const why = crashes === 0 ? "it has failed for a day" : `${crashes} processes have ended while it ran`;

@@ -23,9 +23,9 @@ import {
   type ActorAnswer,
   type ActorCall,
   type AnswerMessage,
-  BUSIEST_MAX,
   GAP,
   idOf,
+  MAX_BUSIEST,
   type Messenger,
   MOVED,
   REPEAT_MS,
@@ -168,7 +168,7 @@ class Membership {
 
   get #status(): StatusAnswer {
     const all = this.#slots.actors.map(({ status }) => status);
-    return { host: this.id, awake: all.length, busiest: sortByWork(all).slice(0, BUSIEST_MAX) };
+    return { host: this.id, awake: all.length, busiest: sortByWork(all).slice(0, MAX_BUSIEST) };
   }
 
   /** Joins the hosts, and runs actors until the lease ends. @throws the reason if the cluster rejects this process */

@@ -11,7 +11,7 @@ import type { Metric } from "../../platform/codec/prometheus.ts";
 import type { Access } from "../../platform/security/rights.ts";
 import { ACTORS, HOSTING } from "../../transport/protocol/topics.ts";
 import { full } from "../shared/checks.ts";
-import { ACTOR_ARGS, TYPES_MAX } from "./arguments.ts";
+import { ACTOR_ARGS, MAX_TYPES } from "./arguments.ts";
 import {
   addDueCall,
   countCrashes,
@@ -92,8 +92,8 @@ interface CallRequest extends Pick<SaveRequest, "name"> {
   readonly call: CallAttempt;
 }
 
-const HOSTS_MAX = 1_000;
-const PAGE_MAX = 1_000;
+const MAX_HOSTS = 1_000;
+const MAX_PAGE_SIZE = 1_000;
 
 /** A client that may use any actor of a type, named `room/`, may know which processes run the type. */
 const placementAccess = (name: string): Access =>
@@ -145,7 +145,7 @@ export const actors = machine({
     return { name, parts: maps.map((map) => map.get(name)) };
   },
   timerCommands: ["callDue", "resumeCalls", "forgetCalls", "leave", "forgetHost"],
-  changes: changesOf<SlotChange | DueNotice>({ countMax: 65_536 }),
+  changes: changesOf<SlotChange | DueNotice>({ maxCount: 65_536 }),
   sharesLeaves: true,
   args: ACTOR_ARGS,
   commands: {
@@ -155,12 +155,12 @@ export const actors = machine({
      */
     join(state, { host, types, zone, process }: HostRequest, context): readonly string[] {
       context.useReserve();
-      if (!state.hosts.has(host) && state.hosts.size >= HOSTS_MAX) throw full("hosts of actors", { hosts: HOSTS_MAX });
+      if (!state.hosts.has(host) && state.hosts.size >= MAX_HOSTS) throw full("hosts of actors", { hosts: MAX_HOSTS });
       for (const { name, version } of types) {
         const type = state.types.get(name) ?? newType();
         type.newestVersion = Math.max(type.newestVersion, version);
         if (state.types.has(name)) continue;
-        if (state.types.size >= TYPES_MAX) throw full("types of actors", { types: TYPES_MAX });
+        if (state.types.size >= MAX_TYPES) throw full("types of actors", { types: MAX_TYPES });
         state.types.set(name, type);
       }
       if (types.length === 0) rememberOutdated(state, host);
@@ -337,7 +337,7 @@ export const actors = machine({
       let position = 0;
       for (const id of state.types.get(type)?.slots.get(slot)?.actors.keys() ?? []) {
         if (!id.startsWith(prefix)) continue;
-        if (ids.length === PAGE_MAX) return { ids, more: true };
+        if (ids.length === MAX_PAGE_SIZE) return { ids, more: true };
         if (position++ >= skip) ids.push(id);
       }
       return { ids, more: false };

@@ -6,7 +6,7 @@ import type { Channel, Route, SubscribeOptions, Subscription } from "../../clien
 import { Rejection } from "../../machine/typed/definition.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, isErrorCode, messageOf } from "../../platform/errors.ts";
-import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
+import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import type { TimeShare } from "../../platform/security/shares.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
@@ -133,7 +133,7 @@ export function errorOfAnswer({ isRejection, code, message, details }: FailedCal
 /** Returns details that can be sent, or null. A message has them three levels deep. */
 function plainOrNull(value: unknown): unknown {
   try {
-    return (decodeValue(encodeValue([[[value]]], { bytesMax: ANSWER_BYTES_MAX })) as [[[unknown]]])[0][0][0];
+    return (decodeValue(encodeValue([[[value]]], { maxBytes: MAX_ANSWER_BYTES })) as [[[unknown]]])[0][0][0];
   } catch {
     return null;
   }
@@ -176,13 +176,13 @@ export const DEFAULT_TIMEOUT_MS = 30_000;
 /** Messages may be lost, so a call without an answer is sent again after this time. */
 export const REPEAT_MS = 1_000;
 /** A call is repeated at least this often, so that its host knows that the caller still waits. */
-export const REPEAT_MS_MAX = 10 * REPEAT_MS;
+export const MAX_REPEAT_MS = 10 * REPEAT_MS;
 
 /** Broadcast in place of messages that may be lost. */
 export const GAP = null;
 
 /** The most actors in a status. */
-export const BUSIEST_MAX = 100;
+export const MAX_BUSIEST = 100;
 
 export const ANSWER = v.variant("type", [
   v.object({ type: v.literal("done"), result: BYTES, isSaved: v.boolean() }),
@@ -212,7 +212,7 @@ const actorStatusSchema = v.object({ name: v.string(), running: text, waiting: C
 const statusSchema = v.object({
   host: v.string(),
   awake: COUNT,
-  busiest: v.pipe(v.array(actorStatusSchema), v.maxLength(BUSIEST_MAX)),
+  busiest: v.pipe(v.array(actorStatusSchema), v.maxLength(MAX_BUSIEST)),
 });
 
 export const isAnswerMessage = (message: unknown): message is AnswerMessage => v.is(answerSchema, message);

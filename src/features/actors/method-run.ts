@@ -20,7 +20,7 @@ export interface RunOwner {
 }
 
 /** The timeout of a user extends the default deadline of a method up to this time. */
-const USER_RUN_MS_MAX = 300_000;
+const MAX_USER_RUN_MS = 300_000;
 
 /**
  * The error of a call whose caller no longer waits. It is the same as at the caller's own deadline, and an earlier run
@@ -52,7 +52,7 @@ export class MethodRun extends CallingMethod {
     super(call, sinceMs, owner.getLostSignal);
     this.#owner = owner;
     this.#expiresAtMs = expiresAtMs;
-    const requestedMs = call.account === null ? call.timeoutMs : Math.min(call.timeoutMs, USER_RUN_MS_MAX);
+    const requestedMs = call.account === null ? call.timeoutMs : Math.min(call.timeoutMs, MAX_USER_RUN_MS);
     this.limitMs = owner.definition.maxRunMs ?? Math.max(DEFAULT_TIMEOUT_MS, requestedMs);
     this.#endsAtMs = owner.clock.nowMs() + this.limitMs;
   }

@@ -30,7 +30,7 @@ export interface CallOwner {
 }
 
 /** A call is not repeated after this many processes have ended while they had it. */
-const CRASHES_MAX = 2;
+const MAX_CRASHES = 2;
 
 /** Whether an error, or its cause, is that of a call which may have ended its processes. */
 export const isCrashError = (error: unknown): boolean =>
@@ -132,12 +132,12 @@ export class Call extends OpenCall<unknown> {
 
   /** The owner that had the call has ended. Returns false if that ends the call too, because it may be the cause. */
   countCrash(): boolean {
-    if (this.hasEnded || ++this.#crashes < CRASHES_MAX) return true;
+    if (this.hasEnded || ++this.#crashes < MAX_CRASHES) return true;
     const { name, method } = this.fields;
-    const why = `${CRASHES_MAX} processes have ended or stalled while they had the call ${name}.${method}`;
+    const why = `${MAX_CRASHES} processes have ended or stalled while they had the call ${name}.${method}`;
     const message = `${why}, so it is not repeated. It may take effect or not. Their logs show whether it is the cause.`;
     this.fields = { ...this.fields, kind: "cancel", args: new Uint8Array() };
-    this.reject(new ConclaveError("UNKNOWN_OUTCOME", message, { details: { crashes: CRASHES_MAX } }));
+    this.reject(new ConclaveError("UNKNOWN_OUTCOME", message, { details: { crashes: MAX_CRASHES } }));
     return false;
   }
 

@@ -5,7 +5,7 @@
 
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import type { Clock, Timer } from "../../platform/runtime/environment.ts";
-import { type ActorAnswer, type ActorCall, REPEAT_MS_MAX } from "./messages.ts";
+import { type ActorAnswer, type ActorCall, MAX_REPEAT_MS } from "./messages.ts";
 
 interface RecentAnswer {
   readonly answer: ActorAnswer;
@@ -16,8 +16,8 @@ interface RecentAnswer {
 }
 
 /** Longer than the delay of a repetition, together with a pause of one of the processes. */
-const KEPT_MS = 2 * REPEAT_MS_MAX;
-const BYTES_MAX = 16 * 1024 * 1024;
+const KEPT_MS = 2 * MAX_REPEAT_MS;
+const MAX_BYTES = 16 * 1024 * 1024;
 /** About the memory that an answer takes without its result. */
 const ANSWER_BYTES = 500;
 
@@ -75,7 +75,7 @@ export class RecentAnswers {
   #removeOld(): void {
     const nowMs = this.#clock.nowMs();
     for (const [id, { endMs }] of this.#answers) {
-      if (endMs > nowMs && this.#bytes <= BYTES_MAX) return;
+      if (endMs > nowMs && this.#bytes <= MAX_BYTES) return;
       this.#remove(id);
     }
   }

@@ -16,12 +16,12 @@ import { type ActorAnswer, type ActorCall, type CallMessage, failed, InvalidCall
 import { GENERATION_MS, laneOf } from "./saved-calls.ts";
 
 /** The most calls that wait for one call. */
-const CHAIN_MAX = 1_000;
+const MAX_CHAIN = 1_000;
 /** The most calls of one account that run or wait on a host, and their bytes. */
-const OPEN_CALLS_MAX = 256;
-const OPEN_BYTES_MAX = 8 * 1024 * 1024;
+const MAX_OPEN_CALLS = 256;
+const MAX_OPEN_BYTES = 8 * 1024 * 1024;
 /** The most memory that the calls of one account can occupy in `WINDOW_MS`: with their results, and by waking actors. */
-const KEPT_BYTES_MAX = 16 * 1024 * 1024;
+const MAX_KEPT_BYTES = 16 * 1024 * 1024;
 const WINDOW_MS = GENERATION_MS / 2;
 const LANE_BYTES = 1_024;
 const ACTOR_BYTES = 2_048;
@@ -40,7 +40,7 @@ const callSchema = v.object({
   args: BYTES,
   token: COUNT,
   timeoutMs: v.number(),
-  chain: list(text(512), CHAIN_MAX),
+  chain: list(text(512), MAX_CHAIN),
   traceparent: v.fallback(v.nullable(v.pipe(v.string(), v.check(isTraceparent))), null),
 });
 
@@ -85,7 +85,7 @@ export class RemoteCalls {
     const kept = this.#keptBy(account);
     // The caller tries again. An error would tell it that its earlier attempts have changed nothing.
     const share = call.kind === "cancel" ? 2 : 1; // A user can cancel the calls that fill its share.
-    const used = Math.max(open.count / OPEN_CALLS_MAX, open.bytes / OPEN_BYTES_MAX, kept.bytes / KEPT_BYTES_MAX);
+    const used = Math.max(open.count / MAX_OPEN_CALLS, open.bytes / MAX_OPEN_BYTES, kept.bytes / MAX_KEPT_BYTES);
     if (used >= share) return MOVED;
     if (!kept.actors.has(name)) kept.bytes += ACTOR_BYTES;
     kept.actors.add(name);

@@ -14,7 +14,7 @@ import type { AnyActor } from "./definition.ts";
 import type { actors } from "./machine.ts";
 import { REPEAT_MS } from "./messages.ts";
 import type { Placement } from "./placement.ts";
-import { KEPT_MAX, keptSlotOf, type OwnedSlot, SLOTS, splitName } from "./state.ts";
+import { keptSlotOf, MAX_KEPT, type OwnedSlot, SLOTS, splitName } from "./state.ts";
 
 export interface RunningSlotsOptions {
   readonly environment: ClientEnvironment;
@@ -132,7 +132,7 @@ export class RunningSlots {
   async #move(slot: RunningSlot): Promise<void> {
     const drained = drain(slot);
     do await waitAtMost(this.#options.environment, SHORT_CALL_MS, drained);
-    while (slot.actors.size > KEPT_MAX);
+    while (slot.actors.size > MAX_KEPT);
     const kept = this.#keepActors(slot);
     await this.#waitForReplies([slot]);
     await this.#release([{ ...slot, kept: kept.map((one) => one.slot) }]);

@@ -12,11 +12,11 @@ import type { SavedActor } from "./state.ts";
 type SavedState = Pick<SavedActor, "version" | "state" | "previous">;
 
 /** The largest encoded state. */
-const STATE_BYTES_MAX = 1024 * 1024;
+const MAX_STATE_BYTES = 1024 * 1024;
 
 /** @throws ConclaveError `TOO_LARGE` */
 export const encodeState = (name: string, state: object): Uint8Array =>
-  encode(`state of "${name}"`, state, STATE_BYTES_MAX);
+  encode(`state of "${name}"`, state, MAX_STATE_BYTES);
 
 /** Returns the encoded state for the version of this process. @throws ConclaveError `MACHINE_MISSING` */
 export function readState({ version = 1, upgrade }: AnyActor, name: string, saved: SavedState): Uint8Array {

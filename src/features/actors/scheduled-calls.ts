@@ -5,12 +5,12 @@
 
 import type { CommandContext } from "../../machine/typed/definition.ts";
 import { joinNames } from "../shared/checks.ts";
-import { CRASHES_MAX, removeDueCalls } from "./due-actors.ts";
+import { MAX_CRASHES, removeDueCalls } from "./due-actors.ts";
 import { releaseTimerCalls } from "./saved-calls.ts";
 import { type ActorTimer, type DueCall, findActor, findSentCall, type State } from "./state.ts";
 
 /** Their arguments have to fit into one answer. */
-const SET_ASIDE_PAGE_MAX = 100;
+const MAX_SET_ASIDE_PAGE = 100;
 
 export const timerOf = (name: string, id: string): string => `call ${joinNames(name, id)}`;
 
@@ -53,7 +53,7 @@ export function setFailedAside(
 ): void {
   if (findCall(state, failed)?.failures !== failed.failures) return;
   context.clearTimer(timerOf(failed.name, failed.id));
-  const call = { ...failed, crashes: CRASHES_MAX, returns: 0, isDiscarded: false };
+  const call = { ...failed, crashes: MAX_CRASHES, returns: 0, isDiscarded: false };
   state.setAside.set(failed.id, { call, setAsideAt: context.timeMs });
 }
 
@@ -62,7 +62,7 @@ const findCall = (state: State, { name, id }: Pick<DueCall, "name" | "id">) =>
 
 /** Returns the calls that are set aside, oldest first, after the first `skip`. */
 export function listSetAside(state: State, skip: number) {
-  const page = [...state.setAside.values()].slice(skip, skip + SET_ASIDE_PAGE_MAX);
+  const page = [...state.setAside.values()].slice(skip, skip + MAX_SET_ASIDE_PAGE);
   const calls = page.map(({ call, setAsideAt }) => {
     const { method = "", args = null } = findCall(state, call) ?? {};
     return { id: call.id, actor: call.name, method, args, crashes: call.crashes, setAsideAt };

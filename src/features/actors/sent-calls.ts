@@ -25,7 +25,7 @@ export interface Receipt extends Pick<PendingCall, "failures"> {
 /** About the memory that a call takes among the due ones, without its names. */
 const DUE_BYTES = 200;
 /** The delays between this many runs add up to about a day. */
-export const FAILURES_MAX = 36;
+export const MAX_FAILURES = 36;
 const CHARGES = "sent calls";
 
 /** Adds calls to the due ones of their receivers. */
@@ -67,7 +67,7 @@ export function saveReceipts(
     }
     const next = { name, id, failures: failures + 1 };
     setIn(state.sentCalls, splitName(id)[0], id, { ...call, failures: next.failures });
-    if (next.failures < FAILURES_MAX) context.setTimer(timerOf(name, id), repeatMs, "callDue", next);
+    if (next.failures < MAX_FAILURES) context.setTimer(timerOf(name, id), repeatMs, "callDue", next);
     else {
       const due = { ...next, crashes: 0, returns: 0, isDiscarded: false };
       state.setAside.set(id, { call: due, setAsideAt: context.timeMs });

@@ -6,7 +6,7 @@ import { type DueNotice, encodeSlots, type OwnedSlot, SLOTS, type SlotChange, ty
 import { selectByVersion } from "./versions.ts";
 
 /** The most slots of a type that move at a time, unless their owner closes or has ended. */
-const MOVES_MAX = 16;
+const MAX_MOVES = 16;
 
 type Context = CommandContext<SlotChange | DueNotice>;
 
@@ -62,7 +62,7 @@ export function placeSlots(state: State, context: Context, isAfterCrash = false)
     for (const _ of moving) addToLeast(loads);
     for (const [slot, owner] of owners) {
       if (loads.size === 0) break;
-      if (owner === null || moving.has(slot) || (moving.size >= MOVES_MAX && !closing.has(owner))) continue;
+      if (owner === null || moving.has(slot) || (moving.size >= MAX_MOVES && !closing.has(owner))) continue;
       const load = loads.get(owner);
       if (load !== undefined && load - Math.min(...loads.values()) <= 1) continue;
       if (load !== undefined) loads.set(owner, load - 1);

@@ -185,7 +185,7 @@ export const SLOTS = 256;
 /** The number of slots for actors that are kept. */
 export const KEPT_SLOTS = 2 ** 24;
 /** The most actors that a host keeps when it releases a slot. */
-export const KEPT_MAX = 256;
+export const MAX_KEPT = 256;
 
 export const newType = (): TypeState => {
   const numbers = Array.from({ length: SLOTS }, (_, i) => i);

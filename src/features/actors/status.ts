@@ -74,7 +74,7 @@ export interface ActorsStatusOptions {
 }
 
 /** Processes that answer later count as unreachable. */
-const ANSWER_MS_MAX = 1_000;
+const MAX_ANSWER_MS = 1_000;
 
 export const actorsStatus = ({ environment, messenger, machine, abort }: ActorsStatusOptions): ActorsStatus => ({
   async abort(definition, id, options = {}) {
@@ -152,7 +152,7 @@ async function askHosts(
   try {
     await messenger.listen({ kind: "answer", topic: ANSWERS }, receive, { signal });
     for (const { host } of hosts) messenger.send({ type: "ask-host", topic: host, id: host }, null).catch(() => {});
-    await sleep(clock, ANSWER_MS_MAX, signal);
+    await sleep(clock, MAX_ANSWER_MS, signal);
     return answers;
   } finally {
     ended.abort();

@@ -21,12 +21,12 @@ export type SendItems = (message: StreamItems) => Promise<unknown> | undefined;
 type SaveItem = (item: Uint8Array) => Promise<void> | null;
 
 /** The most streams of one host, and of one account there. */
-const STREAMS_MAX = 10_000;
-const ACCOUNT_STREAMS_MAX = 64;
+const MAX_STREAMS = 10_000;
+const MAX_ACCOUNT_STREAMS = 64;
 /** A stream counts as another one for each time that its arguments have this size. */
 const ARGS_BYTES = 128 * 1024;
 /** The largest encoded item. It has to fit into one message with the rest of the window. */
-const ITEM_BYTES_MAX = 512 * 1024;
+const MAX_ITEM_BYTES = 512 * 1024;
 /** A caller that sends nothing for this time is gone. */
 const SILENT_MS = 10 * REPEAT_MS;
 
@@ -50,8 +50,8 @@ export class Streams {
   open(run: MethodRun, isExclusive: boolean, onClose: () => void): Stream {
     const { account, args } = run.call;
     const weight = 1 + Math.floor(args.byteLength / ARGS_BYTES);
-    const isShareUsed = account !== null && this.#shares.usedBy(account) + weight > ACCOUNT_STREAMS_MAX;
-    if (isShareUsed || this.#open.size >= STREAMS_MAX || this.#shares.roomOf(account, STREAMS_MAX) <= 0) {
+    const isShareUsed = account !== null && this.#shares.usedBy(account) + weight > MAX_ACCOUNT_STREAMS;
+    if (isShareUsed || this.#open.size >= MAX_STREAMS || this.#shares.roomOf(account, MAX_STREAMS) <= 0) {
       throw new InvalidCall("BUSY", "The process of the actor has too many open streams. End some, or retry later.");
     }
     const id = idOf(run.call);
@@ -147,7 +147,7 @@ export class Stream {
         const { done, value } = (await run.waitFor(keepBuiltIns(() => iterator.next()))) as IteratorResult<unknown>;
         run.throwIfAborted();
         if (done === true) return;
-        const item = encode("item of a stream", value, ITEM_BYTES_MAX);
+        const item = encode("item of a stream", value, MAX_ITEM_BYTES);
         if (!this.hasLeft) this.#sizes.push(item.byteLength);
         this.#bytes += item.byteLength;
         const saving = save(item);

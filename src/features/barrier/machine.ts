@@ -42,8 +42,8 @@ export interface KnownParty extends Party {
   readonly departures: number;
 }
 
-const PARTIES_MAX = 10_000;
-const DEPARTED_MAX = 2 * PARTIES_MAX;
+const MAX_PARTIES = 10_000;
+const MAX_DEPARTED = 2 * MAX_PARTIES;
 /** Tokens start at 1. */
 const LEFT = 0;
 
@@ -61,9 +61,9 @@ export const barriers = machine({
   },
   partOf: ({ barriers }, name) => barriers.get(name),
   timerCommands: ["leave"],
-  changes: changesOf<BarrierChange>({ countMax: 65_536 }),
+  changes: changesOf<BarrierChange>({ maxCount: 65_536 }),
   args: {
-    enter: args({ name: NAME, owner: NAME, parties: integer(1, PARTIES_MAX) }),
+    enter: args({ name: NAME, owner: NAME, parties: integer(1, MAX_PARTIES) }),
     withdraw: args({ name: NAME, owner: NAME, departures: COUNT }),
     inspect: args({ name: NAME }),
   },
@@ -118,7 +118,7 @@ function open(state: State, name: string, { waiting }: Barrier, context: Context
   const token = context.token();
   for (const owner of waiting) {
     const key = joinNames(name, owner);
-    rememberToken(state.departed, key, token, DEPARTED_MAX, context);
+    rememberToken(state.departed, key, token, MAX_DEPARTED, context);
     context.detach(key);
     context.emit({ type: "opened", token }, key);
   }
@@ -130,7 +130,7 @@ function leave(state: State, { name, owner }: Party, context: Context): void {
   const barrier = state.barriers.get(name);
   if (barrier?.waiting.delete(owner) !== true) return;
   const key = joinNames(name, owner);
-  rememberToken(state.departed, key, LEFT, DEPARTED_MAX, context);
+  rememberToken(state.departed, key, LEFT, MAX_DEPARTED, context);
   context.detach(key);
   if (barrier.waiting.size === 0) state.barriers.delete(name);
 }

@@ -3,35 +3,35 @@
 import type { ConnectOptions, Lease, ListOptions, WatchOptions } from "../../client/options.ts";
 import { ByteReader } from "../../platform/codec/bytes.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
-import { commandBytesMax, DEFAULT_LIMITS, type Limits } from "../../platform/limits.ts";
+import { DEFAULT_LIMITS, type Limits, maxCommandBytes } from "../../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import {
   type Command,
   type Expected,
   type Expiry,
-  KEY_TTL_MS_MAX,
   type KeyValueCommand,
-  LIST_LIMIT_MAX,
+  MAX_KEY_TTL_MS,
+  MAX_LIST_LIMIT,
+  MAX_TRANSACTION_BYTES,
   readCommand,
-  TRANSACTION_BYTES_MAX,
   type Value,
   valueBytes,
 } from "./payloads.ts";
 
 const DEFAULT_LIST_LIMIT = 100;
 
-type SizeLimits = Pick<Limits, "keyBytesMax" | "valueBytesMax">;
+type SizeLimits = Pick<Limits, "maxKeyBytes" | "maxValueBytes">;
 
-const KEY_BYTES_MIN = 8 * 1024;
-const VALUE_BYTES_MIN = 64 * 1024;
+const MIN_KEY_BYTES = 8 * 1024;
+const MIN_VALUE_BYTES = 64 * 1024;
 
 /** Returns the limits of a space. Features add to the keys that they get, and have to work with low settings, too. */
 const limitsOf = (space: string, limits: SizeLimits): SizeLimits =>
   space === ""
     ? limits
     : {
-        keyBytesMax: Math.max(limits.keyBytesMax, KEY_BYTES_MIN),
-        valueBytesMax: Math.max(limits.valueBytesMax, VALUE_BYTES_MIN),
+        maxKeyBytes: Math.max(limits.maxKeyBytes, MIN_KEY_BYTES),
+        maxValueBytes: Math.max(limits.maxValueBytes, MIN_VALUE_BYTES),
       };
 
 type ExpectedFields = { readonly value?: Value; readonly revision?: number };
@@ -39,16 +39,16 @@ const EXPECTED_FIELDS: OptionTypes<ExpectedFields> = { value: "string or object?
 
 /** The checks throw `INVALID_ARGUMENT` or `TOO_LARGE`. */
 export class Checks {
-  readonly keyBytesMax: number;
-  readonly valueBytesMax: number;
-  readonly transactionBytesMax: number;
+  readonly maxKeyBytes: number;
+  readonly maxValueBytes: number;
+  readonly maxTransactionBytes: number;
 
-  constructor(options: Pick<ConnectOptions, "keyBytesMax" | "valueBytesMax">, space = "") {
-    const { keyBytesMax = DEFAULT_LIMITS.keyBytesMax, valueBytesMax = DEFAULT_LIMITS.valueBytesMax } = options;
-    const limits = limitsOf(space, { keyBytesMax, valueBytesMax });
-    this.keyBytesMax = limits.keyBytesMax;
-    this.valueBytesMax = limits.valueBytesMax;
-    this.transactionBytesMax = Math.min(commandBytesMax(limits), TRANSACTION_BYTES_MAX);
+  constructor(options: Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes">, space = "") {
+    const { maxKeyBytes = DEFAULT_LIMITS.maxKeyBytes, maxValueBytes = DEFAULT_LIMITS.maxValueBytes } = options;
+    const limits = limitsOf(space, { maxKeyBytes, maxValueBytes });
+    this.maxKeyBytes = limits.maxKeyBytes;
+    this.maxValueBytes = limits.maxValueBytes;
+    this.maxTransactionBytes = Math.min(maxCommandBytes(limits), MAX_TRANSACTION_BYTES);
   }
 
   command(command: KeyValueCommand): void {
@@ -62,7 +62,7 @@ export class Checks {
     if (typeof key !== "string" || !key.isWellFormed())
       throw invalidArgument("A key must be a string without lone surrogates.");
     // A UTF-16 unit has at most three bytes in UTF-8, so the exact size of short keys is not needed.
-    if (key.length * 3 > this.keyBytesMax) checkSize("key", valueBytes(key), this.keyBytesMax);
+    if (key.length * 3 > this.maxKeyBytes) checkSize("key", valueBytes(key), this.maxKeyBytes);
   }
 
   /** Returns the options of a list with their defaults. */
@@ -70,8 +70,8 @@ export class Checks {
     prefix: string,
     { limit = DEFAULT_LIST_LIMIT, after = "" }: ListOptions,
   ): Required<Pick<ListOptions, "limit" | "after">> {
-    if (!Number.isInteger(limit) || limit < 1 || limit > LIST_LIMIT_MAX) {
-      throw invalidArgument(`limit must be an integer from 1 to ${LIST_LIMIT_MAX}, not ${limit}.`);
+    if (!Number.isInteger(limit) || limit < 1 || limit > MAX_LIST_LIMIT) {
+      throw invalidArgument(`limit must be an integer from 1 to ${MAX_LIST_LIMIT}, not ${limit}.`);
     }
     this.key(prefix);
     this.key(after);
@@ -88,7 +88,7 @@ export class Checks {
     if (typeof value === "string" ? !value.isWellFormed() : !(value instanceof Uint8Array)) {
       throw invalidArgument("A value must be a string without lone surrogates, or a Uint8Array.");
     }
-    if (value.length * 3 > this.valueBytesMax) checkSize("value", valueBytes(value), this.valueBytesMax);
+    if (value.length * 3 > this.maxValueBytes) checkSize("value", valueBytes(value), this.maxValueBytes);
   }
 
   revision(revision: number): void {
@@ -101,7 +101,7 @@ export class Checks {
   }
 
   transaction(bytes: Uint8Array): void {
-    checkSize("transaction", bytes.byteLength, this.transactionBytesMax);
+    checkSize("transaction", bytes.byteLength, this.maxTransactionBytes);
   }
 
   #expected(expected: Expected): void {
@@ -127,7 +127,7 @@ export function expiryOf({ ttlMs, lease }: ExpiryOptions): Expiry | undefined {
   if (ttlMs === undefined) return lease === undefined ? undefined : "lease";
   if (lease !== undefined) throw invalidArgument("A key expires either after ttlMs or with a lease. Pass only one.");
   if (typeof ttlMs === "number" && ttlMs > 0 && ttlMs <= Number.MAX_SAFE_INTEGER) {
-    return Math.min(Math.ceil(ttlMs), KEY_TTL_MS_MAX);
+    return Math.min(Math.ceil(ttlMs), MAX_KEY_TTL_MS);
   }
   throw invalidArgument(`ttlMs must be a positive number of milliseconds, not ${String(ttlMs)}.`);
 }
@@ -142,11 +142,11 @@ class SizeReader extends ByteReader {
   }
 
   override shortText(): string {
-    return this.#skip("key", this.count(), this.#limits.keyBytesMax);
+    return this.#skip("key", this.count(), this.#limits.maxKeyBytes);
   }
 
   override text(): string {
-    return this.#skip("value", this.u32(), this.#limits.valueBytesMax);
+    return this.#skip("value", this.u32(), this.#limits.maxValueBytes);
   }
 
   override bytes(): Uint8Array {
@@ -154,8 +154,8 @@ class SizeReader extends ByteReader {
     return NO_BYTES;
   }
 
-  #skip(what: string, bytes: number, bytesMax: number): string {
-    checkSize(what, bytes, bytesMax);
+  #skip(what: string, bytes: number, maxBytes: number): string {
+    checkSize(what, bytes, maxBytes);
     this.skip(bytes);
     return "";
   }
@@ -169,7 +169,7 @@ const SHORT_NAME = 3;
 export function checkSizes(command: Uint8Array, settings: SizeLimits, space = ""): void {
   const limits = limitsOf(space, settings);
   // Almost all commands are short, and have no limit of their own for later appends.
-  if (command.byteLength <= Math.min(limits.keyBytesMax, limits.valueBytesMax) && command[2] === SHORT_NAME) return;
+  if (command.byteLength <= Math.min(limits.maxKeyBytes, limits.maxValueBytes) && command[2] === SHORT_NAME) return;
   let decoded: Command;
   try {
     decoded = readCommand(new SizeReader(command, limits), space);
@@ -177,8 +177,8 @@ export function checkSizes(command: Uint8Array, settings: SizeLimits, space = ""
     if (error instanceof ConclaveError) throw error;
     return; // The state machine rejects invalid commands.
   }
-  if ("valueBytesMax" in decoded && canAppend(decoded)) {
-    checkSize("value after an append", decoded.valueBytesMax, limits.valueBytesMax);
+  if ("maxValueBytes" in decoded && canAppend(decoded)) {
+    checkSize("value after an append", decoded.maxValueBytes, limits.maxValueBytes);
   }
 }
 

@@ -29,12 +29,12 @@ import {
 } from "./answers.ts";
 import { Checks, type ExpiryOptions, expiryOf } from "./checks.ts";
 import {
-  DELETED_KEYS_MAX,
   type Expected,
   encodeCommand,
   encodeQuery,
   type KeyValueCommand,
   type KeyValueQuery,
+  MAX_DELETED_KEYS,
   type Value,
 } from "./payloads.ts";
 import {
@@ -81,7 +81,7 @@ export class KeyValueClient implements KeySpace {
   readonly #space: string;
 
   /** @param space see `spaces.ts` */
-  constructor(client: StateMachineClient, limits: Pick<ConnectOptions, "keyBytesMax" | "valueBytesMax">, space = "") {
+  constructor(client: StateMachineClient, limits: Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes">, space = "") {
     this.#client = client;
     this.#checks = new Checks(limits, space);
     this.#space = space;
@@ -130,8 +130,8 @@ export class KeyValueClient implements KeySpace {
   }
 
   append(key: string, value: Value, options: CallOptions = {}): Promise<KeyValueResults["append"]> {
-    const { valueBytesMax } = this.#checks;
-    return this.#submit({ op: "append", key, value, valueBytesMax }, DECODERS.append, options);
+    const { maxValueBytes } = this.#checks;
+    return this.#submit({ op: "append", key, value, maxValueBytes }, DECODERS.append, options);
   }
 
   async transaction<
@@ -148,7 +148,7 @@ export class KeyValueClient implements KeySpace {
   }
 
   async clear(prefix: string): Promise<void> {
-    for (let deleted = DELETED_KEYS_MAX; deleted === DELETED_KEYS_MAX; ) {
+    for (let deleted = MAX_DELETED_KEYS; deleted === MAX_DELETED_KEYS; ) {
       ({ deleted } = await this.#submit({ op: "deleteFirst", prefix }, DECODERS.deletePrefix, {}));
     }
   }

@@ -24,12 +24,12 @@ import {
 import { checkSizes } from "./checks.ts";
 import {
   type Command,
-  DELETED_KEYS_MAX,
   decodeCommand,
   decodeQuery,
   type KeyValueQuery,
   keysOf,
-  LIST_LIMIT_MAX,
+  MAX_DELETED_KEYS,
+  MAX_LIST_LIMIT,
   type TransactionCommand,
   type UpdateCommand,
 } from "./payloads.ts";
@@ -55,13 +55,13 @@ import type { Group, Replacement, SpaceKind } from "./usage.ts";
 /** Finding and deleting a key takes as long as copying this many bytes. */
 const FOUND_KEY_BYTES = 128;
 /** A page ends when it has this size, even if its limit allows more keys. */
-const PAGE_BYTES_MAX = 2 * 1024 * 1024;
+const MAX_PAGE_BYTES = 2 * 1024 * 1024;
 /** The most keys that caches evict after one entry of the log, unless it takes more to make up for what it has added. */
-const EVICTED_MAX = 10_000;
+const MAX_EVICTED = 10_000;
 /** A service with about a hundred keys. */
 const SMALL_NAME_BYTES = 64 * 1024;
 /** How many changes the users' store keeps for watches. */
-export const FEED_BOUNDS: FeedBounds = { countMax: 65_536, bytesMax: 8 * 1024 * 1024 };
+export const FEED_BOUNDS: FeedBounds = { maxCount: 65_536, maxBytes: 8 * 1024 * 1024 };
 
 /**
  * Reads and replaces keys of one group in a single command, like a script in Redis. It must be deterministic.
@@ -153,8 +153,8 @@ export class KeyValueMachine implements NamedMachine {
       case "increment":
       case "append": {
         const present = this.#find(command.key, context);
-        const valueBytesMax = command.op === "append" ? command.valueBytesMax : 0;
-        const write = planWrite(command, present, valueBytesMax, { nowMs: context.elapsedMs, work: this.#work });
+        const maxValueBytes = command.op === "append" ? command.maxValueBytes : 0;
+        const write = planWrite(command, present, maxValueBytes, { nowMs: context.elapsedMs, work: this.#work });
         if ("code" in write) return encodeRejected(write);
         this.#put(write, present, context);
         // The plan has the other fields of the result.
@@ -212,7 +212,7 @@ export class KeyValueMachine implements NamedMachine {
 
   /** The users' store has no topics: its keys have no structure. */
   onChange(listener: ChangeListener): void {
-    if (this.#space.name !== "" && this.#feedBounds.countMax > 0) this.#onChange = listener;
+    if (this.#space.name !== "" && this.#feedBounds.maxCount > 0) this.#onChange = listener;
   }
 
   snapshot(): Iterable<Uint8Array> {
@@ -288,7 +288,7 @@ export class KeyValueMachine implements NamedMachine {
   #evict(roomBytes: number, context: ApplyContext): void {
     for (let count = 0; this.cacheBytes > roomBytes; count++) {
       const entry = this.#state.usage.oldestCached;
-      if (entry === undefined || (count >= EVICTED_MAX && this.cacheBytes <= this.#cacheBytesBefore)) return;
+      if (entry === undefined || (count >= MAX_EVICTED && this.cacheBytes <= this.#cacheBytesBefore)) return;
       this.#delete(entry, context);
     }
   }
@@ -342,9 +342,9 @@ export class KeyValueMachine implements NamedMachine {
       if (!key.startsWith(prefix)) break;
       if (!this.#work.add(FOUND_KEY_BYTES)) return encodeRejected(TOO_MUCH_WORK);
       if (isExpired(entry, context)) continue;
-      if (found.length === DELETED_KEYS_MAX) {
+      if (found.length === MAX_DELETED_KEYS) {
         if (isPartial) break;
-        const message = `More than ${DELETED_KEYS_MAX} keys start with ${quoteKey(prefix)}.`;
+        const message = `More than ${MAX_DELETED_KEYS} keys start with ${quoteKey(prefix)}.`;
         return encodeRejected({ code: "TOO_LARGE", message: `${message} Delete them in parts, with longer prefixes.` });
       }
       found.push(entry);
@@ -389,7 +389,7 @@ export class KeyValueMachine implements NamedMachine {
     for (const [key, entry] of this.#entries.entries(after > prefix ? after : prefix)) {
       if (!key.startsWith(prefix)) break;
       if ((key === after && after !== "") || isExpired(entry, time)) continue;
-      const isFull = entries.length >= Math.min(limit, LIST_LIMIT_MAX) || bytes >= PAGE_BYTES_MAX;
+      const isFull = entries.length >= Math.min(limit, MAX_LIST_LIMIT) || bytes >= MAX_PAGE_BYTES;
       if (isFull) return this.#page(entries, true);
       entries.push(toEntry(entry, time.nowMs));
       bytes += key.length + entryValueBytes(entry);
@@ -436,5 +436,5 @@ const usesLease = (command: Command): boolean =>
 const feedQueryOf = ({ prefix, fromRevision, limit }: KeyValueQuery & { readonly op: "changes" }): FeedQuery => ({
   key: prefix,
   fromRevision,
-  limit: Math.min(limit, LIST_LIMIT_MAX),
+  limit: Math.min(limit, MAX_LIST_LIMIT),
 });

@@ -29,9 +29,9 @@ type OperationOf<Op> = Extract<Operation, { readonly op: Op }>;
 export type KeyValueCommand =
   | OperationOf<"put" | "delete" | "increment">
   /** The limit is part of the command, so that nodes with different settings get the same result. */
-  | (OperationOf<"append"> & { readonly valueBytesMax: number })
+  | (OperationOf<"append"> & { readonly maxValueBytes: number })
   | (Omit<OperationOf<"put">, "op"> & { readonly op: "cas"; readonly expected: Expected })
-  /** If there are more than `DELETED_KEYS_MAX` keys, `deletePrefix` fails, and `deleteFirst` deletes that many. */
+  /** If there are more than `MAX_DELETED_KEYS` keys, `deletePrefix` fails, and `deleteFirst` deletes that many. */
   | { readonly op: "deletePrefix" | "deleteFirst"; readonly prefix: string };
 
 /** Runs the function `update` of a space. */
@@ -58,9 +58,9 @@ export interface TransactionCommand {
   readonly success: readonly Operation[];
   readonly failure: readonly Operation[];
   /** The limit for values that an operation appends to. */
-  readonly valueBytesMax: number;
+  readonly maxValueBytes: number;
   /** The limit for all keys and values that are written, and for all that are read. */
-  readonly bytesMax: number;
+  readonly maxBytes: number;
 }
 
 export type Command = KeyValueCommand | TransactionCommand | UpdateCommand;
@@ -72,15 +72,15 @@ export type KeyValueQuery =
   | { readonly op: "changes"; readonly prefix: string; readonly fromRevision: number; readonly limit: number };
 
 /** The most keys that one command can delete. */
-export const DELETED_KEYS_MAX = 10_000;
+export const MAX_DELETED_KEYS = 10_000;
 /** The most entries or changes of a page. */
-export const LIST_LIMIT_MAX = 10_000;
+export const MAX_LIST_LIMIT = 10_000;
 /** The limits for the conditions, for the operations if they hold, and for the operations if not. As in etcd. */
-export const TRANSACTION_LENGTH_MAX = 128;
-/** The upper bound of `bytesMax`. */
-export const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
+export const MAX_TRANSACTION_LENGTH = 128;
+/** The upper bound of `maxBytes`. */
+export const MAX_TRANSACTION_BYTES = 16 * 1024 * 1024;
 /** The longest time to live of a key: 100 years. */
-export const KEY_TTL_MS_MAX = 36_525 * 24 * 60 * 60 * 1_000;
+export const MAX_KEY_TTL_MS = 36_525 * 24 * 60 * 60 * 1_000;
 
 /** The first byte of a value, of what replaces it, or of an expiry before it. */
 export const Tag = { text: 0, bytes: 1, revision: 2, nothing: 3, ttl: 4, lease: 5 } as const;
@@ -135,7 +135,7 @@ export function encodeCommand(command: Command, space = ""): Uint8Array {
       writeArguments(writer, command);
       break;
     case "append":
-      writeArguments(writer.u53(command.valueBytesMax), command);
+      writeArguments(writer.u53(command.maxValueBytes), command);
       break;
     case "cas":
       writeExpected(writer, command.expected);
@@ -148,7 +148,7 @@ export function encodeCommand(command: Command, space = ""): Uint8Array {
       writer.bytes(command.args);
       break;
     case "transaction":
-      writer.u53(command.valueBytesMax).u53(command.bytesMax);
+      writer.u53(command.maxValueBytes).u53(command.maxBytes);
       writeEach(writer, command.compare, writeCondition);
       writeEach(writer, command.success, writeOperation);
       writeEach(writer, command.failure, writeOperation);
@@ -177,7 +177,7 @@ export function readCommand(reader: ByteReader, space: string): Command {
     case "increment":
       return readIncrement(reader, key);
     case "append":
-      return { op: "append", key, valueBytesMax: reader.u53(), value: readValue(reader) };
+      return { op: "append", key, maxValueBytes: reader.u53(), value: readValue(reader) };
     case "cas":
       return { expected: readExpected(reader), ...readPut(reader, key), op: "cas" };
     case "deletePrefix":
@@ -229,7 +229,7 @@ function readExpiry(reader: ByteReader, tag: number): Expiry {
   if (tag === Tag.lease) return "lease";
   if (tag !== Tag.ttl) throw new RangeError(`unknown kind of expiry: ${tag}`);
   const ttlMs = reader.count();
-  if (ttlMs < 1 || ttlMs > KEY_TTL_MS_MAX) throw new RangeError(`a time to live can't be ${ttlMs} ms`);
+  if (ttlMs < 1 || ttlMs > MAX_KEY_TTL_MS) throw new RangeError(`a time to live can't be ${ttlMs} ms`);
   return ttlMs;
 }
 
@@ -245,14 +245,14 @@ function readExpected(reader: ByteReader): Expected {
 
 /** @param keys the keys in the target */
 function readTransaction(reader: ByteReader, keys: readonly string[]): TransactionCommand {
-  const valueBytesMax = reader.u53();
-  const bytesMax = reader.u53();
+  const maxValueBytes = reader.u53();
+  const maxBytes = reader.u53();
   const remainingKeys = keys.values();
   const compare = readEach(reader, remainingKeys, readCondition);
   const success = readEach(reader, remainingKeys, readOperation);
   const failure = readEach(reader, remainingKeys, readOperation);
   if (remainingKeys.next().done !== true) throw new RangeError("the transaction has too many keys");
-  return { op: "transaction", compare, success, failure, valueBytesMax, bytesMax };
+  return { op: "transaction", compare, success, failure, maxValueBytes, maxBytes };
 }
 
 function writeCondition(writer: ByteWriter, condition: Condition): void {
@@ -297,7 +297,7 @@ function writeEach<Item>(
   items: readonly Item[],
   write: (writer: ByteWriter, item: Item) => void,
 ): void {
-  if (items.length > TRANSACTION_LENGTH_MAX) throw tooLong(items.length);
+  if (items.length > MAX_TRANSACTION_LENGTH) throw tooLong(items.length);
   writer.u8(items.length);
   for (const item of items) write(writer, item);
 }
@@ -310,7 +310,7 @@ function readEach<Item>(
 ): Item[] {
   const items: Item[] = [];
   const count = reader.u8();
-  if (count > TRANSACTION_LENGTH_MAX) throw tooLong(count);
+  if (count > MAX_TRANSACTION_LENGTH) throw tooLong(count);
   for (let left = count; left > 0; left--) {
     const key = keys.next().value;
     if (key === undefined) throw new RangeError("the transaction has too few keys");
@@ -320,7 +320,7 @@ function readEach<Item>(
 }
 
 const tooLong = (count: number): RangeError =>
-  new RangeError(`a list in a transaction can have ${TRANSACTION_LENGTH_MAX} items, not ${count}`);
+  new RangeError(`a list in a transaction can have ${MAX_TRANSACTION_LENGTH} items, not ${count}`);
 
 export function encodeQuery(query: KeyValueQuery, space = ""): Uint8Array {
   const key = query.op === "get" ? query.key : query.prefix;

@@ -8,8 +8,8 @@ import type { KeyValueEntry, OperationOutcome, Rejected, TransactionOutcome } fr
 import {
   type Condition,
   type Expiry,
+  MAX_TRANSACTION_BYTES,
   type Operation,
-  TRANSACTION_BYTES_MAX,
   type TransactionCommand,
   type Value,
   valueBytes,
@@ -70,7 +70,7 @@ type ChangingOperation = Exclude<Operation, { readonly op: "get" }>;
 export function planWrite(
   operation: ChangingOperation,
   present: StoredEntry | undefined,
-  valueBytesMax: number,
+  maxValueBytes: number,
   { nowMs, work }: Pick<PlanContext, "nowMs" | "work">,
 ): (Write & { readonly result: object }) | Rejected {
   const { op, key } = operation;
@@ -88,7 +88,7 @@ export function planWrite(
       return { key, value: String(sum), expiry, result };
     }
     case "append": {
-      const appended = appendToValue(key, present, operation.value, valueBytesMax, work);
+      const appended = appendToValue(key, present, operation.value, maxValueBytes, work);
       if ("code" in appended) return appended;
       return { ...appended, key, expiry: kept, result: { bytes: appended.bytes } };
     }
@@ -100,7 +100,7 @@ export class TransactionPlan {
   readonly writes: Write[] = [];
   readonly #command: TransactionCommand;
   readonly #context: PlanContext;
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   /** The keys that earlier operations have changed; null if they have deleted the key. */
   readonly #changed = new Map<string, StoredEntry | null>();
   #revision: number;
@@ -111,7 +111,7 @@ export class TransactionPlan {
     this.#command = command;
     this.#context = context;
     this.#revision = context.revision;
-    this.#bytesMax = Math.min(command.bytesMax, TRANSACTION_BYTES_MAX);
+    this.#maxBytes = Math.min(command.maxBytes, MAX_TRANSACTION_BYTES);
   }
 
   /** Fills `writes`. If the transaction is rejected, they must not be made. Can be called only once. */
@@ -131,7 +131,7 @@ export class TransactionPlan {
     const entry = this.#entry(key);
     if (entry === null) return null;
     this.#readBytes += valueBytes(key) + entryValueBytes(entry);
-    if (this.#readBytes > this.#bytesMax) return tooLarge("ANSWER_TOO_LARGE", "read", this.#bytesMax);
+    if (this.#readBytes > this.#maxBytes) return tooLarge("ANSWER_TOO_LARGE", "read", this.#maxBytes);
     return toEntry(entry, this.#context.nowMs);
   }
 
@@ -143,7 +143,7 @@ export class TransactionPlan {
       return { code: "INVALID_ARGUMENT", message };
     }
     const present = this.#entry(key) ?? undefined;
-    const write = planWrite(operation, present, this.#command.valueBytesMax, this.#context);
+    const write = planWrite(operation, present, this.#command.maxValueBytes, this.#context);
     if ("code" in write) return write;
     const { value, expiry, result, isTwoByte, bytes = valueBytes(value ?? "") } = write;
     if (value !== null || present !== undefined) {
@@ -151,7 +151,7 @@ export class TransactionPlan {
       this.#writtenBytes += valueBytes(key) + bytes;
       this.writes.push({ key, value, expiry, bytes, isTwoByte });
     }
-    if (this.#writtenBytes > this.#bytesMax) return tooLarge("TOO_LARGE", "write", this.#bytesMax);
+    if (this.#writtenBytes > this.#maxBytes) return tooLarge("TOO_LARGE", "write", this.#maxBytes);
     const due = dueAfter(expiry, present, this.#context.nowMs);
     const entry = value === null ? null : { key, value, revision: this.#revision, due };
     if (entry !== null) rememberValueBytes(entry, bytes);
@@ -191,20 +191,20 @@ function isInRelation(relation: Condition["relation"], difference: number): bool
   }
 }
 
-const tooLarge = (code: "TOO_LARGE" | "ANSWER_TOO_LARGE", verb: "read" | "write", bytesMax: number): Rejected => ({
+const tooLarge = (code: "TOO_LARGE" | "ANSWER_TOO_LARGE", verb: "read" | "write", maxBytes: number): Rejected => ({
   code,
-  message: `The transaction would ${verb} more than ${bytesMax} bytes.`,
+  message: `The transaction would ${verb} more than ${maxBytes} bytes.`,
 });
 
 /** Longer texts are measured only once. */
-const MEASURED_LENGTH_MIN = 1_024;
+const MIN_MEASURED_LENGTH = 1_024;
 const textSizes = new WeakMap<StoredEntry, number>();
 const twoByteTexts = new WeakMap<StoredEntry, boolean>();
 
 /** Returns the size of the value. Measuring a long text takes milliseconds, so that of each entry is remembered. */
 export function entryValueBytes(entry: StoredEntry): number {
   const { value } = entry;
-  if (typeof value !== "string" || value.length < MEASURED_LENGTH_MIN) return valueBytes(value);
+  if (typeof value !== "string" || value.length < MIN_MEASURED_LENGTH) return valueBytes(value);
   const bytes = textSizes.get(entry) ?? valueBytes(value);
   textSizes.set(entry, bytes);
   return bytes;
@@ -213,13 +213,13 @@ export function entryValueBytes(entry: StoredEntry): number {
 /** Whether the value takes two bytes of memory for each character. Reading it after an append would copy it. */
 export function hasTwoByteText(entry: StoredEntry): boolean {
   const { value } = entry;
-  const known = value.length < MEASURED_LENGTH_MIN ? undefined : twoByteTexts.get(entry);
+  const known = value.length < MIN_MEASURED_LENGTH ? undefined : twoByteTexts.get(entry);
   return known ?? (typeof value === "string" && isTwoByteText(value));
 }
 
 /** Remembers what is known about the value of an entry. */
 export function rememberValueBytes(entry: StoredEntry, bytes: number, isTwoByte?: boolean): void {
-  if (entry.value.length < MEASURED_LENGTH_MIN) return;
+  if (entry.value.length < MIN_MEASURED_LENGTH) return;
   textSizes.set(entry, bytes);
   if (isTwoByte !== undefined) twoByteTexts.set(entry, isTwoByte);
 }
@@ -261,7 +261,7 @@ const parseValue = (value: Value): number =>
   typeof value === "string" && /^-?\d{1,100}$/.test(value) ? Number(value) : Number.NaN;
 
 /** The most work that the commands of one log entry can cause. It blocks the event loop of the node. */
-const WORK_BYTES_MAX = 64 * 1024 * 1024;
+const MAX_WORK_BYTES = 64 * 1024 * 1024;
 
 /** The work of the commands in a log entry that is out of proportion to their size: the bytes that they copy. */
 export class Work {
@@ -275,7 +275,7 @@ export class Work {
 
   /** Returns false if the limit is reached: the command has to be rejected with `TOO_MUCH_WORK`. */
   add(bytes: number): boolean {
-    if (this.#bytes + bytes > WORK_BYTES_MAX) return false;
+    if (this.#bytes + bytes > MAX_WORK_BYTES) return false;
     this.#bytes += bytes;
     return true;
   }
@@ -291,7 +291,7 @@ function appendToValue(
   key: string,
   entry: StoredEntry | undefined,
   suffix: Value,
-  valueBytesMax: number,
+  maxValueBytes: number,
   work: Work,
 ): { readonly value: Value; readonly bytes: number; readonly isTwoByte?: boolean } | Rejected {
   if (entry !== undefined && (typeof entry.value === "string") !== (typeof suffix === "string")) {
@@ -299,7 +299,7 @@ function appendToValue(
     return { code: "WRONG_TYPE", message: `Only ${types}, can be appended to ${quoteKey(key)}.` };
   }
   const bytes = valueBytes(suffix) + (entry === undefined ? 0 : entryValueBytes(entry));
-  if (bytes <= valueBytesMax) {
+  if (bytes <= maxValueBytes) {
     if (entry === undefined) return { value: suffix, bytes };
     if (typeof suffix !== "string" && !work.add(bytes)) return TOO_MUCH_WORK;
     // If the command is rejected, the entry stays, and the next one must not scan its text again.
@@ -307,7 +307,7 @@ function appendToValue(
     const isTwoByte = typeof suffix === "string" && (hasTwoByteText(entry) || isTwoByteText(suffix));
     return { value: concatenate(entry.value, suffix), bytes, isTwoByte };
   }
-  const message = `${quoteKey(key)} would have ${bytes} bytes after the append. The limit is ${valueBytesMax}.`;
+  const message = `${quoteKey(key)} would have ${bytes} bytes after the append. The limit is ${maxValueBytes}.`;
   return { code: "TOO_LARGE", message };
 }
 

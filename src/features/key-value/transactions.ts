@@ -7,8 +7,8 @@ import type { KeyValueEntry, KeyValueResults } from "./answers.ts";
 import { type Checks, type ExpiryOptions, expiryOf } from "./checks.ts";
 import {
   type Condition,
+  MAX_TRANSACTION_LENGTH,
   type Operation,
-  TRANSACTION_LENGTH_MAX,
   type TransactionCommand,
   type Value,
 } from "./payloads.ts";
@@ -90,12 +90,12 @@ export type TransactionResult<
 /** Checks a transaction and converts it to a command. @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
 export function toTransactionCommand(transaction: Transaction, checks: Checks): TransactionCommand {
   checkFields(transaction, ["if", "then", "else"], "A transaction must be { if, then, else }");
-  const { valueBytesMax, transactionBytesMax: bytesMax } = checks;
+  const { maxValueBytes, maxTransactionBytes: maxBytes } = checks;
   const compare = getList(transaction, "if").flatMap((comparison) => toConditions(comparison, checks));
   checkLength(compare, "comparisons");
   const success = toOperations(getList(transaction, "then"), checks);
   const failure = toOperations(getList(transaction, "else"), checks);
-  return { op: "transaction", compare, success, failure, valueBytesMax, bytesMax };
+  return { op: "transaction", compare, success, failure, maxValueBytes, maxBytes };
 }
 
 /** Returns the lease of the operations of a valid transaction. @throws ConclaveError `INVALID_ARGUMENT` */
@@ -217,8 +217,8 @@ function getList<Name extends keyof Transaction>(
 }
 
 function checkLength(list: readonly unknown[], items: string): void {
-  if (list.length <= TRANSACTION_LENGTH_MAX) return;
-  throw invalidArgument(`A transaction can have ${TRANSACTION_LENGTH_MAX} ${items}, not ${list.length}.`);
+  if (list.length <= MAX_TRANSACTION_LENGTH) return;
+  throw invalidArgument(`A transaction can have ${MAX_TRANSACTION_LENGTH} ${items}, not ${list.length}.`);
 }
 
 /** @param rule describes the valid fields, for the error message */

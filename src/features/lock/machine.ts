@@ -78,22 +78,22 @@ export interface TimedLock extends LockOwner {
   readonly ttlMs: number;
 }
 
-const PERMITS_MAX = 1_000_000;
+const MAX_PERMITS = 1_000_000;
 /** The most owners in the queue of one lock. */
-const WAITING_MAX = 10_000;
+const MAX_WAITING = 10_000;
 /** Each request is written to the log, so thousands of clients must not repeat theirs at once. */
 const FULL_RETRY_MS = 2_000;
 /** The most holders of a lock in an answer. */
-const HOLDERS_SHOWN_MAX = 10;
+const MAX_HOLDERS_SHOWN = 10;
 /** The most holders, and the most waiting owners, of a lock in an answer to an operator. */
-export const OWNERS_SHOWN_MAX = 1_000;
-/** Observers can decode the values of `HOLDERS_SHOWN_MAX` holders, however many objects they consist of. */
-const VALUE_BYTES_MAX = 16 * 1024;
+export const MAX_OWNERS_SHOWN = 1_000;
+/** Observers can decode the values of `MAX_HOLDERS_SHOWN` holders, however many objects they consist of. */
+const MAX_VALUE_BYTES = 16 * 1024;
 
 const OWNER = { name: NAME, owner: NAME };
 /** The time of a lock without a lease. Nothing renews it, so the limits of leases do not apply. */
 const DURATION = integer(1, Number.MAX_SAFE_INTEGER);
-const VALUE = matching<unknown>(isStorable, `plain data of at most ${VALUE_BYTES_MAX} bytes`);
+const VALUE = matching<unknown>(isStorable, `plain data of at most ${MAX_VALUE_BYTES} bytes`);
 
 /** The rights to a name include its lock, its semaphore and its election. */
 const ofLock =
@@ -119,16 +119,16 @@ export const locks = machine({
     owners: { verb: "manage", touches: "prefix" },
   },
   partOf: ({ locks }, name) => locks.get(name),
-  changes: changesOf<LockChange>({ countMax: 65_536 }),
+  changes: changesOf<LockChange>({ maxCount: 65_536 }),
   args: {
-    acquire: args({ ...OWNER, permits: integer(1, PERMITS_MAX), value: VALUE, wait: BOOLEAN, process: PROCESS }),
+    acquire: args({ ...OWNER, permits: integer(1, MAX_PERMITS), value: VALUE, wait: BOOLEAN, process: PROCESS }),
     acquireFor: args({ ...OWNER, ttlMs: DURATION, process: PROCESS }),
     extend: args({ ...OWNER, ttlMs: DURATION }),
     release: args(OWNER),
     update: args({ ...OWNER, value: VALUE }),
     inspect: args({ name: NAME }),
     list: args({ name: PREFIX, ...PAGE }),
-    owners: args({ name: PREFIX, ...PAGE, count: integer(1, OWNERS_SHOWN_MAX) }),
+    owners: args({ name: PREFIX, ...PAGE, count: integer(1, MAX_OWNERS_SHOWN) }),
   },
   commands: {
     /**
@@ -205,7 +205,7 @@ export const locks = machine({
 function isStorable(value: unknown): boolean {
   if (value === null) return true;
   try {
-    encodeValue(value, { bytesMax: VALUE_BYTES_MAX });
+    encodeValue(value, { maxBytes: MAX_VALUE_BYTES });
     stateCopy([[[[[[value]]]]]]); // The state and the answers nest it this deep.
     return true;
   } catch {
@@ -221,7 +221,7 @@ function firstOf<Owner>(owners: ReadonlyMap<string, Owner> | undefined, count: n
 
 /** Users who share a lock may read this, so it does not say who the holders are. */
 const firstHolders = (lock: LockState | undefined): Holder[] =>
-  firstOf(lock?.holders, HOLDERS_SHOWN_MAX).map(({ token, value }) => ({ token, value }));
+  firstOf(lock?.holders, MAX_HOLDERS_SHOWN).map(({ token, value }) => ({ token, value }));
 
 /** Returns the token of the owner; null if it does not hold the lock. */
 function acquire(state: State, request: LockRequest, context: Context): number | null {
@@ -236,8 +236,8 @@ function acquire(state: State, request: LockRequest, context: Context): number |
   const described = { token: null, value, process, caller: context.caller, startedAt: context.timeMs };
   if (lock.holders.size < permits) return grant(lock, { name, owner }, described, context);
   if (!wait || lock.waiting.has(owner)) return null;
-  if (lock.waiting.size >= WAITING_MAX) {
-    throw full("clients that wait for one lock", { waiting: WAITING_MAX, retryAfterMs: FULL_RETRY_MS });
+  if (lock.waiting.size >= MAX_WAITING) {
+    throw full("clients that wait for one lock", { waiting: MAX_WAITING, retryAfterMs: FULL_RETRY_MS });
   }
   lock.waiting.set(owner, described);
   return null;

@@ -18,36 +18,36 @@ import {
   TTL,
   text,
 } from "../shared/arguments.ts";
-import { isName, NAME_LENGTH_MAX, NAME_RULE } from "../shared/checks.ts";
+import { isName, MAX_NAME_LENGTH, NAME_RULE } from "../shared/checks.ts";
 import { PAGE } from "../shared/named-page.ts";
-import { PRIORITY_MAX } from "./priorities.ts";
+import { MAX_PRIORITY } from "./priorities.ts";
 import { JOB_STATES, jobIdOf, type KeepJobs, SCHEDULED } from "./records.ts";
 
 /** The longest text that says why an attempt has failed, in UTF-16 units. */
-export const REASON_LENGTH_MAX = 1_000;
+export const MAX_REASON_LENGTH = 1_000;
 /** The most jobs in one command. */
-export const BULK_MAX = 500;
-const ITEMS_MAX = 10_000_000;
-const BYTES_MAX = 4 * 1024 * 1024 * 1024;
+export const MAX_BULK_SIZE = 500;
+const MAX_ITEMS = 10_000_000;
+const MAX_BYTES = 4 * 1024 * 1024 * 1024;
 /** The id of a job that a schedule has added is longer than that of the schedule. */
-const JOB_ID_LENGTH_MAX = NAME_LENGTH_MAX + jobIdOf("", Number.MAX_SAFE_INTEGER).length;
+const MAX_JOB_ID_LENGTH = MAX_NAME_LENGTH + jobIdOf("", Number.MAX_SAFE_INTEGER).length;
 
-export const isJobId = (id: unknown): id is string => isName(id, JOB_ID_LENGTH_MAX);
+export const isJobId = (id: unknown): id is string => isName(id, MAX_JOB_ID_LENGTH);
 
 const oneOf = <const Names extends readonly string[]>(names: Names) =>
   v.picklist(names, `must be one of ${names.join(", ")}`);
 
 const DURATION = number(0, Number.MAX_SAFE_INTEGER);
 const POSITIVE = integer(1, Number.MAX_SAFE_INTEGER);
-const PRIORITY = integer(0, PRIORITY_MAX);
-const REASON = v.optional(text(REASON_LENGTH_MAX));
+const PRIORITY = integer(0, MAX_PRIORITY);
+const REASON = v.optional(text(MAX_REASON_LENGTH));
 /** An object without properties, such as a Date, would pass as one without limits. */
 const KEEP = v.pipe(
   matching<KeepJobs>((value) => isObject(value) && isPlainObject(value), "an object"),
   fields({ count: v.exactOptional(COUNT), ageMs: v.exactOptional(DURATION) }),
 );
 const JOB_OPTIONS = {
-  name: v.optional(text(NAME_LENGTH_MAX)),
+  name: v.optional(text(MAX_NAME_LENGTH)),
   priority: v.optional(PRIORITY),
   attempts: v.optional(POSITIVE),
   backoff: v.optional(
@@ -74,7 +74,7 @@ const NEW_JOB = {
   ),
   ...JOB_OPTIONS,
 };
-const LIMITS = { queue: NAME, itemsMax: integer(1, ITEMS_MAX), bytesMax: integer(1, BYTES_MAX) };
+const LIMITS = { queue: NAME, maxItems: integer(1, MAX_ITEMS), maxBytes: integer(1, MAX_BYTES) };
 const JOB = { queue: NAME, id: matching<string>(isJobId, NAME_RULE) };
 const JOB_REQUEST = args({ ...JOB, serial: v.optional(COUNT), isBrief: v.optional(BOOLEAN) });
 const TAKER = { queue: NAME, taker: NAME };
@@ -85,8 +85,8 @@ const CURSOR = fields({ priority: PRIORITY, position: matching<number>(Number.is
 
 export const QUEUE_ARGS = {
   push: args({ ...LIMITS, ...NEW_JOB }),
-  pushBulk: args({ ...LIMITS, jobs: list(fields(NEW_JOB), BULK_MAX) }),
-  take: args({ ...TAKER, client: v.optional(NAME), wait: BOOLEAN, visibleMs: TTL, attemptsMax: POSITIVE }),
+  pushBulk: args({ ...LIMITS, jobs: list(fields(NEW_JOB), MAX_BULK_SIZE) }),
+  take: args({ ...TAKER, client: v.optional(NAME), wait: BOOLEAN, visibleMs: TTL, maxAttempts: POSITIVE }),
   extend: args(TAKEN_JOB),
   leave: args(TAKER),
   progress: args({ ...TAKEN_JOB, progress: BYTES }),
@@ -121,7 +121,7 @@ export const QUEUE_ARGS = {
     state: oneOf(JOB_STATES),
     cursor: v.nullable(CURSOR),
     limit: PAGE.limit,
-    name: v.optional(text(JOB_ID_LENGTH_MAX)),
+    name: v.optional(text(MAX_JOB_ID_LENGTH)),
     isBrief: v.optional(BOOLEAN),
   }),
 };

@@ -52,18 +52,18 @@ const WAITING_TTL_MS = 5_000;
 export class WorkQueue<T> implements Queue<T> {
   readonly #client: QueueClientOptions;
   readonly #name: string;
-  readonly #options: Required<Omit<QueueOptions, "itemsMax" | "bytesMax">>;
+  readonly #options: Required<Omit<QueueOptions, "maxItems" | "maxBytes">>;
   readonly #pusher: Pusher;
   readonly #reader: JobReader<T>;
 
   constructor(client: QueueClientOptions, name: string, options: QueueOptions) {
     checkOptions("queue", options, QUEUE_OPTIONS);
-    const { visibleMs = 30_000, attemptsMax = 5, itemsMax = 100_000, bytesMax = 64 * 1024 * 1024 } = options;
+    const { visibleMs = 30_000, maxAttempts = 5, maxItems = 100_000, maxBytes = 64 * 1024 * 1024 } = options;
     const { defaultJobOptions = {} } = options;
     this.#client = client;
     this.#name = name;
-    this.#options = { visibleMs, attemptsMax, defaultJobOptions };
-    this.#pusher = new Pusher(client, { queue: name, itemsMax, bytesMax }, defaultJobOptions);
+    this.#options = { visibleMs, maxAttempts, defaultJobOptions };
+    this.#pusher = new Pusher(client, { queue: name, maxItems, maxBytes }, defaultJobOptions);
     this.#reader = new JobReader(client, name);
   }
 
@@ -95,10 +95,10 @@ export class WorkQueue<T> implements Queue<T> {
   /** Waits for a job, attached to the lease of the client. The job itself has a deadline instead. */
   async #take({ signal }: { readonly signal?: AbortSignal }): Promise<TakenJob<T>> {
     const { environment, leases, openJobs } = this.#client;
-    const { visibleMs, attemptsMax } = this.#options;
+    const { visibleMs, maxAttempts } = this.#options;
     // The same for all attempts, so that a job is not lost with an answer.
     const taker = { queue: this.#name, taker: environment.random.id() };
-    const request = { ...taker, client: openJobs.clientId, visibleMs, attemptsMax, wait: true };
+    const request = { ...taker, client: openJobs.clientId, visibleMs, maxAttempts, wait: true };
     const attempt = async (lease: LeaseHandle, ended: AbortSignal): Promise<TakenJob<T>> => {
       for (let lateToken = 0; ; ) {
         const requestedMs = environment.clock.nowMs();

@@ -9,16 +9,16 @@
 import { isLeaf, isObject, type PlainObject, setProperty } from "../../platform/codec/plain-value.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, convertArgument, messageOf } from "../../platform/errors.ts";
-import { DATA_BYTES_MAX } from "./records.ts";
+import { MAX_DATA_BYTES } from "./records.ts";
 
 const MARK = "\0";
 const [MAP, SET] = [`${MARK}Map`, `${MARK}Set`];
 /** A sender can choose numbers whose hashes collide, as `value-codec.ts` explains. A bigint takes longer. */
-const NUMERIC_KEYS_MAX = 16_384;
+const MAX_NUMERIC_KEYS = 16_384;
 const KEYS_PER_BIGINT = 16;
 
 /** @param name for errors, such as "item" @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
-export function encodeData(name: string, value: unknown, bytesMax = DATA_BYTES_MAX): Uint8Array {
+export function encodeData(name: string, value: unknown, maxBytes = MAX_DATA_BYTES): Uint8Array {
   const bytes = convertArgument(`The ${name} can't be stored: `, () => {
     if (typeof value === "function" || typeof value === "symbol") throw new TypeError(`it is a ${typeof value}`);
     const converter = new Converter();
@@ -28,7 +28,7 @@ export function encodeData(name: string, value: unknown, bytesMax = DATA_BYTES_M
     decodeData(name, marked); // Fails if it has too many objects or numeric keys.
     return marked;
   });
-  checkSize(name, bytes.byteLength, bytesMax);
+  checkSize(name, bytes.byteLength, maxBytes);
   return bytes;
 }
 
@@ -112,8 +112,8 @@ function reviverOf(values: readonly unknown[]): (key: string, value: unknown) =>
   let numericKeys = 0;
   const count = (key: unknown): void => {
     numericKeys += typeof key === "number" ? 1 : typeof key === "bigint" ? KEYS_PER_BIGINT : 0;
-    if (numericKeys <= NUMERIC_KEYS_MAX) return;
-    throw new RangeError(`Maps and Sets can have at most ${NUMERIC_KEYS_MAX} numbers as keys: use text, or an array`);
+    if (numericKeys <= MAX_NUMERIC_KEYS) return;
+    throw new RangeError(`Maps and Sets can have at most ${MAX_NUMERIC_KEYS} numbers as keys: use text, or an array`);
   };
   return (_, value) => {
     if (typeof value === "string" && value.startsWith(MARK)) {

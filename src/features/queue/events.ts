@@ -15,7 +15,7 @@ export type QueueEvent = {
   | { readonly type: "progress"; readonly progress: unknown }
 );
 
-export const EVENT_RESULT_BYTES_MAX = 64 * 1024;
+export const MAX_EVENT_RESULT_BYTES = 64 * 1024;
 
 const OF_ATTEMPT = { id: v.string(), attempt: v.number() };
 const DATA = v.optional(v.custom<Uint8Array>((value) => value instanceof Uint8Array));

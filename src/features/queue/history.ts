@@ -56,7 +56,7 @@ const DEFAULTS: Readonly<Record<ListKind, Limits>> = {
   removed: { count: 10_000, ageMs: 60_000 },
 };
 /** Bounds the work of a command. A timer continues it. */
-const STEPS_MAX = 200;
+const MAX_STEPS = 200;
 /** The jobs of a list expire together, at most this often. */
 const EXPIRY_INTERVAL_MS = 1_000;
 /** The memory of a job without its texts and data, of its options, and of a list with its timer. */
@@ -99,7 +99,7 @@ export function remember(history: History, queue: string, id: string, job: Finis
     trim(history, queue, kind, context);
   }
   // Enough steps to remove as many bytes as were added, also from small jobs.
-  makeRoom(history, context, STEPS_MAX + (2 * sizeOfJob(id, job)) / JOB_BYTES);
+  makeRoom(history, context, MAX_STEPS + (2 * sizeOfJob(id, job)) / JOB_BYTES);
 }
 
 /** Removes the finished job with an id, because another job takes that. */
@@ -134,11 +134,11 @@ export function expire(history: History, queue: string, kind: ListKind, context:
 }
 
 /** Removes the oldest jobs of the largest lists, until the history fits into the memory that the quota leaves for it. */
-export function makeRoom(history: History, context: Context, stepsMax = STEPS_MAX): void {
+export function makeRoom(history: History, context: Context, maxSteps = MAX_STEPS): void {
   if (history.bytes === 0) return;
   const { historyBytes } = context;
   for (let steps = 0; history.bytes > historyBytes; steps++) {
-    if (steps >= stepsMax) {
+    if (steps >= maxSteps) {
       context.setTimer("history", 0, "historyFull");
       return;
     }
@@ -163,7 +163,7 @@ function trim(history: History, queue: string, kind: ListKind, context: Context)
     const isOwn = list.account === null || list.account === options?.account;
     const { count, ageMs } = isOwn ? list : atLeastDefaults(list, kind);
     const leftMs = list.order.at.size > count ? 0 : ageMs - (nowMs - sinceMs);
-    if (leftMs <= 0 && steps < STEPS_MAX) {
+    if (leftMs <= 0 && steps < MAX_STEPS) {
       removeOldest(history, list, context);
       continue;
     }

@@ -10,7 +10,7 @@ import { joinNames } from "../shared/checks.ts";
 import { append, firstOf, newOrderedSet, type OrderedSet, remove, shift } from "../shared/ordered-set.ts";
 
 /** An answer that is only late still counts. It costs the requests of the takers that were notified in its place. */
-export const ANSWER_MS_MAX = 200;
+export const MAX_ANSWER_MS = 200;
 /** The takers that are notified in place of a late one. So n dead clients delay a job by log n timeouts. */
 const REPLACEMENTS = 2;
 
@@ -82,11 +82,11 @@ export function removeIdle(queue: IdleQueue, taker: string, context: Context): b
   return true;
 }
 
-/** Notifies takers until there is one for each waiting job, and at least `countMin` if any job waits. */
-export function notifyTakers(queue: IdleQueue, context: Context, countMin = 0): void {
+/** Notifies takers until there is one for each waiting job, and at least `minCount` if any job waits. */
+export function notifyTakers(queue: IdleQueue, context: Context, minCount = 0): void {
   const { name, idle, waiting } = queue;
   if (idle.turns.at.size === 0 || waiting.size === 0 || queue.isPaused) return;
-  for (let left = Math.max(countMin, waiting.size - idle.notified); left > 0; left--) {
+  for (let left = Math.max(minCount, waiting.size - idle.notified); left > 0; left--) {
     const id = shift(idle.turns);
     if (id === null) return;
     const client = idle.clients.get(id) as IdleClient;
@@ -95,7 +95,7 @@ export function notifyTakers(queue: IdleQueue, context: Context, countMin = 0): 
     else client.position = append(idle.turns, id);
     (idle.takers.get(taker) as IdleTaker).position = "notified";
     idle.notified++;
-    context.setTimer(timerOf(queue, taker), ANSWER_MS_MAX, "takerLate", { queue: name, taker });
+    context.setTimer(timerOf(queue, taker), MAX_ANSWER_MS, "takerLate", { queue: name, taker });
     context.emit({ type: "available" }, joinNames(name, taker));
   }
 }

@@ -14,14 +14,14 @@ import { tracing } from "../../platform/runtime/tracing.ts";
 import { ExpiringSignal } from "../shared/expiring-signal.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { traceUntilAborted } from "../shared/trace.ts";
-import { REASON_LENGTH_MAX } from "./arguments.ts";
+import { MAX_REASON_LENGTH } from "./arguments.ts";
 import { encodeData, readData } from "./data.ts";
 import { type EventMessage, eventTopic } from "./events.ts";
 import type { queues } from "./machine.ts";
 import type { OpenJobs } from "./open-jobs.ts";
 import { toDuration } from "./options.ts";
 import { ProgressSender } from "./progress.ts";
-import { type Backoff, type JobState, type OfTaker, type Outcome, PROGRESS_BYTES_MAX, type Report } from "./records.ts";
+import { type Backoff, type JobState, MAX_PROGRESS_BYTES, type OfTaker, type Outcome, type Report } from "./records.ts";
 import type { AssignedJob, Failure, PendingSchedule } from "./state.ts";
 
 /** Options of `nack`. */
@@ -97,7 +97,7 @@ export interface QueueClientOptions {
   subscribe(topic: string, onMessage: (message: unknown) => void, options: SubscribeOptions): Promise<Subscription>;
 }
 
-const DOUBLED_MS_MAX = 24 * 60 * 60 * 1_000;
+const MAX_DOUBLED_MS = 24 * 60 * 60 * 1_000;
 /** With a reason of this length, a job that has failed an attempt takes less memory than an active one. */
 const BRIEF_REASON_LENGTH = 80;
 
@@ -167,7 +167,7 @@ export class TakenJob<T> implements Job<T> {
   }
 
   async progress(value: unknown): Promise<void> {
-    const bytes = encodeData("progress", value, PROGRESS_BYTES_MAX);
+    const bytes = encodeData("progress", value, MAX_PROGRESS_BYTES);
     const { id, attempt, signal } = this;
     this.#progress ??= new ProgressSender({
       clock: this.#client.environment.clock,
@@ -202,7 +202,7 @@ export class TakenJob<T> implements Job<T> {
   /** Returns the delay after this attempt. @param firstMs the first of the doubling delays of a job without `backoff` */
   backoffMs(firstMs: number): number {
     const { type, delayMs, jitter = 0 }: Backoff = this.#backoff ?? { type: "exponential", delayMs: firstMs };
-    const doubledMs = Math.min(delayMs * 2 ** Math.min(this.attempt - 1, 64), DOUBLED_MS_MAX);
+    const doubledMs = Math.min(delayMs * 2 ** Math.min(this.attempt - 1, 64), MAX_DOUBLED_MS);
     const fullMs = type === "fixed" ? delayMs : Math.max(delayMs, doubledMs);
     return jitter === 0 ? fullMs : fullMs * (1 - jitter * this.#client.environment.random.next());
   }
@@ -262,4 +262,4 @@ export class TakenJob<T> implements Job<T> {
 }
 
 /** Cuts off the text of an error, so that it can be stored. */
-export const toReason = (text: string): string => text.slice(0, REASON_LENGTH_MAX).toWellFormed();
+export const toReason = (text: string): string => text.slice(0, MAX_REASON_LENGTH).toWellFormed();

@@ -13,12 +13,12 @@ import { firstByPriority } from "./priorities.ts";
 import { producerCommands } from "./producers.ts";
 import { type JobAnswer, type JobRequest, metricsOf, ownJob, queueQueries } from "./queries.ts";
 import {
+  MAX_PROGRESS_BYTES,
   type OfJob,
   type OfTakenJob,
   type OfTaker,
   type OpenJob,
   type Outcome,
-  PROGRESS_BYTES_MAX,
   type Report,
 } from "./records.ts";
 import { scheduleCommands } from "./schedules.ts";
@@ -47,7 +47,7 @@ import {
 } from "./state.ts";
 
 /** The most idle takers of one queue. */
-const IDLE_MAX = 10_000;
+const MAX_IDLE = 10_000;
 
 interface TakeRequest extends OfTaker, TakeOptions {
   readonly wait: boolean;
@@ -72,7 +72,7 @@ export const queues = machine({
     "historyExpired",
     "historyFull",
   ],
-  changes: changesOf<QueueChange>({ countMax: 65_536 }),
+  changes: changesOf<QueueChange>({ maxCount: 65_536 }),
   metrics: metricsOf,
   access: {
     push: "write",
@@ -114,7 +114,7 @@ export const queues = machine({
      */
     take(
       state,
-      { queue: name, taker, client = taker, wait, visibleMs, attemptsMax }: TakeRequest,
+      { queue: name, taker, client = taker, wait, visibleMs, maxAttempts }: TakeRequest,
       context,
     ): { readonly job: AssignedJob | null; readonly revision: number } {
       context.useReserve();
@@ -124,11 +124,11 @@ export const queues = machine({
       const first = hasJob || queue.isPaused ? null : takeFirst(queue, context);
       // Jobs grow when they fail. If that has used up the reserve, one still has to start: only its end makes room.
       if (first !== null && queue.takers.size === 0) context.skipQuota();
-      if (first !== null) assign(queue, { taker, visibleMs, attemptsMax }, ...first, context);
+      if (first !== null) assign(queue, { taker, visibleMs, maxAttempts }, ...first, context);
       else if (wait && !hasJob) {
-        if (queue.idle.takers.size >= IDLE_MAX) {
+        if (queue.idle.takers.size >= MAX_IDLE) {
           // Each request is written to the log, so thousands of clients must not repeat theirs at once.
-          throw full("waiting takers", { waiting: IDLE_MAX, retryAfterMs: 2_000 });
+          throw full("waiting takers", { waiting: MAX_IDLE, retryAfterMs: 2_000 });
         }
         addIdle(queue.idle, taker, client);
       }
@@ -249,7 +249,7 @@ function takeFirst(queue: QueueState, context: Context): readonly [id: string, j
 /** Returns the job if its taker still has it, and stores its progress. */
 function report(state: State, request: Report, context: Context): ReturnType<typeof findTaken> {
   const { progress } = request;
-  checkBytes("progress", progress, PROGRESS_BYTES_MAX);
+  checkBytes("progress", progress, MAX_PROGRESS_BYTES);
   context.useReserve();
   const found = findTaken(state, request);
   if (found !== null && progress !== undefined) found.job.progress = progress;

@@ -1,7 +1,7 @@
 /** The jobs that a client has, or may have. No lease holds them, so the client returns them when it is closed. */
 
 import { waitAtMost } from "../../client/lease.ts";
-import { CLOSE_MS_MAX } from "../../client/leases.ts";
+import { MAX_CLOSE_MS } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { queues } from "./machine.ts";
@@ -41,6 +41,6 @@ export class OpenJobs {
   /** Returns all jobs. Returns null if there is nothing to wait for. */
   close(): Promise<void> | null {
     for (const taker of this.takers.keys()) void this.release(taker);
-    return this.#releases.size === 0 ? null : waitAtMost(this.#environment, CLOSE_MS_MAX, Promise.all(this.#releases));
+    return this.#releases.size === 0 ? null : waitAtMost(this.#environment, MAX_CLOSE_MS, Promise.all(this.#releases));
   }
 }

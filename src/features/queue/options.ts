@@ -14,7 +14,7 @@ export interface JobOptions {
   readonly priority?: number;
   /**
    * The job has failed after this many attempts. It gets one more if the last is not acknowledged in time, for example
-   * because its worker was killed. Default: `attemptsMax` of the client that takes it, without that addition.
+   * because its worker was killed. Default: `maxAttempts` of the client that takes it, without that addition.
    */
   readonly attempts?: number;
   /** The delay between attempts. A number is a fixed one, in milliseconds. Default: `backoffMs` of the worker. */
@@ -49,20 +49,20 @@ export interface QueueOptions {
    */
   readonly visibleMs?: number;
   /** The attempts of the jobs that this client takes, if they were added without `attempts`. Default 5. */
-  readonly attemptsMax?: number;
+  readonly maxAttempts?: number;
   /** The most jobs in the queue that have not finished. More are rejected with `BUSY`. Default 100,000. */
-  readonly itemsMax?: number;
+  readonly maxItems?: number;
   /** The largest size of their items together. Default 64 MiB. */
-  readonly bytesMax?: number;
+  readonly maxBytes?: number;
   /** Defaults for the jobs and schedules that this client adds. */
   readonly defaultJobOptions?: JobOptions;
 }
 
 export const QUEUE_OPTIONS: OptionTypes<QueueOptions> = {
   visibleMs: "number?",
-  attemptsMax: "number?",
-  itemsMax: "number?",
-  bytesMax: "number?",
+  maxAttempts: "number?",
+  maxItems: "number?",
+  maxBytes: "number?",
   defaultJobOptions: JOB_OPTIONS,
 };
 

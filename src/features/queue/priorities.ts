@@ -17,7 +17,7 @@ export interface Priorities {
 }
 
 /** The same as in BullMQ. */
-export const PRIORITY_MAX = 2 ** 21;
+export const MAX_PRIORITY = 2 ** 21;
 const BITS = 5;
 const LAST_CHILD = 2 ** BITS - 1;
 /** The node of a priority is this one plus the priority. */

@@ -44,8 +44,8 @@ export interface NewJob extends SentOptions {
 export interface QueueLimits {
   readonly queue: string;
   /** The most jobs that have not finished, and their largest size. */
-  readonly itemsMax: number;
-  readonly bytesMax: number;
+  readonly maxItems: number;
+  readonly maxBytes: number;
 }
 
 export interface Pushed {
@@ -55,8 +55,8 @@ export interface Pushed {
 }
 
 export const producerCommands = {
-  push(state: State, { queue, itemsMax, bytesMax, ...job }: QueueLimits & NewJob, context: Context): Pushed {
-    return pushAll(state, { queue, itemsMax, bytesMax, jobs: [job] }, context)[0] as Pushed;
+  push(state: State, { queue, maxItems, maxBytes, ...job }: QueueLimits & NewJob, context: Context): Pushed {
+    return pushAll(state, { queue, maxItems, maxBytes, jobs: [job] }, context)[0] as Pushed;
   },
 
   pushBulk: pushAll,
@@ -109,13 +109,13 @@ export const producerCommands = {
 /** Adds all jobs, except for duplicates, or none. */
 function pushAll(
   state: State,
-  { queue: name, itemsMax, bytesMax, jobs }: QueueLimits & { readonly jobs: readonly NewJob[] },
+  { queue: name, maxItems, maxBytes, jobs }: QueueLimits & { readonly jobs: readonly NewJob[] },
   context: Context,
 ): readonly Pushed[] {
   const queue = getOrCreateQueue(state, name);
   const [items, bytes] = [queue.jobs.size, queue.bytes];
   const pushed = jobs.map((job) => pushOne(state, queue, job, context));
-  if (queue.jobs.size > Math.max(items, itemsMax) || queue.bytes > Math.max(bytes, bytesMax)) {
+  if (queue.jobs.size > Math.max(items, maxItems) || queue.bytes > Math.max(bytes, maxBytes)) {
     throw full("jobs", { items, bytes });
   }
   makeRoom(state.history, context);

@@ -6,7 +6,7 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 
 const INTERVAL_MS = 250;
 /** The longest time for which a job waits for the cluster, once in each interval. */
-const WAIT_MS_MAX = 50;
+const MAX_WAIT_MS = 50;
 
 export interface ProgressOptions {
   readonly clock: ClientEnvironment["clock"];
@@ -38,7 +38,7 @@ export class ProgressSender {
     if (!this.#isSending && !signal.aborted) void this.#send();
     else if (clock.nowMs() - this.#waitedMs < INTERVAL_MS) return;
     this.#waitedMs = clock.nowMs();
-    await sleep(clock, this.#answered === null ? 0 : WAIT_MS_MAX, this.#answered?.signal);
+    await sleep(clock, this.#answered === null ? 0 : MAX_WAIT_MS, this.#answered?.signal);
   }
 
   /** Publishes the latest value. Returns it if it may not be stored yet, for the command that ends the attempt. */

@@ -8,7 +8,7 @@ import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors
 import { checkOptions } from "../../platform/options.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import { translateRejections } from "../shared/rejections.ts";
-import { BULK_MAX } from "./arguments.ts";
+import { MAX_BULK_SIZE } from "./arguments.ts";
 import { encodeData } from "./data.ts";
 import type { QueueClientOptions } from "./job.ts";
 import { queues } from "./machine.ts";
@@ -27,7 +27,7 @@ import {
 import type { NewJob, Pushed, QueueLimits } from "./producers.ts";
 
 /** The most bytes of jobs in one command, unless it has only one. Fits the lowest limit that nodes can have. */
-const BULK_BYTES_MAX = 500_000;
+const MAX_BULK_BYTES = 500_000;
 
 export class Pusher {
   readonly #client: QueueClientOptions;
@@ -72,7 +72,7 @@ export class Pusher {
     for (const [i, given] of jobs.entries()) {
       const [job, jobBytes] = this.#toBulkJob(given, i);
       bytes += jobBytes;
-      if (bytes > BULK_BYTES_MAX || batches.at(-1)?.length === BULK_MAX) {
+      if (bytes > MAX_BULK_BYTES || batches.at(-1)?.length === MAX_BULK_SIZE) {
         if (batches.push([]) > 1) await sleep(this.#client.environment.clock, 0);
         bytes = jobBytes;
       }

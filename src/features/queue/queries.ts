@@ -53,14 +53,14 @@ export interface JobsRequest extends OfQueue {
   readonly limit: number;
   /** Only jobs with this name. */
   readonly name?: string | undefined;
-  /** Without items, progress and results that are larger than `BRIEF_BYTES_MAX`. */
+  /** Without items, progress and results that are larger than `MAX_BRIEF_BYTES`. */
   readonly isBrief?: boolean | undefined;
 }
 
-const BRIEF_BYTES_MAX = 2 * 1024;
-const PAGE_BYTES_MAX = 1024 * 1024;
+const MAX_BRIEF_BYTES = 2 * 1024;
+const MAX_PAGE_BYTES = 1024 * 1024;
 /** The most positions that a page passes. Those of jobs that have left the list are empty. */
-const PAGE_POSITIONS_MAX = 10_000;
+const MAX_PAGE_POSITIONS = 10_000;
 
 export const queueQueries = {
   status: (state: State, { queue }: OfQueue): QueueStatus => statusOf(state, queue),
@@ -96,7 +96,7 @@ export const queueQueries = {
         jobs.push({ ...view, cursor });
         bytes += sizeOfView(view);
       }
-      const isFull = jobs.length === request.limit || bytes >= PAGE_BYTES_MAX || ++positions === PAGE_POSITIONS_MAX;
+      const isFull = jobs.length === request.limit || bytes >= MAX_PAGE_BYTES || ++positions === MAX_PAGE_POSITIONS;
       if (isFull) return { jobs, next: cursor };
     }
     return { jobs, next: null };
@@ -134,7 +134,7 @@ function viewOf(id: string, job: OpenJob | FinishedJob) {
 
 function withoutLargeData(job: JobView): JobView {
   const [item, progress, result] = [job.item, job.progress, job.result].map((data) =>
-    data !== undefined && data.byteLength <= BRIEF_BYTES_MAX ? data : undefined,
+    data !== undefined && data.byteLength <= MAX_BRIEF_BYTES ? data : undefined,
   );
   return { ...job, item, progress, result };
 }

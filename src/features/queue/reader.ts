@@ -45,8 +45,8 @@ export interface ListedJob<T> extends JobInfo<T> {
   readonly cursor: string;
 }
 
-const PAGE_MAX = 500;
-const ID_SHOWN_MAX = 100;
+const MAX_PAGE_SIZE = 500;
+const MAX_ID_SHOWN = 100;
 
 export class JobReader<T> {
   readonly #client: QueueClientOptions;
@@ -68,7 +68,7 @@ export class JobReader<T> {
     const listed: ListedJob<T>[] = [];
     let cursor = after === undefined ? null : parseCursor(after);
     do {
-      const request = { queue: this.#queue, state, cursor, limit: Math.min(limit - listed.length, PAGE_MAX) };
+      const request = { queue: this.#queue, state, cursor, limit: Math.min(limit - listed.length, MAX_PAGE_SIZE) };
       const { jobs, next } = await this.#client.machine().jobs({ ...request, name, isBrief }, options);
       for (const job of jobs) listed.push({ ...toJobInfo<T>(job), cursor: formatCursor(job.cursor) });
       cursor = next;
@@ -137,7 +137,7 @@ export const resultNotStored = (id: string, why: string): ConclaveError =>
 const notFound = (id: string): ConclaveError =>
   new ConclaveError(
     "JOB_NOT_FOUND",
-    `Job "${shorten(id, ID_SHOWN_MAX)}" was never added, was discarded, is no longer kept (see \`removeOnComplete\` ` +
+    `Job "${shorten(id, MAX_ID_SHOWN)}" was never added, was discarded, is no longer kept (see \`removeOnComplete\` ` +
       "and `removeOnFail`), or is not one that this key may read.",
   );
 

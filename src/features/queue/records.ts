@@ -127,5 +127,5 @@ export const SCHEDULED = "schedule:";
 export const jobIdOf = (schedule: string, timeMs: number): string => `${SCHEDULED}${schedule}:${timeMs}`;
 
 /** The largest size of an item, and of a result. */
-export const DATA_BYTES_MAX = 1024 * 1024;
-export const PROGRESS_BYTES_MAX = 64 * 1024;
+export const MAX_DATA_BYTES = 1024 * 1024;
+export const MAX_PROGRESS_BYTES = 64 * 1024;

@@ -21,8 +21,8 @@ import {
 } from "./state.ts";
 
 /** The most schedules of one queue. */
-const SCHEDULES_MAX = 1_000;
-const ITEM_BYTES_MAX = 64 * 1024;
+const MAX_SCHEDULES = 1_000;
+const MAX_ITEM_BYTES = 64 * 1024;
 /** With `missed: "skip"`, a job is deleted if no worker has taken it this long after its time. */
 const MISSED_AFTER_MS = 60_000;
 
@@ -39,7 +39,7 @@ export const scheduleCommands = {
    */
   schedule(state: State, { queue: name, id, ...request }: ScheduleRequest, context: Context): number | null {
     const { cron, timeZone, everyMs, missed, item, timeMs, ...options } = request;
-    checkBytes("item", item, ITEM_BYTES_MAX);
+    checkBytes("item", item, MAX_ITEM_BYTES);
     const repetition = toRepetition(request);
     const present = state.queues.get(name)?.schedules.get(id);
     // The clock of the client that has computed the present time may have been ahead.
@@ -53,8 +53,8 @@ export const scheduleCommands = {
     const doneMs = doneUntil(state.lastRuns, joinNames(name, id));
     if (!isKept && timeMs <= doneMs) return doneMs;
     const queue = getOrCreateQueue(state, name);
-    if (present === undefined && queue.schedules.size >= SCHEDULES_MAX) {
-      throw full("schedules", { schedules: SCHEDULES_MAX });
+    if (present === undefined && queue.schedules.size >= MAX_SCHEDULES) {
+      throw full("schedules", { schedules: MAX_SCHEDULES });
     }
     const time = isKept ? { timeMs: present.timeMs, isAdded: present.isAdded } : { timeMs, isAdded: false };
     queue.schedules.set(id, { repetition, missed, item, options, ...time });

@@ -9,9 +9,9 @@ import { type IdleTakers, newIdleTakers, notifyTakers, removeIdle } from "./idle
 import { addByPriority, newPriorities, type Priorities, removeByPriority } from "./priorities.ts";
 import {
   type Backoff,
-  DATA_BYTES_MAX,
   jobIdOf,
   jobTopic,
+  MAX_DATA_BYTES,
   type OfTakenJob,
   type OfTaker,
   type OpenJob,
@@ -74,7 +74,7 @@ export interface TakeOptions {
   /** The job is visible to others again if it is not acknowledged within this time. */
   readonly visibleMs: number;
   /** The attempts of a job that has no number of its own. */
-  readonly attemptsMax: number;
+  readonly maxAttempts: number;
 }
 
 /** A client that has a job. */
@@ -119,12 +119,12 @@ export type Context = CommandContext<QueueChange>;
 
 export const newState = (): State => ({ queues: new Map(), history: newHistory(), lastRuns: newLastRuns() });
 
-export function checkBytes(name: string, data: Uint8Array | undefined, bytesMax = DATA_BYTES_MAX): void {
-  if (data === undefined || data.byteLength <= bytesMax) return;
+export function checkBytes(name: string, data: Uint8Array | undefined, maxBytes = MAX_DATA_BYTES): void {
+  if (data === undefined || data.byteLength <= maxBytes) return;
   throw new Rejection(
     "TOO_LARGE",
     undefined,
-    `The ${name} has ${data.byteLength} bytes, and the limit is ${bytesMax}.`,
+    `The ${name} has ${data.byteLength} bytes, and the limit is ${maxBytes}.`,
   );
 }
 
@@ -318,8 +318,8 @@ export function failAttempt(
   const { queue, job } = found;
   const own = job.options?.attempts;
   // As in BullMQ, where `attempts: 1` is the default, and one killed worker does not fail a job.
-  const attemptsMax = own === undefined ? (queue.takers.get(taken.taker)?.attemptsMax ?? 1) : own + (isStalled ? 1 : 0);
-  const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && (job.attempts ?? 1) < attemptsMax;
+  const maxAttempts = own === undefined ? (queue.takers.get(taken.taker)?.maxAttempts ?? 1) : own + (isStalled ? 1 : 0);
+  const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && (job.attempts ?? 1) < maxAttempts;
   job.reason = reason;
   // Without its last job, a schedule would not continue: no client has computed the next time yet.
   if (!hasAttempt && pendingSchedule(queue, id, job, context) === null) {

@@ -10,7 +10,7 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { decodeError } from "../../platform/runtime/thread/bridge.ts";
 import { warnOnce } from "../../platform/runtime/warning.ts";
 import { type EncodedResult, encodeResult } from "./data.ts";
-import { EVENT_RESULT_BYTES_MAX } from "./events.ts";
+import { MAX_EVENT_RESULT_BYTES } from "./events.ts";
 import { type Job, type TakenJob, toReason } from "./job.ts";
 import { resultNotStored } from "./reader.ts";
 import { createThreadPool, type ThreadPool } from "./threads/pool.ts";
@@ -65,11 +65,11 @@ export interface QueueWorker {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-const CONCURRENCY_MAX = 1_000;
+const MAX_CONCURRENCY = 1_000;
 /** A running job is extended when this part of `visibleMs` is left. */
 const EXTENSION_AT_REMAINING = 2 / 3;
 /** After jobs have blocked the event loop this long, the next waits, so that the client can acknowledge and extend. */
-const TURN_MS_MAX = 100;
+const MAX_TURN_MS = 100;
 const PAUSE_MS = 10;
 
 export interface WorkerSource<T> {
@@ -114,8 +114,8 @@ export class FunctionWorker<T> implements QueueWorker {
     this.#run = typeof run === "function" ? run : createThreadPool(source.environment, run);
     this.#options = options;
     const { concurrency = 1 } = options;
-    if (!(Number.isInteger(concurrency) && concurrency > 0 && concurrency <= CONCURRENCY_MAX)) {
-      throw invalidArgument(`concurrency must be an integer from 1 to ${CONCURRENCY_MAX}, not ${concurrency}.`);
+    if (!(Number.isInteger(concurrency) && concurrency > 0 && concurrency <= MAX_CONCURRENCY)) {
+      throw invalidArgument(`concurrency must be an integer from 1 to ${MAX_CONCURRENCY}, not ${concurrency}.`);
     }
     if (Number.isNaN(options.backoffMs)) throw invalidArgument("backoffMs must not be NaN.");
     const loops = Array.from({ length: concurrency }, () => this.#runJobs());
@@ -186,7 +186,7 @@ export class FunctionWorker<T> implements QueueWorker {
   /** Jobs that were taken together would otherwise compute in one turn, and all be lost if that exceeds `visibleMs`. */
   #canStart(): boolean {
     const { clock } = this.#source.environment;
-    if (this.#turnStartMs !== null) return clock.nowMs() - this.#turnStartMs < TURN_MS_MAX;
+    if (this.#turnStartMs !== null) return clock.nowMs() - this.#turnStartMs < MAX_TURN_MS;
     this.#turnStartMs = clock.nowMs();
     clock.defer(() => {
       this.#turnStartMs = null;
@@ -207,7 +207,7 @@ export class FunctionWorker<T> implements QueueWorker {
     await retryUntilAvailable(this.#source.environment, ack, signal).catch((error: unknown) => {
       throw hasCode(error, "ABORTED") ? signal.reason : error; // After its time, others get the job.
     });
-    const hasResult = outcome.resultError === undefined && (outcome.result?.byteLength ?? 0) <= EVENT_RESULT_BYTES_MAX;
+    const hasResult = outcome.resultError === undefined && (outcome.result?.byteLength ?? 0) <= MAX_EVENT_RESULT_BYTES;
     job.publish({ type: "completed", id, attempt, result: hasResult ? outcome.result : undefined, hasResult });
     if (outcome.resultError === undefined) return;
     if (this.#options.onError === undefined) this.#warn(`The result of a job is missing. ${outcome.resultError}`);

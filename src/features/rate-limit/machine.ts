@@ -6,7 +6,7 @@
 
 import * as v from "valibot";
 import { validateArgs } from "../../machine/typed/validate-args.ts";
-import { KEY_TTL_MS_MAX } from "../key-value/payloads.ts";
+import { MAX_KEY_TTL_MS } from "../key-value/payloads.ts";
 import { type StoredEntry, toEntry } from "../key-value/plan.ts";
 import { COUNT, declare, fields, integer } from "../shared/arguments.ts";
 import { checkInteger, invalid } from "../shared/checks.ts";
@@ -65,21 +65,21 @@ export interface Outcome {
   readonly call?: "counts" | "sets";
 }
 
-const LIMIT_MAX = 1_000_000_000;
-const PER_MS_MAX = 366 * 24 * 60 * 60 * 1_000;
+const MAX_LIMIT = 1_000_000_000;
+const MAX_WINDOW_MS = 366 * 24 * 60 * 60 * 1_000;
 /** The highest level, so that adding the cost of another call is still exact. */
-const LEVEL_MAX = 2 ** 52;
+const MAX_LEVEL = 2 ** 52;
 /** Empty buckets are deleted at multiples of this time: many share one log entry, and most calls set no timer. */
 const CLEANUP_MS = 10_000;
 /** All values are padded to this length, so that a key that exists never needs more room in the quota. */
 export const VALUE_LENGTH = 36;
 
-const TTL = integer(1, KEY_TTL_MS_MAX);
+const TTL = integer(1, MAX_KEY_TTL_MS);
 const WINDOW = { count: integer(Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER), ttlMs: v.nullable(TTL) };
 const FIELDS: Readonly<Record<RateLimitRequest["type"], v.ObjectEntries>> = {
-  take: { limit: integer(1, LIMIT_MAX), perMs: integer(1, PER_MS_MAX), cost: COUNT },
-  level: { limit: integer(1, LIMIT_MAX) },
-  fill: { limit: integer(1, LIMIT_MAX), level: integer(1, LEVEL_MAX) },
+  take: { limit: integer(1, MAX_LIMIT), perMs: integer(1, MAX_WINDOW_MS), cost: COUNT },
+  level: { limit: integer(1, MAX_LIMIT) },
+  fill: { limit: integer(1, MAX_LIMIT), level: integer(1, MAX_LEVEL) },
   prolong: { ttlMs: TTL },
   add: WINDOW,
   set: WINDOW,
@@ -116,7 +116,7 @@ export function updateRateLimit(
       return { result: levelOf(present, request.limit, Math.floor(nowMs)) };
     case "fill": {
       const level = Math.max(request.level, levelOf(present, request.limit, Math.floor(nowMs)));
-      if (level / request.limit > 2 * PER_MS_MAX) throw invalid("The level is above that of a full bucket.");
+      if (level / request.limit > 2 * MAX_WINDOW_MS) throw invalid("The level is above that of a full bucket.");
       return { result: null, next: toBucket(level, request.limit, Math.floor(nowMs)), call: "sets" };
     }
     case "prolong":
@@ -142,7 +142,7 @@ function take(
 ): Outcome & { readonly result: RateLimitResult } {
   checkInteger("cost", cost, 0, limit);
   const capacity = limit * perMs;
-  if (capacity > LEVEL_MAX) throw invalid(`limit * perMs must be at most ${LEVEL_MAX}.`);
+  if (capacity > MAX_LEVEL) throw invalid(`limit * perMs must be at most ${MAX_LEVEL}.`);
   const level = levelOf(bucket, limit, nowMs);
   const filled = level + cost * perMs;
   if (filled > capacity) {

@@ -18,7 +18,7 @@ import { type Next, type Outcome, updateRateLimit, VALUE_LENGTH } from "./machin
 /** Replaces the last space in the value of a key that had only one call. */
 const FIRST_CALL = "*";
 /** A key is evicted only after at least this many newer ones. */
-const EVICTABLE_MIN = 16;
+const MIN_EVICTABLE = 16;
 /** A limiter has one shared entry for each such part of the quota. Together, they take about a 64th of it. */
 const QUOTA_BYTES_PER_SHARED = 32 * 1024;
 /** In a full cluster, the keys of a limiter may take this share of the quota: an eighth of the reserve. */
@@ -80,7 +80,7 @@ function tryAdd(
   // A limiter has as much room as a history of changes.
   if (group.bytes < quota.room.historyBytes && tryWrite([write], usesReserve, context)) return true;
   const { evictable, count } = group;
-  if (evictable.size < Math.max(EVICTABLE_MIN, count / 2)) return false;
+  if (evictable.size < Math.max(MIN_EVICTABLE, count / 2)) return false;
   const oldest = evictable.get(evictable.minKey() ?? 0) ?? "";
   return tryWrite([{ key: oldest, value: null }, write], false, context);
 }

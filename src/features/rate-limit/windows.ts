@@ -5,7 +5,7 @@
 
 import { expiryOf } from "../key-value/checks.ts";
 import type { KeySpace } from "../key-value/client.ts";
-import { KEY_TTL_MS_MAX } from "../key-value/payloads.ts";
+import { MAX_KEY_TTL_MS } from "../key-value/payloads.ts";
 import { prefixOf } from "../key-value/spaces.ts";
 import { SEPARATOR } from "../shared/checks.ts";
 import { hashKey } from "./keys.ts";
@@ -38,7 +38,7 @@ export class Windows {
 
   /** Lets a window last for at least this time from now on. Returns the time that it has left; null if it has ended. */
   prolong(key: unknown, windowMs: number): Promise<number | null> {
-    return this.#update(key, { type: "prolong", ttlMs: Math.min(Math.ceil(windowMs), KEY_TTL_MS_MAX) });
+    return this.#update(key, { type: "prolong", ttlMs: Math.min(Math.ceil(windowMs), MAX_KEY_TTL_MS) });
   }
 
   /** Subtracts 1 from a counter, unless it is 0. Returns null if there is none. */

@@ -76,11 +76,11 @@ export interface ScheduledJobOptions extends OneProcessOptions {
 }
 
 /** The most runs for which a process waits because its clock is ahead of the leader's. */
-const EARLY_MAX = 100;
+const MAX_EARLY = 100;
 /** It asks again after this time, because clocks are corrected and leaders change. Its timer can delay the end of the process. */
-const EARLY_WAIT_MS_MAX = 5_000;
+const MAX_EARLY_WAIT_MS = 5_000;
 /** Leap days are up to eight years apart. */
-const SEARCH_MS_MAX = 9 * 366 * 24 * 60 * 60 * 1_000;
+const MAX_SEARCH_MS = 9 * 366 * 24 * 60 * 60 * 1_000;
 /** Ticks of an interval may come early by this share, because timers and messages are not exact. */
 const INTERVAL_TOLERANCE = 0.1;
 
@@ -92,7 +92,7 @@ export const canHaveMissed = ({ missed = "skip", repeat = false }: OneProcessOpt
 export function findLatest(next: ScheduledJobOptions["next"], untilMs: number): number | null {
   let found: number | null = null;
   for (let agoMs = 1_000; found === null || found > untilMs; agoMs *= 2) {
-    if (agoMs > SEARCH_MS_MAX) return null;
+    if (agoMs > MAX_SEARCH_MS) return null;
     found = next(untilMs - agoMs);
   }
   for (let highMs = untilMs; ; ) {
@@ -235,10 +235,10 @@ export class ScheduledJob {
         const claim = await client.runBackend.claim({ name, timeMs, owner, mayBeFirst });
         if (claim.type === "done" && claim.futureMs !== undefined) this.report("future", claim.futureMs);
         if (claim.type !== "early") return claim;
-        if (this.#earlyCount >= EARLY_MAX || claim.leftMs > EARLY_WAIT_MS_MAX) reportDelay("early");
-        if (this.#earlyCount >= EARLY_MAX) return DONE;
+        if (this.#earlyCount >= MAX_EARLY || claim.leftMs > MAX_EARLY_WAIT_MS) reportDelay("early");
+        if (this.#earlyCount >= MAX_EARLY) return DONE;
         this.#earlyCount++;
-        await sleep(this.#environment.clock, Math.min(claim.leftMs, EARLY_WAIT_MS_MAX));
+        await sleep(this.#environment.clock, Math.min(claim.leftMs, MAX_EARLY_WAIT_MS));
         this.#earlyCount--;
       } catch (error) {
         if (!isRetryable(error)) return this.#giveUp(timeMs, error) ?? DONE;

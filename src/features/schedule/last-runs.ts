@@ -9,7 +9,7 @@
 
 import { sizeOf, sizeOfKey } from "../../machine/size.ts";
 import type { CommandContext } from "../../machine/typed/definition.ts";
-import { recentCountMax } from "../shared/recent-results.ts";
+import { maxRecentCount } from "../shared/recent-results.ts";
 
 /** The values of the option `missed`: which runs are made later, if they could not be made at their time. */
 export const MISSED_RUNS = ["skip", "last", "all"] as const;
@@ -36,7 +36,7 @@ export interface LastRuns {
 }
 
 /** If unlimited keys have more jobs, the one that was not changed for the longest time is forgotten. */
-export const JOBS_MAX = 100_000;
+export const MAX_JOBS = 100_000;
 const CHARGE_GROUP = "last runs";
 
 export const newLastRuns = (): LastRuns => ({ jobs: new Map(), charged: new Map(), forgottenMs: -1 });
@@ -62,9 +62,9 @@ export function recordRun(runs: LastRuns, name: string, run: LastRun, context: C
   }
   runs.charged.delete(name);
   runs.jobs.set(name, run);
-  const countMax = recentCountMax(JOBS_MAX, name, context);
+  const maxCount = maxRecentCount(MAX_JOBS, name, context);
   for (const [oldest, { doneMs }] of runs.jobs) {
-    if (runs.jobs.size <= countMax) return;
+    if (runs.jobs.size <= maxCount) return;
     runs.jobs.delete(oldest);
     // A job that claims to be done in the future must not stop all new ones.
     runs.forgottenMs = Math.max(runs.forgottenMs, Math.min(doneMs, context.timeMs));

@@ -28,7 +28,7 @@ export type Claim =
   | { readonly type: "early"; readonly leftMs: number };
 
 /** The clocks of two leaders, or of two clients of etcd, may differ this much without a report. */
-const CLOCK_SKEW_MS_MAX = 60_000;
+const MAX_CLOCK_SKEW_MS = 60_000;
 
 /**
  * Decides whether a run is due. All backends use this rule. `next` replaces the record of the job.
@@ -49,7 +49,7 @@ export function claimRun(
   const isDue = timeMs > doneMs;
   const result: Claim = isDue
     ? { type: "due", doneMs, ...(job?.owner ? { isUnfinished: true } : {}) }
-    : { type: "done", ...(doneMs > nowMs + CLOCK_SKEW_MS_MAX ? { futureMs: doneMs } : {}) };
+    : { type: "done", ...(doneMs > nowMs + MAX_CLOCK_SKEW_MS ? { futureMs: doneMs } : {}) };
   if (isDue && owner !== null) return { result, next: { doneMs: timeMs, owner } };
   return job === undefined ? { result, next: { doneMs, owner: null } } : { result };
 }

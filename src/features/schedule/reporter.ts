@@ -30,7 +30,7 @@ export type Problem = keyof typeof PROBLEMS;
 /** A job that runs every second must not flood the log. */
 const WARNING_INTERVAL_MS = 60_000;
 /** Dates end here. A record of a run can have any time. */
-const TIME_MS_MAX = 8.64e15;
+const MAX_TIME_MS = 8.64e15;
 
 export class Reporter {
   readonly #name: string;
@@ -47,7 +47,7 @@ export class Reporter {
   /** Never throws. */
   report(problem: Problem, timeMs: number, cause?: unknown): void {
     const name = this.#name;
-    const run = `The run of the job "${name}" for ${formatTime(Math.min(timeMs, TIME_MS_MAX))}`;
+    const run = `The run of the job "${name}" for ${formatTime(Math.min(timeMs, MAX_TIME_MS))}`;
     const message = `${run} ${PROBLEMS[problem]}${cause === undefined ? "" : ` ${messageOf(cause)}`}`;
     const error = new ConclaveError("RUN_MISSED", message, { cause, details: { name, timeMs, problem } });
     const onError = this.#onError;

@@ -6,8 +6,8 @@
 import * as v from "valibot";
 import type { StandardSchema } from "../../machine/typed/definition.ts";
 import { OWN_VENDOR } from "../../machine/typed/validate-args.ts";
-import { TTL_MS_MAX, TTL_MS_MIN } from "../../transport/protocol/leases.ts";
-import { isName, NAME_LENGTH_MAX, NAME_RULE } from "./checks.ts";
+import { MAX_TTL_MS, MIN_TTL_MS } from "../../transport/protocol/leases.ts";
+import { isName, MAX_NAME_LENGTH, NAME_RULE } from "./checks.ts";
 
 type Schema<T> = v.GenericSchema<T>;
 type Fields<Entries extends v.ObjectEntries> = v.InferInput<v.StrictObjectSchema<Entries, undefined>>;
@@ -37,8 +37,8 @@ export const fields = <Entries extends v.ObjectEntries>(entries: Entries): Schem
     expected === "Object" ? "must be an object" : expected === "never" ? "is unknown" : "is missing",
   );
 
-export const list = <T>(item: Schema<T>, lengthMax = Number.POSITIVE_INFINITY): Schema<readonly T[]> =>
-  v.pipe(v.array(item, "must be an array"), v.maxLength(lengthMax, `must have at most ${lengthMax} elements`));
+export const list = <T>(item: Schema<T>, maxLength = Number.POSITIVE_INFINITY): Schema<readonly T[]> =>
+  v.pipe(v.array(item, "must be an array"), v.maxLength(maxLength, `must have at most ${maxLength} elements`));
 
 /** A value that passes a test. @param rule completes "must be" */
 export const matching = <T>(test: (value: unknown) => boolean, rule: string): Schema<T> =>
@@ -53,18 +53,18 @@ export const integer = (min: number, max: number): Schema<number> =>
     `an integer from ${min} to ${max}`,
   );
 
-export const text = (lengthMax: number): Schema<string> =>
+export const text = (maxLength: number): Schema<string> =>
   matching(
-    (value) => typeof value === "string" && value.length <= lengthMax,
-    `a string with at most ${lengthMax} characters`,
+    (value) => typeof value === "string" && value.length <= maxLength,
+    `a string with at most ${maxLength} characters`,
   );
 
 export const NAME: Schema<string> = matching(isName, NAME_RULE);
 /** The start of names, or "" for all. */
-export const PREFIX: Schema<string> = text(NAME_LENGTH_MAX);
+export const PREFIX: Schema<string> = text(MAX_NAME_LENGTH);
 /** The `processName` of a client, if it has one. */
 export const PROCESS: v.OptionalSchema<Schema<string>, undefined> = v.optional(NAME);
 export const COUNT: Schema<number> = integer(0, Number.MAX_SAFE_INTEGER);
-export const TTL: Schema<number> = number(TTL_MS_MIN, TTL_MS_MAX);
+export const TTL: Schema<number> = number(MIN_TTL_MS, MAX_TTL_MS);
 export const BOOLEAN: Schema<boolean> = v.boolean("must be true or false");
 export const BYTES: Schema<Uint8Array> = matching((value) => value instanceof Uint8Array, "a Uint8Array");

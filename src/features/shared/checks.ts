@@ -6,7 +6,7 @@
 import { Rejection } from "../../machine/typed/definition.ts";
 
 /** The longest name of a lock, a queue and the like, in UTF-16 units. */
-export const NAME_LENGTH_MAX = 512;
+export const MAX_NAME_LENGTH = 512;
 
 export const invalid = (message: string): Rejection => new Rejection("INVALID_ARGUMENT", undefined, message);
 
@@ -20,10 +20,10 @@ export function checkInteger(name: string, value: number, min: number, max: numb
   throw invalid(`${name} must be an integer from ${min} to ${max}.`);
 }
 
-export const NAME_RULE = `a string with 1 to ${NAME_LENGTH_MAX} characters, without the character 0`;
+export const NAME_RULE = `a string with 1 to ${MAX_NAME_LENGTH} characters, without the character 0`;
 
-export const isName = (name: unknown, lengthMax = NAME_LENGTH_MAX): name is string =>
-  typeof name === "string" && name !== "" && name.length <= lengthMax && !name.includes("\0");
+export const isName = (name: unknown, maxLength = MAX_NAME_LENGTH): name is string =>
+  typeof name === "string" && name !== "" && name.length <= maxLength && !name.includes("\0");
 
 /** @throws Rejection `INVALID_ARGUMENT` */
 export function checkNames(...names: readonly unknown[]): void {

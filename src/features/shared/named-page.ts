@@ -4,8 +4,8 @@ import { WITH_DRAFTS } from "../../machine/typed/draft.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { integer, PREFIX } from "./arguments.ts";
 
-const PAGE_MAX = 1_000;
-const PAGE_BYTES_MAX = 1024 * 1024;
+const MAX_PAGE_SIZE = 1_000;
+const MAX_PAGE_BYTES = 1024 * 1024;
 
 export interface PageRequest {
   /** The last name of the page before; "" for the first page. */
@@ -14,7 +14,7 @@ export interface PageRequest {
 }
 
 /** The fields of a `PageRequest`. */
-export const PAGE = { after: PREFIX, limit: integer(1, PAGE_MAX) };
+export const PAGE = { after: PREFIX, limit: integer(1, MAX_PAGE_SIZE) };
 
 /** Describes those whose names start with `prefix` and follow `after`, in order. */
 export function pageOf<State, Item>(
@@ -27,7 +27,7 @@ export function pageOf<State, Item>(
   const items: Item[] = [];
   let bytes = 0;
   for (const name of found) {
-    if (items.length === limit || bytes > PAGE_BYTES_MAX) break;
+    if (items.length === limit || bytes > MAX_PAGE_BYTES) break;
     const item = describe(name, all.get(name) as State);
     items.push(item);
     bytes += encodeValue(item, WITH_DRAFTS).byteLength;

@@ -15,20 +15,20 @@ export const newRecentTokens = (): RecentTokens => ({ tokens: new Map(), order: 
 /** The memory of a remembered item without its key. */
 const ITEM_BYTES = 128;
 
-/** Returns how many items with keys like this one may be remembered: `countMax`, or fewer if the quota is small. */
-export const recentCountMax = (countMax: number, key: string, context: CommandContext<never>): number =>
-  Math.max(1, Math.min(countMax, context.historyBytes / (ITEM_BYTES + 2 * sizeOfText(key))));
+/** Returns how many items with keys like this one may be remembered: `maxCount`, or fewer if the quota is small. */
+export const maxRecentCount = (maxCount: number, key: string, context: CommandContext<never>): number =>
+  Math.max(1, Math.min(maxCount, context.historyBytes / (ITEM_BYTES + 2 * sizeOfText(key))));
 
-/** @param countMax if there are more, the oldest are forgotten */
+/** @param maxCount if there are more, the oldest are forgotten */
 export function rememberToken(
   recent: RecentTokens,
   key: string,
   token: number,
-  countMax: number,
+  maxCount: number,
   context: CommandContext<never>,
 ): void {
   if (!recent.tokens.has(key)) append(recent.order, key);
   recent.tokens.set(key, token);
-  const keptMax = recentCountMax(countMax, key, context);
-  while (recent.tokens.size > keptMax) recent.tokens.delete(shift(recent.order) ?? "");
+  const maxKept = maxRecentCount(maxCount, key, context);
+  while (recent.tokens.size > maxKept) recent.tokens.delete(shift(recent.order) ?? "");
 }

@@ -8,11 +8,11 @@ import type { Clock } from "../../platform/runtime/environment.ts";
 /** Each kind has its own time in a turn, so that thousands of one kind do not delay the others. */
 type Kind = "call" | "due" | "item";
 
-const TURN_MS_MAX = 10;
+const MAX_TURN_MS = 10;
 /** A renewal takes several turns, so a long turn is followed by a pause. */
 const LONG_TURN_MS = 100;
 const PAUSE_SHARE = 0.1;
-const PAUSE_MS_MAX = 500;
+const MAX_PAUSE_MS = 500;
 
 export class Turns {
   readonly #clock: Clock;
@@ -28,7 +28,7 @@ export class Turns {
     this.#turn ??= { startsAt: { call: null, due: null, item: null }, ended: this.#end(nowMs) };
     const { startsAt, ended } = this.#turn;
     startsAt[kind] ??= nowMs;
-    return nowMs - startsAt[kind] < TURN_MS_MAX ? null : ended;
+    return nowMs - startsAt[kind] < MAX_TURN_MS ? null : ended;
   }
 
   #end(startedAt: number): Promise<void> {
@@ -40,7 +40,7 @@ export class Turns {
       this.#clock.defer(() => {
         const turnMs = this.#clock.nowMs() - startedAt;
         if (turnMs <= LONG_TURN_MS) end();
-        else this.#clock.setTimer(Math.min(turnMs * PAUSE_SHARE, PAUSE_MS_MAX), end);
+        else this.#clock.setTimer(Math.min(turnMs * PAUSE_SHARE, MAX_PAUSE_MS), end);
       });
     });
   }

@@ -7,7 +7,7 @@ import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { Change as KeyChange, KeyValueEntry } from "../key-value/answers.ts";
 import type { KeyValueStore } from "../key-value/client.ts";
-import { LIST_LIMIT_MAX } from "../key-value/payloads.ts";
+import { MAX_LIST_LIMIT } from "../key-value/payloads.ts";
 
 /** Some entries, in the order of their keys. */
 export interface EntryPage<Entry> {
@@ -117,7 +117,7 @@ export function watchPrefix(
   return watchState({
     environment,
     signal,
-    page: (after) => store.list(prefix, { ...options, after, limit: LIST_LIMIT_MAX }),
+    page: (after) => store.list(prefix, { ...options, after, limit: MAX_LIST_LIMIT }),
     changes: async function* (fromRevision) {
       for await (const change of store.watch(prefix, { ...options, fromRevision })) {
         yield { revision: change.revision, change };
@@ -136,7 +136,7 @@ const PAGE_BYTES = 4 * 1024 * 1024;
  */
 export function nextPageLimit(entries: readonly KeyValueEntry[]): number {
   const bytes = entries.reduce((sum, { key, value }) => sum + key.length + value.length, 1);
-  return Math.min(Math.max(Math.floor((PAGE_BYTES * entries.length) / bytes), FIRST_PAGE_LIMIT), LIST_LIMIT_MAX);
+  return Math.min(Math.max(Math.floor((PAGE_BYTES * entries.length) / bytes), FIRST_PAGE_LIMIT), MAX_LIST_LIMIT);
 }
 
 /** Reads all keys of a store with a prefix. */
@@ -145,4 +145,4 @@ export const readPrefix = async (
   prefix: string,
   options: ReadOptions,
 ): Promise<readonly KeyValueEntry[]> =>
-  (await readPages((after) => store.list(prefix, { ...options, after, limit: LIST_LIMIT_MAX }))).entries;
+  (await readPages((after) => store.list(prefix, { ...options, after, limit: MAX_LIST_LIMIT }))).entries;

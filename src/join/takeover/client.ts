@@ -7,7 +7,7 @@ import { NODE_URL } from "./node.ts";
 import { type NodeLock, Takeover } from "./takeover.ts";
 
 /** An attempt to connect costs nothing while no process runs the node. */
-const REDIAL_MS_MAX = 20;
+const MAX_REDIAL_MS = 20;
 
 export function createClient(
   takeover: Pick<Takeover, "network" | "explain" | "obstacle">,
@@ -16,7 +16,7 @@ export function createClient(
 ): Client {
   const explainTimeout = (): string => takeover.explain();
   const explainBusy = (): string | undefined => takeover.obstacle?.message;
-  const own = { nodes: [NODE_URL], ownNode: NODE_URL, redialMsMax: REDIAL_MS_MAX, explainTimeout, explainBusy };
+  const own = { nodes: [NODE_URL], ownNode: NODE_URL, maxRedialMs: MAX_REDIAL_MS, explainTimeout, explainBusy };
   return new Client({ ...own, ...options }, { ...environment, network: takeover.network });
 }
 

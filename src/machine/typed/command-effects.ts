@@ -4,7 +4,7 @@
  */
 
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
+import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { checkTimer } from "../deadlines.ts";
 import type { ApplyContext, TimerOptions } from "../machine.ts";
@@ -53,7 +53,7 @@ export class CommandEffects implements CommandContext {
   readonly #quota: Quota;
   readonly #hasLease: boolean;
   /** The room that is left for changes, timers and attachments. */
-  #bytesLeft = ANSWER_BYTES_MAX;
+  #bytesLeft = MAX_ANSWER_BYTES;
   #hasEnded = false;
 
   constructor(definition: AnyMachine, context: ApplyContext, serial: number, revision: number) {
@@ -152,7 +152,7 @@ export class CommandEffects implements CommandContext {
 
   /** @throws TooManyBytes */
   #encode(value: unknown): Uint8Array {
-    const bytes = encodeValue(value, { contentOf: WITH_DRAFTS.contentOf, bytesMax: this.#bytesLeft });
+    const bytes = encodeValue(value, { contentOf: WITH_DRAFTS.contentOf, maxBytes: this.#bytesLeft });
     this.#bytesLeft -= bytes.byteLength;
     return bytes;
   }

@@ -2,13 +2,13 @@
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
-import { PIECE_BYTES_MAX } from "../pieces.ts";
+import { MAX_PIECE_BYTES } from "../pieces.ts";
 import type { SnapshotFormat } from "./definition.ts";
 
 /** Splits the bytes of `SnapshotFormat.save` into pieces. The first piece contains their total length. */
 export function* splitSnapshot(bytes: Uint8Array): Generator<Uint8Array> {
   yield new ByteWriter().u53(bytes.byteLength).finish();
-  for (let at = 0; at < bytes.byteLength; at += PIECE_BYTES_MAX) yield bytes.subarray(at, at + PIECE_BYTES_MAX);
+  for (let at = 0; at < bytes.byteLength; at += MAX_PIECE_BYTES) yield bytes.subarray(at, at + MAX_PIECE_BYTES);
 }
 
 /** Reads a state from the pieces of `splitSnapshot`. Has the same methods as `PlainStateReader`. */

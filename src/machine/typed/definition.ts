@@ -260,8 +260,8 @@ export class Rejection extends Error {
 
 /** The type of the changes that a machine emits, and how many of them the cluster keeps for later subscribers. */
 export interface Changes<Change> {
-  readonly countMax: number;
-  readonly bytesMax: number;
+  readonly maxCount: number;
+  readonly maxBytes: number;
   /** Carries only the type, and is never set. */
   readonly change?: Change;
 }
@@ -284,11 +284,11 @@ export interface Changes<Change> {
  * ```
  */
 export const changesOf = <Change>(
-  bounds: { readonly countMax?: number; readonly bytesMax?: number } = {},
+  bounds: { readonly maxCount?: number; readonly maxBytes?: number } = {},
 ): Changes<Change> => {
-  checkOptions("changesOf", bounds, { countMax: "number?", bytesMax: "number?" });
-  const { countMax = 10_000, bytesMax = 8 * 1024 * 1024 } = bounds;
-  return { countMax, bytesMax };
+  checkOptions("changesOf", bounds, { maxCount: "number?", maxBytes: "number?" });
+  const { maxCount = 10_000, maxBytes = 8 * 1024 * 1024 } = bounds;
+  return { maxCount, maxBytes };
 };
 
 /**
@@ -379,7 +379,7 @@ export const MACHINE_OPTIONS: OptionTypes<AnyMachine> = {
   commands: "object",
   queries: "object?",
   timerCommands: "string[]?",
-  changes: { countMax: "number", bytesMax: "number", change: "unknown?" },
+  changes: { maxCount: "number", maxBytes: "number", change: "unknown?" },
   args: "object?",
   key: "string?",
   access: "object?",

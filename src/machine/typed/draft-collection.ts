@@ -1,6 +1,6 @@
 /** Helpers for `DraftMap` and `DraftSet`. */
 
-import { COLLECTION_SIZE_MAX, notStorable, type ValuePosition } from "../../platform/codec/plain-value.ts";
+import { MAX_COLLECTION_SIZE, notStorable, type ValuePosition } from "../../platform/codec/plain-value.ts";
 
 /**
  * The only entry in the underlying Map or Set of a draft. `structuredClone` and `console.log` read that, and not the
@@ -17,7 +17,7 @@ export const iteratorOf = <T>(steps: Generator<T, undefined>): MapIterator<T> & 
 
 /** @throws TypeError if a Map or Set of this size is too large for some runtimes */
 export function checkSize(size: number, at: ValuePosition): void {
-  if (size > COLLECTION_SIZE_MAX) throw notStorable(at.parent, `more than ${COLLECTION_SIZE_MAX} keys or members`);
+  if (size > MAX_COLLECTION_SIZE) throw notStorable(at.parent, `more than ${MAX_COLLECTION_SIZE} keys or members`);
 }
 
 /**

@@ -13,13 +13,13 @@ import { shallowSizeOf, sizeOf } from "../size.ts";
 import { type DraftNode, type DraftTransaction, type Finalizer, NODE } from "./draft-node.ts";
 
 const ATTRIBUTES = ["writable", "enumerable", "configurable"] as const;
-const ARRAY_LENGTH_MAX = 2 ** 32 - 1;
+const MAX_ARRAY_LENGTH = 2 ** 32 - 1;
 
 /** Copies an object or array. Arrays are treated like objects whose keys are numbers. */
 const copyOf = (object: PlainObject): PlainObject =>
   Array.isArray(object) ? (object.slice() as unknown as PlainObject) : { ...object };
 
-const isIndex = (key: string): boolean => Number(key) < ARRAY_LENGTH_MAX && String(Number(key) >>> 0) === key;
+const isIndex = (key: string): boolean => Number(key) < MAX_ARRAY_LENGTH && String(Number(key) >>> 0) === key;
 
 /** @throws TypeError if an array has a hole, or a key of an object can't be stored */
 function checkKeys(object: PlainObject, at: ValuePosition): void {

@@ -29,14 +29,14 @@ export const copyCollection = (collection: Collection): CollectionCopy => ({
  */
 export class PlainSnapshot implements IterableIterator<Uint8Array> {
   readonly #pieces: Generator<Uint8Array, undefined>;
-  readonly #pieceBytesMax: number;
+  readonly #maxPieceBytes: number;
   /** Copies of the Maps and Sets that have changed since; null for those that were written already. */
   readonly #copies = new Map<Collection, CollectionCopy | null>();
   readonly #onEnd: () => void;
 
-  constructor(root: unknown, pieceBytesMax: number, onEnd: () => void) {
+  constructor(root: unknown, maxPieceBytes: number, onEnd: () => void) {
     this.#pieces = this.#write(root);
-    this.#pieceBytesMax = pieceBytesMax;
+    this.#maxPieceBytes = maxPieceBytes;
     this.#onEnd = onEnd;
   }
 
@@ -70,11 +70,11 @@ export class PlainSnapshot implements IterableIterator<Uint8Array> {
     for (const write of this.#items(root)) {
       if (piece === null) {
         // Most states are far smaller than a piece.
-        piece = pieces === 0 ? new ByteWriter() : new ByteWriter(this.#pieceBytesMax + LAST_VALUE_BYTES);
+        piece = pieces === 0 ? new ByteWriter() : new ByteWriter(this.#maxPieceBytes + LAST_VALUE_BYTES);
         piece.count(pieces++);
       }
       write(piece);
-      if (piece.length < this.#pieceBytesMax) continue;
+      if (piece.length < this.#maxPieceBytes) continue;
       yield piece.finish();
       piece = null;
     }

@@ -4,7 +4,7 @@
  */
 
 import { type Collection, isArray, isMap, isObject, isPlainObject, isSet } from "../../platform/codec/plain-value.ts";
-import { PIECE_BYTES_MAX } from "../pieces.ts";
+import { MAX_PIECE_BYTES } from "../pieces.ts";
 import { sizeOf } from "../size.ts";
 import { hashChange } from "./change-hash.ts";
 import { openDraft, plainCopy, stateCopy } from "./draft.ts";
@@ -21,7 +21,7 @@ interface ChangeOptions extends Pick<DraftOptions, "sharesLeaves"> {
 export class PlainState<S> {
   #root: S;
   #bytes: number;
-  readonly #pieceBytesMax: number;
+  readonly #maxPieceBytes: number;
   /**
    * The snapshots that are being read. The references are weak, so that an abandoned snapshot does not have to be
    * closed.
@@ -33,10 +33,10 @@ export class PlainState<S> {
    * @param root is copied
    * @throws TypeError if it is not an object, array, Map or Set, or contains a value that can't be stored
    */
-  constructor(root: S, pieceBytesMax = PIECE_BYTES_MAX) {
+  constructor(root: S, maxPieceBytes = MAX_PIECE_BYTES) {
     this.#root = copyRoot(root);
     this.#bytes = sizeOf(this.#root);
-    this.#pieceBytesMax = pieceBytesMax;
+    this.#maxPieceBytes = maxPieceBytes;
   }
 
   /** The state itself. It must not be changed. Reading it is faster than with `read`, which creates a draft. */
@@ -98,7 +98,7 @@ export class PlainState<S> {
    */
   snapshot(): Iterable<Uint8Array> {
     const onEnd = (): void => void this.#snapshots.delete(reference);
-    const snapshot = new PlainSnapshot(this.#root, this.#pieceBytesMax, onEnd);
+    const snapshot = new PlainSnapshot(this.#root, this.#maxPieceBytes, onEnd);
     const reference = new WeakRef(snapshot);
     this.#snapshots.add(reference);
     return snapshot;

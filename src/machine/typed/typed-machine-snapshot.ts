@@ -32,7 +32,7 @@ const bytesOf = ({ bytes }: Emitted): number => bytes.byteLength;
 
 /** @param lastRevision the revision before that of the first change */
 export const newFeed = ({ changes }: AnyMachine, lastRevision = 0): ChangeFeed<Emitted> =>
-  new ChangeFeed({ countMax: 0, bytesMax: 0, ...changes, match: "exact", bytesOf }, lastRevision);
+  new ChangeFeed({ maxCount: 0, maxBytes: 0, ...changes, match: "exact", bytesOf }, lastRevision);
 
 /**
  * @throws ConclaveError `MACHINE_FAILED` if the function `state` of the definition throws or returns an invalid state

@@ -6,7 +6,7 @@
 import type { Metric } from "../../platform/codec/prometheus.ts";
 import { encodeValue, TooManyBytes } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, type ErrorCode, hasCode, messageOf, shorten } from "../../platform/errors.ts";
-import { ANSWER_BYTES_MAX } from "../../platform/limits.ts";
+import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { keepBuiltIns, noteArguments } from "../../platform/runtime/built-ins.ts";
 import { UNRESTRICTED } from "../../platform/security/rights.ts";
 import {
@@ -135,7 +135,7 @@ export class TypedMachine implements StateMachine {
     if (query === undefined) {
       return rejected(
         "NO_SUCH_QUERY",
-        `Version ${version} of "${name}" has no query "${shorten(call.name, NAME_SHOWN_MAX)}".`,
+        `Version ${version} of "${name}" has no query "${shorten(call.name, MAX_NAME_SHOWN)}".`,
       );
     }
     const context = { caller: sender.caller, account: sender.account, revision: changes.lastRevision };
@@ -274,7 +274,7 @@ export class TypedMachine implements StateMachine {
     try {
       return decodeCall(bytes, this.#state.definition, account !== null);
     } catch (error) {
-      return { type: "invalid", reason: `The call is invalid: ${shorten(messageOf(error), 2 * NAME_SHOWN_MAX)}.` };
+      return { type: "invalid", reason: `The call is invalid: ${shorten(messageOf(error), 2 * MAX_NAME_SHOWN)}.` };
     }
   }
 
@@ -298,7 +298,7 @@ export class TypedMachine implements StateMachine {
     } catch (error) {
       if (!(error instanceof TooManyBytes)) throw error;
       const what = `The result of ${definition.name}.${call.name}, or its changes and timers,`;
-      return failed("ANSWER_TOO_LARGE", `${what} would exceed ${ANSWER_BYTES_MAX} bytes. Nothing was changed.`);
+      return failed("ANSWER_TOO_LARGE", `${what} would exceed ${MAX_ANSWER_BYTES} bytes. Nothing was changed.`);
     }
   }
 
@@ -314,7 +314,7 @@ export class TypedMachine implements StateMachine {
     const { definition, userState, changes } = this.#state;
     const command = Object.hasOwn(definition.commands, name) ? definition.commands[name] : undefined;
     if (command === undefined) {
-      const message = `Version ${definition.version} of "${definition.name}" has no command "${shorten(name, NAME_SHOWN_MAX)}".`;
+      const message = `Version ${definition.version} of "${definition.name}" has no command "${shorten(name, MAX_NAME_SHOWN)}".`;
       return rejected("NO_SUCH_COMMAND", message);
     }
     const effects = new CommandEffects(definition, context, this.#state.serial, changes.lastRevision);
@@ -403,8 +403,8 @@ export class TypedMachine implements StateMachine {
   }
 }
 
-const NAME_SHOWN_MAX = 100;
-const AS_ANSWER = { ...WITH_DRAFTS, bytesMax: ANSWER_BYTES_MAX };
+const MAX_NAME_SHOWN = 100;
+const AS_ANSWER = { ...WITH_DRAFTS, maxBytes: MAX_ANSWER_BYTES };
 
 /** @throws TypeError if the value is a promise; TooManyBytes */
 function encodeResult(value: unknown): Uint8Array {

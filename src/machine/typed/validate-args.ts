@@ -6,8 +6,8 @@ import type { AnyMachine, SchemaIssue, StandardSchema } from "./definition.ts";
 /** The vendor of the features' own schemas. Their messages are the same in all processes. */
 export const OWN_VENDOR = "conclave";
 
-const ISSUES_SHOWN_MAX = 5;
-const TEXT_LENGTH_MAX = 200;
+const MAX_ISSUES_SHOWN = 5;
+const MAX_TEXT_LENGTH = 200;
 
 /** The parts of a machine, or of a type of actors, that validation needs. */
 type Callee = Pick<AnyMachine, "name" | "args" | "key">;
@@ -37,7 +37,7 @@ export function validateArgs(callee: Callee, method: string, args: unknown, isRe
   }
   if (result.issues !== undefined) {
     const hidesMessages = isReplicated && hasForeignSchema(callee, method);
-    const why = result.issues.slice(0, ISSUES_SHOWN_MAX).map(issueText).join("; ");
+    const why = result.issues.slice(0, MAX_ISSUES_SHOWN).map(issueText).join("; ");
     throw invalid(callee, method, hidesMessages ? "the arguments do not match the schema of the cluster" : why);
   }
   // The rights of the caller were checked for the key that it has sent.
@@ -59,8 +59,8 @@ const invalid = ({ name }: Callee, method: string, why: string): ConclaveError =
 
 function issueText({ message, path = [] }: SchemaIssue): string {
   const location = path.map((step) => stepText(typeof step === "object" ? step.key : step)).join(".");
-  const text = shorten(message, TEXT_LENGTH_MAX);
-  return location === "" ? text : `${shorten(location, TEXT_LENGTH_MAX)}: ${text}`;
+  const text = shorten(message, MAX_TEXT_LENGTH);
+  return location === "" ? text : `${shorten(location, MAX_TEXT_LENGTH)}: ${text}`;
 }
 
 /** The key of a Map may be any value. */

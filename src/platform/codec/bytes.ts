@@ -4,16 +4,16 @@ const encoder = new TextEncoder();
 // A byte order mark is part of the text: without `ignoreBOM`, two different keys would become one.
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const U32 = 2 ** 32;
-const ASCII_MAX = 0x7f;
+const MAX_ASCII = 0x7f;
 /** UTF-8 takes at most three bytes per UTF-16 code unit. */
-const UTF8_BYTES_PER_UNIT_MAX = 3;
+const MAX_UTF8_BYTES_PER_UNIT = 3;
 
 /** Up to this length, a loop encodes text faster than `TextEncoder`. */
-const LOOP_LENGTH_MAX = 24;
+const MAX_LOOP_LENGTH = 24;
 /** Up to this length, text is encoded in place: short-lived arrays cause long pauses for garbage collection. */
-const IN_PLACE_LENGTH_MAX = 4_096;
+const MAX_IN_PLACE_LENGTH = 4_096;
 /** Up to this size, checking for ASCII and decoding that is faster than `TextDecoder`. */
-const ASCII_CHECK_BYTES_MAX = 128;
+const MAX_ASCII_CHECK_BYTES = 128;
 /** Node's fast decoder for ASCII. Browsers have none. */
 const latin1Slice = (globalThis.Buffer as { prototype: Latin1 } | undefined)?.prototype.latin1Slice;
 
@@ -22,15 +22,15 @@ interface Latin1 {
 }
 
 /** V8 keeps arrays up to this size on its heap, where they are cheap. Larger ones have a separate allocation each. */
-const ON_HEAP_BYTES_MAX = 64;
+const MAX_ON_HEAP_BYTES = 64;
 const SLAB_BYTES = 16 * 1024;
 let slab = new Uint8Array(SLAB_BYTES);
 let slabUsed = 0;
 
 /** Text that `knownText` has read lately, by hash. */
 const knownTexts: string[] = [];
-const KNOWN_TEXTS_MAX = 1024;
-const KNOWN_TEXT_BYTES_MAX = 32;
+const MAX_KNOWN_TEXTS = 1024;
+const MAX_KNOWN_TEXT_BYTES = 32;
 
 /** Converts a floating-point number to its bytes and back. */
 const floatView = new DataView(new ArrayBuffer(8));
@@ -39,7 +39,7 @@ const NAN_HIGH = 0x7ff80000;
 
 /** Allocates an array of zeros. Arrays of medium size share a slab, which is faster than one allocation each. */
 export function allocate(bytes: number): Uint8Array {
-  const isFromSlab = bytes > ON_HEAP_BYTES_MAX && bytes <= SLAB_BYTES / 4; // False for NaN.
+  const isFromSlab = bytes > MAX_ON_HEAP_BYTES && bytes <= SLAB_BYTES / 4; // False for NaN.
   if (!isFromSlab) return new Uint8Array(bytes);
   if (slabUsed + bytes > SLAB_BYTES) {
     slab = new Uint8Array(SLAB_BYTES);
@@ -51,11 +51,11 @@ export function allocate(bytes: number): Uint8Array {
 
 /** Encodes text as UTF-8. */
 export function encodeText(text: string): Uint8Array {
-  if (text.length > LOOP_LENGTH_MAX) return encoder.encode(text);
+  if (text.length > MAX_LOOP_LENGTH) return encoder.encode(text);
   const bytes = new Uint8Array(text.length);
   for (let i = 0; i < text.length; i++) {
     const code = text.charCodeAt(i);
-    if (code > ASCII_MAX) return encoder.encode(text);
+    if (code > MAX_ASCII) return encoder.encode(text);
     bytes[i] = code;
   }
   return bytes;
@@ -75,8 +75,8 @@ function textAt(bytes: Uint8Array, start: number, end: number): string {
 }
 
 function isShortAscii(bytes: Uint8Array, start: number, end: number): boolean {
-  if (end - start > ASCII_CHECK_BYTES_MAX) return false;
-  for (let at = start; at < end; at++) if ((bytes[at] ?? 0) > ASCII_MAX) return false;
+  if (end - start > MAX_ASCII_CHECK_BYTES) return false;
+  for (let at = start; at < end; at++) if ((bytes[at] ?? 0) > MAX_ASCII) return false;
   return true;
 }
 
@@ -86,10 +86,10 @@ const isLowSurrogate = (unit: number): boolean => unit >= 0xdc00 && unit < 0xe00
 /** Returns the length of text in UTF-8. A lone surrogate counts as the replacement character, as in `encodeText`. */
 export function textBytes(text: string): number {
   let bytes = text.length;
-  if (bytes > LOOP_LENGTH_MAX && !/[\u0080-\uffff]/.test(text)) return bytes;
+  if (bytes > MAX_LOOP_LENGTH && !/[\u0080-\uffff]/.test(text)) return bytes;
   for (let i = 0; i < text.length; i++) {
     const unit = text.charCodeAt(i);
-    if (unit <= ASCII_MAX) continue;
+    if (unit <= MAX_ASCII) continue;
     bytes += unit < 0x800 ? 1 : 2;
     // A surrogate pair takes four bytes.
     if (isHighSurrogate(unit) && isLowSurrogate(text.charCodeAt(i + 1))) i++;
@@ -165,13 +165,13 @@ export class ByteWriter {
 
   /** Writes text as UTF-8 after its length, a u32. */
   text(text: string): this {
-    if (text.length > IN_PLACE_LENGTH_MAX) return this.bytes(encodeText(text));
+    if (text.length > MAX_IN_PLACE_LENGTH) return this.bytes(encodeText(text));
     const at = this.#length + 4;
     // Most text is ASCII: more room is made only if it is not.
     this.#makeRoom(4 + text.length);
-    let bytes = text.length <= LOOP_LENGTH_MAX ? asciiInto(this.#bytes, at, text) : encodedInto(this.#bytes, at, text);
+    let bytes = text.length <= MAX_LOOP_LENGTH ? asciiInto(this.#bytes, at, text) : encodedInto(this.#bytes, at, text);
     if (bytes === null) {
-      this.#makeRoom(4 + UTF8_BYTES_PER_UNIT_MAX * text.length);
+      this.#makeRoom(4 + MAX_UTF8_BYTES_PER_UNIT * text.length);
       bytes = encoder.encodeInto(text, this.#bytes.subarray(at)).written;
     }
     putU32(this.#bytes, at - 4, bytes);
@@ -181,7 +181,7 @@ export class ByteWriter {
 
   /** Writes text as UTF-8 after its length, a `count`. Smaller than `text`, and as fast for short text. */
   shortText(text: string): this {
-    if (text.length <= LOOP_LENGTH_MAX) {
+    if (text.length <= MAX_LOOP_LENGTH) {
       const at = this.#length;
       this.#makeRoom(1 + text.length);
       if (asciiInto(this.#bytes, at + 1, text) !== null) {
@@ -197,7 +197,7 @@ export class ByteWriter {
   /** Writes text as UTF-8 without its length. @param bytes what `textBytes` returns for the text */
   rawText(text: string, bytes: number): this {
     const at = this.#advance(bytes);
-    if (bytes > text.length || bytes > LOOP_LENGTH_MAX) encoder.encodeInto(text, this.#bytes.subarray(at));
+    if (bytes > text.length || bytes > MAX_LOOP_LENGTH) encoder.encodeInto(text, this.#bytes.subarray(at));
     else asciiInto(this.#bytes, at, text);
     return this;
   }
@@ -207,7 +207,7 @@ export class ByteWriter {
     const bytes = this.#bytes;
     if (this.#length === bytes.length) return bytes;
     // A view of a small array costs much more than a smaller array.
-    return bytes.length <= ON_HEAP_BYTES_MAX ? bytes.slice(0, this.#length) : bytes.subarray(0, this.#length);
+    return bytes.length <= MAX_ON_HEAP_BYTES ? bytes.slice(0, this.#length) : bytes.subarray(0, this.#length);
   }
 
   #advance(bytes: number): number {
@@ -250,7 +250,7 @@ function asciiInto(bytes: Uint8Array, at: number, text: string): number | null {
     all |= unit;
     bytes[at + i] = unit;
   }
-  return all > ASCII_MAX ? null : text.length;
+  return all > MAX_ASCII ? null : text.length;
 }
 
 /** Returns the number of bytes written, or null if the text does not fit. */
@@ -348,13 +348,13 @@ export class ByteReader {
   knownText(): string {
     const length = this.count();
     if (length === 0) return "";
-    if (length > KNOWN_TEXT_BYTES_MAX) return this.rawText(length);
+    if (length > MAX_KNOWN_TEXT_BYTES) return this.rawText(length);
     const at = this.#advance(length);
     // A few bytes are enough for a hash: the whole text is compared below.
     const first = this.#bytes[at] ?? 0;
     const middle = this.#bytes[at + (length >> 1)] ?? 0;
     const last = this.#bytes[at + length - 1] ?? 0;
-    const slot = (length + first * 31 + middle * 37 + last * 41) % KNOWN_TEXTS_MAX;
+    const slot = (length + first * 31 + middle * 37 + last * 41) % MAX_KNOWN_TEXTS;
     const known = knownTexts[slot];
     if (known !== undefined && isAsciiOf(known, this.#bytes, at, length)) return known;
     const text = textAt(this.#bytes, at, at + length);
@@ -382,7 +382,7 @@ function isAsciiOf(text: string, bytes: Uint8Array, at: number, length: number):
   if (text.length !== length) return false;
   for (let i = 0; i < length; i++) {
     const byte = bytes[at + i] ?? 0;
-    if (byte > ASCII_MAX || byte !== text.charCodeAt(i)) return false;
+    if (byte > MAX_ASCII || byte !== text.charCodeAt(i)) return false;
   }
   return true;
 }

@@ -13,13 +13,13 @@ export type PlainObject = Record<PropertyKey, unknown>;
 export type Leaf = Date | ArrayBuffer | ArrayBufferView;
 
 /** How deep containers may be nested. */
-export const DEPTH_MAX = 100;
+export const MAX_DEPTH = 100;
 /** V8 can't store more entries in a Map or Set. */
-export const COLLECTION_SIZE_MAX = 2 ** 24 - 1;
-export const BIGINT_BYTES_MAX = 64 * 1024;
-const BIGINT_END = 1n << BigInt(8 * BIGINT_BYTES_MAX);
+export const MAX_COLLECTION_SIZE = 2 ** 24 - 1;
+export const MAX_BIGINT_BYTES = 64 * 1024;
+const BIGINT_END = 1n << BigInt(8 * MAX_BIGINT_BYTES);
 /** Longer keys are cut off in error messages. */
-const SHOWN_KEY_LENGTH_MAX = 60;
+const MAX_SHOWN_KEY_LENGTH = 60;
 
 /** A position in a value that is being traversed: a container, and the current key in it. */
 export interface ValuePosition {
@@ -35,7 +35,7 @@ export function enter(container: object, parent: ValuePosition | null): ValuePos
     if (position.container === container) throw notStorable(parent, "a cycle");
   }
   const depth = parent === null ? 1 : parent.depth + 1;
-  if (depth > DEPTH_MAX) throw notStorable(parent, `a container nested in ${DEPTH_MAX} others`);
+  if (depth > MAX_DEPTH) throw notStorable(parent, `a container nested in ${MAX_DEPTH} others`);
   return { parent, container, depth, key: undefined };
 }
 
@@ -61,7 +61,7 @@ function pathOf(position: ValuePosition | null): string {
 
 function formatKey(key: unknown): string {
   if (typeof key === "string") {
-    return JSON.stringify(key.length > SHOWN_KEY_LENGTH_MAX ? `${key.slice(0, SHOWN_KEY_LENGTH_MAX)}…` : key);
+    return JSON.stringify(key.length > MAX_SHOWN_KEY_LENGTH ? `${key.slice(0, MAX_SHOWN_KEY_LENGTH)}…` : key);
   }
   if (typeof key === "bigint") return `${key < BIGINT_END ? key : "…"}n`;
   return isObject(key) || typeof key === "function" ? "…" : String(key);
@@ -77,7 +77,7 @@ export function checkPrimitive(value: unknown, position: ValuePosition | null): 
       break;
     case "bigint":
       if (value >= BIGINT_END || value <= -BIGINT_END) {
-        throw notStorable(position, `a bigint of more than ${BIGINT_BYTES_MAX} bytes`);
+        throw notStorable(position, `a bigint of more than ${MAX_BIGINT_BYTES} bytes`);
       }
       break;
     case "function":

@@ -22,12 +22,10 @@
 
 import { ByteReader, ByteWriter, textBytes } from "./bytes.ts";
 import {
-  BIGINT_BYTES_MAX,
   bytesOf,
   type Collection,
   checkPrimitive,
   copyOfLeaf,
-  DEPTH_MAX,
   dateAt,
   describeObject,
   elementOf,
@@ -41,6 +39,8 @@ import {
   isSet,
   keysOf,
   type Leaf,
+  MAX_BIGINT_BYTES,
+  MAX_DEPTH,
   notStorable,
   type PlainObject,
   setProperty,
@@ -84,10 +84,10 @@ export interface WriteOptions {
   /** Returns what is written for an object, such as the content of a draft. */
   readonly contentOf?: (value: object) => object;
   /** Writing stops with `TooManyBytes` after the first part with which the writer exceeds this length. */
-  readonly bytesMax?: number;
+  readonly maxBytes?: number;
 }
 
-/** See `WriteOptions.bytesMax`. */
+/** See `WriteOptions.maxBytes`. */
 export class TooManyBytes extends RangeError {}
 
 const AS_IT_IS: WriteOptions = {};
@@ -160,8 +160,8 @@ function write(writer: ByteWriter, value: unknown, at: ValuePosition | null, opt
     default:
       checkPrimitive(value, at);
   }
-  const { bytesMax } = options;
-  if (bytesMax !== undefined && writer.length > bytesMax) throw new TooManyBytes("the encoded value is too large");
+  const { maxBytes } = options;
+  if (maxBytes !== undefined && writer.length > maxBytes) throw new TooManyBytes("the encoded value is too large");
 }
 
 function writeNumber(writer: ByteWriter, value: number): void {
@@ -256,17 +256,17 @@ interface DecodingState {
 /** More than any value can contain. V8 decrements integers of this size without allocating. */
 const NO_LIMIT = 2 ** 30;
 /** A message can contain this many objects, and another one for every `BYTES_PER_OBJECT`. */
-const OBJECTS_MIN = 100_000;
+const MIN_OBJECTS = 100_000;
 const BYTES_PER_OBJECT = 16;
 /**
  * Engines hash numbers without a seed, so a sender can choose numbers that all collide, and filling a Map with them
  * takes quadratic time: about a second for this many. Hashes of text are seeded.
  */
-const NUMERIC_KEYS_MAX = 16_384;
+const MAX_NUMERIC_KEYS = 16_384;
 /** A few milliseconds. */
-export const USER_NUMERIC_KEYS_MAX = 1_024;
+export const MAX_USER_NUMERIC_KEYS = 1_024;
 /** Each takes up to 2 µs to decode, and as long again in a command. */
-const USER_PARTS_MAX = 32_768;
+const MAX_USER_PARTS = 32_768;
 const ELEMENTS_PER_PART = 8;
 /** Colliding bigints take several times as long. */
 const KEYS_PER_BIGINT = 16;
@@ -283,18 +283,18 @@ type OnDetachedRead = (collection: Collection, depth: number) => void;
  */
 export function readValue(reader: ByteReader, onDetached?: OnDetachedRead, depth = 0): unknown {
   // A state has no limit, because it must remain readable.
-  const objects = onDetached === undefined ? objectsMax(reader) : NO_LIMIT;
+  const objects = onDetached === undefined ? maxObjects(reader) : NO_LIMIT;
   return read(reader, { onDetached, objects, numericKeys: NO_LIMIT, parts: NO_LIMIT }, depth);
 }
 
 /** Like `readValue`, for untrusted input: also limits numeric keys. @throws RangeError, TypeError like `readValue` */
 export function readUntrusted(reader: ByteReader, isFromUser = false): unknown {
-  const numericKeys = isFromUser ? USER_NUMERIC_KEYS_MAX : NUMERIC_KEYS_MAX;
-  const parts = isFromUser ? USER_PARTS_MAX : NO_LIMIT;
-  return read(reader, { onDetached: undefined, objects: objectsMax(reader), numericKeys, parts }, 0);
+  const numericKeys = isFromUser ? MAX_USER_NUMERIC_KEYS : MAX_NUMERIC_KEYS;
+  const parts = isFromUser ? MAX_USER_PARTS : NO_LIMIT;
+  return read(reader, { onDetached: undefined, objects: maxObjects(reader), numericKeys, parts }, 0);
 }
 
-const objectsMax = ({ remaining }: ByteReader): number => OBJECTS_MIN + Math.floor(remaining / BYTES_PER_OBJECT);
+const maxObjects = ({ remaining }: ByteReader): number => MIN_OBJECTS + Math.floor(remaining / BYTES_PER_OBJECT);
 
 function read(reader: ByteReader, state: DecodingState, depth: number): unknown {
   const tag = reader.u8();
@@ -332,7 +332,7 @@ function checkKey(key: unknown, state: DecodingState): unknown {
   if (typeof key === "number") state.numericKeys--;
   else if (typeof key === "bigint") state.numericKeys -= KEYS_PER_BIGINT;
   if (state.numericKeys >= 0) return key;
-  const limits = `${NUMERIC_KEYS_MAX} numbers as keys, or ${USER_NUMERIC_KEYS_MAX} with a limited key or in a topic`;
+  const limits = `${MAX_NUMERIC_KEYS} numbers as keys, or ${MAX_USER_NUMERIC_KEYS} with a limited key or in a topic`;
   throw new RangeError(
     `Maps and Sets in a message can have at most ${limits}, and a bigint counts as ${KEYS_PER_BIGINT}: use text as keys, or an array`,
   );
@@ -345,7 +345,7 @@ function readCount(reader: ByteReader, state: DecodingState, itemsPerPart: numbe
   state.parts -= 1 + Math.floor(count / itemsPerPart);
   if (state.parts >= 0) return count;
   throw new RangeError(
-    `with a limited key or in a topic, a value can have at most ${USER_PARTS_MAX} objects and properties: send text or bytes`,
+    `with a limited key or in a topic, a value can have at most ${MAX_USER_PARTS} objects and properties: send text or bytes`,
   );
 }
 
@@ -353,7 +353,7 @@ function readObject(reader: ByteReader, tag: number, state: DecodingState, outer
   if (tag === Tag.date) return dateAt(reader.f64());
   if (tag === Tag.buffer) return readBuffer(reader);
   if (tag === Tag.view) return readView(reader);
-  if (outerDepth >= DEPTH_MAX) throw new RangeError(`a container is nested in ${DEPTH_MAX} others`);
+  if (outerDepth >= MAX_DEPTH) throw new RangeError(`a container is nested in ${MAX_DEPTH} others`);
   const { onDetached } = state;
   const depth = outerDepth + 1;
   const isDetached = tag === Tag.detachedMap || tag === Tag.detachedSet;
@@ -396,7 +396,7 @@ function readObject(reader: ByteReader, tag: number, state: DecodingState, outer
 
 function readBigint(reader: ByteReader): bigint {
   const length = reader.count();
-  if (length > BIGINT_BYTES_MAX) throw new RangeError(`a bigint of ${length} bytes is too large`);
+  if (length > MAX_BIGINT_BYTES) throw new RangeError(`a bigint of ${length} bytes is too large`);
   let digits = "";
   for (const byte of new Uint8Array(reader.raw(length)).reverse()) digits += byte.toString(16).padStart(2, "0");
   return BigInt(`0x0${digits}`);

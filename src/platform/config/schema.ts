@@ -1,7 +1,7 @@
 /** The schema of `cluster.config.json`, with defaults, and the rules that concern several fields. */
 
 import * as v from "valibot";
-import { DEFAULT_LIMITS, findLowLimit, type Limits, QUOTA_BYTES_MIN } from "../limits.ts";
+import { DEFAULT_LIMITS, findLowLimit, type Limits, MIN_QUOTA_BYTES } from "../limits.ts";
 import { suggestName } from "../options.ts";
 
 /** An object without unknown keys. The message for one suggests the key that was meant. */
@@ -13,7 +13,7 @@ const positive = v.pipe(v.number(), v.integer("must be a whole number"), v.minVa
 const quota = v.pipe(
   v.number(),
   v.safeInteger("must be a whole number"),
-  v.minValue(QUOTA_BYTES_MIN, `must be at least ${QUOTA_BYTES_MIN}`),
+  v.minValue(MIN_QUOTA_BYTES, `must be at least ${MIN_QUOTA_BYTES}`),
 );
 
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/;
@@ -74,7 +74,7 @@ export const configSchema = object({
     v.optional(positive, 3_000),
     v.description("The longest time without a leader after which a node starts an election, in milliseconds."),
   ),
-  clockDriftMax: v.pipe(
+  maxClockDrift: v.pipe(
     v.optional(
       v.nullable(v.pipe(v.number(), v.minValue(0, "must be at least 0"), v.maxValue(0.9, "must be at most 0.9"))),
       null,
@@ -117,14 +117,14 @@ export interface Config {
   readonly heartbeatMs: number;
   readonly electionTimeoutMinMs: number;
   readonly electionTimeoutMaxMs: number;
-  readonly clockDriftMax: number | null;
+  readonly maxClockDrift: number | null;
   readonly quotaBytes: number | null;
   readonly allowedOrigins: readonly string[];
   readonly limits: Limits;
 }
 
 /** The shortest election timeout, in heartbeats. Two heartbeats may then be lost without an election. */
-const HEARTBEATS_PER_TIMEOUT_MIN = 3;
+const MIN_HEARTBEATS_PER_TIMEOUT = 3;
 
 interface Problem {
   /** For example `nodes[0].url`. */
@@ -189,9 +189,9 @@ function findInvalidOrigin({ allowedOrigins }: Config): Problem | null {
 }
 
 function findTimingProblem({ heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs }: Config): Problem | null {
-  const leastMs = HEARTBEATS_PER_TIMEOUT_MIN * heartbeatMs;
+  const leastMs = MIN_HEARTBEATS_PER_TIMEOUT * heartbeatMs;
   if (electionTimeoutMinMs < leastMs) {
-    const message = `must be at least ${leastMs}, ${HEARTBEATS_PER_TIMEOUT_MIN} times heartbeatMs, not ${electionTimeoutMinMs}`;
+    const message = `must be at least ${leastMs}, ${MIN_HEARTBEATS_PER_TIMEOUT} times heartbeatMs, not ${electionTimeoutMinMs}`;
     return { field: "electionTimeoutMinMs", message };
   }
   if (electionTimeoutMaxMs <= electionTimeoutMinMs) {

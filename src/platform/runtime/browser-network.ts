@@ -30,7 +30,7 @@ function connect(url: string, options: SocketOptions, handlers: SocketHandlers):
   socket.onmessage = ({ data }: { data: unknown }) => {
     if (closed) return;
     if (!(data instanceof ArrayBuffer)) handlers.onText();
-    else if (data.byteLength > options.messageBytesMax) {
+    else if (data.byteLength > options.maxMessageBytes) {
       // Web pages may not close with this code, so only this side gets it.
       socket.close();
       finish(TOO_BIG, `a message of ${data.byteLength} bytes`);
@@ -57,7 +57,7 @@ function connect(url: string, options: SocketOptions, handlers: SocketHandlers):
 
 export const network: Network = {
   // Chromium's longest delay. It counts an attempt that is closed during the delay as another failure.
-  connectDelayMsMax: 5_000,
+  maxConnectDelayMs: 5_000,
   connect,
   listen: () => Promise.reject(invalidArgument("This runtime can't listen for WebSocket connections.")),
 };

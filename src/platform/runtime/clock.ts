@@ -17,12 +17,12 @@ const defer: (run: () => void) => void =
   typeof setImmediate === "function" ? (run) => void setImmediate(run) : (run) => void setTimeout(run, 0);
 
 /** Runtimes treat a longer delay as 1 ms. */
-const TIMER_MS_MAX = 2 ** 31 - 1;
+const MAX_TIMER_MS = 2 ** 31 - 1;
 
 function setTimer(delayMs: number, fire: () => void): Timer {
   let handle: ReturnType<typeof setTimeout>;
   const wait = (leftMs: number): void => {
-    const nowMs = Math.min(Math.max(0, Math.ceil(leftMs)), TIMER_MS_MAX);
+    const nowMs = Math.min(Math.max(0, Math.ceil(leftMs)), MAX_TIMER_MS);
     handle = setTimeout(() => (leftMs > nowMs ? wait(leftMs - nowMs) : fire()), nowMs);
   };
   wait(delayMs);

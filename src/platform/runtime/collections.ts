@@ -68,7 +68,7 @@ export class List<T> implements Iterable<T> {
 }
 
 /** A map is copied after this many additions, or after as many as it has entries if that is more. */
-const ADDED_MIN = 1_024;
+const MIN_ADDED = 1_024;
 
 /** Like a `Map`, with the same order of iteration. */
 export class ShortLivedMap<Key, Value> {
@@ -88,7 +88,7 @@ export class ShortLivedMap<Key, Value> {
   }
 
   set(key: Key, value: Value): void {
-    if (++this.#added > Math.max(ADDED_MIN, this.#map.size)) {
+    if (++this.#added > Math.max(MIN_ADDED, this.#map.size)) {
       this.#map = new Map(this.#map);
       this.#added = 0;
     }

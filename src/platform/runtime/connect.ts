@@ -47,7 +47,7 @@ const canHelp = (protection: Protection, error: Error): boolean =>
   protection === "none" ? mayBePlainText(error) : isUntrusted(error);
 
 export function connect(url: string, options: SocketOptions, handlers: SocketHandlers): Socket {
-  const { security, messageBytesMax } = options;
+  const { security, maxMessageBytes } = options;
   const encryption = security?.encryption;
   const left = [...protectionsOf(url, security ?? {})];
   let certificate: string | undefined;
@@ -58,7 +58,7 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
     const address = protection === "none" ? url : url.replace(/^ws:/, "wss:");
     const mask = needsNoMask(address) ? { generateMask: leaveMaskAtZero } : {};
     // Bun reads TLS options from `tls`.
-    const settings = { ...SOCKET_OPTIONS, ...mask, ...tls, tls, maxPayload: messageBytesMax };
+    const settings = { ...SOCKET_OPTIONS, ...mask, ...tls, tls, maxPayload: maxMessageBytes };
     const socket = new WebSocket(address, settings);
     let hasOpened = false;
     let failure: Error | undefined;

@@ -53,7 +53,7 @@ const CHECK_MS = 100;
 /** The major device number of disks on macOS, where the types of file systems have no fixed numbers. */
 const MACOS_DISK = 1;
 /** The longest address of a socket. A path may be longer, and would be truncated. */
-const ADDRESS_BYTES_MAX = process.platform === "linux" ? 107 : 103;
+const MAX_ADDRESS_BYTES = process.platform === "linux" ? 107 : 103;
 
 let ownStart: Promise<string> | undefined;
 
@@ -176,11 +176,11 @@ async function isLocal(folder: string): Promise<boolean> {
 async function withSocketAddress<T>(folder: string, name: string, use: (address: string) => Promise<T>): Promise<T> {
   if (process.platform === "win32") return use(`\\\\.\\pipe\\conclave-${name}`);
   const file = path.join(folder, name);
-  if (Buffer.byteLength(file) <= ADDRESS_BYTES_MAX) return use(file);
+  if (Buffer.byteLength(file) <= MAX_ADDRESS_BYTES) return use(file);
   if ("Deno" in globalThis) {
     // The other ways need far more permissions.
     const relative = path.relative(process.cwd(), file);
-    if (Buffer.byteLength(relative) <= ADDRESS_BYTES_MAX) return use(relative);
+    if (Buffer.byteLength(relative) <= MAX_ADDRESS_BYTES) return use(relative);
   }
   if (process.platform !== "linux") {
     const link = `/tmp/conclave-${nanoid()}`; // The path of `os.tmpdir` is long on macOS.

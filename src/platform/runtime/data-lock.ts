@@ -21,7 +21,7 @@ export const LOCK_FILE = "lock";
 const GENERATION = /^lock(?:\.g(\d+))?$/;
 /** The version of the content of a lock file. */
 const FORMAT_VERSION = 1;
-const ATTEMPTS_MAX = 5;
+const MAX_ATTEMPTS = 5;
 
 /** @throws ConclaveError `DATA_LOCKED`, or an error of the system. Then this call leaves no file in the folder */
 export async function lockFolder(folder: string): Promise<FolderLock & { readonly owner: Owner }> {
@@ -79,7 +79,7 @@ export async function findOwner(folder: string): Promise<Owner | null> {
 
 /** Returns the path of the lock file. @throws ConclaveError `DATA_LOCKED` */
 async function createLockFile(folder: string, draft: string): Promise<string> {
-  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+  for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     const before = await listGenerations(folder);
     await findStaleFiles(folder, before);
     const generation = Math.max(-1, ...before) + 1;

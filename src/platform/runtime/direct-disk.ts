@@ -6,7 +6,7 @@ import { checkSameFile, disk, EXACT, fileOf, openHandle, writeAll } from "./disk
 import type { Disk, DiskFile, OpenMode } from "./environment.ts";
 
 /** Smaller writes and flushes use the main thread: they take less time than waking a thread of the pool. */
-const DIRECT_BYTES_MAX = 64 * 1024;
+const MAX_DIRECT_BYTES = 64 * 1024;
 
 /** Up to this duration, a flush on the main thread costs less than one on the thread pool, which wakes two threads. */
 const SLOW_FLUSH_MS = 5;
@@ -31,7 +31,7 @@ export class Flusher {
   /** Calls one of the two functions. */
   async flush(unflushedBytes: number, onMainThread: () => void, onThreadPool: () => Promise<void>): Promise<void> {
     const startMs = this.#nowMs();
-    if (this.#isDirect && unflushedBytes <= DIRECT_BYTES_MAX) {
+    if (this.#isDirect && unflushedBytes <= MAX_DIRECT_BYTES) {
       onMainThread();
       const endMs = this.#nowMs();
       const durationMs = endMs - startMs;
@@ -65,7 +65,7 @@ async function open(file: string, mode: OpenMode): Promise<DiskFile> {
     write: (offset, chunks) => {
       const bytes = chunks.reduce((sum, { byteLength }) => sum + byteLength, 0);
       unflushedBytes += bytes;
-      if (bytes > DIRECT_BYTES_MAX) return pooled.write(offset, chunks);
+      if (bytes > MAX_DIRECT_BYTES) return pooled.write(offset, chunks);
       return writeAll(offset, chunks, (some, position) => fs.writevSync(handle.fd, some, position));
     },
     sync: (expectedPath) => {

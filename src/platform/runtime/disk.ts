@@ -13,14 +13,14 @@ const CHUNKS_PER_WRITE = 1024;
  * A stalled disk must leave threads to the program, for DNS and its own files. libuv's pool has four; that of Bun has
  * one for each processor, and at least two.
  */
-const THREADS_MAX = "Bun" in globalThis && availableParallelism() < 4 ? 1 : 2;
+const MAX_THREADS = "Bun" in globalThis && availableParallelism() < 4 ? 1 : 2;
 
 let threads = 0;
 const waiting: (() => void)[] = [];
 
 /** Runs an operation that uses one thread of the pool at a time. Operations start in the order of the calls. */
 async function inPool<T>(operation: () => Promise<T>): Promise<T> {
-  if (threads < THREADS_MAX) threads++;
+  if (threads < MAX_THREADS) threads++;
   else await new Promise<void>((resolve) => waiting.push(resolve));
   try {
     return await operation();

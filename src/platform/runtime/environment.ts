@@ -78,7 +78,7 @@ export const NOTHING_LISTENS = "nothing listens there";
 /** The part of the WebSocket protocol (RFC 6455) that links use. */
 export interface Network {
   /** The longest time for which the runtime delays a new connection, after others have failed. Default: 0. */
-  readonly connectDelayMsMax?: number;
+  readonly maxConnectDelayMs?: number;
   /** Opens a connection. A failure to connect is reported by `onClose`. */
   connect(url: string, options: SocketOptions, handlers: SocketHandlers): Socket;
   /** @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
@@ -87,7 +87,7 @@ export interface Network {
 
 export interface SocketOptions {
   /** A longer message of the other side closes the connection with 1009. */
-  readonly messageBytesMax: number;
+  readonly maxMessageBytes: number;
   readonly security?: Security | undefined;
 }
 
@@ -100,9 +100,9 @@ export interface ListenOptions extends SocketOptions {
   /** Connections from web pages of other origins are rejected with HTTP 403. */
   readonly allowedOrigins: readonly string[];
   /** The most open WebSockets that have finished their handshake. Then new ones are rejected with HTTP 503. */
-  readonly connectionsMax: number;
+  readonly maxConnections: number;
   /** A connection that sends more than this before `endHandshake` is called is closed. Default: unlimited. */
-  readonly handshakeBytesMax?: number;
+  readonly maxHandshakeBytes?: number;
   /** How long a connection may take to become a WebSocket before it is broken. Default: 10,000 ms. */
   readonly upgradeTimeoutMs?: number;
   /** The URL of the process begins with wss://, so it must be reached over TLS. */
@@ -167,7 +167,7 @@ export interface AcceptedSocket extends Socket {
   readonly channel: Channel;
   handle(handlers: Omit<SocketHandlers, "onOpen">): void;
   /**
-   * Lifts `handshakeBytesMax`, because the other side is known now.
+   * Lifts `maxHandshakeBytes`, because the other side is known now.
    *
    * @param addIncomplete gets each change of the bytes that are buffered for a message. False breaks the connection
    */

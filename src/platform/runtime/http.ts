@@ -35,7 +35,7 @@ export interface HttpRequest {
   readonly answerTimeoutMs?: number;
 }
 
-const CONNECTIONS_MAX = 64;
+const MAX_CONNECTIONS = 64;
 const CONNECT_TIMEOUT_MS = 2_000;
 /** Finds out when the other host has failed. */
 const KEEP_ALIVE_MS = 5_000;
@@ -44,8 +44,8 @@ const NOT_CONNECTED =
   /^(ECONNREFUSED|ConnectionRefused|FailedToOpenSocket|ENOTFOUND|EAI_AGAIN|EHOSTUNREACH|ENETUNREACH|ERR_SSL_.*_ALERT_.*)$/;
 
 const createAgents = () => ({
-  "http:": new HttpAgent({ keepAlive: true, maxSockets: CONNECTIONS_MAX }),
-  "https:": new HttpsAgent({ keepAlive: true, maxSockets: CONNECTIONS_MAX }),
+  "http:": new HttpAgent({ keepAlive: true, maxSockets: MAX_CONNECTIONS }),
+  "https:": new HttpsAgent({ keepAlive: true, maxSockets: MAX_CONNECTIONS }),
 });
 
 export class HttpClient {

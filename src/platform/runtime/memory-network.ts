@@ -29,7 +29,7 @@ const CLOSE_TIMEOUT_MS = 1_000;
 /** One end of a connection. What it sends arrives in a later turn of the event loop, in order. */
 class SocketEnd {
   readonly #clock: Clock;
-  readonly #messageBytesMax: number;
+  readonly #maxMessageBytes: number;
   /** While this returns true, sent items wait. */
   readonly #isCut: () => boolean;
   other: SocketEnd | null = null;
@@ -40,9 +40,9 @@ class SocketEnd {
   #isClosed = false;
   #closeTimer: Timer | null = null;
 
-  constructor(clock: Clock, messageBytesMax: number, isCut: () => boolean) {
+  constructor(clock: Clock, maxMessageBytes: number, isCut: () => boolean) {
     this.#clock = clock;
-    this.#messageBytesMax = messageBytesMax;
+    this.#maxMessageBytes = maxMessageBytes;
     this.#isCut = isCut;
   }
 
@@ -111,7 +111,7 @@ class SocketEnd {
 
   receive(message: Uint8Array): void {
     if (this.#isClosed) return;
-    if (message.byteLength <= this.#messageBytesMax) this.handlers?.onMessage(message);
+    if (message.byteLength <= this.#maxMessageBytes) this.handlers?.onMessage(message);
     else {
       this.other?.closed(TOO_BIG, "");
       this.closed(TOO_BIG, "");
@@ -147,8 +147,8 @@ export function connectInMemory(
   listener: MemoryListener | null,
   isCut: () => boolean = () => false,
 ): MemoryConnection {
-  const near = new SocketEnd(clock, options.messageBytesMax, isCut);
-  const far = new SocketEnd(clock, listener?.options.messageBytesMax ?? 0, isCut);
+  const near = new SocketEnd(clock, options.maxMessageBytes, isCut);
+  const far = new SocketEnd(clock, listener?.options.maxMessageBytes ?? 0, isCut);
   near.other = far;
   far.other = near;
   near.handlers = handlers;

@@ -20,10 +20,10 @@ import { withTls } from "./tls-front.ts";
 import { warnOnce } from "./warning.ts";
 import { attach, SOCKET_OPTIONS, TOO_BIG, wrap } from "./web-socket.ts";
 
-/** How long a connection may take to ask for a WebSocket. Idle connections would use up `connectionsMax`. */
+/** How long a connection may take to ask for a WebSocket. Idle connections would use up `maxConnections`. */
 const UPGRADE_TIMEOUT_MS = 10_000;
 /** The most connections that have not finished their handshake, HTTP requests included. */
-const STRANGERS_MAX = 1_000;
+const MAX_STRANGERS = 1_000;
 
 const PORTS: unique symbol = Symbol.for("conclave.ports");
 
@@ -41,19 +41,19 @@ function acceptor(
   getFingerprint: (stream: TLSSocket) => string | undefined,
   isClosing = () => false,
 ) {
-  const strangers = new Strangers(STRANGERS_MAX);
+  const strangers = new Strangers(MAX_STRANGERS);
   let acceptedCount = 0;
   const server = new WebSocketServer({
     ...SOCKET_OPTIONS,
     noServer: true,
-    maxPayload: options.messageBytesMax,
+    maxPayload: options.maxMessageBytes,
     verifyClient: ({ req }, decide) => {
       const { origin } = req.headers;
       const admission = admit(options.security, channelOf(req));
       // With `insecure`, programs connect by any name, such as that of a service. Browsers are known by their origin.
       const hostDenial = options.security?.isInsecure && origin === undefined ? null : findHostDenial(req, options);
       if (origin !== undefined && !options.allowedOrigins.includes(origin)) decide(false, 403, "origin not allowed");
-      else if (acceptedCount >= options.connectionsMax) decide(false, 503, "too many connections");
+      else if (acceptedCount >= options.maxConnections) decide(false, 503, "too many connections");
       else if (admission.type !== "admitted") decide(false, REJECTION_STATUS[admission.type], admission.reason);
       else if (hostDenial !== null) decide(false, 403, hostDenial);
       else if (isClosing()) decide(false, 503, "the server is closing");
@@ -66,7 +66,7 @@ function acceptor(
     const channel = channelOf(request);
     server.handleUpgrade(request, stream, head, (socket) => {
       const handle = (handlers: Omit<SocketHandlers, "onOpen">): void => attach(socket, handlers);
-      const liftLimit = limitHandshake(stream, socket, options.handshakeBytesMax);
+      const liftLimit = limitHandshake(stream, socket, options.maxHandshakeBytes);
       const endHandshake: AcceptedSocket["endHandshake"] = (addIncomplete) => {
         liftLimit();
         if (addIncomplete !== undefined) countIncomplete(stream, socket, addIncomplete);
@@ -94,16 +94,16 @@ function acceptor(
 }
 
 /**
- * Closes a connection that sends more than `bytesMax` during its handshake. `ws` would buffer up to `messageBytesMax` for each,
+ * Closes a connection that sends more than `maxBytes` during its handshake. `ws` would buffer up to `maxMessageBytes` for each,
  * which is too much for unknown peers. Has no effect on Bun, whose streams emit no data events.
  *
  * @returns lifts the limit
  */
-function limitHandshake(stream: Duplex, socket: WebSocket, bytesMax = Number.POSITIVE_INFINITY): () => void {
+function limitHandshake(stream: Duplex, socket: WebSocket, maxBytes = Number.POSITIVE_INFINITY): () => void {
   let bytes = 0;
   const count = (chunk: Uint8Array): void => {
     bytes += chunk.byteLength;
-    if (bytes <= bytesMax) return;
+    if (bytes <= maxBytes) return;
     // As `ws` does for a message that is too large: reads and drops the rest.
     stream.removeAllListeners("data");
     stream.resume();

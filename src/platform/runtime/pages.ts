@@ -9,7 +9,7 @@ import { channelOf } from "./exposure.ts";
 import { findHostDenial } from "./host-header.ts";
 
 /** The longest text that a page accepts. */
-const BODY_BYTES_MAX = 64 * 1024;
+const MAX_BODY_BYTES = 64 * 1024;
 
 /** The HTTP status for a connection that is not admitted. */
 export const REJECTION_STATUS = { forbidden: 403, "plain-text": 426 } as const;
@@ -43,8 +43,8 @@ async function respond(page: Page, request: IncomingMessage, options: ListenOpti
     const query = new URLSearchParams(url.split("?")[1]);
     if (method === "GET") return answer({ query, host, origin, body: "" });
     // The HTTP parser reads no more than this length.
-    const isBounded = Number(headers["content-length"]) <= BODY_BYTES_MAX;
-    if (!isBounded) return { status: 413, body: `At most ${BODY_BYTES_MAX} bytes, with their length.\n` };
+    const isBounded = Number(headers["content-length"]) <= MAX_BODY_BYTES;
+    if (!isBounded) return { status: 413, body: `At most ${MAX_BODY_BYTES} bytes, with their length.\n` };
     return answer({ query, host, origin, body: await text(request) });
   }
   const { status, reason } = denial;

@@ -7,12 +7,12 @@ import type { Socket } from "node:net";
  * milliseconds, so silent connections cannot keep others out.
  */
 export class Strangers {
-  readonly #countMax: number;
+  readonly #maxCount: number;
   /** By the address of the other side, because TLS and HTTP pass a connection on as different objects. */
   readonly #connections = new Map<string, Socket>();
 
-  constructor(countMax: number) {
-    this.#countMax = countMax;
+  constructor(maxCount: number) {
+    this.#maxCount = maxCount;
   }
 
   add(connection: Socket): void {
@@ -21,7 +21,7 @@ export class Strangers {
     connection.once("close", () => {
       if (this.#connections.get(address) === connection) this.#connections.delete(address);
     });
-    if (this.#connections.size <= this.#countMax) return;
+    if (this.#connections.size <= this.#maxCount) return;
     const [oldest] = this.#connections;
     if (oldest === undefined) return;
     this.#connections.delete(oldest[0]);

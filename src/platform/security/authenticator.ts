@@ -6,7 +6,7 @@
 import type { Identity } from "./rights.ts";
 
 /** The longest key or token that fits into a proof. */
-export const KEY_LENGTH_MAX = 15 * 1024;
+export const MAX_KEY_LENGTH = 15 * 1024;
 
 /** The data that both sides have exchanged before a proof, which covers all of it. */
 export interface Exchange {

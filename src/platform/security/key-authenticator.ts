@@ -6,7 +6,7 @@ import { ConclaveError, messageOf } from "../errors.ts";
 import { warnOnce } from "../runtime/warning.ts";
 import type { Authenticator, Exchange, Verifier } from "./authenticator.ts";
 import { checkGrant, findForgedSubject, identityOf, parseGrant } from "./grant.ts";
-import { GRANTS_MAX, isAccessKey, type Key, parseKey, secretOf } from "./key.ts";
+import { isAccessKey, type Key, MAX_GRANTS, parseKey, secretOf } from "./key.ts";
 import type { Grant, Identity } from "./rights.ts";
 import { REVOKED } from "./security.ts";
 
@@ -40,7 +40,7 @@ const statementSchema = v.object({
   certificate: v.nullable(v.string()),
 });
 const proofSchema = v.union([
-  v.object({ grants: v.pipe(v.array(v.string()), v.maxLength(GRANTS_MAX)), mac: v.string() }),
+  v.object({ grants: v.pipe(v.array(v.string()), v.maxLength(MAX_GRANTS)), mac: v.string() }),
   v.object({ token: v.string() }),
 ]);
 

@@ -11,7 +11,7 @@
 import { createHash, createHmac, createPublicKey, hkdfSync, type KeyObject, randomBytes } from "node:crypto";
 import { ConclaveError, invalidArgument } from "../errors.ts";
 import { checkNoOptions } from "../options.ts";
-import { KEY_LENGTH_MAX } from "./authenticator.ts";
+import { MAX_KEY_LENGTH } from "./authenticator.ts";
 import { derivePrivateKey } from "./certificate.ts";
 import { findForgedSubject, parseGrant } from "./grant.ts";
 import type { Grant } from "./rights.ts";
@@ -23,7 +23,7 @@ const ACCESS_PREFIX = "conclave-access-";
 export const INVITATION_PREFIX = "conclave-invitation-";
 
 /** How often keys can be derived from each other. */
-export const GRANTS_MAX = 8;
+export const MAX_GRANTS = 8;
 
 /** The key pair of a cluster. Holders of derived keys have only the public half, so they can verify nodes but not pose as one. */
 export interface Authority {
@@ -117,7 +117,7 @@ function parseAccessKey(text: string): Key | string {
     const publicKey = createPublicKey({ key: Buffer.from(json.authority, "base64url"), format: "der", type: "spki" });
     const secret = Buffer.from(json.secret, "base64url");
     json.grants.forEach(parseGrant);
-    if (json.grants.length === 0 || json.grants.length > GRANTS_MAX || secret.byteLength !== SECRET_BYTES)
+    if (json.grants.length === 0 || json.grants.length > MAX_GRANTS || secret.byteLength !== SECRET_BYTES)
       throw new RangeError("incomplete");
     return { authority: authorityOf(publicKey), grants: json.grants, secret, parent: secret };
   } catch {
@@ -127,8 +127,8 @@ function parseAccessKey(text: string): Key | string {
 
 /** Returns a key that can do what the given one can, within the limits of the grant. */
 export function deriveKey({ authority, grants, parent }: Key, grant: Grant): string {
-  if (grants.length === GRANTS_MAX) {
-    throw invalidArgument(`This key was derived ${GRANTS_MAX} times, which is the maximum.`);
+  if (grants.length === MAX_GRANTS) {
+    throw invalidArgument(`This key was derived ${MAX_GRANTS} times, which is the maximum.`);
   }
   const id = grant.id ?? randomBytes(6).toString("base64url");
   const text = JSON.stringify({ ...parseGrant(JSON.stringify(grant)), id });
@@ -140,8 +140,8 @@ export function deriveKey({ authority, grants, parent }: Key, grant: Grant): str
     secret: secretOf(parent, [text]).toString("base64url"),
   };
   const key = ACCESS_PREFIX + Buffer.from(JSON.stringify(json)).toString("base64url");
-  if (key.length <= KEY_LENGTH_MAX) return key;
-  const problem = `The key would have ${key.length} characters, of at most ${KEY_LENGTH_MAX}`;
+  if (key.length <= MAX_KEY_LENGTH) return key;
+  const problem = `The key would have ${key.length} characters, of at most ${MAX_KEY_LENGTH}`;
   throw invalidArgument(`${problem}. Allow a common prefix instead of many names.`);
 }
 

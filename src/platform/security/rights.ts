@@ -120,9 +120,9 @@ export function findMissingRight(identity: Identity, required: Right): string | 
 }
 
 /** The most characters of a name that an error or a log repeats. */
-const QUOTED_LENGTH_MAX = 100;
+const MAX_QUOTED_LENGTH = 100;
 
-const quote = (name: string): string => JSON.stringify(shorten(name, QUOTED_LENGTH_MAX));
+const quote = (name: string): string => JSON.stringify(shorten(name, MAX_QUOTED_LENGTH));
 
 /** Returns why a process may not touch one of the scopes, or null if it may touch all. */
 export function findMissingScope({ grants }: Pick<Identity, "grants">, scopes: Iterable<Scope>): string | null {

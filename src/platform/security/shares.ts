@@ -12,7 +12,7 @@ const ACCOUNT_SHARE = 1 / 8;
 export const TIME_SHARE = 1 / 4;
 const BURST_MS = 250;
 /** The most that one piece of work costs. It may have taken longer because the process was paused. */
-const WORK_MS_MAX = 500;
+const MAX_WORK_MS = 500;
 /** For the work that can't be measured, such as that of the disk and of the receivers of a message. */
 export const HANDLED_BYTES_PER_MS = 32 * 1024;
 /** For the work to receive or to send a message. */
@@ -60,7 +60,7 @@ export class TimeShare {
 
   charge(workMs: number): void {
     const fromMs = Math.max(this.#paidMs, this.#clock.nowMs() - BURST_MS / TIME_SHARE);
-    this.#paidMs = fromMs + Math.min(workMs, WORK_MS_MAX) / TIME_SHARE;
+    this.#paidMs = fromMs + Math.min(workMs, MAX_WORK_MS) / TIME_SHARE;
   }
 
   /** The time for which the process must not work for the account; 0 or less if it may. */

@@ -42,7 +42,7 @@ export interface DirectoryParts {
 /** Name and URL of a process, as in its hello. */
 type ProcessAddress = Pick<Peer["hello"], "name" | "url">;
 
-const NAMES_MAX = 10_000;
+const MAX_NAMES = 10_000;
 /** The `retryAfterMs` of a full directory. */
 const NAMES_RETRY_MS = 1_000;
 
@@ -113,8 +113,8 @@ export function directoryActor(
     if (existing !== undefined && existing.owner !== peer) {
       throw new ConclaveError("FORBIDDEN", `Another process has registered the name ${name}.`);
     }
-    if (existing === undefined && entries.size >= NAMES_MAX) {
-      throw busy(`The directory is full: it holds ${NAMES_MAX} names.`, NAMES_RETRY_MS);
+    if (existing === undefined && entries.size >= MAX_NAMES) {
+      throw busy(`The directory is full: it holds ${MAX_NAMES} names.`, NAMES_RETRY_MS);
     }
   };
 

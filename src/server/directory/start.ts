@@ -44,8 +44,8 @@ export async function startDirectory(options: DirectoryOptions): Promise<Running
     cluster,
     name: DIRECTORY_ACTOR,
     url,
-    linkLimits: { messageBytesMax: limits.messageBytesMax, sendBufferBytesMax: limits.sendBufferBytesMax },
-    mailboxMax: limits.mailboxMax,
+    linkLimits: { maxMessageBytes: limits.maxMessageBytes, maxSendBufferBytes: limits.maxSendBufferBytes },
+    maxMailboxSize: limits.maxMailboxSize,
     onEvent,
   });
   system.spawn(DIRECTORY_ACTOR, directoryProtocol, (context) =>
@@ -53,7 +53,7 @@ export async function startDirectory(options: DirectoryOptions): Promise<Running
   );
   const { host, port, allowedOrigins } = options;
   const listening = await system
-    .listen({ host, port, allowedOrigins, connectionsMax: limits.connectionsMax })
+    .listen({ host, port, allowedOrigins, maxConnections: limits.maxConnections })
     .catch(async (error) => {
       await system.close();
       if (!hasCode(error, "ADDRESS_IN_USE", "LISTEN_FAILED")) throw error;

@@ -9,11 +9,11 @@ import { SingleRequests } from "../membership/single-requests.ts";
 import { describeFailures, describeReplicaAt, findNewest, isVacant, resolveAll } from "./search.ts";
 
 /** The replica searches for others before it answers. */
-const ANSWER_MS_MAX = 20_000;
+const MAX_ANSWER_MS = 20_000;
 /** It may have to restore a large backup. */
-const START_MS_MAX = 300_000;
+const MAX_START_MS = 300_000;
 /** It does not listen while it restarts. */
-const SILENT_MS_MAX = 20_000;
+const MAX_SILENT_MS = 20_000;
 const POLL_MS = 100;
 
 export interface StartClusterOptions {
@@ -46,9 +46,9 @@ export async function startClusterOfReplicas(options: StartClusterOptions): Prom
       throw new ConclaveError("UNREACHABLE", `No replica answers. ${tried}. Start the replicas first.`);
     }
     if (address === undefined || replica == null) throw unknownReplica(id, replicas);
-    await requests.ask(address, { type: "start-cluster", isForced: forceNewCluster !== undefined }, ANSWER_MS_MAX);
+    await requests.ask(address, { type: "start-cluster", isForced: forceNewCluster !== undefined }, MAX_ANSWER_MS);
     const startMs = clock.nowMs();
-    for (let seenMs = startMs; clock.nowMs() < Math.min(startMs + START_MS_MAX, seenMs + SILENT_MS_MAX); ) {
+    for (let seenMs = startMs; clock.nowMs() < Math.min(startMs + MAX_START_MS, seenMs + MAX_SILENT_MS); ) {
       await sleep(clock, POLL_MS);
       const finding = await describeReplicaAt(requests, address);
       const { replica: now } = finding;

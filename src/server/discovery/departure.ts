@@ -10,9 +10,9 @@ import type { Membership } from "../membership/membership.ts";
 import type { Discovery } from "./discovery.ts";
 
 /** Less than the 30 s for which Kubernetes and ECS wait for a process to end. */
-const LEAVE_MS_MAX = 20_000;
+const MAX_LEAVE_MS = 20_000;
 /** Without a link to a majority, no leader can remove this replica. It waits only for links that are made again. */
-const ISOLATED_MS_MAX = 1_000;
+const MAX_ISOLATED_MS = 1_000;
 const RETRY_MS = 20;
 
 type DepartureContext = Pick<NodeContext, "clock" | "raft" | "peers" | "url" | "actor" | "onEvent">;
@@ -62,7 +62,7 @@ export class Departure {
     for (let attempt = 0; !signal.aborted; attempt++) {
       const isPresent = (voter: string): boolean => voter === id || peers.isLinked(voter);
       if (getLeader(raft) !== null || hasQuorum(getConfiguration(raft), isPresent)) connectedMs = clock.nowMs();
-      if (clock.nowMs() - startMs > LEAVE_MS_MAX || clock.nowMs() - connectedMs > ISOLATED_MS_MAX) break;
+      if (clock.nowMs() - startMs > MAX_LEAVE_MS || clock.nowMs() - connectedMs > MAX_ISOLATED_MS) break;
       // A replica that was just removed hears from no leader.
       const other = peers.all[attempt % peers.all.length]?.url;
       const url: string = redirect ?? getLeaderView(this.#context).leader?.url ?? other ?? this.#context.url;

@@ -26,7 +26,7 @@ import { type Admission, notLeader } from "../requests/admission.ts";
 import { type Candidate, chooseVoters } from "./voters.ts";
 
 /** Each member has the whole state, and a link to every other one. */
-const MEMBERS_MAX = 64;
+const MAX_MEMBERS = 64;
 /** A replica with an open link is absent if it has not responded for this many election timeouts. */
 const SILENT_TIMEOUTS = 2;
 /** While a replica leaves, the others count only if they have responded since. The leader waits this long for that. */
@@ -87,8 +87,8 @@ export class MemberKeeper {
       throw new ConclaveError("NAME_TAKEN", `${id} is a member with other data. Empty the data directory of this one.`);
     }
     const count = new Set([...configuration.members.map((one) => one.id), ...this.#joining.keys(), id]).size;
-    if (member === undefined && count > MEMBERS_MAX) {
-      const message = `The cluster has ${MEMBERS_MAX} replicas already. Let further processes use connect, not join.`;
+    if (member === undefined && count > MAX_MEMBERS) {
+      const message = `The cluster has ${MAX_MEMBERS} replicas already. Let further processes use connect, not join.`;
       throw new ConclaveError("CONFIG_INVALID", message);
     }
     this.#joining.set(id, request);
@@ -167,10 +167,10 @@ export class MemberKeeper {
 
   #isAbsent(id: string, leader: Leader): boolean {
     const { raft, peers } = this.#context;
-    const silentMsMax = SILENT_TIMEOUTS * raft.config.electionTimeoutMaxMs;
+    const maxSilentMs = SILENT_TIMEOUTS * raft.config.electionTimeoutMaxMs;
     if (id === raft.config.id) return false;
     const isDoubtful = this.#leaving.size > 0 && !hasRespondedSince(leader, id, raft.nowMs - CONFIRM_MS);
-    return !peers.isLinked(id) || isDoubtful || this.#getSilentMs(id, leader) > silentMsMax;
+    return !peers.isLinked(id) || isDoubtful || this.#getSilentMs(id, leader) > maxSilentMs;
   }
 
   /** The link to a host that has just failed looks open. Fewer voters must not depend on such a one. */

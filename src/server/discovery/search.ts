@@ -6,9 +6,9 @@ import { isUrl, normalUrl } from "../../transport/mailbox/index.ts";
 import type { ReplicaDescription } from "../../transport/protocol/discovery.ts";
 import type { SingleRequests } from "../membership/single-requests.ts";
 
-const ADDRESSES_MAX = 256;
+const MAX_ADDRESSES = 256;
 /** The resolver of the system waits 5 s for each name server that is down. */
-const LOOKUP_MS_MAX = 12_000;
+const MAX_LOOKUP_MS = 12_000;
 
 /** The answer at an address, or why there was none. */
 export type Finding = { readonly address: string } & (
@@ -70,13 +70,13 @@ export async function resolveAll(
       failure = messageOf(error);
     }
   }
-  return { resolved: [...new Set(resolved)].sort().slice(0, ADDRESSES_MAX), failure };
+  return { resolved: [...new Set(resolved)].sort().slice(0, MAX_ADDRESSES), failure };
 }
 
 function lookUp(resolver: Pick<Resolver, "lookup">, clock: Clock, name: string): Promise<string[]> {
   return new Promise((resolve, reject) => {
     const lookup = resolver.lookup(name);
-    const timer = clock.setTimer(LOOKUP_MS_MAX, () => reject(new Error("the name service does not answer")));
+    const timer = clock.setTimer(MAX_LOOKUP_MS, () => reject(new Error("the name service does not answer")));
     void lookup.then(resolve, reject).finally(() => timer.cancel());
   });
 }
@@ -101,13 +101,13 @@ export const isVacant = (finding: Finding): boolean =>
   finding.replica === null && finding.failure.includes(NOTHING_LISTENS);
 
 /** The most addresses that a message lists. */
-const LISTED_MAX = 5;
+const MAX_LISTED = 5;
 
 /** Lists the addresses that have not answered, with the reasons. */
 export function describeFailures(findings: readonly Finding[]): string {
   const failures = findings.flatMap((one) => (one.replica === null ? [`${one.address} (${one.failure})`] : []));
-  const rest = failures.length > LISTED_MAX ? ` and ${failures.length - LISTED_MAX} more` : "";
-  return failures.slice(0, LISTED_MAX).join(", ") + rest;
+  const rest = failures.length > MAX_LISTED ? ` and ${failures.length - MAX_LISTED} more` : "";
+  return failures.slice(0, MAX_LISTED).join(", ") + rest;
 }
 
 /** Returns the replica with the most up-to-date log (paper, section 5.4.1); undefined if none has a log. */

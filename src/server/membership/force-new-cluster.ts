@@ -15,7 +15,7 @@ import type { NodeOptions } from "../options.ts";
 import { getLatestSnapshot, Recovery, toEntry } from "../recovery.ts";
 import { type GenerationOptions, startGeneration } from "./generation.ts";
 
-const READ_BYTES_MAX = 1024 * 1024;
+const MAX_READ_BYTES = 1024 * 1024;
 
 export type ForceOptions = GenerationOptions &
   Pick<NodeOptions, "id" | "limits" | "machine" | "onEvent"> &
@@ -69,8 +69,8 @@ export async function forceNewCluster(
   if (clusterId !== null) await installNewClusterSnapshot({ disk, folder, salt }, clusterId);
   const store = await SnapshotStore.open(disk, folder, { salt });
   const snapshot = getLatestSnapshot(store, identity);
-  const recovery = new Recovery(snapshot, limits.logCacheBytesMax);
-  const walOptions = { salt: identity.salt, segmentBytesMax: limits.segmentBytesMax, reserveBytes: 0, clock };
+  const recovery = new Recovery(snapshot, limits.maxLogCacheBytes);
+  const walOptions = { salt: identity.salt, maxSegmentBytes: limits.maxSegmentBytes, reserveBytes: 0, clock };
   const wal = await Wal.open(disk, folder, walOptions, recovery);
   try {
     const { hardState, log, configurations } = recovery.recovered;
@@ -111,7 +111,7 @@ async function applyAll(replica: Replica, log: Raft["log"], wal: Wal): Promise<v
   const next = (): LogIndex => logIndex(replica.appliedIndex + 1);
   while (replica.appliedIndex < log.lastIndex) {
     const entries =
-      log.slice(next(), READ_BYTES_MAX) ?? (await wal.read(next(), log.lastIndex, READ_BYTES_MAX, termAt)).map(toEntry);
+      log.slice(next(), MAX_READ_BYTES) ?? (await wal.read(next(), log.lastIndex, MAX_READ_BYTES, termAt)).map(toEntry);
     for (const { index, term, kind, payload } of entries) {
       replica.apply(index, kind === EntryKind.command ? payload : null, term);
     }

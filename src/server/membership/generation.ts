@@ -21,10 +21,10 @@ import type { NodeOptions } from "../options.ts";
 
 const NUMBERS_PER_MS = 1_000;
 /** A clock before 2020 or after 2200 is wrong. Numbers that start by then stay safe integers for 50 years. */
-const TIME_MS_MIN = 1.6e12;
-const TIME_MS_MAX = 7.3e12;
+const MIN_TIME_MS = 1.6e12;
+const MAX_TIME_MS = 7.3e12;
 /** The most by which the clock of a backup's node may have been ahead of this one. */
-const CLOCK_SKEW_MS_MAX = 60_000;
+const MAX_CLOCK_SKEW_MS = 60_000;
 
 export interface GenerationOptions extends Pick<NodeOptions, "environment" | "dataDir" | "members" | "clockOffsetMs"> {
   /** @internal */
@@ -85,13 +85,13 @@ function readClock({ environment, clockOffsetMs = 0 }: GenerationOptions, source
   const clockMs = environment.clock.timeMs();
   const timeMs = Math.floor(clockMs + clockOffsetMs);
   const shows = `No new cluster is started, because the clock of this host shows ${formatTime(clockMs)}`;
-  if (!(timeMs >= TIME_MS_MIN && timeMs <= TIME_MS_MAX)) {
+  if (!(timeMs >= MIN_TIME_MS && timeMs <= MAX_TIME_MS)) {
     const offset = clockOffsetMs === 0 ? "" : ", or correct its offset";
     throw new ConclaveError("CONFIG_INVALID", `${shows}. Set it${offset}, and start the node again.`);
   }
   const usedMs = Math.floor(source.replica.appliedIndex / NUMBERS_PER_MS);
   const backupMs = source.backupTimeMs ?? 0;
-  if (timeMs > usedMs && timeMs > backupMs - CLOCK_SKEW_MS_MAX) return timeMs;
+  if (timeMs > usedMs && timeMs > backupMs - MAX_CLOCK_SKEW_MS) return timeMs;
   throw new ConclaveError(
     "CONFIG_INVALID",
     `${shows}, which is earlier than the data: fencing tokens and revisions could be used again. Set the clock, and ` +

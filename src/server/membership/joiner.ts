@@ -16,7 +16,7 @@ import type { NodeEvent } from "../events.ts";
 import type { Membership } from "./membership.ts";
 
 const TIMEOUT_MS = 5_000;
-const REPORTED_MAX = 100;
+const MAX_REPORTED = 100;
 
 type JoinerContext = Pick<
   NodeContext,
@@ -123,7 +123,7 @@ export class Joiner {
   #report(event: NodeEvent): void {
     const text = JSON.stringify(event);
     if (this.#reported.has(text)) return;
-    if (this.#reported.size >= REPORTED_MAX) this.#reported.clear(); // Other processes choose the reasons.
+    if (this.#reported.size >= MAX_REPORTED) this.#reported.clear(); // Other processes choose the reasons.
     this.#reported.add(text);
     this.#context.onEvent(event);
   }

@@ -8,7 +8,7 @@ import type { Discovery } from "../discovery/discovery.ts";
 import type { Membership } from "./membership.ts";
 
 /** Elections, and nodes that start at the same time, take less. */
-const REPORT_MS_MIN = 5_000;
+const MIN_REPORT_MS = 5_000;
 
 type WaitContext = Pick<NodeContext, "clock" | "raft" | "peers" | "configured" | "joinUrls" | "system" | "onEvent">;
 
@@ -41,7 +41,7 @@ export class LeaderWait {
   maintain(): void {
     const { raft, clock } = this.#context;
     if (getLeader(raft) === null && !this.#isStopped) {
-      this.#alarm.setFor(clock.nowMs() + Math.max(REPORT_MS_MIN, 2 * raft.config.electionTimeoutMaxMs));
+      this.#alarm.setFor(clock.nowMs() + Math.max(MIN_REPORT_MS, 2 * raft.config.electionTimeoutMaxMs));
     } else {
       this.#alarm.cancel();
       this.#reported = null;

@@ -24,7 +24,7 @@ import { getLeaderView, type NodeContext } from "../context.ts";
 import { type Admission, notLeader } from "../requests/admission.ts";
 
 /** The most requests that wait for an answer. */
-const REQUESTS_MAX = 1_000;
+const MAX_REQUESTS = 1_000;
 /** A transfer of leadership or the recording of an incarnation takes about as long. */
 const RETRY_MS = 100;
 
@@ -145,7 +145,7 @@ export class MembershipChanges {
 
   #change(changes: readonly ConfigurationChange[], answer: Answer<NodeAnswer>): void {
     this.#admission.checkDisks();
-    if (this.#submitted.size + this.#appended.length >= REQUESTS_MAX) {
+    if (this.#submitted.size + this.#appended.length >= MAX_REQUESTS) {
       throw busy("Too many membership changes wait.", RETRY_MS);
     }
     this.submit(changes, answer);

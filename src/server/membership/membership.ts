@@ -27,7 +27,7 @@ import { getFirstTerm } from "./generation.ts";
 import type { JoinRequest } from "./membership-changes.ts";
 
 /** The most by which the term of a message may be ahead: a single message must not use up all safe integers. */
-const TERM_LEAP_MAX = 100_000_000;
+const MAX_TERM_LEAP = 100_000_000;
 const DISK_FULL_RETRY_MS = 500;
 /** Most elections end sooner. */
 const LOST_HEARTBEATS = 3;
@@ -169,7 +169,7 @@ export class Membership {
   checkTerm(term: number): void {
     const { raft, identity } = this.#context;
     const own = Math.max(raft.term, getFirstTerm(identity.clusterId ?? ""));
-    if (term > own + TERM_LEAP_MAX) throw new RangeError(`term ${term} is too far ahead of term ${own}`);
+    if (term > own + MAX_TERM_LEAP) throw new RangeError(`term ${term} is too far ahead of term ${own}`);
   }
 
   /** Tells a newly connected node whether this node has registered it. */

@@ -5,7 +5,7 @@ import { ActorSystem, type SystemOptions } from "../../transport/mailbox/index.t
 import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../transport/protocol/node.ts";
 
 const TIMEOUT_MS = 5_000;
-const SENDS_MAX = 64;
+const MAX_SENDS = 64;
 
 export class SingleRequests {
   readonly #options: SystemOptions;
@@ -32,7 +32,7 @@ export class SingleRequests {
 
   /** Does nothing if another one is on its way to this URL. The caller learns neither the answer nor an error. */
   send(url: string, message: NodeMessage): void {
-    if (this.#sending.has(url) || this.#sending.size >= SENDS_MAX) return;
+    if (this.#sending.has(url) || this.#sending.size >= MAX_SENDS) return;
     this.#sending.add(url);
     const end = (): void => void this.#sending.delete(url);
     this.ask(url, message).then(end, end);

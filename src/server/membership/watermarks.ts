@@ -15,8 +15,8 @@ import { normalUrl, type Peer } from "../../transport/mailbox/index.ts";
 import type { NodeContext } from "../context.ts";
 
 const SEND_INTERVAL_MS = 250;
-const WRITE_INTERVAL_MS_MIN = 1_000;
-const WRITE_INTERVAL_MS_MAX = 30_000;
+const MIN_WRITE_INTERVAL_MS = 1_000;
+const MAX_WRITE_INTERVAL_MS = 30_000;
 /** Writes take at most this share of the time, so that a slow disk is left to the log. */
 const WRITE_SHARE = 0.05;
 
@@ -119,8 +119,8 @@ export class Watermarks {
         if (!hasCode(error, "DISK_FULL")) fail(error);
       })
       .finally(() => {
-        const intervalMs = Math.min((clock.nowMs() - startMs) / WRITE_SHARE, WRITE_INTERVAL_MS_MAX);
-        this.#nextWriteMs = startMs + Math.max(intervalMs, WRITE_INTERVAL_MS_MIN);
+        const intervalMs = Math.min((clock.nowMs() - startMs) / WRITE_SHARE, MAX_WRITE_INTERVAL_MS);
+        this.#nextWriteMs = startMs + Math.max(intervalMs, MIN_WRITE_INTERVAL_MS);
       });
   }
 }

@@ -13,13 +13,13 @@ import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import { VERSION } from "../version.ts";
 
-const CAPTURES_MAX = 2;
+const MAX_CAPTURES = 2;
 const RETRY_MS = 1_000;
 /** The memory that the unread records of one capture may take. */
-const UNREAD_BYTES_MAX = 16 * 1024 * 1024;
+const MAX_UNREAD_BYTES = 16 * 1024 * 1024;
 /** The memory that a record takes beside its content. */
 const RECORD_OVERHEAD_BYTES = 100;
-const ANSWER_BYTES_MAX = 1024 * 1024;
+const MAX_ANSWER_BYTES = 1024 * 1024;
 
 interface Capture {
   /** Oldest first. */
@@ -42,8 +42,8 @@ export class Captures {
   start(peer: Peer | null): NodeAnswer {
     const { clock, raft, actor, recorder } = this.#context;
     this.#captures.delete(peer);
-    if (this.#captures.size >= CAPTURES_MAX) {
-      throw busy(`${CAPTURES_MAX} other processes record this node, which is the maximum.`, RETRY_MS);
+    if (this.#captures.size >= MAX_CAPTURES) {
+      throw busy(`${MAX_CAPTURES} other processes record this node, which is the maximum.`, RETRY_MS);
     }
     const capture: Capture = { unread: [], unreadBytes: 0 };
     const start = {
@@ -71,7 +71,7 @@ export class Captures {
     let bytes = 0;
     const end = capture.unread.findIndex((record, i) => {
       bytes += record.byteLength;
-      return bytes > ANSWER_BYTES_MAX && i > 0;
+      return bytes > MAX_ANSWER_BYTES && i > 0;
     });
     const records = capture.unread.splice(0, end === -1 ? Infinity : end);
     for (const record of records) capture.unreadBytes -= memoryOf(record);
@@ -90,7 +90,7 @@ export class Captures {
     }
     for (const [peer, capture] of this.#captures) {
       add(capture, record);
-      if (capture.unreadBytes > UNREAD_BYTES_MAX) this.#captures.delete(peer);
+      if (capture.unreadBytes > MAX_UNREAD_BYTES) this.#captures.delete(peer);
     }
   }
 

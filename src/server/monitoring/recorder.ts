@@ -6,8 +6,8 @@ import type { Recorded, RecordedMessage, RecordedState } from "../../transport/p
 import type { NodeEvent } from "../events.ts";
 
 /** The memory for elections, votes and changes of members, and for everything else. */
-const ELECTION_BYTES_MAX = 2 * 1024 * 1024;
-const SAMPLE_BYTES_MAX = 6 * 1024 * 1024;
+const MAX_ELECTION_BYTES = 2 * 1024 * 1024;
+const MAX_SAMPLE_BYTES = 6 * 1024 * 1024;
 /** The memory that a record takes beside its text. */
 const RECORD_OVERHEAD_BYTES = 64;
 /** How many states, and how many AppendEntries, are recorded per second. */
@@ -25,20 +25,20 @@ interface StoredRecord {
 
 /** Keeps the newest records that fit. */
 class RecordBuffer {
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   #records: StoredRecord[] = [];
   #bytes = 0;
   /** How many of the oldest records are dropped, but still in the array: removing them one by one would take long. */
   #dropped = 0;
 
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax;
+  constructor(maxBytes: number) {
+    this.#maxBytes = maxBytes;
   }
 
   add(record: StoredRecord): void {
     this.#records.push(record);
     this.#bytes += bytesOf(record);
-    while (this.#bytes > this.#bytesMax) {
+    while (this.#bytes > this.#maxBytes) {
       const oldest = this.#records[this.#dropped++];
       if (oldest !== undefined) this.#bytes -= bytesOf(oldest);
     }
@@ -47,11 +47,11 @@ class RecordBuffer {
     this.#dropped = 0;
   }
 
-  /** Returns the first `countMax` records after a number, oldest first. */
-  after(number: number, countMax: number): readonly StoredRecord[] {
+  /** Returns the first `maxCount` records after a number, oldest first. */
+  after(number: number, maxCount: number): readonly StoredRecord[] {
     const next = this.#records.findLastIndex((record) => record.number <= number) + 1;
     const first = Math.max(next, this.#dropped);
-    return this.#records.slice(first, first + countMax);
+    return this.#records.slice(first, first + maxCount);
   }
 }
 
@@ -88,8 +88,8 @@ const isSame = (a: RecordedState, b: RecordedState): boolean =>
 export class Recorder {
   readonly startedMs: number;
   readonly #clock: Pick<Clock, "nowMs" | "timeMs">;
-  readonly #elections = new RecordBuffer(ELECTION_BYTES_MAX);
-  readonly #samples = new RecordBuffer(SAMPLE_BYTES_MAX);
+  readonly #elections = new RecordBuffer(MAX_ELECTION_BYTES);
+  readonly #samples = new RecordBuffer(MAX_SAMPLE_BYTES);
   readonly #stateLimit = new SampleLimit();
   readonly #appendLimit = new SampleLimit();
   /** The last AppendEntries, which the leader sends to every follower: all are recorded, or none. */
@@ -160,8 +160,8 @@ export class Recorder {
   read(after: number): { readonly json: string; readonly next: number; readonly hasMore: boolean } {
     // Numbers above the last one are those of an earlier process.
     const from = after > this.#lastNumber ? 0 : after;
-    const countMax = RECORDS_PER_ANSWER + 1;
-    const records = [...this.#elections.after(from, countMax), ...this.#samples.after(from, countMax)];
+    const maxCount = RECORDS_PER_ANSWER + 1;
+    const records = [...this.#elections.after(from, maxCount), ...this.#samples.after(from, maxCount)];
     const some = records.sort((a, b) => a.number - b.number).slice(0, RECORDS_PER_ANSWER);
     const next = some.at(-1)?.number ?? this.#lastNumber;
     return { json: `[${some.map(({ text }) => text).join()}]`, next, hasMore: records.length > some.length };

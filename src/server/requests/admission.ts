@@ -5,12 +5,12 @@
 
 import { busy, ConclaveError } from "../../platform/errors.ts";
 import {
-  CLIENT_BATCH_MAX,
-  clientBatchBytesMax,
-  commandBytesMax,
-  LEASES_MAX,
-  NAMED_BATCH_BYTES_MAX,
-  NAMED_BATCH_MAX,
+  MAX_CLIENT_BATCH_SIZE,
+  MAX_LEASES,
+  MAX_NAMED_BATCH_BYTES,
+  MAX_NAMED_BATCH_SIZE,
+  maxClientBatchBytes,
+  maxCommandBytes,
 } from "../../platform/limits.ts";
 import { type Entry, entryBytes, getConfiguration, hasQuorum } from "../../raft/index.ts";
 import { type BatchHead, commandsIn, headOf, principalBytes } from "../../transport/protocol/entry.ts";
@@ -32,9 +32,9 @@ const REPLAY_RETRY_MS = 20;
 /** A log on a full disk checks for space about as often. */
 const DISK_RETRY_MS = 500;
 /** A renewal of an unknown lease has an entry of its own, which takes room among the commands of all clients. */
-const LINK_RENEWALS_MAX = 1_000;
+const MAX_LINK_RENEWALS = 1_000;
 /** An account pays for an entry when that is applied, so it must not have many before. */
-const ACCOUNT_ENTRIES_MAX = 32;
+const MAX_ACCOUNT_ENTRIES = 32;
 
 type AdmissionContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "peers" | "url" | "health">;
 
@@ -66,32 +66,32 @@ export class Admission {
   /** @param getLagMs returns the longest recent delay of the event loop */
   constructor(context: AdmissionContext, getLagMs = (): number => 0) {
     const { clock, limits } = context;
-    const { readsMax: countMax, readBytesMax: bytesMax, linkReadsMax, linkReadBytesMax } = limits;
-    const reads = { countMax, bytesMax, linkCountMax: linkReadsMax, linkBytesMax: linkReadBytesMax };
+    const { maxReads: maxCount, maxReadBytes: maxBytes, maxLinkReads, maxLinkReadBytes } = limits;
+    const reads = { maxCount, maxBytes, maxLinkCount: maxLinkReads, maxLinkBytes: maxLinkReadBytes };
     this.#context = context;
     this.commands = new Backlog({
       clock,
       name: "uncommitted commands",
-      countMax: limits.proposalsMax,
-      bytesMax: limits.proposalBytesMax,
-      linkCountMax: limits.linkProposalsMax,
-      linkBytesMax: limits.linkProposalBytesMax,
-      accountCountMax: ACCOUNT_ENTRIES_MAX,
-      waitMsMax: limits.proposalWaitMsMax,
-      isBlocked: () => getLagMs() > limits.proposalWaitMsMax / 2,
+      maxCount: limits.maxProposals,
+      maxBytes: limits.maxProposalBytes,
+      maxLinkCount: limits.maxLinkProposals,
+      maxLinkBytes: limits.maxLinkProposalBytes,
+      maxAccountCount: MAX_ACCOUNT_ENTRIES,
+      maxWaitMs: limits.maxProposalWaitMs,
+      isBlocked: () => getLagMs() > limits.maxProposalWaitMs / 2,
     });
     this.renewals = new Backlog({
       clock,
       name: "renewals",
-      countMax: LEASES_MAX,
-      bytesMax: Number.POSITIVE_INFINITY,
-      linkCountMax: LINK_RENEWALS_MAX,
-      accountCountMax: LINK_RENEWALS_MAX,
+      maxCount: MAX_LEASES,
+      maxBytes: Number.POSITIVE_INFINITY,
+      maxLinkCount: MAX_LINK_RENEWALS,
+      maxAccountCount: MAX_LINK_RENEWALS,
     });
     this.pendingReads = new Backlog({ clock, name: "reads", ...reads });
     this.readyReads = new Backlog({ clock, name: "reads", ...reads });
-    this.polls = new Backlog({ clock, name: "watches", countMax: limits.pollsMax, bytesMax });
-    this.#diskWrites = new Backlog({ clock, name: "writes to the leader's disk", bytesMax: limits.proposalBytesMax });
+    this.polls = new Backlog({ clock, name: "watches", maxCount: limits.maxPolls, maxBytes });
+    this.#diskWrites = new Backlog({ clock, name: "writes to the leader's disk", maxBytes: limits.maxProposalBytes });
   }
 
   /** @throws ConclaveError `NOT_LEADER`, `DIVERGED`, `DISK_FULL`, `BUSY` */
@@ -125,16 +125,16 @@ export class Admission {
     if (!isPlausible(batch)) throw new ConclaveError("BAD_MESSAGE", "The command numbers of the batch are invalid.");
     if (!replica.canUseSession(batch.session, batch.secret)) throw sessionExpired();
     const window = batch.first + batch.count - batch.floor;
-    if (window > limits.sessionWindowMax) {
-      throw busy(`More than ${limits.sessionWindowMax} commands of one session are unanswered.`, WINDOW_RETRY_MS);
+    if (window > limits.maxSessionWindow) {
+      throw busy(`More than ${limits.maxSessionWindow} commands of one session are unanswered.`, WINDOW_RETRY_MS);
     }
     // An entry that cannot be sent to a follower would block replication forever.
-    const messageBytesMax = limits.messageBytesMax - APPEND_HEADROOM_BYTES - principalBytes(link?.identity);
+    const maxMessageBytes = limits.maxMessageBytes - APPEND_HEADROOM_BYTES - principalBytes(link?.identity);
     // Applying an entry blocks the event loop of each node.
-    const singleBytesMax = link?.account == null ? messageBytesMax : commandBytesMax(limits) + APPEND_HEADROOM_BYTES;
-    const bytesMax = Math.min(messageBytesMax, batch.count === 1 ? singleBytesMax : clientBatchBytesMax(batch.count));
-    if (bytes.byteLength > bytesMax) {
-      throw new ConclaveError("TOO_LARGE", `The batch has ${bytes.byteLength} bytes, of at most ${bytesMax}.`);
+    const maxSingleBytes = link?.account == null ? maxMessageBytes : maxCommandBytes(limits) + APPEND_HEADROOM_BYTES;
+    const maxBytes = Math.min(maxMessageBytes, batch.count === 1 ? maxSingleBytes : maxClientBatchBytes(batch.count));
+    if (bytes.byteLength > maxBytes) {
+      throw new ConclaveError("TOO_LARGE", `The batch has ${bytes.byteLength} bytes, of at most ${maxBytes}.`);
     }
     if (link?.account != null && !isQuickToApply(commandsIn(bytes))) {
       throw new ConclaveError("TOO_LARGE", "The batch has too many commands for a limited key.");
@@ -231,7 +231,9 @@ const isPlausible = ({ first, floor, count }: BatchHead): boolean =>
 function isQuickToApply(commands: readonly Uint8Array[]): boolean {
   const named = commands.filter((command) => !isForRootMachine(command));
   const bytes = named.length === 1 ? 0 : named.reduce((sum, { byteLength }) => sum + byteLength, 0);
-  return commands.length <= CLIENT_BATCH_MAX && named.length <= NAMED_BATCH_MAX && bytes <= NAMED_BATCH_BYTES_MAX;
+  return (
+    commands.length <= MAX_CLIENT_BATCH_SIZE && named.length <= MAX_NAMED_BATCH_SIZE && bytes <= MAX_NAMED_BATCH_BYTES
+  );
 }
 
 export const notLeader = (view: LeaderView): ConclaveError => {

@@ -12,14 +12,14 @@ export interface BacklogOptions {
   readonly clock: Pick<Clock, "nowMs">;
   /** A plural noun for error messages, such as "reads". */
   readonly name: string;
-  readonly countMax?: number;
-  readonly bytesMax: number;
-  readonly linkCountMax?: number;
-  readonly linkBytesMax?: number;
+  readonly maxCount?: number;
+  readonly maxBytes: number;
+  readonly maxLinkCount?: number;
+  readonly maxLinkBytes?: number;
   /** The most requests of one account, however much is free. */
-  readonly accountCountMax?: number;
+  readonly maxAccountCount?: number;
   /** A request is rejected if it would probably wait for longer than this. */
-  readonly waitMsMax?: number;
+  readonly maxWaitMs?: number;
   /** Whether the event loop was recently blocked for long. Then requests wait for the program, and not for each other. */
   readonly isBlocked?: () => boolean;
 }
@@ -44,9 +44,9 @@ interface Usage {
 const NONE: Usage = { count: 0, bytes: 0 };
 
 /** In a blocked program, each connection may add one request to fewer than these, however long they have waited. */
-const BLOCKED_COUNT_MAX = 100;
-const RETRY_MS_MIN = 20;
-const RETRY_MS_MAX = 1_000;
+const MAX_BLOCKED_COUNT = 100;
+const MIN_RETRY_MS = 20;
+const MAX_RETRY_MS = 1_000;
 /** Rejected callers should retry when about this share of the backlog is processed. */
 const RETRY_SHARE = 1 / 8;
 
@@ -62,9 +62,9 @@ export class Backlog {
 
   constructor(options: BacklogOptions) {
     const unlimited = Number.POSITIVE_INFINITY;
-    const defaults = { countMax: unlimited, linkCountMax: unlimited, linkBytesMax: unlimited, waitMsMax: unlimited };
-    this.#options = { ...defaults, accountCountMax: unlimited, isBlocked: () => false, ...options };
-    this.#drainRate = new DrainRate(this.#options.waitMsMax);
+    const defaults = { maxCount: unlimited, maxLinkCount: unlimited, maxLinkBytes: unlimited, maxWaitMs: unlimited };
+    this.#options = { ...defaults, maxAccountCount: unlimited, isBlocked: () => false, ...options };
+    this.#drainRate = new DrainRate(this.#options.maxWaitMs);
   }
 
   /** The number of waiting requests. */
@@ -74,35 +74,35 @@ export class Backlog {
 
   /** Whether the limit of all requests is reached. */
   get isFull(): boolean {
-    const { countMax, bytesMax } = this.#options;
-    return this.#requests.size >= countMax || this.#bytes >= bytesMax;
+    const { maxCount, maxBytes } = this.#options;
+    return this.#requests.size >= maxCount || this.#bytes >= maxBytes;
   }
 
   /**
-   * Checks that one more request may wait. The last one that is accepted may exceed `bytesMax`.
+   * Checks that one more request may wait. The last one that is accepted may exceed `maxBytes`.
    *
    * @throws ConclaveError `BUSY` with the time after which to retry
    */
   check(link: Origin): void {
-    const { clock, name, countMax, bytesMax, linkCountMax, linkBytesMax, waitMsMax } = this.#options;
+    const { clock, name, maxCount, maxBytes, maxLinkCount, maxLinkBytes, maxWaitMs } = this.#options;
     if (this.isFull) throw this.#busy(`Too many ${name} wait on this node.`);
-    const freeCount = countMax - this.#requests.size;
-    const freeBytes = bytesMax - this.#bytes;
+    const freeCount = maxCount - this.#requests.size;
+    const freeBytes = maxBytes - this.#bytes;
     const { count, bytes } = this.#usageOf(link);
     // No connection may use more than is still free, so that a few connections cannot take everything.
-    if (count >= Math.min(linkCountMax, freeCount) || bytes >= Math.min(linkBytesMax, freeBytes)) {
+    if (count >= Math.min(maxLinkCount, freeCount) || bytes >= Math.min(maxLinkBytes, freeBytes)) {
       throw this.#busy(`Too many ${name} of this connection wait.`);
     }
     if (link?.account != null && !this.#hasRoomFor(link.account.name)) {
       throw this.#busy(`Too many ${name} of this key wait.`);
     }
-    if (waitMsMax === Number.POSITIVE_INFINITY) return;
+    if (maxWaitMs === Number.POSITIVE_INFINITY) return;
     // On slow disks one of the node's own entries, such as ticks and renewals, can always be waiting.
     const isOnlyClient = link !== null && this.#usageByLink.size === 0;
-    if (count === 0 && this.#requests.size < BLOCKED_COUNT_MAX && (isOnlyClient || this.#options.isBlocked())) return;
+    if (count === 0 && this.#requests.size < MAX_BLOCKED_COUNT && (isOnlyClient || this.#options.isBlocked())) return;
     const nowMs = clock.nowMs();
-    if (this.#oldestMs(nowMs) >= waitMsMax || bytes >= this.#drainRate.roomBytes(nowMs)) {
-      throw this.#busy(`Too many ${name} wait on this node to be processed within ${waitMsMax} ms.`);
+    if (this.#oldestMs(nowMs) >= maxWaitMs || bytes >= this.#drainRate.roomBytes(nowMs)) {
+      throw this.#busy(`Too many ${name} wait on this node to be processed within ${maxWaitMs} ms.`);
     }
   }
 
@@ -141,9 +141,9 @@ export class Backlog {
   }
 
   #hasRoomFor(account: string): boolean {
-    const { countMax, bytesMax, accountCountMax } = this.#options;
-    const hasRoom = this.#countShares.roomOf(account, countMax) > 0 && this.#byteShares.roomOf(account, bytesMax) > 0;
-    return hasRoom && this.#countShares.usedBy(account) < accountCountMax;
+    const { maxCount, maxBytes, maxAccountCount } = this.#options;
+    const hasRoom = this.#countShares.roomOf(account, maxCount) > 0 && this.#byteShares.roomOf(account, maxBytes) > 0;
+    return hasRoom && this.#countShares.usedBy(account) < maxAccountCount;
   }
 
   #addToShares(link: Origin, count: number, bytes: number): void {
@@ -162,10 +162,10 @@ export class Backlog {
   }
 
   #busy(message: string): ConclaveError {
-    const { clock, waitMsMax } = this.#options;
+    const { clock, maxWaitMs } = this.#options;
     const nowMs = clock.nowMs();
     const waitMs = Math.max(this.#oldestMs(nowMs), this.#drainRate.waitMs(nowMs));
-    const retryMs = Math.max(0, waitMs - waitMsMax) + waitMs * RETRY_SHARE;
-    return busy(message, Math.min(Math.max(retryMs, RETRY_MS_MIN), RETRY_MS_MAX));
+    const retryMs = Math.max(0, waitMs - maxWaitMs) + waitMs * RETRY_SHARE;
+    return busy(message, Math.min(Math.max(retryMs, MIN_RETRY_MS), MAX_RETRY_MS));
   }
 }

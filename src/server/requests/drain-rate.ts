@@ -13,7 +13,7 @@ const INITIAL_BYTES = 1024 * 1024;
 const BURST_GROWTH = 4;
 
 export class DrainRate {
-  readonly #waitMsMax: number;
+  readonly #maxWaitMs: number;
   #waitingBytes = 0;
   /** The bytes that were processed since the start of the window. */
   #processedBytes = 0;
@@ -23,9 +23,9 @@ export class DrainRate {
   /** The most that was processed within one window and left the queue empty. */
   #burstBytes = 0;
 
-  /** @param waitMsMax the longest time that an item should wait */
-  constructor(waitMsMax: number) {
-    this.#waitMsMax = waitMsMax;
+  /** @param maxWaitMs the longest time that an item should wait */
+  constructor(maxWaitMs: number) {
+    this.#maxWaitMs = maxWaitMs;
   }
 
   add(bytes: number, nowMs: number): void {
@@ -52,7 +52,7 @@ export class DrainRate {
   /** How much can be added now and would still be processed in time, as far as can be estimated. Negative if nothing can. */
   roomBytes(nowMs: number): number {
     this.#measure(nowMs);
-    const allowedBytes = this.#bytesPerMs === null ? INITIAL_BYTES : this.#bytesPerMs * this.#waitMsMax;
+    const allowedBytes = this.#bytesPerMs === null ? INITIAL_BYTES : this.#bytesPerMs * this.#maxWaitMs;
     return Math.max(allowedBytes, BURST_GROWTH * this.#burstBytes) - this.#waitingBytes;
   }
 

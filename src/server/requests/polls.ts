@@ -8,14 +8,14 @@ import { Alarm } from "../../platform/runtime/alarm.ts";
 import { getLeader, getRetryTimeouts } from "../../raft/index.ts";
 import type { Answer, Peer } from "../../transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
-import { TURN_MS_MAX } from "../applier.ts";
+import { MAX_TURN_MS } from "../applier.ts";
 import type { NodeContext } from "../context.ts";
 import { type Admission, ANSWER_HEADROOM_BYTES } from "./admission.ts";
 import type { BacklogItem } from "./backlog.ts";
 import { answerTooLarge, queryFailed } from "./reads.ts";
 
 /** A poll is answered after this time at the latest, if necessary with "nothing yet". */
-export const POLL_WAIT_MS_MAX = 60_000;
+export const MAX_POLL_WAIT_MS = 60_000;
 const EXPIRY_INTERVAL_MS = 50;
 
 export interface PollRequest {
@@ -67,7 +67,7 @@ export class Polls {
     const ofPeer = this.#byPeer.get(peer) ?? new Map<number, Poll>();
     if (ofPeer.has(id)) throw new ConclaveError("BAD_MESSAGE", `Poll ${id} is already open.`);
     if (peer !== null) actor.watch(peer);
-    const deadlineMs = clock.nowMs() + Math.min(waitMs, POLL_WAIT_MS_MAX);
+    const deadlineMs = clock.nowMs() + Math.min(waitMs, MAX_POLL_WAIT_MS);
     const topic = replica.topicOf(query);
     const item = this.#admission.polls.add(peer, query.byteLength);
     const poll: Poll = { id, query, waitMs, peer, answer, deadlineMs, topic, item, triedIndex: -1 };
@@ -102,7 +102,7 @@ export class Polls {
     else this.#leaderLostMs ??= startMs;
     for (const poll of this.#selectDue()) {
       this.#tryWithinShare(poll);
-      if (clock.nowMs() < startMs + TURN_MS_MAX) continue;
+      if (clock.nowMs() < startMs + MAX_TURN_MS) continue;
       wake();
       return;
     }
@@ -159,7 +159,7 @@ export class Polls {
       return;
     }
     if (result === null && clock.nowMs() < poll.deadlineMs) this.#wait(poll);
-    else if (result !== null && result.byteLength > limits.messageBytesMax - ANSWER_HEADROOM_BYTES) {
+    else if (result !== null && result.byteLength > limits.maxMessageBytes - ANSWER_HEADROOM_BYTES) {
       this.#fail(poll, answerTooLarge());
     } else {
       this.#remove(poll);

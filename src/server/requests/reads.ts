@@ -10,8 +10,8 @@ import { List, type ListNode, ShortLivedMap } from "../../platform/runtime/colle
 import { logIndex, type ReadOutcome } from "../../raft/index.ts";
 import { type Answer, reasonFor } from "../../transport/mailbox/index.ts";
 import { decodeList, encodeList } from "../../transport/protocol/entry.ts";
-import { type NodeAnswer, type NodeMessage, QUERIES_MAX } from "../../transport/protocol/node.ts";
-import { TURN_MS_MAX } from "../applier.ts";
+import { MAX_QUERIES, type NodeAnswer, type NodeMessage } from "../../transport/protocol/node.ts";
+import { MAX_TURN_MS } from "../applier.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
 import type { LeaderClocks } from "../leader-clocks.ts";
 import { type Admission, ANSWER_HEADROOM_BYTES, notLeader } from "./admission.ts";
@@ -23,12 +23,12 @@ const LENGTH_BYTES = 4;
  * How long a stale read waits for this node to apply what the client has seen. Clients wait longer before they ask another
  * node.
  */
-export const BEHIND_MS_MAX = 250;
+export const MAX_BEHIND_MS = 250;
 const EXPIRY_INTERVAL_MS = 50;
 /** Another node may be able to answer at once. */
 const BEHIND_RETRY_MS = 20;
 /** A read on the leader waits for the tick of a deadline that is overdue by more than this. */
-const OVERDUE_MS_MAX = 20;
+const MAX_OVERDUE_MS = 20;
 
 interface Read {
   readonly queries: readonly Uint8Array[];
@@ -83,7 +83,7 @@ export class Reads {
   add(request: ReadRequest, answer: Answer<NodeAnswer>, link: Origin): void {
     const { consistency, anywhere, minIndex } = request;
     this.#admission.checkRead();
-    const queries = decodeList(request.queries, QUERIES_MAX);
+    const queries = decodeList(request.queries, MAX_QUERIES);
     if (consistency === "stale") this.#addStale(queries, minIndex, answer, link);
     else {
       if (!anywhere) this.#admission.checkLeadership();
@@ -133,7 +133,7 @@ export class Reads {
   run(): void {
     const { clock, wake } = this.#context;
     this.#releaseApplied();
-    const endMs = clock.nowMs() + TURN_MS_MAX;
+    const endMs = clock.nowMs() + MAX_TURN_MS;
     for (let read = this.#ready.first; read !== undefined; read = this.#ready.first) {
       for (let isOpen = true; isOpen; ) {
         isOpen = this.#answerWithinShare(read);
@@ -167,7 +167,7 @@ export class Reads {
       return;
     }
     readyReads.check(link); // The read moves there later.
-    const deadlineMs = clock.nowMs() + BEHIND_MS_MAX;
+    const deadlineMs = clock.nowMs() + MAX_BEHIND_MS;
     this.#wait({
       index: minIndex,
       read: createRead(pendingReads, queries, answer, link),
@@ -214,7 +214,7 @@ export class Reads {
     if (time.term < (raft.log.termAt(logIndex(appliedIndex)) ?? 0)) return Number.NEGATIVE_INFINITY;
     const canTick = raft.role.name === "leader" && time.term === raft.term && this.#admission.canCommit;
     // They also pass while the leader's event loop is blocked.
-    return canTick ? time.clockMs + Math.max(0, deadlines.firstDueInMs) + OVERDUE_MS_MAX : Number.POSITIVE_INFINITY;
+    return canTick ? time.clockMs + Math.max(0, deadlines.firstDueInMs) + MAX_OVERDUE_MS : Number.POSITIVE_INFINITY;
   }
 
   #makeReady(read: Read): void {
@@ -283,7 +283,7 @@ export class Reads {
       this.#fail(read, queryFailed(link, error));
       return false;
     }
-    if (read.resultBytes <= limits.messageBytesMax - ANSWER_HEADROOM_BYTES) return true;
+    if (read.resultBytes <= limits.maxMessageBytes - ANSWER_HEADROOM_BYTES) return true;
     this.#fail(read, answerTooLarge());
     return false;
   }

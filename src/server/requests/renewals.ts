@@ -14,10 +14,10 @@ import type { Admission } from "./admission.ts";
 import type { BacklogItem, Origin } from "./backlog.ts";
 import type { Proposals } from "./proposals.ts";
 
-const RENEWALS_PER_ENTRY_MAX = 1_000;
+const MAX_RENEWALS_PER_ENTRY = 1_000;
 /** After an entry, a renewal waits for others for at most this share of its time to live, and at most this time. */
 const WAIT_SHARE = 1 / 32;
-const WAIT_MS_MAX = 250;
+const MAX_WAIT_MS = 250;
 /** The wait in a program that blocks its event loop: the next block would prolong a longer one. */
 const HURRIED_WAIT_MS = 2;
 /** The time to live that is assumed for an unknown lease of a limited key, so that it can't get an entry for each. */
@@ -62,9 +62,9 @@ export class Renewals {
     this.#waiting.push({ id, answer, item: this.#admission.renewals.add(link, id.length) });
     // Only the log can say that a lease has ended: a new leader may not have applied its beginning yet.
     const ttlMs = replica.leases.ttlMsOf(id) ?? (link?.account == null ? 0 : ACCOUNT_TTL_MS);
-    const waitMsMax = this.#stalls.lagMs > WAIT_MS_MAX ? HURRIED_WAIT_MS : WAIT_MS_MAX;
-    const dueMs = this.#proposedMs + Math.min(ttlMs * WAIT_SHARE, waitMsMax);
-    if (dueMs <= clock.nowMs() || this.#waiting.length === RENEWALS_PER_ENTRY_MAX) this.#propose();
+    const maxWaitMs = this.#stalls.lagMs > MAX_WAIT_MS ? HURRIED_WAIT_MS : MAX_WAIT_MS;
+    const dueMs = this.#proposedMs + Math.min(ttlMs * WAIT_SHARE, maxWaitMs);
+    if (dueMs <= clock.nowMs() || this.#waiting.length === MAX_RENEWALS_PER_ENTRY) this.#propose();
     else this.#alarm.setFor(dueMs);
   }
 

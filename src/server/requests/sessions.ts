@@ -3,7 +3,7 @@
  * session ends only if the log says so, and not if it was used after the proposal. A new leader restarts all timeouts.
  */
 
-import { sessionsMaxOf } from "../../machine/index.ts";
+import { maxSessionsOf } from "../../machine/index.ts";
 import { busy, type ConclaveError } from "../../platform/errors.ts";
 import { UNRESTRICTED } from "../../platform/security/rights.ts";
 import type { Answer, Peer } from "../../transport/mailbox/index.ts";
@@ -13,11 +13,11 @@ import type { Admission } from "./admission.ts";
 import type { Proposals } from "./proposals.ts";
 
 /** How many sessions one entry may end. */
-const EXPIRED_PER_ENTRY_MAX = 1_000;
+const MAX_EXPIRED_PER_ENTRY = 1_000;
 /** A client needs one session. More than this many on one connection are ignored. */
-const SESSIONS_PER_LINK_MAX = 1_000;
+const MAX_SESSIONS_PER_LINK = 1_000;
 /** The same for a limited key, which can have many connections. */
-const HELD_PER_LIMITED_LINK_MAX = 16;
+const MAX_HELD_PER_LIMITED_LINK = 16;
 const RETRY_MS = 1_000;
 
 type SessionsContext = Pick<NodeContext, "clock" | "limits" | "replica" | "actor">;
@@ -50,15 +50,15 @@ export class Sessions {
   open(peer: Peer | null, secret: string, answer: Answer<NodeAnswer>): void {
     const { replica, limits, actor } = this.#context;
     this.#admission.checkCommand(peer);
-    const sessionsMax = Math.min(limits.sessionsMax, sessionsMaxOf(replica.quotaBytes));
-    if (replica.sessionCount + this.#opening.size >= sessionsMax) {
-      throw busy(`${replica.sessionCount} sessions are open, of at most ${sessionsMax}.`, RETRY_MS);
+    const maxSessions = Math.min(limits.maxSessions, maxSessionsOf(replica.quotaBytes));
+    if (replica.sessionCount + this.#opening.size >= maxSessions) {
+      throw busy(`${replica.sessionCount} sessions are open, of at most ${maxSessions}.`, RETRY_MS);
     }
     const principal = peer?.identity ?? UNRESTRICTED;
-    if (replica.sessionRoomOf(principal.account, sessionsMax) <= 0) {
+    if (replica.sessionRoomOf(principal.account, maxSessions) <= 0) {
       throw busy("This key has used up its share of the sessions.", RETRY_MS);
     }
-    if (peer !== null && (this.#opened.get(peer)?.size ?? 0) >= SESSIONS_PER_LINK_MAX) {
+    if (peer !== null && (this.#opened.get(peer)?.size ?? 0) >= MAX_SESSIONS_PER_LINK) {
       throw busy("Too many sessions of this connection are open.", RETRY_MS);
     }
     if (peer !== null) actor.watch(peer);
@@ -89,7 +89,7 @@ export class Sessions {
   hold(session: number, peer: Peer): void {
     const known = this.#held.get(peer);
     if (known === undefined) this.#context.actor.watch(peer);
-    else if (known.size >= (peer.account === null ? SESSIONS_PER_LINK_MAX : HELD_PER_LIMITED_LINK_MAX)) return;
+    else if (known.size >= (peer.account === null ? MAX_SESSIONS_PER_LINK : MAX_HELD_PER_LIMITED_LINK)) return;
     const before = this.#heldBy.get(session);
     if (before === peer) return;
     if (before !== undefined) this.#held.get(before)?.delete(session);
@@ -112,8 +112,8 @@ export class Sessions {
   expire(canPropose: boolean): void {
     const sessions = this.#findIdle();
     this.#forgetEnded();
-    for (let i = 0; canPropose && i < sessions.length; i += EXPIRED_PER_ENTRY_MAX) {
-      this.#proposals.propose({ type: "expire-sessions", sessions: sessions.slice(i, i + EXPIRED_PER_ENTRY_MAX) });
+    for (let i = 0; canPropose && i < sessions.length; i += MAX_EXPIRED_PER_ENTRY) {
+      this.#proposals.propose({ type: "expire-sessions", sessions: sessions.slice(i, i + MAX_EXPIRED_PER_ENTRY) });
     }
   }
 

@@ -24,31 +24,31 @@ import {
   type Forwarded,
   HOSTING,
   isSending,
-  MEMBER_BYTES_MAX,
+  MAX_MEMBER_BYTES,
+  MAX_TOPIC_LENGTH,
   type MessageKind,
   NO_VALUE,
   subscriberProtocol,
-  TOPIC_LENGTH_MAX,
   TOPICS_ACTOR,
   type TopicNotification,
   type TopicRequest,
 } from "../../transport/protocol/topics.ts";
-import { TURN_MS_MAX } from "../applier.ts";
+import { MAX_TURN_MS } from "../applier.ts";
 
 /** The most subscriptions and members of one client, and of all clients. */
-const CLIENT_ENTRIES_MAX = 10_000;
-const ENTRIES_MAX = 100_000;
+const MAX_CLIENT_ENTRIES = 10_000;
+const MAX_ENTRIES = 100_000;
 /** The most members of one topic: each change is sent to all of them. */
-const MEMBERS_MAX = 1_000;
+const MAX_MEMBERS = 1_000;
 /** One account may have this share of the places that are free in a topic. */
 const MEMBERS_SHARE = 1 / 8;
-const ID_LENGTH_MAX = 64;
+const MAX_ID_LENGTH = 64;
 /** The type of an actor, and its id. */
 const ACTOR_NAME = /^[A-Za-z][\w-]{0,62}\/./s;
 const HOSTING_SCOPE = scopeOf(ACTORS, HOSTING, "");
 /** The most links to which one turn sends: each costs a write to a socket. More would delay heartbeats. */
-const LINKS_PER_TURN_MAX = 200;
-/** A client that has more than this share of `sendBufferBytesMax` unread gets no messages until it has read half of that. */
+const MAX_LINKS_PER_TURN = 200;
+/** A client that has more than this share of `maxSendBufferBytes` unread gets no messages until it has read half of that. */
 const BUFFER_SHARE = 1 / 8;
 const BUFFER_CHECK_MS = 50;
 /** About the time that it takes to send a short message to one client. */
@@ -110,7 +110,7 @@ export class Topics {
   readonly counts = { sent: 0, dropped: 0 };
   readonly #options: TopicsOptions;
   readonly #context: Pick<ActorContext<Internal>, "watch" | "post">;
-  readonly #bufferedBytesMax: number;
+  readonly #maxBufferedBytes: number;
   #subscribers = new Map<Peer, Subscriber>();
   #byAddress = new Map<string, Subscriber>();
   #lastAddress = 0;
@@ -130,7 +130,7 @@ export class Topics {
   constructor(context: Pick<ActorContext<Internal>, "watch" | "post">, options: TopicsOptions) {
     this.#context = context;
     this.#options = options;
-    this.#bufferedBytesMax = options.limits.sendBufferBytesMax * BUFFER_SHARE;
+    this.#maxBufferedBytes = options.limits.maxSendBufferBytes * BUFFER_SHARE;
     this.#slowAlarm = new Alarm(options.clock, () => this.#checkSlow());
   }
 
@@ -190,10 +190,10 @@ export class Topics {
 
   /** Returns the answer. @throws ConclaveError `BUSY`, `TOO_LARGE`, `INVALID_ARGUMENT`, `FORBIDDEN` */
   *#carryOut({ type, topic: name, id, value }: TopicRequest, peer: Peer): Work<number> {
-    if (name === "" || name.length > TOPIC_LENGTH_MAX) {
-      throw invalidArgument(`A topic has 1 to ${TOPIC_LENGTH_MAX} characters.`);
+    if (name === "" || name.length > MAX_TOPIC_LENGTH) {
+      throw invalidArgument(`A topic has 1 to ${MAX_TOPIC_LENGTH} characters.`);
     }
-    if (isSending(type)) checkSize("value", value.byteLength, this.#options.limits.valueBytesMax);
+    if (isSending(type)) checkSize("value", value.byteLength, this.#options.limits.maxValueBytes);
     switch (type) {
       case "publish":
         return yield* this.#publish("message", name, value);
@@ -230,7 +230,7 @@ export class Topics {
         this.#unsubscribe("members", name, peer);
         return 0;
       case "join":
-        checkSize("value", value.byteLength, MEMBER_BYTES_MAX);
+        checkSize("value", value.byteLength, MAX_MEMBER_BYTES);
         yield* this.#join(name, id, value, peer);
         return 0;
       case "leave": {
@@ -252,7 +252,7 @@ export class Topics {
     const isLimited = identity.account !== null && findMissingScope(identity, [HOSTING_SCOPE]) !== null;
     const [receiver] = this.#topics.get(idOf("call", host))?.subscribers ?? [];
     // Otherwise the host would count as slow, and get no calls of others either.
-    if (isLimited && receiver !== undefined && unsentBytesOf(receiver) > this.#bufferedBytesMax / 2) {
+    if (isLimited && receiver !== undefined && unsentBytesOf(receiver) > this.#maxBufferedBytes / 2) {
       throw busy("Too many calls wait for the process that runs the actor.", BUFFER_CHECK_MS);
     }
     const { address: replyTo } = this.#subscriberOf(peer);
@@ -293,8 +293,8 @@ export class Topics {
   }
 
   *#join(name: string, id: string, value: Uint8Array, peer: Peer): Work {
-    if (id === "" || id.length > ID_LENGTH_MAX) {
-      throw invalidArgument(`The id of a member has 1 to ${ID_LENGTH_MAX} characters.`);
+    if (id === "" || id.length > MAX_ID_LENGTH) {
+      throw invalidArgument(`The id of a member has 1 to ${MAX_ID_LENGTH} characters.`);
     }
     const owner = this.#subscriberOf(peer);
     const members = this.#topics.get(idOf("members", name))?.members;
@@ -304,8 +304,8 @@ export class Topics {
       throw new ConclaveError("FORBIDDEN", "Another client has a member with this id.");
     }
     if (existing !== undefined) this.#removeMember(existing);
-    else if (members !== undefined && members.size >= MEMBERS_MAX) {
-      throw new ConclaveError("BUSY", `The topic has ${MEMBERS_MAX} members, which is the limit.`);
+    else if (members !== undefined && members.size >= MAX_MEMBERS) {
+      throw new ConclaveError("BUSY", `The topic has ${MAX_MEMBERS} members, which is the limit.`);
     } else if (members !== undefined && !hasPlaceFor(peer, members)) {
       throw new ConclaveError("BUSY", "This key has used up its share of the members of the topic.");
     }
@@ -356,13 +356,13 @@ export class Topics {
 
   /** @throws ConclaveError `BUSY` */
   #checkRoom({ peer, topics, members }: Subscriber): void {
-    if (topics.size + members.size >= CLIENT_ENTRIES_MAX) {
-      throw new ConclaveError("BUSY", `A client can have ${CLIENT_ENTRIES_MAX} subscriptions.`);
+    if (topics.size + members.size >= MAX_CLIENT_ENTRIES) {
+      throw new ConclaveError("BUSY", `A client can have ${MAX_CLIENT_ENTRIES} subscriptions.`);
     }
-    if (this.#entries >= ENTRIES_MAX) {
-      throw new ConclaveError("BUSY", `The cluster has ${ENTRIES_MAX} subscriptions, which is the limit.`);
+    if (this.#entries >= MAX_ENTRIES) {
+      throw new ConclaveError("BUSY", `The cluster has ${MAX_ENTRIES} subscriptions, which is the limit.`);
     }
-    if (this.#shares.roomOf(peer.identity.account, ENTRIES_MAX) <= 0) {
+    if (this.#shares.roomOf(peer.identity.account, MAX_ENTRIES) <= 0) {
       throw new ConclaveError("BUSY", "This key has used up its share of the subscriptions.");
     }
   }
@@ -411,7 +411,7 @@ export class Topics {
 
   #send(subscriber: Subscriber, encoded: Uint8Array): boolean {
     if (!this.#slow.has(subscriber)) {
-      if (unsentBytesOf(subscriber) <= this.#bufferedBytesMax) return this.#sendNow(subscriber, encoded);
+      if (unsentBytesOf(subscriber) <= this.#maxBufferedBytes) return this.#sendNow(subscriber, encoded);
       this.#slow.add(subscriber);
       this.#slowAlarm.setFor(this.#options.clock.nowMs() + BUFFER_CHECK_MS);
     }
@@ -430,7 +430,7 @@ export class Topics {
   /** Sends messages again to those clients that have read most of the last ones. */
   #checkSlow(): void {
     for (const subscriber of this.#slow) {
-      if (unsentBytesOf(subscriber) > this.#bufferedBytesMax / 2) continue;
+      if (unsentBytesOf(subscriber) > this.#maxBufferedBytes / 2) continue;
       this.#slow.delete(subscriber);
       this.#sendNow(subscriber, encode("messages-dropped"));
     }
@@ -438,11 +438,11 @@ export class Topics {
   }
 
   get #isTurnOver(): boolean {
-    return this.#turn.links >= LINKS_PER_TURN_MAX || this.#options.clock.nowMs() >= this.#turn.endMs;
+    return this.#turn.links >= MAX_LINKS_PER_TURN || this.#options.clock.nowMs() >= this.#turn.endMs;
   }
 
   #startTurn(): void {
-    this.#turn = { number: this.#turn.number + 1, links: 0, endMs: this.#options.clock.nowMs() + TURN_MS_MAX };
+    this.#turn = { number: this.#turn.number + 1, links: 0, endMs: this.#options.clock.nowMs() + MAX_TURN_MS };
   }
 }
 
@@ -455,5 +455,5 @@ const isSameClient = (a: Peer, b: Peer): boolean => a.hello.process === b.hello.
 function hasPlaceFor({ account }: Peer, members: ReadonlyMap<string, Member>): boolean {
   if (account === null) return true;
   const own = [...members.values()].filter(({ owner }) => owner.peer.account === account);
-  return own.length < (MEMBERS_MAX - members.size) * MEMBERS_SHARE;
+  return own.length < (MAX_MEMBERS - members.size) * MEMBERS_SHARE;
 }

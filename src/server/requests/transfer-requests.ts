@@ -7,7 +7,7 @@ import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { Admission } from "./admission.ts";
 
-const REQUESTS_MAX = 100;
+const MAX_REQUESTS = 100;
 const RETRY_MS = 100;
 
 export class TransferRequests {
@@ -36,7 +36,7 @@ export class TransferRequests {
     if (target?.role === "learner") {
       throw invalidArgument(`${to} is a learner and cannot lead. Promote it first.`);
     }
-    if (this.#waiting.length >= REQUESTS_MAX) throw busy("Leadership is being transferred.", RETRY_MS);
+    if (this.#waiting.length >= MAX_REQUESTS) throw busy("Leadership is being transferred.", RETRY_MS);
     this.#waiting.push(answer);
     submit({ type: "transfer", to });
   }

@@ -10,12 +10,12 @@ import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 
 /** How many clients may read snapshots at a time, and how many nodes: backups must not prevent the repair of a node. */
-const BACKUPS_MAX = 2;
+const MAX_BACKUPS = 2;
 const RETRY_MS = 1_000;
 /** How long a snapshot is kept for a process that is connected, and has read a part of it. */
-const IDLE_MS_MAX = 600_000;
+const MAX_IDLE_MS = 600_000;
 /** How long it is kept for a process that has read nothing yet, or has lost its connection: that one may have given up. */
-const SILENT_MS_MAX = 30_000;
+const MAX_SILENT_MS = 30_000;
 
 interface ServedSnapshot {
   /** The id of the process, which may reconnect. */
@@ -68,8 +68,8 @@ export class ServedSnapshots {
     }
     this.removeExpired();
     const isNode = peer?.hello.url != null;
-    if ([...this.#backups].filter((backup) => backup.isNode === isNode).length >= BACKUPS_MAX) {
-      answer.fail(busy(`${BACKUPS_MAX} backups are in progress, which is the maximum.`, RETRY_MS));
+    if ([...this.#backups].filter((backup) => backup.isNode === isNode).length >= MAX_BACKUPS) {
+      answer.fail(busy(`${MAX_BACKUPS} backups are in progress, which is the maximum.`, RETRY_MS));
       return;
     }
     const backup: ServedSnapshot = {
@@ -78,7 +78,7 @@ export class ServedSnapshots {
       peer,
       index: null,
       isReading: false,
-      expiresMs: this.#after(IDLE_MS_MAX),
+      expiresMs: this.#after(MAX_IDLE_MS),
     };
     this.#backups.add(backup);
     if (peer !== null) actor.watch(peer);
@@ -87,7 +87,7 @@ export class ServedSnapshots {
     (isCurrent ? Promise.resolve(latest) : this.#snapshots.write()).then(
       ({ index, bytes }) => {
         backup.index = index;
-        backup.expiresMs = this.#after(SILENT_MS_MAX);
+        backup.expiresMs = this.#after(MAX_SILENT_MS);
         const origin = encodeBackupHeader({ cluster, clusterId: identity.clusterId ?? "", timeMs: clock.timeMs() });
         answer.ok({ type: "snapshot", index, total: bytes, origin });
       },
@@ -106,7 +106,7 @@ export class ServedSnapshots {
     }
     if (backup.isReading) throw busy("Another part of this snapshot is being read.", RETRY_MS);
     backup.isReading = true;
-    backup.expiresMs = this.#after(IDLE_MS_MAX);
+    backup.expiresMs = this.#after(MAX_IDLE_MS);
     if (peer !== null && backup.peer !== peer) this.#context.actor.watch(peer);
     backup.peer = peer;
     this.#snapshots
@@ -120,7 +120,7 @@ export class ServedSnapshots {
   /** Postpones the removal of a snapshot that another node reads with `Snapshots.read`. */
   extend(index: number, peer: Peer): void {
     const backup = this.#find(index, peer);
-    if (backup !== undefined) backup.expiresMs = this.#after(IDLE_MS_MAX);
+    if (backup !== undefined) backup.expiresMs = this.#after(MAX_IDLE_MS);
   }
 
   release(index: number, peer: Peer): void {
@@ -132,7 +132,7 @@ export class ServedSnapshots {
     for (const backup of this.#backups) {
       if (backup.peer !== peer) continue;
       backup.peer = null;
-      backup.expiresMs = this.#after(SILENT_MS_MAX);
+      backup.expiresMs = this.#after(MAX_SILENT_MS);
     }
   }
 

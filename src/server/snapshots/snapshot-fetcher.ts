@@ -18,10 +18,10 @@ interface Fetch {
 }
 
 /** A part that arrives damaged is requested at most this many times. */
-const ATTEMPTS_MAX = 3;
+const MAX_ATTEMPTS = 3;
 /** While a snapshot does not fit on the disk, the node ignores offers for longer and longer: each transfer fills the disk again. */
-const DISK_FULL_RETRY_MS_MIN = 1_000;
-const DISK_FULL_RETRY_MS_MAX = 16_000;
+const MIN_DISK_FULL_RETRY_MS = 1_000;
+const MAX_DISK_FULL_RETRY_MS = 16_000;
 
 type FetcherContext = Pick<NodeContext, "clock" | "peers" | "submit" | "store" | "onEvent">;
 
@@ -32,7 +32,7 @@ export class SnapshotFetcher {
   /** The requested fetch, and the one in progress. They differ until the next part of the latter has arrived. */
   #requested: Fetch | null = null;
   #current: Fetch | null = null;
-  #diskFullRetryMs = DISK_FULL_RETRY_MS_MIN;
+  #diskFullRetryMs = MIN_DISK_FULL_RETRY_MS;
   #nextMs = 0;
   #stopped = false;
 
@@ -97,7 +97,7 @@ export class SnapshotFetcher {
     } catch (error) {
       if (hasCode(error, "DISK_FULL")) {
         this.#nextMs = this.#context.clock.nowMs() + this.#diskFullRetryMs;
-        this.#diskFullRetryMs = Math.min(2 * this.#diskFullRetryMs, DISK_FULL_RETRY_MS_MAX);
+        this.#diskFullRetryMs = Math.min(2 * this.#diskFullRetryMs, MAX_DISK_FULL_RETRY_MS);
         await file.abandon(); // The node needs space to store its votes.
       }
       throw error;
@@ -136,13 +136,13 @@ export class SnapshotFetcher {
         if (file.offset === before) throw new ConclaveError("BAD_MESSAGE", `${from} sent an empty part.`);
         attempts = 0;
       } catch (error) {
-        if (!hasCode(error, "DATA_CORRUPT") || ++attempts >= ATTEMPTS_MAX) throw error;
+        if (!hasCode(error, "DATA_CORRUPT") || ++attempts >= MAX_ATTEMPTS) throw error;
         onEvent({ type: "snapshot-damaged", index, reason: messageOf(error) });
       }
       part = null;
     }
     const received = toSnapshot(await file.finish());
-    this.#diskFullRetryMs = DISK_FULL_RETRY_MS_MIN;
+    this.#diskFullRetryMs = MIN_DISK_FULL_RETRY_MS;
     return received;
   }
 

@@ -20,12 +20,12 @@ import { stateDiverged } from "../requests/admission.ts";
 /** A snapshot is written when the log after the last one has reached this share of its limit. */
 const LOG_SHARE = 0.75;
 /** It is also written after this many entries, which a start applies again, once they have this many times its size. */
-const ENTRIES_MAX = 10_000;
+const MAX_ENTRIES = 10_000;
 const GROWTH_FACTOR = 4;
 /** Checks, and attempts after a failure, follow when the log has grown by this share of its limit. */
 const CHECK_SHARE = 1 / 16;
 /** A snapshot is encoded in slices of this length, with pauses between them, so that commands are not delayed. */
-export const SLICE_MS_MAX = 2;
+export const MAX_SLICE_MS = 2;
 export const PAUSE_MS = 6;
 
 interface Request {
@@ -64,10 +64,10 @@ export class SnapshotWriter {
     if (!this.#isForced && this.#requests.length === 0) {
       if (wal.bytes < this.#nextBytes || replica.appliedIndex <= raft.snapshot.index) return;
       const bytes = wal.bytesAfter(raft.snapshot.index);
-      const leftBytes = limits.logBytesMax * LOG_SHARE - bytes;
-      const hasManyEntries = replica.appliedIndex - raft.snapshot.index >= ENTRIES_MAX;
+      const leftBytes = limits.maxLogBytes * LOG_SHARE - bytes;
+      const hasManyEntries = replica.appliedIndex - raft.snapshot.index >= MAX_ENTRIES;
       if (leftBytes > 0 && !(hasManyEntries && bytes > GROWTH_FACTOR * (store.latest?.bytes ?? 0))) {
-        this.#nextBytes = wal.bytes + Math.min(leftBytes, limits.logBytesMax * CHECK_SHARE);
+        this.#nextBytes = wal.bytes + Math.min(leftBytes, limits.maxLogBytes * CHECK_SHARE);
         return;
       }
     }
@@ -108,9 +108,9 @@ export class SnapshotWriter {
   requestCompaction(): void {
     const { raft, wal, store, limits, submit } = this.#context;
     // A slow follower that needs more log than this receives a new snapshot sooner.
-    const keptMax = Math.max(limits.logBytesMax, 2 * (store.latest?.bytes ?? 0));
+    const maxKept = Math.max(limits.maxLogBytes, 2 * (store.latest?.bytes ?? 0));
     const wanted = getCompactableIndex(raft);
-    const through = wal.bytesAfter(wanted) <= keptMax ? wanted : raft.snapshot.index;
+    const through = wal.bytesAfter(wanted) <= maxKept ? wanted : raft.snapshot.index;
     if (through > raft.log.base.index) submit({ type: "compact", index: through });
   }
 
@@ -160,7 +160,7 @@ export class SnapshotWriter {
       for (const { resolve } of requests) resolve(info);
     } catch (error) {
       for (const { reject } of requests) reject(error);
-      this.#nextBytes = wal.bytes + limits.logBytesMax * CHECK_SHARE;
+      this.#nextBytes = wal.bytes + limits.maxLogBytes * CHECK_SHARE;
       if (!this.#stopped) onEvent({ type: "snapshot-failed", reason: messageOf(error) });
       if (hasCode(error, "MACHINE_FAILED")) {
         onEvent({ type: "machine-failed", index: replica.appliedIndex, error: error.message });
@@ -178,7 +178,7 @@ export class SnapshotWriter {
       workedMs += clock.nowMs() - startMs;
       check();
       yield piece;
-      if (workedMs >= SLICE_MS_MAX && health.pause !== "stopping") {
+      if (workedMs >= MAX_SLICE_MS && health.pause !== "stopping") {
         await sleep(clock, PAUSE_MS);
         workedMs = 0;
       }

@@ -11,7 +11,7 @@ import { SnapshotFetcher } from "./snapshot-fetcher.ts";
 import { SnapshotWriter } from "./snapshot-writer.ts";
 
 /** A snapshot is sent in parts of at most this size. */
-const PART_BYTES_MAX = 512 * 1024;
+const MAX_PART_BYTES = 512 * 1024;
 
 /** A snapshot of another node that is to replace a wrong state. */
 interface Replacement {
@@ -83,7 +83,7 @@ export class Snapshots {
       const { bytes, next, done } = await store.readChunks(
         index,
         offset,
-        Math.min(PART_BYTES_MAX, limits.messageBytesMax / 2),
+        Math.min(MAX_PART_BYTES, limits.maxMessageBytes / 2),
       );
       const info = store.all.find((one) => one.index === index);
       // Snapshots of the same state may differ in their bytes, so parts of different files must not be combined.

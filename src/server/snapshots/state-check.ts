@@ -18,7 +18,7 @@ import {
 import type { Peer } from "../../transport/mailbox/index.ts";
 import type { NodeMessage, NodeStatus } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
-import { closePieces, PAUSE_MS, SLICE_MS_MAX } from "./snapshot-writer.ts";
+import { closePieces, MAX_SLICE_MS, PAUSE_MS } from "./snapshot-writer.ts";
 import type { StateRepair } from "./state-repair.ts";
 
 export type StateDigest = Extract<NodeMessage, { type: "state-digest" }>;
@@ -26,9 +26,9 @@ export type StateDigest = Extract<NodeMessage, { type: "state-digest" }>;
 /** A check is due when the log has grown by this share of its limit, as often as a snapshot, which costs at least as much. */
 const LOG_SHARE = 0.75;
 /** The time between checks if the log grows slowly. */
-const INTERVAL_MS_MAX = 3_600_000;
+const MAX_INTERVAL_MS = 3_600_000;
 /** The most digests that are kept of each node. */
-const DIGESTS_MAX = 4;
+const MAX_DIGESTS = 4;
 
 const BUSY_RETRY_MS = 250;
 
@@ -80,8 +80,8 @@ export class StateCheck {
   isDue(): boolean {
     const { clock, limits, raft } = this.#context;
     if (this.#isProposed || this.#bytes === 0 || getConfiguration(raft).members.length === 1) return false;
-    const isOverdue = clock.nowMs() - this.#checkedMs >= INTERVAL_MS_MAX;
-    this.#isProposed = isOverdue || this.#bytes >= limits.logBytesMax * LOG_SHARE;
+    const isOverdue = clock.nowMs() - this.#checkedMs >= MAX_INTERVAL_MS;
+    this.#isProposed = isOverdue || this.#bytes >= limits.maxLogBytes * LOG_SHARE;
     return this.#isProposed;
   }
 
@@ -167,7 +167,7 @@ export class StateCheck {
       if (!members.some((member) => member.id === known)) this.#digests.delete(known);
     }
     const others = (this.#digests.get(id) ?? []).filter(({ index }) => index !== digest.index);
-    this.#digests.set(id, [...others, digest].sort((a, b) => a.index - b.index).slice(-DIGESTS_MAX));
+    this.#digests.set(id, [...others, digest].sort((a, b) => a.index - b.index).slice(-MAX_DIGESTS));
   }
 
   /** Captures the state now, and computes its digest later. Skips the check if the digest of an earlier one is not complete. */
@@ -189,7 +189,7 @@ export class StateCheck {
     const { clock, onEvent } = this.#context;
     const { index, form, pieces, digest } = computation;
     if (this.#computation !== computation) return;
-    const endMs = clock.nowMs() + SLICE_MS_MAX;
+    const endMs = clock.nowMs() + MAX_SLICE_MS;
     try {
       for (let next = pieces.next(); next.done !== true; next = pieces.next()) {
         digest.add(next.value);

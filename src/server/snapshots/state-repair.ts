@@ -21,7 +21,7 @@ const SNAPSHOT_TIMEOUT_MS = 600_000;
 const CHECK_TIMEOUT_MS = 5_000;
 /** The pause between attempts. It doubles after each round, in which every connected member is asked once. */
 const RETRY_MS = 250;
-const RETRY_MS_MAX = 10_000;
+const MAX_RETRY_MS = 10_000;
 /** The longest wait until this node's log reaches the end of another node's snapshot. */
 const COMMIT_TIMEOUT_MS = 10_000;
 const COMMIT_POLL_MS = 20;
@@ -188,7 +188,7 @@ export class StateRepair {
         if (isRoundOver && hasCode(error, "BUSY") && !this.#isByOutcomes) await this.#requestCheck();
       }
       if (isRoundOver) round++;
-      await this.#sleep(Math.min(RETRY_MS * 2 ** Math.min(round, 10), RETRY_MS_MAX));
+      await this.#sleep(Math.min(RETRY_MS * 2 ** Math.min(round, 10), MAX_RETRY_MS));
     }
   }
 

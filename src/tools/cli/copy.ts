@@ -80,8 +80,8 @@ function connectToEtcd(nodes: readonly string[], prefix: string): Promise<EtcdCl
     nodes,
     prefix,
     // Programs may have raised these limits, so etcd decides what is too large.
-    keyBytesMax: Number.MAX_SAFE_INTEGER,
-    valueBytesMax: Number.MAX_SAFE_INTEGER,
+    maxKeyBytes: Number.MAX_SAFE_INTEGER,
+    maxValueBytes: Number.MAX_SAFE_INTEGER,
     ...(user === undefined ? {} : { user: { name, password } }),
     ...(files.length === 0 ? {} : { tls: Object.fromEntries(files) }),
   });

@@ -8,7 +8,7 @@ import type { Grant } from "../../platform/security/rights.ts";
 import { integer, repeated } from "./processes/command.ts";
 
 const DAY_MS = 86_400_000;
-const DAYS_MAX = 36_500;
+const MAX_DAYS = 36_500;
 
 export const define = (command: Command) =>
   command
@@ -28,7 +28,7 @@ export const define = (command: Command) =>
         '"queues.take:" to take the jobs of all queues; without a verb, to read and write; can be repeated',
       repeated,
     )
-    .option("--days <n>", "the key expires after N days; by default never", integer(1, DAYS_MAX));
+    .option("--days <n>", "the key expires after N days; by default never", integer(1, MAX_DAYS));
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();

@@ -9,7 +9,7 @@ import { recordIncident } from "./incident/recorder.ts";
 import { CONFIG_OPTION, chooseConfig, URL_OPTION } from "./processes/cluster.ts";
 import { integer, onStop } from "./processes/command.ts";
 
-const SECONDS_MAX = 24 * 3_600;
+const MAX_SECONDS = 24 * 3_600;
 
 export const define = (command: Command) =>
   command
@@ -21,7 +21,7 @@ export const define = (command: Command) =>
     .argument("<file>", "a new file")
     .addOption(URL_OPTION)
     .addOption(CONFIG_OPTION)
-    .option("--seconds <n>", "stop after N seconds", integer(1, SECONDS_MAX));
+    .option("--seconds <n>", "stop after N seconds", integer(1, MAX_SECONDS));
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();
@@ -37,7 +37,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
     environment: realEnvironment,
     cluster: config?.cluster ?? ANY_CLUSTER,
     urls: config?.nodes.map(({ url }) => url) ?? values.url ?? [],
-    messageBytesMax: (config?.limits ?? DEFAULT_LIMITS).messageBytesMax,
+    maxMessageBytes: (config?.limits ?? DEFAULT_LIMITS).maxMessageBytes,
     path,
     onChange: (node: string, error: Error | null): void => {
       isRecorded ||= error === null;

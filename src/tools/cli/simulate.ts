@@ -82,7 +82,7 @@ class SimulateCommand {
 
   /** Returns the first run that violates an invariant, or null. */
   async #runSeeds(): Promise<FailedRun | null> {
-    const { firstSeed, seedsMax, minutesMax, profiles, options: common } = this.#plan;
+    const { firstSeed, maxSeeds, maxMinutes, profiles, options: common } = this.#plan;
     const first = firstSeed ?? randomSeed();
     const totals = this.#totals;
     const onProgress = ({ events, virtualMs }: { events: number; virtualMs: number }): Promise<void> =>
@@ -91,7 +91,7 @@ class SimulateCommand {
         return formatProgress(current, this.#elapsedMs);
       });
     const onTrace = (line: TraceLine): void => this.#print(formatTraceLine(line));
-    for (let i = 0; i < seedsMax && this.#elapsedMs < minutesMax * 60_000; i++) {
+    for (let i = 0; i < maxSeeds && this.#elapsedMs < maxMinutes * 60_000; i++) {
       const profile = profiles[i % profiles.length] ?? "adversarial";
       const options: RunOptions = { ...common, profile, seed: (first + i) % SEEDS_END };
       const tracing = this.#args.trace === true ? { onTrace } : {};
@@ -142,13 +142,13 @@ class SimulateCommand {
   }
 
   #printSummary(failed: FailedRun | null): void {
-    const { seedsMax } = this.#plan;
+    const { maxSeeds } = this.#plan;
     const totals = this.#totals;
     const isComplete = failed === null && this.#interruptCode === null;
     if (isComplete) this.#print(`${colours.green("✔")} no invariant was violated`);
     if (this.#args.trace !== true) this.#print(formatSummary(totals, this.#elapsedMs));
-    if (isComplete && Number.isFinite(seedsMax) && totals.seeds < seedsMax) {
-      this.#print(`The time was up after ${totals.seeds} of ${seedsMax} seeds.`);
+    if (isComplete && Number.isFinite(maxSeeds) && totals.seeds < maxSeeds) {
+      this.#print(`The time was up after ${totals.seeds} of ${maxSeeds} seeds.`);
     }
   }
 

@@ -28,9 +28,9 @@ export interface RecoveryOptions {
 }
 
 /** The longest time that each step may take. */
-const STEP_MS_MAX = 30_000;
+const MAX_STEP_MS = 30_000;
 /** Ends a step in which the cluster is busy, but time hardly advances. */
-const STEP_EVENTS_MAX = 1_000_000;
+const MAX_STEP_EVENTS = 1_000_000;
 const COMPARISON_INTERVAL_MS = 500;
 const LOST_CLIENTS_INTERVAL_MS = 5_000;
 
@@ -140,9 +140,9 @@ export class ClusterRecovery {
   async #waitUntil(condition: () => boolean, invariant: Invariant, describe: () => string): Promise<void> {
     const { scheduler, workers, report, advance, hasViolation } = this.#options;
     if (hasViolation() || condition()) return;
-    const lastEvent = scheduler.events + STEP_EVENTS_MAX;
+    const lastEvent = scheduler.events + MAX_STEP_EVENTS;
     const isDone = (): boolean => hasViolation() || condition() || scheduler.events >= lastEvent;
-    const endMs = scheduler.nowMs + STEP_MS_MAX * this.#options.timeScale;
+    const endMs = scheduler.nowMs + MAX_STEP_MS * this.#options.timeScale;
     while (!isDone() && scheduler.nowMs < endMs) {
       // A change of the members may still be under way.
       workers.replaceLostClients();

@@ -7,7 +7,7 @@ import type { SimulationOptions, SimulationResult } from "./types.ts";
 /** The options of `shrink`. */
 export interface ShrinkOptions {
   /** The maximum number of runs; default 200. */
-  readonly attemptsMax?: number;
+  readonly maxAttempts?: number;
   /** Called after each run, with the size of the smallest failing run so far. */
   readonly onAttempt?: (progress: {
     readonly attempts: number;
@@ -19,7 +19,7 @@ export interface ShrinkOptions {
 }
 
 const SHRINK_OPTIONS: OptionTypes<ShrinkOptions> = {
-  attemptsMax: "number?",
+  maxAttempts: "number?",
   onAttempt: "function?",
   simulate: "function?",
 };
@@ -33,9 +33,9 @@ export interface ShrinkResult {
   readonly attempts: number;
 }
 
-const ATTEMPTS_MAX = 200;
+const MAX_ATTEMPTS = 200;
 /** The search for a shorter run ends when a step removes less than this share of the events. */
-const STEP_SHARE_MIN = 1 / 32;
+const MIN_STEP_SHARE = 1 / 32;
 
 /**
  * Removes faults from a failing run, and ends it earlier, as long as the same invariant is violated. It removes faults by
@@ -53,7 +53,7 @@ const STEP_SHARE_MIN = 1 / 32;
  *   },
  * });
  * const options = { seed: 42, events: 500, workload };
- * const { result } = await shrink(options, await simulate(options), { attemptsMax: 5 });
+ * const { result } = await shrink(options, await simulate(options), { maxAttempts: 5 });
  * console.log(result.violation?.invariant, result.faults); // workload []
  * ```
  *
@@ -92,7 +92,7 @@ class Search {
   }
 
   get #isFinished(): boolean {
-    return this.#attempts >= (this.#options.attemptsMax ?? ATTEMPTS_MAX);
+    return this.#attempts >= (this.#options.maxAttempts ?? MAX_ATTEMPTS);
   }
 
   get #faults(): readonly number[] {
@@ -128,8 +128,8 @@ class Search {
   async endEarlier(): Promise<void> {
     const { violation } = this.#best.result;
     if (violation !== null && violation.event <= this.#events) return;
-    const stepMin = Math.max(1, Math.floor(this.#events * STEP_SHARE_MIN));
-    for (let step = Math.floor(this.#events / 2); step >= stepMin && !this.#isFinished; ) {
+    const minStep = Math.max(1, Math.floor(this.#events * MIN_STEP_SHARE));
+    for (let step = Math.floor(this.#events / 2); step >= minStep && !this.#isFinished; ) {
       const events = this.#events - step;
       if (events < 1 || !(await this.#failsWith({ events }))) step = Math.floor(step / 2);
     }

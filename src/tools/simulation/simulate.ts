@@ -52,7 +52,7 @@ export const SIMULATION_OPTIONS: OptionTypes<SimulationOptions> = {
 
 export const DEFAULT_EVENTS = 10_000;
 /** Smaller clusters cannot tolerate any fault. */
-export const NODES_MIN = 3;
+export const MIN_NODES = 3;
 
 /** The probability of a rolling upgrade, if the workload has an old state machine. */
 const UPGRADE_CHANCE = 0.3;
@@ -76,9 +76,9 @@ const COMPARISON_INTERVAL_MS = 700;
  */
 export async function simulate(options: SimulationOptions): Promise<SimulationResult> {
   checkOptions("simulate", options, SIMULATION_OPTIONS);
-  const { nodes = NODES_MIN, faultKinds } = options;
-  if (!Number.isInteger(nodes) || nodes < NODES_MIN) {
-    throw invalidArgument(`A simulated cluster has at least ${NODES_MIN} nodes, not ${nodes}.`);
+  const { nodes = MIN_NODES, faultKinds } = options;
+  if (!Number.isInteger(nodes) || nodes < MIN_NODES) {
+    throw invalidArgument(`A simulated cluster has at least ${MIN_NODES} nodes, not ${nodes}.`);
   }
   const unknown = faultKinds?.length === 0 ? "" : faultKinds?.find((kind) => !Object.hasOwn(FAULTS, kind));
   if (unknown !== undefined) {

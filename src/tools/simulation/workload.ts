@@ -36,7 +36,7 @@ export interface WorkerGroup {
    * The share by which the clocks of most clients may be slower than that of a node; unlimited by default. Clients with
    * slower clocks lose their locks before they notice.
    */
-  readonly clockLagMax?: number;
+  readonly maxClockLag?: number;
   /** As `Workload.work`. */
   work(worker: Worker): Promise<void>;
 }

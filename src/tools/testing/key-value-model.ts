@@ -236,7 +236,7 @@ function applyUnknown({ state, operations }: Branch): StoreState[] {
     if (effect === null) return [];
     if (!effect.isChange) continue;
     hasChanged = true;
-    next = setValue(next, operation.key, effect.value, [next.revisionMin + 1, Number.POSITIVE_INFINITY]);
+    next = setValue(next, operation.key, effect.value, [next.minRevision + 1, Number.POSITIVE_INFINITY]);
   }
   return hasChanged ? [next] : [];
 }
@@ -278,9 +278,9 @@ function applyOperation(state: StoreState, operation: KeyOperation, result: KeyV
   const { revision } = result;
   if (!isSameResult(expected, result)) return [];
   if (operation.op === "get") return restrictRevision(state, operation.key, revision, revision);
-  if (revision !== state.revisionMin + (isChange ? 1 : 0)) return [];
+  if (revision !== state.minRevision + (isChange ? 1 : 0)) return [];
   if (!isChange) return [state];
-  return [setValue({ ...state, revisionMin: revision }, operation.key, value, [revision, revision])];
+  return [setValue({ ...state, minRevision: revision }, operation.key, value, [revision, revision])];
 }
 
 interface Effect {

@@ -8,8 +8,8 @@ import type { Value } from "../../features/key-value/payloads.ts";
 export interface KeyState {
   readonly value: Value;
   /** The revision of the key is in this range. */
-  readonly revisionMin: number;
-  readonly revisionMax: number;
+  readonly minRevision: number;
+  readonly maxRevision: number;
 }
 
 /** The state of the keys that are checked together. */
@@ -17,10 +17,10 @@ export interface StoreState {
   /** The keys that exist. */
   readonly keys: ReadonlyMap<string, KeyState>;
   /** The lowest possible revision of the store. */
-  readonly revisionMin: number;
+  readonly minRevision: number;
 }
 
-export const EMPTY_STORE: StoreState = { keys: new Map(), revisionMin: 0 };
+export const EMPTY_STORE: StoreState = { keys: new Map(), minRevision: 0 };
 
 /** Returns null if the key does not exist. */
 export const getValue = ({ keys }: StoreState, key: string): Value | null => keys.get(key)?.value ?? null;
@@ -28,53 +28,53 @@ export const getValue = ({ keys }: StoreState, key: string): Value | null => key
 /** Returns the range of the key's revision, which is 0 if the key does not exist. */
 export function getRevisions({ keys }: StoreState, key: string): readonly [min: number, max: number] {
   const state = keys.get(key);
-  return state === undefined ? [0, 0] : [state.revisionMin, state.revisionMax];
+  return state === undefined ? [0, 0] : [state.minRevision, state.maxRevision];
 }
 
 /** Sets the value of a key and the range of its revision. Null removes the key. */
 export function setValue(
-  { keys, revisionMin: storeRevisionMin }: StoreState,
+  { keys, minRevision: minStoreRevision }: StoreState,
   key: string,
   value: Value | null,
-  [revisionMin, revisionMax]: readonly [min: number, max: number],
+  [minRevision, maxRevision]: readonly [min: number, max: number],
 ): StoreState {
   const changed = new Map(keys);
   if (value === null) changed.delete(key);
-  else changed.set(key, { value, revisionMin, revisionMax });
-  return { keys: changed, revisionMin: storeRevisionMin };
+  else changed.set(key, { value, minRevision, maxRevision });
+  return { keys: changed, minRevision: minStoreRevision };
 }
 
 /** Restricts the revision of a key to a range. Returns no state if this is impossible. */
 export function restrictRevision(state: StoreState, key: string, min: number, max: number): StoreState[] {
-  const [keyMin, keyMax] = getRevisions(state, key);
-  if (min <= keyMin && max >= keyMax) return [state];
-  const [newMin, newMax] = [Math.max(min, keyMin), Math.min(max, keyMax)];
+  const [minKey, maxKey] = getRevisions(state, key);
+  if (min <= minKey && max >= maxKey) return [state];
+  const [newMin, newMax] = [Math.max(min, minKey), Math.min(max, maxKey)];
   if (newMin > newMax) return [];
   const restricted = setValue(state, key, getValue(state, key), [newMin, newMax]);
-  return [{ ...restricted, revisionMin: Math.max(state.revisionMin, newMin) }];
+  return [{ ...restricted, minRevision: Math.max(state.minRevision, newMin) }];
 }
 
 /** Sets the revision of the store. Returns no state if this is impossible. */
-export function setStoreRevision({ keys, revisionMin }: StoreState, revision: number): StoreState[] {
-  if (revision < revisionMin) return [];
+export function setStoreRevision({ keys, minRevision }: StoreState, revision: number): StoreState[] {
+  if (revision < minRevision) return [];
   const restricted = new Map<string, KeyState>();
   for (const [key, state] of keys) {
-    if (state.revisionMin > revision) return [];
-    restricted.set(key, { ...state, revisionMax: Math.min(state.revisionMax, revision) });
+    if (state.minRevision > revision) return [];
+    restricted.set(key, { ...state, maxRevision: Math.min(state.maxRevision, revision) });
   }
-  return [{ keys: restricted, revisionMin: revision }];
+  return [{ keys: restricted, minRevision: revision }];
 }
 
 /** Returns the same text for equal states, and different texts for different states. */
-export function describeStore({ keys, revisionMin: storeRevisionMin }: StoreState): string {
+export function describeStore({ keys, minRevision: minStoreRevision }: StoreState): string {
   const parts = [...keys]
     .sort(([a], [b]) => (a < b ? -1 : 1))
-    .map(([key, { value, revisionMin, revisionMax }]) => {
-      const revision = revisionMin === revisionMax ? `${revisionMin}` : `${revisionMin} to ${revisionMax}`;
+    .map(([key, { value, minRevision, maxRevision }]) => {
+      const revision = minRevision === maxRevision ? `${minRevision}` : `${minRevision} to ${maxRevision}`;
       return `${toText(key)} is ${toText(value)} (revision ${revision})`;
     });
   if (parts.length === 0) parts.push("no key exists");
-  return [...parts, `the revision of the store is at least ${storeRevisionMin}`].join(", ");
+  return [...parts, `the revision of the store is at least ${minStoreRevision}`].join(", ");
 }
 
 export function areEqual(a: Value | number | undefined, b: Value | number | undefined): boolean {

@@ -60,13 +60,13 @@ export interface Finding<Operation = unknown, Result = unknown> {
   readonly explanation: string;
 }
 
-const STEPS_MAX = 2_000_000;
+const MAX_STEPS = 2_000_000;
 /** The numbers of calls with an unknown outcome that may take effect before each result, one attempt after the other. */
-const UNKNOWN_CALLS_MAX = [1, 2, Number.POSITIVE_INFINITY];
+const MAX_UNKNOWN_CALLS = [1, 2, Number.POSITIVE_INFINITY];
 /** Remembering a state costs one more step for each 64 characters. */
 const CHARACTERS_PER_STEP = 64;
-const LINES_MAX = 40;
-const STATES_SHOWN_MAX = 5;
+const MAX_LINES = 40;
+const MAX_STATES_SHOWN = 5;
 
 /**
  * Checks whether a history is linearizable.
@@ -89,21 +89,21 @@ const STATES_SHOWN_MAX = 5;
  * console.log(checkLinearizability(keyValueModel, history.calls)); // null
  * ```
  *
- * @param options `stepsMax`: the maximum number of search steps for each key; default 2,000,000, which take some seconds
+ * @param options `maxSteps`: the maximum number of search steps for each key; default 2,000,000, which take some seconds
  * @returns null if the history is linearizable
  */
 export function checkLinearizability<State, Operation, Result>(
   model: Model<State, Operation, Result>,
   history: Iterable<Call<Operation, Result>>,
-  options: { readonly stepsMax?: number } = {},
+  options: { readonly maxSteps?: number } = {},
 ): Finding<Operation, Result> | null {
-  checkOptions("checkLinearizability", options, { stepsMax: "number?" });
-  const { stepsMax = STEPS_MAX } = options;
+  checkOptions("checkLinearizability", options, { maxSteps: "number?" });
+  const { maxSteps = MAX_STEPS } = options;
   let undecided: Finding<Operation, Result> | null = null;
   const calls = [...history];
   const groupOf = groupKeys(calls.map(({ operation }) => keysOf(model, operation)));
   for (const [key, group] of groupBy(calls, ({ operation }) => groupOf(keysOf(model, operation)))) {
-    const finding = checkKey(model, key, group, stepsMax);
+    const finding = checkKey(model, key, group, maxSteps);
     if (finding?.type === "violation") return finding;
     undecided ??= finding;
   }
@@ -114,12 +114,12 @@ function checkKey<State, Operation, Result>(
   model: Model<State, Operation, Result>,
   key: string,
   calls: readonly Call<Operation, Result>[],
-  stepsMax: number,
+  maxSteps: number,
 ): Finding<Operation, Result> | null {
   const results = getResults(model, calls);
-  const search = new Search(model, results, getUnknownCalls(model, calls), stepsMax);
-  for (const unknownMax of UNKNOWN_CALLS_MAX) {
-    if (search.run(unknownMax)) return null;
+  const search = new Search(model, results, getUnknownCalls(model, calls), maxSteps);
+  for (const maxUnknown of MAX_UNKNOWN_CALLS) {
+    if (search.run(maxUnknown)) return null;
     if (!search.wasLimited || search.stepsLeft <= 0) break;
   }
   const type = search.stepsLeft <= 0 ? "undecided" : "violation";
@@ -238,21 +238,21 @@ class Search<State, Operation, Result> {
     model: Model<State, Operation, Result>,
     results: readonly ReceivedResult<Operation, Result>[],
     unknownCalls: readonly UnknownCalls<Operation>[],
-    stepsMax: number,
+    maxSteps: number,
   ) {
     this.#model = model;
     this.#results = results;
     this.#unknownCalls = unknownCalls;
-    this.stepsLeft = stepsMax;
+    this.stepsLeft = maxSteps;
   }
 
   /**
    * Searches depth first. Does not use recursion, because a long history would exceed the call stack.
    *
-   * @param unknownMax the maximum number of unknown calls that take effect before each result
+   * @param maxUnknown the maximum number of unknown calls that take effect before each result
    * @returns true if all results are explained
    */
-  run(unknownMax: number): boolean {
+  run(maxUnknown: number): boolean {
     this.wasLimited = false;
     this.explained = 0;
     this.#visited = Array.from({ length: this.#results.length + 1 }, () => new Map());
@@ -263,18 +263,18 @@ class Search<State, Operation, Result> {
       state: this.#model.initialState,
     };
     this.#visit(start);
-    const path = [this.#explainNext(start, unknownMax)];
+    const path = [this.#explainNext(start, maxUnknown)];
     for (let last = path.at(-1); last !== undefined; last = path.at(-1)) {
       const { value: progress } = last.next();
       if (progress === undefined) path.pop();
       else if (progress.explained === this.#results.length) return true;
-      else if (this.#visit(progress)) path.push(this.#explainNext(progress, unknownMax));
+      else if (this.#visit(progress)) path.push(this.#explainNext(progress, maxUnknown));
     }
     return this.#results.length === 0;
   }
 
   /** Yields the explanations of one more result, those with the fewest unknown calls first. */
-  *#explainNext(from: PartialExplanation<State>, unknownMax: number): Generator<PartialExplanation<State>, undefined> {
+  *#explainNext(from: PartialExplanation<State>, maxUnknown: number): Generator<PartialExplanation<State>, undefined> {
     const next = this.#results[from.explained];
     if (next === undefined) return;
     const { call, concurrent } = next;
@@ -296,7 +296,7 @@ class Search<State, Operation, Result> {
           }
         }
       }
-      if (unknown === unknownMax) {
+      if (unknown === maxUnknown) {
         this.wasLimited ||= this.#unknownCalls.length > 0;
         return;
       }
@@ -363,7 +363,7 @@ function explain<State, Operation, Result>(
       : `Undecided: the search for an order of these calls${name} was stopped at the result marked with >.`;
   // Shows the calls that ended last.
   const byEnd = calls.toSorted((a, b) => endOrderOf(a) - endOrderOf(b));
-  const shown = byEnd.slice(-LINES_MAX).sort((a, b) => a.start.order - b.start.order);
+  const shown = byEnd.slice(-MAX_LINES).sort((a, b) => a.start.order - b.start.order);
   const rows = shown.map(({ client, operation, start, outcome }) => {
     const mark = outcome?.end.order === unexplainedOrder ? ">" : " ";
     const end = outcome === null ? "" : formatMoment(outcome.end);
@@ -377,12 +377,12 @@ function explain<State, Operation, Result>(
   const widthOf = (column: 0 | 1): number => Math.max(0, ...rows.map((row) => row[column].length));
   const [timeWidth, clientWidth] = [widthOf(0), widthOf(1)];
   const hidden = calls.length - shown.length;
-  const possible = [...states].slice(0, STATES_SHOWN_MAX).join(" or ");
+  const possible = [...states].slice(0, MAX_STATES_SHOWN).join(" or ");
   return [
     title,
     ...(hidden > 0 ? [`  (${hidden} earlier calls are not shown)`] : []),
     ...rows.map(([time, client, text]) => `${time.padEnd(timeWidth)}  ${client.padEnd(clientWidth)}  ${text}`),
-    `Possible states before it: ${possible}${states.size > STATES_SHOWN_MAX ? " or others" : ""}`,
+    `Possible states before it: ${possible}${states.size > MAX_STATES_SHOWN ? " or others" : ""}`,
   ].join("\n");
 }
 

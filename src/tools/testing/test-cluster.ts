@@ -86,7 +86,7 @@ const DIRECTORY = "directory";
 const BACKUP = "/restore.backup";
 const PORT = 7_000;
 /** The maximum for a configuration. */
-const NODES_MAX = 31;
+const MAX_NODES = 31;
 
 const getUrl = (host: string): string => `ws://${host}:${PORT}`;
 
@@ -109,8 +109,8 @@ const getUrl = (host: string): string => `ws://${host}:${PORT}`;
 export async function testCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   checkOptions("testCluster", options, TEST_CLUSTER_OPTIONS);
   const { nodes: count = 3, machine, machines = [], onEvent = warn } = options;
-  if (!(Number.isInteger(count) && count >= 1 && count <= NODES_MAX)) {
-    throw invalidArgument(`A test cluster has 1 to ${NODES_MAX} nodes, not ${count}.`);
+  if (!(Number.isInteger(count) && count >= 1 && count <= MAX_NODES)) {
+    throw invalidArgument(`A test cluster has 1 to ${MAX_NODES} nodes, not ${count}.`);
   }
   const ids = Array.from({ length: count }, (_, i) => `n${i + 1}`);
   const hosts = new Map<string, TestHost>(

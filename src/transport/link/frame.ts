@@ -13,7 +13,7 @@ import { allocate, ByteReader, ByteWriter } from "../../platform/codec/bytes.ts"
 
 export const HEADER_BYTES = 10;
 /** The most frames in one message: an empty frame takes ten times its size in memory, and may request an answer. */
-export const FRAMES_MAX = 4_096;
+export const MAX_FRAMES = 4_096;
 
 /** Frames of the link itself. Kinds from `FIRST_FREE_KIND` on belong to the layer above. */
 export const LinkKind = {
@@ -69,13 +69,13 @@ function complete(frame: Uint8Array, traffic: TrafficClass): Uint8Array {
 }
 
 /** Divides a long bulk frame into several, each with a part of its body. */
-export function splitFrame(frame: Uint8Array, partBytesMax: number): Uint8Array[] {
-  if (frame.byteLength <= HEADER_BYTES + partBytesMax) return [frame];
+export function splitFrame(frame: Uint8Array, maxPartBytes: number): Uint8Array[] {
+  if (frame.byteLength <= HEADER_BYTES + maxPartBytes) return [frame];
   const header = frame.subarray(0, HEADER_BYTES);
   const parts: Uint8Array[] = [];
-  for (let at = HEADER_BYTES; at < frame.byteLength; at += partBytesMax) {
-    const isLast = at + partBytesMax >= frame.byteLength;
-    const part = join([header, frame.subarray(at, at + partBytesMax)]);
+  for (let at = HEADER_BYTES; at < frame.byteLength; at += maxPartBytes) {
+    const isLast = at + maxPartBytes >= frame.byteLength;
+    const part = join([header, frame.subarray(at, at + maxPartBytes)]);
     parts.push(complete(part, isLast ? TrafficClass.bulk : TrafficClass.bulkPart));
   }
   return parts;
@@ -92,7 +92,7 @@ export function parseFrames(message: Uint8Array): Frame[] {
   const reader = new ByteReader(message);
   const frames: Frame[] = [];
   while (reader.remaining > 0) {
-    if (frames.length === FRAMES_MAX) throw new MalformedFrame(`the message holds more than ${FRAMES_MAX} frames`);
+    if (frames.length === MAX_FRAMES) throw new MalformedFrame(`the message holds more than ${MAX_FRAMES} frames`);
     if (reader.remaining < HEADER_BYTES) throw new MalformedFrame("the message ends within a header");
     const bodyBytes = reader.u32();
     const kind = reader.u8();

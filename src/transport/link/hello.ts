@@ -13,7 +13,7 @@ import { CloseCode, type LinkRejection } from "./close.ts";
  * written in the highest version that the cluster has activated, see `server/machine-activation.ts`.
  */
 export const PROTOCOL_VERSIONS: VersionRange = { lowest: 1, highest: 1 };
-const TEXT_CHARS_MAX = 255;
+const MAX_TEXT_CHARS = 255;
 /** The tag and the length of a field. */
 const FIELD_HEADER_BYTES = 3;
 
@@ -142,9 +142,9 @@ function fieldsIn(bytes: Uint8Array): ReadonlyMap<number, Uint8Array> {
   return fields;
 }
 
-function textIn(fields: ReadonlyMap<number, Uint8Array>, tag: number, charsMin = 1): string {
+function textIn(fields: ReadonlyMap<number, Uint8Array>, tag: number, minChars = 1): string {
   const text = decodeText(fields.get(tag) ?? new Uint8Array(0));
-  if (text.length < charsMin || text.length > TEXT_CHARS_MAX)
+  if (text.length < minChars || text.length > MAX_TEXT_CHARS)
     throw new RangeError(`field ${tag} is missing or too long`);
   return text;
 }

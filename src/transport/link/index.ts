@@ -12,4 +12,4 @@ export {
   PROTOCOL_VERSIONS,
   type Watermark,
 } from "./hello.ts";
-export { DEFAULT_LINK_LIMITS, HANDSHAKE_MESSAGE_BYTES_MAX, Link, type LinkLimits, type LinkOwner } from "./link.ts";
+export { DEFAULT_LINK_LIMITS, Link, type LinkLimits, type LinkOwner, MAX_HANDSHAKE_MESSAGE_BYTES } from "./link.ts";

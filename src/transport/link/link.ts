@@ -21,7 +21,7 @@ import { admit } from "../../platform/security/admission.ts";
 import {
   type Authenticator,
   type Exchange,
-  KEY_LENGTH_MAX,
+  MAX_KEY_LENGTH,
   type Verifier,
   WITHOUT_KEYS,
 } from "../../platform/security/authenticator.ts";
@@ -31,12 +31,12 @@ import { CloseCode, type Closing, type LinkRejection } from "./close.ts";
 import { FlowControl } from "./flow-control.ts";
 import {
   FIRST_FREE_KIND,
-  FRAMES_MAX,
   type Frame,
   HEADER_BYTES,
   join,
   LinkKind,
   linkFrame,
+  MAX_FRAMES,
   MalformedFrame,
   parseFrames,
   splitFrame,
@@ -55,10 +55,10 @@ import {
 
 export interface LinkLimits {
   /** The largest frame, header included, and the largest WebSocket message. */
-  readonly messageBytesMax: number;
+  readonly maxMessageBytes: number;
   /** A link that holds more than this for a slow reader is closed. */
-  readonly sendBufferBytesMax: number;
-  /** The time to connect, after `Network.connectDelayMsMax`. A host that does not answer delays a retry this long. */
+  readonly maxSendBufferBytes: number;
+  /** The time to connect, after `Network.maxConnectDelayMs`. A host that does not answer delays a retry this long. */
   readonly connectTimeoutMs: number;
   /** How long the handshake may take after that. Clients may have to fetch a token for it. */
   readonly handshakeTimeoutMs: number;
@@ -69,8 +69,8 @@ export interface LinkLimits {
 }
 
 export const DEFAULT_LINK_LIMITS: LinkLimits = {
-  messageBytesMax: 8 * 1024 * 1024,
-  sendBufferBytesMax: 64 * 1024 * 1024,
+  maxMessageBytes: 8 * 1024 * 1024,
+  maxSendBufferBytes: 64 * 1024 * 1024,
   connectTimeoutMs: 2_000,
   handshakeTimeoutMs: 10_000,
   pingAfterMs: 2_000,
@@ -105,9 +105,9 @@ export interface LinkOwner {
 type State = "connecting" | "hello" | "verifying" | "proof" | "accepted" | "open" | "closing" | "closed";
 
 /** The largest message of a handshake. It can contain a token. */
-export const HANDSHAKE_MESSAGE_BYTES_MAX = KEY_LENGTH_MAX + 1024;
+export const MAX_HANDSHAKE_MESSAGE_BYTES = MAX_KEY_LENGTH + 1024;
 /** Frames of one turn of the event loop are joined to messages of up to this size. A longer frame is a message of its own. */
-const JOINED_BYTES_MAX = 64 * 1024;
+const MAX_JOINED_BYTES = 64 * 1024;
 
 /** Timers can't be longer than 24 days, and the time of day can jump. */
 const EXPIRY_CHECK_MS = 60_000;
@@ -159,7 +159,7 @@ export class Link {
 
   /** Connects to the process that listens at `url`. */
   static dial(owner: LinkOwner, network: Network, url: string): Link {
-    const options = { messageBytesMax: owner.limits.messageBytesMax, security: owner.security };
+    const options = { maxMessageBytes: owner.limits.maxMessageBytes, security: owner.security };
     const onOpen = (link: Link): void => {
       if (link.#state !== "connecting") return;
       link.#state = "hello";
@@ -169,7 +169,7 @@ export class Link {
       link.#exchange = { ...link.#exchange, dialerHello, certificate: link.#socket.certificate ?? null };
       link.#socket.send(linkFrame(LinkKind.hello, 0, dialerHello));
     };
-    return new Link(owner, true, owner.limits.connectTimeoutMs + (network.connectDelayMsMax ?? 0), (link) =>
+    return new Link(owner, true, owner.limits.connectTimeoutMs + (network.maxConnectDelayMs ?? 0), (link) =>
       network.connect(url, options, { ...link.#handlers(), onOpen: () => onOpen(link) }),
     );
   }
@@ -225,14 +225,14 @@ export class Link {
    * @returns false if the frame will not arrive: the link is not open, or the frame is too large
    */
   send(frame: Uint8Array): boolean {
-    const { messageBytesMax, sendBufferBytesMax } = this.#owner.limits;
-    if (this.#state !== "open" || frame.byteLength > messageBytesMax) return false;
+    const { maxMessageBytes, maxSendBufferBytes } = this.#owner.limits;
+    if (this.#state !== "open" || frame.byteLength > maxMessageBytes) return false;
     const traffic = trafficOf(frame);
     if (traffic === TrafficClass.raft) this.#post(frame);
     else if (traffic === TrafficClass.call) this.#calls.push(frame);
-    else for (const part of splitFrame(frame, JOINED_BYTES_MAX)) this.#bulk.push(part);
+    else for (const part of splitFrame(frame, MAX_JOINED_BYTES)) this.#bulk.push(part);
     this.#account?.handleSent(this);
-    if (this.bufferedBytes > sendBufferBytesMax)
+    if (this.bufferedBytes > maxSendBufferBytes)
       this.#shut(CloseCode.sendBufferFull, "the other side reads too slowly");
     return this.isOpen;
   }
@@ -441,7 +441,7 @@ export class Link {
     if (!isPart && (frame.traffic !== TrafficClass.bulk || this.#parts === null)) return frame;
     if (this.#account !== null) throw new MalformedFrame("a client has sent a frame in parts");
     this.#parts ??= new ByteWriter();
-    if (this.#parts.length + frame.body.byteLength > this.#owner.limits.messageBytesMax)
+    if (this.#parts.length + frame.body.byteLength > this.#owner.limits.maxMessageBytes)
       throw new MalformedFrame("a frame in parts is too large");
     this.#parts.raw(frame.body);
     if (isPart) return null;
@@ -451,8 +451,8 @@ export class Link {
   }
 
   #post(frame: Uint8Array): void {
-    const bytesMax = Math.min(JOINED_BYTES_MAX, this.#owner.limits.messageBytesMax);
-    if (this.#outboxBytes + frame.byteLength > bytesMax || this.#outbox.length === FRAMES_MAX) this.#flush();
+    const maxBytes = Math.min(MAX_JOINED_BYTES, this.#owner.limits.maxMessageBytes);
+    if (this.#outboxBytes + frame.byteLength > maxBytes || this.#outbox.length === MAX_FRAMES) this.#flush();
     if (this.#outbox.push(frame) === 1) runSoon(() => this.#flush());
     this.#outboxBytes += frame.byteLength;
   }
@@ -512,7 +512,7 @@ export class Link {
 
 /** The body of a handshake message. @throws MalformedFrame if it is too long, or another message */
 function handshakeBody(message: Uint8Array, kind: "hello" | "proof" | "accepted"): Uint8Array {
-  if (message.byteLength > HANDSHAKE_MESSAGE_BYTES_MAX) {
+  if (message.byteLength > MAX_HANDSHAKE_MESSAGE_BYTES) {
     throw new MalformedFrame(`the handshake message "${kind}" was expected, and not ${message.byteLength} bytes`);
   }
   const [frame, ...others] = parseFrames(message);

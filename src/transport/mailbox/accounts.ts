@@ -14,7 +14,7 @@ import type { Link, LinkLimits } from "../link/index.ts";
 
 const OVERDRAWN_MS = 1_000;
 /** An account that keeps sending while it has to wait for longer than this loses its connections. */
-const WAIT_MS_MAX = 5_000;
+const MAX_WAIT_MS = 5_000;
 /** About the work for a message that is handled, apart from what is measured. */
 const HANDLING_MS = 0.01;
 /** About the work to receive a message, and for each of its frames, which may get an error as its answer. */
@@ -36,7 +36,7 @@ const workMsOf = (bytes: number): number => HANDLING_MS + bytes / HANDLED_BYTES_
 export class Account {
   readonly name: string;
   readonly #clock: Clock;
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   readonly #work: TimeShare;
   /** Apart from the work: otherwise clients that are rejected, and try again, would leave no time for any of them. */
   readonly #receiving: TimeShare;
@@ -45,10 +45,10 @@ export class Account {
   readonly #sending = new Set<Pick<Link, "bufferedBytes">>();
   #incompleteBytes = 0;
 
-  constructor(name: string, clock: Clock, { messageBytesMax }: Pick<LinkLimits, "messageBytesMax">) {
+  constructor(name: string, clock: Clock, { maxMessageBytes }: Pick<LinkLimits, "maxMessageBytes">) {
     this.name = name;
     this.#clock = clock;
-    this.#bytesMax = 2 * messageBytesMax;
+    this.#maxBytes = 2 * maxMessageBytes;
     this.#work = new TimeShare(clock);
     this.#receiving = new TimeShare(clock);
   }
@@ -71,17 +71,17 @@ export class Account {
 
   /** The time for which the process must not work for this account; 0 or less if it may. */
   get waitMs(): number {
-    return this.bufferedBytes > this.#bytesMax ? BUFFER_RETRY_MS : this.#work.waitMs;
+    return this.bufferedBytes > this.#maxBytes ? BUFFER_RETRY_MS : this.#work.waitMs;
   }
 
   /** Whether requests that were accepted have to be rejected, too. Paying for one's own message does not cause this. */
   get isOverdrawn(): boolean {
-    return this.bufferedBytes > this.#bytesMax || this.waitMs > OVERDRAWN_MS;
+    return this.bufferedBytes > this.#maxBytes || this.waitMs > OVERDRAWN_MS;
   }
 
   /** It keeps sending although it has to wait, or although it does not read the answers. */
   get isFlooding(): boolean {
-    return Math.max(this.#receiving.waitMs, this.#work.waitMs) > WAIT_MS_MAX || this.bufferedBytes > 2 * this.#bytesMax;
+    return Math.max(this.#receiving.waitMs, this.#work.waitMs) > MAX_WAIT_MS || this.bufferedBytes > 2 * this.#maxBytes;
   }
 
   /** Returns the error for a request of this size. Large ones get times to try again at which they come in turn. */
@@ -89,7 +89,7 @@ export class Account {
     let retryMs = Math.max(1, this.waitMs);
     if (bytes > SMALL_BYTES) {
       const nowMs = this.#clock.nowMs();
-      retryMs = Math.min(Math.max(retryMs, this.#retriesEndMs - nowMs), WAIT_MS_MAX);
+      retryMs = Math.min(Math.max(retryMs, this.#retriesEndMs - nowMs), MAX_WAIT_MS);
       this.#retriesEndMs = nowMs + retryMs + workMsOf(bytes) / TIME_SHARE;
     }
     return busy("The requests of this key have used up their share of the node.", retryMs);
@@ -116,7 +116,7 @@ export class Account {
   /** Counts the bytes of messages that have not arrived completely. Returns false if there are too many. */
   addIncomplete(bytes: number): boolean {
     this.#incompleteBytes += bytes;
-    return this.#incompleteBytes <= this.#bytesMax;
+    return this.#incompleteBytes <= this.#maxBytes;
   }
 }
 
@@ -136,11 +136,11 @@ export class Accounts {
   }
 
   /** Returns why there is no connection for a process, or null if there is one. */
-  findShortage(identity: Identity, connectionsMax: number): string | null {
+  findShortage(identity: Identity, maxConnections: number): string | null {
     if (hasRight(identity, "admin")) return null;
-    if (this.#count >= connectionsMax * (1 - RESERVED_SHARE)) return "it has too many connections";
+    if (this.#count >= maxConnections * (1 - RESERVED_SHARE)) return "it has too many connections";
     if (this.#accounts.get(identity.account ?? "")?.isFlooding === true) return FLOODING;
-    const hasRoom = this.#connections.roomOf(identity.account, connectionsMax) > 0;
+    const hasRoom = this.#connections.roomOf(identity.account, maxConnections) > 0;
     return hasRoom ? null : "this key has used up its share of the connections";
   }
 

@@ -30,7 +30,7 @@ interface PendingAsk {
 /** Questions whose deadlines are closer together than this expire together. */
 const EXPIRY_INTERVAL_MS = 5;
 
-const CORRELATION_MAX = 0xffff_ffff;
+const MAX_CORRELATION = 0xffff_ffff;
 
 export class Asks {
   readonly #clock: Clock;
@@ -155,7 +155,7 @@ export class Asks {
 
   #nextCorrelation(): number {
     do {
-      this.#lastCorrelation = this.#lastCorrelation === CORRELATION_MAX ? 1 : this.#lastCorrelation + 1;
+      this.#lastCorrelation = this.#lastCorrelation === MAX_CORRELATION ? 1 : this.#lastCorrelation + 1;
     } while (this.#questions.has(this.#lastCorrelation));
     return this.#lastCorrelation;
   }

@@ -5,7 +5,7 @@ import { type Closing, Dialer, type Link, type LinkOwner, type RedialDelays } fr
 import type { Peer } from "./actor.ts";
 
 /** The most frames that wait for a link. */
-const WAITING_MAX = 1_000;
+const MAX_WAITING = 1_000;
 
 export interface LinkWatcher {
   /** The link to `peer` was opened or lost. `url` is null if the peer does not listen. */
@@ -41,7 +41,7 @@ export class Endpoint {
   /** Returns the link that carries the frame, this endpoint if the frame waits for a link, or null if it can't be sent. */
   send(frame: Uint8Array): Link | Endpoint | null {
     if (this.#link !== null) return this.#link.send(frame) ? this.#link : null;
-    if (this.#isStopped || this.#waiting.length >= WAITING_MAX) return null;
+    if (this.#isStopped || this.#waiting.length >= MAX_WAITING) return null;
     this.#waiting.push(frame);
     this.#dialer.dial();
     return this;

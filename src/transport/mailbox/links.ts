@@ -8,12 +8,12 @@ import {
   CloseCode,
   type Closing,
   type Frame,
-  HANDSHAKE_MESSAGE_BYTES_MAX,
   type Hello,
   isRejection,
   Link,
   type LinkOwner,
   type LinkRejection,
+  MAX_HANDSHAKE_MESSAGE_BYTES,
   type RedialDelays,
 } from "../link/index.ts";
 import { type Account, Accounts } from "./accounts.ts";
@@ -53,7 +53,7 @@ export interface ListenAt extends PageSources {
   /** 0 lets the system choose. */
   readonly port: number;
   readonly allowedOrigins?: readonly string[];
-  readonly connectionsMax?: number;
+  readonly maxConnections?: number;
 }
 
 interface OpenLink {
@@ -65,13 +65,13 @@ interface OpenLink {
 
 /** Room for the headers of WebSocket frames, and for control frames. */
 const WEBSOCKET_BYTES = 1024;
-const DEFAULT_CONNECTIONS_MAX = 20_000;
+const DEFAULT_MAX_CONNECTIONS = 20_000;
 /** How long `close` waits for the closing handshakes. */
 const CLOSE_TIMEOUT_MS = 1_000;
 /** How many rejections are remembered, so that each is reported only once. */
-const REJECTIONS_MAX = 256;
+const MAX_REJECTIONS = 256;
 /** How many failures of unknown processes and limited keys are reported per minute, so that they can't fill the log. */
-const STRANGERS_REPORTED_MAX = 100;
+const MAX_STRANGERS_REPORTED = 100;
 const MINUTE_MS = 60_000;
 const STOPPING = "the process is stopping";
 
@@ -84,9 +84,9 @@ export class Links {
   readonly #openLinks = new Map<Link, OpenLink>();
   readonly #byPeer = new Map<Peer, OpenLink>();
   readonly #accounts: Accounts;
-  /** The accepted links that count for `#connectionsMax`, with their accounts. */
+  /** The accepted links that count for `#maxConnections`, with their accounts. */
   readonly #admitted = new Map<Link, Account | null>();
-  #connectionsMax = DEFAULT_CONNECTIONS_MAX;
+  #maxConnections = DEFAULT_MAX_CONNECTIONS;
   /** The reason of the last rejection, by URL or name. */
   readonly #rejections = new Map<string, string>();
   /** The reports about unknown processes in the minute that began at `sinceMs`. */
@@ -107,15 +107,15 @@ export class Links {
   /** Accepts links. Returns the port. @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
   async listen(at: ListenAt): Promise<number> {
     const { environment, link } = this.#options;
-    this.#connectionsMax = at.connectionsMax ?? DEFAULT_CONNECTIONS_MAX;
+    this.#maxConnections = at.maxConnections ?? DEFAULT_MAX_CONNECTIONS;
     const options = {
       host: at.host,
       port: at.port,
       allowedOrigins: at.allowedOrigins ?? [],
-      connectionsMax: this.#connectionsMax,
-      messageBytesMax: link.limits.messageBytesMax,
+      maxConnections: this.#maxConnections,
+      maxMessageBytes: link.limits.maxMessageBytes,
       // Before the link opens, the dialer sends a hello and a proof.
-      handshakeBytesMax: 2 * HANDSHAKE_MESSAGE_BYTES_MAX + WEBSOCKET_BYTES,
+      maxHandshakeBytes: 2 * MAX_HANDSHAKE_MESSAGE_BYTES + WEBSOCKET_BYTES,
       security: environment.security,
       isSecure: link.hello.url?.startsWith("wss:") === true,
       url: link.hello.url ?? undefined,
@@ -247,7 +247,7 @@ export class Links {
   }
 
   #admit(link: Link, identity: Identity): LinkRejection | Account | null {
-    const reason = this.#accounts.findShortage(identity, this.#connectionsMax);
+    const reason = this.#accounts.findShortage(identity, this.#maxConnections);
     if (reason !== null) return { code: CloseCode.tryAgainLater, reason };
     const account = this.#accounts.add(identity);
     this.#admitted.set(link, account);
@@ -335,7 +335,7 @@ export class Links {
       if (this.#rejections.get(key) === reason) return;
       this.#rejections.set(key, reason);
       const [oldest] = this.#rejections.keys();
-      if (this.#rejections.size > REJECTIONS_MAX && oldest !== undefined) this.#rejections.delete(oldest);
+      if (this.#rejections.size > MAX_REJECTIONS && oldest !== undefined) this.#rejections.delete(oldest);
       onEvent({ type: "link-rejected", peer: name, code, reason });
     } else if (endpoint?.isReportedUp && this.#openLinks.has(link) && code !== CloseCode.duplicate) {
       onEvent({ type: "link-lost", peer, code, reason });
@@ -345,7 +345,7 @@ export class Links {
   #canReportStranger(): boolean {
     const nowMs = this.#options.environment.clock.nowMs();
     if (nowMs - this.#strangers.sinceMs >= MINUTE_MS) this.#strangers = { sinceMs: nowMs, reported: 0 };
-    return ++this.#strangers.reported <= STRANGERS_REPORTED_MAX;
+    return ++this.#strangers.reported <= MAX_STRANGERS_REPORTED;
   }
 
   /** The link no longer carries messages to its peer: reports that to its watchers. */

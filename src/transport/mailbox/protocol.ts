@@ -40,7 +40,7 @@ export function packed<T>(schema: v.GenericSchema<unknown, T>): Codec<T> {
 }
 
 /** Decoding this many bytes can take tens of milliseconds. */
-const VARIANT_BYTES_MAX = 1024 * 1024;
+const MAX_VARIANT_BYTES = 1024 * 1024;
 
 /** A codec for small messages that begin with their type, so that their right is known before the rest is decoded. */
 export function variants<M extends { readonly type: string }>(
@@ -48,7 +48,7 @@ export function variants<M extends { readonly type: string }>(
   rights: Rights<M>,
 ): Codec<M> & Pick<Protocol<M, never>, "rightOf"> {
   const readType = (reader: ByteReader): M["type"] => {
-    checkSize("message", reader.remaining, VARIANT_BYTES_MAX);
+    checkSize("message", reader.remaining, MAX_VARIANT_BYTES);
     const type = reader.knownText();
     if (!Object.hasOwn(rights, type)) throw new RangeError("the type of the message is unknown");
     return type;
@@ -129,7 +129,7 @@ export function parseAddress(text: string): Address {
 
 /** Canonical forms that were computed before: there are few URLs, and parsing one is slow. */
 const knownUrls = new Map<string, string | null>();
-const KNOWN_URLS_MAX = 1_000;
+const MAX_KNOWN_URLS = 1_000;
 
 /** The lookbehind keeps this linear: without it, a match is tried from every slash of a run. */
 const TRAILING_SLASHES = /(?<!\/)\/+$/;
@@ -141,7 +141,7 @@ function urlOf(text: string): string | null {
   const isWebSocket = parsed?.protocol === "ws:" || parsed?.protocol === "wss:";
   const path = parsed?.pathname.replace(TRAILING_SLASHES, "");
   const url = isWebSocket ? `${parsed.protocol}//${parsed.host}${path}` : null;
-  if (knownUrls.size >= KNOWN_URLS_MAX) knownUrls.clear();
+  if (knownUrls.size >= MAX_KNOWN_URLS) knownUrls.clear();
   knownUrls.set(text, url);
   return url;
 }
@@ -162,7 +162,7 @@ export interface Envelope {
   readonly from: string;
 }
 
-const ACTOR_NAME_LENGTH_MAX = 255;
+const MAX_ACTOR_NAME_LENGTH = 255;
 
 export function writeEnvelope(writer: ByteWriter, { to, from }: Envelope): void {
   writer.shortText(to).shortText(from);
@@ -172,6 +172,6 @@ export function writeEnvelope(writer: ByteWriter, { to, from }: Envelope): void 
 export function readEnvelope(reader: ByteReader): Envelope {
   const to = reader.knownText();
   const from = reader.knownText();
-  if (Math.max(to.length, from.length) > ACTOR_NAME_LENGTH_MAX) throw new RangeError("a name is too long");
+  if (Math.max(to.length, from.length) > MAX_ACTOR_NAME_LENGTH) throw new RangeError("a name is too long");
   return { to, from };
 }

@@ -79,7 +79,7 @@ export interface SystemOptions {
   readonly linkLimits?: Partial<LinkLimits>;
   readonly backoff?: RedialDelays;
   /** The most deliveries that wait in one mailbox. Those of one link may take an eighth of the free places. */
-  readonly mailboxMax?: number;
+  readonly maxMailboxSize?: number;
   /** Decides whether to talk to a process. `dialedUrl` is null if the process has connected to this one. */
   readonly verify?: (remote: Hello, dialedUrl: string | null) => Promise<LinkRejection | null>;
   readonly onEvent?: (event: ActorEvent) => void;
@@ -87,16 +87,16 @@ export interface SystemOptions {
   readonly onConnectFailed?: (url: string, closing: Closing) => void;
 }
 
-const DEFAULT_MAILBOX_MAX = 65_536;
+const DEFAULT_MAX_MAILBOX_SIZE = 65_536;
 /** The `retryAfterMs` of a full mailbox, which is usually drained within one turn of the event loop. */
 const MAILBOX_RETRY_MS = 50;
 /** Reports a full mailbox once in this many rejections. */
 const REJECTIONS_PER_EVENT = 1_024;
 /** The reason why a message is invalid may quote it. */
-const REASON_LENGTH_MAX = 300;
-const URGENT_BYTES_MAX = 256;
+const MAX_REASON_LENGTH = 300;
+const MAX_URGENT_BYTES = 256;
 /** Longer answers are sent as bulk data. */
-const CALL_BYTES_MAX = 64 * 1024;
+const MAX_CALL_BYTES = 64 * 1024;
 
 const Kind = {
   tell: FIRST_FREE_KIND,
@@ -206,7 +206,7 @@ export class ActorSystem {
       throw invalidArgument(`This process already has an actor named "${name}".`);
     }
     const { clock } = this.#options.environment;
-    const capacity = this.#options.mailboxMax ?? DEFAULT_MAILBOX_MAX;
+    const capacity = this.#options.maxMailboxSize ?? DEFAULT_MAX_MAILBOX_SIZE;
     const mailbox: Mailbox<Delivery<M, A, I>> = new Mailbox(clock, capacity, (batch) =>
       this.#handle(name, behaviour, batch),
     );
@@ -288,7 +288,7 @@ export class ActorSystem {
           if ("denied" in checked) this.#deny(name, sender.peer, checked.denied, answer);
           else put(checked.message, sender, answer);
         } catch (error) {
-          const reason = shorten(messageOf(error), REASON_LENGTH_MAX);
+          const reason = shorten(messageOf(error), MAX_REASON_LENGTH);
           answer?.fail(new ConclaveError("BAD_MESSAGE", `"${name}" can't decode the message: ${reason}`));
         }
       },
@@ -353,20 +353,20 @@ export class ActorSystem {
     protocol: Protocol<M, A>,
     send: (frame: Uint8Array) => object | null,
   ): ActorRef<M, A> {
-    const { messageBytesMax } = this.#linkLimits;
+    const { maxMessageBytes } = this.#linkLimits;
     /** The message is encoded into the very bytes that the link sends. */
     const frameOf = (kind: number, correlation: number, message: M): Uint8Array =>
       encodeMessage(beginFrame(kind, correlation), { to, from }, protocol, message);
     return {
       tell: (message) => {
         const frame = frameOf(Kind.tell, 0, message);
-        return frame.byteLength <= messageBytesMax && send(frame) !== null;
+        return frame.byteLength <= maxMessageBytes && send(frame) !== null;
       },
       ask: (message, options) =>
         this.#asks.ask<A>(options, protocol.answer, (correlation, settle) => {
           const frame = frameOf(Kind.ask, correlation, message);
-          if (frame.byteLength > messageBytesMax) {
-            const limit = `messages have at most ${messageBytesMax} bytes`;
+          if (frame.byteLength > maxMessageBytes) {
+            const limit = `messages have at most ${maxMessageBytes} bytes`;
             settle.fail(new ConclaveError("TOO_LARGE", `The message to "${to}" is too large: ${limit}.`));
             return;
           }
@@ -420,7 +420,7 @@ export class ActorSystem {
     if (account === null) return this.#deliver(link, peer, frame);
     const bytes = frame.body.byteLength;
     // The renewal of a lease must not wait for the other requests.
-    const isUrgent = frame.traffic === TrafficClass.raft && bytes <= URGENT_BYTES_MAX;
+    const isUrgent = frame.traffic === TrafficClass.raft && bytes <= MAX_URGENT_BYTES;
     if (frame.kind === Kind.ask && (isUrgent ? account.isOverdrawn : account.waitMs > 0)) {
       const error = account.reject(bytes);
       replyOver(link, frame)(Kind.error, (writer) => writer.raw(encodeError(error)));
@@ -502,7 +502,7 @@ function replyOver(link: Link, { correlation, traffic: asked }: Frame): Reply {
   const send = (kind: number, write: (writer: ByteWriter) => void, traffic?: TrafficClass): boolean => {
     const writer = beginFrame(kind, correlation);
     write(writer);
-    const bySize = writer.length > CALL_BYTES_MAX ? TrafficClass.bulk : small;
+    const bySize = writer.length > MAX_CALL_BYTES ? TrafficClass.bulk : small;
     return link.send(endFrame(writer, traffic ?? bySize));
   };
   return (kind, write, traffic) => {

@@ -86,7 +86,7 @@ export interface ClockReading {
 }
 
 /** The most readings in an entry or a message. */
-export const READINGS_MAX = 8;
+export const MAX_READINGS = 8;
 
 /** The first byte of a payload. Messages to a node have other kinds, see `node.ts`. */
 const PayloadKind = {
@@ -452,11 +452,11 @@ export function encodeList(items: readonly Uint8Array[]): Uint8Array {
   return writer.finish();
 }
 
-/** @throws RangeError if the bytes are not a valid list, or it has more than `countMax` items */
-export function decodeList(bytes: Uint8Array, countMax: number): Uint8Array[] {
+/** @throws RangeError if the bytes are not a valid list, or it has more than `maxCount` items */
+export function decodeList(bytes: Uint8Array, maxCount: number): Uint8Array[] {
   const reader = new ByteReader(bytes);
   const count = countOf(reader, 4);
-  if (count > countMax) throw new RangeError(`a message can have ${countMax} items, not ${count}`);
+  if (count > maxCount) throw new RangeError(`a message can have ${maxCount} items, not ${count}`);
   const items: Uint8Array[] = [];
   for (let left = count; left > 0; left--) items.push(reader.bytes());
   reader.end();
@@ -464,17 +464,17 @@ export function decodeList(bytes: Uint8Array, countMax: number): Uint8Array[] {
 }
 
 /** Far more than a session may have unanswered. A message has room for millions, which would take seconds to read. */
-const COMMANDS_MAX = 100_000;
+const MAX_COMMANDS = 100_000;
 
 function commandCountOf(reader: ByteReader): number {
   const count = countOf(reader, 4);
-  if (count > COMMANDS_MAX) throw new RangeError(`a batch can't have ${count} commands`);
+  if (count > MAX_COMMANDS) throw new RangeError(`a batch can't have ${count} commands`);
   return count;
 }
 
 /** Reads a count. Rejects one that exceeds the remaining bytes, before memory is allocated for the items. */
-function countOf(reader: ByteReader, itemBytesMin: number): number {
+function countOf(reader: ByteReader, minItemBytes: number): number {
   const count = reader.u32();
-  if (count * itemBytesMin > reader.remaining) throw new RangeError("the bytes end too early");
+  if (count * minItemBytes > reader.remaining) throw new RangeError("the bytes end too early");
   return count;
 }

@@ -12,8 +12,8 @@
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 
 /** The range of a time to live. */
-export const TTL_MS_MIN = 10;
-export const TTL_MS_MAX = 24 * 60 * 60 * 1_000;
+export const MIN_TTL_MS = 10;
+export const MAX_TTL_MS = 24 * 60 * 60 * 1_000;
 
 /** The client chooses the id at random, and keeps it secret: the replicas accept it as the proof of ownership. */
 export const LEASE_ID = /^[\w-]{1,64}$/;
@@ -57,7 +57,7 @@ export function decodeLeaseCommand(bytes: Uint8Array): LeaseCommand {
   const number = reader.u53();
   if (type === "release") return { type, id, handle: number };
   if (type === "call") return { type, id, handle: number, call: reader.raw(reader.remaining) };
-  if (number < TTL_MS_MIN || number > TTL_MS_MAX) throw new RangeError(`a lease can't live for ${number} ms`);
+  if (number < MIN_TTL_MS || number > MAX_TTL_MS) throw new RangeError(`a lease can't live for ${number} ms`);
   return { type, id, ttlMs: number };
 }
 

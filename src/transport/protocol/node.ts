@@ -6,7 +6,7 @@ import { METRICS_SCOPE, type Right, type Rights, type Scope, WHOLE_CLUSTER } fro
 import { TrafficClass } from "../link/index.ts";
 import { type Protocol, packed, variants } from "../mailbox/index.ts";
 import { DISCOVERY_MESSAGES, descriptionSchema } from "./discovery.ts";
-import { commandsIn, decodeList, isBatch, READINGS_MAX } from "./entry.ts";
+import { commandsIn, decodeList, isBatch, MAX_READINGS } from "./entry.ts";
 import { address, leaderViewSchema } from "./leader.ts";
 import { callsAmong, LEASE_ID } from "./leases.ts";
 import { changeSchema, memberSchema } from "./members.ts";
@@ -22,14 +22,14 @@ export const NODE_ACTOR = "node";
  * How fresh a read must be:
  *
  * - `linearizable`: returns the latest acknowledged value.
- * - `lease`: the same, but only if the clocks of the nodes do not drift more than `clockDriftMax` in the configuration allows.
+ * - `lease`: the same, but only if the clocks of the nodes do not drift more than `maxClockDrift` in the configuration allows.
  *   Faster (section 6.4.1 of the Raft thesis).
  * - `stale`: returns a value that may be older, but never older than what this client has already read or written.
  */
 export type Consistency = "linearizable" | "lease" | "stale";
 
 /** The most queries in one message. */
-export const QUERIES_MAX = 2_048;
+export const MAX_QUERIES = 2_048;
 
 const name = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
 const text = v.pipe(v.string(), v.minLength(1), v.maxLength(255));
@@ -75,10 +75,10 @@ const incarnation = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
 const digest = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
 
 /** The most state machines of a cluster, and the most versions of each that a node supports. */
-const MACHINES_MAX = 1_000;
-const VERSIONS_MAX = 1_000;
+const MAX_MACHINES = 1_000;
+const MAX_VERSIONS = 1_000;
 /** The most membership changes in one request. */
-const CHANGES_MAX = 64;
+const MAX_CHANGES = 64;
 
 /** Of a session: only its client knows it, so no other can use the session. */
 const secret = v.pipe(v.string(), v.maxLength(64));
@@ -143,7 +143,7 @@ const controlSchema = v.variant("type", [
   /** The sender's readings of the clocks of recent leaders. See `server/leader-clocks.ts`. */
   v.object({
     type: v.literal("clocks"),
-    readings: v.pipe(v.array(v.object({ term: count, clockMs, ageMs: clockMs })), v.maxLength(READINGS_MAX)),
+    readings: v.pipe(v.array(v.object({ term: count, clockMs, ageMs: clockMs })), v.maxLength(MAX_READINGS)),
   }),
   /** From a node that receives nothing from a leader: asks whether it was removed. */
   v.object({ type: v.literal("am-i-a-member") }),
@@ -155,8 +155,8 @@ const controlSchema = v.variant("type", [
   v.object({
     type: v.literal("machines"),
     machines: v.pipe(
-      v.array(v.object({ name, versions: v.pipe(v.array(count), v.maxLength(VERSIONS_MAX)) })),
-      v.maxLength(MACHINES_MAX),
+      v.array(v.object({ name, versions: v.pipe(v.array(count), v.maxLength(MAX_VERSIONS)) })),
+      v.maxLength(MAX_MACHINES),
     ),
   }),
   /** The sender has applied the log with the outcomes that it records. Sent then, and over later links. */
@@ -176,7 +176,7 @@ const controlSchema = v.variant("type", [
   /** Suspends a machine, or resumes it. Answered when that is applied. */
   v.object({ type: v.literal("suspend-machine"), name, isSuspended: v.boolean() }),
   /** Changes the members. Answered when the change is complete. */
-  v.object({ type: v.literal("change"), changes: v.pipe(v.array(changeSchema), v.maxLength(CHANGES_MAX)) }),
+  v.object({ type: v.literal("change"), changes: v.pipe(v.array(changeSchema), v.maxLength(MAX_CHANGES)) }),
   v.object({ type: v.literal("members") }),
   /** From a client: takes a snapshot that includes all acknowledged commands, and keeps it while the client reads it. */
   v.object({ type: v.literal("take-snapshot") }),
@@ -379,7 +379,7 @@ function rightOf(bytes: Uint8Array): Right {
 type ScopesOfCall = (target: Target) => Iterable<Scope>;
 
 /** The most keys in a message of a limited key: each is compared with all names in its grants. Clients split a longer batch. */
-const KEYS_MAX = QUERIES_MAX;
+const MAX_KEYS = MAX_QUERIES;
 
 /** A generator, so that no call is read after one that is denied. @throws RangeError */
 function* scopesOf(message: NodeMessage, scopesOfCall: ScopesOfCall): Iterable<Scope> {
@@ -387,7 +387,7 @@ function* scopesOf(message: NodeMessage, scopesOfCall: ScopesOfCall): Iterable<S
   for (const call of callsIn(message)) {
     const target = targetOf(call);
     keys += Math.max(1, target.keys.length);
-    if (keys > KEYS_MAX) throw new RangeError(`a message of a limited key can have at most ${KEYS_MAX} keys`);
+    if (keys > MAX_KEYS) throw new RangeError(`a message of a limited key can have at most ${MAX_KEYS} keys`);
     yield* scopesOfCall(target);
   }
   if (message.type === "status") yield METRICS_SCOPE;
@@ -409,7 +409,7 @@ const WITHOUT_OWN_SCOPE: readonly NodeMessage["type"][] = [
 
 function callsIn(message: NodeMessage): readonly Uint8Array[] {
   if (message.type === "commands") return callsAmong(commandsIn(message.batch));
-  if (message.type === "queries") return decodeList(message.queries, QUERIES_MAX);
+  if (message.type === "queries") return decodeList(message.queries, MAX_QUERIES);
   return message.type === "poll" ? [message.query] : [];
 }
 

@@ -43,7 +43,7 @@ const VOTE_REJECTIONS = [
 ] as const satisfies readonly (VoteRejection | null)[];
 
 const Flag = { isPreVote: 1, isTransfer: 2 } as const;
-const ENTRY_BYTES_MIN = 13;
+const MIN_ENTRY_BYTES = 13;
 
 export function encodeMessage(message: Message): Uint8Array {
   const payload = message.type === "append-entries" ? payloadBytes(message.entries) : 0;
@@ -90,7 +90,7 @@ export function encodeMessage(message: Message): Uint8Array {
 }
 
 const payloadBytes = (entries: readonly Entry[]): number =>
-  entries.reduce((sum, entry) => sum + ENTRY_BYTES_MIN + entry.payload.byteLength, 0);
+  entries.reduce((sum, entry) => sum + MIN_ENTRY_BYTES + entry.payload.byteLength, 0);
 
 /** @throws RangeError if the bytes are not a message that a node could send */
 export function decodeMessage(bytes: Uint8Array): Message {
@@ -165,7 +165,7 @@ const readIndex = (reader: ByteReader): LogIndex => logIndex(reader.u53());
 /** Terms must not decrease from entry to entry, nor exceed the sender's term. Only the first index is encoded. */
 function readEntries(reader: ByteReader, senderTerm: Term, prevLogIndex: LogIndex, prevLogTerm: Term): Entry[] {
   const count = reader.u32();
-  if (count * ENTRY_BYTES_MIN > reader.remaining) throw new RangeError("the bytes end too early");
+  if (count * MIN_ENTRY_BYTES > reader.remaining) throw new RangeError("the bytes end too early");
   if (prevLogIndex + count > Number.MAX_SAFE_INTEGER) throw new RangeError("an index exceeds the safe integers");
   if (prevLogTerm > senderTerm) throw new RangeError("an entry's term is out of order");
   const entries: Entry[] = [];

@@ -5,7 +5,7 @@ import { CLIENT_ACTOR, clientProtocol } from "./client.ts";
 import type { LeaderView } from "./leader.ts";
 
 /** To notify thousands of clients in one turn would delay heartbeats, and cause an election. */
-const PER_TURN_MAX = 100;
+const MAX_PER_TURN = 100;
 
 export class Subscribers {
   /** Each subscriber's process, with the name of its actor. */
@@ -37,7 +37,7 @@ export class Subscribers {
   run(): void {
     if (this.#notification === null) return;
     const { view, remaining } = this.#notification;
-    for (let count = 0; count < PER_TURN_MAX; count++) {
+    for (let count = 0; count < MAX_PER_TURN; count++) {
       const next = remaining.next();
       if (next.done === true) {
         this.#notification = null;

@@ -32,7 +32,7 @@ export interface Target {
 }
 
 /** More than the longest transaction has. */
-const KEYS_MAX = 512;
+const MAX_KEYS = 512;
 
 /** Without keys, a call concerns everything. */
 const EVERYTHING = [""] as const;
@@ -53,7 +53,7 @@ export function readTarget(reader: ByteReader): Target {
   const count = reader.count();
   // Most calls have one key.
   if (count === 1) return { type, machine, name, keys: [reader.shortText()] };
-  if (count > KEYS_MAX) throw new RangeError(`a call can't have ${count} keys`);
+  if (count > MAX_KEYS) throw new RangeError(`a call can't have ${count} keys`);
   const keys: string[] = [];
   for (let left = count; left > 0; left--) keys.push(reader.shortText());
   return { type, machine, name, keys };

@@ -24,9 +24,9 @@ import { type Codec, NO_ANSWER, type Protocol } from "../mailbox/index.ts";
 export const TOPICS_ACTOR = "topics";
 
 /** The longest name of a topic, in UTF-16 units. */
-export const TOPIC_LENGTH_MAX = 512;
+export const MAX_TOPIC_LENGTH = 512;
 /** The largest value of a member. All values of a topic are sent to each client that requests its members. */
-export const MEMBER_BYTES_MAX = 1024;
+export const MAX_MEMBER_BYTES = 1024;
 
 export interface TopicMessage<Type extends string> {
   readonly type: Type;

@@ -214,7 +214,7 @@ test.virtual("a copy counts a machine only if it has a timer, or another state t
 
 test.virtual("a copy names the values that are too large for the target, and keeps no older one", async () => {
   await using source = await testCluster({ nodes: 1 });
-  await using target = await testCluster({ nodes: 1, config: { limits: { valueBytesMax: 1_000 } } });
+  await using target = await testCluster({ nodes: 1, config: { limits: { maxValueBytes: 1_000 } } });
   const large = "v".repeat(100_000);
   await source.client.put("grows", "v");
   await source.client.put("small", "v");

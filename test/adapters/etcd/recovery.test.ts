@@ -83,9 +83,9 @@ add("a client that waits for a lock gets it, although its watch receives nothing
   assert.ok((await next).token > held.token);
 });
 
-add("a lock is renewed while other calls take all connections, and reach callsMax", 1, async (_, proxy) => {
-  const callsMax = 100;
-  await using client = await connect({ nodes: [proxy.url], callsMax, timeoutMs: 50_000 });
+add("a lock is renewed while other calls take all connections, and reach maxCalls", 1, async (_, proxy) => {
+  const maxCalls = 100;
+  await using client = await connect({ nodes: [proxy.url], maxCalls, timeoutMs: 50_000 });
   const lock = await client.lock("door", { ttlMs: 5_000 });
   const paths = new Set<string>();
   const renewed = new Promise<void>((resolve) => {
@@ -95,7 +95,7 @@ add("a lock is renewed while other calls take all connections, and reach callsMa
       return null;
     };
   });
-  for (let i = 0; i < callsMax; i++) client.put("k", "v").catch(() => {});
+  for (let i = 0; i < maxCalls; i++) client.put("k", "v").catch(() => {});
   await Promise.race([renewed, whenAborted(lock.signal)]);
   assert.equal([...paths].sort(), ["kv/range", "lease/keepalive"]);
 });

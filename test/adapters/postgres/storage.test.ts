@@ -120,7 +120,7 @@ test.slow(
   async () => {
     const { start, server, sql } = await createStore();
     await using bouncer = await server.startPgBouncer({ default_pool_size: "1" });
-    const config = { limits: { logBytesMax: 4 << 20, segmentBytesMax: 1 << 20 } };
+    const config = { limits: { maxLogBytes: 4 << 20, maxSegmentBytes: 1 << 20 } };
     const first = await start({ config }, bouncer.url);
     await using second = await start({ config }, bouncer.url);
     const textOf = (i: number): string => `${i}`.padEnd(200_000, "x");
@@ -130,7 +130,7 @@ test.slow(
         SELECT coalesce(left(name, 3), 'removed') AS kind, count(DISTINCT id)::int AS files, sum(length(bytes))::int AS bytes
         FROM $.blocks LEFT JOIN $.files ON id = file GROUP BY kind ORDER BY kind`);
       const [, snapshots, log] = sizes;
-      return sizes.length === 3 && snapshots?.["files"] === 1 && Number(log?.["bytes"]) < 2 * config.limits.logBytesMax;
+      return sizes.length === 3 && snapshots?.["files"] === 1 && Number(log?.["bytes"]) < 2 * config.limits.maxLogBytes;
     });
     await first.close();
     for (let i = 92; i < 100; i++) assert.is((await second.client.get(`k${i % 8}`, LONG_TIMEOUT))?.value, textOf(i));

@@ -45,7 +45,7 @@ export const queues: Feature = {
     });
 
     test("a job that fails too often is kept, and can be retried or discarded", async ([a, b]) => {
-      const queue = a.queue<string>("work", { attemptsMax: 2 });
+      const queue = a.queue<string>("work", { maxAttempts: 2 });
       const attempt = async (fail: (job: Job<string>) => Promise<void>): Promise<void> => fail(await queue.take());
       await queue.push("bad", { id: "1" });
       await queue.push("worse", { id: "2" });
@@ -128,7 +128,7 @@ export const queues: Feature = {
     test("a job that fails is tried again after a delay that doubles, and then is kept with the reason", async ([
       a,
     ]) => {
-      const queue = a.queue<string>("work", { attemptsMax: 3 });
+      const queue = a.queue<string>("work", { maxAttempts: 3 });
       const startsMs: number[] = [];
       const errors: unknown[] = [];
       let onError = (_: unknown): void => {};
@@ -161,13 +161,13 @@ export const queues: Feature = {
       b,
       c,
     ], { killLeader }) => {
-      const queue = a.queue<string>("work", { attemptsMax: 1 });
+      const queue = a.queue<string>("work", { maxAttempts: 1 });
       await pushAll(queue, "sum", "bad", "log");
       const waiting = queue.result("sum");
       const failing = queue.result("bad");
       while ((await c.queue("work").getJobCounts()).waiting < 3) await sleep(10);
       await killLeader();
-      await using _worker = b.queue<string>("work", { attemptsMax: 1 }).work(({ item }) => {
+      await using _worker = b.queue<string>("work", { maxAttempts: 1 }).work(({ item }) => {
         if (item === "bad") throw new Error("out of paper");
         return item === "sum" ? { sum: 7 } : undefined;
       });

@@ -14,7 +14,7 @@ import { run } from "../project.ts";
 /** The address of the sandbox, on its bridge `lan`. */
 export const ADDRESS = "10.0.0.254";
 const NAMESPACES = "--cgroup --mount --net --uts --ipc";
-const WAIT_MS_MAX = 240_000;
+const MAX_WAIT_MS = 240_000;
 const POLL_MS = 1_000;
 
 /** Returns why this host can't run a sandbox with these programs, or null if it can. */
@@ -138,7 +138,7 @@ export class Sandbox {
 
 /** Repeats a check of something that has no event until it succeeds. @throws the last error after four minutes */
 export async function until<T>(check: () => Promise<T>): Promise<T> {
-  const endMs = performance.now() + WAIT_MS_MAX;
+  const endMs = performance.now() + MAX_WAIT_MS;
   for (;;) {
     try {
       return await check();

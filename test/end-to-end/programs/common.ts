@@ -34,14 +34,14 @@ export function serveCalls(functions: Functions): void {
 }
 
 /** Longer than any test blocks a program. After this time, the test was killed. */
-const BLOCKED_MS_MAX = 30_000;
+const MAX_BLOCKED_MS = 30_000;
 
 /** Blocks the event loop until a file exists. */
 export function blockUntilExists(file: string, work: () => void = () => {}): void {
   const startMs = performance.now();
   while (!existsSync(file)) {
     work();
-    if (performance.now() > startMs + BLOCKED_MS_MAX) process.exit(1);
+    if (performance.now() > startMs + MAX_BLOCKED_MS) process.exit(1);
   }
 }
 

@@ -10,7 +10,7 @@ export const PAGES = 2;
 const PAUSE_MS = 200;
 const POLL_MS = 250;
 /** On a busy host, the load waits for the workers. It is more than the jobs that failed workers can have. */
-const OPEN_MAX = 60;
+const MAX_OPEN = 60;
 const CHECKS_AT_ONCE = 10;
 
 interface SentJob {
@@ -45,7 +45,7 @@ export class Load {
   run(): Promise<never> {
     return new Promise((_, reject) => {
       const send = async (): Promise<void> => {
-        for (; this.#isSending; await sleep(PAUSE_MS)) if (this.open.size < OPEN_MAX) this.#runJob().catch(reject);
+        for (; this.#isSending; await sleep(PAUSE_MS)) if (this.open.size < MAX_OPEN) this.#runJob().catch(reject);
       };
       void send();
     });

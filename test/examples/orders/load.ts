@@ -7,11 +7,11 @@ import type { Carrier, Items } from "./carrier.ts";
 
 export const PAY_WITHIN_MS = 2_000;
 const INITIAL_STOCK: Items = { tea: 100_000, cup: 100_000, teapot: 10 };
-const PAUSE_MS_MIN = 80;
-const PAUSE_MS_MAX = 1_000;
+const MIN_PAUSE_MS = 80;
+const MAX_PAUSE_MS = 1_000;
 const POLL_MS = 400;
 /** On a busy host, the load waits for the processes. It is more than the orders that wait for a failed one. */
-const OPEN_MAX = 150;
+const MAX_OPEN = 150;
 
 /** A process that gets requests. */
 export interface Server {
@@ -47,7 +47,7 @@ export class Load {
   readonly #open = new Set<Order>();
   readonly #events = new EventEmitter();
   /** Between two orders. It grows with the latency, or no payment would be in time on a busy host. */
-  #pauseMs = PAUSE_MS_MIN;
+  #pauseMs = MIN_PAUSE_MS;
   #requests = 0;
   #repeated = 0;
   #refused = 0;
@@ -59,7 +59,7 @@ export class Load {
     return new Promise((_, reject) => {
       const place = async (): Promise<void> => {
         for (; this.#isOrdering; await sleep(this.#pauseMs))
-          if (this.#open.size < OPEN_MAX) this.#runOrder().catch(reject);
+          if (this.#open.size < MAX_OPEN) this.#runOrder().catch(reject);
       };
       void place();
     });
@@ -156,7 +156,7 @@ export class Load {
         .catch((error) => ({ code: 503, body: String(error.cause ?? error) as Body }));
       server.requests.add(request);
       const answer = await request.finally(() => server.requests.delete(request));
-      this.#pauseMs = Math.min(Math.max(3 * (performance.now() - startMs), PAUSE_MS_MIN), PAUSE_MS_MAX);
+      this.#pauseMs = Math.min(Math.max(3 * (performance.now() - startMs), MIN_PAUSE_MS), MAX_PAUSE_MS);
       if (answer.code === 200 || answer.code === 409) return answer;
       const failure = `${server.name} answers ${method} ${path} with ${JSON.stringify(answer)}`;
       assert.ok(answer.code === 503 && !this.isOrderly, failure);

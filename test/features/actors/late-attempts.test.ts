@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { DEFAULT_TTL_MS } from "../../../src/client/leases.ts";
 import type { Route } from "../../../src/client/topics.ts";
-import { Attempts, REPEATED_MAX } from "../../../src/features/actors/attempts.ts";
+import { Attempts, MAX_REPEATED } from "../../../src/features/actors/attempts.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { actors } from "../../../src/features/actors/machine.ts";
 import type { ActorCall, Messenger } from "../../../src/features/actors/messages.ts";
@@ -240,9 +240,9 @@ test("a host that has forgotten a repeated call still does not run its first att
       timer: null,
       account: null,
     } as ActorCall);
-  for (let number = 0; number <= REPEATED_MAX; number++) await handle(number, 2);
+  for (let number = 0; number <= MAX_REPEATED; number++) await handle(number, 2);
   assert.equal(await handle(0, 1), { type: "done", result, isSaved: true });
-  assert.equal(await handle(REPEATED_MAX + 1, 1, 1), { type: "done", result, isSaved: false });
+  assert.equal(await handle(MAX_REPEATED + 1, 1, 1), { type: "done", result, isSaved: false });
 });
 
 test.run();

@@ -1,10 +1,10 @@
 /** The state machine that places and stores virtual actors. */
 
 import * as assert from "uvu/assert";
-import { dueTopic, TAKEN_ACTORS_MAX } from "../../../src/features/actors/due-actors.ts";
+import { dueTopic, MAX_TAKEN_ACTORS } from "../../../src/features/actors/due-actors.ts";
 import { actors, type SaveRequest } from "../../../src/features/actors/machine.ts";
 import { type CallAttempt, GENERATION_MS } from "../../../src/features/actors/saved-calls.ts";
-import { FAILURES_MAX } from "../../../src/features/actors/sent-calls.ts";
+import { MAX_FAILURES } from "../../../src/features/actors/sent-calls.ts";
 import { decodeSlots, SLOTS, type SlotOwner, slotOf } from "../../../src/features/actors/state.ts";
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
@@ -205,7 +205,7 @@ const withTimers = (...timers: ReturnType<typeof timerAt>[]) => ({ version: 1, s
 /** Returns the ids of the calls that a host takes. */
 const take = (machine: Machine, host: string): string[] =>
   machine
-    .command("takeCalls", { host, maxActors: TAKEN_ACTORS_MAX })
+    .command("takeCalls", { host, maxActors: MAX_TAKEN_ACTORS })
     .actors.flatMap((calls) => calls.map(({ id }) => id));
 
 /** Saves an actor with calls that are due, or with none. The id of each call is its number. */
@@ -244,7 +244,7 @@ test("a scheduled call is due after its delay by the clock of its host, until th
 test("a host takes the due calls of a limited number of actors, also those that fell due without a host", () => {
   const machine = newMachine();
   join(machine, "a");
-  for (let i = 0; i < TAKEN_ACTORS_MAX + 2; i++) saveDue(machine, `${i}`, i);
+  for (let i = 0; i < MAX_TAKEN_ACTORS + 2; i++) saveDue(machine, `${i}`, i);
   const [first = ""] = crash(machine);
   assert.equal(take(machine, "a"), []);
   saveDue(machine, first);
@@ -345,7 +345,7 @@ test("a one-way call is received once, and is set aside when it has failed too o
   const machine = newMachine();
   save(machine, [], { sent: [[name, "say", Uint8Array.of(1)]] });
   const take = () => machine.command("takeCalls", { host: "a", maxActors: 256 }).actors.flat();
-  for (let failures = 0; failures < FAILURES_MAX; failures++) {
+  for (let failures = 0; failures < MAX_FAILURES; failures++) {
     const receipts = take().map(({ id }) => ({ id, failures, repeatMs: 1_000 }));
     save(machine, [], { receipts });
     assert.throws(() => save(machine, [], { receipts }), /REPEATED/);

@@ -7,7 +7,7 @@ import { actors } from "../../../src/features/actors/machine.ts";
 import type { AnswerMessage, CallMessage, Messenger } from "../../../src/features/actors/messages.ts";
 import { GENERATION_MS } from "../../../src/features/actors/saved-calls.ts";
 import { actor, type Client, Rejection } from "../../../src/index.ts";
-import { DEPTH_MAX } from "../../../src/platform/codec/plain-value.ts";
+import { MAX_DEPTH } from "../../../src/platform/codec/plain-value.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
@@ -149,7 +149,7 @@ test("a rejection that can't be sent as it is still ends its call, so that later
   });
   await using cluster = await testCluster({ nodes: 1, actors: [picky] });
   const one = cluster.client.actor(picky, "1");
-  const deep = Array.from({ length: DEPTH_MAX - 2 }).reduce((inner) => [inner], 1);
+  const deep = Array.from({ length: MAX_DEPTH - 2 }).reduce((inner) => [inner], 1);
   const calls = [one.refuse("DEEP", deep), one.refuse(404, null), one.refuse("PLAIN", null)];
   assert.equal(await Promise.all(calls.map((call) => call.catch(({ code }) => code))), ["DEEP", "404", "PLAIN"]);
 });

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import * as v from "valibot";
-import { TAKEN_CALLS_MAX } from "../../../src/features/actors/due-actors.ts";
+import { MAX_TAKEN_CALLS } from "../../../src/features/actors/due-actors.ts";
 import { actors } from "../../../src/features/actors/machine.ts";
 import { type ActorContext, actor, type Client, Rejection } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
@@ -109,7 +109,7 @@ test("one-way calls wait for a process and across a restart, and then run in ord
   const { sender, run } = createSender();
   await using cluster = await testCluster({ nodes: 1, actors: [sender] });
   const { client } = cluster;
-  const items = range(10 * TAKEN_CALLS_MAX);
+  const items = range(10 * MAX_TAKEN_CALLS);
   await run(client, ({ send }) => items.map((i) => send(inbox, "a").add(i)));
   cluster.kill("n1");
   await cluster.restart("n1");
@@ -118,7 +118,7 @@ test("one-way calls wait for a process and across a restart, and then run in ord
     await untilReceived(client);
   });
   assert.equal(await client.actor(inbox, "a").read(), items);
-  assert.ok(entries < TAKEN_CALLS_MAX, `${entries} entries`);
+  assert.ok(entries < MAX_TAKEN_CALLS, `${entries} entries`);
 });
 
 test("one-way calls take turns with other calls, and keep their order when the receiver moves", async () => {

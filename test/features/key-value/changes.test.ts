@@ -37,7 +37,7 @@ class Store {
     this.do({ op: "delete", key });
   }
   transaction(...success: readonly Operation[]): void {
-    const limits = { valueBytesMax: 1_000_000, bytesMax: 10_000_000 };
+    const limits = { maxValueBytes: 1_000_000, maxBytes: 10_000_000 };
     this.machine.apply(encodeCommand({ op: "transaction", compare: [], success, failure: [], ...limits }), CONTEXT);
   }
   putAll(...keys: readonly string[]): void {
@@ -65,7 +65,7 @@ test("the log has every change, with the new value of the key", () => {
   const store = new Store();
   store.put("a", "1");
   store.do({ op: "increment", key: "a", by: 2 });
-  store.do({ op: "append", key: "a", value: "!", valueBytesMax: 100 });
+  store.do({ op: "append", key: "a", value: "!", maxValueBytes: 100 });
   store.do({ op: "cas", key: "a", expected: { value: "3!" }, value: Uint8Array.of(1, 2) });
   store.delete("a");
   assert.equal(store.changes(""), [
@@ -93,7 +93,7 @@ test("rejected commands, failed swaps and deletions of missing keys are not logg
   store.delete("none");
   store.do({ op: "increment", key: "a", by: 1 });
   store.do({ op: "cas", key: "a", expected: { revision: 9 }, value: "x" });
-  store.do({ op: "append", key: "a", value: "long", valueBytesMax: 1 });
+  store.do({ op: "append", key: "a", value: "long", maxValueBytes: 1 });
   assert.equal(store.page(""), { type: "changes", changes: store.changes("", 1), nextRevision: 2 });
   assert.is(store.changes("").length, 1);
 });
@@ -146,7 +146,7 @@ test("a poll for anything but changes is rejected", () => {
 });
 
 test("the oldest changes are discarded above the limit, and a request for them gets the first revision that is kept", () => {
-  const store = new Store({ countMax: 3, bytesMax: 1_000 });
+  const store = new Store({ maxCount: 3, maxBytes: 1_000 });
   for (let i = 1; i <= 5; i++) store.put(`k${i}`);
   assert.equal(store.page("k", 2), { type: "compacted", firstRevision: 3 });
   assert.equal(
@@ -161,7 +161,7 @@ test("the oldest changes are discarded above the limit, and a request for them g
 });
 
 test("a large change discards several older ones, and a change above the size limit is not kept itself", () => {
-  const store = new Store({ countMax: 100, bytesMax: 1_000 });
+  const store = new Store({ maxCount: 100, maxBytes: 1_000 });
   for (let i = 1; i <= 5; i++) store.put("k", new Uint8Array(100));
   assert.is(store.firstRevision(), 1);
   store.put("k", "x".repeat(600));
@@ -179,7 +179,7 @@ test("the log keeps 65,536 changes, or 8 MiB", () => {
   assert.is(many.firstRevision(), 70_000 - 65_536 + 1);
   for (let i = 0; i < 20; i++) large.put("k", new Uint8Array(1024 * 1024));
   assert.is(large.firstRevision(), 14);
-  assert.equal(FEED_BOUNDS, { countMax: 65_536, bytesMax: 8 * 1024 * 1024 });
+  assert.equal(FEED_BOUNDS, { maxCount: 65_536, maxBytes: 8 * 1024 * 1024 });
 });
 
 test("pages have limits for their size and for the changes that they skip, and together they have all changes", () => {
@@ -258,7 +258,7 @@ test("a page never ends within a transaction, even if it exceeds the limits", ()
 });
 
 test("the changes of a transaction are discarded together, and at once if they exceed the limits", () => {
-  const store = new Store({ countMax: 5, bytesMax: 1_000 });
+  const store = new Store({ maxCount: 5, maxBytes: 1_000 });
   store.putAll("a", "b", "c");
   store.putAll("d", "e");
   assert.is(store.firstRevision(), 1);
@@ -283,15 +283,15 @@ const step = fc.oneof(
       .subarray(["a", "b", "n", "x"])
       .map((keys) => keys.map((key) => ({ op: "put" as const, key, value: "v" }))),
     failure: fc.constant([]),
-    valueBytesMax: fc.constant(100),
-    bytesMax: fc.constant(1_000),
+    maxValueBytes: fc.constant(100),
+    maxBytes: fc.constant(1_000),
   }),
 );
 
 test("a restored machine has the same change log, and discards the same changes later", () =>
   fc.assert(
     fc.asyncProperty(fc.array(step, { maxLength: 40 }), fc.array(step, { maxLength: 20 }), async (before, after) => {
-      const limits = { countMax: 8, bytesMax: 300 };
+      const limits = { maxCount: 8, maxBytes: 300 };
       const [store, restored] = [new Store(limits), new Store(limits)];
       restored.put("old", "replaced by the snapshot");
       for (const one of before) store.do(one);
@@ -308,7 +308,7 @@ test("a restored machine has the same change log, and discards the same changes 
   ));
 
 test("a snapshot has the change log at the time of the call, even if it changes while the pieces are read", () => {
-  const store = new Store({ countMax: 4, bytesMax: 1_000 });
+  const store = new Store({ maxCount: 4, maxBytes: 1_000 });
   for (let i = 0; i < 6; i++) store.put("k", `${i}`);
   const atOnce = [...store.machine.snapshot()];
   const pieces = store.machine.snapshot();

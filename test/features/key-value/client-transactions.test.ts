@@ -53,7 +53,7 @@ for (const [what, code, then] of [
 ] as const) {
   test(`a transaction that ${what} fails with ${code}, and changes nothing`, () =>
     withFakes(async (fakes) => {
-      const client = await connectWithData(fakes, { valueBytesMax: 5 });
+      const client = await connectWithData(fakes, { maxValueBytes: 5 });
       assert.is(await codeOf(client.transaction({ then: [{ put: "k", value: "v" }, then] })), code);
       assert.is(await client.get("k"), null);
     }));
@@ -137,7 +137,7 @@ test("an invalid transaction rejects with INVALID_ARGUMENT, and is not sent", ()
 
 test("a transaction with a key, a value or a total size above the limit rejects with TOO_LARGE, and is not sent", () =>
   withFakes(async (fakes) => {
-    const client = await connectWithData(fakes, { keyBytesMax: 4, valueBytesMax: 512 * 1024 });
+    const client = await connectWithData(fakes, { maxKeyBytes: 4, maxValueBytes: 512 * 1024 });
     const value = "x".repeat(512 * 1024);
     const puts = (...keys: readonly string[]): Transaction => ({ then: keys.map((put) => ({ put, value })) });
     for (const transaction of [

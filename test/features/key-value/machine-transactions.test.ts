@@ -14,8 +14,8 @@ import {
   type Condition,
   encodeCommand,
   encodeQuery,
+  MAX_TRANSACTION_BYTES,
   type Operation,
-  TRANSACTION_BYTES_MAX,
   type TransactionCommand,
   type Value,
 } from "../../../src/features/key-value/payloads.ts";
@@ -27,7 +27,7 @@ const test = suite("key-value: machine transactions");
 const bytes = (...values: number[]): Uint8Array => new Uint8Array(values);
 
 type Parts = Partial<Omit<TransactionCommand, "op">>;
-const LIMITS = { valueBytesMax: 100, bytesMax: 1_000 };
+const LIMITS = { maxValueBytes: 100, maxBytes: 1_000 };
 
 const transaction = (parts: Parts): TransactionCommand => ({
   op: "transaction",
@@ -229,15 +229,15 @@ test("the bytes that a transaction writes and reads have limits, even if the com
   const store = new Store();
   for (const key of ["a", "b", "c"]) store.put(key, "x".repeat(90));
   const grow = [append("a", "y"), append("b", "y"), append("c", "y")];
-  assert.is(store.do({ success: grow, bytesMax: 275 }), "TOO_LARGE");
+  assert.is(store.do({ success: grow, maxBytes: 275 }), "TOO_LARGE");
   assert.is(store.changes().length, 3);
-  assert.is(store.do({ success: [get("a"), get("b"), get("c"), put("d", "")], bytesMax: 272 }), "ANSWER_TOO_LARGE");
+  assert.is(store.do({ success: [get("a"), get("b"), get("c"), put("d", "")], maxBytes: 272 }), "ANSWER_TOO_LARGE");
   assert.is(store.changes().length, 3);
-  assert.is(typeof store.do({ success: [get("a"), get("b"), get("c")], bytesMax: 273 }), "object");
-  assert.is(typeof store.do({ success: grow, bytesMax: 276 }), "object");
+  assert.is(typeof store.do({ success: [get("a"), get("b"), get("c")], maxBytes: 273 }), "object");
+  assert.is(typeof store.do({ success: grow, maxBytes: 276 }), "object");
 
-  store.put("large", new Uint8Array(TRANSACTION_BYTES_MAX / 4));
-  const unlimited = { valueBytesMax: Number.MAX_SAFE_INTEGER, bytesMax: Number.MAX_SAFE_INTEGER };
+  store.put("large", new Uint8Array(MAX_TRANSACTION_BYTES / 4));
+  const unlimited = { maxValueBytes: Number.MAX_SAFE_INTEGER, maxBytes: Number.MAX_SAFE_INTEGER };
   assert.is(store.do({ success: Array(128).fill(get("large")), ...unlimited }), "ANSWER_TOO_LARGE");
   const copies = Array.from({ length: 5 }, (_, i) => append("large", bytes(i)));
   assert.is(store.do({ success: copies.slice(0, 2), ...unlimited }), "INVALID_ARGUMENT");
@@ -274,7 +274,7 @@ const command = fc
     compare: fc.array(condition, { maxLength: 2 }),
     success: fc.array(operation, { maxLength: 4 }),
     failure: fc.array(operation, { maxLength: 4 }),
-    valueBytesMax: fc.constantFrom(1, 1, 100),
+    maxValueBytes: fc.constantFrom(1, 1, 100),
   })
   .map(transaction);
 

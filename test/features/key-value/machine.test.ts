@@ -10,13 +10,13 @@ import {
 } from "../../../src/features/key-value/answers.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import {
-  DELETED_KEYS_MAX,
   type Expected,
   encodeCommand,
   encodeQuery,
   type KeyValueCommand,
   type KeyValueQuery,
-  LIST_LIMIT_MAX,
+  MAX_DELETED_KEYS,
+  MAX_LIST_LIMIT,
   type Value,
 } from "../../../src/features/key-value/payloads.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
@@ -53,8 +53,8 @@ class Store {
   increment(key: string, by: number): unknown {
     return this.do({ op: "increment", key, by });
   }
-  append(key: string, value: Value, valueBytesMax = 100): unknown {
-    return this.do({ op: "append", key, value, valueBytesMax });
+  append(key: string, value: Value, maxValueBytes = 100): unknown {
+    return this.do({ op: "append", key, value, maxValueBytes });
   }
   ask(query: KeyValueQuery): KeyValuePage {
     return decodePage(this.machine.query(encodeQuery(query)));
@@ -113,11 +113,11 @@ test("deletePrefix deletes only the keys with the prefix, and returns their numb
 
 test("deletePrefix deletes at most 10,000 keys, and none if there are more", () => {
   const store = new Store();
-  for (let i = 0; i <= DELETED_KEYS_MAX; i++) store.put(`k${i}`, "");
+  for (let i = 0; i <= MAX_DELETED_KEYS; i++) store.put(`k${i}`, "");
   assert.is(store.deletePrefix("k"), "TOO_LARGE");
-  assert.equal(store.put("other", ""), { revision: DELETED_KEYS_MAX + 2 });
+  assert.equal(store.put("other", ""), { revision: MAX_DELETED_KEYS + 2 });
   store.delete("k0");
-  assert.equal(store.deletePrefix("k"), { deleted: DELETED_KEYS_MAX, revision: 2 * DELETED_KEYS_MAX + 3 });
+  assert.equal(store.deletePrefix("k"), { deleted: MAX_DELETED_KEYS, revision: 2 * MAX_DELETED_KEYS + 3 });
   assert.is(store.keys(""), "other");
 });
 
@@ -226,7 +226,7 @@ test("thousands of appends to large values in one log entry do not block a node 
   const results = Array.from({ length: 4_096 }, () => store.append("bytes", bytes(1), 2 * length));
   assert.is(results.at(-1), "BUSY");
   assert.ok(cpuMs() - startMs < 1_000);
-  const append = encodeCommand({ op: "append", key: "bytes", value: bytes(1), valueBytesMax: 2 * length });
+  const append = encodeCommand({ op: "append", key: "bytes", value: bytes(1), maxValueBytes: 2 * length });
   assert.not("code" in decodeResult("append", store.machine.apply(append, { ...CONTEXT, index: 1 })), "the next entry");
 });
 
@@ -255,9 +255,9 @@ test("list returns whether there are more keys with the prefix", () => {
 
 test("a page has at most 10,000 keys, even if the query allows more", () => {
   const store = new Store();
-  for (let i = 0; i <= LIST_LIMIT_MAX; i++) store.put(`k${i}`, "");
+  for (let i = 0; i <= MAX_LIST_LIMIT; i++) store.put(`k${i}`, "");
   const { entries, more } = store.list("k", "", 2 ** 32 - 1);
-  assert.equal([entries.length, more], [LIST_LIMIT_MAX, true]);
+  assert.equal([entries.length, more], [MAX_LIST_LIMIT, true]);
 });
 
 test("error messages truncate long keys", () => {
@@ -347,7 +347,7 @@ const command: fc.Arbitrary<KeyValueCommand> = fc.oneof(
     value,
   }),
   fc.record({ op: fc.constant("increment" as const), key, by: fc.maxSafeInteger() }),
-  fc.record({ op: fc.constant("append" as const), key, value, valueBytesMax: fc.nat(12) }),
+  fc.record({ op: fc.constant("append" as const), key, value, maxValueBytes: fc.nat(12) }),
 );
 
 /** The entries, and the next revision. */

@@ -25,8 +25,8 @@ import {
   encodeQuery,
   type KeyValueCommand,
   type KeyValueQuery,
+  MAX_TRANSACTION_LENGTH,
   type Operation,
-  TRANSACTION_LENGTH_MAX,
   type TransactionCommand,
   type Value,
   valueBytes,
@@ -53,7 +53,7 @@ const command: fc.Arbitrary<KeyValueCommand> = fc.oneof(
   record({ op: fc.constant("deletePrefix" as const), prefix: text }),
   record({ op: fc.constant("cas" as const), key: text, expected, value }),
   record({ op: fc.constant("increment" as const), key: text, by: integer }),
-  record({ op: fc.constant("append" as const), key: text, value, valueBytesMax: fc.maxSafeNat() }),
+  record({ op: fc.constant("append" as const), key: text, value, maxValueBytes: fc.maxSafeNat() }),
 );
 const relation = fc.constantFrom("equal" as const, "not" as const, "less" as const, "greater" as const);
 const condition: fc.Arbitrary<Condition> = fc.oneof(
@@ -72,8 +72,8 @@ const transaction: fc.Arbitrary<TransactionCommand> = record({
   compare: fc.array(condition, { maxLength: 3 }),
   success: fc.array(operation, { maxLength: 3 }),
   failure: fc.array(operation, { maxLength: 3 }),
-  valueBytesMax: fc.maxSafeNat(),
-  bytesMax: fc.maxSafeNat(),
+  maxValueBytes: fc.maxSafeNat(),
+  maxBytes: fc.maxSafeNat(),
 });
 const query: fc.Arbitrary<KeyValueQuery> = fc.oneof(
   record({ op: fc.constant("get" as const), key: text }),
@@ -167,8 +167,8 @@ test("decoded outcomes of transactions equal the encoded ones, and truncated one
   ));
 
 test("a transaction with more than 128 conditions or operations is neither encoded nor decoded", () => {
-  const empty = { op: "transaction", compare: [], success: [], failure: [], valueBytesMax: 1, bytesMax: 1 } as const;
-  const many = <Item>(item: Item): readonly Item[] => Array(TRANSACTION_LENGTH_MAX).fill(item);
+  const empty = { op: "transaction", compare: [], success: [], failure: [], maxValueBytes: 1, maxBytes: 1 } as const;
+  const many = <Item>(item: Item): readonly Item[] => Array(MAX_TRANSACTION_LENGTH).fill(item);
   const full: TransactionCommand = {
     ...empty,
     compare: many({ key: "k", relation: "less", revision: 7 }),

@@ -14,9 +14,9 @@ import { suite } from "../../support/suite.ts";
 
 const test = suite("key-value: size checks");
 
-const LIMITS = { keyBytesMax: 10, valueBytesMax: 20 };
+const LIMITS = { maxKeyBytes: 10, maxValueBytes: 20 };
 const transaction = (changes: Partial<TransactionCommand>): TransactionCommand => ({
-  ...{ op: "transaction", compare: [], success: [], failure: [], valueBytesMax: 20, bytesMax: 1_000 },
+  ...{ op: "transaction", compare: [], success: [], failure: [], maxValueBytes: 20, maxBytes: 1_000 },
   ...changes,
 });
 
@@ -38,7 +38,7 @@ test("the sizes of all keys and values in a command are checked, in bytes", () =
     { op: "put", key: k, value: v },
     { op: "cas", key: k, expected: { value }, value: v },
     { op: "cas", key: k, expected: { value: v }, value },
-    { op: "append", key: k, value: v, valueBytesMax: 20 },
+    { op: "append", key: k, value: v, maxValueBytes: 20 },
     transaction({ compare: [{ key: k, relation: "equal", value: v }] }),
     transaction({
       success: [
@@ -62,9 +62,9 @@ test("the sizes of all keys and values in a command are checked, in bytes", () =
 
 test("a client can't raise the limit for appends", () => {
   const append = { op: "append", key: "a", value: "1" } as const;
-  assert.not(isAccepted({ ...append, valueBytesMax: 21 }));
-  assert.not(isAccepted(transaction({ success: [append], valueBytesMax: 21 })));
-  assert.ok(isAccepted(transaction({ success: [{ op: "get", key: "a" }], valueBytesMax: 21 })));
+  assert.not(isAccepted({ ...append, maxValueBytes: 21 }));
+  assert.not(isAccepted(transaction({ success: [append], maxValueBytes: 21 })));
+  assert.ok(isAccepted(transaction({ success: [{ op: "get", key: "a" }], maxValueBytes: 21 })));
 });
 
 test("an invalid command is left to the state machine", () => {
@@ -75,7 +75,7 @@ test("an invalid command is left to the state machine", () => {
 test("a leader rejects commands above its limits, and accepts the others that are sent with them", () =>
   withKeyedCluster(1, async ({ start, connect }) => {
     const { client: other } = await start("n1");
-    const client = await connect({ key: KEY, keyBytesMax: 1_000_000, valueBytesMax: 4_000_000 });
+    const client = await connect({ key: KEY, maxKeyBytes: 1_000_000, maxValueBytes: 4_000_000 });
     await client.put("a", "1");
     const values = ["1", "2".repeat(1_100_000), "3"];
     const codes = await Promise.all(

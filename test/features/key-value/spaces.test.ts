@@ -14,7 +14,7 @@ const put = (machine: KeyValueMachine, key: string): Uint8Array =>
   machine.apply(encodeCommand({ op: "put", key, value: "v" }, "space"), CONTEXT);
 
 test("no entry makes a cache outgrow its room, and one that is too large shrinks alike after a snapshot", async () => {
-  const create = () => new KeyValueMachine({ countMax: 0, bytesMax: 0 }, { name: "space", isCache: true });
+  const create = () => new KeyValueMachine({ maxCount: 0, maxBytes: 0 }, { name: "space", isCache: true });
   const trim = (cache: KeyValueMachine, cacheBytes: number) =>
     cache.trim({ historyBytes: 0, cacheBytes }, () => CONTEXT);
   const [cache, restored] = [create(), create()];
@@ -44,7 +44,7 @@ test("a change has at most two topics, and among them that of every watch that r
 test("an entry that is applied again after an older snapshot may do the same work as at first", async () => {
   const machine = new KeyValueMachine();
   const append = (value: Uint8Array, index: number) => {
-    const command = encodeCommand({ op: "append", key: "k", value, valueBytesMax: 2 ** 21 });
+    const command = encodeCommand({ op: "append", key: "k", value, maxValueBytes: 2 ** 21 });
     return decodeResult("append", machine.apply(command, { ...CONTEXT, index }));
   };
   const applyEntry = () => Array.from({ length: 40 }, () => append(Uint8Array.of(1), 2));

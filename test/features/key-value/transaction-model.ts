@@ -11,7 +11,7 @@ export class TransactionModel {
     return [...this.#entries.values()].sort((a, b) => (a.key < b.key ? -1 : 1));
   }
 
-  do({ compare, success, failure, valueBytesMax }: TransactionCommand): unknown {
+  do({ compare, success, failure, maxValueBytes }: TransactionCommand): unknown {
     const succeeded = compare.every((condition) => this.#holds(condition));
     const [entries, changes] = [new Map(this.#entries), [...this.changes]];
     const results: OperationOutcome[] = [];
@@ -48,7 +48,7 @@ export class TransactionModel {
             ? `${present}${operation.value}`
             : Uint8Array.of(...present, ...(operation.value as Uint8Array));
         const size = Buffer.from(joined as string).byteLength;
-        if (size > valueBytesMax) return "TOO_LARGE";
+        if (size > maxValueBytes) return "TOO_LARGE";
         results.push({ bytes: size, revision: change({ type: "put", key, value: joined }) });
       }
     }

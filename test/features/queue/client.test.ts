@@ -65,7 +65,7 @@ test.virtual.slow("a job can be extended several times, also after a change of l
     for (let i = 0; i < 3; i++) {
       // Waits until a job of another queue expires, to let time pass.
       await b.queue("clock").push("tick");
-      await b.queue("clock", { visibleMs: 1_000, attemptsMax: 1 }).take();
+      await b.queue("clock", { visibleMs: 1_000, maxAttempts: 1 }).take();
       while ((await b.queue("clock").getJobCounts()).failed === i) await sleep(10);
       await job.extend();
     }
@@ -76,11 +76,11 @@ test.virtual.slow("a job can be extended several times, also after a change of l
 
 test("a job whose item can't be read fails, and stops no worker", () =>
   withClients(async ([a, b]) => {
-    const queue = a.queue<string>("work", { attemptsMax: 1 });
+    const queue = a.queue<string>("work", { maxAttempts: 1 });
     const request = { queue: "work", id: "broken", item: Uint8Array.of(255, 0), delayMs: 0, priority: 0 };
-    assert.ok(await a.machine(queues).push({ ...request, itemsMax: 10, bytesMax: 1_000 }));
+    assert.ok(await a.machine(queues).push({ ...request, maxItems: 10, maxBytes: 1_000 }));
     await queue.push("good", { id: "good" });
-    const job = await b.queue<string>("work", { attemptsMax: 1 }).take();
+    const job = await b.queue<string>("work", { maxAttempts: 1 }).take();
     assert.is(job.item, "good");
     const failed = await queue.getJobs({ state: "failed" });
     assert.equal(
@@ -94,7 +94,7 @@ test("a job whose item can't be read fails, and stops no worker", () =>
 
 test("a queue rejects jobs above its limits, and invalid arguments", () =>
   withClients(async ([a]) => {
-    const queue = a.queue("work", { itemsMax: 2, bytesMax: 10_000 });
+    const queue = a.queue("work", { maxItems: 2, maxBytes: 10_000 });
     await queue.push("1");
     assert.is(await codeOf(queue.push("x".repeat(10_000))), "BUSY");
     await queue.push("2");

@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { PRIORITY_MAX } from "../../../src/features/queue/priorities.ts";
+import { MAX_PRIORITY } from "../../../src/features/queue/priorities.ts";
 import type { NewJob } from "../../../src/features/queue/producers.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { EMPTY, TestQueues } from "./test-queues.ts";
@@ -134,7 +134,7 @@ test("debouncing starts a job again that waits for a retry, and does not retry o
 });
 
 test("after any additions and removals, waiting jobs are listed and taken by priority, and then in order", () => {
-  const priority = fc.oneof(fc.constantFrom(0, 1, 31, 32, 1_024, PRIORITY_MAX), fc.nat(PRIORITY_MAX));
+  const priority = fc.oneof(fc.constantFrom(0, 1, 31, 32, 1_024, MAX_PRIORITY), fc.nat(MAX_PRIORITY));
   const steps = fc.array(fc.record({ priority, discarded: fc.nat(30) }), { minLength: 25, maxLength: 25 });
   void fc.assert(
     fc.property(steps, fc.boolean(), (script, isFifo) => {

@@ -1,7 +1,7 @@
 /** Workers that wait for a job, beside others that have died or do not answer. */
 
 import * as assert from "uvu/assert";
-import { ANSWER_MS_MAX } from "../../../src/features/queue/idle.ts";
+import { MAX_ANSWER_MS } from "../../../src/features/queue/idle.ts";
 import { queues } from "../../../src/features/queue/machine.ts";
 import { joinNames } from "../../../src/features/shared/checks.ts";
 import type { Client } from "../../../src/index.ts";
@@ -19,7 +19,7 @@ const untilIdle = (client: Client, count: number): Promise<unknown> =>
 async function addSilent(client: Client, clients: number, takersPerClient: number) {
   const lease = await client.lease({ ttlMs: 3_600_000 });
   const take = (i: number) => {
-    const request = { queue: "q", taker: `${i}`, client: `${i % clients}`, visibleMs: 60_000, attemptsMax: 1 };
+    const request = { queue: "q", taker: `${i}`, client: `${i % clients}`, visibleMs: 60_000, maxAttempts: 1 };
     return client.machine(queues).take({ ...request, wait: true }, { lease });
   };
   await Promise.all(Array.from({ length: clients * takersPerClient }, (_, i) => take(i)));
@@ -48,8 +48,8 @@ for (const fault of ["killed", "cut off"]) {
       await untilIdle(client, 100);
       if (fault === "killed") cluster.kill(other.id);
       else isolate(cluster, other.id);
-      assert.ok((await runJobs(client, 20)) < 2 * ANSWER_MS_MAX);
-      assert.ok((await runJobs(client, 20)) < ANSWER_MS_MAX);
+      assert.ok((await runJobs(client, 20)) < 2 * MAX_ANSWER_MS);
+      assert.ok((await runJobs(client, 20)) < MAX_ANSWER_MS);
       assert.equal([...attempts], [1]);
       assert.is(await client.tryLock("door"), null);
       cluster.heal();
@@ -63,7 +63,7 @@ test("30 clients that do not answer delay a job by a few timeouts, also after a 
     await untilIdle(client, 61);
     cluster.kill((await cluster.leader()).id);
     await client.put("the next leader", "answers");
-    assert.ok((await runJobs(client, 1)) < 7 * ANSWER_MS_MAX);
+    assert.ok((await runJobs(client, 1)) < 7 * MAX_ANSWER_MS);
   }));
 
 test("a taker that answers late still gets the job, and the other takers of its client are notified again", () =>
@@ -71,7 +71,7 @@ test("a taker that answers late still gets the job, and the other takers of its 
     const take = await addSilent(client, 1, 2);
     const { revision } = await take(1);
     await client.queue("q").push("first");
-    await sleep(2 * ANSWER_MS_MAX);
+    await sleep(2 * MAX_ANSWER_MS);
     await client.queue("q").push("second");
     assert.is((await take(0)).job?.attempt, 1);
     for await (const _ of client.machine(queues).changes({ topic: joinNames("q", "1"), fromRevision: revision + 1 })) {

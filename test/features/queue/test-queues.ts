@@ -9,8 +9,8 @@ import type { MissedRuns } from "../../../src/features/schedule/last-runs.ts";
 import { TestMachine } from "../test-machine.ts";
 
 export const VISIBLE_MS = 1_000;
-export const TAKE_OPTIONS = { visibleMs: VISIBLE_MS, attemptsMax: 2 };
-export const LIMITS = { itemsMax: 1_000, bytesMax: 1_000_000 };
+export const TAKE_OPTIONS = { visibleMs: VISIBLE_MS, maxAttempts: 2 };
+export const LIMITS = { maxItems: 1_000, maxBytes: 1_000_000 };
 
 /** The machine, with methods for commands on the queue "q". */
 export class TestQueues extends TestMachine<typeof queues.commands, typeof queues.queries> {

@@ -24,7 +24,7 @@ test("a producer learns that its job has failed, and not the error of the worker
   withKeyedCluster(1, async ({ start, connect }) => {
     const { client: server } = await start("n1");
     const eve = await connect({ key: PRODUCER });
-    server.queue("mail", { attemptsMax: 1 }).work(() => Promise.reject(new Error("password")));
+    server.queue("mail", { maxAttempts: 1 }).work(() => Promise.reject(new Error("password")));
     await eve.queue("mail").push("hello", { id: "a" });
     const messages = await Promise.all([eve, server].map((client) => client.queue("mail").result("a").catch(String)));
     assert.match(String(messages[0]), /has failed\.$/);

@@ -1,7 +1,7 @@
 /** The state machine of scheduled jobs. */
 
 import * as assert from "uvu/assert";
-import { JOBS_MAX } from "../../../src/features/schedule/last-runs.ts";
+import { MAX_JOBS } from "../../../src/features/schedule/last-runs.ts";
 import { schedules } from "../../../src/features/schedule/machine.ts";
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
@@ -80,7 +80,7 @@ test.slow(
   () => {
     const { machine, claim } = createMachine();
     claim(1_000, "a");
-    for (let i = 0; i < JOBS_MAX; i++) claim(1_000, null, true, `job ${i}`);
+    for (let i = 0; i < MAX_JOBS; i++) claim(1_000, null, true, `job ${i}`);
     assert.equal(machine.query("list", { name: "report", after: "", limit: 1 }).items, []);
     assert.equal(claim(1_000, "b"), { type: "done" });
     assert.equal(claim(3_000, "b"), { type: "due", doneMs: 1_000 });

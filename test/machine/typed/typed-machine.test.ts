@@ -33,7 +33,7 @@ const bank = machine({
   name: "bank",
   version: 1,
   state: () => ({ accounts: new Map<string, number>(), opened: [] as string[] }),
-  changes: changesOf<Moved>({ countMax: 3 }),
+  changes: changesOf<Moved>({ maxCount: 3 }),
   args: { open: v.object({ name: v.pipe(v.string(), v.minLength(1)) }) },
   commands: {
     open(state, { name }: { name: string }) {
@@ -369,12 +369,12 @@ test("subscribers of a quiet topic continue from a later revision also if large 
 });
 
 test("a snapshot with more changes than the machine keeps now can be restored", async () => {
-  const log = (countMax: number) =>
+  const log = (maxCount: number) =>
     machine({
       name: "log",
       version: 1,
       state: () => ({}),
-      changes: changesOf<number>({ countMax }),
+      changes: changesOf<number>({ maxCount }),
       commands: { emit: (_state, n: number, context) => context.emit(n) },
     });
   const before = new Fixture(log(100));
@@ -405,7 +405,7 @@ test("a subscriber finds the change of its topic after any number of others", ()
     name: "busy",
     version: 1,
     state: () => ({}),
-    changes: changesOf<number>({ countMax: 65_536 }),
+    changes: changesOf<number>({ maxCount: 65_536 }),
     commands: {
       emit(_state, { topic, count }: { topic: string; count: number }, context) {
         for (let i = 0; i < count; i++) context.emit(i, topic);
@@ -549,7 +549,7 @@ const bank2 = machine({
   name: "bank",
   version: 2,
   state: () => ({ accounts: new Map<string, { balance: number }>(), fees: 0 }),
-  changes: changesOf<Moved>({ countMax: 2 }),
+  changes: changesOf<Moved>({ maxCount: 2 }),
   commands: {
     open(state, { name }: { name: string }) {
       state.accounts.set(name, { balance: 0 });

@@ -68,7 +68,7 @@ test("encoding stops at the first part beyond the limit", () => {
   let parts = 0;
   const contentOf = (part: object): object => (++parts > 0 ? part : []);
   assert.throws(
-    () => encodeValue(Array(300).fill([MEGABYTE]), { bytesMax: 2_500_000, contentOf }),
+    () => encodeValue(Array(300).fill([MEGABYTE]), { maxBytes: 2_500_000, contentOf }),
     (error: unknown) => error instanceof TooManyBytes,
   );
   assert.is(parts, 4);

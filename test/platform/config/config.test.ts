@@ -70,9 +70,9 @@ test("fields that a configuration does not contain have default values", () => {
 });
 
 test("fields of a configuration replace the defaults, and a changed limit does not affect the others", () => {
-  const config = parseConfig(valid({ heartbeatMs: 20, limits: { readsMax: 7 } }), FILE);
+  const config = parseConfig(valid({ heartbeatMs: 20, limits: { maxReads: 7 } }), FILE);
   assert.is(config.heartbeatMs, 20);
-  assert.equal(config.limits, { ...DEFAULT_LIMITS, readsMax: 7 });
+  assert.equal(config.limits, { ...DEFAULT_LIMITS, maxReads: 7 });
 });
 
 test("a cluster needs no directories", () =>
@@ -104,59 +104,59 @@ const INVALID: readonly (readonly [string, unknown, string, RegExp])[] = [
   ["an empty host", valid({ nodes: [{ ...node("n1", 1), host: "" }] }), "nodes[0].host", /leave it out/],
   ["a heartbeat of zero", valid({ heartbeatMs: 0 }), "heartbeatMs", /must be at least 1, not 0/],
   ["half a millisecond", valid({ heartbeatMs: 0.5 }), "heartbeatMs", /whole number/],
-  ["a negative limit", valid({ limits: { readsMax: -1 } }), "limits.readsMax", /at least 1/],
+  ["a negative limit", valid({ limits: { maxReads: -1 } }), "limits.maxReads", /at least 1/],
   [
     "messages too small for a compare-and-swap with two values",
-    valid({ limits: { valueBytesMax: 2_000_000, messageBytesMax: 4_000_000 } }),
-    "limits.messageBytesMax",
+    valid({ limits: { maxValueBytes: 2_000_000, maxMessageBytes: 4_000_000 } }),
+    "limits.maxMessageBytes",
     /must be at least 4066560, not 4000000: the largest command/,
   ],
   [
     "messages too small for a batch of commands",
-    valid({ limits: { valueBytesMax: 1, messageBytesMax: 500_000 } }),
-    "limits.messageBytesMax",
+    valid({ limits: { maxValueBytes: 1, maxMessageBytes: 500_000 } }),
+    "limits.maxMessageBytes",
     /must be at least 589824, not 500000/,
   ],
   [
     "a send buffer too small for messages",
-    valid({ limits: { sendBufferBytesMax: 8_388_608 } }),
-    "limits.sendBufferBytesMax",
+    valid({ limits: { maxSendBufferBytes: 8_388_608 } }),
+    "limits.maxSendBufferBytes",
     /must be at least 16777216, not 8388608: two messages/,
   ],
   [
     "a send buffer too small for the entries in flight to a follower",
-    valid({ limits: { appendBytesInFlightMax: 33_554_432 } }),
-    "limits.sendBufferBytesMax",
+    valid({ limits: { maxAppendBytesInFlight: 33_554_432 } }),
+    "limits.maxSendBufferBytes",
     /must be at least 134217728, .*sent again/,
   ],
   [
     "fewer proposals per link than one client may have",
-    valid({ limits: { linkProposalsMax: 100 } }),
-    "limits.linkProposalsMax",
+    valid({ limits: { maxLinkProposals: 100 } }),
+    "limits.maxLinkProposals",
     /must be at least 2048, not 100: one client may have that much unanswered/,
   ],
   [
     "fewer bytes of proposals per link than one client may have",
-    valid({ limits: { linkProposalBytesMax: 4_194_304 } }),
-    "limits.linkProposalBytesMax",
+    valid({ limits: { maxLinkProposalBytes: 4_194_304 } }),
+    "limits.maxLinkProposalBytes",
     /must be at least 4325376/,
   ],
   [
     "fewer reads per link than one client may have",
-    valid({ limits: { linkReadsMax: 255 } }),
-    "limits.linkReadsMax",
+    valid({ limits: { maxLinkReads: 255 } }),
+    "limits.maxLinkReads",
     /256/,
   ],
   [
     "fewer bytes of reads per link than one client may have",
-    valid({ limits: { linkReadBytesMax: 1_000_000 } }),
-    "limits.linkReadBytesMax",
+    valid({ limits: { maxLinkReadBytes: 1_000_000 } }),
+    "limits.maxLinkReadBytes",
     /must be at least 4325376/,
   ],
   [
     "fewer commands per session than a client may have",
-    valid({ limits: { sessionWindowMax: 100 } }),
-    "limits.sessionWindowMax",
+    valid({ limits: { maxSessionWindow: 100 } }),
+    "limits.maxSessionWindow",
     /2048/,
   ],
   ["a repeated id", valid({ nodes: [node("n1", 1), node("n1", 2)] }), "nodes[1].id", /"n1" is already used/],
@@ -256,8 +256,8 @@ test("the host and the port to bind are those of the URL, unless another host is
 
 test("an invitation carries the settings that all nodes need to have in common", () => {
   const nodes = [{ id: "n1", url: "ws://127.0.0.1:7101" }];
-  const timing = { heartbeatMs: 500, electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 3_000, clockDriftMax: 0.01 };
-  const limits = { valueBytesMax: 2 * 1024 * 1024 };
+  const timing = { heartbeatMs: 500, electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 3_000, maxClockDrift: 0.01 };
+  const limits = { maxValueBytes: 2 * 1024 * 1024 };
   const config = parseConfig({ cluster: "shop", nodes, ...timing, limits }, "test");
   assert.equal(configOfInvitation([createInvitation(config, createKey())]), config);
 });

@@ -60,7 +60,7 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
     () => parseConfig({ cluster: "a", node: [] }, "a.json"),
     'a.json: node: unknown key: remove it, or check its spelling. Did you mean "nodes"?',
   ],
-  [() => parseConfig({ ...config, limits: { valueByteMax: 1 } }, "a.json"), 'Did you mean "valueBytesMax"?'],
+  [() => parseConfig({ ...config, limits: { maxValueByte: 1 } }, "a.json"), 'Did you mean "maxValueBytes"?'],
   [() => machine({ ...definition, upgrade: wrong({ form: definition }) }), 'Unknown option "upgrade.form" of machine.'],
   [
     (client) => client.delete("a", wrong({ ttlMs: 1 })),

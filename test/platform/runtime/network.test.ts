@@ -349,7 +349,7 @@ listening("connections from web pages are rejected with 403 unless their origin 
 });
 
 listening("connections above the limit are rejected with 503, until another one closes", async () => {
-  const server = await serve({ connectionsMax: 2 });
+  const server = await serve({ maxConnections: 2 });
   const { port } = server.listener;
   const ends = [connect(ws, server.url), connect(ws, server.url)];
   for (const { socket } of await server.accepted.first(2)) socket.endHandshake();
@@ -371,7 +371,7 @@ listening(
   async () => {
     // Bun does not report connections to an HTTP server, but those to the TLS server in front of it.
     const server = await serve({
-      connectionsMax: 1,
+      maxConnections: 1,
       upgradeTimeoutMs: 60_000,
       security: createSecurity({ keys: [createKey()], insecure: true }),
     });
@@ -490,7 +490,7 @@ const HANDSHAKE_LIMIT =
   "a connection that sends too much during its handshake is closed, even if messages may be larger";
 
 async function limitsHandshake(): Promise<void> {
-  const server = await serve({ messageBytesMax: 1_000_000, handshakeBytesMax: 2_000 });
+  const server = await serve({ maxMessageBytes: 1_000_000, maxHandshakeBytes: 2_000 });
   const [unknown, accepted] = [connect(ws, server.url, 1_000_000), connect(ws, server.url, 1_000_000)];
   const [atUnknown, atAccepted] = await server.accepted.first(2);
   for (const { events } of [unknown, accepted]) await events.when("the opening");

@@ -29,8 +29,8 @@ const test = suite("security: client keys");
 const ASK = { timeoutMs: 60_000 };
 const RIGHTS = ["read", "write", "admin"] as const;
 
-const TERM_MAX = { term: term(Number.MAX_SAFE_INTEGER), lastLogIndex: logIndex(1_000), lastLogTerm: term(1_000) };
-const VOTE = encodeMessage({ type: "request-vote", isPreVote: false, isTransfer: true, ...TERM_MAX });
+const MAX_TERM = { term: term(Number.MAX_SAFE_INTEGER), lastLogIndex: logIndex(1_000), lastLogTerm: term(1_000) };
+const VOTE = encodeMessage({ type: "request-vote", isPreVote: false, isTransfer: true, ...MAX_TERM });
 
 const MESSAGES_OF_NODES: readonly NodeMessage[] = [
   { type: "raft", packed: VOTE },

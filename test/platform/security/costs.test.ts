@@ -6,7 +6,7 @@ import { machine } from "../../../src/index.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import { UNRESTRICTED } from "../../../src/platform/security/rights.ts";
-import { FRAMES_MAX, join, LinkKind, linkFrame } from "../../../src/transport/link/frame.ts";
+import { join, LinkKind, linkFrame, MAX_FRAMES } from "../../../src/transport/link/frame.ts";
 import { CloseCode } from "../../../src/transport/link/index.ts";
 import { encodeBatch, encodeList, withPrincipal } from "../../../src/transport/protocol/entry.ts";
 import { encodeCall } from "../../../src/transport/protocol/machine-calls.ts";
@@ -133,8 +133,8 @@ test.virtual("a user who floods a node with pings loses its connection", () =>
     await start("n1");
     const closeCodeAfter = async (pings: number): Promise<number | undefined> => {
       const { socket, end } = await open(tokenFor("eve", {}), "n1");
-      for (let i = 0; i < pings; i += FRAMES_MAX)
-        socket.send(join(new Array(FRAMES_MAX).fill(linkFrame(LinkKind.ping))));
+      for (let i = 0; i < pings; i += MAX_FRAMES)
+        socket.send(join(new Array(MAX_FRAMES).fill(linkFrame(LinkKind.ping))));
       await sleep(100);
       return end.events.all.flatMap((event) => (event.type === "close" ? [event.closing.code] : []))[0];
     };

@@ -27,7 +27,7 @@ const test = suite("security: fuzzing");
 
 const FRAMES = Number(process.env["FRAMES"] ?? 20_000);
 const FRAMES_PER_CHECK = 1_000_000;
-const MESSAGE_BYTES_MAX = 8 * 1024 * 1024;
+const MAX_MESSAGE_BYTES = 8 * 1024 * 1024;
 
 const conversations = (await recordTraffic("conclave")).filter(({ dialer }) => dialer.length > 2);
 const recorded = conversations.flatMap(({ dialer, acceptor }) => [...dialer.slice(2), ...acceptor.slice(2)]);
@@ -54,12 +54,12 @@ function changePayloads(message: Uint8Array, prng: Prng): readonly Uint8Array[] 
 }
 
 /** Sends changed messages until the node closes the link. Returns the number of frames that the node has read. */
-async function attackWith(cluster: KeyedCluster, key: string, framesMax: number, prng: Prng): Promise<number> {
+async function attackWith(cluster: KeyedCluster, key: string, maxFrames: number, prng: Prng): Promise<number> {
   const hello = key === KEY ? { name: "r2", url: "ws://127.0.0.3:1" } : {};
   const { socket, end } = await cluster.open(key, prng.pick(Object.keys(cluster.peers)), hello);
   const { all } = end.events;
   let frames = 0;
-  while (frames < framesMax && all.at(-1)?.type !== "close") {
+  while (frames < maxFrames && all.at(-1)?.type !== "close") {
     const batch = Array.from({ length: 200 }, () => changePayloads(prng.pick(recorded), prng)).flat();
     for (let at = 0; at < batch.length; at += 50) socket.send(join(batch.slice(at, at + 50)));
     all.length = 0;
@@ -80,7 +80,7 @@ async function attackHandshake(cluster: KeyedCluster, prng: Prng): Promise<numbe
     connect: (...[to, options, handlers]: Parameters<typeof network.connect>) =>
       network.connect(to, { ...options, ...(security === undefined ? {} : { security }) }, handlers),
   };
-  const { socket, events } = connect(secured, url, MESSAGE_BYTES_MAX);
+  const { socket, events } = connect(secured, url, MAX_MESSAGE_BYTES);
   await events.when("the opening");
   const count = 1 + prng.below(3);
   for (let left = count; left > 0; left--) socket.send(variantOf(prng.pick(handshakes), prng));

@@ -24,7 +24,7 @@ import { suite } from "../../support/suite.ts";
 const test = suite("security: attackers in the middle");
 
 const CLIENT_KEY = keyFor({ right: "write" });
-const MESSAGE_BYTES_MAX = 8 * 1024 * 1024;
+const MAX_MESSAGE_BYTES = 8 * 1024 * 1024;
 
 /** The code with which a client fails that reaches the cluster only through the attacker. */
 async function codeThrough(url: string, options: ConnectOptions = {}): Promise<string> {
@@ -132,7 +132,7 @@ const changes: Readonly<Record<string, Change>> = {
 /** Starts a listener that passes on all messages but the changed one, and records those of the client. */
 async function intercept(target: string, { sender, message, change }: Pick<Change, "sender" | "message" | "change">) {
   const recorded: Uint8Array[] = [];
-  const options = { ...LISTEN, messageBytesMax: MESSAGE_BYTES_MAX };
+  const options = { ...LISTEN, maxMessageBytes: MAX_MESSAGE_BYTES };
   const listener = await network.listen(options, (near) => {
     const counts = { client: 0, node: 0 };
     const early: Uint8Array[] = [];
@@ -181,7 +181,7 @@ test.slow("a handshake fails if any of its messages was changed, left out, repea
     const through = await connect({ nodes: [url], key: CLIENT_KEY });
     await through.put("a", "1");
 
-    const replay = connectRaw(network, target, MESSAGE_BYTES_MAX);
+    const replay = connectRaw(network, target, MAX_MESSAGE_BYTES);
     await replay.events.when("the opening");
     replay.socket.send(recorded[0] ?? new Uint8Array(0));
     await replay.events.when("the node's hello", ({ type }) => type === "message");

@@ -130,7 +130,7 @@ test.virtual(
       assert.ok(count > 20 && count < 35, `${count} connections`);
       await Promise.all([connectWith(keyFor({ right: "admin" })), connectWith(KEY)]);
     },
-    { connectionsMax: 40 },
+    { maxConnections: 40 },
   ),
 );
 
@@ -144,7 +144,7 @@ test.virtual(
       await server.cluster.revokeKey("eve");
       assert.is(nodes.get("n1")?.status().sessions, 2);
     },
-    { sessionsMax: 100 },
+    { maxSessions: 100 },
   ),
 );
 
@@ -173,7 +173,7 @@ test.virtual(
       assert.equal(await Promise.all(poll(ANN, 5)), new Array(5).fill("done"));
       assert.is((await Promise.all(ofEve)).filter((outcome) => outcome === "done").length, 9);
     },
-    { pollsMax: 100 },
+    { maxPolls: 100 },
   ),
 );
 
@@ -252,7 +252,7 @@ test.virtual(
 
 test("an account has to wait after it has used a quarter of the time, or while its links have too much unsent", () => {
   const clock = new ManualClock();
-  const account = new Account("eve", clock, { messageBytesMax: MiB });
+  const account = new Account("eve", clock, { maxMessageBytes: MiB });
   account.charge(250);
   assert.is(account.waitMs, 0);
   account.charge(100);

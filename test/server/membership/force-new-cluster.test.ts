@@ -53,7 +53,7 @@ const optionsOn = (disk: MemoryDisk): NodeOptions => ({
   dataDir: FOLDER,
   machine: new KeyValueMachine(),
   timing: { heartbeatMs: 50, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 },
-  limits: { ...DEFAULT_LIMITS, logCacheBytesMax: 200 },
+  limits: { ...DEFAULT_LIMITS, maxLogCacheBytes: 200 },
   onEvent: () => {},
   onFatal: () => {},
 });

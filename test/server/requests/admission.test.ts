@@ -48,7 +48,7 @@ test("the renewals of one connection can't fill the backlog of commands, althoug
   const { admission, limits } = bench();
   const link = createPeer("a");
   while (codeOf(() => admission.checkRenewal(link)) === "accepted") admission.renewals.add(link, 21);
-  assert.ok(admission.renewals.size <= limits.linkProposalsMax);
+  assert.ok(admission.renewals.size <= limits.maxLinkProposals);
   admission.checkRenewal(createPeer("b"));
 });
 
@@ -67,7 +67,7 @@ test("commands are rejected while no quorum has space on its disks", () => {
 });
 
 test("commands are rejected while too much waits for the leader's disk, although others may commit it", () => {
-  const { clock, admission, command } = bench({ limits: { proposalBytesMax: 1_000 } });
+  const { clock, admission, command } = bench({ limits: { maxProposalBytes: 1_000 } });
   const entry: Entry = { index: logIndex(1), term: term(1), kind: EntryKind.command, payload: new Uint8Array(468) };
   admission.addWrite(1, [entry]);
   admission.addWrite(2, []);
@@ -83,7 +83,7 @@ test("commands are rejected while too much waits for the leader's disk, although
 });
 
 test("a batch needs an open session, valid numbers, and a size that fits into a message", () => {
-  const { replica, admission } = bench({ limits: { sessionWindowMax: 4, messageBytesMax: 3_000 } });
+  const { replica, admission } = bench({ limits: { maxSessionWindow: 4, maxMessageBytes: 3_000 } });
   replica.apply(1, encodePayload({ type: "open-session" }));
   replica.apply(2, null);
   const batchOf = (changes: object, bytes = 1): Uint8Array => {

@@ -12,11 +12,11 @@ function bench(options: Partial<BacklogOptions> = {}) {
   const backlog = new Backlog({
     clock,
     name: "things",
-    countMax: 16,
-    bytesMax: 1_600,
-    linkCountMax: 4,
-    linkBytesMax: 400,
-    waitMsMax: 1_000,
+    maxCount: 16,
+    maxBytes: 1_600,
+    maxLinkCount: 4,
+    maxLinkBytes: 400,
+    maxWaitMs: 1_000,
     ...options,
   });
   return { clock, backlog };
@@ -76,7 +76,7 @@ test("a connection that has reached its limit of requests or bytes does not affe
 });
 
 test("no connection may use more than is still free, so that a few cannot take everything", () => {
-  const { backlog } = bench({ countMax: 100, linkCountMax: 50, bytesMax: 1e9, linkBytesMax: 1e9 });
+  const { backlog } = bench({ maxCount: 100, maxLinkCount: 50, maxBytes: 1e9, maxLinkBytes: 1e9 });
   const [first, second, third] = [createPeer("a"), createPeer("b"), createPeer("c")];
   const items = fill(backlog, first);
   assert.equal([items.length, fill(backlog, second).length, fill(backlog, third).length], [50, 25, 13]);
@@ -108,7 +108,7 @@ test("a request is rejected if the oldest one has waited for too long", () => {
 });
 
 test("a request is rejected if the backlog is processed too slowly", () => {
-  const { backlog, clock } = bench({ countMax: 1e6, bytesMax: 1e9 });
+  const { backlog, clock } = bench({ maxCount: 1e6, maxBytes: 1e9 });
   const items = Array.from({ length: 2_000 }, () => backlog.add(null, 0));
   for (let ms = 0; ms < 150; ms++) {
     clock.advance(1);
@@ -124,7 +124,7 @@ test("a request is rejected if the backlog is processed too slowly", () => {
 });
 
 test("rejected callers retry after about the time in which an eighth of the backlog is processed", () => {
-  const { backlog, clock } = bench({ waitMsMax: 800 });
+  const { backlog, clock } = bench({ maxWaitMs: 800 });
   backlog.add(null, 1);
   clock.advance(800);
   assert.is(retryMs(backlog), 100);
@@ -135,8 +135,8 @@ test("rejected callers retry after about the time in which an eighth of the back
 });
 
 test("at ten times the possible load, accepted requests wait for about the allowed time", () => {
-  const waitMsMax = 500;
-  const { backlog, clock } = bench({ countMax: 1e6, bytesMax: 1e9, waitMsMax });
+  const maxWaitMs = 500;
+  const { backlog, clock } = bench({ maxCount: 1e6, maxBytes: 1e9, maxWaitMs });
   const queue: BacklogItem[] = [];
   let longestMs = 0;
   let served = 0;
@@ -150,7 +150,7 @@ test("at ten times the possible load, accepted requests wait for about the allow
     }
   }
   assert.is(served, 20_000, "the backlog was never empty");
-  assert.ok(longestMs < 2.5 * waitMsMax, `${longestMs} ms`);
+  assert.ok(longestMs < 2.5 * maxWaitMs, `${longestMs} ms`);
 });
 
 test("old entries of the node itself do not keep all clients out", () => {

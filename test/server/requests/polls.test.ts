@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import type { ChangeListener, StateMachine } from "../../../src/machine/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { Admission } from "../../../src/server/requests/admission.ts";
-import { POLL_WAIT_MS_MAX, Polls } from "../../../src/server/requests/polls.ts";
+import { MAX_POLL_WAIT_MS, Polls } from "../../../src/server/requests/polls.ts";
 import type { Answer } from "../../../src/transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
 import { ManualClock } from "../../support/network.ts";
@@ -89,7 +89,7 @@ test("a poll without a result is answered when its time is over, and the answer 
   assert.equal(atMs(200), ["short: nothing yet"]);
   assert.equal(atMs(999), ["short: nothing yet"]);
   assert.equal(atMs(1_000).slice(1), ["long: nothing yet"]);
-  assert.equal(atMs(POLL_WAIT_MS_MAX).slice(2), ["unlimited: nothing yet"]);
+  assert.equal(atMs(MAX_POLL_WAIT_MS).slice(2), ["unlimited: nothing yet"]);
   assert.is(node.clock.timers, 0, "no timer is left");
 });
 
@@ -137,7 +137,7 @@ test("no poll waits forever behind others, however fast entries are applied", ()
 
 test("polls are limited in number and bytes, and those that have ended no longer count", () => {
   const [second, third] = [createPeer("second"), createPeer("third")];
-  const few = bench({ pollsMax: 2 });
+  const few = bench({ maxPolls: 2 });
   few.add("a", 1);
   few.run();
   few.add("b", 9, { peer: second });
@@ -149,7 +149,7 @@ test("polls are limited in number and bytes, and those that have ended no longer
   few.polls.handleLinkLost(few.client);
   few.add("d", 9, { peer: third });
 
-  const small = bench({ readBytesMax: 4 });
+  const small = bench({ maxReadBytes: 4 });
   small.add("a", 9);
   small.add("b", 9, { peer: second });
   assert.throws(() => small.add("c", 9, { peer: third }), /Too many watches/);
@@ -158,7 +158,7 @@ test("polls are limited in number and bytes, and those that have ended no longer
 });
 
 test("one connection leaves half of the polls to others", () => {
-  const node = bench({ pollsMax: 10 });
+  const node = bench({ maxPolls: 10 });
   for (let i = 0; i < 5; i++) node.add(`${i}`, 9);
   assert.throws(() => node.add("5", 9), /Too many watches of this connection/);
   node.add("other", 9, { peer: createPeer("other") });
@@ -224,7 +224,7 @@ function benchWithTopics() {
       report = listener;
     },
   };
-  const node = bench({ pollsMax: 100 }, changes);
+  const node = bench({ maxPolls: 100 }, changes);
   return Object.assign(node, {
     change: (topic: string | null): void => {
       node.applyTo(node.context.replica.appliedIndex + 1);
@@ -287,7 +287,7 @@ test("a poll of a machine without polls is rejected", () => {
 });
 
 test("a result that does not fit into one message is an error", () => {
-  const node = bench({ messageBytesMax: 1_024 + 100 });
+  const node = bench({ maxMessageBytes: 1_024 + 100 });
   node.add("a", 0, { bytes: 101 });
   node.add("b", 0, { bytes: 100 });
   node.run();

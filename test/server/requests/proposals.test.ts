@@ -129,7 +129,7 @@ test("proposals are rejected with BUSY and a retry time while leadership is tran
 });
 
 test("proposals count towards the limit until they are applied, whether they are in the log or not", () => {
-  const { proposals, propose, apply, isFull } = bench({ proposalsMax: 2 });
+  const { proposals, propose, apply, isFull } = bench({ maxProposals: 2 });
   proposals.handleOutcomes([appended(propose(createClient()), 5)]);
   assert.not(isFull());
   propose();
@@ -139,7 +139,7 @@ test("proposals count towards the limit until they are applied, whether they are
 });
 
 test("the bytes of proposals are limited, and released however a proposal ends", () => {
-  const { proposals, propose, apply, isFull } = bench({ proposalBytesMax: PAYLOAD.byteLength });
+  const { proposals, propose, apply, isFull } = bench({ maxProposalBytes: PAYLOAD.byteLength });
   const fill = (): number => {
     assert.not(isFull());
     const ticket = propose(createClient());

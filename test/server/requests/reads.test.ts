@@ -5,7 +5,7 @@ import { ConclaveError, retryAfterMs } from "../../../src/platform/errors.ts";
 import { logIndex } from "../../../src/raft/index.ts";
 import { Admission } from "../../../src/server/requests/admission.ts";
 import type { Origin } from "../../../src/server/requests/backlog.ts";
-import { BEHIND_MS_MAX, Reads } from "../../../src/server/requests/reads.ts";
+import { MAX_BEHIND_MS, Reads } from "../../../src/server/requests/reads.ts";
 import type { Answer } from "../../../src/transport/mailbox/index.ts";
 import { decodeList, encodeList } from "../../../src/transport/protocol/entry.ts";
 import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
@@ -81,7 +81,7 @@ test("the queries of one message are answered in slices, each in its own turn", 
 });
 
 test("a turn ends in time even if every read fails", () => {
-  const node = bench({ messageBytesMax: 2 * KiB });
+  const node = bench({ maxMessageBytes: 2 * KiB });
   const { answers, answer } = createClient();
   node.costMs = 2;
   for (let i = 0; i < 100; i++) node.addStale([query(2 * KiB)], answer);
@@ -90,7 +90,7 @@ test("a turn ends in time even if every read fails", () => {
 });
 
 test("reads that wait for processor time have the same limit as those that wait for a majority", () => {
-  const node = bench({ readsMax: 2 });
+  const node = bench({ maxReads: 2 });
   const { answers, answer } = createClient();
   node.costMs = 100; // Each turn answers one query.
   const addConfirmed = (): void => node.confirm(node.submit([query(1)], answer), 0);
@@ -115,7 +115,7 @@ test("reads are answered in the order in which they become ready", () => {
 });
 
 test("a read whose results do not fit into one message fails as soon as they exceed it", () => {
-  const node = bench({ messageBytesMax: 10 * KiB });
+  const node = bench({ maxMessageBytes: 10 * KiB });
   const { answers, answer } = createClient();
   node.addStale(
     Array.from({ length: 100 }, () => query(KiB)),
@@ -126,7 +126,7 @@ test("a read whose results do not fit into one message fails as soon as they exc
 });
 
 test("pending reads are limited in number and bytes, and answered ones no longer count", () => {
-  const node = bench({ readsMax: 3, readBytesMax: 100 });
+  const node = bench({ maxReads: 3, maxReadBytes: 100 });
   const { answers, answer } = createClient();
   const first = node.submit([query(60)], answer);
   const second = node.submit([query(60)], answer);
@@ -223,7 +223,7 @@ test("the answer to a linearizable read contains the applied index, not the conf
 test("a node that does not catch up in time rejects the stale read, so that the client asks another node", () => {
   const node = bench();
   const first = readStale(node, 1);
-  node.clock.advance(BEHIND_MS_MAX - 1);
+  node.clock.advance(MAX_BEHIND_MS - 1);
   const second = readStale(node, Number.MAX_SAFE_INTEGER);
   assert.equal(first.answers, []);
   node.clock.advance(1);
@@ -231,7 +231,7 @@ test("a node that does not catch up in time rejects the stale read, so that the 
   const [error] = first.errors;
   assert.is(error?.details["appliedIndex"], 0);
   assert.ok((retryAfterMs(error) ?? 0) > 0);
-  node.clock.advance(BEHIND_MS_MAX);
+  node.clock.advance(MAX_BEHIND_MS);
   assert.equal(second.answers, ["BUSY"]);
   assert.is(node.clock.timers, 0, "no timer is left");
   node.applyTo(1);
@@ -240,7 +240,7 @@ test("a node that does not catch up in time rejects the stale read, so that the 
 });
 
 test("stale reads that wait for a node to catch up are limited, per connection and in total, and do not block others", () => {
-  const node = bench({ readsMax: 8, linkReadsMax: 2 });
+  const node = bench({ maxReads: 8, maxLinkReads: 2 });
   const links = Array.from({ length: 6 }, (_, i) => createPeer(`c${i}`));
   const [greedy = null] = links;
   for (let i = 0; i < 2; i++) readStale(node, 1, greedy);
@@ -251,7 +251,7 @@ test("stale reads that wait for a node to catch up are limited, per connection a
   assert.throws(() => {
     for (const link of links.slice(1)) for (let i = 0; i < 2; i++) readStale(node, 1, link);
   }, /Too many reads/);
-  node.clock.advance(BEHIND_MS_MAX);
+  node.clock.advance(MAX_BEHIND_MS);
   readStale(node, 1, greedy); // The others have expired.
 });
 
@@ -261,7 +261,7 @@ test("a read that a majority has confirmed does not expire, unlike stale reads b
   const before = readStale(node, 1);
   node.confirm(node.submit([query(1), query(1)], answer), 2);
   const after = readStale(node, 3);
-  node.clock.advance(BEHIND_MS_MAX);
+  node.clock.advance(MAX_BEHIND_MS);
   assert.equal([before.answers, answers, after.answers], [["BUSY"], [], ["BUSY"]]);
   node.applyTo(2);
   node.reads.run();
@@ -276,7 +276,7 @@ test("a node that has stopped leaves no timer", () => {
 });
 
 test("all reads can be rejected at once, whatever they wait for, and no longer count towards the limits", () => {
-  const node = bench({ readsMax: 2 });
+  const node = bench({ maxReads: 2 });
   const submitted = createClient();
   const ticket = node.submit([query(1)], submitted.answer);
   const waiting = readStale(node, 5);
@@ -286,7 +286,7 @@ test("all reads can be rejected at once, whatever they wait for, and no longer c
   node.confirm(ticket, 0);
   const later = [readStale(node, 0), readStale(node, 0)];
   node.reads.run();
-  node.clock.advance(BEHIND_MS_MAX);
+  node.clock.advance(MAX_BEHIND_MS);
   assert.equal(
     [submitted.answers, waiting.answers, ...later.map(({ answers }) => answers)],
     [["DIVERGED"], ["DIVERGED"], [0], [0]],

@@ -85,7 +85,7 @@ test("a client that reads slowly gets no messages, and one notification as soon 
   const { clock, connect } = createHub();
   const [fast, slow] = [connect("fast"), connect("slow")];
   for (const client of [fast, slow]) await client.ask("subscribe", "rooms/7");
-  slow.bufferedBytes = DEFAULT_LIMITS.sendBufferBytesMax;
+  slow.bufferedBytes = DEFAULT_LIMITS.maxSendBufferBytes;
   for (let i = 0; i < 3; i++) assert.is(await fast.ask("publish", "rooms/7"), 1);
   clock.advance(1_000);
   assert.equal(slow.received, [], "it has not read them yet");

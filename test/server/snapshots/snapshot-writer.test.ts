@@ -9,14 +9,14 @@ import { codeOf, turns } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
 import { createContext } from "../context.ts";
 
-const LOG_BYTES_MAX = 1_000;
+const MAX_LOG_BYTES = 1_000;
 const ENTRY_BYTES = 10;
 const FOUNDERS = createConfiguration([{ id: "n1", url: "ws://n1:7000" }]);
 
 const test = suite("node: snapshot writer");
 
 /** A cluster of one node, whose log can be compacted at any entry. */
-function bench(logBytesMax = LOG_BYTES_MAX) {
+function bench(maxLogBytes = MAX_LOG_BYTES) {
   const state = {
     /** The indexes of all snapshots. */
     written: [] as number[],
@@ -34,7 +34,7 @@ function bench(logBytesMax = LOG_BYTES_MAX) {
   const bytesAfter = (index: number): number => (lastIndex - Math.max(index, firstIndex - 1)) * ENTRY_BYTES;
   const created = createContext({
     configuration: FOUNDERS,
-    limits: { logBytesMax },
+    limits: { maxLogBytes },
     machine: {
       *snapshot() {
         for (let i = 0; i < 10; i++) {
@@ -109,8 +109,8 @@ test("a snapshot is written when the log has reached three quarters of its limit
   await one.append(500);
   assert.is(one.written.length, 6);
   const distances = one.written.slice(1).map((index, i) => index - (one.written[i] ?? 0));
-  assert.equal(distances, Array(5).fill((LOG_BYTES_MAX * 0.75) / ENTRY_BYTES));
-  assert.ok(one.logBytesMost <= LOG_BYTES_MAX, `the log had ${one.logBytesMost} bytes`);
+  assert.equal(distances, Array(5).fill((MAX_LOG_BYTES * 0.75) / ENTRY_BYTES));
+  assert.ok(one.logBytesMost <= MAX_LOG_BYTES, `the log had ${one.logBytesMost} bytes`);
 });
 
 test("a snapshot is also written after 10,000 small entries, which a start would apply again, if it is much smaller than they are", async () => {

@@ -8,7 +8,7 @@ import { codeOf, ManualClock } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
 import { createContext, createPeer } from "../context.ts";
 
-const LOG_BYTES_MAX = 1_000;
+const MAX_LOG_BYTES = 1_000;
 const HOUR_MS = 3_600_000;
 
 const test = suite("node: state check");
@@ -20,7 +20,7 @@ function bench(members: readonly string[] = ["n1", "n2", "n3"]) {
   const context = createContext({
     members,
     clock,
-    limits: { logBytesMax: LOG_BYTES_MAX },
+    limits: { maxLogBytes: MAX_LOG_BYTES },
     machine: {
       *snapshot() {
         const { text, pieces } = state;

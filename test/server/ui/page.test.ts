@@ -10,11 +10,11 @@ import { event, membersWith, recording, START_MS, state } from "./recordings.ts"
 
 const test = suite("live page");
 const PAGE_URL = "http://n2/ui";
-const BYTES_MAX = 50_000;
+const MAX_BYTES = 50_000;
 
 test("the page is one small document that loads nothing else", async () => {
   const page = await buildPage();
-  assert.ok(gzipSync(page).length < BYTES_MAX, `${gzipSync(page).length} bytes`);
+  assert.ok(gzipSync(page).length < MAX_BYTES, `${gzipSync(page).length} bytes`);
   assert.not.match(page, /<link rel="stylesheet"|<script[^>]* src=/);
   assert.is(page.match(/<\/script/g)?.length, 1);
 });

@@ -67,7 +67,7 @@ function record(folder: string, urls: readonly string[], options: Partial<Incide
       environment: realEnvironment,
       cluster: CLUSTER,
       urls,
-      messageBytesMax: DEFAULT_LIMITS.messageBytesMax,
+      maxMessageBytes: DEFAULT_LIMITS.maxMessageBytes,
       path: file,
       onChange: (node, error) => changes.add(error === null ? node : error.code),
       ...options,

@@ -20,7 +20,7 @@ const CLUSTER = "costs";
 const MEMBERS = ["n1", "n2", "n3"].map((id) => ({ id, url: `ws://${id}:7000` }));
 const TIMING = { heartbeatMs: 50, electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 };
 const ACCURATE_CLOCKS = { min: 1, max: 1 };
-const DURATION_MS_MAX = 600_000;
+const MAX_DURATION_MS = 600_000;
 
 interface Costs {
   messages: number;
@@ -89,7 +89,7 @@ async function measure(clientCount: number, callersPerClient: number, puts: numb
     void work.finally(() => {
       isDone = true;
     });
-    await scheduler.run(scheduler.nowMs + DURATION_MS_MAX, () => isDone);
+    await scheduler.run(scheduler.nowMs + MAX_DURATION_MS, () => isDone);
     await work;
   };
   await complete(Promise.all(clients.map((client) => client.put("first", ""))));

@@ -12,11 +12,11 @@ import { suite } from "../../support/suite.ts";
 const test = suite("simulation: durable log");
 
 /** Opens a log with small segments, and observes its disk. */
-async function openObserved(segmentBytesMax: number) {
+async function openObserved(maxSegmentBytes: number) {
   const memory = new MemoryDisk([FOLDER]);
   const observed = new DurableLog({ cluster: "demo", onSnapshot: () => {}, onEntryLost: () => {} });
   const disk = observed.observe(memory);
-  const wal = await Wal.open(disk, FOLDER, walOptions(segmentBytesMax), new PlainLog());
+  const wal = await Wal.open(disk, FOLDER, walOptions(maxSegmentBytes), new PlainLog());
   const saveSnapshot = async (index: number, term: number): Promise<void> => {
     const store = await SnapshotStore.open(disk, FOLDER, { salt: clusterSaltOf({ cluster: "demo" }) });
     const configuration = encodeConfiguration(EMPTY_CONFIGURATION);
@@ -28,8 +28,8 @@ async function openObserved(segmentBytesMax: number) {
 
 test("a log that was reset within a segment is complete after the older segments are deleted", async () => {
   const deletedCounts = new Set<number>();
-  for (let segmentBytesMax = 1; segmentBytesMax < 600; segmentBytesMax += 7) {
-    const { memory, observed, wal, saveSnapshot, countSegments } = await openObserved(segmentBytesMax);
+  for (let maxSegmentBytes = 1; maxSegmentBytes < 600; maxSegmentBytes += 7) {
+    const { memory, observed, wal, saveSnapshot, countSegments } = await openObserved(maxSegmentBytes);
     for (const index of [1, 2, 3, 4, 5]) await wal.append(batchOf(index));
     const before = countSegments();
     await saveSnapshot(10, 3);
@@ -40,9 +40,9 @@ test("a log that was reset within a segment is complete after the older segments
     deletedCounts.add(before - countSegments());
 
     const { found } = await openLog(memory.crash());
-    assert.equal([found.start, found.lastIndex], [10, 12], `${segmentBytesMax}`);
-    assert.is(observed.lastIndex, 12, `${segmentBytesMax}`);
-    assert.ok(observed.contains(11, 3) && observed.contains(12, 3), `${segmentBytesMax}`);
+    assert.equal([found.start, found.lastIndex], [10, 12], `${maxSegmentBytes}`);
+    assert.is(observed.lastIndex, 12, `${maxSegmentBytes}`);
+    assert.ok(observed.contains(11, 3) && observed.contains(12, 3), `${maxSegmentBytes}`);
     await wal.close();
   }
   assert.ok(deletedCounts.size > 1, "different numbers of segments were deleted");
@@ -50,8 +50,8 @@ test("a log that was reset within a segment is complete after the older segments
 
 test("a log whose last entries were replaced is complete after the older segments are deleted", async () => {
   const deletedCounts = new Set<number>();
-  for (let segmentBytesMax = 1; segmentBytesMax < 600; segmentBytesMax += 7) {
-    const { memory, observed, wal, saveSnapshot, countSegments } = await openObserved(segmentBytesMax);
+  for (let maxSegmentBytes = 1; maxSegmentBytes < 600; maxSegmentBytes += 7) {
+    const { memory, observed, wal, saveSnapshot, countSegments } = await openObserved(maxSegmentBytes);
     for (const index of [1, 2, 3, 4, 5]) await wal.append(batchOf(index, 1));
     for (const index of [4, 5, 6, 7]) await wal.append(batchOf(index, 2));
     const before = countSegments();
@@ -60,9 +60,9 @@ test("a log whose last entries were replaced is complete after the older segment
     deletedCounts.add(before - countSegments());
 
     const { found } = await openLog(memory.crash());
-    assert.is(found.lastIndex, 7, `${segmentBytesMax}`);
-    assert.is(observed.lastIndex, 7, `${segmentBytesMax}`);
-    assert.ok(observed.contains(6, 2) && observed.contains(7, 2), `${segmentBytesMax}`);
+    assert.is(found.lastIndex, 7, `${maxSegmentBytes}`);
+    assert.is(observed.lastIndex, 7, `${maxSegmentBytes}`);
+    assert.ok(observed.contains(6, 2) && observed.contains(7, 2), `${maxSegmentBytes}`);
     await wal.close();
   }
   assert.ok(deletedCounts.size > 1, "different numbers of segments were deleted");

@@ -35,7 +35,7 @@ async function connect(prepare: (network: SimulatedNetwork) => void = () => {}):
   const arrivals: number[] = [];
   const closeCodes: Connection["closeCodes"] = {};
   await b.environment.network.listen(
-    { host: "b", port: 1, allowedOrigins: [], connectionsMax: 9, messageBytesMax: 1e6 },
+    { host: "b", port: 1, allowedOrigins: [], maxConnections: 9, maxMessageBytes: 1e6 },
     (accepted) =>
       accepted.handle({
         onMessage: () => arrivals.push(scheduler.nowMs),
@@ -48,7 +48,7 @@ async function connect(prepare: (network: SimulatedNetwork) => void = () => {}):
   let isOpen = false;
   const socket = a.environment.network.connect(
     "ws://b:1",
-    { messageBytesMax: 1e6 },
+    { maxMessageBytes: 1e6 },
     {
       onOpen: () => {
         isOpen = true;
@@ -164,7 +164,7 @@ test("one end of a half-open connection notices the loss when it sends a message
 test("a process that has exited cannot occupy a port", async () => {
   const scheduler = new Scheduler();
   const network = new SimulatedNetwork(scheduler, new Prng(1));
-  const options = { host: "a", port: 1, allowedOrigins: [], connectionsMax: 9, messageBytesMax: 1e6 };
+  const options = { host: "a", port: 1, allowedOrigins: [], maxConnections: 9, maxMessageBytes: 1e6 };
   const start = (): Process => new Process(scheduler, network, new Prng(2), { name: "a" });
   const exited = start();
   exited.kill(true);

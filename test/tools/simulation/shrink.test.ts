@@ -25,11 +25,11 @@ interface FakeFailure {
   /** Returns the number of events before the violation; null if it is found after recovery. */
   readonly getEvent?: (faults: readonly number[]) => number | null;
   /** A violation that is found after recovery needs at least this number of events. */
-  readonly eventsMin?: number;
+  readonly minEvents?: number;
 }
 
 /** Replaces `simulate`, and records its calls. */
-function createFake({ getInvariant, getEvent = () => 500, eventsMin = 0 }: FakeFailure) {
+function createFake({ getInvariant, getEvent = () => 500, minEvents = 0 }: FakeFailure) {
   const calls: SimulationOptions[] = [];
   const fake = async (options: SimulationOptions): Promise<SimulationResult> => {
     calls.push(options);
@@ -37,7 +37,7 @@ function createFake({ getInvariant, getEvent = () => 500, eventsMin = 0 }: FakeF
     const invariant = getInvariant(faults);
     const violationEvent = getEvent(faults);
     const event = violationEvent ?? events + 50;
-    const isReached = violationEvent === null ? events >= eventsMin : violationEvent <= events;
+    const isReached = violationEvent === null ? events >= minEvents : violationEvent <= events;
     return {
       seed,
       violation: invariant === null || !isReached ? null : { invariant, detail: "", atMs: 1, event },
@@ -54,10 +54,10 @@ function createFake({ getInvariant, getEvent = () => 500, eventsMin = 0 }: FakeF
   return { fake, calls };
 }
 
-async function shrinkFake(failure: FakeFailure, attemptsMax = 200) {
+async function shrinkFake(failure: FakeFailure, maxAttempts = 200) {
   const { fake, calls } = createFake(failure);
   const options: SimulationOptions = { seed: 1, events: EVENTS };
-  const smallest = await shrink(options, await fake(options), { simulate: fake, attemptsMax });
+  const smallest = await shrink(options, await fake(options), { simulate: fake, maxAttempts });
   return { ...smallest, calls };
 }
 
@@ -87,7 +87,7 @@ test("shrink ends the run at the violation, which may occur earlier with fewer f
 });
 
 test("shrink shortens a run whose violation is found after recovery as long as it fails", async () => {
-  const { options } = await shrinkFake({ getInvariant: requires(3), getEvent: () => null, eventsMin: 333 });
+  const { options } = await shrinkFake({ getInvariant: requires(3), getEvent: () => null, minEvents: 333 });
   assert.ok((options.events ?? EVENTS) >= 333 && (options.events ?? EVENTS) < 400, `${options.events}`);
 });
 
@@ -98,7 +98,7 @@ test("shrink ignores runs that violate another invariant", async () => {
   assert.is(result.violation?.invariant, "election-safety");
 });
 
-test("attemptsMax limits the number of runs, and the smallest failing run so far is returned", async () => {
+test("maxAttempts limits the number of runs, and the smallest failing run so far is returned", async () => {
   const getInvariant = requires(3, 17, 40);
   const { options, result, attempts, calls } = await shrinkFake({ getInvariant }, 5);
   assert.is(attempts, 5);
@@ -152,12 +152,12 @@ test.slow("a simulated failure shrinks to fewer faults and events, and always to
     failing = await simulate(options);
   } while (failing.violation === null && options.seed < 50);
   assert.is(failing.violation?.invariant, "workload");
-  const smallest = await shrink(options, failing, { attemptsMax: 12 });
+  const smallest = await shrink(options, failing, { maxAttempts: 12 });
   const { faults } = smallest.result;
   assert.ok(faults.length > 0 && faults.length < failing.faults.length, `${faults} of ${failing.faults}`);
   assert.ok((smallest.options.events ?? 0) <= 1_500);
   assert.equal(await simulate(smallest.options), smallest.result);
-  assert.equal(await shrink(options, failing, { attemptsMax: 12 }), smallest);
+  assert.equal(await shrink(options, failing, { maxAttempts: 12 }), smallest);
 });
 
 test("shrink removes all faults if the state machine diverges by itself", async () => {

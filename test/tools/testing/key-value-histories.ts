@@ -53,7 +53,7 @@ export class Store {
       const outcome = decodeTransactionOutcome(command, this.#machine.apply(encodeCommand(command), CONTEXT));
       return "code" in outcome ? null : { result: outcome };
     }
-    const command: KeyValueCommand = operation.op === "append" ? { ...operation, valueBytesMax: 1_000 } : operation;
+    const command: KeyValueCommand = operation.op === "append" ? { ...operation, maxValueBytes: 1_000 } : operation;
     const result = decodeResult(command.op, this.#machine.apply(encodeCommand(command), CONTEXT));
     return "code" in result ? null : { result };
   }

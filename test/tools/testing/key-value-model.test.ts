@@ -239,9 +239,9 @@ test("revisions determine the order of concurrent calls, which shortens the sear
   });
   for (const { end } of calls.reverse()) end();
   history.invoke("a", { op: "get", key }).ok({ value: "15", revision: 16 });
-  assert.is(checkLinearizability(keyValueModel, history.calls, { stepsMax: 100 }), null);
+  assert.is(checkLinearizability(keyValueModel, history.calls, { maxSteps: 100 }), null);
   assert.is(
-    checkLinearizability({ ...keyValueModel, mustPrecede: () => false }, history.calls, { stepsMax: 100 })?.type,
+    checkLinearizability({ ...keyValueModel, mustPrecede: () => false }, history.calls, { maxSteps: 100 })?.type,
     "undecided",
   );
 });
@@ -273,8 +273,8 @@ const operation: fc.Arbitrary<KeyValueOperation> = fc.oneof(
   { weight: 1, arbitrary: fc.record({ op: fc.constant("append" as const), key: keys, value }) },
 );
 /** Histories of the real store. */
-const histories = (callsMax: number): fc.Arbitrary<Call<KeyValueOperation, KeyValueResult>[]> =>
-  schedules(operation, callsMax).map((schedule) => {
+const histories = (maxCalls: number): fc.Arbitrary<Call<KeyValueOperation, KeyValueResult>[]> =>
+  schedules(operation, maxCalls).map((schedule) => {
     const store = new Store();
     return createHistory(schedule, (next) => store.perform(next));
   });

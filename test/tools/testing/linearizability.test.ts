@@ -155,8 +155,8 @@ test("the explanation of a long history shows the last calls, those with unknown
 /** Calls that take too many steps to check. */
 const HARD_CALLS = [...Array.from({ length: 30 }, (_, i) => append(`${i},`, i + 1, null)), read("never", 31, 32)];
 
-test("a search that exceeds stepsMax is undecided", () => {
-  const finding = checkLinearizability(register, HARD_CALLS, { stepsMax: 20_000 });
+test("a search that exceeds maxSteps is undecided", () => {
+  const finding = checkLinearizability(register, HARD_CALLS, { maxSteps: 20_000 });
   assert.is(finding?.type, "undecided");
   assert.match(finding?.explanation ?? "", /^Undecided: /);
 });
@@ -164,7 +164,7 @@ test("a search that exceeds stepsMax is undecided", () => {
 test("a violation of one key takes precedence over another key that is undecided", () => {
   const keyed = { ...register, keyOf: ({ type }: Operation) => (type === "swap" ? "swaps" : "others") };
   const calls = [...HARD_CALLS, swap(["1", "2"], true, 33, 34)];
-  assert.is(checkLinearizability(keyed, calls, { stepsMax: 1_000 })?.key, "swaps");
+  assert.is(checkLinearizability(keyed, calls, { maxSteps: 1_000 })?.key, "swaps");
 });
 
 test("a violation is found despite many calls with unknown outcomes", () => {
@@ -190,8 +190,8 @@ const operation: fc.Arbitrary<Operation> = fc.oneof(
 );
 
 /** Histories of a real register. */
-const histories = (callsMax: number): fc.Arbitrary<RegisterCall[]> =>
-  schedules(operation, callsMax).map((schedule) => {
+const histories = (maxCalls: number): fc.Arbitrary<RegisterCall[]> =>
+  schedules(operation, maxCalls).map((schedule) => {
     let state = "";
     return createHistory(schedule, (next) => {
       const performed = perform(state, next);

@@ -12,11 +12,11 @@ export interface Schedule<Operation> {
 
 export const schedules = <Operation>(
   operation: fc.Arbitrary<Operation>,
-  callsMax: number,
+  maxCalls: number,
 ): fc.Arbitrary<Schedule<Operation>> =>
   fc.record({
-    operations: fc.array(operation, { minLength: 1, maxLength: callsMax }),
-    choices: fc.array(fc.nat(1_000), { minLength: callsMax, maxLength: 5 * callsMax }),
+    operations: fc.array(operation, { minLength: 1, maxLength: maxCalls }),
+    choices: fc.array(fc.nat(1_000), { minLength: maxCalls, maxLength: 5 * maxCalls }),
   });
 
 interface RunningCall<Operation, Result> {

@@ -241,8 +241,8 @@ const operation: fc.Arbitrary<KeyValueOperation> = fc.oneof(
   }),
 );
 /** Histories of the real store. */
-const histories = (callsMax: number): fc.Arbitrary<Call<KeyValueOperation, KeyValueResult>[]> =>
-  schedules(operation, callsMax).map((schedule) => {
+const histories = (maxCalls: number): fc.Arbitrary<Call<KeyValueOperation, KeyValueResult>[]> =>
+  schedules(operation, maxCalls).map((schedule) => {
     const store = new Store();
     return createHistory(schedule, (next) => store.perform(next));
   });

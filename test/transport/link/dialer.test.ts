@@ -189,7 +189,7 @@ test("a handshake that times out is followed by another attempt", () => {
 });
 
 test("an attempt does not time out during the 5 s for which Chromium delays it after many failures", () => {
-  const it = setUp(Object.assign(new ManualNetwork(), { connectDelayMsMax: browserNetwork.connectDelayMsMax }));
+  const it = setUp(Object.assign(new ManualNetwork(), { maxConnectDelayMs: browserNetwork.maxConnectDelayMs }));
   it.dialer.dial();
   it.clock.advance(5_000 + LIMITS.connectTimeoutMs - 1);
   assert.equal(it.closings, []);

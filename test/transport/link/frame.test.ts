@@ -1,10 +1,10 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import {
-  FRAMES_MAX,
   type Frame,
   HEADER_BYTES,
   join,
+  MAX_FRAMES,
   MalformedFrame,
   parseFrames,
   splitFrame,
@@ -66,10 +66,10 @@ test("the header has the documented format", () => {
 
 test("the parts of a split frame are small, and together have its body", () => {
   void fc.assert(
-    fc.property(fc.uint8Array({ maxLength: 300 }), fc.integer({ min: 1, max: 100 }), (body, partBytesMax) => {
+    fc.property(fc.uint8Array({ maxLength: 300 }), fc.integer({ min: 1, max: 100 }), (body, maxPartBytes) => {
       const whole = frameOf({ kind: 18, correlation: 7, body, traffic: TrafficClass.bulk });
-      const parts = splitFrame(whole, partBytesMax).flatMap(parseFrames);
-      assert.ok(parts.every((part) => part.kind === 18 && part.correlation === 7 && part.body.length <= partBytesMax));
+      const parts = splitFrame(whole, maxPartBytes).flatMap(parseFrames);
+      assert.ok(parts.every((part) => part.kind === 18 && part.correlation === 7 && part.body.length <= maxPartBytes));
       assert.equal(Array.from(join(parts.map((part) => part.body))), Array.from(body));
       const last = parts.pop();
       assert.is(last?.traffic, TrafficClass.bulk);
@@ -98,7 +98,7 @@ const malformed: Record<string, { readonly message: Uint8Array; readonly error: 
     error: /longer than its message/,
   },
   "an unknown traffic class": { message: changed((bytes) => bytes.fill(4, 5, 6)), error: /traffic class 4/ },
-  "more than 4096 frames": { message: join(new Array(FRAMES_MAX + 1).fill(frame(16))), error: /more than 4096/ },
+  "more than 4096 frames": { message: join(new Array(MAX_FRAMES + 1).fill(frame(16))), error: /more than 4096/ },
 };
 
 for (const [name, { message, error }] of Object.entries(malformed)) {

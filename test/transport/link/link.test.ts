@@ -2,11 +2,11 @@ import * as assert from "uvu/assert";
 import type { Network } from "../../../src/platform/runtime/environment.ts";
 import { network } from "../../../src/platform/runtime/network.ts";
 import {
-  FRAMES_MAX,
   type Frame,
   HEADER_BYTES,
   join,
   LinkKind,
+  MAX_FRAMES,
   parseFrames,
   TrafficClass,
 } from "../../../src/transport/link/frame.ts";
@@ -14,8 +14,8 @@ import {
   CloseCode,
   decodeHello,
   encodeHello,
-  HANDSHAKE_MESSAGE_BYTES_MAX,
   Link,
+  MAX_HANDSHAKE_MESSAGE_BYTES,
 } from "../../../src/transport/link/index.ts";
 import {
   closed,
@@ -54,7 +54,7 @@ const test = suite("link: link");
 
 /** A kind of the layer above. */
 const MESSAGE = 16;
-const BIG = { limits: { messageBytesMax: 2_000_000, sendBufferBytesMax: 20_000_000 } };
+const BIG = { limits: { maxMessageBytes: 2_000_000, maxSendBufferBytes: 20_000_000 } };
 
 /** The link was closed from this side, with this code and reason. */
 async function isClosedWith(end: LinkEnd, code: number, reason: RegExp): Promise<void> {
@@ -251,7 +251,7 @@ test("a hello with an empty or an overlong name is not valid", () => {
 
 // Peers that break the protocol
 
-const tooLong = new Uint8Array(HANDSHAKE_MESSAGE_BYTES_MAX);
+const tooLong = new Uint8Array(MAX_HANDSHAKE_MESSAGE_BYTES);
 const invalidHellos: Record<string, { readonly message: Uint8Array; readonly code?: number; readonly reason: RegExp }> =
   {
     "random bytes": { message: Uint8Array.from([1, 2, 3]), reason: /ends within a header/ },
@@ -270,7 +270,7 @@ const invalidHellos: Record<string, { readonly message: Uint8Array; readonly cod
       reason: /not 16394 bytes/,
     },
     "a message above the limit": {
-      message: new Uint8Array(LIMITS.messageBytesMax + 1),
+      message: new Uint8Array(LIMITS.maxMessageBytes + 1),
       code: CloseCode.tooBig,
       reason: /./,
     },
@@ -360,7 +360,7 @@ test("a message above the limit closes an open link with 1009", async () => {
   const right = linkEnd("right");
   await withRawPeer(right, async (peer) => {
     await shakeHands(peer, helloOf("left"));
-    peer.socket.send(frameOf({ kind: MESSAGE, body: new Uint8Array(LIMITS.messageBytesMax) }));
+    peer.socket.send(frameOf({ kind: MESSAGE, body: new Uint8Array(LIMITS.maxMessageBytes) }));
     assert.is((await closed(peer)).code, CloseCode.tooBig);
     assert.is((await closing(right)).code, CloseCode.tooBig);
   });
@@ -469,8 +469,8 @@ test("more frames than a message can hold are sent as several", async () => {
   const [left, right] = [linkEnd("left", BIG), linkEnd("right", BIG)];
   await withLink(left, right, async () => {
     const link = await opened(left);
-    for (let i = 0; i <= FRAMES_MAX; i++) assert.is(link.send(frame(MESSAGE, i)), true);
-    await right.events.until("all frames", () => bodies(right).length > FRAMES_MAX);
+    for (let i = 0; i <= MAX_FRAMES; i++) assert.is(link.send(frame(MESSAGE, i)), true);
+    await right.events.until("all frames", () => bodies(right).length > MAX_FRAMES);
     assert.is(link.isOpen, true);
   });
 });
@@ -489,7 +489,7 @@ test("the largest frame arrives; a larger one is not sent, and the link stays op
   const [left, right] = [linkEnd("left"), linkEnd("right")];
   await withLink(left, right, async () => {
     const link = await opened(left);
-    const most = LIMITS.messageBytesMax - HEADER_BYTES;
+    const most = LIMITS.maxMessageBytes - HEADER_BYTES;
     assert.is(link.send(frameOf({ kind: MESSAGE, body: new Uint8Array(most + 1) })), false);
     assert.is(link.send(frameOf({ kind: MESSAGE, body: new Uint8Array(most) })), true);
     await right.events.until("the frame", () => bodies(right).length === 1);
@@ -566,7 +566,7 @@ test("a link to a side that reads too slowly is closed with 4007", async () => {
 test("send returns false if it finds that the other side reads too slowly", async () => {
   const left = linkEnd("left");
   const { hand, link } = await openByHand(left);
-  hand.bufferedBytes = LIMITS.sendBufferBytesMax - 1_000;
+  hand.bufferedBytes = LIMITS.maxSendBufferBytes - 1_000;
   assert.is(link.send(frame(MESSAGE)), true);
   assert.is(link.send(frameOf({ kind: MESSAGE, body: new Uint8Array(6_000) })), false);
   await isClosedWith(left, CloseCode.sendBufferFull, /too slowly/);

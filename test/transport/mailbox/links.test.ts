@@ -243,11 +243,11 @@ async function startPair(start: Start, verify: () => Promise<null> = async () =>
 }
 
 /** A side whose connection was rejected may connect once more before it learns of the other one. */
-const RECONNECTS_MAX = 5;
+const MAX_RECONNECTS = 5;
 
 const haveOneLink = async ({ left, right }: Pair): Promise<void> => {
   const isSettled = (): boolean => [left, right].every(({ network }) => network.open === 1 && network.connecting === 0);
-  for (let reconnects = 0; reconnects <= RECONNECTS_MAX; reconnects++) {
+  for (let reconnects = 0; reconnects <= MAX_RECONNECTS; reconnects++) {
     await eventually("one connection", isSettled);
     await turns(20);
     if (isSettled()) return;
@@ -345,7 +345,7 @@ test("two processes that keep a link to each other have one link, and both repor
 async function rawServer(
   name: string,
 ): Promise<{ server: TestServer; url: string; end(): Promise<End>; asked(): Promise<number> }> {
-  const server = await serve({ messageBytesMax: 100_000 });
+  const server = await serve({ maxMessageBytes: 100_000 });
   const opened = (async () => {
     const end = await server.accepted.when("the connection");
     await end.events.when("the hello", ({ type }) => type === "message");

@@ -136,7 +136,7 @@ for (const [place, withActor] of Object.entries(places)) {
         assert.is(await ref.ask(echo(6), ASK), 6);
       },
       // One link can take an eighth of the free places.
-      { mailboxMax: place.startsWith("in this process") ? 2 : 16 },
+      { maxMailboxSize: place.startsWith("in this process") ? 2 : 16 },
     ));
 }
 
@@ -159,12 +159,12 @@ test("a link that floods a mailbox gets BUSY and a delay, and messages of other 
       assert.is(await asked, 200);
       assert.is((await settled).filter(({ status }) => status === "fulfilled").length, 1 + 4);
     },
-    { mailboxMax: 32 },
+    { maxMailboxSize: 32 },
   ));
 
 test("tell returns false if the mailbox in this process is full", () =>
   withSystems(async (start) => {
-    const { system } = await start("home", { mailboxMax: 1 });
+    const { system } = await start("home", { maxMailboxSize: 1 });
     const actor = testActor(system);
     assert.equal([actor.ref.tell(echo(1)), actor.ref.tell(echo(2))], [true, false]);
     await actor.received.first(1);
@@ -182,7 +182,7 @@ test("a full mailbox does not delay another actor", () =>
       await home.system.close();
       await Promise.all(asked);
     },
-    { mailboxMax: 2 },
+    { maxMailboxSize: 2 },
   ));
 
 test("a question to an unknown actor fails with UNKNOWN_ACTOR, in this process and in another one", () =>
@@ -224,7 +224,7 @@ test("an answer larger than the largest message fails with ANSWER_TOO_LARGE, and
       assert.is(String(answer).length, 5_000);
       assert.is(caller.network.dialed, 1);
     },
-    { linkLimits: { messageBytesMax: 10_000 } },
+    { linkLimits: { maxMessageBytes: 10_000 } },
   ));
 
 /** For a message that is larger than the limit of the link. */
@@ -244,7 +244,7 @@ test("a question larger than the largest message fails with TOO_LARGE", () =>
       assert.is(large.tell("x".repeat(20_000)), false);
       assert.is(await ref.ask(echo(2), ASK), 2);
     },
-    { linkLimits: { messageBytesMax: 10_000 } },
+    { linkLimits: { maxMessageBytes: 10_000 } },
   ));
 
 test("a question that is too large fails with TOO_LARGE although there is no link yet", () =>
@@ -253,7 +253,7 @@ test("a question that is too large fails with TOO_LARGE although there is no lin
       const large = caller.system.ref(`${home.url}/actor`, blob);
       assert.is(await codeOf(large.ask("x".repeat(20_000), { timeoutMs: 500 })), "TOO_LARGE");
     },
-    { linkLimits: { messageBytesMax: 10_000 } },
+    { linkLimits: { maxMessageBytes: 10_000 } },
   ));
 
 test("only the first answer to a question is sent", () =>
@@ -304,7 +304,7 @@ test("a message names the actor and the process that sent it", () =>
 
 test("post delivers an event to the actor itself, even if its mailbox is full", () =>
   withSystems(async (start) => {
-    const { system } = await start("home", { mailboxMax: 1 });
+    const { system } = await start("home", { maxMailboxSize: 1 });
     const actor = testActor(system);
     actor.ref.tell(echo(1));
     actor.context.post("mine");

@@ -104,8 +104,8 @@ const transaction: fc.Arbitrary<TransactionCommand> = fc.record(
     compare: fc.array(fc.record({ key, relation: fc.constantFrom("equal", "not"), value }, PLAIN), { maxLength: 1 }),
     success: fc.array(operation, { maxLength: 3 }),
     failure: fc.array(operation, { maxLength: 3 }),
-    valueBytesMax: fc.constant(100),
-    bytesMax: fc.constant(1_000),
+    maxValueBytes: fc.constant(100),
+    maxBytes: fc.constant(1_000),
   },
   PLAIN,
 );

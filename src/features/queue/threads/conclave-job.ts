@@ -9,11 +9,11 @@ import type { Timer } from "../../../platform/runtime/environment.ts";
 import { Bridge, encodeError } from "../../../platform/runtime/thread/bridge.ts";
 import { decodeData, encodeData, encodeResult } from "../data.ts";
 import type { AckOptions, Job } from "../job.ts";
-import { PROGRESS_BYTES_MAX } from "../records.ts";
+import { MAX_PROGRESS_BYTES } from "../records.ts";
 import { ABORTED, type JobMethod, type SentJob, type ThreadFunctions, type WorkerFunctions } from "./protocol.ts";
 
 /** Beyond this number of reports of progress in an interval, only the last one is sent, after the interval. */
-const REPORTS_MAX = 250;
+const MAX_REPORTS = 250;
 const REPORTS_INTERVAL_MS = 250;
 
 const port = parentPort as MessagePort;
@@ -51,7 +51,7 @@ function createProgress(token: number): { set(value: Uint8Array): void; flush():
   const set = (value: Uint8Array): void => {
     if (clock.nowMs() - startMs >= REPORTS_INTERVAL_MS) [startMs, count] = [clock.nowMs(), 0];
     unsent = value;
-    if (++count <= REPORTS_MAX) flush();
+    if (++count <= MAX_REPORTS) flush();
     else timer ??= clock.setTimer(REPORTS_INTERVAL_MS, flush);
   };
   return { set, flush };
@@ -86,7 +86,7 @@ const functions: ThreadFunctions = {
     const job: Job<unknown> = {
       ...{ id, name, attempt, token, signal },
       item: decodeData("item", sent.item),
-      progress: async (value) => progress.set(encodeData("progress", value, PROGRESS_BYTES_MAX)),
+      progress: async (value) => progress.set(encodeData("progress", value, MAX_PROGRESS_BYTES)),
       ack: (options) => call("ack", options),
       nack: (options) => call("nack", options),
       moveToDelayed: (options) => call("moveToDelayed", options),

@@ -14,8 +14,8 @@ import type { MoveToDelayedOptions, TakenJob } from "../job.ts";
 import { ABORTED, type ThreadFunctions, type Thrown, type WorkerFunctions } from "./protocol.ts";
 
 /** A function has this long to end after its signal was aborted. */
-const STOP_MS_MAX = 1_000;
-const LOAD_MS_MAX = 60_000;
+const MAX_STOP_MS = 1_000;
+const MAX_LOAD_MS = 60_000;
 /** The thread learns of extensions this often within the time that its job has left. */
 const UPDATES_PER_EXPIRY = 4;
 
@@ -64,7 +64,7 @@ class JobThread {
   }
 
   async load(url: string): Promise<void> {
-    const timer = this.#clock.setTimer(LOAD_MS_MAX, () => this.stop(`has not loaded it within ${LOAD_MS_MAX} ms`));
+    const timer = this.#clock.setTimer(MAX_LOAD_MS, () => this.stop(`has not loaded it within ${MAX_LOAD_MS} ms`));
     await this.#untilEnd(this.#bridge.ask("load", url)).finally(() => timer.cancel());
   }
 
@@ -86,8 +86,8 @@ class JobThread {
       this.#bridge.tell("check");
       timer?.cancel();
       if (isReleased && this.#hasEndedJob) return;
-      const reason = `was stopped, because its function went on for ${STOP_MS_MAX} ms after its signal was aborted`;
-      timer = this.#clock.setTimer(STOP_MS_MAX, () => this.stop(reason, signal.reason));
+      const reason = `was stopped, because its function went on for ${MAX_STOP_MS} ms after its signal was aborted`;
+      timer = this.#clock.setTimer(MAX_STOP_MS, () => this.stop(reason, signal.reason));
     });
     [this.#job, this.#hasEndedJob] = [job, false];
     update();
@@ -165,7 +165,7 @@ export class ThreadPool {
   /** Ends all threads. Functions that still run get a moment to follow their signals. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    if (this.#runs.size > 0) await waitAtMost(this.#environment, STOP_MS_MAX, Promise.allSettled(this.#runs));
+    if (this.#runs.size > 0) await waitAtMost(this.#environment, MAX_STOP_MS, Promise.allSettled(this.#runs));
     const threads = [...this.#threads];
     for (const thread of threads) thread.stop("was stopped, because its worker was closed");
     await Promise.all(threads.map(({ exited }) => exited));

@@ -20,8 +20,8 @@ type Message =
   | { readonly id: number; readonly result?: unknown; readonly error?: SentError };
 
 /** Bounds the calls that wait while the other thread is blocked. */
-const CALLS_MAX = 10_000;
-const CAUSES_MAX = 4;
+const MAX_CALLS = 10_000;
+const MAX_CAUSES = 4;
 
 export class Bridge<Remote extends Functions> {
   readonly #port: Pick<ProgramThread, "postMessage">;
@@ -43,7 +43,7 @@ export class Bridge<Remote extends Functions> {
     ...args: Parameters<Remote[Name]>
   ): Promise<Awaited<ReturnType<Remote[Name]>>> {
     return new Promise((resolve, reject) => {
-      if (this.#calls.size >= CALLS_MAX) throw new ConclaveError("BUSY", "The other thread does not answer.");
+      if (this.#calls.size >= MAX_CALLS) throw new ConclaveError("BUSY", "The other thread does not answer.");
       const id = ++this.#lastId;
       this.#post({ name, args, id });
       this.#calls.set(id, { resolve, reject });
@@ -80,7 +80,7 @@ export class Bridge<Remote extends Functions> {
   }
 }
 
-export function encodeError(error: unknown, causesMax = CAUSES_MAX): SentError {
+export function encodeError(error: unknown, maxCauses = MAX_CAUSES): SentError {
   if (!(error instanceof Error)) return { name: "Error", message: messageOf(error), stack: "" };
   const { name, message, stack = "", cause } = error;
   return {
@@ -89,7 +89,7 @@ export function encodeError(error: unknown, causesMax = CAUSES_MAX): SentError {
     stack,
     code: "code" in error && typeof error.code === "string" ? error.code : undefined,
     details: error instanceof ConclaveError ? error.details : undefined,
-    cause: cause === undefined || causesMax === 0 ? undefined : encodeError(cause, causesMax - 1),
+    cause: cause === undefined || maxCauses === 0 ? undefined : encodeError(cause, maxCauses - 1),
   };
 }
 

@@ -10,7 +10,7 @@ interface Bounds {
 }
 
 /** Clocks drift, so older requests are forgotten. */
-const SAMPLES_MAX = 100;
+const MAX_SAMPLES = 100;
 
 const clamp = (value: number, min: number, max: number): number => Math.min(Math.max(value, min), max);
 
@@ -24,7 +24,7 @@ export class Clocks {
     const samples = this.#samples.get(id) ?? [];
     this.#samples.set(id, samples);
     samples.push({ lowerMs: nodeMs - receivedMs, upperMs: nodeMs - sentMs });
-    if (samples.length > SAMPLES_MAX) samples.shift();
+    if (samples.length > MAX_SAMPLES) samples.shift();
     this.#reference ??= id;
     if (id === this.#reference) this.#referenceMs = this.#offsetOf(id);
   }

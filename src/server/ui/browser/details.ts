@@ -9,7 +9,7 @@ import { duration } from "./text.ts";
 
 const ROW = 16;
 /** States are sampled 20 times per second. Above this rate, the times of single entries are not exact. */
-const FOLLOWED_RATE_MAX = 20;
+const MAX_FOLLOWED_RATE = 20;
 const CHARACTER_WIDTH = 7.2;
 const EXACT_MS = 5;
 const SCALES_MS = [5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000];
@@ -33,7 +33,7 @@ function drawEntry(history: History, moment: Moment, isMoving: boolean): Templat
   const { leader, voters, majority, atMs } = moment;
   if (moment.lastIndex === 0) return html`<p>The log is empty.</p>`;
   const rate = commitsPerSecond(history, atMs, 3_000);
-  if (rate > FOLLOWED_RATE_MAX) {
+  if (rate > MAX_FOLLOWED_RATE) {
     const slowestMs = slowest(history, "commitMs", atMs);
     return html`<p>
       <b>${Math.round(rate)}</b> entries per second are too many to follow one on its way to the disks.

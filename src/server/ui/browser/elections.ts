@@ -30,17 +30,17 @@ export interface Pace {
 
 const STARTS = ["pre-vote-started", "election-started"];
 /** Earlier attempts are shown at full speed. */
-const SLOW_MS_MAX = 1_500;
+const MAX_SLOW_MS = 1_500;
 const LEAD_IN_MS = 20;
 /** Time for the first entry of the new leader to be committed. */
 const LEAD_OUT_MS = 60;
-const LINKS_LOST_MS_MAX = 3_000;
+const MAX_LINKS_LOST_MS = 3_000;
 /** Votes take less than a millisecond, and the wait before them hundreds: each part is shown for a time in which it can be read. */
-const SHOWN_MS_MIN = 600;
-const SHOWN_MS_MAX = 3_500;
+const MIN_SHOWN_MS = 600;
+const MAX_SHOWN_MS = 3_500;
 const SHOWN_PER_MS = 150;
 /** Of an election with many votes, only the end is shown slowly. */
-const SHOWN_TOTAL_MS_MAX = 30_000;
+const MAX_SHOWN_TOTAL_MS = 30_000;
 /** About the time until the first entry of a leader is committed. */
 const FIRST_COMMIT_MS = 10;
 /** Messages that are closer together are shown as one step. */
@@ -69,10 +69,10 @@ function electionOf(history: History, starts: readonly EventAt[], won: EventAt):
   const cause = causeOf(first, own.at(-1), previous);
   const lostMs =
     cause === "leader-lost" && previous !== null
-      ? history.linkLostMs(previous, first.atMs - LINKS_LOST_MS_MAX, first.atMs)
+      ? history.linkLostMs(previous, first.atMs - MAX_LINKS_LOST_MS, first.atMs)
       : null;
   const fromMs = lostMs ?? first.atMs;
-  const startMs = won.atMs - fromMs < SLOW_MS_MAX ? fromMs : Math.max(attempt.atMs, won.atMs - SLOW_MS_MAX);
+  const startMs = won.atMs - fromMs < MAX_SLOW_MS ? fromMs : Math.max(attempt.atMs, won.atMs - MAX_SLOW_MS);
   const slowToMs = won.atMs + LEAD_OUT_MS;
   const paces = pacesOf(history, startMs - LEAD_IN_MS, won.atMs, slowToMs);
   return {
@@ -109,14 +109,14 @@ function pacesOf({ messages }: History, fromMs: number, wonMs: number, toMs: num
   let lastMs = fromMs;
   for (const nextMs of [...times, wonMs, wonMs + FIRST_COMMIT_MS, toMs]) {
     if (nextMs - lastMs < TOGETHER_MS) continue;
-    const shownMs = Math.min(Math.max((nextMs - lastMs) * SHOWN_PER_MS, SHOWN_MS_MIN), SHOWN_MS_MAX);
+    const shownMs = Math.min(Math.max((nextMs - lastMs) * SHOWN_PER_MS, MIN_SHOWN_MS), MAX_SHOWN_MS);
     paces.push({ fromMs: lastMs, toMs: nextMs, shownMs });
     lastMs = nextMs;
   }
   let first = paces.length;
   for (let totalMs = 0; first > 0; first--) {
     totalMs += paces[first - 1]?.shownMs ?? 0;
-    if (totalMs > SHOWN_TOTAL_MS_MAX) break;
+    if (totalMs > MAX_SHOWN_TOTAL_MS) break;
   }
   return paces.slice(first);
 }

@@ -3,10 +3,10 @@
 import type { RecordedMessage, RecordedState, Recording, TimedRecord } from "../../../transport/protocol/recording.ts";
 
 export const HISTORY_MS = 600_000;
-const RECORDS_MAX = 40_000;
-const TERMS_MAX = 1_000;
+const MAX_RECORDS = 40_000;
+const MAX_TERMS = 1_000;
 /** A received message belongs to one that was sent at most this long before. */
-const FLIGHT_MS_MAX = 5_000;
+const MAX_FLIGHT_MS = 5_000;
 
 /** The links of a process that ends are lost within this time. */
 const LINKS_LOST_MS = 1_000;
@@ -93,7 +93,7 @@ function insert<T extends Timed>(items: T[], item: T): void {
 }
 
 const prune = <T extends Timed>(items: T[], oldestMs: number): T[] => {
-  const first = Math.max(lastBefore(items, oldestMs), items.length - RECORDS_MAX, 0);
+  const first = Math.max(lastBefore(items, oldestMs), items.length - MAX_RECORDS, 0);
   return first === 0 ? items : items.slice(first);
 };
 
@@ -199,14 +199,14 @@ export class History {
     const known = this.terms.get(state.lastTerm);
     if (state.lastTerm > 0 && (known === undefined || state.lastIndex < known)) {
       this.terms.set(state.lastTerm, state.lastIndex);
-      if (this.terms.size > TERMS_MAX) this.terms.delete(Math.min(...this.terms.keys()));
+      if (this.terms.size > MAX_TERMS) this.terms.delete(Math.min(...this.terms.keys()));
     }
   }
 
   #noteLeader({ leader, term, atMs }: StateAt): void {
     if (leader === null || atMs >= (this.leaders.get(term)?.fromMs ?? Number.POSITIVE_INFINITY)) return;
     this.leaders.set(term, { node: leader, fromMs: atMs });
-    if (this.leaders.size > TERMS_MAX) this.leaders.delete(Math.min(...this.leaders.keys()));
+    if (this.leaders.size > MAX_TERMS) this.leaders.delete(Math.min(...this.leaders.keys()));
   }
 
   #addEvent(node: NodeHistory, event: EventFields, atMs: number): void {
@@ -247,7 +247,7 @@ export class History {
     const key = JSON.stringify(message);
     for (let i = this.messages.length - 1; i >= 0; i--) {
       const other = this.messages[i];
-      if (other === undefined || other.atMs < atMs - FLIGHT_MS_MAX) return null;
+      if (other === undefined || other.atMs < atMs - MAX_FLIGHT_MS) return null;
       const isOpen = isSent ? other.receivedMs === null : !other.isSentKnown;
       if (!isOpen || other.from !== from || other.to !== to || JSON.stringify(other.message) !== key) continue;
       this.messages.splice(i, 1);

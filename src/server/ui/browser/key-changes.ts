@@ -2,7 +2,7 @@
 
 import type { KeyView, Part } from "../../../transport/protocol/live-data.ts";
 
-const CHANGES_MAX = 100;
+const MAX_CHANGES = 100;
 
 export interface KeyChange {
   readonly atMs: number;
@@ -43,7 +43,7 @@ export class KeyChanges {
       this.#changedMs.set(key, atMs);
       this.changes.unshift({ atMs, key, value });
     }
-    this.changes.length = Math.min(this.changes.length, CHANGES_MAX);
+    this.changes.length = Math.min(this.changes.length, MAX_CHANGES);
     for (const key of this.#changedMs.keys()) if (!present.has(key)) this.#changedMs.delete(key);
   }
 }

@@ -7,7 +7,7 @@ import type { Server } from "./server.ts";
 import { html, nothing, render, type TemplateResult } from "./template.ts";
 
 const POLL_MS = 1_000;
-const POLL_MS_MAX = 10_000;
+const MAX_POLL_MS = 10_000;
 /** A search in a long queue is work for the leader. So a pause is this many times as long as the request before. */
 const PAUSE_FACTOR = 5;
 
@@ -54,7 +54,7 @@ export function connectListing(
       element("tables").classList.toggle("stale", hasFailed);
       if (!hasFailed) draw(answer);
     }
-    timer = setTimeout(load, Math.min(Math.max(POLL_MS, PAUSE_FACTOR * (performance.now() - startMs)), POLL_MS_MAX));
+    timer = setTimeout(load, Math.min(Math.max(POLL_MS, PAUSE_FACTOR * (performance.now() - startMs)), MAX_POLL_MS));
   };
   element("search").addEventListener("submit", (event) => {
     event.preventDefault();

@@ -6,7 +6,7 @@ import { commitsPerSecond, isUp, type Moment, type NodeView, roleText, termOfEnt
 import { html, nothing, render } from "./template.ts";
 
 /** Above this rate, one cell stands for 10, 100 or more entries. */
-const CELLS_PER_SECOND_MAX = 20;
+const MAX_CELLS_PER_SECOND = 20;
 const DIGIT_WIDTH = 9;
 const COLUMNS = ["last", "commit", "applied"];
 
@@ -15,7 +15,7 @@ let firstCell = 0;
 
 /** Returns how many entries a cell stands for. */
 export const entriesPerCell = (rate: number): number =>
-  rate <= CELLS_PER_SECOND_MAX ? 1 : 10 ** Math.ceil(Math.log10(rate / CELLS_PER_SECOND_MAX));
+  rate <= MAX_CELLS_PER_SECOND ? 1 : 10 ** Math.ceil(Math.log10(rate / MAX_CELLS_PER_SECOND));
 
 export function drawLog(history: History, moment: Moment, selected: string | null): void {
   const table = element("log");

@@ -16,9 +16,9 @@ export interface Sentence {
   readonly isMembership: boolean;
 }
 
-const SENTENCES_MAX = 200;
+const MAX_SENTENCES = 200;
 /** Shorter delays of the event loop are common on a busy host. */
-const STALL_MS_MIN = 500;
+const MIN_STALL_MS = 500;
 const STEP_DOWN_REASONS: Readonly<Record<string, string>> = {
   "quorum-lost": "It had no contact with a majority.",
   removed: "It was removed from the cluster.",
@@ -32,7 +32,7 @@ export function describe(history: History, elections: readonly Election[]): read
     ...describeOutages(history),
     ...describeMembers(history).map((each) => ({ ...each, isMembership: true })),
   ];
-  return sentences.sort((a, b) => a.atMs - b.atMs).slice(-SENTENCES_MAX);
+  return sentences.sort((a, b) => a.atMs - b.atMs).slice(-MAX_SENTENCES);
 }
 
 const sentence = (atMs: number, kind: Sentence["kind"], text: string, details = ""): Sentence => ({
@@ -71,7 +71,7 @@ function describeEvent({ atMs, node, event }: EventAt): Sentence[] {
     case "disk-has-space":
       return [sentence(atMs, "plain", `The disk of ${node} has space again.`)];
     case "stalled":
-      if (Number(event["lagMs"]) < STALL_MS_MIN) return [];
+      if (Number(event["lagMs"]) < MIN_STALL_MS) return [];
       return [sentence(atMs, "warn", `${node} was blocked for ${duration(Number(event["lagMs"]))}.`)];
     case "snapshot-installed":
       return [

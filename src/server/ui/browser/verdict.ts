@@ -14,7 +14,7 @@ export interface Verdict {
 /** The other nodes learn of a new leader within this time. */
 const NEW_LEADER_MS = 1_000;
 /** An election that takes longer does not succeed by itself. */
-const ELECTION_MS_MAX = 5_000;
+const MAX_ELECTION_MS = 5_000;
 
 export function verdictOf(moment: Moment): Verdict {
   const { voters, majority, leader } = moment;
@@ -82,7 +82,7 @@ function withUnreadable({ nodes, leader }: Moment): Verdict {
 }
 
 function withoutLeader({ candidates, voters, atMs, leaderlessMs, commitIndex }: Moment): Verdict {
-  if (atMs - leaderlessMs > ELECTION_MS_MAX) {
+  if (atMs - leaderlessMs > MAX_ELECTION_MS) {
     const missing = voters.find((node) => !isUp(node));
     const title = `No leader for ${duration(atMs - leaderlessMs)}. Nothing can be written.`;
     if (missing !== undefined && commitIndex === 0) {

@@ -23,11 +23,11 @@ import {
 import { onOneLine } from "./text.ts";
 
 /** Other processes send the names and errors of their actors, so these can have any length. */
-const NAME_LENGTH_MAX = 1_024;
-const TEXT_LENGTH_MAX = 300;
+const MAX_NAME_LENGTH = 1_024;
+const MAX_TEXT_LENGTH = 300;
 /** The slots that are read at the same time. */
 const SLOTS_AT_ONCE = 16;
-const COMPLETIONS_MAX = 100;
+const MAX_COMPLETIONS = 100;
 
 const processText = ({ id, name }: ActorProcess): string => textOf(name ?? id);
 
@@ -82,7 +82,7 @@ function processTable(processes: readonly ActorProcess[], hosts: readonly HostRe
     const awake = one.awake ?? { text: "does not answer", isBad: true };
     const types = hosts.find(({ host }) => host === one.id)?.types ?? [];
     const versions = types.map(({ name, version }) => `${name} (version ${version})`).join(", ");
-    return row([processText(one), one.zone ?? NOTHING, textOf(versions, TEXT_LENGTH_MAX), awake]);
+    return row([processText(one), one.zone ?? NOTHING, textOf(versions, MAX_TEXT_LENGTH), awake]);
   });
   const note = rows.length === 0 ? "No process runs actors." : undefined;
   return { title: "Processes", columns: ["process", "zone", "types", "in memory"], rows, note };
@@ -93,9 +93,9 @@ function busiestTable(processes: readonly ActorProcess[], prefix: string, limit:
   const busiest = sortByWork([...processOf.keys()].filter(({ name }) => name.startsWith(prefix))).slice(0, limit);
   const rows = busiest.map((actor) => {
     const { name, running, waiting, calls, lastError } = actor;
-    const error = lastError === null ? NOTHING : { text: textOf(lastError, TEXT_LENGTH_MAX), isBad: true };
+    const error = lastError === null ? NOTHING : { text: textOf(lastError, MAX_TEXT_LENGTH), isBad: true };
     const process = processOf.get(actor) ?? NOTHING;
-    const shown = textOf(name, NAME_LENGTH_MAX);
+    const shown = textOf(name, MAX_NAME_LENGTH);
     const consequence = "The methods that it runs then are aborted, and their calls fail.";
     const abort = {
       label: "Abort",
@@ -184,7 +184,7 @@ const callCommand = (method: "retry" | "discard", done: string, help: string): C
   help,
   words: [1, 1],
   complete: async (words, context) =>
-    words.length > 1 ? [] : (await readSetAside("", COMPLETIONS_MAX, context)).items.map(({ id }) => id),
+    words.length > 1 ? [] : (await readSetAside("", MAX_COMPLETIONS, context)).items.map(({ id }) => id),
   run: async ({ words: [id = ""] }, { client, signal, print }) => {
     if (!(await client.actors[method](id, { signal }))) {
       throw invalidArgument(`No call "${id}" is set aside. "actors" lists those that are.`);

@@ -180,7 +180,7 @@ const append: ConsoleCommand = {
   },
 };
 
-const BENCH_PUTS_MAX = 10_000_000;
+const MAX_BENCH_PUTS = 10_000_000;
 const BENCH_CALLERS = 100;
 const BENCH_KEYS = 10_000;
 
@@ -191,7 +191,7 @@ const bench: ConsoleCommand = {
   words: [1, 1],
   run: async ({ words: [count = ""] }, { client, clock, signal, print }) => {
     const total = parseInteger(count, "N");
-    if (total < 1 || total > BENCH_PUTS_MAX) throw invalidArgument(`N has to be from 1 to ${BENCH_PUTS_MAX}.`);
+    if (total < 1 || total > MAX_BENCH_PUTS) throw invalidArgument(`N has to be from 1 to ${MAX_BENCH_PUTS}.`);
     const latenciesMs = new Float64Array(total);
     let started = 0;
     let finished = 0;

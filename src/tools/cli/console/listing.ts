@@ -36,11 +36,11 @@ function tableText({ title, columns, rows, note, next }: Table, hasTitle: boolea
 }
 
 /** A client can send data that is nested too deeply for the stack. */
-const JSON_DEPTH_MAX = 500;
+const MAX_JSON_DEPTH = 500;
 
 /** Converts the values that JSON lacks, such as those in the data of a job. */
 function toJson(value: unknown, depth = 0): unknown {
-  if (depth > JSON_DEPTH_MAX) return "…";
+  if (depth > MAX_JSON_DEPTH) return "…";
   if (typeof value === "bigint") return String(value);
   if (typeof value !== "object" || value === null || value instanceof Date) return value;
   if (value instanceof ArrayBuffer) return toJson(new Uint8Array(value));
@@ -68,18 +68,18 @@ export const row = (cells: readonly (Cell | string | number)[], buttons: Row["bu
 });
 
 export const NOTHING = "–";
-const CELL_LENGTH_MAX = 80;
+const MAX_CELL_LENGTH = 80;
 
 /** Returns a value as a short text: bytes as hexadecimal digits, objects as JavaScript shows them. */
-export function textOf(value: unknown, lengthMax = CELL_LENGTH_MAX): string {
-  const oneLine = { breakLength: Number.POSITIVE_INFINITY, compact: true, depth: 8, maxStringLength: lengthMax };
+export function textOf(value: unknown, maxLength = MAX_CELL_LENGTH): string {
+  const oneLine = { breakLength: Number.POSITIVE_INFINITY, compact: true, depth: 8, maxStringLength: maxLength };
   const text =
     value instanceof Uint8Array
-      ? `0x${Buffer.from(value.subarray(0, lengthMax)).toString("hex")}`
+      ? `0x${Buffer.from(value.subarray(0, maxLength)).toString("hex")}`
       : typeof value === "string"
         ? value
         : inspect(value, oneLine);
-  return shorten(text, lengthMax);
+  return shorten(text, maxLength);
 }
 
 /** Returns `3 s ago` or `in 3 s`, by the clock of this host. */
@@ -93,14 +93,14 @@ export const timeText = (atMs: number, context: ConsoleContext): string =>
   `${new Date(atMs).toJSON()} (${agoText(atMs, context)})`;
 
 const LIMIT = 50;
-const LIMIT_MAX = 1_000;
+const MAX_LIMIT = 1_000;
 export const LIMIT_OPTION = { "--limit": "a number" } as const;
 export const PAGE_OPTIONS = { ...LIMIT_OPTION, "--after": "the end of the page before" } as const;
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function limitOf({ options }: Arguments): number {
   const limit = parseInteger(options.get("--limit") ?? String(LIMIT), "--limit");
-  if (limit < 1 || limit > LIMIT_MAX) throw invalidArgument(`--limit has to be from 1 to ${LIMIT_MAX}.`);
+  if (limit < 1 || limit > MAX_LIMIT) throw invalidArgument(`--limit has to be from 1 to ${MAX_LIMIT}.`);
   return limit;
 }
 

@@ -27,7 +27,7 @@ import { byteSize } from "./text.ts";
 const STATES: readonly JobState[] = ["failed", "active", "waiting", "delayed", "completed"];
 /** The jobs of each state, if all states are shown. */
 const OVERVIEW_LIMIT = 10;
-const DATA_LENGTH_MAX = 10_000;
+const MAX_DATA_LENGTH = 10_000;
 
 interface QueueItem extends QueueStatus {
   readonly name: string;
@@ -104,11 +104,11 @@ function jobButtons(queue: string, { id, state }: JobInfo<unknown>): Button[] {
   ];
 }
 
-const dataText = (value: unknown, lengthMax?: number): string =>
-  value === undefined ? NOTHING : textOf(value, lengthMax);
+const dataText = (value: unknown, maxLength?: number): string =>
+  value === undefined ? NOTHING : textOf(value, maxLength);
 
-const reasonCell = (reason: string | null, lengthMax?: number): Cell =>
-  reason === null ? { text: NOTHING } : { text: textOf(reason, lengthMax), isBad: true };
+const reasonCell = (reason: string | null, maxLength?: number): Cell =>
+  reason === null ? { text: NOTHING } : { text: textOf(reason, maxLength), isBad: true };
 
 /** The time that a list shows: its column, and its field. */
 const TIMES = {
@@ -219,15 +219,15 @@ const job = listingCommand({
       row(["name", found.name || NOTHING]),
       row(["state", { text: state, isBad: state === "failed" }]),
       row(["attempts", found.attemptsMade]),
-      row(["reason", reasonCell(found.failedReason, DATA_LENGTH_MAX)]),
+      row(["reason", reasonCell(found.failedReason, MAX_DATA_LENGTH)]),
       row(["priority", found.priority]),
       ...time("created", found.createdAt),
       ...time("due", found.dueAt),
       ...time("started", found.processedAt),
       ...time("finished", found.finishedAt),
-      row(["progress", dataText(found.progress, DATA_LENGTH_MAX)]),
-      row(["result", resultError === null ? dataText(found.result, DATA_LENGTH_MAX) : reasonCell(resultError)]),
-      row(["data", dataText(found.item, DATA_LENGTH_MAX)]),
+      row(["progress", dataText(found.progress, MAX_DATA_LENGTH)]),
+      row(["result", resultError === null ? dataText(found.result, MAX_DATA_LENGTH) : reasonCell(resultError)]),
+      row(["data", dataText(found.item, MAX_DATA_LENGTH)]),
     ];
     return { tables: [{ title, columns: [], rows, buttons: jobButtons(queue, found) }], result: found };
   },

@@ -11,7 +11,7 @@ import { complete } from "./completion.ts";
 const PROMPT = "conclave> ";
 /** Shown while a command runs. Lines that are typed now run after it. */
 const BUSY_PROMPT = "… ";
-const HISTORY_LINES_MAX = 1_000;
+const MAX_HISTORY_LINES = 1_000;
 
 interface ReplOptions {
   readonly context: Omit<ConsoleContext, "print" | "signal">;
@@ -43,7 +43,7 @@ export function startRepl(options: ReplOptions): Repl {
     terminal: true,
     prompt: PROMPT,
     history: [...history],
-    historySize: HISTORY_LINES_MAX,
+    historySize: MAX_HISTORY_LINES,
     removeHistoryDuplicates: true,
     completer: (line: string, done: (error: null, result: [string[], string]) => void) =>
       void complete(commands, processes, line, { ...context, print }).then((result) => done(null, result)),
@@ -143,6 +143,6 @@ function readHistory(): readonly string[] {
 function writeHistory(lines: readonly string[]): void {
   try {
     mkdirSync(path.dirname(historyFile()), { recursive: true });
-    writeFileSync(historyFile(), `${lines.slice(0, HISTORY_LINES_MAX).join("\n")}\n`, { mode: 0o600 });
+    writeFileSync(historyFile(), `${lines.slice(0, MAX_HISTORY_LINES).join("\n")}\n`, { mode: 0o600 });
   } catch {}
 }

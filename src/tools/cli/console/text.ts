@@ -40,14 +40,14 @@ export const jsonText = (value: unknown): string =>
   JSON.stringify(value).replace(/\p{Cc}/gu, (char) => `\\u00${char.charCodeAt(0).toString(16)}`);
 
 /** A longer cell moves only the rest of its own row. */
-const COLUMN_WIDTH_MAX = 100;
+const MAX_COLUMN_WIDTH = 100;
 
 /** Aligns columns. The first row is the header, unless it is empty. Cells may have colours. */
 export function table(rows: readonly (readonly string[])[]): string {
   const widths: number[] = [];
   for (const row of rows) {
     for (const [i, width] of row.map(widthOf).entries()) {
-      if (width <= COLUMN_WIDTH_MAX) widths[i] = Math.max(widths[i] ?? 0, width);
+      if (width <= MAX_COLUMN_WIDTH) widths[i] = Math.max(widths[i] ?? 0, width);
     }
   }
   const lines = rows.map((row) =>

@@ -8,13 +8,13 @@ import { colours, jsonEntry, onOneLine, revisionText, valueText } from "./text.t
 const USAGE = "txn [if COMPARISON...] then OPERATION [; ...] [else OPERATION [; ...]]";
 const COMPARISONS = "KEY=VALUE, !=, < or > for values, and KEY@N, @!=N, @<N or @>N for revisions";
 const OPERATIONS = "get KEY, put KEY VALUE, del KEY, incr KEY [BY] or append KEY TEXT";
-const WORDS_MAX = 1_000;
+const MAX_WORDS = 1_000;
 
 export const txn: ConsoleCommand = {
   name: "txn",
   usage: USAGE,
   help: "several operations at once, for example: txn if a=1 b@0 then put a 2 ; del c else get a",
-  words: [1, WORDS_MAX],
+  words: [1, MAX_WORDS],
   run: async ({ words }, { client, signal, print }) => {
     const transaction = parseTransaction(words);
     const { succeeded, results, revision } = await client.transaction(transaction, { signal });

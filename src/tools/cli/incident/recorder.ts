@@ -23,7 +23,7 @@ export interface IncidentOptions {
   readonly cluster: string;
   /** The URLs of some members, through which the others are found. */
   readonly urls: readonly string[];
-  readonly messageBytesMax: number;
+  readonly maxMessageBytes: number;
   /** The file to create. */
   readonly path: string;
   /**
@@ -40,9 +40,9 @@ export interface IncidentOptions {
  * @throws ConclaveError `DISK_FULL`, `DISK_FAILED`
  */
 export async function recordIncident(options: IncidentOptions, signal: AbortSignal): Promise<number> {
-  const { environment, cluster, messageBytesMax, path } = options;
+  const { environment, cluster, maxMessageBytes, path } = options;
   const writer = await IncidentWriter.create(environment.disk, path);
-  const system = new ActorSystem({ environment, cluster, name: "record", linkLimits: { messageBytesMax } });
+  const system = new ActorSystem({ environment, cluster, name: "record", linkLimits: { maxMessageBytes } });
   try {
     await new IncidentRecorder(options, system, writer, signal).run();
   } finally {

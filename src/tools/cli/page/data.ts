@@ -13,9 +13,9 @@ import type { LiveData, Part } from "../../../transport/protocol/live-data.ts";
 import { readablePrefixes } from "../console/identity.ts";
 import { readPrefixes, textOf } from "../console/listing.ts";
 
-const KEYS_MAX = 200;
-const OTHERS_MAX = 50;
-const TEXT_LENGTH_MAX = 300;
+const MAX_KEYS = 200;
+const MAX_OTHERS = 50;
+const MAX_TEXT_LENGTH = 300;
 const TIMEOUT = { timeoutMs: 2_000 };
 
 interface DataRequest {
@@ -29,11 +29,11 @@ export async function readData(client: Client, identity: Identity, request: Data
   const { prefix, after } = request;
   const prefixesOf = (name: string): readonly string[] => readablePrefixes(identity, name, prefix);
   const [keys, instances, machines] = await Promise.all([
-    readPart(prefixesOf(KEY_VALUE_STORE), KEYS_MAX, async (prefix, limit) => {
+    readPart(prefixesOf(KEY_VALUE_STORE), MAX_KEYS, async (prefix, limit) => {
       const { entries, more } = await client.list(prefix, { after, limit, ...TIMEOUT });
       return { items: entries.map((entry) => ({ ...entry, value: valueText(entry.value) })), more };
     }),
-    readPart(prefixesOf(SERVICES), OTHERS_MAX, async (prefix, limit) => {
+    readPart(prefixesOf(SERVICES), MAX_OTHERS, async (prefix, limit) => {
       const { entries, more } = await client.space(SERVICES).list(prefix, { limit, ...TIMEOUT });
       const items = entries.flatMap((entry) => {
         const instance = decodeInstance(entry);
@@ -59,7 +59,7 @@ export async function readData(client: Client, identity: Identity, request: Data
 const readPart = <Item>(...args: Parameters<typeof readPrefixes<Item>>): Promise<Part<Item>> =>
   readPrefixes(...args).catch((error) => ({ items: null, reason: reasonOf(error) }));
 
-const valueText = (value: unknown): string => textOf(value, TEXT_LENGTH_MAX);
+const valueText = (value: unknown): string => textOf(value, MAX_TEXT_LENGTH);
 
 /** Runs a query of any machine, and returns its result as text. @throws ConclaveError, Rejection, SyntaxError */
 export async function runQuery(client: Client, name: string, query: string, args: string): Promise<string> {

@@ -10,7 +10,7 @@ import type { RecordedMember } from "../../../transport/protocol/recording.ts";
 
 const HOST = "127.0.0.1";
 /** The page has no WebSockets. */
-const NO_SOCKETS = { allowedOrigins: [], connectionsMax: 0, messageBytesMax: 0 };
+const NO_SOCKETS = { allowedOrigins: [], maxConnections: 0, maxMessageBytes: 0 };
 
 export interface LocalServer {
   /** The address of the page. */

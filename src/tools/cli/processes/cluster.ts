@@ -61,9 +61,9 @@ export const connectToCluster = (
     cluster,
     directories: directories.map(({ url }) => url),
     nodes: nodes.map(({ url }) => url),
-    keyBytesMax: limits.keyBytesMax,
-    valueBytesMax: limits.valueBytesMax,
-    messageBytesMax: limits.messageBytesMax,
+    maxKeyBytes: limits.maxKeyBytes,
+    maxValueBytes: limits.maxValueBytes,
+    maxMessageBytes: limits.maxMessageBytes,
   });
 
 /** Names a running cluster, instead of `CONFIG_OPTION`. */

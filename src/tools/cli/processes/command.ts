@@ -6,7 +6,7 @@ import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
 import { errorText } from "../console/index.ts";
 import { HAS_SIGNALS, SUPERVISED } from "./child.ts";
 
-const HELP_WIDTH_MAX = 120;
+const MAX_HELP_WIDTH = 120;
 
 /**
  * Creates a command that reports a mistake in its arguments as `INVALID_ARGUMENT`, and ends the process.
@@ -17,7 +17,7 @@ export const createCommand = (typed: string): Command =>
   new Command(typed)
     .helpOption("-h, --help", "show this help")
     .configureOutput({
-      getOutHelpWidth: () => Math.min(process.stdout.columns ?? HELP_WIDTH_MAX, HELP_WIDTH_MAX),
+      getOutHelpWidth: () => Math.min(process.stdout.columns ?? MAX_HELP_WIDTH, MAX_HELP_WIDTH),
       outputError: (text) => fail(invalidArgument(mistakeText(text))),
     })
     .hook("preAction", (_, command) => rejectOptionAsValue(command));

@@ -3,14 +3,14 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { type FaultKind, PROFILES, type Profile } from "../../simulation/index.ts";
-import { NODES_MIN } from "../../simulation/simulate.ts";
+import { MIN_NODES } from "../../simulation/simulate.ts";
 import { integer } from "../processes/command.ts";
 import type { RunOptions } from "./report.ts";
 
 /** Seeds have 32 bits. After the last one follows the first. */
 export const SEEDS_END = 2 ** 32;
-const COUNT_MAX = 1e9;
-const NODES_MAX = 9;
+const MAX_COUNT = 1e9;
+const MAX_NODES = 9;
 const MINUTES_DEFAULT = 1;
 
 export const define = (command: Command) =>
@@ -24,14 +24,14 @@ export const define = (command: Command) =>
       "the first seed, random by default; without --seeds and --minutes the only one",
       integer(0, SEEDS_END - 1),
     )
-    .option("--seeds <n>", "the number of seeds", integer(1, COUNT_MAX))
+    .option("--seeds <n>", "the number of seeds", integer(1, MAX_COUNT))
     .option("--minutes <m>", "start no new seed after M minutes; default 1 without --seed and --seeds", parseMinutes)
     .option(
       "--events <n>",
       "the number of events with faults, before the cluster has to recover; default 10,000",
-      integer(1, COUNT_MAX),
+      integer(1, MAX_COUNT),
     )
-    .option("--nodes <n>", "the number of nodes; default 3 or 5, depending on the seed", integer(NODES_MIN, NODES_MAX))
+    .option("--nodes <n>", "the number of nodes; default 3 or 5, depending on the seed", integer(MIN_NODES, MAX_NODES))
     .addOption(
       new Option(
         "--profile <name>",
@@ -61,8 +61,8 @@ export type SimulateArguments = ReturnType<ReturnType<typeof define>["opts"]>;
 export interface SimulationPlan {
   /** Null for a random one. */
   readonly firstSeed: number | null;
-  readonly seedsMax: number;
-  readonly minutesMax: number;
+  readonly maxSeeds: number;
+  readonly maxMinutes: number;
   /** Used in turn. */
   readonly profiles: readonly Profile[];
   readonly options: Omit<RunOptions, "seed" | "profile">;
@@ -80,8 +80,8 @@ export function readPlan(args: SimulateArguments): SimulationPlan {
   const isEndless = seed === undefined && seeds === undefined;
   return {
     firstSeed: seed ?? null,
-    seedsMax: seeds ?? (isSingle ? 1 : Number.POSITIVE_INFINITY),
-    minutesMax: minutes ?? (isEndless ? MINUTES_DEFAULT : Number.POSITIVE_INFINITY),
+    maxSeeds: seeds ?? (isSingle ? 1 : Number.POSITIVE_INFINITY),
+    maxMinutes: minutes ?? (isEndless ? MINUTES_DEFAULT : Number.POSITIVE_INFINITY),
     profiles: profile !== undefined ? [profile] : isSingle ? ["adversarial"] : PROFILES,
     options: {
       ...(events === undefined ? {} : { events }),
@@ -96,7 +96,7 @@ export function readPlan(args: SimulateArguments): SimulationPlan {
 
 function parseMinutes(text: string): number {
   const value = Number(text);
-  if (value > 0 && value <= COUNT_MAX) return value;
+  if (value > 0 && value <= MAX_COUNT) return value;
   throw new InvalidArgumentError("Use a number above 0.");
 }
 

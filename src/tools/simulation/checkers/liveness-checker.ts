@@ -111,7 +111,7 @@ export class LivenessChecker {
     }
     for (const [client, wait] of late) {
       // If a step takes longer than commands may wait, the leader admits one at a time, and rejects the others as `BUSY`.
-      const steps = CALL_LIMIT.steps * Math.max(1, wait.stepMs / context.limits.proposalWaitMsMax);
+      const steps = CALL_LIMIT.steps * Math.max(1, wait.stepMs / context.limits.maxProposalWaitMs);
       const canCall = majority !== null && this.#canCall(client, majority);
       if (!this.#isOverdue(wait, canCall, { ...CALL_LIMIT, steps })) continue;
       const outcome = wait.error === undefined ? "has not ended" : `has only failed (${String(wait.error)})`;
@@ -166,7 +166,7 @@ export class LivenessChecker {
     if (!isUnhindered || wait.unhinderedSinceMs === null) wait.stepMs = 0;
     wait.unhinderedSinceMs = isUnhindered ? (wait.unhinderedSinceMs ?? scheduler.nowMs) : null;
     if (wait.unhinderedSinceMs === null) return false;
-    wait.stepMs = Math.max(wait.stepMs, cluster.availability.flushMs + network.roundTripMsMax);
+    wait.stepMs = Math.max(wait.stepMs, cluster.availability.flushMs + network.maxRoundTripMs);
     const limitMs = (limit.ms + limit.timeouts * this.#timeoutMs) / clockRates.min + limit.steps * wait.stepMs;
     return scheduler.nowMs - wait.unhinderedSinceMs > limitMs;
   }

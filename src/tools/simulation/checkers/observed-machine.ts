@@ -123,7 +123,7 @@ function digestOf(machine: StateMachine): number {
 
 const NO_RESULT = new Uint8Array(0);
 const QUOTA_WITH_RESERVES = 1.125;
-const PART_BYTES_MAX = 512;
+const MAX_PART_BYTES = 512;
 /** The first byte of a part. */
 const LAST_PART = 1;
 const OTHER_PART = 0;
@@ -134,8 +134,8 @@ const toPart = (kind: number, bytes: Uint8Array): Uint8Array =>
 function* split(pieces: Iterable<Uint8Array>): Generator<Uint8Array> {
   for (const piece of pieces) {
     let offset = 0;
-    for (; offset + PART_BYTES_MAX < piece.byteLength; offset += PART_BYTES_MAX) {
-      yield toPart(OTHER_PART, piece.subarray(offset, offset + PART_BYTES_MAX));
+    for (; offset + MAX_PART_BYTES < piece.byteLength; offset += MAX_PART_BYTES) {
+      yield toPart(OTHER_PART, piece.subarray(offset, offset + MAX_PART_BYTES));
     }
     yield toPart(LAST_PART, piece.subarray(offset));
   }

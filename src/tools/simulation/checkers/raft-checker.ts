@@ -12,9 +12,9 @@ import {
   findMember,
   getConfiguration,
   logIndex,
+  MAX_STALLED_LEADER_TIMEOUTS,
   type Raft,
   type RaftEvent,
-  STALLED_LEADER_TIMEOUTS_MAX,
 } from "../../../raft/index.ts";
 import type { Count } from "../coverage.ts";
 import type { ReportViolation } from "../invariants.ts";
@@ -334,7 +334,7 @@ export class RaftChecker {
   #checkContact(id: string, { raft, configuredMs }: Server, role: Raft["role"] & { readonly name: "leader" }): void {
     const timeoutMs = raft.config.electionTimeoutMinMs;
     const hasStalled = raft.nowMs - role.stalledMs < timeoutMs;
-    const sinceMs = raft.nowMs - (1 + (hasStalled ? STALLED_LEADER_TIMEOUTS_MAX : 1)) * timeoutMs;
+    const sinceMs = raft.nowMs - (1 + (hasStalled ? MAX_STALLED_LEADER_TIMEOUTS : 1)) * timeoutMs;
     if (configuredMs >= sinceMs) return;
     const hasContact = (member: string): boolean =>
       member === id || (role.followers.get(member)?.lastContactMs ?? -Infinity) >= sinceMs;

@@ -19,9 +19,9 @@ export interface Moment {
   readonly clockMs: number;
   /** The last entry that the leader had applied. */
   readonly appliedIndex: number;
-  readonly elapsedMsMin: number;
-  readonly elapsedMsMax: number;
-  readonly uptimeMsMin: number;
+  readonly minElapsedMs: number;
+  readonly maxElapsedMs: number;
+  readonly minUptimeMs: number;
 }
 
 /** A reading that another node has passed on has lost the delay of that message. */
@@ -38,7 +38,7 @@ export class Timeline {
   readonly #byStamp = new Map<string, Moment>();
   /** When any log has last received an entry of each term. */
   readonly #receivedMs = new Map<number, number>();
-  /** The highest `uptimeMsMin` of the renewals of each lease, committed or not. */
+  /** The highest `minUptimeMs` of the renewals of each lease, committed or not. */
   readonly #renewals = new Map<string, number>();
   readonly #startMs = new WeakMap<Raft, number>();
 
@@ -53,7 +53,7 @@ export class Timeline {
     return this.#byStamp.get(`${index}/${timeMs}`);
   }
 
-  /** Returns the `uptimeMsMin` of a lease's last renewal, or a later one; 0 if there was none. */
+  /** Returns the `minUptimeMs` of a lease's last renewal, or a later one; 0 if there was none. */
   renewedAt(lease: string): number {
     return this.#renewals.get(lease) ?? 0;
   }
@@ -78,26 +78,26 @@ export class Timeline {
       this.#report("elapsed-time-rate", `entry ${index} does not have the monotonic time of ${process.name}`);
     }
     const stamp = { ...times, index, term, atMs, termAtMs: last?.term === term ? last.termAtMs : atMs };
-    const [min, max, uptimeMin] = last === undefined ? [0, 0, 0] : this.#boundsBetween(last, stamp, raft);
+    const [min, max, minUptime] = last === undefined ? [0, 0, 0] : this.#boundsBetween(last, stamp, raft);
     const moment = {
       ...stamp,
       appliedIndex: raft.appliedIndex,
-      elapsedMsMin: (last?.elapsedMsMin ?? 0) + min,
-      elapsedMsMax: (last?.elapsedMsMax ?? 0) + max,
-      uptimeMsMin: (last?.uptimeMsMin ?? 0) + uptimeMin,
+      minElapsedMs: (last?.minElapsedMs ?? 0) + min,
+      maxElapsedMs: (last?.maxElapsedMs ?? 0) + max,
+      minUptimeMs: (last?.minUptimeMs ?? 0) + minUptime,
     };
     this.#byEntry.set(`${index}/${term}`, moment);
     this.#byStamp.set(`${index}/${times.timeMs}`, moment);
     const decoded = decodePayload(payload);
     if (decoded.type !== "renew-leases") return;
-    for (const id of decoded.ids) this.#renewals.set(id, Math.max(this.renewedAt(id), moment.uptimeMsMin));
+    for (const id of decoded.ids) this.#renewals.set(id, Math.max(this.renewedAt(id), moment.minUptimeMs));
   }
 
   #boundsBetween(
     last: Moment,
     { term, atMs, timeMs, clockMs }: Pick<Moment, "term" | "atMs" | "timeMs" | "clockMs">,
     leader: Raft,
-  ): readonly [elapsedMin: number, elapsedMax: number, uptimeMin: number] {
+  ): readonly [minElapsed: number, maxElapsed: number, minUptime: number] {
     if (term === last.term) return [clockMs - last.clockMs, clockMs - last.clockMs, clockMs - last.clockMs];
     const { min: slowest, max: fastest } = this.#rates;
     const min = Math.max(0, atMs - (this.#receivedMs.get(last.term) ?? atMs) - MESSAGE_DELAY_MS) * slowest;

@@ -33,7 +33,7 @@ export class Availability {
     if (this.#raftChecker.replicas.isAnyDiverged || !this.#endState.canContinueWithout(null)) return null;
     const { network, timing, clockRates } = this.#context;
     // Otherwise each new leader steps down before its first heartbeat is answered (paper, 5.6).
-    if (network.roundTripMsMax * clockRates.max >= timing.electionTimeoutMinMs) return null;
+    if (network.maxRoundTripMs * clockRates.max >= timing.electionTimeoutMinMs) return null;
     const { nodes } = this.#endState;
     const healthy = [...this.#hosts.values()].filter((host) => nodes.includes(host.id) && this.#isHealthy(host));
     const connected = this.#selectConnected(healthy);

@@ -25,11 +25,11 @@ export interface BootstrappedCluster {
 }
 
 /** The nodes start, and are bootstrapped, within this time. */
-const START_MS_MAX = 1_500;
-const MISTAKE_MS_MAX = 6_000;
-const RETRY_MS_MAX = 200;
+const MAX_START_MS = 1_500;
+const MAX_MISTAKE_MS = 6_000;
+const MAX_RETRY_MS = 200;
 const CRASH_CHANCE = 0.3;
-const CRASH_MS_MAX = 5;
+const MAX_CRASH_MS = 5;
 const MISTAKE_CHANCE = 0.5;
 /** In place of the id of a cluster that has started without a bootstrap. */
 const FOUNDED = "founded";
@@ -63,15 +63,15 @@ export class BootstrapScenario {
   start(): void {
     const prng = this.#prng;
     const ids = [...this.#hosts.keys()];
-    for (const id of ids) this.#schedule(prng.chance(0.5) ? 0 : START_MS_MAX, () => this.#cluster.start(id));
+    for (const id of ids) this.#schedule(prng.chance(0.5) ? 0 : MAX_START_MS, () => this.#cluster.start(id));
     const first = prng.pick(ids);
     const second = prng.pick(ids.filter((id) => id !== first));
     const bootstrapped = prng.chance(MISTAKE_CHANCE) ? [first, second] : [first];
-    this.#schedule(START_MS_MAX, () => {
+    this.#schedule(MAX_START_MS, () => {
       for (const id of bootstrapped) this.#bootstrap(id);
     });
-    if (prng.chance(MISTAKE_CHANCE)) this.#schedule(MISTAKE_MS_MAX, () => this.#bootstrapWiped(prng.pick(ids)));
-    this.#schedule(MISTAKE_MS_MAX, () => this.#correct());
+    if (prng.chance(MISTAKE_CHANCE)) this.#schedule(MAX_MISTAKE_MS, () => this.#bootstrapWiped(prng.pick(ids)));
+    this.#schedule(MAX_MISTAKE_MS, () => this.#correct());
   }
 
   /** Ends the bootstraps that are in progress, and the mistakes. */
@@ -142,7 +142,7 @@ export class BootstrapScenario {
   /** Some members do not hear of the first leader before it loses its disk. They must not join it when it is bootstrapped then. */
   #loseFirstLeader(leader: string): void {
     for (const { id, raft } of this.#hosts.values()) if (raft?.term === 0) this.#cluster.crash(id, {});
-    this.#schedule(MISTAKE_MS_MAX / 10, () => this.#bootstrapWiped(leader));
+    this.#schedule(MAX_MISTAKE_MS / 10, () => this.#bootstrapWiped(leader));
   }
 
   #bootstrapWiped(id: string): void {
@@ -161,7 +161,7 @@ export class BootstrapScenario {
     this.#commands.add(process);
     host.process = process; // So that the node does not start.
     const members = [...this.#hosts.values()].filter(({ isFoundingMember }) => isFoundingMember);
-    const retry = (): void => this.#schedule(RETRY_MS_MAX, () => this.#bootstrap(id));
+    const retry = (): void => this.#schedule(MAX_RETRY_MS, () => this.#bootstrap(id));
     bootstrapNode({
       environment: process.environment,
       machine: new KeyValueMachine(),
@@ -182,15 +182,15 @@ export class BootstrapScenario {
       },
     );
     if (!this.#prng.chance(CRASH_CHANCE)) return;
-    this.#schedule(CRASH_MS_MAX, () => {
+    this.#schedule(MAX_CRASH_MS, () => {
       if (!process.isAlive) return;
       this.#cluster.crash(id, this.#cluster.disks.randomCrash(id, this.#prng));
       retry();
     });
   }
 
-  #schedule(delayMsMax: number, act: () => void): void {
-    this.#context.scheduler.schedule(this.#prng.between(0, delayMsMax), "fault", null, () => {
+  #schedule(maxDelayMs: number, act: () => void): void {
+    this.#context.scheduler.schedule(this.#prng.between(0, maxDelayMs), "fault", null, () => {
       if (!this.#isStopped) act();
     });
   }

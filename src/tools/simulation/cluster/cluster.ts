@@ -41,7 +41,7 @@ export interface SimulatedClusterOptions
   onClientStop(client: SimulatedClient): void;
 }
 
-const ADDED_HOSTS_MAX = 20;
+const MAX_ADDED_HOSTS = 20;
 
 /** A running node waits for a file descriptor. Only one that starts or shuts down may fail without it. */
 const isDiskError = ({ node, isShuttingDown }: Host, error: unknown): boolean =>
@@ -75,10 +75,10 @@ export class SimulatedCluster {
     const { network, report, nodes, limits, timing } = context;
     this.#context = context;
     this.#options = options;
-    this.endState = new ExpectedEndState(this.#hosts, raftChecker, limits.logBytesMax);
+    this.endState = new ExpectedEndState(this.#hosts, raftChecker, limits.maxLogBytes);
     this.availability = new Availability(context, this.#hosts, raftChecker, this.endState);
     this.clients = new ExternalClients(context, options.getActors);
-    const ids = Array.from({ length: nodes + ADDED_HOSTS_MAX }, (_, i) => `n${i + 1}`);
+    const ids = Array.from({ length: nodes + MAX_ADDED_HOSTS }, (_, i) => `n${i + 1}`);
     this.directory = new SimulatedDirectory(context, {
       getMembers: () => ids.map((id) => ({ id, url: this.getUrl(id) })),
       onEvent: (event) => options.onEvent(DIRECTORY, event),
@@ -160,7 +160,7 @@ export class SimulatedCluster {
   }
 
   get canAddHost(): boolean {
-    return this.#hosts.size < this.#context.nodes + ADDED_HOSTS_MAX;
+    return this.#hosts.size < this.#context.nodes + MAX_ADDED_HOSTS;
   }
 
   /** Adds a host for a node that is to join the cluster. */

@@ -8,17 +8,17 @@ import { type Host, measureFiles, readIdentity } from "./host.ts";
 /** A log exceeds its limit until the next segment can be deleted, and its last frame may be large. */
 const LOG_BYTES_TOLERANCE = 8_192;
 /** The newest one, one that is being received, and those that were offered to followers. */
-const SNAPSHOTS_MAX = 5;
+const MAX_SNAPSHOTS = 5;
 
 export class ExpectedEndState {
   readonly #hosts: ReadonlyMap<string, Host>;
   readonly #raftChecker: RaftChecker;
-  readonly #logBytesMax: number;
+  readonly #maxLogBytes: number;
 
-  constructor(hosts: ReadonlyMap<string, Host>, raftChecker: RaftChecker, logBytesMax: number) {
+  constructor(hosts: ReadonlyMap<string, Host>, raftChecker: RaftChecker, maxLogBytes: number) {
     this.#hosts = hosts;
     this.#raftChecker = raftChecker;
-    this.#logBytesMax = logBytesMax;
+    this.#maxLogBytes = maxLogBytes;
   }
 
   /** The nodes that have to run: all except those that were removed, and had a chance to learn it. */
@@ -48,12 +48,12 @@ export class ExpectedEndState {
       const { disk, durableLog } = this.#getHost(id);
       const { logBytes, snapshotBytes } = measureFiles(disk);
       // The log may grow to twice the size of the snapshot before the next one is taken.
-      const logBytesMax = Math.max(this.#logBytesMax, 2 * Math.max(0, ...snapshotBytes)) + LOG_BYTES_TOLERANCE;
+      const maxLogBytes = Math.max(this.#maxLogBytes, 2 * Math.max(0, ...snapshotBytes)) + LOG_BYTES_TOLERANCE;
       const count = snapshotBytes.length;
-      if (logBytes > logBytesMax && !durableLog.hasSegmentsPastEnd) {
-        return `${id} keeps ${logBytes} bytes of log, more than ${logBytesMax}`;
+      if (logBytes > maxLogBytes && !durableLog.hasSegmentsPastEnd) {
+        return `${id} keeps ${logBytes} bytes of log, more than ${maxLogBytes}`;
       }
-      if (count > SNAPSHOTS_MAX) return `${id} keeps ${count} snapshots, more than ${SNAPSHOTS_MAX}`;
+      if (count > MAX_SNAPSHOTS) return `${id} keeps ${count} snapshots, more than ${MAX_SNAPSHOTS}`;
     }
     return null;
   }

@@ -50,11 +50,11 @@ export interface Host {
   /** It has lost a disk that another node had registered. */
   hasLostRegisteredDisk: boolean;
   /** The active faults that slow down flushes. */
-  readonly slowdowns: Set<{ readonly syncMsMin: number; readonly syncMsMax: number }>;
+  readonly slowdowns: Set<{ readonly minSyncMs: number; readonly maxSyncMs: number }>;
   /** The active faults that fill the disk. */
   readonly fillers: Set<object>;
   /** The longest time that the state machine needs for a command. */
-  applyMsMax: number;
+  maxApplyMs: number;
   /** The snapshots that the node has reported as received, and its state machine has not restored yet. */
   readonly pendingRestores: { readonly index: number; readonly isRepair: boolean }[];
   /** The digests of the states that were restored before the core was created. */
@@ -87,7 +87,7 @@ export const createHost = (id: string, port: number, durableLog: DurableLog, isF
   hasLostRegisteredDisk: false,
   slowdowns: new Set(),
   fillers: new Set(),
-  applyMsMax: 0,
+  maxApplyMs: 0,
   pendingRestores: [],
   initialStates: [],
   appliesTwice: false,
@@ -95,12 +95,12 @@ export const createHost = (id: string, port: number, durableLog: DurableLog, isF
 });
 
 /** The longest flush of a disk without faults. */
-const SYNC_MS_MAX = 10;
+const MAX_SYNC_MS = 10;
 
 /** Returns the shortest and the longest time that a flush may take. The slowest fault counts. */
 export function getSyncMs({ slowdowns }: Host): readonly [min: number, max: number] {
-  let [min, max] = [0, SYNC_MS_MAX];
-  for (const { syncMsMin, syncMsMax } of slowdowns) [min, max] = [Math.max(min, syncMsMin), Math.max(max, syncMsMax)];
+  let [min, max] = [0, MAX_SYNC_MS];
+  for (const { minSyncMs, maxSyncMs } of slowdowns) [min, max] = [Math.max(min, minSyncMs), Math.max(max, maxSyncMs)];
   return [min, max];
 }
 

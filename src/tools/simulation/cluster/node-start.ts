@@ -48,7 +48,7 @@ export interface NodeStarterOptions {
 
 /** The probability that the state machine of a node is slow until its next restart. */
 const SLOW_MACHINE_CHANCE = 0.2;
-const SLOW_APPLY_MS_MAX = 4;
+const MAX_SLOW_APPLY_MS = 4;
 
 export class NodeStarter {
   readonly #context: ClusterContext;
@@ -79,7 +79,7 @@ export class NodeStarter {
     host.runsOldVersion = isOldVersion;
     host.isShuttingDown = false;
     host.starts++;
-    host.applyMsMax = prng.chance(SLOW_MACHINE_CHANCE) ? prng.between(0, SLOW_APPLY_MS_MAX) : 0;
+    host.maxApplyMs = prng.chance(SLOW_MACHINE_CHANCE) ? prng.between(0, MAX_SLOW_APPLY_MS) : 0;
     host.disk.onOperation = (operation, path) => {
       const isSegmentDeleted = operation === "remove" && path.includes("/wal-");
       if (path.includes("/snapshot-") || isSegmentDeleted) this.#options.onMoment("snapshot-written", id);
@@ -123,14 +123,14 @@ export class NodeStarter {
 
   getJoinOptions(host: Host, process: Process): JoinOptions {
     const { id, isJoining } = host;
-    const { directories, timing, clockDriftMax, hasKeys, hasDefaults } = this.#context;
+    const { directories, timing, maxClockDrift, hasKeys, hasDefaults } = this.#context;
     const peers = this.#peers;
     const config = {
       cluster: CLUSTER,
       nodes: Object.entries(peers).map(([id, url]) => ({ id, url })),
       directories: directories.map((url) => ({ url })),
       ...timing,
-      clockDriftMax,
+      maxClockDrift,
     };
     return {
       id,
@@ -155,7 +155,7 @@ export class NodeStarter {
       needsState: (index) => replicas.needsState(id, index),
       checkState: (digest) => replicas.checkState(id, digest),
       applied: (index, command, result) => {
-        process.spendTime(this.#context.prng.skewed(0, host.applyMsMax));
+        process.spendTime(this.#context.prng.skewed(0, host.maxApplyMs));
         raftChecker.commandApplied(id, index, command, result);
       },
       exceeded: (detail) => this.#context.report("quota-respected", `the state of ${id} has ${detail}`),

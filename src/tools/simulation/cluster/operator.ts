@@ -25,10 +25,10 @@ export interface ManagedCluster {
 }
 
 /** Larger clusters are slower to simulate, and find nothing more. */
-const MEMBERS_MAX = 7;
+const MAX_MEMBERS = 7;
 const TIMEOUT_MS = 3_000;
 const REQUEST_TIMEOUT_MS = 1_000;
-const PRIORITY_MAX = 2;
+const MAX_PRIORITY = 2;
 /** How often a change concerns the leader, in addition to a random choice among all voters. */
 const LEADER_SHARE = 0.3;
 
@@ -95,7 +95,7 @@ export class Operator {
       }
       case "set-priority": {
         const { id } = prng.pick(members);
-        const priority = prng.below(PRIORITY_MAX + 1);
+        const priority = prng.below(MAX_PRIORITY + 1);
         return this.#change([{ type: change, id, priority }], `set the priority of ${id} to ${priority}`);
       }
       case "add-again": {
@@ -114,15 +114,15 @@ export class Operator {
   }
 
   #canGrow({ members }: Configuration): boolean {
-    return members.length < MEMBERS_MAX && this.#cluster.canAddHost;
+    return members.length < MAX_MEMBERS && this.#cluster.canAddHost;
   }
 
-  /** Returns a voter without which `remainingMin` voters remain, and the cluster can continue; null if there is none. */
-  #pickVoter(configuration: Configuration, leader: string, prng: Prng, remainingMin: number): string | null {
+  /** Returns a voter without which `minRemaining` voters remain, and the cluster can continue; null if there is none. */
+  #pickVoter(configuration: Configuration, leader: string, prng: Prng, minRemaining: number): string | null {
     const { members } = configuration;
     const isStable = !isJoint(configuration) && members.every(({ promotion }) => promotion === null);
     const voters = members.filter(({ role }) => role === "voter").map(({ id }) => id);
-    if (!isStable || voters.length <= remainingMin) return null;
+    if (!isStable || voters.length <= minRemaining) return null;
     if (members.some(({ id }) => !this.#cluster.canLoseData(id))) return null;
     return prng.chance(LEADER_SHARE) ? leader : prng.pick(voters);
   }

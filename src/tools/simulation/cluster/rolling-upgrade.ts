@@ -20,7 +20,7 @@ export interface UpgradedCluster {
 }
 
 /** All nodes are upgraded by then. */
-const UPGRADE_MS_MAX = 2_500;
+const MAX_UPGRADE_MS = 2_500;
 /** The share of upgrades that are quick, and after which the nodes are rolled back at these times. */
 const ROLLBACK_CHANCE = 0.5;
 const ROLLBACK_MS = { min: 1_000, max: 1_600 };
@@ -52,9 +52,9 @@ export class RollingUpgrade {
   /** Lets a founding member start with the old version, if there is one. */
   schedule(host: Host): void {
     const { prng, scheduler } = this.#context;
-    this.#useOldVersion(host, prng.between(0, this.#hasRollback ? ROLLBACK_MS.min / 2 : UPGRADE_MS_MAX));
+    this.#useOldVersion(host, prng.between(0, this.#hasRollback ? ROLLBACK_MS.min / 2 : MAX_UPGRADE_MS));
     if (!this.#hasRollback) return;
-    const [atMs, forMs] = [prng.between(ROLLBACK_MS.min, ROLLBACK_MS.max), prng.between(0, UPGRADE_MS_MAX)];
+    const [atMs, forMs] = [prng.between(ROLLBACK_MS.min, ROLLBACK_MS.max), prng.between(0, MAX_UPGRADE_MS)];
     scheduler.schedule(atMs, "workload", null, () => void (this.#isComplete || this.rollBack(host.id, forMs)));
   }
 

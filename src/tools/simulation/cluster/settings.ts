@@ -29,7 +29,7 @@ export interface ClusterSettings {
   /** The budget of the idle periods, as a multiple of the other events. */
   readonly idleShare: number;
   /** How much faster than another a clock may run, if leaders use leases; null if they do not. */
-  readonly clockDriftMax: number | null;
+  readonly maxClockDrift: number | null;
   /** The rates of the clocks of the nodes. */
   readonly clockRates: ClockRates;
   /** The processes prove who they are with keys. */
@@ -60,8 +60,8 @@ const LONG_RUN = {
 };
 /** The probability that leaders use leases. The clocks then respect the configured drift. */
 const LEASE_CHANCE = 0.5;
-const LEASE_CLOCKS = { clockDriftMax: 0.12, clockRates: { min: 0.95, max: 1.06 } };
-const OTHER_CLOCKS = { clockDriftMax: null, clockRates: INACCURATE_CLOCKS };
+const LEASE_CLOCKS = { maxClockDrift: 0.12, clockRates: { min: 0.95, max: 1.06 } };
+const OTHER_CLOCKS = { maxClockDrift: null, clockRates: INACCURATE_CLOCKS };
 /** The probability of accurate clocks, which reveal calls that exceed their timeout by little. */
 const ACCURATE_CLOCKS_CHANCE = 0.35;
 const ACCURATE_CLOCKS = { min: 0.995, max: 1.005 };
@@ -70,7 +70,7 @@ const KEYS_CHANCE = 0.25;
 const DIRECTORY_CHANCE = 0.5;
 const WORKERS_ON_NODES_CHANCE = 0.5;
 /** From a snapshot every few dozen entries to one every few hundred. */
-const LOG_BYTES_MAX = [4_096, 8_192, 16_384];
+const MAX_LOG_BYTES = [4_096, 8_192, 16_384];
 /** The number of segments in a log of the maximum size. */
 const SEGMENTS = 8;
 
@@ -78,16 +78,16 @@ const SEGMENTS = 8;
  * Returns small limits, so that a short run rotates segments, takes snapshots, transfers them in several chunks, evicts
  * entries from memory, expires sessions and rejects clients with `BUSY`.
  */
-const getSmallLimits = (logBytesMax: number): Limits => ({
+const getSmallLimits = (maxLogBytes: number): Limits => ({
   ...DEFAULT_LIMITS,
-  logBytesMax,
-  segmentBytesMax: logBytesMax / SEGMENTS,
-  logCacheBytesMax: 2_048,
-  messageBytesMax: 8_192,
-  appendBytesMax: 1_024,
+  maxLogBytes,
+  maxSegmentBytes: maxLogBytes / SEGMENTS,
+  maxLogCacheBytes: 2_048,
+  maxMessageBytes: 8_192,
+  maxAppendBytes: 1_024,
   sessionTimeoutMs: 1_000,
-  linkProposalsMax: 1,
-  proposalWaitMsMax: 100,
+  maxLinkProposals: 1,
+  maxProposalWaitMs: 100,
 });
 
 /** Whether a run is meant to last for hours. */
@@ -101,8 +101,8 @@ export function pickSettings(prng: Prng): ClusterSettings {
     timeScale: 1,
     hasDefaults: false,
     idleShare: IDLE_SHARE,
-    limits: getSmallLimits(prng.pick(LOG_BYTES_MAX)),
-    clockDriftMax: clocks.clockDriftMax,
+    limits: getSmallLimits(prng.pick(MAX_LOG_BYTES)),
+    maxClockDrift: clocks.maxClockDrift,
     clockRates: prng.chance(ACCURATE_CLOCKS_CHANCE) ? ACCURATE_CLOCKS : clocks.clockRates,
     hasKeys: prng.chance(KEYS_CHANCE),
     directories: prng.chance(DIRECTORY_CHANCE) ? [getUrl(DIRECTORY)] : [],
@@ -111,7 +111,7 @@ export function pickSettings(prng: Prng): ClusterSettings {
   if (prng.chance(LONG_RUN_CHANCE)) return { ...settings, ...LONG_RUN };
   if (!prng.chance(DEFAULTS_CHANCE)) return settings;
   const config = parseConfig({ cluster: CLUSTER, nodes: [{ id: "n1", url: getUrl("n1") }] }, "the defaults");
-  const { limits, clockDriftMax } = config;
+  const { limits, maxClockDrift } = config;
   const timeScale = config.electionTimeoutMaxMs / TIMING.electionTimeoutMaxMs;
-  return { ...settings, timing: config, timeScale, limits, clockDriftMax, directories: [], hasDefaults: true };
+  return { ...settings, timing: config, timeScale, limits, maxClockDrift, directories: [], hasDefaults: true };
 }

@@ -40,7 +40,7 @@ export interface WrongDisksOptions {
 }
 
 const POLL_MS = 50;
-const STOP_MS_MAX = 5_000;
+const MAX_STOP_MS = 5_000;
 /** Within this time, a node with the slowest clock has reported how far its disk has come. */
 const WATERMARK_MS = 500;
 const ACCURATE_CLOCK = { min: 1, max: 1 };
@@ -112,7 +112,7 @@ export class WrongDisks {
     joinWithHooks(options, { machine: observeReplica(this.#options.createMachine(), NO_OBSERVER), limits })
       .then(async ({ stopped }) => (await stopped)?.code)
       .then(setOutcome, setOutcome);
-    const endMs = scheduler.nowMs + STOP_MS_MAX;
+    const endMs = scheduler.nowMs + MAX_STOP_MS;
     const poll = (): void => {
       if (outcome === undefined && scheduler.nowMs < endMs) {
         schedule(POLL_MS, poll);

@@ -83,7 +83,7 @@ export class SimulatedNetwork implements Routing {
   }
 
   /** Twice the longest delay by which a fault slows down a route. */
-  get roundTripMsMax(): number {
+  get maxRoundTripMs(): number {
     let delayMs = 0;
     for (const { slowdowns } of this.#routes.values()) {
       for (const speed of slowdowns) delayMs = Math.max(delayMs, speed.delayMs + speed.jitterMs);

@@ -35,7 +35,7 @@ const SYNC_MS = [0, 1] as const;
 const READ_MS = [0, 0.5] as const;
 /** For disk operations other than flushes and reads. */
 const OPERATION_MS = [0, 0.1] as const;
-const OPERATION_MS_MIN = 0.01;
+const MIN_OPERATION_MS = 0.01;
 const ID_CHARACTERS = "0123456789abcdefghijklmnopqrstuv";
 /** The wall-clock time at which a simulation starts. */
 const EPOCH_MS = 1_700_000_000_000;
@@ -148,7 +148,7 @@ export class Process implements NetworkProcess {
   #delay(operation: DiskOperation, getSyncMs: () => readonly [number, number]): Promise<void> {
     const isFlush = operation === "sync" || operation === "syncFolder";
     const [minMs, maxMs] = isFlush ? getSyncMs() : operation === "read" ? READ_MS : OPERATION_MS;
-    const delayMs = this.#prng.skewed(Math.max(minMs, OPERATION_MS_MIN), maxMs);
+    const delayMs = this.#prng.skewed(Math.max(minMs, MIN_OPERATION_MS), maxMs);
     return new Promise((resolve) => void this.#schedule(delayMs, "disk", resolve));
   }
 }

@@ -12,9 +12,9 @@ export class DiskFaults {
     this.#getHost = getHost;
   }
 
-  slowDown(id: string, syncMsMax: number, syncMsMin = 0): Undo {
+  slowDown(id: string, maxSyncMs: number, minSyncMs = 0): Undo {
     const { slowdowns } = this.#getHost(id);
-    const slowdown = { syncMsMin, syncMsMax };
+    const slowdown = { minSyncMs, maxSyncMs };
     slowdowns.add(slowdown);
     return () => void slowdowns.delete(slowdown);
   }

@@ -9,10 +9,10 @@ import type { FaultInjectorOptions } from "./options.ts";
 import { FAULT_PROFILES, type FaultKind, type FaultProfile, formatMs } from "./profiles.ts";
 
 const RESTART_MS = 2;
-const DOUBLE_CRASH_MS_MAX = 600;
-const SNAPSHOT_OPERATIONS_MAX = 12;
-const CLOCK_JUMP_MS_MAX = 3_600_000;
-const FREE_BYTES_MAX = 2_048;
+const MAX_DOUBLE_CRASH_MS = 600;
+const MAX_SNAPSHOT_OPERATIONS = 12;
+const MAX_CLOCK_JUMP_MS = 3_600_000;
+const MAX_FREE_BYTES = 2_048;
 /** The share of full disks that stay full until recovery. */
 const FULL_UNTIL_RECOVERY = 0.2;
 /** The approximate size of the response to a heartbeat, including its envelope. */
@@ -20,16 +20,16 @@ const RESPONSE_BYTES = 50;
 /** On a slow link, a response takes as long as this number of heartbeats. */
 const HEARTBEATS_PER_RESPONSE = 4;
 /** Longer than the time to live of the locks in the workload: clients lose what they hold. */
-const CLIENT_FAULT_MS_MAX = 1_200;
+const MAX_CLIENT_FAULT_MS = 1_200;
 const CLIENT_DELAY_MS = { min: 30, max: 150 };
 /** Longer than most restarts. */
 const ROLLBACK_MS = { min: 500, max: 4_000 };
 /** A handshake has four messages. */
-const PROXY_MESSAGES_MAX = 6;
+const MAX_PROXY_MESSAGES = 6;
 /** A reset, or a close frame: normal, going away, internal error, service restart. */
 const PROXY_CLOSE_CODES = [ABNORMAL_CLOSURE, ABNORMAL_CLOSURE, 1000, 1001, 1011, 1012];
 /** Longer than the timeouts of most calls. */
-const PROXY_MS_MAX = 6_000;
+const MAX_PROXY_MS = 6_000;
 
 export class FaultInjector {
   readonly #options: FaultInjectorOptions;
@@ -61,8 +61,8 @@ export class FaultInjector {
   }
 
   randomDurationMs(prng: Prng): number {
-    const { durations, durationMsMax } = this.#profile;
-    return prng[durations](1, durationMsMax * this.#options.timeScale);
+    const { durations, maxDurationMs } = this.#profile;
+    return prng[durations](1, maxDurationMs * this.#options.timeScale);
   }
 
   /** Returns a description of what was done, or null if the fault is not possible now. */
@@ -106,7 +106,7 @@ export class FaultInjector {
         return process === null ? null : `${id} for ${formatMs(durationMs)}`;
       }
       case "clock-jump": {
-        const byMs = Math.round(prng.between(-CLOCK_JUMP_MS_MAX, CLOCK_JUMP_MS_MAX));
+        const byMs = Math.round(prng.between(-MAX_CLOCK_JUMP_MS, MAX_CLOCK_JUMP_MS));
         const process = cluster.getProcess(id);
         process?.adjustWallClock(byMs);
         return process === null ? null : `${id} by ${formatMs(byMs)}`;
@@ -146,9 +146,9 @@ export class FaultInjector {
         return `${id} - ${other}`;
       }
       case "slow-disk": {
-        const syncMsMax = prng.between(20, 400);
-        this.#schedule(durationMs, cluster.disks.slowDown(id, syncMsMax));
-        return `${id}, up to ${formatMs(syncMsMax)} per flush`;
+        const maxSyncMs = prng.between(20, 400);
+        this.#schedule(durationMs, cluster.disks.slowDown(id, maxSyncMs));
+        return `${id}, up to ${formatMs(maxSyncMs)} per flush`;
       }
       case "disk-error": {
         const operation = prng.pick(["sync", "sync", "syncFolder", "create", "rename", "read"] as const);
@@ -240,7 +240,7 @@ export class FaultInjector {
 
   #crashTwice(id: string, prng: Prng): string | null {
     if (!this.#crash(id, prng)) return null;
-    const afterMs = prng.skewed(0, DOUBLE_CRASH_MS_MAX);
+    const afterMs = prng.skewed(0, MAX_DOUBLE_CRASH_MS);
     this.#options.cluster.onNextStart(id, () => {
       this.#schedule(afterMs, () => void (this.#isStopped || this.#crash(id, prng)));
     });
@@ -248,7 +248,7 @@ export class FaultInjector {
   }
 
   #crashAtSnapshot(prng: Prng): string {
-    const operations = prng.below(SNAPSHOT_OPERATIONS_MAX);
+    const operations = prng.below(MAX_SNAPSHOT_OPERATIONS);
     const wait = (remaining: number): void =>
       this.#options.cluster.onNextMoment("snapshot-written", (id) => {
         if (remaining > 0) wait(remaining - 1);
@@ -259,7 +259,7 @@ export class FaultInjector {
   }
 
   #fillDisk(id: string, prng: Prng, durationMs: number): string {
-    const freeBytes = Math.floor(prng.skewed(0, FREE_BYTES_MAX));
+    const freeBytes = Math.floor(prng.skewed(0, MAX_FREE_BYTES));
     const undo = this.#options.cluster.disks.fill(id, freeBytes);
     if (prng.chance(FULL_UNTIL_RECOVERY)) return `${id}, except ${freeBytes} bytes, until recovery`;
     this.#schedule(durationMs, undo);
@@ -385,12 +385,12 @@ export class FaultInjector {
     const { cluster, network, workers } = this.#options;
     const client = prng.chance(0.5) ? workers.pickClient(prng) : null;
     const [from, to] = [client === null ? cluster.hosts : [client], prng.chance(0.5) ? cluster.ids : [id]];
-    const count = prng.chance(0.5) ? prng.below(PROXY_MESSAGES_MAX + 1) : null;
+    const count = prng.chance(0.5) ? prng.below(MAX_PROXY_MESSAGES + 1) : null;
     const proxy = {
-      getMessageCount: () => count ?? prng.below(PROXY_MESSAGES_MAX + 1),
+      getMessageCount: () => count ?? prng.below(MAX_PROXY_MESSAGES + 1),
       closeCode: prng.pick(PROXY_CLOSE_CODES),
     };
-    const forMs = prng.skewed(100, PROXY_MS_MAX);
+    const forMs = prng.skewed(100, MAX_PROXY_MS);
     const proxies = from.flatMap((a) => to.map((b) => network.addBrokenProxy(a, b, proxy)));
     this.#schedule(forMs, () => {
       for (const undo of proxies) undo();
@@ -401,7 +401,7 @@ export class FaultInjector {
 
   #pauseClient(name: string, prng: Prng): string {
     const { cluster } = this.#options;
-    const forMs = prng.between(0, CLIENT_FAULT_MS_MAX);
+    const forMs = prng.between(0, MAX_CLIENT_FAULT_MS);
     cluster.clients.pause(name, forMs);
     return `${name} for ${formatMs(forMs)}`;
   }
@@ -409,8 +409,8 @@ export class FaultInjector {
   #slowClient(name: string, prng: Prng): string {
     const { cluster, network } = this.#options;
     const delayMs = prng.between(CLIENT_DELAY_MS.min, CLIENT_DELAY_MS.max);
-    const slowMs = prng.between(0, CLIENT_FAULT_MS_MAX / 2);
-    const cutMs = prng.chance(0.8) ? prng.between(0, CLIENT_FAULT_MS_MAX) : 0;
+    const slowMs = prng.between(0, MAX_CLIENT_FAULT_MS / 2);
+    const cutMs = prng.chance(0.8) ? prng.between(0, MAX_CLIENT_FAULT_MS) : 0;
     const isSending = prng.chance(0.1);
     const slowdowns = cluster.ids.map((node) =>
       isSending ? network.slowDown(name, node, { delayMs }) : network.slowDown(node, name, { delayMs }),

@@ -7,22 +7,22 @@ import type { Scheduler } from "../engine/scheduler.ts";
 
 /** A period checks its budget after this share of the time that it has lasted. */
 const CHECK_SHARE = 0.05;
-const CHECK_MS_MIN = 500;
+const MIN_CHECK_MS = 500;
 /** A period may use this share of the events that remain in the budget. */
 const BUDGET_SHARE = 0.6;
-const EVENTS_MIN = 500;
+const MIN_EVENTS = 500;
 
 export class IdlePeriods {
   readonly #scheduler: Scheduler;
-  readonly #eventsMax: number;
+  readonly #maxEvents: number;
   #endedEvents = 0;
   /** Null outside of a period. */
   #period: { readonly startMs: number; readonly firstEvent: number; readonly waiting: (() => void)[] } | null = null;
 
-  /** @param eventsMax the budget for all periods of a run */
-  constructor(scheduler: Scheduler, eventsMax: number) {
+  /** @param maxEvents the budget for all periods of a run */
+  constructor(scheduler: Scheduler, maxEvents: number) {
     this.#scheduler = scheduler;
-    this.#eventsMax = eventsMax;
+    this.#maxEvents = maxEvents;
   }
 
   /** The number of events within all periods so far. */
@@ -36,20 +36,20 @@ export class IdlePeriods {
   }
 
   get canStart(): boolean {
-    return this.#period === null && this.#eventsMax - this.#endedEvents >= EVENTS_MIN;
+    return this.#period === null && this.#maxEvents - this.#endedEvents >= MIN_EVENTS;
   }
 
-  /** Starts a period if that is possible. It ends after `msMax`, or when it has used its share of the budget. */
-  start(msMax: number): void {
+  /** Starts a period if that is possible. It ends after `maxMs`, or when it has used its share of the budget. */
+  start(maxMs: number): void {
     if (!this.canStart) return;
     const scheduler = this.#scheduler;
-    const lastEvent = scheduler.events + BUDGET_SHARE * (this.#eventsMax - this.#endedEvents);
+    const lastEvent = scheduler.events + BUDGET_SHARE * (this.#maxEvents - this.#endedEvents);
     const period = { startMs: scheduler.nowMs, firstEvent: scheduler.events, waiting: [] };
     this.#period = period;
     const check = (): void => {
       if (this.#period !== period) return;
-      if (this.elapsedMs >= msMax || scheduler.events >= lastEvent) this.end();
-      else scheduler.schedule(Math.max(CHECK_MS_MIN, CHECK_SHARE * this.elapsedMs), "fault", null, check);
+      if (this.elapsedMs >= maxMs || scheduler.events >= lastEvent) this.end();
+      else scheduler.schedule(Math.max(MIN_CHECK_MS, CHECK_SHARE * this.elapsedMs), "fault", null, check);
     };
     check();
   }

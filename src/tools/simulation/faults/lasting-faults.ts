@@ -20,13 +20,13 @@ const DURATION_MS = { min: 1_000, max: 20_000 };
 /** From a solid-state disk to an overloaded network volume. */
 const FLUSH_MS = [1, 10, 30, 100, 100, 200, 300, 400, 400, 1_000];
 /** A flush takes at least this share of the longest one. */
-const FLUSH_SHARE_MIN = 0.8;
+const MIN_FLUSH_SHARE = 0.8;
 const ROUND_TRIP_MS = { min: 20, max: 350 };
-const BLOCK_MS_MAX = [100, 400, 1_500];
+const MAX_BLOCK_MS = [100, 400, 1_500];
 /** Unless all hosts are down, the budget ends the longer periods first. */
-const IDLE_MS_MAX = [15_000, 120_000, 3_600_000, 4 * 3_600_000];
+const MAX_IDLE_MS = [15_000, 120_000, 3_600_000, 4 * 3_600_000];
 /** Clients work for up to this time after an outage has started, and before it ends. */
-const ACTIVE_MS_MAX = 1_500;
+const MAX_ACTIVE_MS = 1_500;
 const OUTAGES = ["nodes-down", "nodes-down", "nodes-isolated", "client-isolated", "site-down"] as const;
 
 export class LastingFaults {
@@ -81,9 +81,9 @@ export class LastingFaults {
   }
 
   #slowDownDisks(ids: readonly string[], prng: Prng): Started {
-    const syncMsMax = prng.pick(FLUSH_MS);
-    const undo = ids.map((id) => this.#options.cluster.disks.slowDown(id, syncMsMax, FLUSH_SHARE_MIN * syncMsMax));
-    return { detail: `${ids.join(" ")}, ${formatMs(syncMsMax)} per flush`, undo };
+    const maxSyncMs = prng.pick(FLUSH_MS);
+    const undo = ids.map((id) => this.#options.cluster.disks.slowDown(id, maxSyncMs, MIN_FLUSH_SHARE * maxSyncMs));
+    return { detail: `${ids.join(" ")}, ${formatMs(maxSyncMs)} per flush`, undo };
   }
 
   /** The nodes are far from each other, and from all other hosts. */
@@ -99,36 +99,36 @@ export class LastingFaults {
 
   #blockRepeatedly(ids: readonly string[], prng: Prng): Started {
     const { cluster, idle } = this.#options;
-    const blockMsMax = prng.pick(BLOCK_MS_MAX);
+    const maxBlockMs = prng.pick(MAX_BLOCK_MS);
     let isActive = true;
     const block = (id: string): void => {
       if (!isActive) return;
-      const blockMs = prng.between(0, blockMsMax);
+      const blockMs = prng.between(0, maxBlockMs);
       cluster.getProcess(id)?.pause(blockMs);
-      this.#schedule(blockMs + prng.between(0, 2 * blockMsMax), () => idle.afterPeriod(() => block(id)));
+      this.#schedule(blockMs + prng.between(0, 2 * maxBlockMs), () => idle.afterPeriod(() => block(id)));
     };
     for (const id of ids) block(id);
     const undo = (): void => {
       isActive = false;
     };
-    return { detail: `${ids.join(" ")}, again and again for up to ${formatMs(blockMsMax)}`, undo: [undo] };
+    return { detail: `${ids.join(" ")}, again and again for up to ${formatMs(maxBlockMs)}`, undo: [undo] };
   }
 
   #injectWithIdlePeriod(kind: "long-outage" | "idle-period", prng: Prng): string | null {
     const { idle, timeScale } = this.#options;
     if (!idle.canStart) return null;
-    const idleMsMax = prng.pick(IDLE_MS_MAX) * timeScale;
-    const duration = `for up to ${formatMs(idleMsMax)}`;
+    const maxIdleMs = prng.pick(MAX_IDLE_MS) * timeScale;
+    const duration = `for up to ${formatMs(maxIdleMs)}`;
     if (kind === "idle-period") {
-      idle.start(idleMsMax);
+      idle.start(maxIdleMs);
       return duration;
     }
     const { detail, undo } = this.#startOutage(prng);
     const end = this.#register(kind, undo);
-    this.#schedule(prng.between(0, ACTIVE_MS_MAX), () => {
+    this.#schedule(prng.between(0, MAX_ACTIVE_MS), () => {
       if (this.#active.get(kind) !== end) return;
-      idle.start(idleMsMax);
-      idle.afterPeriod(() => this.#schedule(prng.between(0, ACTIVE_MS_MAX), end));
+      idle.start(maxIdleMs);
+      idle.afterPeriod(() => this.#schedule(prng.between(0, MAX_ACTIVE_MS), end));
     });
     return `${detail} ${duration}`;
   }

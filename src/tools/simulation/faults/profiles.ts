@@ -111,7 +111,7 @@ export interface FaultProfile {
   /** The average time between two faults. */
   readonly intervalMs: number;
   /** How long a node stays down, or a link cut or slow, at most. */
-  readonly durationMsMax: number;
+  readonly maxDurationMs: number;
   /** `skewed`: most faults are short. `between`: all durations are equally likely. */
   readonly durations: "skewed" | "between";
   /** The fault at the start of the run. */
@@ -126,7 +126,7 @@ export interface FaultProfile {
 export const FAULT_PROFILES: Readonly<Record<FixedProfile, FaultProfile>> = {
   calm: {
     intervalMs: 250,
-    durationMsMax: 1_500,
+    maxDurationMs: 1_500,
     durations: "between",
     weights: {
       kill: 2,
@@ -142,7 +142,7 @@ export const FAULT_PROFILES: Readonly<Record<FixedProfile, FaultProfile>> = {
   },
   faulty: {
     intervalMs: 400,
-    durationMsMax: 1_500,
+    maxDurationMs: 1_500,
     durations: "skewed",
     weights: {
       kill: 4,
@@ -177,7 +177,7 @@ export const FAULT_PROFILES: Readonly<Record<FixedProfile, FaultProfile>> = {
   },
   partitioned: {
     intervalMs: 400,
-    durationMsMax: 1_200,
+    maxDurationMs: 1_200,
     durations: "between",
     first: "link-down", // The first leader is elected before all nodes have registered each other.
     last: "needless-election", // A node that is alone in a newer term has to rejoin without another fault to help it.
@@ -215,7 +215,7 @@ export const FAULT_PROFILES: Readonly<Record<FixedProfile, FaultProfile>> = {
   },
   diverging: {
     intervalMs: 300,
-    durationMsMax: 1_500,
+    maxDurationMs: 1_500,
     durations: "skewed",
     first: "double-apply",
     weights: {
@@ -240,7 +240,7 @@ export const FAULT_PROFILES: Readonly<Record<FixedProfile, FaultProfile>> = {
   },
   adversarial: {
     intervalMs: 120,
-    durationMsMax: 2_500,
+    maxDurationMs: 2_500,
     durations: "skewed",
     weights: {
       kill: 4,
@@ -286,7 +286,7 @@ export const FAULT_PROFILES: Readonly<Record<FixedProfile, FaultProfile>> = {
   },
   bootstrapped: {
     intervalMs: 300,
-    durationMsMax: 1_500,
+    maxDurationMs: 1_500,
     durations: "skewed",
     weights: {
       kill: 3,

@@ -23,9 +23,9 @@ export const OPTIONS = { discover: `app.internal:${PORT}`, keys: ["none"], insec
 const ADDRESSES = Array.from({ length: 24 }, (_, i) => `10.0.0.${i + 1}`);
 const HOSTS = ["h1", "h2", "h3", "h4", "h5", "h6"];
 /** The name lists a new replica, and forgets an old one, within this time. */
-const DNS_LAG_MS_MAX = 1_500;
+const MAX_DNS_LAG_MS = 1_500;
 /** Small, so that new replicas fetch snapshots. */
-const LIMITS = { ...DEFAULT_LIMITS, logBytesMax: 16_384, segmentBytesMax: 2_048 };
+const LIMITS = { ...DEFAULT_LIMITS, maxLogBytes: 16_384, maxSegmentBytes: 2_048 };
 const CLOCK_RATES = { min: 0.95, max: 1.05 };
 const READY_REQUEST = { query: new URLSearchParams(), host: "", origin: null, body: "" };
 
@@ -100,7 +100,7 @@ export class Fleet {
       disk: volume.log.observe(volume.disk),
       getSyncMs: () => pod.syncMs,
     });
-    const listed = { fromMs: scheduler.nowMs + prng.skewed(0, DNS_LAG_MS_MAX), untilMs: Number.POSITIVE_INFINITY };
+    const listed = { fromMs: scheduler.nowMs + prng.skewed(0, MAX_DNS_LAG_MS), untilMs: Number.POSITIVE_INFINITY };
     const initial = {
       events: [],
       view: "all" as const,
@@ -127,7 +127,7 @@ export class Fleet {
     volume.disk = isHostUp ? volume.disk.kill() : volume.disk.crash({});
     volume.log.processExited();
     raftChecker.serverStopped(idOf(pod));
-    pod.listed.untilMs = scheduler.nowMs + prng.skewed(0, DNS_LAG_MS_MAX);
+    pod.listed.untilMs = scheduler.nowMs + prng.skewed(0, MAX_DNS_LAG_MS);
     this.pods = this.pods.filter((other) => other !== pod);
   }
 

@@ -16,7 +16,7 @@ import { whyNotSettled } from "./settled.ts";
 const SIZES = [1, 1, 2, 3, 3, 3, 4, 5, 8];
 const POLL_MS = 10;
 /** Includes the time for which the leader keeps an absent learner. */
-const SETTLE_MS_MAX = 60_000;
+const MAX_SETTLE_MS = 60_000;
 /** Longer than the leader keeps an absent learner. */
 const OUTAGE_MS = 12_000;
 const DISTURBED_CHANCE = 0.4;
@@ -34,7 +34,7 @@ type Step = readonly [detail: string, run: () => Promise<void>];
 
 export class Platform {
   /** Only a replica that leaves may lower the number of voters below this. */
-  votersMin = 0;
+  minVoters = 0;
   readonly #scheduler: Scheduler;
   readonly #network: SimulatedNetwork;
   readonly #fleet: Fleet;
@@ -98,7 +98,7 @@ export class Platform {
 
   async settle(): Promise<void> {
     await this.#until("voters-kept", () => whyNotSettled(this.#fleet));
-    this.votersMin = getVoterSets(this.#configuration)[0]?.length ?? 0;
+    this.minVoters = getVoterSets(this.#configuration)[0]?.length ?? 0;
     const { acknowledged } = this.#programs;
     await this.#until("calls-succeed", () => (this.#programs.acknowledged > acknowledged ? null : "no call succeeds"));
     this.#programs.excusedUntilMs = Math.min(this.#programs.excusedUntilMs, this.#scheduler.nowMs);
@@ -187,7 +187,7 @@ export class Platform {
   async #stopAll(prng: Prng): Promise<void> {
     const { pods } = this.#fleet;
     this.#programs.excusedUntilMs = Number.POSITIVE_INFINITY;
-    this.votersMin = 0;
+    this.minVoters = 0;
     await Promise.all(pods.map((pod) => this.#sleep(prng.skewed(0, 1_000)).then(() => this.#stop(pod))));
     await this.#startAgain(pods, prng);
   }
@@ -249,7 +249,7 @@ export class Platform {
 
   /** Stops a replica for good. After a fault, the operator brings it back if it still has a vote. */
   async #close(pod: Pod): Promise<void> {
-    this.votersMin = 0;
+    this.minVoters = 0;
     await this.#stop(pod);
     const configurations = this.#fleet.pods.flatMap(({ raft }) => (raft === null ? [] : [getConfiguration(raft)]));
     const hasGivenUp = pod.events.some(({ type }) => type === "vote-kept");
@@ -294,9 +294,9 @@ export class Platform {
 
   /** Reports a violation if there is still a problem long after the last fault. */
   async #until(invariant: Invariant, findProblem: () => string | null): Promise<void> {
-    const endMs = this.#scheduler.nowMs + SETTLE_MS_MAX * (this.#isDisturbed ? 2 : 1);
+    const endMs = this.#scheduler.nowMs + MAX_SETTLE_MS * (this.#isDisturbed ? 2 : 1);
     for (let problem = findProblem(); problem !== null; problem = findProblem()) {
-      if (this.#scheduler.nowMs > endMs) this.#report(invariant, `after ${SETTLE_MS_MAX} ms, ${problem}`);
+      if (this.#scheduler.nowMs > endMs) this.#report(invariant, `after ${MAX_SETTLE_MS} ms, ${problem}`);
       await this.#sleep(POLL_MS);
     }
   }

@@ -6,7 +6,7 @@ import type { Count } from "../coverage.ts";
 import type { ReportViolation } from "../invariants.ts";
 import { idOf, type Pod } from "./fleet.ts";
 
-const PAUSE_MS_MAX = 1_000;
+const MAX_PAUSE_MS = 1_000;
 
 export class Programs {
   /** The highest value that a call has returned. */
@@ -55,7 +55,7 @@ export class Programs {
       } catch (error) {
         if (startMs >= this.excusedUntilMs) this.#report("calls-succeed", `a call of ${idOf(pod)} failed: ${error}`);
       }
-      await sleep(clock, random.next() * PAUSE_MS_MAX, signal);
+      await sleep(clock, random.next() * MAX_PAUSE_MS, signal);
     }
   }
 

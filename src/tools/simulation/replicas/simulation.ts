@@ -23,8 +23,8 @@ const KINDS: readonly FaultKind[] = [
 ];
 /** A deployment takes thousands of events, so this profile has more than the others. */
 const EVENTS_FACTOR = 2;
-const STEPS_MAX = 1_000;
-const STEP_MS_MAX = 240_000;
+const MAX_STEPS = 1_000;
+const MAX_STEP_MS = 240_000;
 const MAJORITY_LOSS_CHANCE = 0.25;
 
 export async function simulateReplicas(options: SimulationOptions, events: number): Promise<SimulationResult> {
@@ -35,7 +35,7 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
     if (pod === undefined || !fleet.isChecked) return;
     raftChecker.check(idOf(pod));
     const voters = raftChecker.configuration && getVoterSets(raftChecker.configuration)[0]?.length;
-    if (voters != null && voters < platform.votersMin) report("voters-kept", `only ${voters} voters are left`);
+    if (voters != null && voters < platform.minVoters) report("voters-kept", `only ${voters} voters are left`);
   });
   const log = new RunLog(options, scheduler);
   const { report, count } = log;
@@ -79,7 +79,7 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
     await platform.found(options.nodes ?? size, claim !== undefined);
     for (
       let number = 1;
-      number <= STEPS_MAX && kinds.length > 0 && scheduler.events < EVENTS_FACTOR * events;
+      number <= MAX_STEPS && kinds.length > 0 && scheduler.events < EVENTS_FACTOR * events;
       number++
     ) {
       const own = prng.fork();
@@ -106,8 +106,8 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
     },
     (error: unknown) => report("no-unexpected-error", `the platform has failed: ${String(error)}`),
   );
-  await log.runUntil(() => isDone || scheduler.nowMs > stepMs + STEP_MS_MAX);
-  if (!isDone) report("calls-answered", `a step has not ended within ${STEP_MS_MAX} ms`);
+  await log.runUntil(() => isDone || scheduler.nowMs > stepMs + MAX_STEP_MS);
+  if (!isDone) report("calls-answered", `a step has not ended within ${MAX_STEP_MS} ms`);
   return log.getResult([], [...new Set(kinds)]);
 }
 

@@ -1,6 +1,6 @@
 /** The default workload. Each run picks a few features of the product, and uses them heavily (swarm testing). */
 
-import { CLOCK_DRIFT_MAX } from "../../../client/lease.ts";
+import { MAX_CLOCK_DRIFT } from "../../../client/lease.ts";
 import { KeyValueMachine } from "../../../features/key-value/machine.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import type { FixedProfile } from "../faults/profiles.ts";
@@ -100,13 +100,13 @@ const ONLY_KEY_VALUE_CHANCE: Readonly<Record<FixedProfile, number>> = {
 };
 const ALSO_KEY_VALUE_CHANCE = 0.6;
 const UPGRADED_CHANCE = 0.5;
-const FEATURES_MAX = 3;
+const MAX_FEATURES = 3;
 /** Keeps snapshots small. */
-const FEW_CHANGES = { countMax: 4, bytesMax: 64 * 1024 };
+const FEW_CHANGES = { maxCount: 4, maxBytes: 64 * 1024 };
 const CLIENTS = 2;
 const WORKERS_PER_CLIENT = 2;
 /** The time after recovery in which everything has to be released. Some locks last for 10 s, by a slow clock. */
-const RELEASE_MS_MAX = 20_000;
+const MAX_RELEASE_MS = 20_000;
 const RELEASE_CHECK_INTERVAL_MS = 100;
 
 /** @throws ConclaveError `INVALID_ARGUMENT` if `context.features` is empty, or not a valid selection */
@@ -130,7 +130,7 @@ export function featuresWorkload(context: WorkloadContext): Workload {
     name: "user",
     clients: CLIENTS,
     workersPerClient: WORKERS_PER_CLIENT,
-    clockLagMax: CLOCK_DRIFT_MAX,
+    maxClockLag: MAX_CLOCK_DRIFT,
     work,
   };
   const isExclusive = features.some((name) => EXCLUSIVE.includes(name));
@@ -163,7 +163,7 @@ function selectFeatures({ features, prng, profile, isUpgrade }: WorkloadContext)
   const picked = new Set<string>();
   if (!prng.chance(ONLY_KEY_VALUE_CHANCE[profile])) {
     if (isUpgrade && prng.chance(UPGRADED_CHANCE)) picked.add(UPGRADED);
-    for (let count = 1 + prng.below(FEATURES_MAX); picked.size < count; ) picked.add(prng.pick(Object.keys(WORKLOADS)));
+    for (let count = 1 + prng.below(MAX_FEATURES); picked.size < count; ) picked.add(prng.pick(Object.keys(WORKLOADS)));
   }
   if (picked.size === 0 || prng.chance(ALSO_KEY_VALUE_CHANCE)) picked.add(KEY_VALUE);
   const exclusive = EXCLUSIVE.find((name) => features?.includes(name) ?? picked.has(name));
@@ -190,7 +190,7 @@ async function waitForRelease(
     }
     return log.timers.findPending();
   };
-  const endMs = nowMs() + RELEASE_MS_MAX;
+  const endMs = nowMs() + MAX_RELEASE_MS;
   for (let found = await findUnreleased(); found !== null; found = await findUnreleased()) {
     if (nowMs() > endMs) return report("resources-released", found);
     await worker.sleep(RELEASE_CHECK_INTERVAL_MS);

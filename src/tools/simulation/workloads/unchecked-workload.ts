@@ -9,8 +9,8 @@ import { createProgram } from "./features/programs.ts";
 const KEYS = ["a", "b", "c"];
 /** Makes snapshots large enough to be transferred in several chunks. */
 const LARGE_VALUE_REPETITIONS = 500;
-const CHANGE_LIMITS = { countMax: 20, bytesMax: 64 * 1024 };
-const PLEDGE_MS_MAX = 600;
+const CHANGE_LIMITS = { maxCount: 20, maxBytes: 64 * 1024 };
+const MAX_PLEDGE_MS = 600;
 
 export function uncheckedWorkload(): Workload {
   let writes = 0;
@@ -36,7 +36,7 @@ export function uncheckedWorkload(): Workload {
       }
       if (choice < 0.85) return ignoreResult(client.put(key, `${writes++}`, options));
       const [from, to] = [prng.pick(ACCOUNTS), prng.pick(ACCOUNTS)];
-      const forMs = prng.between(0, PLEDGE_MS_MAX);
+      const forMs = prng.between(0, MAX_PLEDGE_MS);
       if (choice < 0.95) return ignoreResult(client.machine(bank).transfer({ from, to, amount: 1 }, options));
       return ignoreResult(client.machine(bank).pledge({ from, amount: 1, forMs }, options));
     },

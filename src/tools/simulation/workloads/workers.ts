@@ -36,14 +36,14 @@ interface Seat {
 const CLIENTS = 3;
 const WORKERS_PER_CLIENT = 2;
 /** The longest time between two operations of a worker. */
-const IDLE_MS_MAX = 150;
+const MAX_IDLE_MS = 150;
 const TIMEOUT_MS = 3_000;
 /** Shorter than the time for recovery, so that a late answer differs from a missing one. */
 const FINISH_TIMEOUT_MS = 20_000;
 const LAST_CLIENT = "last";
 /** The share of clients that run on nodes, in the runs that have such clients. */
 const ON_NODE_SHARE = 0.8;
-/** The share of clients whose clock ignores `clockLagMax`. */
+/** The share of clients whose clock ignores `maxClockLag`. */
 const UNLIMITED_CLOCKS = 0.25;
 /** The share of client faults that concern a client at risk. */
 const CLIENTS_AT_RISK = 0.8;
@@ -181,10 +181,10 @@ export class Workers {
     for (let i = 0; i < seat.group.workersPerClient; i++) this.#run(seat.group, this.#createWorker(client));
   }
 
-  #clockRatesOf({ clockLagMax }: WorkerGroup): ClockRates {
-    if (clockLagMax === undefined || this.#options.prng.chance(UNLIMITED_CLOCKS)) return INACCURATE_CLOCKS;
+  #clockRatesOf({ maxClockLag }: WorkerGroup): ClockRates {
+    if (maxClockLag === undefined || this.#options.prng.chance(UNLIMITED_CLOCKS)) return INACCURATE_CLOCKS;
     const max = this.#options.settings.clockRates.max;
-    return { min: (1 - clockLagMax) * max, max };
+    return { min: (1 - maxClockLag) * max, max };
   }
 
   #createWorker({ name, client, process }: SimulatedClient): Worker {
@@ -211,7 +211,7 @@ export class Workers {
       count("operations");
       const done = (): void => {
         this.#addPending(worker.name, -1);
-        schedule(worker.prng.skewed(0, IDLE_MS_MAX));
+        schedule(worker.prng.skewed(0, MAX_IDLE_MS));
       };
       group.work(worker).then(done, (error) => {
         const isClosed = !this.#pending.has(worker.name) && hasCode(error, "CLOSED");
@@ -219,7 +219,7 @@ export class Workers {
         else report("workload", String(error));
       });
     };
-    schedule(worker.prng.between(0, IDLE_MS_MAX));
+    schedule(worker.prng.between(0, MAX_IDLE_MS));
   }
 
   #addPending(client: string, count: number): void {

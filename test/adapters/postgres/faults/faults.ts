@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
-import { SILENCE_MS_MAX } from "../../../../src/adapters/postgres/epoch.ts";
+import { MAX_SILENCE_MS } from "../../../../src/adapters/postgres/epoch.ts";
 import type { PostgresServer } from "../../../support/postgres.ts";
 import { afterTest } from "../../../support/suite.ts";
 import { Load } from "./load.ts";
@@ -22,7 +22,7 @@ export interface Scene {
 export type Fault = (scene: Scene) => Promise<unknown>;
 
 /** Long enough for a takeover, and for the timeout of a statement. */
-export const OUTAGE_MS = SILENCE_MS_MAX + 500;
+export const OUTAGE_MS = MAX_SILENCE_MS + 500;
 
 /** Waits until the others have replaced a holder that is away. That gets new calls before it returns. */
 export async function outlastHolder({ load, holder, others, lockMoved }: Scene, bringBack: () => void): Promise<void> {

@@ -14,7 +14,7 @@ import { hasCode } from "../../../../src/platform/errors.ts";
 const CHECK_MS = 20;
 /** So that a snapshot has several rows. */
 const BALLAST_BYTES = 600_000;
-const LIMITS = { logBytesMax: 64 << 10, segmentBytesMax: 8 << 10 };
+const LIMITS = { maxLogBytes: 64 << 10, maxSegmentBytes: 8 << 10 };
 
 function swap(state: { value: number }, value: number): number {
   const before = state.value;
@@ -53,7 +53,7 @@ const { client } = node;
 void node.stopped.then((error) => error && print({ type: "stopped", ...describe(error) }));
 process.once("SIGTERM", () => node.close().then(() => process.exit()));
 
-const jobs = client.queue<number>("jobs", { visibleMs: ttlMs, attemptsMax: 1_000 });
+const jobs = client.queue<number>("jobs", { visibleMs: ttlMs, maxAttempts: 1_000 });
 jobs.work(({ item }) => print({ type: "done", item }), { concurrency: 4 });
 
 /** Reports times at which this process has the lock, by a clock that all processes share. Then releases it. */

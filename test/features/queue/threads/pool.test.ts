@@ -22,7 +22,7 @@ async function withQueue(body: (tools: Tools) => Promise<void>): Promise<void> {
   await using cluster = await testCluster({ nodes: 1 });
   const { client } = cluster;
   const errors: unknown[] = [];
-  const queue = client.queue<unknown>("pdf", { attemptsMax: 2 });
+  const queue = client.queue<unknown>("pdf", { maxAttempts: 2 });
   await body({ client, queue, errors, onError: (error) => void errors.push(error) });
 }
 
@@ -58,7 +58,7 @@ test("a job has the same data, progress, result and errors in a thread, and one 
 
 test("a thread that crashes or exits fails only its attempt, and is replaced", () =>
   withQueue(async ({ client, onError }) => {
-    const queue = client.queue("pdf", { attemptsMax: 1 });
+    const queue = client.queue("pdf", { maxAttempts: 1 });
     await using _worker = queue.work(MODULE, { onError });
     assert.match((await run(queue, "crash"))?.failedReason ?? "", /crashed: .*in a timer/);
     assert.match((await run(queue, "exit"))?.failedReason ?? "", "exited");

@@ -17,9 +17,9 @@ import type { SimulationOptions } from "../../../../src/tools/simulation/index.t
 import { EXCLUDED, EXCLUDED_FUNCTIONS, getRow } from "./rows.ts";
 
 const SRC = path.join(import.meta.dirname, "..", "..", "..", "..", "src");
-const PERCENT_MIN = 90;
+const MIN_PERCENT = 90;
 /** Each round simulates every feature and every profile once. Further ones follow only while a row is too low. */
-const ROUNDS_MAX = 4;
+const MAX_ROUNDS = 4;
 const EVENTS = 5_000;
 const SEEDS_PER_ROUND = 1_000;
 /** Situations that few seeds have. */
@@ -57,7 +57,7 @@ export async function runCoverage(args: readonly string[]): Promise<number> {
     .option("--rounds <n>", "simulate every feature and profile at least N times", "1")
     .parse(args, { from: "user" })
     .opts();
-  const roundsMin = Number(values.rounds);
+  const minRounds = Number(values.rounds);
   const files = readdirSync(SRC, { recursive: true, encoding: "utf8" })
     .map((file) => file.replaceAll("\\", "/"))
     .filter((file) => file.endsWith(".ts") && getRow(file) !== null)
@@ -73,8 +73,8 @@ export async function runCoverage(args: readonly string[]): Promise<number> {
   if (early.size > 0) throw new Error(`These files were loaded before the measurement: ${[...early].join(", ")}`);
 
   let rows: Row[] = [];
-  const isTooLow = ({ percent }: Row): boolean => percent < PERCENT_MIN;
-  for (let round = 0; round === 0 || round < roundsMin || (round < ROUNDS_MAX && rows.some(isTooLow)); round++) {
+  const isTooLow = ({ percent }: Row): boolean => percent < MIN_PERCENT;
+  for (let round = 0; round === 0 || round < minRounds || (round < MAX_ROUNDS && rows.some(isTooLow)); round++) {
     if (!(await simulateRound(round))) return 1;
     await collect(session, functions);
     rows = getRows(functions);
@@ -90,7 +90,7 @@ export async function runCoverage(args: readonly string[]): Promise<number> {
   for (const [reason, prefixes] of Object.entries(EXCLUDED)) console.log(`  ${reason}: ${prefixes.join(" ")}`);
   for (const [reason, { source }] of Object.entries(EXCLUDED_FUNCTIONS)) console.log(`  ${reason}: ${source}`);
   if (!rows.some(isTooLow)) return 0;
-  console.log(`\nThe simulator reaches less than ${PERCENT_MIN} % of a feature. --list shows the functions.`);
+  console.log(`\nThe simulator reaches less than ${MIN_PERCENT} % of a feature. --list shows the functions.`);
   return 1;
 }
 

@@ -245,7 +245,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     rule: "An account can open only its share of the leases.",
     ...ADVERSARY,
     caughtBy: ["calls-answered"],
-    edits: [{ file: "machine/leases.ts", find: " && this.#shares.roomOf(account, this.#leasesMax) > 0", replace: "" }],
+    edits: [{ file: "machine/leases.ts", find: " && this.#shares.roomOf(account, this.#maxLeases) > 0", replace: "" }],
   },
   {
     name: "snapshot-without-charges",

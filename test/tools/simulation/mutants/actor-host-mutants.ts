@@ -22,8 +22,8 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/due-actors.ts",
-        find: "if (isAlone && call.crashes >= CRASHES_MAX)",
-        replace: "if (call.crashes >= CRASHES_MAX)",
+        find: "if (isAlone && call.crashes >= MAX_CRASHES)",
+        replace: "if (call.crashes >= MAX_CRASHES)",
       },
       { file: "features/actors/due-actors.ts", find: "CRASHES_OF_SUSPECT = 2", replace: "CRASHES_OF_SUSPECT = 9" },
     ],
@@ -37,7 +37,7 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/due-actors.ts",
-        find: "if (isAlone && call.crashes >= CRASHES_MAX)",
+        find: "if (isAlone && call.crashes >= MAX_CRASHES)",
         replace: "if (isAlone)",
       },
     ],

@@ -15,7 +15,7 @@ export interface Task {
   /** Each of them starts a new search. */
   readonly firstSeeds: readonly number[];
   /** The maximum number of seeds in a search. */
-  readonly seedsMax: number;
+  readonly maxSeeds: number;
   readonly events: number;
 }
 
@@ -28,7 +28,7 @@ export interface Detection {
   readonly ms: number;
 }
 
-async function detect({ mutant: name, profile, firstSeeds, seedsMax, events }: Task): Promise<void> {
+async function detect({ mutant: name, profile, firstSeeds, maxSeeds, events }: Task): Promise<void> {
   const mutant = MUTANTS.find((one) => one.name === name);
   if (mutant !== undefined) installMutant(mutant);
   else if (name !== null) throw new RangeError(`there is no mutant ${name}`);
@@ -40,7 +40,7 @@ async function detect({ mutant: name, profile, firstSeeds, seedsMax, events }: T
     const startMs = performance.now();
     let violation: Detection["violation"] = null;
     let seeds = 0;
-    while (seeds < seedsMax && violation === null) {
+    while (seeds < maxSeeds && violation === null) {
       const seed = firstSeed + seeds++;
       const result = await simulateWithRejections({ seed, profile, events, ...options });
       if (result.violation === null) continue;

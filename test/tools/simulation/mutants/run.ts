@@ -31,11 +31,11 @@ interface Settings {
   readonly profile: Profile | undefined;
   /** The number of searches for each mutant. */
   readonly starts: number;
-  readonly seedsMax: number;
+  readonly maxSeeds: number;
   readonly events: number;
   /** The real code has to pass this multiple of the most difficult mutant's seeds; 0 to omit it. */
   readonly survive: number;
-  readonly surviveMax: number;
+  readonly maxSurvive: number;
   readonly markdown: boolean;
   readonly known: boolean;
   readonly save: boolean;
@@ -81,13 +81,13 @@ function readSettings(args: readonly string[]): Settings {
     .option("--seeds <n>", "the most seeds of a search", count, 500)
     .option("--events <n>", "the number of events of a seed", count, 10_000)
     .option("--survive <n>", "the real code has to pass N times the seeds of the hardest mutant", integer(0, 1e6), 200)
-    .option("--survive-max <n>", "the most seeds for the real code", count)
+    .option("--max-survive <n>", "the most seeds for the real code", count)
     .option("--markdown", "also print the results as a table", false)
     .option("--known", "start with the seeds in seeds.json", false)
     .option("--save", "write the detecting seeds to seeds.json", false)
     .parse(args, { from: "user" })
     .opts();
-  const { only, profile, starts, events, survive, surviveMax = Infinity, markdown, known, save } = values;
+  const { only, profile, starts, events, survive, maxSurvive = Infinity, markdown, known, save } = values;
   const unknown = only?.find((name) => !MUTANTS.some((mutant) => mutant.name === name));
   if (unknown !== undefined) throw new RangeError(`there is no mutant ${unknown}`);
   const selected = only === undefined ? DETECTED_MUTANTS : MUTANTS.filter(({ name }) => only.includes(name));
@@ -97,10 +97,10 @@ function readSettings(args: readonly string[]): Settings {
     mutants: selected.filter((_, i) => i % parts === part - 1),
     profile,
     starts,
-    seedsMax: values.seeds,
+    maxSeeds: values.seeds,
     events,
     survive,
-    surviveMax,
+    maxSurvive,
     markdown,
     known,
     save,
@@ -118,23 +118,23 @@ function saveSeed(result: MutantResult): void {
 }
 
 async function testMutant(given: Mutant, settings: Settings): Promise<MutantResult> {
-  const { starts, seedsMax, events, known } = settings;
+  const { starts, maxSeeds, events, known } = settings;
   const mutant = { ...given, profile: settings.profile ?? given.profile };
   const { name, profile } = mutant;
   const first = known ? (readSeeds()[name] ?? 1) : 1;
   const firstSeeds = Array.from({ length: starts }, (_, i) => first + i * START_STEP);
-  return { mutant, detections: await runTask({ mutant: name, profile, firstSeeds, seedsMax, events }) };
+  return { mutant, detections: await runTask({ mutant: name, profile, firstSeeds, maxSeeds, events }) };
 }
 
 /** Tests each profile with a number of seeds that depends on its most difficult mutant. */
 async function testRealCode(results: readonly MutantResult[], settings: Settings): Promise<boolean> {
-  const { survive, surviveMax, events } = settings;
+  const { survive, maxSurvive, events } = settings;
   let passes = true;
   for (const profile of PROFILES) {
     const hardest = Math.max(0, ...results.filter(({ mutant }) => mutant.profile === profile).map(getMedian));
-    const seedsMax = Math.min(surviveMax, Math.ceil(survive * hardest));
-    if (seedsMax === 0) continue;
-    const [result] = await runTask({ mutant: null, profile, firstSeeds: [REAL_CODE_START], seedsMax, events });
+    const maxSeeds = Math.min(maxSurvive, Math.ceil(survive * hardest));
+    if (maxSeeds === 0) continue;
+    const [result] = await runTask({ mutant: null, profile, firstSeeds: [REAL_CODE_START], maxSeeds, events });
     const { seeds = 0, ms = 0, violation = null } = result ?? {};
     if (result === undefined || violation !== null) passes = false;
     const verdict =

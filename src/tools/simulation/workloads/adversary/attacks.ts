@@ -62,10 +62,10 @@ const ARGS: Readonly<Record<string, object>> = {
   barriers: { owner: "a", parties: 2, departures: 0 },
   locks: { ...PAGE, owner: "a", permits: 1, value: VALUE, wait: true, ttlMs: TTL_MS, count: 10 },
   queues: {
-    ...{ ...PAGE, id: "a", item: BYTES, delayMs: 0, itemsMax: 3, bytesMax: 1_000, isPaused: true },
+    ...{ ...PAGE, id: "a", item: BYTES, delayMs: 0, maxItems: 3, maxBytes: 1_000, isPaused: true },
     ...{ jobs: [{ id: "b", item: BYTES, delayMs: 0 }], progress: BYTES, state: "waiting", cursor: null },
     ...{ removeOnComplete: { count: 1 }, deduplication: { id: "a", ttlMs: TTL_MS, replace: true } },
-    ...{ taker: "a", client: "a", token: 1, wait: false, visibleMs: TTL_MS, attemptsMax: 1, lastMs: 1, nextMs: 2 },
+    ...{ taker: "a", client: "a", token: 1, wait: false, visibleMs: TTL_MS, maxAttempts: 1, lastMs: 1, nextMs: 2 },
     ...{ cron: "* * * * *", timeZone: "UTC", missed: "skip", priority: 0, timeMs: 1 },
   },
   schedules: { ...PAGE, timeMs: 1, owner: "a", mayBeFirst: true },
@@ -122,7 +122,7 @@ function createStoreCommand(prng: Prng): Uint8Array {
   const key = pickName(prng);
   const command = {
     ...{ op: prng.pick(keysOf(COMMAND_ACCESS)), key, value: VALUE, by: 1, expected: { revision: 0 } },
-    ...{ args: encodeValue({ type: "set", count: 1, ttlMs: null }), valueBytesMax: 100, bytesMax: 1_000 },
+    ...{ args: encodeValue({ type: "set", count: 1, ttlMs: null }), maxValueBytes: 100, maxBytes: 1_000 },
     compare: [{ key: ADVERSARY, relation: "not", value: "" }],
     success: [{ op: prng.pick(["get", "delete"]), key }],
     failure: [{ op: "get", key: pickName(prng) }],

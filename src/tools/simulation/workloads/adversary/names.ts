@@ -33,7 +33,7 @@ export const vault = machine({
   state: () => ({ values: new Map<string, string>() }),
   key: "name",
   access: { put: "write", get: "read", changes: "read" },
-  changes: changesOf<string>({ countMax: 20 }),
+  changes: changesOf<string>({ maxCount: 20 }),
   commands: {
     put({ values }, { name, value }: Named & { readonly value: string }, context) {
       values.set(name, value);

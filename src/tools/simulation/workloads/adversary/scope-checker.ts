@@ -2,7 +2,7 @@
 
 import type { SaveRequest } from "../../../../features/actors/machine.ts";
 import { decodePage } from "../../../../features/key-value/answers.ts";
-import { encodeQuery, LIST_LIMIT_MAX } from "../../../../features/key-value/payloads.ts";
+import { encodeQuery, MAX_LIST_LIMIT } from "../../../../features/key-value/payloads.ts";
 import type { JobCounts, QueueStatus } from "../../../../features/queue/queries.ts";
 import type { ApplyContext, StateMachine } from "../../../../machine/index.ts";
 import { decodeCallResult, encodeCall } from "../../../../transport/protocol/machine-calls.ts";
@@ -64,7 +64,7 @@ function describeOthers(machines: StateMachine): string[] {
   const list = (machine: string): readonly { readonly name: string }[] =>
     (query(machine, "list", PAGE) as { readonly items: [] } | undefined)?.items ?? [];
   const keys = SPACES.map((space) => {
-    const page = machines.query(encodeQuery({ op: "list", prefix: "", after: "", limit: LIST_LIMIT_MAX }, space));
+    const page = machines.query(encodeQuery({ op: "list", prefix: "", after: "", limit: MAX_LIST_LIMIT }, space));
     return decodePage(page).entries.filter(({ key }) => !isOwn(key));
   });
   const inbox = query("queues", "status", { queue: INBOX }) as QueueStatus | undefined;

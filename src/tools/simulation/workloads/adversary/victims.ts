@@ -20,10 +20,10 @@ export interface Victim {
 }
 
 const TTL_MS = 1_000;
-const HOLD_MS_MAX = 200;
+const MAX_HOLD_MS = 200;
 
 const secretOf = ({ caller }: Victim): string => `${SECRET} ${caller}`;
-const hold = ({ worker }: Victim): Promise<void> => worker.sleep(worker.prng.between(0, HOLD_MS_MAX));
+const hold = ({ worker }: Victim): Promise<void> => worker.sleep(worker.prng.between(0, MAX_HOLD_MS));
 
 const expectSecret =
   ({ name, report }: Victim, source: string) =>

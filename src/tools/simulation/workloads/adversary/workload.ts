@@ -41,16 +41,16 @@ import { listen, OPERATIONS, type Victim } from "./victims.ts";
 /** An eighth of the room for accounts has to hold the locks, actors and two queues of a victim. */
 const QUOTA_BYTES = 768 * 1024;
 /** An account gets less than a sixteenth of the quota, and a key with its charge takes more than 256 bytes. */
-const OWN_KEYS_MAX = QUOTA_BYTES / 16 / 256;
+const MAX_OWN_KEYS = QUOTA_BYTES / 16 / 256;
 const FLOOD_PREFIX = `${ADVERSARY}/flood/`;
 /** The results of more commands would exceed the share of its session. */
 const FLOOD_BATCH = 20;
 /** Without shares, they would take all leases that the quota allows. */
-const LAST_FLOODS_MAX = 15;
+const MAX_LAST_FLOODS = 15;
 const FLOOD_TTL_MS = 1_000;
 /** Longer than any run. */
 const HELD_TTL_MS = 24 * 60 * 60 * 1_000;
-const MESSAGES_MAX = 16;
+const MAX_MESSAGES = 16;
 /** Queries cost few events, so it sends more of them. */
 const QUERIES = 8;
 const WAIT_MS = 1_000;
@@ -113,7 +113,7 @@ class AdversaryWorkload implements FeatureWorkload {
     const adversary = this.#createAdversary(worker);
     await this.#checkControls(worker, adversary);
     await this.#checkRevocation(worker, adversary);
-    for (let i = 0; i < LAST_FLOODS_MAX; i++) if (await this.#flood(worker, adversary, HELD_TTL_MS)) break;
+    for (let i = 0; i < MAX_LAST_FLOODS; i++) if (await this.#flood(worker, adversary, HELD_TTL_MS)) break;
     for (const name of ["user/3", null]) {
       const victim = { ...this.#createVictim(worker, name, "user/3"), waitMs: LAST_WAIT_MS };
       for (const operation of OPERATIONS) await this.#operate(victim, operation);
@@ -196,7 +196,7 @@ class AdversaryWorkload implements FeatureWorkload {
     const mutationChance = prng.pick([0, 0, 0.5]);
     adversary.mutate = (bytes) => (prng.chance(mutationChance) ? mutateBytes(prng, bytes) : bytes);
     const send = (): Promise<unknown> => (knowledge === null ? prng.pick(attacks)() : ofLeader(knowledge));
-    const count = 1 + prng.below(MESSAGES_MAX);
+    const count = 1 + prng.below(MAX_MESSAGES);
     await Promise.all(Array.from({ length: count }, send));
     adversary.mutate = (bytes) => bytes;
   }
@@ -216,8 +216,8 @@ class AdversaryWorkload implements FeatureWorkload {
       ids.map((id) => encodeCommand({ op: "put", key: FLOOD_PREFIX + id, value: "" })),
     );
     await Promise.all([adversary.openSession(), adversary.openSession()]);
-    if ((await client.list(FLOOD_PREFIX, { limit: OWN_KEYS_MAX })).entries.length === OWN_KEYS_MAX) {
-      this.#context.report("quota-shared", `the adversary has stored ${OWN_KEYS_MAX} keys, which exceed its share`);
+    if ((await client.list(FLOOD_PREFIX, { limit: MAX_OWN_KEYS })).entries.length === MAX_OWN_KEYS) {
+      this.#context.report("quota-shared", `the adversary has stored ${MAX_OWN_KEYS} keys, which exceed its share`);
     }
     if (puts?.some(({ type }) => type === "over-quota") !== true) return false;
     this.#context.count("quotaRejections");

@@ -25,9 +25,9 @@ const STUCK_ID = "stuck";
 const ITEMS = 3;
 export const HAZARD_NAMES = [POISON_ID, STUCK_ID, ...INNOCENT_IDS, ...SLOW_IDS].map((id) => `${TYPE}/${id}`);
 const TIMEOUT_MS = 3_000;
-const DURATION_MS_MAX = 1_000;
-const CRASHES_MIN = 3;
-const CRASHES_MAX = 4;
+const MAX_DURATION_MS = 1_000;
+const MIN_CRASHES = 3;
+const MAX_CRASHES = 4;
 
 export class Hazards {
   readonly #context: FeatureContext;
@@ -57,7 +57,7 @@ export class Hazards {
         crash: (): void => {
           // A host that has begun to close is not expected to stay.
           if (!host.isClosing) this.#crashedHosts.add(this.#poisonedHost);
-          if (this.#crashedHosts.size > CRASHES_MAX) this.#report(`one call ends ${this.#crashedHosts.size} hosts`);
+          if (this.#crashedHosts.size > MAX_CRASHES) this.#report(`one call ends ${this.#crashedHosts.size} hosts`);
           void host.lease?.release();
         },
         hang: async ({ state }): Promise<void> => {
@@ -85,7 +85,7 @@ export class Hazards {
     const { prng } = worker;
     const get = (id: string) => actors.get(this.define(worker), id, { timeoutMs: TIMEOUT_MS });
     if (prng.chance(0.3)) return this.#abortStuck(worker, actors);
-    const durationMs = prng.between(0, DURATION_MS_MAX);
+    const durationMs = prng.between(0, MAX_DURATION_MS);
     // The slots move when the poison has ended a host, and when that has joined again.
     for (const id of SLOW_IDS) {
       get(id)
@@ -120,7 +120,7 @@ export class Hazards {
     for (const { id, method } of event.type === "timer" ? calls : []) {
       if (this.#setAside.has(id)) continue;
       const takes = this.#takes.get(id) ?? 0;
-      if (takes < CRASHES_MIN) this.#report(`a call of ${method} is set aside after ${takes} runs`);
+      if (takes < MIN_CRASHES) this.#report(`a call of ${method} is set aside after ${takes} runs`);
       if (method !== "crash" && event.type === "timer" && this.#crashedHosts.has(event.id)) {
         this.#report(`a call of ${method} is set aside, because another one has ended its host`);
       }

@@ -29,8 +29,8 @@ const IDS = [..."abc"];
 export const WALLET_NAMES = IDS.map((id) => `${TYPE}/${id}`);
 const IDLE_MS = 300;
 const TIMEOUT_MS = 3_000;
-const DURATION_MS_MAX = 100;
-const TRANSFERS_MAX = 5;
+const MAX_DURATION_MS = 100;
+const MAX_TRANSFERS = 5;
 const FAILURE_SHARE = 0.1;
 const REJECTED_SHARE = 0.05;
 /** The share of runs in which a wallet calls only those after it, so that there is no cycle. */
@@ -151,14 +151,14 @@ export class Wallets {
     const { prng } = worker;
     const wallet = (id: string, timeoutMs = TIMEOUT_MS) => actors.get(this.define(worker), id, { timeoutMs });
     const transfer = (id: string): Promise<void> => {
-      const amounts = Array.from({ length: 1 + prng.below(TRANSFERS_MAX) }, () => prng.below(100));
+      const amounts = Array.from({ length: 1 + prng.below(MAX_TRANSFERS) }, () => prng.below(100));
       return wallet(id).transfer(prng.pick(IDS), amounts, prng.chance(FAILURE_SHARE));
     };
     const visit = async (id: string): Promise<void> => {
       const others = IDS.filter((other) => other > id || !this.#isAcyclic);
       const to = others.length === 0 ? null : prng.pick(others);
-      const timeoutMs = prng.pick([TIMEOUT_MS, DURATION_MS_MAX]);
-      await wallet(id, timeoutMs).visit(to, `${++this.#created}`, prng.between(0, DURATION_MS_MAX));
+      const timeoutMs = prng.pick([TIMEOUT_MS, MAX_DURATION_MS]);
+      await wallet(id, timeoutMs).visit(to, `${++this.#created}`, prng.between(0, MAX_DURATION_MS));
     };
     for (const outcome of await Promise.allSettled(IDS.map(prng.chance(0.6) ? transfer : visit))) {
       if (outcome.status === "fulfilled" || outcome.reason?.code === "REFUSED") continue;
@@ -180,7 +180,7 @@ export class Wallets {
     }
     if (this.#hasResolvedCycle) return null;
     const wallet = (id: string) => worker.client.actor(this.define(worker), id, { timeoutMs: TIMEOUT_MS });
-    const visit = (id: string, to: string) => wallet(id).visit(to, `${++this.#created}`, DURATION_MS_MAX);
+    const visit = (id: string, to: string) => wallet(id).visit(to, `${++this.#created}`, MAX_DURATION_MS);
     const outcomes = await Promise.allSettled([visit("a", "b"), visit("b", "a")]);
     this.#hasResolvedCycle = outcomes.every(({ status }) => status === "fulfilled");
     return this.#hasResolvedCycle ? null : "two wallets that call each other get no answer";

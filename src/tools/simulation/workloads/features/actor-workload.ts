@@ -28,7 +28,7 @@ import { type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload, 
 import { GrantChecker } from "./grant-checker.ts";
 import { connectWith, hasKeys } from "./tokens.ts";
 
-const DURATION_MS_MAX = 200;
+const MAX_DURATION_MS = 200;
 const SLOW_SHARE = 0.05;
 const CANCEL_SHARE = 0.05;
 const ITEM_DELAYS_MS = [0, 5, 20];
@@ -42,7 +42,7 @@ const TTLS_MS = [600, 600, 1_200, 5_000];
 /** The share of messages that are late without a fault, as if they had waited at a former leader. */
 const LATE_SHARES = [0, 0, 0.03, 0.2];
 /** The most calls of one operation. */
-const CALLS_MAX = 12;
+const MAX_CALLS = 12;
 /**
  * The share of operations after which a client leaves. Until a caller leaves, its next calls supersede late attempts.
  */
@@ -52,15 +52,15 @@ const CALLER_LEAVE_SHARE = 0.3;
 const VERSIONS_CHANCE = 0.2;
 /** The share of these runs in which it has a `downgrade`. */
 const DOWNGRADE_CHANCE = 0.5;
-const LATE_MS_MAX = 2_500;
+const MAX_LATE_MS = 2_500;
 /** Some are so late that the cluster has forgotten their calls, if the run lasts that long. */
 const VERY_LATE_SHARE = 0.1;
-const VERY_LATE_MS_MAX = 600_000;
+const MAX_VERY_LATE_MS = 600_000;
 /** The share of runs that list the actors at their end, which takes a query for each slot. */
 const LIST_CHANCE = 0.3;
 /** A client follows each of the first actors with this probability. */
 const FOLLOW_CHANCE = 0.3;
-const FOLLOWED_MAX = 3;
+const MAX_FOLLOWED = 3;
 /** In runs with keys, the share of callers whose key is limited. They have few subjects, so that some share one. */
 const LIMITED_SHARE = 0.6;
 /** The share of runs with wallets, and of their operations that use them. */
@@ -142,7 +142,7 @@ class ActorWorkload implements FeatureWorkload {
   }
 
   async start(worker: Worker): Promise<void> {
-    for (const id of this.#ids.slice(0, FOLLOWED_MAX)) {
+    for (const id of this.#ids.slice(0, MAX_FOLLOWED)) {
       if (worker.prng.chance(FOLLOW_CHANCE)) runInBackground(this.#context, worker, this.#follow(worker, id));
     }
   }
@@ -199,7 +199,7 @@ class ActorWorkload implements FeatureWorkload {
     if (this.#hazards !== null && worker.prng.chance(HAZARDS_SHARE))
       return this.#hazards.operate(worker, member.actors);
     const choice = worker.prng.next();
-    const count = 1 + worker.prng.below(CALLS_MAX);
+    const count = 1 + worker.prng.below(MAX_CALLS);
     if (choice < 0.03) await this.#checkStatus(worker);
     else if (choice < 0.06) await this.#hang(worker, member);
     else if (choice < 0.12) await this.#subscribe(worker, member);
@@ -264,7 +264,7 @@ class ActorWorkload implements FeatureWorkload {
   async #call(worker: Worker, member: Member, addTo?: string): Promise<boolean> {
     const { client, prng } = worker;
     const cancelling = prng.chance(CANCEL_SHARE) ? new AbortController() : null;
-    if (cancelling !== null) void worker.sleep(prng.skewed(0, DURATION_MS_MAX)).then(() => cancelling.abort());
+    if (cancelling !== null) void worker.sleep(prng.skewed(0, MAX_DURATION_MS)).then(() => cancelling.abort());
     const options = { timeoutMs: prng.pick(TIMEOUTS_MS), ...(cancelling && { signal: cancelling.signal }) };
     const isOwn = addTo !== undefined || prng.chance(0.8);
     const get = (id: string): JournalClient =>
@@ -295,7 +295,7 @@ class ActorWorkload implements FeatureWorkload {
   async #callMethod({ prng }: Worker, get: (id: string) => JournalClient, call: string, caller: object): Promise<void> {
     const id = prng.pick(this.#ids);
     const callerId = prng.pick(this.#ids.filter((other) => other !== LAST_ID));
-    const durationMs = prng.chance(SLOW_SHARE) ? prng.between(0, DURATION_MS_MAX) : 0;
+    const durationMs = prng.chance(SLOW_SHARE) ? prng.between(0, MAX_DURATION_MS) : 0;
     const choice = prng.next();
     if (choice < 0.63) this.#order.made(caller, call);
     if (choice < 0.05) await this.#readStream(prng, get(id), call);
@@ -319,7 +319,7 @@ class ActorWorkload implements FeatureWorkload {
 
   /** A stream has no gaps, and each item is saved before it arrives. The caller may leave early. */
   async #readStream(prng: Worker["prng"], journal: JournalClient, first: string): Promise<void> {
-    const calls = [first, ...Array.from({ length: prng.below(CALLS_MAX) }, (_, i) => `${first}.${i}`)];
+    const calls = [first, ...Array.from({ length: prng.below(MAX_CALLS) }, (_, i) => `${first}.${i}`)];
     const wanted = 1 + prng.below(2 * calls.length);
     let count = 0;
     try {
@@ -353,11 +353,11 @@ class ActorWorkload implements FeatureWorkload {
 
   /** A read sees only saved calls. Unless it interleaves, it sees all that were saved before it. */
   async #read(journal: JournalClient, name: string, interleaves: boolean): Promise<void> {
-    const lengthMin = interleaves ? 0 : this.#log.getLength(name);
+    const minLength = interleaves ? 0 : this.#log.getLength(name);
     const state = await (interleaves ? journal.peek() : journal.read());
     const length = state.dropped + state.calls.length;
-    if (length >= lengthMin && length <= this.#log.getLength(name) && this.#log.agrees(name, state)) return;
-    this.#report(`a read of ${name}, which had saved ${lengthMin} calls, returns ${JSON.stringify(state)}`);
+    if (length >= minLength && length <= this.#log.getLength(name) && this.#log.agrees(name, state)) return;
+    this.#report(`a read of ${name}, which had saved ${minLength} calls, returns ${JSON.stringify(state)}`);
   }
 
   async #callWrongly(journal: JournalClient, call: string, kind: number): Promise<void> {
@@ -374,7 +374,7 @@ class ActorWorkload implements FeatureWorkload {
     const id = worker.prng.pick(this.#ids);
     const subscription = await worker.client.actor(member.journal, id).subscribe(this.#createListener(id, new Set()));
     await this.#call(worker, member);
-    await worker.sleep(worker.prng.between(0, DURATION_MS_MAX));
+    await worker.sleep(worker.prng.between(0, MAX_DURATION_MS));
     await subscription.close();
   }
 
@@ -399,7 +399,7 @@ class ActorWorkload implements FeatureWorkload {
           return;
         } catch (error) {
           if (!isUnavailable(error) && !hasCode(error, "MACHINE_MISSING")) throw error;
-          await worker.sleep(DURATION_MS_MAX);
+          await worker.sleep(MAX_DURATION_MS);
         }
       }
     };
@@ -445,7 +445,7 @@ function createLateMessenger({ client, prng, sleep }: Worker, lateShare: number)
       if (prng.chance(lateShare)) {
         // Followers have to receive each broadcast before the run ends.
         const isVeryLate = route.type !== "broadcast" && prng.chance(VERY_LATE_SHARE);
-        await sleep(prng.between(0, isVeryLate ? VERY_LATE_MS_MAX : LATE_MS_MAX));
+        await sleep(prng.between(0, isVeryLate ? MAX_VERY_LATE_MS : MAX_LATE_MS));
       }
       return client.messenger.send(route, message);
     },

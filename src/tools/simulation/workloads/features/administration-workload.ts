@@ -5,9 +5,9 @@ import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 
-const PAUSE_MS_MAX = 300;
+const MAX_PAUSE_MS = 300;
 const TRANSFER_SHARE = 0.02;
-const PAGE_MAX = 10;
+const MAX_PAGE_SIZE = 10;
 
 export const createAdministrationWorkload: CreateFeatureWorkload = ({ report, profile }) => {
   /** The leader that any node or client has named for each term. */
@@ -38,7 +38,7 @@ export const createAdministrationWorkload: CreateFeatureWorkload = ({ report, pr
   const listMachines = async ({ client }: Worker): Promise<void> => {
     for (const machine of await client.machines()) {
       if (!["locks", "queues", "schedules"].includes(machine.name)) continue;
-      await client.queryMachine(machine, "list", { [machine.key ?? "name"]: "", after: "", limit: PAGE_MAX });
+      await client.queryMachine(machine, "list", { [machine.key ?? "name"]: "", after: "", limit: MAX_PAGE_SIZE });
     }
   };
 
@@ -62,7 +62,7 @@ export const createAdministrationWorkload: CreateFeatureWorkload = ({ report, pr
       else if (choice < 0.3) await listMachines(worker);
       else if (choice < 0.6) await checkMembers(worker);
       else for (const status of await client.cluster.status()) checkReport(status);
-      await sleep(prng.between(0, PAUSE_MS_MAX));
+      await sleep(prng.between(0, MAX_PAUSE_MS));
     },
     finish: async (worker) => {
       await listMachines(worker);

@@ -28,8 +28,8 @@ const club = machine({
 const KEPT_TTL_MS = 3_000;
 const TTLS_MS = [200, 800, KEPT_TTL_MS, KEPT_TTL_MS];
 const ABORTED_SHARE = 0.3;
-const ABORT_MS_MAX = 20;
-const HOLD_MS_MAX = 1_500;
+const MAX_ABORT_MS = 20;
+const MAX_HOLD_MS = 1_500;
 /** Each member joins once. */
 const TOKEN = 1;
 
@@ -78,9 +78,9 @@ export const createAttachmentWorkload: CreateFeatureWorkload = (context) => {
     start: async (worker) => void (await join(worker, KEPT_TTL_MS)),
     work: async (worker) => {
       const { prng, sleep } = worker;
-      const signal = prng.chance(ABORTED_SHARE) ? abortAfter(worker, prng.skewed(0, ABORT_MS_MAX)) : undefined;
+      const signal = prng.chance(ABORTED_SHARE) ? abortAfter(worker, prng.skewed(0, MAX_ABORT_MS)) : undefined;
       const lease = await join(worker, prng.pick(TTLS_MS), signal);
-      await sleep(prng.skewed(0, HOLD_MS_MAX));
+      await sleep(prng.skewed(0, MAX_HOLD_MS));
       await lease.release();
     },
     clientsAtRisk: () => grants.holders,

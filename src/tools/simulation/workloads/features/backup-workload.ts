@@ -24,7 +24,7 @@ const PATH = `${FOLDER}/1`;
 const PADDING = " ".repeat(500);
 const TIMEOUT_MS = 2_000;
 const BACKUP_SHARE = 0.06;
-const CHECK_STEPS_MAX = 100_000_000;
+const MAX_CHECK_STEPS = 100_000_000;
 
 const cell = {
   version: 1,
@@ -139,7 +139,7 @@ export const createBackupWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
         ({ operation, outcome }) =>
           outcome !== null || operation.values.some((value) => value !== null && seen.has(value)),
       );
-      const finding = checkLinearizability(model, relevant, { stepsMax: CHECK_STEPS_MAX });
+      const finding = checkLinearizability(model, relevant, { maxSteps: MAX_CHECK_STEPS });
       if (finding !== null) report("backup-exact", finding.explanation);
     },
   };

@@ -21,15 +21,15 @@ import type { CreateFeatureWorkload } from "./feature.ts";
 type MoveArgs = Parameters<typeof bank.commands.move>[1];
 
 /** More than the initial balance: some transfers are rejected. */
-const AMOUNT_MAX = 120;
-const PLEDGE_MS_MAX = 600;
+const MAX_AMOUNT = 120;
+const MAX_PLEDGE_MS = 600;
 const SUBSCRIBER_SHARE = 0.4;
 /** The share of operations for which the client uses the old version of the state machine. */
 const OLD_CLIENT_SHARE = 0.5;
 /** When a pledge is prolonged shortly before it ends, as a share of its duration. */
 const PROLONG_AT = { min: 0.7, max: 1 };
 const SUSPENDING_SHARE = 0.02;
-const SUSPENDED_MS_MAX = 500;
+const MAX_SUSPENDED_MS = 500;
 
 /** Too few members have the version of the bank, or it has just changed. */
 function ignoreRefusal(error: unknown): void {
@@ -123,7 +123,7 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
   /** Timers fall due during the suspension. If the second call fails, a later one resumes the bank. */
   const suspend = async ({ client, prng, sleep }: Worker): Promise<void> => {
     await client.cluster.suspendMachine(bank.name).catch(ignoreRefusal);
-    await sleep(prng.skewed(0, SUSPENDED_MS_MAX));
+    await sleep(prng.skewed(0, MAX_SUSPENDED_MS));
     await client.cluster.resumeMachine(bank.name).catch(ignoreRefusal);
   };
 
@@ -132,8 +132,8 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
     const isOldClient = prng.chance(OLD_CLIENT_SHARE);
     const api = client.machine(isOldClient ? oldBank : bank);
     const [from, to] = [prng.pick(ACCOUNTS), prng.pick(ACCOUNTS)];
-    const amount = 1 + prng.below(AMOUNT_MAX);
-    const forMs = prng.between(0, PLEDGE_MS_MAX);
+    const amount = 1 + prng.below(MAX_AMOUNT);
+    const forMs = prng.between(0, MAX_PLEDGE_MS);
     const pledge = pledges.get(client);
     const choice = prng.next();
     if (choice < 0.1 && !isOldClient) await move(worker, { from, to, amounts: [amount - 1, 1] }, timeoutMs);

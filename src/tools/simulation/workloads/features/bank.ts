@@ -55,7 +55,7 @@ export interface Books {
 }
 
 /** A small history of changes, so that slow subscribers miss some. */
-const CHANGES_MAX = 20;
+const MAX_CHANGES = 20;
 
 const createState = (): BankState => ({
   accounts: new Map(ACCOUNTS.map((account) => [account, INITIAL_BALANCE])),
@@ -154,7 +154,7 @@ const queries = {
   }),
 };
 
-const changes = changesOf<BankChange>({ countMax: CHANGES_MAX });
+const changes = changesOf<BankChange>({ maxCount: MAX_CHANGES });
 
 export const oldBank = machine({ name: "bank", version: 1, state: createState, commands, queries, changes });
 

@@ -6,7 +6,7 @@ import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 const BARRIER = "barrier";
 const PARTIES = 3;
 const TTLS_MS = [200, 400, 800];
-const WAIT_MS_MAX = 1_500;
+const MAX_WAIT_MS = 1_500;
 
 export const createBarrierWorkload: CreateFeatureWorkload = ({ report }) => {
   /** The number of calls that have passed with each token. */
@@ -29,7 +29,7 @@ export const createBarrierWorkload: CreateFeatureWorkload = ({ report }) => {
   };
 
   return {
-    work: (worker) => pass(worker, { signal: abortAfter(worker, worker.prng.between(0, WAIT_MS_MAX)) }),
+    work: (worker) => pass(worker, { signal: abortAfter(worker, worker.prng.between(0, MAX_WAIT_MS)) }),
     // If a call that has ended still counted, one of these would wait forever.
     finish: async (worker) => void (await Promise.all(Array.from({ length: PARTIES }, () => pass(worker, {})))),
   };

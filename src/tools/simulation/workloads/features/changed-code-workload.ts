@@ -10,7 +10,7 @@ import type { CreateFeatureWorkload } from "./feature.ts";
 
 /** The shares of the starts that change the last commands before them, and that change some of all commands. */
 const EDITED_CHANCES = { last: 0.4, some: 0.3 };
-const LAST_ENTRIES_MAX = 8;
+const MAX_LAST_ENTRIES = 8;
 /** The share of commands that reach the second change. Each of them causes a repair or a refusal. */
 const MARKED_SHARE = 0.03;
 
@@ -39,7 +39,7 @@ export const createChangedCodeWorkload: CreateFeatureWorkload = ({ prng: starts,
     createMachines: () => {
       const end = lastIndex;
       const first = starts.chance(EDITED_CHANCES.last)
-        ? end - starts.below(LAST_ENTRIES_MAX)
+        ? end - starts.below(MAX_LAST_ENTRIES)
         : Number.POSITIVE_INFINITY;
       const changesMarked = starts.chance(EDITED_CHANCES.some);
       const isChanged = (index: number, isMarked: boolean): boolean => {

@@ -9,7 +9,7 @@ import { connectWith, hasKeys } from "./tokens.ts";
 const TIMEOUT_MS = 1_000;
 const TTL_MS = 2_000;
 /** A client that was closed sooner has not given up waiting for its releases. */
-const CLOSE_MS_MAX = 200;
+const MAX_CLOSE_MS = 200;
 
 export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) => {
   let created = 0;
@@ -51,7 +51,7 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     const startMs = nowMs();
     const wasHeld = held.isHeld;
     await own.close();
-    const isReleased = wasHeld && nowMs() - startMs < CLOSE_MS_MAX;
+    const isReleased = wasHeld && nowMs() - startMs < MAX_CLOSE_MS;
     const ended = await waiting;
     if (wasHeld && !hasCode(ended, "CLOSED")) report("calls-answered", `closing ends a call with ${ended}`);
     if (!held.signal.aborted) report("mutual-exclusion", "a closed client believes to hold its lock");

@@ -5,7 +5,7 @@ import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 
 const SHARED = "counters/shared";
-const AMOUNT_MAX = 5;
+const MAX_AMOUNT = 5;
 
 export const createCounterWorkload: CreateFeatureWorkload = ({ report }) => {
   /** The highest value that a call has returned. */
@@ -33,7 +33,7 @@ export const createCounterWorkload: CreateFeatureWorkload = ({ report }) => {
     const prefix = `counters/${++created}/`;
     const counter = client.counter(`${prefix}own`);
     const to = prng.below(100) - 50;
-    await counter.add(AMOUNT_MAX);
+    await counter.add(MAX_AMOUNT);
     await counter.reset(to);
     const afterReset = await counter.add();
     await client.deletePrefix(prefix);
@@ -43,7 +43,7 @@ export const createCounterWorkload: CreateFeatureWorkload = ({ report }) => {
   };
 
   return {
-    work: (worker) => (worker.prng.chance(0.2) ? reset(worker) : add(worker, worker.prng.below(AMOUNT_MAX))),
+    work: (worker) => (worker.prng.chance(0.2) ? reset(worker) : add(worker, worker.prng.below(MAX_AMOUNT))),
     finish: (worker) => add(worker, 0),
   };
 };

@@ -16,10 +16,10 @@ const JOBS = [
 ] as const;
 const INTERVAL_MS = 100;
 const TICK_MS = 500;
-const STEPS_MAX = 3;
-const STEP_MS_MAX = 150;
+const MAX_STEPS = 3;
+const MAX_STEP_MS = 150;
 /** The lock of a process that was killed lasts for 10 seconds. Workers do not wait that long. */
-const WAIT_MS_MAX = 500;
+const MAX_WAIT_MS = 500;
 
 type JobName = (typeof JOBS)[number]["name"];
 
@@ -72,8 +72,8 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
       if (name !== "exclusive" && timeMs < lastMs) report(name, `runs for ${timeMs} after ${lastMs}`);
       job.newest = scheduled;
     }
-    for (let steps = worker.prng.below(STEPS_MAX); steps > 0; steps--) {
-      await worker.sleep(worker.prng.skewed(0, STEP_MS_MAX));
+    for (let steps = worker.prng.below(MAX_STEPS); steps > 0; steps--) {
+      await worker.sleep(worker.prng.skewed(0, MAX_STEP_MS));
       if (holdsLock() && job.newest !== scheduled) report(name, `runs for ${timeMs} and ${job.newest?.timeMs} at once`);
     }
   };
@@ -120,7 +120,7 @@ export const createCronWorkload: CreateFeatureWorkload = (context) => {
     const end = (): void => count(-1);
     call.then(end, end);
     runInBackground(context, worker, call);
-    await Promise.race([call, sleep(WAIT_MS_MAX)]);
+    await Promise.race([call, sleep(MAX_WAIT_MS)]);
   };
 
   /** A time for which no process calls is reported by the next run. */

@@ -22,7 +22,7 @@ interface State {
 }
 
 const KEYS = 5;
-const STEPS_MAX = 8;
+const MAX_STEPS = 8;
 const REJECTED_SHARE = 0.15;
 
 const createState = (): State => ({ map: new Map(), set: new Set(), array: [], object: {}, copies: [] });
@@ -169,7 +169,7 @@ export const createDraftWorkload: CreateFeatureWorkload = ({ log, report }) => {
   return {
     machines: DRAFT_MACHINES,
     work: async ({ client, prng }) => {
-      const length = prng.below(STEPS_MAX);
+      const length = prng.below(MAX_STEPS);
       const steps = Array.from({ length }, () => [prng.below(STEPS.length), prng.below(KEYS)] as const);
       const isRejected = prng.chance(REJECTED_SHARE);
       try {

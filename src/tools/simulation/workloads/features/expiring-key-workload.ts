@@ -8,8 +8,8 @@ import { RegisterChecker } from "./register-checker.ts";
 const PREFIX = "expiring/";
 const KEYS = ["a", "b", "c"].map((name) => PREFIX + name);
 const TTLS_MS = [200, 400, 800];
-const STEPS_MAX = 6;
-const STEP_MS_MAX = 200;
+const MAX_STEPS = 6;
+const MAX_STEP_MS = 200;
 
 const toNumber = (entry: KeyValueEntry | null | undefined): number | null => (entry ? Number(entry.value) : null);
 
@@ -43,7 +43,7 @@ export const createExpiringKeyWorkload: CreateFeatureWorkload = (context) => {
   const count = async ({ client, prng, sleep }: Worker, ttlMs: number): Promise<void> => {
     const key = `${PREFIX}counter ${++written}`;
     await client.increment(key, 1, { ttlMs });
-    await sleep(prng.between(0, STEP_MS_MAX));
+    await sleep(prng.between(0, MAX_STEP_MS));
     const { value, ttlMs: leftMs = Number.POSITIVE_INFINITY } = await client.increment(key, 1, { ttlMs: 2 * ttlMs });
     if (value === 2 && leftMs > ttlMs) context.report("linearizable", `"${key}" has ${leftMs} of ${ttlMs} ms left`);
   };
@@ -53,9 +53,9 @@ export const createExpiringKeyWorkload: CreateFeatureWorkload = (context) => {
     const lease = await client.lease({ ttlMs });
     holders.set(lease, name);
     try {
-      for (let steps = prng.below(STEPS_MAX); steps > 0; steps--) {
+      for (let steps = prng.below(MAX_STEPS); steps > 0; steps--) {
         await (prng.chance(0.4) ? write(worker, { lease }) : read(worker));
-        await sleep(prng.between(0, STEP_MS_MAX));
+        await sleep(prng.between(0, MAX_STEP_MS));
       }
     } finally {
       holders.delete(lease);

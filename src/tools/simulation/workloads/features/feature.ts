@@ -1,6 +1,6 @@
 /** The interface between the workload of one feature, such as locks, and the workload that combines them. */
 
-import { CLOCK_DRIFT_MAX } from "../../../../client/lease.ts";
+import { MAX_CLOCK_DRIFT } from "../../../../client/lease.ts";
 import type { AnyMachine } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import { isUnavailable } from "../../expected-errors.ts";
@@ -66,4 +66,4 @@ export function abortAfter({ process }: Worker, ms: number): AbortSignal {
 
 /** A client whose clock is slower than is allowed may notice too late that it has lost a lock, a lease or a job. */
 export const hasAllowedClock = ({ fastestClock }: WorkloadContext, { process }: Worker): boolean =>
-  1 - process.clockRate / fastestClock <= CLOCK_DRIFT_MAX + ROUNDING;
+  1 - process.clockRate / fastestClock <= MAX_CLOCK_DRIFT + ROUNDING;

@@ -25,7 +25,7 @@ export interface GrantLog {
   onEnd: (name: string) => void;
 }
 
-const WRITE_DELAY_MS_MAX = 500;
+const MAX_WRITE_DELAY_MS = 500;
 
 export class GrantChecker {
   readonly #context: FeatureContext;
@@ -65,7 +65,7 @@ export class GrantChecker {
 
   /** Writes to a store outside of the cluster. The write may arrive after the grant has ended. */
   write({ prng }: Worker, { name, token }: ObservedGrant): void {
-    this.#context.schedule(prng.skewed(0, WRITE_DELAY_MS_MAX), () => this.#checkWrite(name, token));
+    this.#context.schedule(prng.skewed(0, MAX_WRITE_DELAY_MS), () => this.#checkWrite(name, token));
   }
 
   #grantsOf(worker: Worker): Set<ObservedGrant> {

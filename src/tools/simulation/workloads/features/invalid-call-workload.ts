@@ -29,7 +29,7 @@ const CALLS: readonly (readonly [ErrorCode, (client: Client, worker: Worker) => 
   ["INVALID_ARGUMENT", (client) => client.queue(KEY).schedule(KEY, null, { cron: "61 * * * *" })],
   ["INVALID_ARGUMENT", () => machine({ name: "", version: 1, state: () => ({}), commands: {} })],
   ["INVALID_ARGUMENT", () => actor({ name: "", state: () => ({}), methods: {} })],
-  ["BUSY", (client) => client.queue(KEY, { bytesMax: 1 }).push(KEY)],
+  ["BUSY", (client) => client.queue(KEY, { maxBytes: 1 }).push(KEY)],
   ["CONFIG_INVALID", (_, worker) => joinWith(worker, { nodes: [NODE, NODE], allowedOrigins: ["http://a"] })],
   ["CONFIG_INVALID", (_, worker) => joinWith(worker, { nodes: [{ ...NODE, ulr: "" }] })],
 ];

@@ -22,10 +22,10 @@ const ORDERED_TTL_MS = 3_000;
 const TTLS_MS = [200, 400, 800];
 /** The share of clients that stop waiting after some time. */
 const ABORTED_SHARE = 0.3;
-const WAIT_MS_MAX = 1_500;
+const MAX_WAIT_MS = 1_500;
 /** While it holds a grant, a client writes up to 12 times to an external store. */
-const WRITES_MAX = 12;
-const WRITE_INTERVAL_MS_MAX = 200;
+const MAX_WRITES = 12;
+const MAX_WRITE_INTERVAL_MS = 200;
 const OBSERVER_SHARE = 0.3;
 
 const getPermits = (lock: string): number => (lock.endsWith(":semaphore") ? PERMITS : 1);
@@ -37,9 +37,9 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
 
   const use = async (worker: Worker, grant: ObservedGrant): Promise<void> => {
     const { prng, sleep } = worker;
-    for (let writes = prng.below(WRITES_MAX); writes > 0 && !grant.signal.aborted; writes--) {
+    for (let writes = prng.below(MAX_WRITES); writes > 0 && !grant.signal.aborted; writes--) {
       grants.write(worker, grant);
-      await sleep(prng.between(0, WRITE_INTERVAL_MS_MAX));
+      await sleep(prng.between(0, MAX_WRITE_INTERVAL_MS));
     }
   };
 
@@ -123,13 +123,13 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     const { client, prng } = worker;
     const ttlMs = prng.pick(TTLS_MS);
     const name = prng.pick(LOCKS);
-    const signal = prng.chance(ABORTED_SHARE) ? abortAfter(worker, prng.between(0, WAIT_MS_MAX)) : undefined;
+    const signal = prng.chance(ABORTED_SHARE) ? abortAfter(worker, prng.between(0, MAX_WAIT_MS)) : undefined;
     const options = signal === undefined ? { ttlMs } : { ttlMs, signal };
     const choice = prng.next();
     if (choice < 0.05) await checkOrder(worker, name);
     else if (choice < 0.15) await reenter(worker, options);
     else if (choice < 0.2) {
-      await hold(worker, `${name}:lock`, await client.lock(name, { ttlMs, timeoutMs: prng.between(0, WAIT_MS_MAX) }));
+      await hold(worker, `${name}:lock`, await client.lock(name, { ttlMs, timeoutMs: prng.between(0, MAX_WAIT_MS) }));
     } else if (choice < 0.35) await hold(worker, `${name}:lock`, await client.lock(name, options));
     else if (choice < 0.4) await holdForTime(worker, ttlMs);
     else if (choice < 0.5) await hold(worker, `${name}:lock`, await client.tryLock(name, options));

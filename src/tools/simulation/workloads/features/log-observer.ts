@@ -41,7 +41,7 @@ type AroundCommand = (command: Uint8Array, context: ApplyContext, machines: Stat
 const findDefinition = (machine: string): Pick<AnyMachine, "name" | "key"> =>
   BUILT_IN_MACHINES.find(({ name }) => name === machine) ?? { name: machine };
 
-const CHANGES_MAX = 1_000;
+const MAX_CHANGES = 1_000;
 const ROUNDING_MS = 1;
 
 export class LogObserver {
@@ -176,7 +176,7 @@ export class LogObserver {
 
   #reportKeys(machines: StateMachine): void {
     for (const space of this.#spaces) {
-      const query = { op: "changes", prefix: "", fromRevision: space.next, limit: CHANGES_MAX } as const;
+      const query = { op: "changes", prefix: "", fromRevision: space.next, limit: MAX_CHANGES } as const;
       const page = decodeChanges(machines.query(encodeQuery(query, space.name)));
       if (page.type !== "changes") throw new RangeError(`the changes of ${space.name} are ${page.type}`);
       space.next = page.nextRevision;
@@ -206,7 +206,7 @@ export class LogObserver {
         return result.value;
       },
       getChanges: <Change>(fromRevision: number) => {
-        const query = { type: "changes", topic: null, fromRevision, limit: CHANGES_MAX } as const;
+        const query = { type: "changes", topic: null, fromRevision, limit: MAX_CHANGES } as const;
         const page = decodeTypedChanges(machines.query(encodeCall({ name: machine }, query)));
         if (page.type !== "changes") throw new RangeError(`the changes of ${machine} are ${page.type}`);
         return page.changes.map(({ revision, bytes }) => ({ revision, change: decodeValue(bytes) as Change }));

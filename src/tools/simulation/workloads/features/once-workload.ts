@@ -13,7 +13,7 @@ import { GrantChecker, type GrantLog } from "./grant-checker.ts";
 const TTLS_MS = [200, 400, 800];
 /** Longer than most faults, and short enough that every mark is deleted soon after recovery. */
 const REMEMBER_MS = 4_000;
-const DURATION_MS_MAX = 100;
+const MAX_DURATION_MS = 100;
 const FAILED_SHARE = 0.15;
 const ABORTED_SHARE = 0.1;
 /** The number of names that are in use at a time. */
@@ -82,13 +82,13 @@ export const createOnceWorkload: CreateFeatureWorkload = (context) => {
         report(`${name} is done, and runs again with token ${token}`);
       }
       grants.granted(worker, { name, token, signal });
-      await worker.sleep(prng.between(0, DURATION_MS_MAX));
+      await worker.sleep(prng.between(0, MAX_DURATION_MS));
       if (prng.chance(FAILED_SHARE)) throw new JobError();
       runs.push({ token, getAgeMs: context.log.startStopwatch() });
     };
     const caller = new AbortController();
     if (prng.chance(ABORTED_SHARE))
-      process.environment.clock.setTimer(prng.below(DURATION_MS_MAX), () => caller.abort());
+      process.environment.clock.setTimer(prng.below(MAX_DURATION_MS), () => caller.abort());
     const options = { ttlMs: prng.pick(TTLS_MS), rememberMs: REMEMBER_MS, signal: caller.signal };
     const hasRun = await client.once(name, job, options);
     const run = runs.at(-1);

@@ -5,7 +5,7 @@ import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 
 const TOPIC = "room";
-const STAY_MS_MAX = 800;
+const MAX_STAY_MS = 800;
 const MEMBER_SHARE = 0.7;
 
 const format = (ids: Iterable<string>): string => [...ids].sort().join(", ") || "none";
@@ -42,7 +42,7 @@ export const createPresenceWorkload: CreateFeatureWorkload = ({ report }) => {
     start: async (worker) => void lasting.set(await enter(worker), worker),
     work: async (worker) => {
       const presence = await enter(worker);
-      await worker.sleep(worker.prng.between(0, STAY_MS_MAX));
+      await worker.sleep(worker.prng.between(0, MAX_STAY_MS));
       await presence.close();
     },
     findUnreleased: async () => {

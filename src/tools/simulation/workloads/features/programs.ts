@@ -7,12 +7,12 @@ import type { AnyMachine } from "../../../../machine/typed/definition.ts";
 import { bank, oldBank } from "./bank.ts";
 
 /** A small history of changes, so that slow subscribers miss some, and snapshots stay small. */
-const CHANGES_MAX = 20;
+const MAX_CHANGES = 20;
 
 const limitChanges = (machine: AnyMachine | BuiltInMachine): AnyMachine | BuiltInMachine =>
   "create" in machine || machine.changes === undefined
     ? machine
-    : { ...machine, changes: { ...machine.changes, countMax: CHANGES_MAX } };
+    : { ...machine, changes: { ...machine.changes, maxCount: MAX_CHANGES } };
 
 const FEATURES = BUILT_IN_MACHINES.map(limitChanges);
 /** An old program has only the features that need no activation. */

@@ -10,11 +10,11 @@ const INTERVAL_MS = 2_000;
 /** After the clocks have changed: 2024-04-01, 10:00 UTC. */
 const IN_SPRING = { cron: "0 12 1 4 *", timeZone: "Europe/Berlin", nextMs: 1_711_965_600_000 };
 const VISIBLE_MS = 500;
-const WAIT_MS_MAX = 1_000;
+const MAX_WAIT_MS = 1_000;
 const PRIORITIES = [0, 1, 5];
 const JOBS = 3;
 /** After a longer time, a client may have lost a job on its way, and take it again later. */
-const ORDERED_MS_MAX = 5_000;
+const MAX_ORDERED_MS = 5_000;
 
 /** The id of a scheduled job ends with its time. */
 const getTimeMs = ({ id }: Job<unknown>): number => Number(/\d+$/.exec(id)?.[0]);
@@ -27,7 +27,7 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report
   let created = 0;
 
   const take = async (worker: Worker, queue: Queue<unknown>): Promise<Job<unknown>> => {
-    const job = await queue.take({ signal: abortAfter(worker, worker.prng.between(0, WAIT_MS_MAX)) });
+    const job = await queue.take({ signal: abortAfter(worker, worker.prng.between(0, MAX_WAIT_MS)) });
     const timeMs = getTimeMs(job);
     if (timeMs % INTERVAL_MS !== 0 || timeMs > log.latestTimeMs) {
       report("schedule-exact", `the job ${job.id} is added when the leaders' clocks show at most ${log.latestTimeMs}`);
@@ -61,7 +61,7 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report
       const getPassedMs = log.startStopwatch();
       for (let count = 0, lastMs = 0; count < JOBS; count++) {
         const job = await take(worker, queue);
-        if (count > 0 && getTimeMs(job) !== lastMs + INTERVAL_MS && getPassedMs() < ORDERED_MS_MAX) {
+        if (count > 0 && getTimeMs(job) !== lastMs + INTERVAL_MS && getPassedMs() < MAX_ORDERED_MS) {
           report("schedule-exact", `the job ${job.id} follows that of ${lastMs}`);
         }
         lastMs = getTimeMs(job);
@@ -84,14 +84,14 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report
     for (const { item, priority } of pushed) await queue.push(item, { priority });
     let isPaused = true;
     const resume = async (): Promise<void> => {
-      await sleep(prng.between(0, WAIT_MS_MAX / 4));
+      await sleep(prng.between(0, MAX_WAIT_MS / 4));
       isPaused = false;
       await queue.resume();
     };
     const takeAll = async (): Promise<void> => {
-      for await (const job of queue.jobs({ signal: abortAfter(worker, WAIT_MS_MAX) })) {
+      for await (const job of queue.jobs({ signal: abortAfter(worker, MAX_WAIT_MS) })) {
         if (isPaused) report("queue-exact", "a paused queue gives out a job");
-        if (job.item !== expected.shift() && getPassedMs() < ORDERED_MS_MAX) {
+        if (job.item !== expected.shift() && getPassedMs() < MAX_ORDERED_MS) {
           report("queue-exact", `a queue gives out job ${job.item} of ${JSON.stringify(pushed)} too early`);
         }
         await job.ack();

@@ -6,12 +6,12 @@ import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload, hasAllowedClock } from "./feature.ts";
 
 const QUEUE = "work";
-const OPTIONS = { visibleMs: 600, attemptsMax: 3 };
+const OPTIONS = { visibleMs: 600, maxAttempts: 3 };
 const BACKOFF_MS = 100;
-const DELAY_MS_MAX = 500;
-const WAIT_MS_MAX = 1_200;
-const STEPS_MAX = 5;
-const STEP_MS_MAX = 250;
+const MAX_DELAY_MS = 500;
+const MAX_WAIT_MS = 1_200;
+const MAX_STEPS = 5;
+const MAX_STEP_MS = 250;
 /** Longer than a simulation. */
 const DEDUPLICATION_MS = Number.MAX_SAFE_INTEGER;
 const KEEP_ALL = { removeOnComplete: false, removeOnFail: false };
@@ -52,21 +52,21 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
       report(id, `runs with the item ${item}, but was not added`);
       return token;
     }
-    if (attempt > OPTIONS.attemptsMax) report(id, `has attempt ${attempt}`);
+    if (attempt > OPTIONS.maxAttempts) report(id, `has attempt ${attempt}`);
     if (token > job.token && !job.mayBeDue()) context.report("timer-safety", `job ${id} runs before its delay is over`);
     if (token > job.token) job.mayBeDue = () => true;
     job.token = Math.max(job.token, token);
     context.count("grants");
-    for (let steps = worker.prng.below(STEPS_MAX); steps >= 0; steps--) {
+    for (let steps = worker.prng.below(MAX_STEPS); steps >= 0; steps--) {
       checkHolder(worker, taken, job);
-      if (steps > 0) await worker.sleep(worker.prng.skewed(0, STEP_MS_MAX));
+      if (steps > 0) await worker.sleep(worker.prng.skewed(0, MAX_STEP_MS));
     }
     if (worker.prng.chance(0.2)) await taken.progress(attempt);
     if (!worker.prng.chance(FAILURE_SHARE)) return token;
     // If the cluster does not learn of the failure, the job returns after `visibleMs`, which is longer.
     const getPassedMs = log.startStopwatch();
     await taken.extend();
-    if (isBackoffChecked && !signal.aborted && token === job.token && attempt < OPTIONS.attemptsMax) {
+    if (isBackoffChecked && !signal.aborted && token === job.token && attempt < OPTIONS.maxAttempts) {
       job.mayBeDue = () => getPassedMs() >= BACKOFF_MS * 2 ** (attempt - 1);
     }
     throw new Error("failed on purpose");
@@ -84,9 +84,9 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
 
   const workForAWhile = async (worker: Worker): Promise<void> => {
     const { prng, sleep } = worker;
-    const options = prng.chance(0.3) ? { timeoutMs: prng.between(0, STEP_MS_MAX) } : {};
+    const options = prng.chance(0.3) ? { timeoutMs: prng.between(0, MAX_STEP_MS) } : {};
     const running = startWorker(worker, (job) => run(worker, job, !("timeoutMs" in options)));
-    await sleep(prng.between(0, WAIT_MS_MAX));
+    await sleep(prng.between(0, MAX_WAIT_MS));
     await running.close(options);
   };
 
@@ -104,7 +104,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
 
   const push = async (worker: Worker): Promise<void> => {
     const { prng } = worker;
-    const [id, delayMs] = [`${jobs.size}`, prng.chance(0.6) ? 0 : prng.between(0, DELAY_MS_MAX)];
+    const [id, delayMs] = [`${jobs.size}`, prng.chance(0.6) ? 0 : prng.between(0, MAX_DELAY_MS)];
     const getPassedMs = log.startStopwatch();
     const mayBeDue = (): boolean => getPassedMs() >= delayMs;
     const job: ObservedJob = { isPushed: false, mayBeDiscarded: false, isDone: false, token: 0, mayBeDue };
@@ -118,20 +118,20 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
       await getQueue(worker).discard(id);
       return;
     }
-    await awaitResult(worker, id, job, abortAfter(worker, prng.between(0, WAIT_MS_MAX)));
+    await awaitResult(worker, id, job, abortAfter(worker, prng.between(0, MAX_WAIT_MS)));
     if ((await getQueue(worker).push(id, { deduplication })) !== id) report(id, "is added twice");
   };
 
   const retryFailed = async (worker: Worker): Promise<void> => {
     for (const { id, attemptsMade } of await getQueue(worker).getJobs({ state: "failed" })) {
-      if (attemptsMade !== OPTIONS.attemptsMax) report(id, `has failed after ${attemptsMade} attempts`);
+      if (attemptsMade !== OPTIONS.maxAttempts) report(id, `has failed after ${attemptsMade} attempts`);
       await getQueue(worker).retry(id);
     }
   };
 
   const checkEvent = (event: QueueEvent): void => {
     const job = jobs.get(event.id);
-    const isWrong = event.type === "failed" && event.willRetry === (event.attempt === OPTIONS.attemptsMax);
+    const isWrong = event.type === "failed" && event.willRetry === (event.attempt === OPTIONS.maxAttempts);
     if (job === undefined || job.token === 0 || isWrong) report(event.id, `has the event ${JSON.stringify(event)}`);
     else if (event.type === "completed") job.isDone = true;
   };

@@ -12,15 +12,15 @@ const QUEUE = "q";
 const EMPTY_QUEUE = "empty";
 /** The times in which a job has to be acknowledged. */
 const VISIBLE_MS = [200, 400, 800];
-const ATTEMPTS_MAX = 3;
-const DELAY_MS_MAX = 300;
+const MAX_ATTEMPTS = 3;
+const MAX_DELAY_MS = 300;
 const PRIORITIES = [0, 0, 1, 5];
-const WAIT_MS_MAX = 1_000;
-const WRITES_MAX = 8;
-const WRITE_INTERVAL_MS_MAX = 150;
+const MAX_WAIT_MS = 1_000;
+const MAX_WRITES = 8;
+const MAX_WRITE_INTERVAL_MS = 150;
 const EXTENSION_SHARE = 0.3;
 /** How long a client continues after it has lost its job. */
-const LATE_MS_MAX = 300;
+const MAX_LATE_MS = 300;
 /** The share of jobs that are acknowledged. Others are returned, or abandoned. */
 const ACKNOWLEDGED_SHARE = 0.6;
 const RETURNED_SHARE = 0.2;
@@ -32,25 +32,25 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
 
   const use = async (worker: Worker, job: Job<number>, grant: ObservedGrant): Promise<void> => {
     const { prng, sleep } = worker;
-    for (let writes = prng.below(WRITES_MAX); writes > 0 && !grant.signal.aborted; writes--) {
+    for (let writes = prng.below(MAX_WRITES); writes > 0 && !grant.signal.aborted; writes--) {
       grants.write(worker, grant);
-      await sleep(prng.between(0, WRITE_INTERVAL_MS_MAX));
+      await sleep(prng.between(0, MAX_WRITE_INTERVAL_MS));
       if (prng.chance(EXTENSION_SHARE) && !grant.signal.aborted) await job.extend();
     }
   };
 
   const take = async (worker: Worker, queue: Queue<number>): Promise<void> => {
     const { prng, sleep } = worker;
-    const job = await queue.take({ signal: abortAfter(worker, prng.between(0, WAIT_MS_MAX)) });
+    const job = await queue.take({ signal: abortAfter(worker, prng.between(0, MAX_WAIT_MS)) });
     const grant = { name: getJobName(job.id), token: job.token, signal: job.signal };
     grants.granted(worker, grant);
     await use(worker, job, grant);
     // A client that ignores its signal may acknowledge a job that another one has taken since.
-    if (job.signal.aborted) await sleep(prng.between(0, LATE_MS_MAX));
+    if (job.signal.aborted) await sleep(prng.between(0, MAX_LATE_MS));
     const choice = prng.next();
     if (choice < ACKNOWLEDGED_SHARE) await job.ack();
     else if (choice < ACKNOWLEDGED_SHARE + RETURNED_SHARE) {
-      const delay = { delayMs: prng.between(0, DELAY_MS_MAX) };
+      const delay = { delayMs: prng.between(0, MAX_DELAY_MS) };
       const returned = prng.chance(0.3) ? job.moveToDelayed(delay) : job.nack(prng.chance(0.5) ? {} : delay);
       grants.released(worker, grant);
       await returned;
@@ -60,11 +60,11 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
   return {
     work: async (worker) => {
       const { client, prng } = worker;
-      const queue = client.queue<number>(QUEUE, { visibleMs: prng.pick(VISIBLE_MS), attemptsMax: ATTEMPTS_MAX });
+      const queue = client.queue<number>(QUEUE, { visibleMs: prng.pick(VISIBLE_MS), maxAttempts: MAX_ATTEMPTS });
       if (prng.chance(0.05)) await take(worker, client.queue(EMPTY_QUEUE));
       else if (prng.chance(0.5)) await take(worker, queue);
       else {
-        const delayMs = prng.chance(0.7) ? 0 : prng.between(0, DELAY_MS_MAX);
+        const delayMs = prng.chance(0.7) ? 0 : prng.between(0, MAX_DELAY_MS);
         await queue.push(++pushed, { delayMs, priority: prng.pick(PRIORITIES) });
       }
     },

@@ -9,8 +9,8 @@ const SERVICE = "api";
 const SHARED_ID = "shared";
 const TTLS_MS = [200, 400, 800];
 const LASTING_TTL_MS = 1_000;
-const STEPS_MAX = 5;
-const STEP_MS_MAX = 300;
+const MAX_STEPS = 5;
+const MAX_STEP_MS = 300;
 
 const format = (instances: readonly Pick<Instance, "id" | "address" | "token">[]): string =>
   instances
@@ -58,10 +58,10 @@ export const createRegistryWorkload: CreateFeatureWorkload = (context) => {
       const options = { id: `${++created}`, address: name, meta, ttlMs: prng.pick(TTLS_MS) };
       const registration = await client.register(SERVICE, options);
       try {
-        for (let steps = prng.below(STEPS_MAX); steps > 0; steps--) {
+        for (let steps = prng.below(MAX_STEPS); steps > 0; steps--) {
           if (prng.chance(0.3)) await registration.update(++meta);
           await checkListed(worker, registration, meta);
-          await sleep(prng.between(0, STEP_MS_MAX));
+          await sleep(prng.between(0, MAX_STEP_MS));
         }
       } finally {
         await registration.unregister();

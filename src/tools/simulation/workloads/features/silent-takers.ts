@@ -5,24 +5,24 @@ import type { Worker } from "../../workload.ts";
 import { abortAfter, type FeatureContext } from "./feature.ts";
 
 const QUEUE = "silent";
-const CLIENTS_MAX = 4;
+const MAX_CLIENTS = 4;
 const TAKERS_PER_CLIENT = 3;
 /** Far less than the time to live of their lease. */
-const WAIT_MS_MAX = 10_000;
+const MAX_WAIT_MS = 10_000;
 const TTL_MS = 60_000;
 
 /** Checks that they do not hold up a job, whether they stay or leave. For a cluster without faults. */
 export async function checkSilentTakers({ report }: FeatureContext, worker: Worker): Promise<void> {
   const { client, prng } = worker;
   const lease = await client.lease({ ttlMs: TTL_MS });
-  const clients = 1 + prng.below(CLIENTS_MAX);
+  const clients = 1 + prng.below(MAX_CLIENTS);
   const wait = (_: unknown, i: number): Promise<unknown> => {
     const taker = { queue: QUEUE, taker: `${i}`, client: `${i % clients}` };
-    return client.machine(queues).take({ ...taker, wait: true, visibleMs: TTL_MS, attemptsMax: 1 }, { lease });
+    return client.machine(queues).take({ ...taker, wait: true, visibleMs: TTL_MS, maxAttempts: 1 }, { lease });
   };
   await Promise.all(Array.from({ length: clients * TAKERS_PER_CLIENT }, wait));
   const queue = client.queue(QUEUE);
-  const taken = queue.take({ signal: abortAfter(worker, WAIT_MS_MAX) }).catch(() => null);
+  const taken = queue.take({ signal: abortAfter(worker, MAX_WAIT_MS) }).catch(() => null);
   await Promise.all([queue.push(null), prng.chance(0.5) ? lease.release() : null]);
   const job = await taken;
   if (job?.attempt !== 1) report("queue-exact", "a job waits for takers that do not answer, or has lost an attempt");

@@ -8,11 +8,11 @@ import type { Moment } from "../../checkers/timeline.ts";
 import type { WorkloadContext } from "../../workload.ts";
 
 /** Longer timers need not fire before the run ends. */
-const AWAITED_DELAY_MS_MAX = 5_000;
+const MAX_AWAITED_DELAY_MS = 5_000;
 /** Exceeds the interval between ticks. */
-const ROUND_MS_MIN = 10;
+const MIN_ROUND_MS = 10;
 /** A tick may be on its way when a timer falls due, and the next one may wait for the end of a leadership transfer. */
-const ROUNDS_MAX = 4;
+const MAX_ROUNDS = 4;
 
 interface Timer {
   readonly set: Moment;
@@ -71,14 +71,14 @@ export class TimerChecker {
     }
     count("timersFired");
     const { set, delayMs, isMonotonic } = timer;
-    const passedMs = isMonotonic ? (now.atMs - set.atMs) * fastestClock + 1 : now.elapsedMsMax - set.elapsedMsMax;
+    const passedMs = isMonotonic ? (now.atMs - set.atMs) * fastestClock + 1 : now.maxElapsedMs - set.maxElapsedMs;
     if (passedMs < delayMs)
       report("timer-safety", `the timer ${id} fires after ${passedMs.toFixed(0)} of ${delayMs} ms`);
   }
 
   /** Returns a description of a timer that has to fire before the run ends, or null. */
   findPending(): string | null {
-    const isAwaited = ({ delayMs, lease }: Timer): boolean => lease === undefined && delayMs <= AWAITED_DELAY_MS_MAX;
+    const isAwaited = ({ delayMs, lease }: Timer): boolean => lease === undefined && delayMs <= MAX_AWAITED_DELAY_MS;
     const [id, timer] = [...this.#timers].find(([, one]) => isAwaited(one)) ?? [];
     return timer === undefined ? null : `the timer ${id}, of ${timer.delayMs} ms, has not fired`;
   }
@@ -87,7 +87,7 @@ export class TimerChecker {
     if (this.#last === null) return;
     const last = this.#last.moment;
     const passedMs = elapsedMs - this.#last.elapsedMs;
-    const [minMs, maxMs] = [moment.elapsedMsMin - last.elapsedMsMin, moment.elapsedMsMax - last.elapsedMsMax];
+    const [minMs, maxMs] = [moment.minElapsedMs - last.minElapsedMs, moment.maxElapsedMs - last.maxElapsedMs];
     if (passedMs >= Math.floor(minMs) && passedMs <= Math.ceil(maxMs)) return;
     const expected = `${minMs.toFixed(0)} to ${maxMs.toFixed(0)} ms`;
     const detail = `${passedMs} ms elapse between entries ${last.index} and ${moment.index}, instead of ${expected}`;
@@ -97,15 +97,15 @@ export class TimerChecker {
   #checkOverdue(now: Moment): void {
     const { number: last = 0, start } = this.#round ?? {};
     const isNewTerm = start?.term !== now.term;
-    if (!isNewTerm && (now.appliedIndex < start.index || now.clockMs < start.clockMs + ROUND_MS_MIN)) return;
+    if (!isNewTerm && (now.appliedIndex < start.index || now.clockMs < start.clockMs + MIN_ROUND_MS)) return;
     const number = isNewTerm ? last : last + 1;
     this.#round = { number, start: now };
     for (const [id, timer] of this.#timers) {
       const { set, delayMs, isMonotonic, lease } = timer;
-      const startMs = Math.max(set.uptimeMsMin, lease === undefined ? 0 : this.#context.timeline.renewedAt(lease));
-      const passedMs = isMonotonic ? now.uptimeMsMin - startMs : now.elapsedMsMin - set.elapsedMsMin;
+      const startMs = Math.max(set.minUptimeMs, lease === undefined ? 0 : this.#context.timeline.renewedAt(lease));
+      const passedMs = isMonotonic ? now.minUptimeMs - startMs : now.minElapsedMs - set.minElapsedMs;
       timer.dueRound = passedMs <= delayMs + 1 ? undefined : (timer.dueRound ?? number);
-      if (timer.dueRound === undefined || number - timer.dueRound < ROUNDS_MAX) continue;
+      if (timer.dueRound === undefined || number - timer.dueRound < MAX_ROUNDS) continue;
       const late = `after ${passedMs.toFixed(0)} of ${delayMs} ms`;
       if (lease === undefined) this.#context.report("timer-on-time", `the timer ${id} has not fired ${late}`);
       else this.#context.report("lease-on-time", `the lease of ${id} has not ended ${late}`);

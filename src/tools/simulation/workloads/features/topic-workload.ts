@@ -5,7 +5,7 @@ import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 
 const TOPIC = "news";
-const LISTEN_MS_MAX = 600;
+const MAX_LISTEN_MS = 600;
 /** The time in which a client reports a gap that it has noticed before a message. */
 const GAP_DELAY_MS = 10;
 
@@ -86,7 +86,7 @@ export const createTopicWorkload: CreateFeatureWorkload = ({ report }) => {
   const listen = async (worker: Worker): Promise<void> => {
     const { subscriber, close } = await subscribe(worker);
     try {
-      await worker.sleep(worker.prng.between(0, LISTEN_MS_MAX));
+      await worker.sleep(worker.prng.between(0, MAX_LISTEN_MS));
       const acknowledged = messages.slice(subscriber.since.number).filter(({ term }) => term !== null);
       const own = await publish(worker);
       await worker.sleep(GAP_DELAY_MS);

@@ -6,17 +6,17 @@ import type { Prng } from "../../engine/prng.ts";
 /** Few other commands use these keys: the more keys are checked together, the harder is the check for linearizability. */
 export const TRANSACTION_KEYS = ["x", "y"] as const;
 
-const COMPARISONS_MAX = 2;
-const OPERATIONS_MAX = 4;
+const MAX_COMPARISONS = 2;
+const MAX_OPERATIONS = 4;
 /** How far a compared revision lies behind the newest one, at most. */
-const REVISION_LAG_MAX = 12;
+const MAX_REVISION_LAG = 12;
 
 /**
  * @param value the value to write
  * @param revision approximately the newest revision
  */
 export function createTransaction(prng: Prng, value: string, revision: number): Transaction {
-  const comparisons = Array.from({ length: prng.below(COMPARISONS_MAX + 1) }, () =>
+  const comparisons = Array.from({ length: prng.below(MAX_COMPARISONS + 1) }, () =>
     createComparison(prng, value, revision),
   );
   return { if: comparisons, then: createOperations(prng, value), else: createOperations(prng, value) };
@@ -24,7 +24,7 @@ export function createTransaction(prng: Prng, value: string, revision: number): 
 
 function createComparison(prng: Prng, value: string, newestRevision: number): Comparison {
   const key = prng.pick(TRANSACTION_KEYS);
-  const revision = Math.max(0, newestRevision - prng.below(REVISION_LAG_MAX));
+  const revision = Math.max(0, newestRevision - prng.below(MAX_REVISION_LAG));
   switch (prng.below(6)) {
     case 0:
       return { key, exists: prng.chance(0.7) };
@@ -44,7 +44,7 @@ function createComparison(prng: Prng, value: string, newestRevision: number): Co
 /** A transaction writes each key at most once, but may read it any number of times. */
 function createOperations(prng: Prng, value: string): TransactionOperation[] {
   const written = new Set<string>();
-  return Array.from({ length: 1 + prng.below(OPERATIONS_MAX) }, (): TransactionOperation => {
+  return Array.from({ length: 1 + prng.below(MAX_OPERATIONS) }, (): TransactionOperation => {
     const key = prng.pick(TRANSACTION_KEYS);
     const kind = written.has(key) ? 0 : prng.below(6);
     if (kind === 0) return { get: key };

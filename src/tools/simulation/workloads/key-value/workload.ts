@@ -38,16 +38,16 @@ const READS_OF_READERS = 0.95;
 const WATCH_SHARE = 0.4;
 const WATCHED_PREFIXES = ["", ...KEYS, ...TRANSACTION_KEYS, "counter"];
 /** A small history of changes, so that slow watches miss some. */
-const CHANGE_LIMITS = { countMax: 20, bytesMax: 64 * 1024 };
+const CHANGE_LIMITS = { maxCount: 20, maxBytes: 64 * 1024 };
 const LEASE_READ_SHARE = 0.7;
 const FOLLOWER_READ_SHARE = 0.3;
 /** The share of transactions that depend on a previous read. */
 const CONDITIONAL_TRANSACTION_SHARE = 0.3;
-const STALE_READ_TIMEOUT_MS_MAX = 600;
+const MAX_STALE_READ_TIMEOUT_MS = 600;
 /** Calls may end after their timeout by this time, in addition to the inaccuracy of the client's clock. */
 const TIMEOUT_TOLERANCE_MS = 1;
 /** Enough for histories with many unknown outcomes. */
-const CHECK_STEPS_MAX = 100_000_000;
+const MAX_CHECK_STEPS = 100_000_000;
 
 interface StaleRead {
   readonly key: string;
@@ -153,7 +153,7 @@ export function keyValueWorkload({
         else if (choice === 0 && prng.chance(0.5)) {
           await run(() => client.get(probes.createKey(), { ...options, ...randomConsistency(worker) }));
         } else if (choice < 0.25) await run(() => recorded.get(key, { ...options, ...randomConsistency(worker) }));
-        else if (choice < 0.4) await readStale(worker, key, Math.min(options.timeoutMs, STALE_READ_TIMEOUT_MS_MAX));
+        else if (choice < 0.4) await readStale(worker, key, Math.min(options.timeoutMs, MAX_STALE_READ_TIMEOUT_MS));
         else if (choice < 0.43) {
           const large = value.repeat(LARGE_VALUE_REPETITIONS);
           await run(() => client.put(`bulk/${prng.below(LARGE_KEYS)}`, large, options));
@@ -187,7 +187,7 @@ export function keyValueWorkload({
       if (probes.error !== null) report("linearizable", probes.error);
       if (watches.error !== null) report("watch-exact", watches.error);
       // A history that cannot be decided counts as a violation, because it proves nothing.
-      const finding = checkLinearizability(keyValueModel, history.calls, { stepsMax: CHECK_STEPS_MAX });
+      const finding = checkLinearizability(keyValueModel, history.calls, { maxSteps: MAX_CHECK_STEPS });
       if (finding !== null) report("linearizable", finding.explanation);
       const commands = history.calls.filter(({ operation }) => operation.op !== "get");
       const wrongOrder = checkClientOrder(commands, getStoreSpan);
