@@ -30,14 +30,14 @@ export {
   type ActorClient,
   type ActorContext,
   type ActorOptions,
-  actor,
+  defineActor,
 } from "./features/actors/definition.ts";
 export type { AwakeActorStatus } from "./features/actors/messages.ts";
 export type { ActorProcess, ActorsStatus, SetAsideCall } from "./features/actors/status.ts";
 export type { BarrierOptions } from "./features/barrier/client.ts";
 export * from "./features/base-exports.ts";
 export type { Client } from "./features/client.ts";
-export type { ConnectOptions, TokenOptions } from "./features/options.ts";
+export type { AccessTokenOptions, ConnectOptions } from "./features/options.ts";
 export type { QueueEvent } from "./features/queue/events.ts";
 export type { AckOptions, Job, MoveToDelayedOptions, NackOptions } from "./features/queue/job.ts";
 export type {

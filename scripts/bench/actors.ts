@@ -6,7 +6,7 @@ import { readdirSync, statSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import { Option } from "commander";
-import { actor, type Client, connect } from "../../src/client.ts";
+import { type Client, connect, defineActor } from "../../src/client.ts";
 import { type Config, readConfig } from "../../src/platform/config/index.ts";
 import { table } from "../../src/tools/cli/console/index.ts";
 import { connectToCluster } from "../../src/tools/cli/processes/cluster.ts";
@@ -40,7 +40,7 @@ const CONNECTIONS = 10;
 const OUTSTANDING = 50;
 const MIB = 1_024 * 1_024;
 
-const counter = actor({
+const counter = defineActor({
   name: "counter",
   state: () => ({ sum: 0 }),
   methods: { add: ({ state }) => ++state.sum, sum: ({ state }) => state.sum, process: () => process.pid },

@@ -6,13 +6,13 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
-import { changesOf, join, machine, Rejection } from "../../src/index.ts"; // In your program: "conclave".
+import { defineChanges, defineMachine, join, Rejection } from "../../src/index.ts"; // In your program: "conclave".
 
-const bank = machine({
+const bank = defineMachine({
   name: "bank",
   version: 1,
   state: () => ({ accounts: new Map() }),
-  changes: changesOf(),
+  changes: defineChanges(),
   commands: {
     open(state, { name, balance }) {
       if (state.accounts.has(name)) throw new Rejection("ACCOUNT_EXISTS");

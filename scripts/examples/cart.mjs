@@ -8,9 +8,9 @@
  */
 
 import { createServer } from "node:http";
-import { actor, connect } from "../../src/client.ts"; // In your program: "conclave/client".
+import { connect, defineActor } from "../../src/client.ts"; // In your program: "conclave/client".
 
-const cart = actor({
+const cart = defineActor({
   name: "cart",
   state: () => ({ items: new Map() }),
   methods: {

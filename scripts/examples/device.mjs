@@ -5,12 +5,12 @@
  */
 
 import { setTimeout } from "node:timers/promises";
-import { actor } from "../../src/client.ts"; // In your program: "conclave/client".
+import { defineActor } from "../../src/client.ts"; // In your program: "conclave/client".
 import { testCluster } from "../../src/tools/testing/index.ts"; // In production: `join` or `connect`.
 
 const SILENCE_MS = 500;
 
-const device = actor({
+const device = defineActor({
   name: "device",
   state: () => ({ isOnline: false, reported: {}, desired: {} }),
   methods: {

@@ -9,7 +9,7 @@ import { createServer } from "node:http";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as v from "valibot";
-import { actor, createKey, join, Rejection } from "../../src/index.ts"; // In your program: "conclave".
+import { createKey, defineActor, join, Rejection } from "../../src/index.ts"; // In your program: "conclave".
 
 /** An edit replaces the text from `start` to `end` with `insert`. */
 const apply = (text, { start, end, insert }) => text.slice(0, start) + insert + text.slice(end);
@@ -20,7 +20,7 @@ const move = (edit, { start, end, insert }) => {
 };
 
 const whole = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
-const document = actor({
+const document = defineActor({
   name: "document",
   state: () => ({ text: "", revision: 0, edits: [] }),
   args: { edit: v.tuple([whole, v.object({ start: whole, end: whole, insert: v.string() })]) },
@@ -60,7 +60,7 @@ const running = own.map(async ({ id, url }) => {
   const server = createServer();
   const node = await join({ id, config, keys, dataDir, actors: [document], server });
   server.on("request", (request, response) => {
-    if (request.url === "/token") return response.end(node.client.token(grant));
+    if (request.url === "/token") return response.end(node.client.accessToken(grant));
     const [type, content] = FILES[request.url] ?? ["text/plain", "not found"];
     response.setHeader("content-type", type).end(content);
   });

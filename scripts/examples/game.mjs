@@ -5,12 +5,12 @@
  */
 
 import { setTimeout } from "node:timers/promises";
-import { actor } from "../../src/client.ts"; // In your program: "conclave/client".
+import { defineActor } from "../../src/client.ts"; // In your program: "conclave/client".
 import { testCluster } from "../../src/tools/testing/index.ts"; // In production: `join` or `connect`.
 
 const [PLAYERS, GOAL, TICK_MS] = [2, 20, 100];
 
-const race = actor({
+const race = defineActor({
   name: "race",
   state: () => ({ players: new Map(), ticks: 0, winner: null }),
   methods: {

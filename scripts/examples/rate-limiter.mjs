@@ -8,7 +8,7 @@ import { connect, hasCode } from "../../src/index.ts"; // In your program: "conc
 
 const client = await connect({ nodes: (process.env["NODES"] ?? "ws://127.0.0.1:7101").split(",") });
 /** Each user can make three requests at once, and three more per minute. */
-const limiter = client.rateLimiter("example", { limit: 3, perMs: 60_000 });
+const limiter = client.rateLimiter("example", { limit: 3, windowMs: 60_000 });
 
 const server = createServer(async (request, response) => {
   const user = request.headers["x-user"]?.toString() ?? request.socket.remoteAddress ?? "";

@@ -129,7 +129,7 @@ export function recordSpans({ context, trace }: OpenTelemetryApi): () => void {
     ),
     recordChannel(tracing.apply, "end", (command) => {
       const attributes = { ...attributesOf(command), "conclave.node": command.node };
-      const options = { kind: Kind.server, attributes, ...(command.ran && { startTime: command.ran.startMs }) };
+      const options = { kind: Kind.server, attributes, ...(command.ran && { startTime: command.ran.startedAt }) };
       return tracer.startSpan(`apply ${nameOf(command)}`, options, contextOf(command.traceparent));
     }),
   ];
@@ -178,7 +178,7 @@ function endSpan(span: Span, { attempts, index, error, ran }: Outcome): void {
     span.setAttributes({ "error.type": hasErrorCode ? error.code : "_OTHER" });
     span.setStatus({ code: STATUS_ERROR, message: messageOf(error) });
   }
-  span.end(ran?.endMs);
+  span.end(ran?.endedAt);
 }
 
 type Call = Pick<TraceContexts["conclave.query"], "machine" | "name" | "keys">;

@@ -124,7 +124,7 @@ export class ExecutionError extends Error {
  * import { type Lock, Redlock } from "conclave/adapters/redlock";
  *
  * const lock: Lock = await new Redlock(client).acquire(["accounts/ann", "accounts/bob"], 5_000);
- * await client.put("transfer", `written with token ${lock.token}`);
+ * await client.put("transfer", `written with token ${lock.fencingToken}`);
  * await lock.release();
  * ```
  */

@@ -161,10 +161,10 @@ export class ClusterAdmin {
    *
    * @example
    * ```ts
-   * import { machine } from "conclave";
+   * import { defineMachine } from "conclave";
    * import { testCluster } from "conclave/testing";
    *
-   * const tally = machine({ name: "tally", version: 1, state: () => ({ n: 0 }), commands: { add: (state) => ++state.n } });
+   * const tally = defineMachine({ name: "tally", version: 1, state: () => ({ n: 0 }), commands: { add: (state) => ++state.n } });
    * await using test = await testCluster({ machines: [tally] });
    * await test.client.machine(tally).add();
    * await test.client.cluster.suspendMachine("tally");

@@ -230,7 +230,7 @@ const MAX_RELEASE_MS = 5_000;
 
 export class LeaseHandle implements Lease {
   /** Set by `Leases.grant`. */
-  token = 0;
+  fencingToken = 0;
   readonly number: number;
   readonly signal: AbortSignal;
   readonly #lease: SharedLease;

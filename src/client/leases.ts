@@ -103,7 +103,7 @@ export class Leases {
         return backend.token(id, signal);
       }),
     );
-    lease.token = result;
+    lease.fencingToken = result;
     return lease;
   }
 

@@ -84,7 +84,7 @@ export const LEASE_OPTIONS: OptionTypes<LeaseOptions> = { ttlMs: "number?", sign
 /** A lease, which is renewed until it is released. Commands that get it as an option can attach things to it. */
 export interface Lease {
   /** Larger than that of every earlier lease. */
-  readonly token: number;
+  readonly fencingToken: number;
   /**
    * Aborted before the cluster ends the attachments: with `LOST` if the lease could not be renewed in time, and with
    * `RELEASED`. Reading `signal.aborted` checks the clock, while the `abort` event is late after a pause of the

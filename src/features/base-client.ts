@@ -37,12 +37,12 @@ import {
   type Lock,
   type LockOptions,
   Locks,
-  RUN_ON_LEADER_OPTIONS,
+  RUN_SINGLETON_OPTIONS,
   SEMAPHORE_OPTIONS,
   type SemaphoreOptions,
   TRY_LOCK_OPTIONS,
 } from "./lock/client.ts";
-import { ONCE_OPTIONS, type OnceOptions, once } from "./once/client.ts";
+import { ONCE_OPTIONS, type OnceOptions, runOnce } from "./once/client.ts";
 import { RATE_LIMIT_OPTIONS, type RateLimiter, rateLimiter } from "./rate-limit/client.ts";
 import type { RateLimit } from "./rate-limit/machine.ts";
 import {
@@ -291,7 +291,7 @@ export abstract class BaseClient implements KeyValueStore {
    * @example
    * ```ts
    * await using lock = await client.lock("invoices", { ttlMs: 5_000 });
-   * if (!lock.signal.aborted) await client.put("invoices/7", `written with token ${lock.token}`);
+   * if (!lock.signal.aborted) await client.put("invoices/7", `written with token ${lock.fencingToken}`);
    * ```
    *
    * @throws ConclaveError `TIMEOUT`, `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if an argument is out of range
@@ -368,26 +368,28 @@ export abstract class BaseClient implements KeyValueStore {
    * Runs a function in one of all the processes that call this: in the one that is elected. If that fails, another one takes over,
    * by default within ten seconds. The function must stop when its signal is aborted; it runs again when this process is elected
    * again. When it returns or throws, the call ends, and another process is elected: it runs the function as well. For a job that
-   * should run only once, use `once`.
+   * should run only once, use `runOnce`.
    *
    * When this client is closed, another process is elected as soon as the function has ended, or after `ttlMs` if that
    * takes more than half a second. The call then returns undefined.
    *
    * @example
    * ```ts
-   * await client.runOnLeader("mailer", async ({ signal }) => {
+   * await client.runSingleton("mailer", async ({ signal }) => {
    *   for await (const mail of outbox(signal)) await send(mail);
    * });
    * ```
    *
    * @throws any error of the function; ConclaveError `ABORTED`, `CLOSED`
    */
-  runOnLeader<T>(
+  runSingleton<T>(
     name: string,
     run: (context: LeaderContext) => Promise<T> | T,
     options: ElectOptions = {},
   ): Promise<T | undefined> {
-    return rejectInvalid("runOnLeader", options, RUN_ON_LEADER_OPTIONS) ?? this.#locks.runOnLeader(name, run, options);
+    return (
+      rejectInvalid("runSingleton", options, RUN_SINGLETON_OPTIONS) ?? this.#locks.runSingleton(name, run, options)
+    );
   }
 
   /**
@@ -403,15 +405,15 @@ export abstract class BaseClient implements KeyValueStore {
    * ```ts
    * const today = new Date().toISOString().slice(0, 10);
    * const job = () => console.log("sending the statistics");
-   * await client.once(`statistics ${today}`, job); // In one process,
-   * await client.once(`statistics ${today}`, job); // and in another.
+   * await client.runOnce(`statistics ${today}`, job); // In one process,
+   * await client.runOnce(`statistics ${today}`, job); // and in another.
    * ```
    *
    * @throws any error of the job; ConclaveError `TIMEOUT`, `ABORTED`, `CLOSED`, `INVALID_ARGUMENT`
    */
-  once(name: string, run: (context: LeaderContext) => unknown, options: OnceOptions = {}): Promise<boolean> {
+  runOnce(name: string, run: (context: LeaderContext) => unknown, options: OnceOptions = {}): Promise<boolean> {
     const client = { environment: this.#environment, leases: this.leases, store: this.space(ONCE) };
-    return rejectInvalid("once", options, ONCE_OPTIONS) ?? once(client, name, run, options);
+    return rejectInvalid("runOnce", options, ONCE_OPTIONS) ?? runOnce(client, name, run, options);
   }
 
   /**
@@ -419,7 +421,7 @@ export abstract class BaseClient implements KeyValueStore {
    *
    * @example
    * ```ts
-   * const api = client.rateLimiter("api", { limit: 100, perMs: 60_000 });
+   * const api = client.rateLimiter("api", { limit: 100, windowMs: 60_000 });
    * const { allowed, retryAfterMs } = await api.take("ann");
    * if (!allowed) console.log(`try again in ${retryAfterMs} ms`);
    * ```

@@ -27,7 +27,7 @@ import { BaseClient } from "./base-client.ts";
 import { KeyValueClient } from "./key-value/client.ts";
 import { machineLocks } from "./lock/backend.ts";
 import { locks } from "./lock/machine.ts";
-import { type ConnectOptions, TOKEN_OPTIONS, type TokenOptions } from "./options.ts";
+import { ACCESS_TOKEN_OPTIONS, type AccessTokenOptions, type ConnectOptions } from "./options.ts";
 import { WorkQueue } from "./queue/client.ts";
 import type { QueueClientOptions } from "./queue/job.ts";
 import { queues } from "./queue/machine.ts";
@@ -120,21 +120,21 @@ export class Client extends BaseClient {
    * ```ts
    * // In a server: only for users that are logged in.
    * const createToken = (user: string): string =>
-   *   client.token({ subject: user, right: "read", allow: { keys: ["news/"] }, expiresInMs: 600_000 });
+   *   client.accessToken({ subject: user, right: "read", allow: { keys: ["news/"] }, expiresInMs: 600_000 });
    * ```
    *
    * @throws ConclaveError `KEY_REQUIRED` if the client has no key; `INVALID_ARGUMENT`, also if its own key has another
    * subject, or is limited and does not allow this one
    */
-  token(options: TokenOptions): string {
-    checkOptions("token", options, TOKEN_OPTIONS);
+  accessToken(options: AccessTokenOptions): string {
+    checkOptions("accessToken", options, ACCESS_TOKEN_OPTIONS);
     const { expiresInMs, right = "write", ...grant } = options;
     const { clock, security } = this.#environment;
     if (security?.deriveKey === undefined) {
       const reason = "This one has none, has a token of another issuer, or runs in a browser.";
       throw new ConclaveError("KEY_REQUIRED", `Tokens are derived from the key of the client. ${reason}`);
     }
-    return security.deriveKey({ right, ...grant, expiresMs: clock.timeMs() + expiresInMs });
+    return security.deriveKey({ right, ...grant, expiresAt: clock.timeMs() + expiresInMs });
   }
 
   /**
@@ -173,10 +173,10 @@ export class Client extends BaseClient {
    *
    * @example
    * ```ts
-   * import { machine } from "conclave";
+   * import { defineMachine } from "conclave";
    * import { testCluster } from "conclave/testing";
    *
-   * const tally = machine({
+   * const tally = defineMachine({
    *   name: "tally",
    *   version: 1,
    *   state: () => ({ sum: 0 }),
@@ -198,10 +198,10 @@ export class Client extends BaseClient {
    *
    * @example
    * ```ts
-   * import { actor } from "conclave/client";
+   * import { defineActor } from "conclave/client";
    * import { testCluster } from "conclave/testing";
    *
-   * const page = actor({
+   * const page = defineActor({
    *   name: "page",
    *   state: () => ({ visits: 0 }),
    *   methods: { visit: ({ state }) => ++state.visits },
@@ -265,7 +265,7 @@ export class Client extends BaseClient {
    * ```ts
    * const mails = client.queue<{ to: string }>("mails");
    * await mails.push({ to: "ann@example.org" });
-   * const worker = mails.work((job) => console.log(job.item.to), { concurrency: 10 });
+   * const worker = mails.work((job) => console.log(job.data.to), { concurrency: 10 });
    * await worker.close(); // Waits for running jobs.
    * ```
    */
@@ -346,7 +346,7 @@ export class Client extends BaseClient {
    * this client was disconnected while 20,000 others passed or left barriers, so that the cluster no longer knows
    * whether it has passed
    */
-  barrier(name: string, options: BarrierOptions): Promise<{ readonly token: number }> {
+  barrier(name: string, options: BarrierOptions): Promise<{ readonly fencingToken: number }> {
     return barrier(this.#barriers, name, options);
   }
 

@@ -8,7 +8,7 @@ import { ACTOR_OPTIONS, type AnyActor } from "./actors/definition.ts";
 
 /** Options of `connect`. */
 export interface ConnectOptions extends ClientOptions {
-  /** The types of actors that this process runs, see `actor`. Default: none. */
+  /** The types of actors that this process runs, see `defineActor`. Default: none. */
   readonly actors?: readonly AnyActor[] | undefined;
   /** The zone of this process. Actors whose type has it as `prefer` run here. */
   readonly zone?: string | undefined;
@@ -36,15 +36,15 @@ export const CONNECT_OPTIONS: OptionTypes<ConnectOptions> = {
   zone: "string?",
 };
 
-/** The options of `client.token`. */
-export interface TokenOptions extends Omit<Grant, "right" | "expiresMs"> {
+/** The options of `client.accessToken`. */
+export interface AccessTokenOptions extends Omit<Grant, "right" | "expiresAt"> {
   /** Default: `write`. */
   readonly right?: Grant["right"];
   /** After this time, the client that uses the token needs a new one. */
   readonly expiresInMs: number;
 }
 
-export const TOKEN_OPTIONS: OptionTypes<TokenOptions> = {
+export const ACCESS_TOKEN_OPTIONS: OptionTypes<AccessTokenOptions> = {
   expiresInMs: "number",
   right: ["read", "write", "admin"],
   id: "string?",

@@ -60,7 +60,7 @@ export class CommandRunner {
     return {
       index,
       position,
-      timeMs,
+      loggedAt: timeMs,
       elapsedMs,
       caller,
       account,

@@ -5,7 +5,7 @@
  * | file | contains |
  * | --- | --- |
  * | machine.ts | `StateMachine`, the interface that every machine implements |
- * | machines.ts, machines-snapshot.ts | combines the key-value store with machines defined by `machine()`, so that they share one log |
+ * | machines.ts, machines-snapshot.ts | combines the key-value store with machines defined by `defineMachine`, so that they share one log |
  * | suspended-machine.ts, typed/versions.ts | a machine that does not run; the conversion between its versions |
  * | replica.ts, session.ts, client-sessions.ts | applies entries to the machine, each command of a client session once |
  * | replica-snapshot.ts, pieces.ts, snapshot-iterator.ts | snapshots of the machine and the sessions |
@@ -13,7 +13,7 @@
  * | quota.ts, size.ts, deferred-sizes.ts | the bound on the memory of the state, and the estimate of that memory |
  * | charges.ts | the part of that memory which each holder of a limited key has added |
  * | digest.ts | the hash of a snapshot, by which replicas compare their states |
- * | typed/definition.ts, typed/context.ts | `machine()`, which defines a machine by plain functions |
+ * | typed/definition.ts, typed/context.ts | `defineMachine`, which defines a machine by plain functions |
  * | outcomes.ts, typed/command-outcome.ts, typed/change-hash.ts | checks that commands have the outcomes that the log records |
  * | typed/access.ts | what its calls touch, for limited keys |
  * | typed/typed-machine.ts, typed/command-effects.ts | runs such a machine |
@@ -54,10 +54,10 @@ export {
   type AnyMachine,
   type Changes,
   type CommandContext,
-  changesOf,
+  defineChanges,
+  defineMachine,
   type Machine,
   type MachineOptions,
-  machine,
   Rejection,
   type SnapshotFormat,
   type StandardSchema,

@@ -1,4 +1,4 @@
-/** The interface of replicated state machines. Programs that write their machine with `machine()` do not need it. */
+/** The interface of replicated state machines. Programs that write their machine with `defineMachine` do not need it. */
 
 import type { Metric } from "../platform/codec/prometheus.ts";
 import type { Limits } from "../platform/limits.ts";
@@ -118,7 +118,7 @@ export interface StateMachine {
   fire?(id: string, data: Uint8Array, context: ApplyContext, kind?: DeferredKind): void;
   /** @internal Returns metrics of the state. */
   metrics?(): readonly Metric[];
-  /** Returns the machines made with `machine()` that this program can run. */
+  /** Returns the machines made with `defineMachine` that this program can run. */
   supported?(): readonly SupportedMachine[];
   /** @internal Returns the machines that are suspended, whether this program has them or not. */
   suspended?(): readonly SuspendedState[];
@@ -177,7 +177,7 @@ export interface ApplyContext extends Sender {
    * The time of day at the leader that received the command, in milliseconds since 1970. It can jump forwards or
    * backwards when the leader changes or a clock is set. To measure durations, subtract `elapsedMs`.
    */
-  readonly timeMs: number;
+  readonly loggedAt: number;
   /**
    * The age of the cluster in milliseconds, including downtime. It never decreases, and does not jump when the leader
    * changes or a clock is set. Only the time across a restart of all nodes is taken from their wall clocks.
@@ -246,7 +246,7 @@ export interface TimerOptions {
 /** Receives the topic of each change of the state, or null if all topics may have changed. */
 export type ChangeListener = (topic: string | null) => void;
 
-/** The name and version of a machine that was made with `machine()`. */
+/** The name and version of a machine that was made with `defineMachine`. */
 export interface MachineVersion {
   readonly name: string;
   readonly version: number;

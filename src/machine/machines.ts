@@ -1,6 +1,6 @@
 /**
  * Combines several state machines into one, so that they share a log. The root machine, usually the key-value store,
- * has no name and always exists. Machines made with `machine()` have a name, and exist from the entry in which a leader
+ * has no name and always exists. Machines made with `defineMachine` have a name, and exist from the entry in which a leader
  * activates them; `suspended-machine.ts` may take their place for a time. The key spaces of features have a name, too, and always exist.
  */
 
@@ -50,7 +50,7 @@ interface MachinesOptions extends TypedMachineOptions {
   readonly trusted?: readonly unknown[];
 }
 
-/** Combines a state machine without a name and several machines made with `machine()`, so that they share one log. */
+/** Combines a state machine without a name and several machines made with `defineMachine`, so that they share one log. */
 export class Machines implements StateMachine {
   readonly readsTargets = true;
   readonly #root: StateMachine;
@@ -287,9 +287,9 @@ export class Machines implements StateMachine {
       own = namespaceOf(name, context);
       this.#namespaces.set(name, own);
     }
-    const { index, position, timeMs, elapsedMs, caller, account, quota, outcomes } = context;
+    const { index, position, loggedAt, elapsedMs, caller, account, quota, outcomes } = context;
     const { timers, attachments } = own;
-    return { index, position, timeMs, elapsedMs, caller, account, timers, attachments, quota, outcomes };
+    return { index, position, loggedAt, elapsedMs, caller, account, timers, attachments, quota, outcomes };
   }
 
   #describeAll(time: QueryTime | undefined): Uint8Array {

@@ -127,7 +127,7 @@ export class Replica {
     this.#machine.onChange?.(listener);
   }
 
-  /** The machines made with `machine()` that this program can run. */
+  /** The machines made with `defineMachine` that this program can run. */
   get supported(): readonly SupportedMachine[] {
     return this.#machine.supported?.() ?? [];
   }

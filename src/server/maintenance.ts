@@ -66,14 +66,14 @@ export class Maintenance {
   #isPeriodicDue = false;
   #timer: Timer | null = null;
   #role: NodeStatus["role"];
-  #roleSinceMs: number;
+  #roleSince: number;
 
   constructor(context: NodeContext, parts: NodeParts) {
     this.#context = context;
     this.#parts = parts;
     this.#situation = getSituation(context.raft);
     this.#role = getRole(context.raft);
-    this.#roleSinceMs = context.clock.timeMs();
+    this.#roleSince = context.clock.timeMs();
   }
 
   get role(): NodeStatus["role"] {
@@ -81,8 +81,8 @@ export class Maintenance {
   }
 
   /** In Unix time. */
-  get roleSinceMs(): number {
-    return this.#roleSinceMs;
+  get roleSince(): number {
+    return this.#roleSince;
   }
 
   start(): void {
@@ -145,7 +145,7 @@ export class Maintenance {
     const { raft, clock, peers, submit } = this.#context;
     const { membership, membershipChanges, announcer, joiner, stateRepair } = this.#parts;
     const role = getRole(raft);
-    if (role !== this.#role) this.#roleSinceMs = clock.timeMs();
+    if (role !== this.#role) this.#roleSince = clock.timeMs();
     this.#role = role;
     this.#parts.memberKeeper.maintain(); // First: it answers replicas to which the next call closes the links.
     membership.updateLinks();

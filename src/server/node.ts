@@ -205,7 +205,7 @@ export class NodeActor {
       id: config.id,
       version: VERSION,
       role: this.#stopped ? "stopped" : this.#maintenance.role,
-      roleSinceMs: this.#stoppedMs ?? this.#maintenance.roleSinceMs,
+      roleSince: this.#stoppedMs ?? this.#maintenance.roleSince,
       failure: this.#failure === null ? null : { code: this.#failure.code, message: this.#failure.message },
       term,
       leader: this.#stopped ? null : getLeader(raft),

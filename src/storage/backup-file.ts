@@ -32,16 +32,16 @@ export interface BackupOrigin {
   readonly cluster: string;
   readonly clusterId: string;
   /** The time of day at the node that has sent it, in milliseconds since 1970. */
-  readonly timeMs: number;
+  readonly savedAt: number;
 }
 
 /** A complete, intact backup. */
 export interface VerifiedBackup extends VerifiedSnapshot, BackupOrigin {}
 
 /** Returns the bytes before the snapshot in a backup. */
-export function encodeBackupHeader({ cluster, clusterId, timeMs }: BackupOrigin): Uint8Array {
+export function encodeBackupHeader({ cluster, clusterId, savedAt }: BackupOrigin): Uint8Array {
   const writer = new ByteWriter(128);
-  const content = new ByteWriter(128).raw(MAGIC).u32(FORMAT_VERSION).text(cluster).text(clusterId).u53(timeMs);
+  const content = new ByteWriter(128).raw(MAGIC).u32(FORMAT_VERSION).text(cluster).text(clusterId).u53(savedAt);
   writeChunk(writer, NO_SALT, { number: 0, kind: ChunkKind.backup, content: content.finish() });
   return writer.finish();
 }
@@ -114,7 +114,7 @@ function decodeOrigin(path: string, content: Uint8Array): BackupOrigin {
     const magic = reader.raw(MAGIC.length);
     if (MAGIC.some((byte, i) => magic[i] !== byte)) throw new RangeError("this is not a backup");
     checkVersion(reader.u32(), FORMAT_VERSION);
-    const origin = { cluster: reader.text(), clusterId: reader.text(), timeMs: reader.u53() };
+    const origin = { cluster: reader.text(), clusterId: reader.text(), savedAt: reader.u53() };
     reader.end();
     return origin;
   } catch (error) {

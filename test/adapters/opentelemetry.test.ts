@@ -14,7 +14,7 @@ import {
 } from "@opentelemetry/sdk-trace-base";
 import * as assert from "uvu/assert";
 import { recordSpans } from "../../src/adapters/opentelemetry.ts";
-import { actor, join } from "../../src/index.ts";
+import { defineActor, join } from "../../src/index.ts";
 import { tracing } from "../../src/platform/runtime/tracing.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { codeOf, eventually } from "../support/network.ts";
@@ -88,7 +88,7 @@ test.real("a node in its own thread gives a span with the time at which it appli
   afterTest(() => rmSync(dataDir, { recursive: true }));
   const peers = { a: `ws://127.0.0.1:${await choosePorts(1)}` };
   await using node = await join({ id: "a", peers, dataDir, thread: true });
-  let ran = { startMs: 0, endMs: 0 };
+  let ran = { startedAt: 0, endedAt: 0 };
   afterTest(
     tracing.apply.subscribe("start", (command) => {
       ran = command.ran ?? ran;
@@ -98,8 +98,8 @@ test.real("a node in its own thread gives a span with the time at which it appli
   const { parentSpanContext, startTime, endTime } = only(spans, "apply put");
   assert.is(parentSpanContext?.spanId, only(spans, "put").spanContext().spanId);
   const toMs = ([seconds, nanoseconds]: readonly [number, number]): number => seconds * 1e3 + nanoseconds / 1e6;
-  assert.ok(ran.startMs < ran.endMs);
-  assert.ok(Math.abs(toMs(startTime) - ran.startMs) + Math.abs(toMs(endTime) - ran.endMs) < 0.01);
+  assert.ok(ran.startedAt < ran.endedAt);
+  assert.ok(Math.abs(toMs(startTime) - ran.startedAt) + Math.abs(toMs(endTime) - ran.endedAt) < 0.01);
 });
 
 test("a command that is sent again after the failure of the leader has one span of each replica that applied it", async () => {
@@ -162,8 +162,8 @@ test("a job has a span from when it is taken until it is acknowledged", async ()
 });
 
 test("a trace follows the call of an actor to its process, to other actors, and to what its method writes", async () => {
-  const counter = actor({ name: "counter", state: () => ({}), methods: { add: (_, by: number) => by } });
-  const door = actor({
+  const counter = defineActor({ name: "counter", state: () => ({}), methods: { add: (_, by: number) => by } });
+  const door = defineActor({
     name: "door",
     state: () => ({}),
     methods: {

@@ -6,7 +6,7 @@ import { backups, status, tokens } from "./features/administration.ts";
 import { croner, nestjsSchedule, nodeCron } from "./features/cron-adapters.ts";
 import { counters, expiry, keys, settings, transactions, watches } from "./features/keys.ts";
 import { leases, registry } from "./features/leases.ts";
-import { barriers, elections, locks, once, runOnLeader } from "./features/locks.ts";
+import { barriers, elections, locks, once, runSingleton } from "./features/locks.ts";
 import { actors, machines, stateMachine } from "./features/machines.ts";
 import { presence, socketIo, topics } from "./features/messages.ts";
 import { commandSpans, keyv, lockSpans, redlock } from "./features/other-adapters.ts";
@@ -16,7 +16,7 @@ import { expressRateLimit, fastifyRateLimit, rateLimiterFlexible, rateLimits } f
 /** In the order of the table. */
 export const FEATURES: readonly Feature[] = [
   ...[keys, transactions, watches, expiry, counters, settings],
-  ...[locks, elections, runOnLeader, leases, registry, once, rateLimits],
+  ...[locks, elections, runSingleton, leases, registry, once, rateLimits],
   ...[queues, queueSchedules, barriers, actors, machines, stateMachine, topics, presence, tokens, backups, status],
   ...[croner, nodeCron, nestjsSchedule, keyv, expressRateLimit, fastifyRateLimit, rateLimiterFlexible],
   ...[redlock, socketIo, lockSpans, commandSpans],

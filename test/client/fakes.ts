@@ -275,7 +275,7 @@ function runScripts<Q>(scripts: Script<Q>[], question: Q, answer: NodeAnswerTo):
 const STATUS = {
   version: "1.0.0",
   role: "follower",
-  roleSinceMs: 0,
+  roleSince: 0,
   failure: null,
   term: 1,
   leader: null,

@@ -1,7 +1,7 @@
 /** The leases of a client, with a machine of the program's own. */
 
 import * as assert from "uvu/assert";
-import { type Client, machine, Rejection } from "../../src/index.ts";
+import { type Client, defineMachine, Rejection } from "../../src/index.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { countEntries, whenAborted } from "../features/clients.ts";
 import { codeOf, eventually } from "../support/network.ts";
@@ -10,7 +10,7 @@ import { sleep, virtualHost } from "../support/virtual-time.ts";
 
 const test = virtualSuite("client: leases");
 
-const club = machine({
+const club = defineMachine({
   name: "club",
   version: 1,
   state: () => ({ members: new Set<string>() }),
@@ -42,7 +42,7 @@ test("a release ends exactly the attachments of its lease, which then rejects co
   await using cluster = await createCluster();
   const { client } = cluster;
   const [first, second] = await Promise.all([client.lease(), client.lease()]);
-  assert.ok(second.token > first.token);
+  assert.ok(second.fencingToken > first.fencingToken);
   await client.machine(club).join("ann", { lease: first });
   await client.machine(club).join("bob", { lease: second });
   await first.release();

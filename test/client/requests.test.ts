@@ -1,8 +1,8 @@
 /** All requests are repeated by the outcome of their errors, and end with their calls. */
 
 import * as assert from "uvu/assert";
-import { actor, type Client, type ConnectOptions } from "../../src/client.ts";
-import { machine } from "../../src/index.ts";
+import { type Client, type ConnectOptions, defineActor } from "../../src/client.ts";
+import { defineMachine } from "../../src/index.ts";
 import type { SocketHandlers } from "../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
@@ -63,7 +63,7 @@ test("a revocation without an answer ends with UNKNOWN_OUTCOME, and a request fo
     assert.equal(await Promise.all(calls.map(codeOf)), ["UNKNOWN_OUTCOME", "TIMEOUT"]);
   }));
 
-const counter = machine({ name: "counter", version: 1, state: () => ({}), commands: { add: () => {} } });
+const counter = defineMachine({ name: "counter", version: 1, state: () => ({}), commands: { add: () => {} } });
 
 const CALLS: Readonly<Record<string, (client: Client, signal: AbortSignal) => Promise<unknown>>> = {
   "a command": (client, signal) => client.put("b", "1", { signal }),
@@ -167,7 +167,7 @@ test("a call of a machine ends at once if the key does not allow to read its ver
 
 test("a call of an actor that ends while there is no leader is not sent later, and is not of unknown outcome", async () => {
   let runs = 0;
-  const tally = actor({ name: "tally", state: () => ({}), methods: { run: () => ++runs } });
+  const tally = defineActor({ name: "tally", state: () => ({}), methods: { run: () => ++runs } });
   await using cluster = await testCluster({ actors: [tally] });
   const caller = await cluster.connect({ actors: [] });
   await caller.actor(tally, "a").run();

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { Client, SubscribeOptions } from "../../src/client.ts";
-import { machine } from "../../src/index.ts";
+import { defineMachine } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { keyFor, withKeyedCluster } from "../support/keyed-cluster.ts";
 import { codeOf, Events, eventually } from "../support/network.ts";
@@ -74,7 +74,7 @@ test("topics and messages that are not valid are rejected", async () => {
   assert.is(await codeOf(client.publish("a", "x".repeat(2 ** 20))), "TOO_LARGE");
   const careless = await cluster.connect({ maxValueBytes: 2 ** 21 });
   assert.is(await codeOf(careless.publish("a", "x".repeat(2 ** 20))), "TOO_LARGE", "the leader checks it, too");
-  assert.throws(() => machine({ name: "topics", version: 1, state: () => ({}), commands: {} }), /another name/);
+  assert.throws(() => defineMachine({ name: "topics", version: 1, state: () => ({}), commands: {} }), /another name/);
 });
 
 test("closing a client ends its subscriptions", async () => {

@@ -10,9 +10,9 @@ import { installProject, removeAll, run } from "./project.ts";
 
 /** Uses sockets with TLS, and the parts that are loaded late or are not JavaScript. */
 const PROGRAM = `
-import { ConclaveError, connect, createKey, join, machine, Rejection } from "conclave";
+import { ConclaveError, connect, createKey, join, defineMachine, Rejection } from "conclave";
 
-const shop = machine({
+const shop = defineMachine({
   name: "shop",
   version: 1,
   state: () => ({}),

@@ -13,11 +13,11 @@ const ENV = { NEXT_TELEMETRY_DISABLED: "1", HOSTNAME: "127.0.0.1" };
 const LONG = { timeoutMs: 600_000 };
 
 const definitionsOf = (code: string): string => `
-  import { actor, machine, Rejection } from "conclave";
+  import { defineActor, defineMachine, Rejection } from "conclave";
 
   const refuse = () => { throw new Rejection("${code}"); };
-  export const shop = machine({ name: "shop", version: 1, state: () => ({}), commands: { buy: refuse } });
-  export const clerk = actor({ name: "clerk", state: () => ({}), methods: { ask: refuse } });`;
+  export const shop = defineMachine({ name: "shop", version: 1, state: () => ({}), commands: { buy: refuse } });
+  export const clerk = defineActor({ name: "clerk", state: () => ({}), methods: { ask: refuse } });`;
 
 /** Starts work when it is imported, and so also in the build. */
 const SHOP = `
@@ -25,7 +25,7 @@ const SHOP = `
   import { client } from "./conclave.js";
   import { clerk, shop } from "./definitions.js";
 
-  client.runOnLeader("shop" + process.pid, () => new Promise(() => console.log("the shop is open")));
+  client.runSingleton("shop" + process.pid, () => new Promise(() => console.log("the shop is open")));
 
   export async function check() {
     const codeOf = (type) => (error) => (error instanceof type ? error.code : String(error));

@@ -34,7 +34,7 @@ const APP = `
     response.end(JSON.stringify(answer));
   }).listen(Number(process.env.PORT), "127.0.0.1");
   process.once("SIGINT", () => server.close(() => node.close().then(() => process.exit())));
-  node.client.runOnLeader("ticker", async ({ signal, token }) => {
+  node.client.runSingleton("ticker", async ({ signal, token }) => {
     for (; !signal.aborted; await sleep(20)) appendFileSync("ticks", token + " " + process.pid + "\\n");
   });`;
 
@@ -109,12 +109,12 @@ const RELOADS = `
     const reject = () => {
       throw new Rejection("load " + module.number);
     };
-    const shop = machine({ name: "shop", version: 1, state: () => ({}), commands: { reject } });
-    const cart = actor({ name: "cart", state: () => ({}), methods: { load: () => module.number } });
+    const shop = defineMachine({ name: "shop", version: 1, state: () => ({}), commands: { reject } });
+    const cart = defineActor({ name: "cart", state: () => ({}), methods: { load: () => module.number } });
     const { client } = await join({ oneHost: true, machines: [shop], actors: [cart] });
     client.queue("mails").work(() => module.number);
     const singleton = await new Promise((resolve) =>
-      client.runOnLeader("mailer", ({ signal }) => (resolve(module.number), sleep(1e6, null, { signal }))),
+      client.runSingleton("mailer", ({ signal }) => (resolve(module.number), sleep(1e6, null, { signal }))),
     );
     const error = await client.machine(shop).reject().catch((error) => error);
     console.log(singleton, await client.actor(cart, "a").load(), error instanceof Rejection && error.code);

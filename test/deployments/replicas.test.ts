@@ -208,7 +208,7 @@ fleetTest("a cluster is forced after the loss of a majority, and restored after 
   await fleet.untilVoters(client, 3);
   assert.is((await client.get("greeting"))?.value, "hello");
   const forced = await (await fleet.connect()).lock("report");
-  assert.ok(forced.token > before.token && !before.isHeld);
+  assert.ok(forced.fencingToken > before.fencingToken && !before.isHeld);
 
   const restore = path.join(project, "shop.backup");
   await saveBackup(client, restore);
@@ -217,7 +217,7 @@ fleetTest("a cluster is forced after the loss of a majority, and restored after 
   await fleet.untilVoters(client, 3);
   assert.is((await client.get("greeting"))?.value, "hello");
   const restored = await (await fleet.connect()).lock("report");
-  assert.ok(restored.token > forced.token && !forced.isHeld);
+  assert.ok(restored.fencingToken > forced.fencingToken && !forced.isHeld);
 });
 
 fleetTest("replicas with the claim of the guide found one cluster without a command", async (fleet) => {

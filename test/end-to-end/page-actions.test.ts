@@ -69,7 +69,9 @@ inBrowser("the page shows changed keys and held locks, and removes a member afte
       await page.getByLabel("Last changes").getByText("orders/1 = <b>paid</b>").waitFor();
       await page.getByRole("link", { name: "Locks" }).click();
       await page.getByRole("link", { name: "invoices" }).click();
-      await page.getByRole("row", { name: new RegExp(`^holds .*pid ${process.pid} .* ${lock.token}$`) }).waitFor();
+      await page
+        .getByRole("row", { name: new RegExp(`^holds .*pid ${process.pid} .* ${lock.fencingToken}$`) })
+        .waitFor();
 
       await page.getByRole("link", { name: "Members" }).click();
       const remove = page.getByRole("button", { name: "Remove: n3" });

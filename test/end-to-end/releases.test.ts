@@ -39,13 +39,13 @@ class RecipeLoad {
       this.added.push(`${name} ${i}`);
       assert.ok(await queue.push(`${name} ${i}`));
       const job = await queue.take(); // Possibly that of another client.
-      this.done.push(job.item);
+      this.done.push(job.data);
       await job.ack();
 
       const lock = await client.lock("door");
-      assert.ok(!this.#isLocked && lock.token > this.#lastToken, "one client at a time holds the lock");
+      assert.ok(!this.#isLocked && lock.fencingToken > this.#lastToken, "one client at a time holds the lock");
       this.#isLocked = true;
-      this.#lastToken = lock.token;
+      this.#lastToken = lock.fencingToken;
       await client.get("a");
       this.#isLocked = false;
       await lock.release();

@@ -7,7 +7,7 @@ import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
-import { actor, connect, createKey } from "../../src/index.ts";
+import { connect, createKey, defineActor } from "../../src/index.ts";
 import { Machines } from "../../src/machine/index.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { command, PROJECT, Running } from "../end-to-end/cluster.ts";
@@ -317,7 +317,8 @@ const CHAT_CONSOLE = `(async () => {
 async function listRooms(port: number, key: string): Promise<string[]> {
   await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/cluster`], key });
   const ids: string[] = [];
-  for await (const id of client.actors.list(actor({ name: "room", state: () => ({}), methods: {} }))) ids.push(id);
+  for await (const id of client.actors.list(defineActor({ name: "room", state: () => ({}), methods: {} })))
+    ids.push(id);
   return ids.sort();
 }
 
@@ -392,7 +393,7 @@ async function readEdits(
 ): Promise<readonly { readonly start: number; readonly end: number }[]> {
   const nothing = { start: 0, end: 0, insert: "" };
   const edit = (_context: unknown, _revision: number, own: typeof nothing) => ({ edits: [own] });
-  const document = actor({ name: "document", state: () => ({}), methods: { edit } });
+  const document = defineActor({ name: "document", state: () => ({}), methods: { edit } });
   const key = await (await fetch(`http://127.0.0.1:${port}/token`)).text();
   await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/cluster`], key });
   return (await client.actor(document, id).edit(0, nothing)).edits;

@@ -72,9 +72,9 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     release: owner,
   },
   queues: {
-    push: { ...job, item: bytes, delayMs: 0, maxItems: 10, maxBytes: 100, ...jobOptions, deduplication },
-    pushBulk: { queue: "q", jobs: [{ id: "b", item: bytes, delayMs: 0 }], maxItems: 10, maxBytes: 100 },
-    take: { queue: "q", taker: "t", client: "c", wait: true, visibleMs: 100, maxAttempts: 1 },
+    push: { ...job, data: bytes, delayMs: 0, maxItems: 10, maxBytes: 100, ...jobOptions, deduplication },
+    pushBulk: { queue: "q", jobs: [{ id: "b", data: bytes, delayMs: 0 }], maxItems: 10, maxBytes: 100 },
+    take: { queue: "q", taker: "t", client: "c", wait: true, visibilityTimeoutMs: 100, maxAttempts: 1 },
     extend: taken,
     progress: { ...taken, progress: bytes },
     watchJob: { ...job, serial: 1, isBrief: true },
@@ -88,9 +88,9 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     changeDelay: { ...job, delayMs: 1 },
     ack: { ...taken, result: bytes, resultError: "why" },
     leave: { queue: "q", taker: "t" },
-    discard: job,
+    remove: job,
     setPaused: { queue: "q", isPaused: true },
-    schedule: { ...job, cron: "* * * * *", timeZone: "UTC", missed: "all", item: bytes, timeMs: 1 },
+    schedule: { ...job, cron: "* * * * *", timeZone: "UTC", missed: "all", data: bytes, timeMs: 1 },
     continueSchedule: { ...job, lastMs: 1, nextMs: 2 },
     schedules: { queue: "q" },
     unschedule: job,
@@ -168,7 +168,7 @@ for (const definition of BUILT_IN_MACHINES) {
 
 test("the update of a rate limit rejects a wrong value in any position", () => {
   for (const valid of [
-    { type: "take", limit: 2, perMs: 10, cost: 1 },
+    { type: "take", limit: 2, windowMs: 10, cost: 1 },
     { type: "prolong", ttlMs: 10 },
     { type: "add", count: 1, ttlMs: 10 },
     { type: "set", count: 1, ttlMs: 10 },
@@ -192,8 +192,14 @@ test("a name can't contain the character 0", () => {
 test("the job of a schedule with the longest id can be acknowledged", () => {
   const machine = new TestMachine(queues);
   const times = { cron: "* * * * *", timeZone: "UTC", missed: "all", timeMs: machine.timeMs } as const;
-  machine.command("schedule", { queue: "q", id: "s".repeat(512), item: bytes, priority: 0, ...times });
-  const { job } = machine.command("take", { queue: "q", taker: "t", wait: false, visibleMs: 100, maxAttempts: 1 });
+  machine.command("schedule", { queue: "q", id: "s".repeat(512), data: bytes, priority: 0, ...times });
+  const { job } = machine.command("take", {
+    queue: "q",
+    taker: "t",
+    wait: false,
+    visibilityTimeoutMs: 100,
+    maxAttempts: 1,
+  });
   assert.ok(machine.command("ack", { queue: "q", taker: "t", id: job?.id ?? "", token: job?.token ?? 0 }));
 });
 

@@ -130,7 +130,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
       account: null,
       index: ++this.#index,
       position: 0,
-      timeMs: this.timeMs,
+      loggedAt: this.timeMs,
       elapsedMs: Math.floor(this.nowMs),
       timers,
       quota: UNLIMITED,

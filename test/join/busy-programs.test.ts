@@ -115,7 +115,7 @@ async function measureTakeover(end: (leader: Program) => void): Promise<number> 
   await programs.wait(callActors());
   const startMs = programs.nowMs;
   end(leader);
-  await programs.wait(Promise.all([client.lock(name), client.runOnLeader(`singleton of ${name}`, () => {})]));
+  await programs.wait(Promise.all([client.lock(name), client.runSingleton(`singleton of ${name}`, () => {})]));
   await programs.wait(callActors());
   await programs.until(() => programs.leader !== undefined && programs.leader !== leader);
   return programs.nowMs - startMs;

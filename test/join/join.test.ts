@@ -12,11 +12,11 @@ import {
   bootstrap,
   type ClusterNode,
   type ConclaveError,
-  changesOf,
   connect,
+  defineChanges,
+  defineMachine,
   type JoinOptions,
   join,
-  machine,
   Rejection,
   realEnvironment,
 } from "../../src/index.ts";
@@ -38,11 +38,11 @@ async function requestUpgrade(port: number, at: string): Promise<string> {
 
 type Transfer = { readonly from: string; readonly to: string; readonly amount: number };
 
-const bank = machine({
+const bank = defineMachine({
   name: "bank",
   version: 1,
   state: () => ({ accounts: new Map<string, number>() }),
-  changes: changesOf<Transfer>(),
+  changes: defineChanges<Transfer>(),
   commands: {
     open(state, { name, balance }: { name: string; balance: number }) {
       if (state.accounts.has(name)) throw new Rejection("EXISTS", { name });
@@ -61,7 +61,7 @@ const bank = machine({
       context.setTimer(name, delayMs, "reminded", { name });
     },
     reminded(state, { name }: { name: string }, context) {
-      state.accounts.set(name, context.timeMs);
+      state.accounts.set(name, context.loggedAt);
       context.emit({ from: name, to: name, amount: 0 });
     },
   },
@@ -335,7 +335,7 @@ test.real(
 
 test("an error of a state machine becomes one process warning if there is no onEvent", () =>
   withCluster(1, async ({ start }) => {
-    const hasty = machine({ name: "hasty", version: 1, state: () => ({}), commands: { now: () => Date.now() } });
+    const hasty = defineMachine({ name: "hasty", version: 1, state: () => ({}), commands: { now: () => Date.now() } });
     const { client } = await start("n1", { machines: [hasty] });
     const warnings = new Events<string>();
     const listen = ({ name, message }: Error): void => {
@@ -347,7 +347,7 @@ test("an error of a state machine becomes one process warning if there is no onE
     process.off("warning", listen);
     assert.is(
       warning,
-      "A state machine has failed: The current time would give each replica another state: use context.elapsedMs for durations, context.timeMs for the time of day.",
+      "A state machine has failed: The current time would give each replica another state: use context.elapsedMs for durations, context.loggedAt for the time of day.",
     );
     assert.is(warnings.all.length, 1);
   }));

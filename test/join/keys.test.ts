@@ -24,7 +24,7 @@ test("a read key can read and watch, and not change anything", () =>
       transaction: () => reader.transaction({ then: [{ put: "a", value: "2" }] }),
       lock: () => reader.lock("l"),
       queue: () => reader.queue("q").push("job"),
-      "rate limit": () => reader.rateLimiter("r", { limit: 1, perMs: 1_000 }).take(),
+      "rate limit": () => reader.rateLimiter("r", { limit: 1, windowMs: 1_000 }).take(),
       lease: () => reader.lease({ ttlMs: 1_000 }),
       "membership change": () => reader.cluster.change([{ type: "remove", id: "n1" }]),
       transfer: () => reader.cluster.transferLeadership(),
@@ -87,8 +87,8 @@ const recipesWith = (client: Client, name: string): Readonly<Record<string, () =
   semaphore: async () => (await client.semaphore(name, { permits: 2 })).release(),
   elect: async () => (await client.elect(name)).release(),
   watchElection: () => client.watchElection(name).next(),
-  runOnLeader: () => client.runOnLeader(name, () => {}),
-  once: () => client.once(name, () => {}),
+  runSingleton: () => client.runSingleton(name, () => {}),
+  once: () => client.runOnce(name, () => {}),
   barrier: () => client.barrier(name, { parties: 1 }),
   queue: async () => {
     const queue = client.queue(name);
@@ -96,7 +96,7 @@ const recipesWith = (client: Client, name: string): Readonly<Record<string, () =
     await job.ack();
     await queue.status();
   },
-  "rate limiter": () => client.rateLimiter(name, { limit: 1, perMs: 1_000 }).take(),
+  "rate limiter": () => client.rateLimiter(name, { limit: 1, windowMs: 1_000 }).take(),
   "scheduled job": () =>
     new ScheduledJob({ client, name, next: () => null, run: () => {}, repeat: true }).runDue(1_000),
   lease: async () => {
@@ -170,7 +170,7 @@ test("a client without a key, or with another one, learns why it can't connect",
     for (const [key, expected] of [
       [undefined, "KEY_REQUIRED"],
       [createKey(), "WRONG_KEY"],
-      [keyFor({ right: "read", expiresMs: 1 }), "KEY_EXPIRED"],
+      [keyFor({ right: "read", expiresAt: 1 }), "KEY_EXPIRED"],
     ] as const) {
       const client = await connect(key === undefined ? {} : { key });
       assert.is(await codeAfterRejection(client), expected);
@@ -183,7 +183,7 @@ test("a client whose token expires connects again with a new one, and no call fa
     let tokens = 0;
     const key = async (): Promise<string> => {
       tokens++;
-      return admin.token({ subject: "ann", allow: { keys: ["a"] }, expiresInMs: 200 });
+      return admin.accessToken({ subject: "ann", allow: { keys: ["a"] }, expiresInMs: 200 });
     };
     const client = await connect({ key });
     for (let i = 0; tokens < 4; i++) await client.put("a", `${i}`);

@@ -9,12 +9,12 @@ import * as path from "node:path";
 import { setImmediate } from "node:timers/promises";
 import * as assert from "uvu/assert";
 import {
-  actor,
   type ClusterNode,
   ConclaveError,
   connect,
+  defineActor,
+  defineMachine,
   join,
-  machine,
   type OneHostOptions,
   realEnvironment,
   saveBackup,
@@ -79,7 +79,7 @@ function startProgram(folder: string, code: string): Running {
 }
 
 const tally = (step: number) =>
-  machine({
+  defineMachine({
     name: "tally",
     version: 1,
     state: () => ({ sum: 0 }),
@@ -264,7 +264,7 @@ test("after a reload, the new singleton, worker, machine and actor replace the o
   const singletons: Promise<unknown>[] = [];
   const running = new Set<number>();
   for (const version of [1, 2, 3]) {
-    const greeter = actor({ name: "greeter", state: () => ({}), methods: { version: () => version } });
+    const greeter = defineActor({ name: "greeter", state: () => ({}), methods: { version: () => version } });
     const node = await load(dataDir, { machines: [tally(version)], actors: [greeter] });
     nodes.push(node);
     const { client } = node;
@@ -273,7 +273,7 @@ test("after a reload, the new singleton, worker, machine and actor replace the o
       await new Promise((resolve) => signal.addEventListener("abort", resolve));
       running.delete(version);
     };
-    singletons.push(client.runOnLeader("mailer", run, { ttlMs: 3_600_000 }));
+    singletons.push(client.runSingleton("mailer", run, { ttlMs: 3_600_000 }));
     const queue = client.queue("jobs");
     queue.work(() => version);
     await until(() => running.has(version));

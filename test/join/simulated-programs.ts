@@ -1,6 +1,6 @@
 /** Programs that call `join` or `connect` with default options, each in a process of the simulator's engine. */
 
-import { actor, type Client, type ClusterNode, connect, join, type NodeEvent } from "../../src/index.ts";
+import { type Client, type ClusterNode, connect, defineActor, join, type NodeEvent } from "../../src/index.ts";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { SimulatedNetwork } from "../../src/tools/simulation/engine/network.ts";
 import { Prng } from "../../src/tools/simulation/engine/prng.ts";
@@ -23,7 +23,7 @@ export interface Blocks {
   readonly startMs?: number;
 }
 
-export const room = actor({
+export const room = defineActor({
   name: "room",
   idleAfterMs: 3_600_000,
   state: () => ({}),
@@ -145,7 +145,7 @@ export class Programs {
       void watch("lock", (await client.lock(name)).signal);
       void watch("election", (await client.elect(name)).signal);
       await new Promise<void>((started) => {
-        void client.runOnLeader(`singleton of ${name}`, ({ signal }) => {
+        void client.runSingleton(`singleton of ${name}`, ({ signal }) => {
           started();
           return watch("singleton", signal);
         });

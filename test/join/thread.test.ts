@@ -12,9 +12,9 @@ import {
   ConclaveError,
   connect,
   createKey,
+  defineMachine,
   type JoinOptions,
   join,
-  machine,
   type NodeEvent,
   realEnvironment,
 } from "../../src/index.ts";
@@ -151,7 +151,7 @@ test("a node that can't have a thread runs on that of its program, unless `threa
   afterTest(() => {
     threads.isDefault = false;
   });
-  const empty = machine({ name: "empty", version: 1, state: () => ({}), commands: {} });
+  const empty = defineMachine({ name: "empty", version: 1, state: () => ({}), commands: {} });
   const endEarly = (): void => onNextWorker((worker) => queueMicrotask(() => void worker.terminate()));
   const cases: readonly (readonly [RegExp, Partial<JoinOptions>, (() => void)?])[] = [
     [/"machines" needs/, { machines: [empty] }],

@@ -4,14 +4,21 @@ import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { type AnyMachine, type ClusterNode, ConclaveError, join, machine, type NodeEvent } from "../../src/index.ts";
+import {
+  type AnyMachine,
+  type ClusterNode,
+  ConclaveError,
+  defineMachine,
+  join,
+  type NodeEvent,
+} from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { choosePorts } from "../support/virtual-time.ts";
 
 const test = virtualSuite("embed: versions");
 
-const notes1 = machine({
+const notes1 = defineMachine({
   name: "notes",
   version: 1,
   state: () => ({ last: "" }),
@@ -23,7 +30,7 @@ const notes1 = machine({
   queries: { last: (state) => state.last },
 });
 
-const notes2 = machine({
+const notes2 = defineMachine({
   ...notes1,
   version: 2,
   commands: {
@@ -149,7 +156,7 @@ test("a program with an old version of a machine stops when its leader sends a s
   }));
 
 test("after a failed upgrade the cluster keeps the old version until a program with a working upgrade is deployed", async () => {
-  const broken = machine({
+  const broken = defineMachine({
     ...notes2,
     upgrade: {
       from: notes1,

@@ -8,7 +8,7 @@ import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { locks } from "../../src/features/lock/machine.ts";
 import { queues } from "../../src/features/queue/machine.ts";
 import { schedules } from "../../src/features/schedule/machine.ts";
-import { machine } from "../../src/index.ts";
+import { defineMachine } from "../../src/index.ts";
 import { Replica } from "../../src/machine/index.ts";
 import { Machines } from "../../src/machine/machines.ts";
 import { readHead } from "../../src/machine/replica-snapshot.ts";
@@ -29,7 +29,7 @@ const user = (name: string): Principal => ({ caller: name, account: name, keyIds
 const [EVE, ANN] = [user("eve"), user("ann")];
 
 type Note = { readonly id: string; readonly text: string };
-const notes = machine({
+const notes = defineMachine({
   name: "notes",
   version: 1,
   state: () => new Map<string, string>(),
@@ -177,7 +177,7 @@ test("the attachments of released locks count for their account, with the ids of
 
 test("accounts that take turns with a lock and with jobs get their bytes back", async () => {
   const fixture = new Fixture();
-  const take = { queue: "mail", visibleMs: 1_000, maxAttempts: 9, wait: true };
+  const take = { queue: "mail", visibilityTimeoutMs: 1_000, maxAttempts: 9, wait: true };
   for (let i = 0; i < 2_000; i++) {
     for (const sender of [EVE, ANN]) {
       fixture.call(sender, locks, "acquire", { name: "a", owner: sender.caller, permits: 1, value: null, wait: true });
@@ -293,7 +293,7 @@ const RECORDS = {
     const schedule = { cron: "* * * * *", timeZone: "UTC", missed: "all", item: new Uint8Array(1), priority: 0 };
     const doneMs = fixture.call(sender, queues, "schedule", { queue, id: "s", ...schedule, timeMs });
     fixture.call(sender, queues, "unschedule", { queue, id: "s" });
-    fixture.call(sender, queues, "discard", { queue, id: `schedule:s:${timeMs}` });
+    fixture.call(sender, queues, "remove", { queue, id: `schedule:s:${timeMs}` });
     return doneMs === null;
   },
 };

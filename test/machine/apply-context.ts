@@ -9,7 +9,7 @@ export const CONTEXT: ApplyContext = {
   account: null,
   index: 0,
   position: 0,
-  timeMs: 0,
+  loggedAt: 0,
   elapsedMs: 0,
   quota: UNLIMITED,
   timers: { set: () => {}, clear: () => {} },

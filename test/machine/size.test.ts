@@ -9,7 +9,7 @@ import { encodeCommand, type Value } from "../../src/features/key-value/payloads
 import { CACHES, ONCE } from "../../src/features/key-value/spaces.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { queues } from "../../src/features/queue/machine.ts";
-import { Machines, machine, Replica } from "../../src/machine/index.ts";
+import { defineMachine, Machines, Replica } from "../../src/machine/index.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import { encodePayload } from "../../src/transport/protocol/entry.ts";
 import { encodeCall } from "../../src/transport/protocol/machine-calls.ts";
@@ -22,7 +22,7 @@ const STATE_BYTES = 6 * 1024 * 1024;
 const BATCH = 20;
 const NO_HISTORY = { maxCount: 0, maxBytes: 0 };
 
-const things = machine({
+const things = defineMachine({
   name: "things",
   version: 1,
   state: () => new Map<string, unknown>(),

@@ -6,7 +6,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join as joinPath } from "node:path";
-import { join, machine } from "conclave";
+import { join, defineMachine } from "conclave";
 import { keyvStore } from "conclave/adapters/keyv";
 import { connect, hasCode } from "conclave/client";
 import { simulate } from "conclave/simulation";
@@ -20,7 +20,7 @@ const port = await new Promise((resolve) => {
 });
 const url = "ws://127.0.0.1:" + port;
 const dataDir = mkdtempSync(joinPath(tmpdir(), "conclave-user-"));
-const counter = machine({
+const counter = defineMachine({
   name: "counter",
   version: 1,
   state: () => ({ names: new Set(), sum: 0 }),
@@ -86,13 +86,13 @@ export const SERVER_RESULTS = [5, ["ann", "bob"], "hello", true, 1, 2, false];
 
 /** A TypeScript program with one deliberate error. */
 export const TYPED_SERVER = `
-import { type ClusterNode, join, machine, type NodeEvent, Rejection } from "conclave";
+import { type ClusterNode, join, defineMachine, type NodeEvent, Rejection } from "conclave";
 import { keyvStore } from "conclave/adapters/keyv";
 import { connect, ConclaveError, type ErrorCode } from "conclave/client";
 import { simulate } from "conclave/simulation";
 import { checkLinearizability, History, testCluster } from "conclave/testing";
 
-const bank = machine({
+const bank = defineMachine({
   name: "bank",
   version: 1,
   state: () => ({ accounts: new Map<string, number>() }),

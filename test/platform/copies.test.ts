@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import * as redlock from "../../src/adapters/redlock.ts";
-import { machine } from "../../src/machine/index.ts";
+import { defineMachine } from "../../src/machine/index.ts";
 import * as definition from "../../src/machine/typed/definition.ts";
 import * as errors from "../../src/platform/errors.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
@@ -39,7 +39,7 @@ test("a Rejection of another copy rejects a command, and does not count as a fai
   const refuse = (): never => {
     throw new otherDefinition.Rejection("CLOSED_TODAY");
   };
-  const shop = machine({ name: "shop", version: 1, state: () => ({}), commands: { refuse } });
+  const shop = defineMachine({ name: "shop", version: 1, state: () => ({}), commands: { refuse } });
   await using cluster = await testCluster({ nodes: 1, machines: [shop] });
   const error = await cluster.client
     .machine(shop)

@@ -63,7 +63,7 @@ test("inspect prints the content of a backup, or the offset of its damage", asyn
   const store = await SnapshotStore.open(realEnvironment.disk, folder, { salt: clusterSaltOf({ cluster: "demo" }) });
   await store.write({ index: 7, term: 2, configuration: new Uint8Array(0) }, [new Uint8Array(100), new Uint8Array(5)]);
   const snapshot = readFileSync(path.join(folder, "snapshot-0000000000000007.snap"));
-  writeFileSync(file, Buffer.concat([encodeBackupHeader({ cluster: "demo", clusterId: "c1", timeMs: 0 }), snapshot]));
+  writeFileSync(file, Buffer.concat([encodeBackupHeader({ cluster: "demo", clusterId: "c1", savedAt: 0 }), snapshot]));
   const { code, output, errors } = run(file);
   assert.is(code, 0, errors);
   assert.match(
@@ -74,7 +74,7 @@ test("inspect prints the content of a backup, or the offset of its damage", asyn
 
   writeFileSync(
     file,
-    Buffer.concat([encodeBackupHeader({ cluster: "demo", clusterId: "c1", timeMs: 0 }), snapshot.subarray(0, -1)]),
+    Buffer.concat([encodeBackupHeader({ cluster: "demo", clusterId: "c1", savedAt: 0 }), snapshot.subarray(0, -1)]),
   );
   const damaged = run(file);
   assert.is(damaged.code, 1);

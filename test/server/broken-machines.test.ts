@@ -1,7 +1,7 @@
 /** Machines whose other functions than commands are broken or have changed, and the remedies for a refused start. */
 
 import * as assert from "uvu/assert";
-import { type AnyMachine, type JoinOptions, machine, type NodeEvent } from "../../src/index.ts";
+import { type AnyMachine, defineMachine, type JoinOptions, type NodeEvent } from "../../src/index.ts";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
@@ -18,7 +18,7 @@ const fail = (): never => {
   throw new Error("a bug");
 };
 
-const till = machine({
+const till = defineMachine({
   name: "till",
   version: 1,
   state: () => ({ euros: 0 }),
@@ -32,7 +32,7 @@ const till = machine({
 });
 
 const upgradeWith = (state: (old: { euros: number }) => { euros: number }) =>
-  machine({ ...till, version: 2, upgrade: { from: till, state } });
+  defineMachine({ ...till, version: 2, upgrade: { from: till, state } });
 
 /** Returns a function that starts or restarts a member. */
 function starter(hosts: Hosts, ids: readonly string[], events: NodeEvent[] = []) {
@@ -96,7 +96,7 @@ test(
     const api = (await hosts.client(...IDS)).machine(till);
     await api.add({ euros: 1 }, LONG);
     await sleep(100);
-    const corrected = machine({ ...till, commands: { ...till.commands, add: () => 0 } });
+    const corrected = defineMachine({ ...till, commands: { ...till.commands, add: () => 0 } });
     await start("a", [corrected]);
     const options = acceptedIn(await refusalOf(hosts, "a"));
     for (let i = 0; i < 3; i++) await api.add({ euros: 1 }, LONG).then(() => sleep(100));
@@ -150,7 +150,7 @@ test(
     const hang = (): void => {
       image = hosts.imageOf("a");
     };
-    const endless = machine({ ...till, commands: { hang } });
+    const endless = defineMachine({ ...till, commands: { hang } });
     const { client } = await starter(hosts, ["a"])("a", [endless]);
     await client.machine(endless).hang(undefined, LONG);
     const onEvent = (event: NodeEvent): void => void events.push(event);
@@ -196,9 +196,13 @@ test(
   "keys and other machines go on at once if a machine can't resume after a restart",
   withHosts(async (hosts) => {
     const start = starter(hosts, ["a"]);
-    const sound = machine({ ...upgradeWith((old) => old), snapshot });
-    const other1 = machine({ ...till, name: "zoo" });
-    const other = machine({ ...other1, version: 2, upgrade: { from: other1, state: (old: { euros: number }) => old } });
+    const sound = defineMachine({ ...upgradeWith((old) => old), snapshot });
+    const other1 = defineMachine({ ...till, name: "zoo" });
+    const other = defineMachine({
+      ...other1,
+      version: 2,
+      upgrade: { from: other1, state: (old: { euros: number }) => old },
+    });
     const { client } = await start("a", [sound, other]);
     for (const one of [sound, other]) await client.machine(one).add({ euros: 1 }, LONG);
     const node = await start("a", [{ ...sound, snapshot: { ...snapshot, load: fail } }, other]);

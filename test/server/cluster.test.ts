@@ -71,9 +71,9 @@ test("the status of a node contains the start of its role and its last durable e
     const startMs = Date.now();
     await (await cluster.client()).put("k", "v");
     await eventually("the write to be durable", () => cluster.node("n1").status().durableIndex >= 2);
-    const { role, roleSinceMs, durableIndex, lastIndex, isDiskFull, failure } = cluster.node("n1").status();
+    const { role, roleSince, durableIndex, lastIndex, isDiskFull, failure } = cluster.node("n1").status();
     assert.equal([role, durableIndex, isDiskFull, failure], ["leader", lastIndex, false, null]);
-    assert.ok(Math.abs(roleSinceMs - startMs) < 10_000, `${roleSinceMs} is not about ${startMs}`);
+    assert.ok(Math.abs(roleSince - startMs) < 10_000, `${roleSince} is not about ${startMs}`);
   }));
 
 test("three nodes elect one leader, and all of them know it", () =>

@@ -5,7 +5,7 @@ import * as assert from "uvu/assert";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { encodeQuery } from "../../src/features/key-value/payloads.ts";
-import { type AnyMachine, type Client, machine, type NodeEvent, realEnvironment } from "../../src/index.ts";
+import { type AnyMachine, type Client, defineMachine, type NodeEvent, realEnvironment } from "../../src/index.ts";
 import { Machines } from "../../src/machine/index.ts";
 import type { Disk } from "../../src/platform/runtime/environment.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
@@ -21,7 +21,7 @@ type EventType = NodeEvent["type"];
 const errors = new Map<string, number>();
 
 const counterOf = (id: string) =>
-  machine({
+  defineMachine({
     name: "counter",
     version: 1,
     state: () => ({ value: 0 }),
@@ -329,7 +329,7 @@ test.virtual.slow(
         if (joiner === undefined) throw new Error("the cluster has four nodes");
         const joining = { members: [], url: joiner.url, joinUrls: initial.map(({ url }) => url) };
         const first = counterOf("client");
-        const second = machine({
+        const second = defineMachine({
           ...first,
           version: 2,
           upgrade: { from: first, state: ({ value }: { value: number }) => ({ value: -value }) },

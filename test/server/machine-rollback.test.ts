@@ -1,7 +1,7 @@
 /** The way back from version 2 of a machine, and the suspension of a machine that members can't run. */
 
 import * as assert from "uvu/assert";
-import { type AnyMachine, type Client, changesOf, type JoinOptions, machine } from "../../src/index.ts";
+import { type AnyMachine, type Client, defineChanges, defineMachine, type JoinOptions } from "../../src/index.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
@@ -11,11 +11,11 @@ const test = virtualSuite("node: machine rollback");
 
 const sleep = (ms: number): Promise<void> => new Promise((resolve) => realEnvironment.clock.setTimer(ms, resolve));
 
-const till1 = machine({
+const till1 = defineMachine({
   name: "till",
   version: 1,
   state: () => ({ euros: 0 }),
-  changes: changesOf<number>(),
+  changes: defineChanges<number>(),
   commands: {
     add(state, euros: number, context) {
       context.emit(euros);
@@ -31,11 +31,11 @@ const till1 = machine({
   queries: { read: ({ euros }) => ({ euros, version: 1 }) },
 });
 
-const till2 = machine({
+const till2 = defineMachine({
   name: "till",
   version: 2,
   state: () => ({ cents: 0 }),
-  changes: changesOf<number>(),
+  changes: defineChanges<number>(),
   commands: {
     add(state, euros: number, context) {
       context.emit(euros);
@@ -57,7 +57,7 @@ const till2 = machine({
   },
 });
 
-const reversible = machine({ ...till2, downgrade: ({ cents }) => ({ euros: cents / 100 }) });
+const reversible = defineMachine({ ...till2, downgrade: ({ cents }) => ({ euros: cents / 100 }) });
 
 const IDS = ["a", "b", "c"];
 const LONG = { timeoutMs: 60_000 };
@@ -200,7 +200,7 @@ for (const ids of [IDS, ["a"]]) {
 
 for (const [what, definition] of [
   ["no downgrade", till2],
-  ["a downgrade that throws", machine({ ...till2, downgrade: () => JSON.parse("") })],
+  ["a downgrade that throws", defineMachine({ ...till2, downgrade: () => JSON.parse("") })],
 ] as const) {
   test(
     `with ${what}, one member with version 1 stops with the remedy, and the machine goes on`,

@@ -4,8 +4,8 @@ import * as assert from "uvu/assert";
 import { machineOf } from "../../src/features/machines.ts";
 import {
   type CommandContext,
-  changesOf,
-  machine,
+  defineChanges,
+  defineMachine,
   type NodeEvent,
   Rejection,
   realEnvironment,
@@ -27,11 +27,11 @@ const original: Pay = (state, cents) => {
 };
 
 const bankWith = (pay: Pay) =>
-  machine({
+  defineMachine({
     name: "bank",
     version: 1,
     state: () => ({ cents: 100 }),
-    changes: changesOf<number>(),
+    changes: defineChanges<number>(),
     commands: { pay, later: (_, cents: number, context) => context.setTimer("later", 1, "pay", cents) },
     queries: { cents: (state) => state.cents },
   });

@@ -2,7 +2,14 @@
 
 import * as assert from "uvu/assert";
 import { keyvStore } from "../../src/adapters/keyv.ts";
-import { actor, type Client, type ConclaveError, hasCode, type JoinOptions, machine } from "../../src/index.ts";
+import {
+  type Client,
+  type ConclaveError,
+  defineActor,
+  defineMachine,
+  hasCode,
+  type JoinOptions,
+} from "../../src/index.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
 import { eventually } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
@@ -14,7 +21,7 @@ const MiB = 1024 * 1024;
 const QUOTA_BYTES = 4 * MiB;
 const LARGE = "x".repeat(50_000);
 
-const notes = machine({
+const notes = defineMachine({
   name: "notes",
   version: 1,
   state: () => ({ notes: new Map<string, string>(), ticks: [] as string[] }),
@@ -31,7 +38,7 @@ const notes = machine({
 });
 
 const definePage = (name: string) =>
-  actor({
+  defineActor({
     name,
     state: () => ({ text: "" }),
     methods: {
@@ -99,7 +106,7 @@ type Add = (client: Client, id: string) => Promise<unknown>;
 const many = (count: number, call: (i: number) => Promise<unknown>): Promise<unknown> =>
   Promise.all(Array.from({ length: count }, (_, i) => call(i)));
 const limit = (name: string): Add => {
-  const options = { limit: 1, perMs: 3_600_000 };
+  const options = { limit: 1, windowMs: 3_600_000 };
   return (client, id) => many(20, (i) => client.rateLimiter(name, options).take(`${id}/${i}`));
 };
 
@@ -142,7 +149,7 @@ test.virtual(
     await client.actor(page, "a").write("two");
     await using lock = await client.lock("held", { ttlMs: 500 });
     await using lease = await client.lease({ ttlMs: 700 });
-    await client.once("migration", () => {});
+    await client.runOnce("migration", () => {});
     await keyvStore(client).set("cached", "value");
     await client.watch("expiring").next();
     assert.ok(lock.isHeld && lease.isHeld);
@@ -166,14 +173,14 @@ test.virtual(
     const { completed, failed } = await busy.getJobCounts();
     assert.ok(completed > 0 && failed > 0, `${completed} completed, ${failed} failed`);
     assert.ok((completed + failed) / 200 < 1 / 16);
-    assert.equal([(await quiet.getJob("a"))?.item, await quiet.result("a")], ["kept", 7]);
+    assert.equal([(await quiet.getJob("a"))?.data, await quiet.result("a")], ["kept", 7]);
   }),
 );
 
 test.virtual.slow(
   "a worker waits while the reserve is used up, and then finishes all jobs",
   withHosts(async (hosts) => {
-    const queue = (await startOne(hosts)).queue("mail", { visibleMs: 600_000 });
+    const queue = (await startOne(hosts)).queue("mail", { visibilityTimeoutMs: 600_000 });
     await many(300, (i) => queue.push(i));
     const { count } = await flood(() => queue.push(LARGE, { priority: 1 }));
     let [started, done] = [0, 0];
@@ -190,8 +197,8 @@ test.virtual(
   "a full queue goes on after the errors of its jobs have used up the reserve",
   withHosts(async (hosts) => {
     const queue = (await startOne(hosts)).queue("mail", { defaultJobOptions: { backoff: 3_600_000 } });
-    const ids = await queue.pushBulk(Array.from({ length: 100 }, (_, item) => ({ item })));
-    for (const item of [LARGE, LARGE.slice(0, 2_000)]) await flood(() => queue.push(item, { priority: 1 }));
+    const ids = await queue.pushBulk(Array.from({ length: 100 }, (_, data) => ({ data })));
+    for (const data of [LARGE, LARGE.slice(0, 2_000)]) await flood(() => queue.push(data, { priority: 1 }));
     for (const id of ids) {
       const job = await queue.take({ signal: AbortSignal.timeout(10_000) });
       await job.nack({ reason: `${id} ${"é€".repeat(500)}` });

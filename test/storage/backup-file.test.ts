@@ -14,7 +14,7 @@ import { collect, damageOf, headerOf, piecesOf, snapshotPath } from "./plain-sna
 const test = suite("storage: backup file");
 const PATH = `${FOLDER}/a.backup`;
 
-const headerFor = (cluster: string): Uint8Array => encodeBackupHeader({ cluster, clusterId: "c1", timeMs: 5 });
+const headerFor = (cluster: string): Uint8Array => encodeBackupHeader({ cluster, clusterId: "c1", savedAt: 5 });
 
 /** Writes the snapshot of a cluster, with a backup header before it. */
 async function backupOn(disk: MemoryDisk, cluster: string, origin = cluster): Promise<Uint8Array> {
@@ -31,7 +31,7 @@ test("a backup returns its origin and all pieces, for any name", async () => {
     const { byteLength } = await backupOn(disk, cluster);
     const verified = await verifyBackup(disk, PATH);
     assert.equal([verified.cluster, verified.index, verified.pieces, verified.bytes], [cluster, 7, 5, byteLength]);
-    assert.equal([verified.clusterId, verified.timeMs], ["c1", 5]);
+    assert.equal([verified.clusterId, verified.savedAt], ["c1", 5]);
     assert.equal(await collect(readBackup(disk, PATH)), piecesOf(7, 5));
   }
 });

@@ -58,7 +58,7 @@ test("an empty file, and a file of another kind, are rejected", async () => {
   for (const content of [
     new Uint8Array(0),
     new Uint8Array(100),
-    encodeBackupHeader({ cluster: "demo", clusterId: "c1", timeMs: 0 }),
+    encodeBackupHeader({ cluster: "demo", clusterId: "c1", savedAt: 0 }),
   ]) {
     const disk = new MemoryDisk([FOLDER]);
     disk.putFile(PATH, content);

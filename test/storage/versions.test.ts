@@ -96,7 +96,7 @@ test("a backup of a newer version is rejected", async () => {
   const disk = new MemoryDisk([FOLDER]);
   disk.putFile(
     `${FOLDER}/a.backup`,
-    asNewerChunk(encodeBackupHeader({ cluster: "demo", clusterId: "c1", timeMs: 0 }), 0),
+    asNewerChunk(encodeBackupHeader({ cluster: "demo", clusterId: "c1", savedAt: 0 }), 0),
   );
   await assertTooNew(verifyBackup(disk, `${FOLDER}/a.backup`), `${FOLDER}/a.backup`);
 });

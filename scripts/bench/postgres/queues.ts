@@ -33,7 +33,7 @@ const count = async (server: PostgresServer, rows: string): Promise<number> =>
 async function startConclave(url: string, schema: string, runJob: (id: string) => void): Promise<JobQueue> {
   const node = await join({ storage: postgres(url, { schema }), host: "127.0.0.1" });
   const queue = node.client.queue<string>(QUEUE);
-  const worker = queue.work(({ item }) => runJob(item), { concurrency: CONCURRENCY });
+  const worker = queue.work(({ data }) => runJob(data), { concurrency: CONCURRENCY });
   return {
     addJob: (id) => queue.push(id),
     async countJobs() {

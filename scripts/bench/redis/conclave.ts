@@ -53,9 +53,9 @@ function clientOf(client: Client, worker: Client): SystemClient {
         while (!isClosed) {
           try {
             const job = await worker.queue<string>(QUEUE).take();
-            await run(job.item);
+            await run(job.data);
             await job.ack();
-            onDone?.(job.item);
+            onDone?.(job.data);
           } catch {
             // The job was lost, or the cluster did not answer in time. The queue gives the job to another worker.
           }

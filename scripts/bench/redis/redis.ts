@@ -204,7 +204,7 @@ function clientOf(servers: readonly RedisOptions[]): SystemClient {
   queue.on("error", () => {});
   let worker: Worker | undefined;
   return {
-    withLock: (name, work) => redlock.using([name], LOCK_TTL_MS, (signal) => work({ signal, token: null })),
+    withLock: (name, work) => redlock.using([name], LOCK_TTL_MS, (signal) => work({ signal, fencingToken: null })),
     async addJob(id) {
       await queue.add("job", id);
     },

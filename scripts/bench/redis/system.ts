@@ -4,7 +4,7 @@ export interface HeldLock {
   /** Aborted when the lock was lost, as far as the library notices. */
   readonly signal: AbortSignal;
   /** Null if the library has no fencing tokens. */
-  readonly token: number | null;
+  readonly fencingToken: number | null;
 }
 
 export interface WorkerOptions {

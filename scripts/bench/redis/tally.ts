@@ -25,10 +25,10 @@ export class LockTally {
     const others = [...holders].filter(([{ signal }]) => !signal.aborted);
     if (others.length > 0) this.heldTwice++;
     for (const [other, sinceMs] of others) holders.set(other, sinceMs ?? performance.now());
-    if (lock.token !== null) {
+    if (lock.fencingToken !== null) {
       this.hasTokens = true;
-      if (lock.token <= (this.#tokens.get(name) ?? 0)) this.tokensBackwards++;
-      this.#tokens.set(name, lock.token);
+      if (lock.fencingToken <= (this.#tokens.get(name) ?? 0)) this.tokensBackwards++;
+      this.#tokens.set(name, lock.fencingToken);
     }
     holders.set(lock, null);
     try {

@@ -4,14 +4,14 @@
  */
 
 import * as v from "valibot";
-import { actor, Rejection } from "../../../src/client.ts"; // In your program: "conclave/client".
+import { defineActor, Rejection } from "../../../src/client.ts"; // In your program: "conclave/client".
 
 /** Names go into tokens. There a "/" at the end would allow all names that begin with it, so a name has none. */
 export const nameSchema = v.pipe(v.string(), v.regex(/^[a-z0-9-]{1,20}$/, "A name has 1 to 20 of a-z, 0-9 and -."));
 const textSchema = v.pipe(v.string(), v.maxLength(1_000), v.trim(), v.nonEmpty("The message is empty."));
 
 /** Its id is "lobby", or the name of its creator and a title: "ann:plans". */
-export const room = actor({
+export const room = defineActor({
   name: "room",
   state: () => ({ count: 0, messages: [] }),
   args: { say: v.tuple([textSchema]), invite: v.tuple([nameSchema]) },
@@ -27,7 +27,7 @@ export const room = actor({
 });
 
 /** Its id is the name of the user. It broadcasts when its lists change. */
-export const user = actor({
+export const user = defineActor({
   name: "user",
   state: () => ({ isActive: false, rooms: ["lobby"], invitations: [] }),
   args: { create: v.tuple([nameSchema]), accept: v.tuple([v.string()]) },

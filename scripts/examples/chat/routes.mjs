@@ -18,7 +18,7 @@ const POLICY = "default-src 'self'; style-src 'unsafe-inline'; img-src data:; fr
 async function createToken(client, name) {
   const { rooms } = await client.actor(user, name).read();
   const actors = [`user/${name}`, ...rooms.map((id) => `room/${id}`)];
-  return client.token({ subject: name, allow: { actors }, expiresInMs: 300_000 });
+  return client.accessToken({ subject: name, allow: { actors }, expiresInMs: 300_000 });
 }
 
 /** Returns the status, the body and the headers of the response. */
@@ -37,7 +37,7 @@ export async function answer(request, client, origin) {
   if (url === "/log-out") return logOut(client, cookie).then(() => [200, ""]);
   if (url !== "/log-in" && url !== "/sign-up") return [404, "Not found."];
   if (!(Number(headers["content-length"]) <= 1_000)) return [413, "The request is too long."];
-  const attempts = client.rateLimiter("logins", { limit: 10, perMs: 60_000 });
+  const attempts = client.rateLimiter("logins", { limit: 10, windowMs: 60_000 });
   if (!(await attempts.take(socket.remoteAddress)).allowed) return [429, "Too many attempts. Wait a minute."];
   const { issues, output: credentials } = v.safeParse(credentialsSchema, await json(request).catch(() => null));
   if (issues !== undefined) return [400, issues[0].message];

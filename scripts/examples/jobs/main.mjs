@@ -12,8 +12,8 @@ if (!roles.every((role) => ROLES.includes(role))) throw new Error(`The roles are
 
 const nodes = process.env["NODES"]?.split(",");
 const client = nodes === undefined ? (await join()).client : await connect({ nodes });
-// Other workers get the jobs of a killed one after `visibleMs`. A job itself may take longer.
-const queue = client.queue("documents", { visibleMs: 10_000 });
+// Other workers get the jobs of a killed one after `visibilityTimeoutMs`. A job itself may take longer.
+const queue = client.queue("documents", { visibilityTimeoutMs: 10_000 });
 const started = roles.map(async (role) => (await import(`./${role}.mjs`)).start(queue));
 
 async function stop() {

@@ -8,9 +8,9 @@ const renderPage = ({ title }, page, signal) => sleep(200, `${title}, page ${pag
 export const tasks = {
   async report(job) {
     const texts = [];
-    for (let page = 1; page <= job.item.pages; page++) {
-      texts.push(await renderPage(job.item, page, job.signal)); // Aborted before another worker gets the job.
-      await job.progress(Math.round((100 * page) / job.item.pages));
+    for (let page = 1; page <= job.data.pages; page++) {
+      texts.push(await renderPage(job.data, page, job.signal)); // Aborted before another worker gets the job.
+      await job.progress(Math.round((100 * page) / job.data.pages));
     }
     return texts;
   },

@@ -155,7 +155,7 @@ const UNSUPPORTED: { readonly [_ in Exclude<keyof Client, keyof EtcdClient>]: st
   cluster: "administration by this client, only by etcdctl",
   leader: "information about its leader for this client",
   on: "information about its leader for this client",
-  token: "keys and tokens of Conclave, only users of its own",
+  accessToken: "secrets and access tokens of Conclave, only users of its own",
 };
 
 export const notSupported = (what: string, feature: string): ConclaveError =>

@@ -201,5 +201,5 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
 
 const leaderOf = (record: Record): ElectedLeader => {
   const { value } = decodePlain(record) as LockValue;
-  return { token: record.created, value };
+  return { fencingToken: record.created, value };
 };

@@ -63,7 +63,7 @@ const MAX_MESSAGE_BYTES = 1_000_000;
 export class CallContext implements ActorContext<object> {
   readonly id: string;
   readonly caller: string | null;
-  readonly token: number;
+  readonly fencingToken: number;
   state: object;
   readonly #options: CallContextOptions;
   readonly #broadcasts: Uint8Array[] = [];
@@ -80,7 +80,7 @@ export class CallContext implements ActorContext<object> {
     this.#options = options;
     this.id = options.id;
     this.caller = options.caller;
-    this.token = options.token;
+    this.fencingToken = options.token;
     this.state = options.state;
     this.#timers = options.timers ?? [];
   }

@@ -1,4 +1,4 @@
-/** `actor()` defines a type of virtual actors by its state and its methods. */
+/** `defineActor` defines a type of virtual actors by its state and its methods. */
 
 import type { CallOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
@@ -13,10 +13,10 @@ import type { GetMachine } from "./machine-calls.ts";
  *
  * @example
  * ```ts
- * import { actor } from "conclave/client";
+ * import { defineActor } from "conclave/client";
  * import { testCluster } from "conclave/testing";
  *
- * const cart = actor({
+ * const cart = defineActor({
  *   name: "cart",
  *   state: () => ({ items: new Map<string, number>() }),
  *   methods: {
@@ -32,10 +32,10 @@ import type { GetMachine } from "./machine-calls.ts";
  *
  * @throws ConclaveError `INVALID_ARGUMENT` if a name is invalid or unknown
  */
-export function actor<State extends object, M extends ActorMethods<State>>(
+export function defineActor<State extends object, M extends ActorMethods<State>>(
   options: ActorOptions<State, M>,
 ): Actor<State, M> {
-  checkOptions<AnyActor>("actor", options, ACTOR_OPTIONS);
+  checkOptions<AnyActor>("defineActor", options, ACTOR_OPTIONS);
   const {
     name,
     version = 1,
@@ -91,7 +91,7 @@ const MAX_VERSION = 2 ** 31;
 /** Names that a method can't have, because they mean something else on the client's object. */
 const RESERVED_NAMES = ["subscribe", "then", "constructor", "__proto__"];
 
-/** The options of `actor`. */
+/** The options of `defineActor`. */
 export interface ActorOptions<State, M> {
   /** The name of the type in the cluster: a letter, then up to 62 letters, digits, "-" and "_". */
   readonly name: string;
@@ -163,7 +163,7 @@ export interface ActorContext<State = unknown> {
    */
   readonly signal: AbortSignal;
   /** A fencing token: larger than that of every process that has run this actor before. */
-  readonly token: number;
+  readonly fencingToken: number;
   /** Sends a message to the subscribers of this actor, once the state is saved. */
   broadcast(message: unknown): void;
   /**
@@ -203,7 +203,7 @@ export type OneWayClient<M> = {
 
 export type ActorMethods<State> = Readonly<Record<string, (context: ActorContext<State>, ...args: never[]) => unknown>>;
 
-/** A type of actors, as returned by `actor`. */
+/** A type of actors, as returned by `defineActor`. */
 export interface Actor<State, M> extends ActorOptions<State, M> {
   /** Carries only the type, and is never set. */
   readonly stateType?: State;

@@ -141,7 +141,7 @@ export function countCrashes(state: State, host: string, context: Context): void
       const call = { ...before, crashes: before.crashes + 1 };
       if (isAlone && call.crashes >= MAX_CRASHES) {
         removeDueCalls(state, name, [id], context);
-        state.setAside.set(id, { call, setAsideAt: context.timeMs });
+        state.setAside.set(id, { call, setAsideAt: context.loggedAt });
       } else setIn(state.due, name, id, call);
     }
   }

@@ -137,7 +137,7 @@ export class DueCalls {
     const { environment, machine } = this.#options;
     const { calls } = await machine().setAside({ skip: Math.max(this.#setAsideCount, count - MAX_WARNED) });
     for (const { id, actor, method, crashes } of calls) {
-      const remedy = `Correct the method, and call \`client.actors.retry("${id}")\`, or \`discard\`.`;
+      const remedy = `Correct the method, and call \`client.actors.retry("${id}")\`, or \`remove\`.`;
       const why = crashes === 0 ? "it has failed for a day" : `${crashes} processes have ended while it ran`;
       (environment.warn ?? warn)(`The call ${actor}.${method} is set aside: ${why}.`, remedy);
     }

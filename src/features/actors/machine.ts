@@ -6,7 +6,7 @@
  * of a slot changes only after the owner has released it, or the owner's lease has ended.
  */
 
-import { type CommandContext, changesOf, machine, Rejection } from "../../machine/typed/definition.ts";
+import { type CommandContext, defineChanges, defineMachine, Rejection } from "../../machine/typed/definition.ts";
 import type { Metric } from "../../platform/codec/prometheus.ts";
 import type { Access } from "../../platform/security/rights.ts";
 import { ACTORS, HOSTING } from "../../transport/protocol/topics.ts";
@@ -100,7 +100,7 @@ const placementAccess = (name: string): Access =>
   /^[^/]+\/$/.test(name) ? { verb: ["read", "write", "host"], touches: "any" } : HOSTING;
 
 /** The state machine of `client.actor`. */
-export const actors = machine({
+export const actors = defineMachine({
   name: ACTORS,
   version: 1,
   state: (): State => ({
@@ -145,7 +145,7 @@ export const actors = machine({
     return { name, parts: maps.map((map) => map.get(name)) };
   },
   timerCommands: ["callDue", "resumeCalls", "forgetCalls", "leave", "forgetHost"],
-  changes: changesOf<SlotChange | DueNotice>({ maxCount: 65_536 }),
+  changes: defineChanges<SlotChange | DueNotice>({ maxCount: 65_536 }),
   sharesLeaves: true,
   args: ACTOR_ARGS,
   commands: {

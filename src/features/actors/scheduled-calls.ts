@@ -54,7 +54,7 @@ export function setFailedAside(
   if (findCall(state, failed)?.failures !== failed.failures) return;
   context.clearTimer(timerOf(failed.name, failed.id));
   const call = { ...failed, crashes: MAX_CRASHES, returns: 0, isDiscarded: false };
-  state.setAside.set(failed.id, { call, setAsideAt: context.timeMs });
+  state.setAside.set(failed.id, { call, setAsideAt: context.loggedAt });
 }
 
 const findCall = (state: State, { name, id }: Pick<DueCall, "name" | "id">) =>

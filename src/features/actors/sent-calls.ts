@@ -38,7 +38,7 @@ export function addSentCalls(
   const [type] = splitName(sender);
   let bytes = 0;
   for (const [name, method, args] of calls) {
-    const id = `${type}/${context.token()}`;
+    const id = `${type}/${context.fencingToken()}`;
     const call = { name, method, args, failures: 0, account: context.account };
     setIn(state.sentCalls, type, id, call);
     bytes += sizeOfCall(id, call);
@@ -70,7 +70,7 @@ export function saveReceipts(
     if (next.failures < MAX_FAILURES) context.setTimer(timerOf(name, id), repeatMs, "callDue", next);
     else {
       const due = { ...next, crashes: 0, returns: 0, isDiscarded: false };
-      state.setAside.set(id, { call: due, setAsideAt: context.timeMs });
+      state.setAside.set(id, { call: due, setAsideAt: context.loggedAt });
     }
   }
 }

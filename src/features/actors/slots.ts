@@ -56,7 +56,7 @@ export function placeSlots(state: State, context: Context, isAfterCrash = false)
       const owner = addToLeast(loads);
       if (owner === null && owners.get(slot) === null) continue;
       owners.set(slot, owner);
-      tokens.set(slot, context.token());
+      tokens.set(slot, context.fencingToken());
       changed.add(slot);
     }
     for (const _ of moving) addToLeast(loads);

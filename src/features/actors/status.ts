@@ -58,7 +58,7 @@ export interface ActorsStatus {
    */
   retry(id: string, options?: CallOptions): Promise<boolean>;
   /** Deletes a call that is set aside, without running it. Returns false if no call with this id is set aside. */
-  discard(id: string, options?: CallOptions): Promise<boolean>;
+  remove(id: string, options?: CallOptions): Promise<boolean>;
   /**
    * Aborts the methods that an actor runs now, and returns their number. Their calls fail, and a scheduled
    * call is repeated later. A limited key needs the verb `host`.
@@ -119,13 +119,13 @@ export const actorsStatus = ({ environment, messenger, machine, abort }: ActorsS
     return machine().resumeSetAside({ id, isDiscarded: false }, options);
   },
 
-  discard: async (id, options = {}) => {
-    checkOptions("actors.discard", options, CALL_OPTIONS);
+  remove: async (id, options = {}) => {
+    checkOptions("actors.remove", options, CALL_OPTIONS);
     return machine().resumeSetAside({ id, isDiscarded: true }, options);
   },
 });
 
-/** Returns no arguments if they can't be read, so that the call can still be found and discarded. */
+/** Returns no arguments if they can't be read, so that the call can still be found and removed. */
 function decodeArgs(bytes: Uint8Array | null): readonly unknown[] {
   try {
     const args = bytes && decodeUntrusted(bytes);

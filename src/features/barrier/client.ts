@@ -35,10 +35,10 @@ export async function barrier(
   client: BarrierClientOptions,
   name: string,
   given: BarrierOptions,
-): Promise<{ readonly token: number }> {
+): Promise<{ readonly fencingToken: number }> {
   checkOptions("barrier", given, BARRIER_OPTIONS);
   const wait = (signal?: AbortSignal) => pass(client, name, given, signal);
-  return { token: await withTimeout(client.environment.clock, given, `the barrier "${name}"`, wait) };
+  return { fencingToken: await withTimeout(client.environment.clock, given, `the barrier "${name}"`, wait) };
 }
 
 /** Waits for the other parties, and returns the token of the round. */

@@ -3,7 +3,7 @@
  * together. A client counts as long as its lease lives.
  */
 
-import { type CommandContext, changesOf, machine, Rejection } from "../../machine/typed/definition.ts";
+import { type CommandContext, defineChanges, defineMachine, Rejection } from "../../machine/typed/definition.ts";
 import { args, COUNT, integer, NAME } from "../shared/arguments.ts";
 import { invalid, joinNames, nameOf } from "../shared/checks.ts";
 import { newRecentTokens, type RecentTokens, rememberToken } from "../shared/recent-results.ts";
@@ -48,7 +48,7 @@ const MAX_DEPARTED = 2 * MAX_PARTIES;
 const LEFT = 0;
 
 /** The state machine of `client.barrier`. */
-export const barriers = machine({
+export const barriers = defineMachine({
   name: "barriers",
   version: 1,
   state: (): State => ({ barriers: new Map(), departed: newRecentTokens() }),
@@ -61,7 +61,7 @@ export const barriers = machine({
   },
   partOf: ({ barriers }, name) => barriers.get(name),
   timerCommands: ["leave"],
-  changes: changesOf<BarrierChange>({ maxCount: 65_536 }),
+  changes: defineChanges<BarrierChange>({ maxCount: 65_536 }),
   args: {
     enter: args({ name: NAME, owner: NAME, parties: integer(1, MAX_PARTIES) }),
     withdraw: args({ name: NAME, owner: NAME, departures: COUNT }),
@@ -115,7 +115,7 @@ function newBarrier(state: State, name: string, parties: number): Barrier {
 
 /** Lets all waiting clients pass. The barrier is closed again for the next ones. */
 function open(state: State, name: string, { waiting }: Barrier, context: Context): number {
-  const token = context.token();
+  const token = context.fencingToken();
   for (const owner of waiting) {
     const key = joinNames(name, owner);
     rememberToken(state.departed, key, token, MAX_DEPARTED, context);

@@ -11,7 +11,7 @@ import type { Holder, LockOwner, LockRequest, locks, TimedLock } from "./machine
 /** The leader that an election has chosen. */
 export interface ElectedLeader {
   /** Its fencing token. */
-  readonly token: number;
+  readonly fencingToken: number;
   /** The value that it has proclaimed. */
   readonly value: unknown;
 }
@@ -36,6 +36,8 @@ export interface LockBackend {
   release(owner: LockOwner): Promise<boolean>;
 }
 
+const toLeader = ({ token, value }: Pick<Holder, "token" | "value">): ElectedLeader => ({ fencingToken: token, value });
+
 export const machineLocks = (client: () => ClientOf<typeof locks>, environment: ClientEnvironment): LockBackend => ({
   async acquire(request, lease, signal) {
     const { name, wait } = request;
@@ -58,11 +60,11 @@ export const machineLocks = (client: () => ClientOf<typeof locks>, environment: 
       signal,
       page: async () => {
         const { holders, revision } = await client().inspect({ name: key }, { signal });
-        return { entries: holders.map((leader) => ({ key, leader })), more: false, revision };
+        return { entries: holders.map((holder) => ({ key, leader: toLeader(holder) })), more: false, revision };
       },
       changes: async function* (fromRevision) {
         for await (const { revision, change } of client().changes({ topic: key, fromRevision, signal })) {
-          const leader = "value" in change ? { token: change.token, value: change.value } : null;
+          const leader = "value" in change ? toLeader(change) : null;
           yield { revision, change: { key, leader } };
         }
       },

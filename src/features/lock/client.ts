@@ -57,7 +57,7 @@ export interface Lock {
    * A fencing token: larger than that of every earlier holder of any lock. A store that remembers the largest token can
    * reject late writes of earlier holders.
    */
-  readonly token: number;
+  readonly fencingToken: number;
   /**
    * Aborted before another client can hold the lock, if it could not be renewed in time, and when it is released. Check
    * `signal.aborted` before each step: it reads the clock, while the `abort` event is late after a pause of the
@@ -71,7 +71,7 @@ export interface Lock {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-/** Options of `elect` and `runOnLeader`. */
+/** Options of `elect` and `runSingleton`. */
 export interface ElectOptions {
   /** A value for observers, such as the address of this process. At most 16 KiB, encoded. */
   readonly value?: unknown;
@@ -84,12 +84,12 @@ export interface ElectOptions {
   readonly signal?: AbortSignal;
 }
 
-export const RUN_ON_LEADER_OPTIONS: OptionTypes<ElectOptions> = { value: "unknown?", ...LEASE_OPTIONS };
+export const RUN_SINGLETON_OPTIONS: OptionTypes<ElectOptions> = { value: "unknown?", ...LEASE_OPTIONS };
 
-/** Only `elect` has a timeout: `runOnLeader` takes part again whenever it has lost the leadership. */
+/** Only `elect` has a timeout: `runSingleton` takes part again whenever it has lost the leadership. */
 export type TimedElectOptions = ElectOptions & Pick<LockOptions, "timeoutMs">;
 
-export const ELECT_OPTIONS: OptionTypes<TimedElectOptions> = { ...RUN_ON_LEADER_OPTIONS, timeoutMs: "number?" };
+export const ELECT_OPTIONS: OptionTypes<TimedElectOptions> = { ...RUN_SINGLETON_OPTIONS, timeoutMs: "number?" };
 
 /** The leadership of an election, until it is released. */
 export interface Leadership extends Lock {
@@ -97,12 +97,12 @@ export interface Leadership extends Lock {
   proclaim(value: unknown, options?: CallOptions): Promise<void>;
 }
 
-/** The arguments of a function that `runOnLeader` runs. */
+/** The arguments of a function that `runSingleton` runs. */
 export interface LeaderContext {
   /** Aborted before another process may run the function, and with the caller's signal. The function must stop then. */
   readonly signal: AbortSignal;
   /** The fencing token: larger than that of every earlier run. */
-  readonly token: number;
+  readonly fencingToken: number;
 }
 
 type AcquireOptions = { readonly ttlMs?: number | undefined; readonly signal?: AbortSignal | undefined };
@@ -175,7 +175,7 @@ export class Locks {
     yield* this.#backend.watchHolder(keyOf("election", name), signal);
   }
 
-  async runOnLeader<T>(
+  async runSingleton<T>(
     name: string,
     run: (context: LeaderContext) => Promise<T> | T,
     options: ElectOptions,
@@ -192,7 +192,7 @@ export class Locks {
       const { token, lease } = leadership;
       const signal = linkExpiringSignal(lease.signal, options.signal);
       try {
-        const result = await lease.run(() => run({ signal, token }));
+        const result = await lease.run(() => run({ signal, fencingToken: token }));
         // After the leadership was lost, another process may run the function: this result does not count.
         if (lease.isHeld) return result;
       } catch (error) {
@@ -283,7 +283,7 @@ export class Locks {
 function toLock({ token, lease }: HeldLock, name: string, release = lease.release): Lock {
   return {
     name,
-    token,
+    fencingToken: token,
     signal: lease.signal,
     get isHeld() {
       return lease.isHeld;

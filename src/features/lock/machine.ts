@@ -4,7 +4,7 @@
  * goes to the next owner in the queue.
  */
 
-import { type CommandContext, changesOf, machine } from "../../machine/typed/definition.ts";
+import { type CommandContext, defineChanges, defineMachine } from "../../machine/typed/definition.ts";
 import { stateCopy } from "../../machine/typed/draft.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import type { AccessRule } from "../../platform/security/rights.ts";
@@ -101,7 +101,7 @@ const ofLock =
   (key) => ({ verb, name: nameOf(key).replace(/:(lock|semaphore|election)$/, "") });
 
 /** The state machine of `client.lock`, `client.semaphore` and `client.elect`. */
-export const locks = machine({
+export const locks = defineMachine({
   name: "locks",
   version: 1,
   state: (): State => ({ locks: new Map() }),
@@ -119,7 +119,7 @@ export const locks = machine({
     owners: { verb: "manage", touches: "prefix" },
   },
   partOf: ({ locks }, name) => locks.get(name),
-  changes: changesOf<LockChange>({ maxCount: 65_536 }),
+  changes: defineChanges<LockChange>({ maxCount: 65_536 }),
   args: {
     acquire: args({ ...OWNER, permits: integer(1, MAX_PERMITS), value: VALUE, wait: BOOLEAN, process: PROCESS }),
     acquireFor: args({ ...OWNER, ttlMs: DURATION, process: PROCESS }),
@@ -233,7 +233,7 @@ function acquire(state: State, request: LockRequest, context: Context): number |
   }
   const held = lock.holders.get(owner);
   if (held !== undefined) return held.token;
-  const described = { token: null, value, process, caller: context.caller, startedAt: context.timeMs };
+  const described = { token: null, value, process, caller: context.caller, startedAt: context.loggedAt };
   if (lock.holders.size < permits) return grant(lock, { name, owner }, described, context);
   if (!wait || lock.waiting.has(owner)) return null;
   if (lock.waiting.size >= MAX_WAITING) {
@@ -268,8 +268,8 @@ function newLock(state: State, name: string, permits: number): LockState {
 
 function grant(lock: LockState, { name, owner }: LockOwner, described: OwnerDescription, context: Context): number {
   const { value, process, caller } = described;
-  const token = context.token();
-  lock.holders.set(owner, { token, value, process, caller, startedAt: context.timeMs });
+  const token = context.fencingToken();
+  lock.holders.set(owner, { token, value, process, caller, startedAt: context.loggedAt });
   context.emit({ type: "granted", name, token, value }, name);
   return token;
 }

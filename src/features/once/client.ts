@@ -14,7 +14,7 @@ import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { rejectOnAbort, withTimeout } from "../shared/waiting.ts";
 import { watchPrefix } from "../shared/watch-state.ts";
 
-/** Options of `once`. */
+/** Options of `runOnce`. */
 export interface OnceOptions {
   /** After this time the cluster forgets that the job is done, and the name can be used again. Default: 48 hours. */
   readonly rememberMs?: number;
@@ -40,7 +40,7 @@ const REMEMBER_MS = 48 * 60 * 60 * 1_000;
 export const CLAIM = "running ";
 export const MARK = "done ";
 
-export async function once(
+export async function runOnce(
   client: SpaceClientOptions,
   name: string,
   run: (context: LeaderContext) => unknown,
@@ -65,7 +65,7 @@ export async function once(
     const signal = linkExpiringSignal(lease.signal, callerSignal);
     try {
       signal.throwIfAborted();
-      await run({ signal, token });
+      await run({ signal, fencingToken: token });
       signal.throwIfAborted();
       // The run counts only if its claim is still there. A repeated transaction finds its own mark.
       const finish = {

@@ -62,7 +62,7 @@ const NEW_JOB = {
     (id) => isName(id) && !id.startsWith(SCHEDULED),
     `${NAME_RULE}, and not begin with "${SCHEDULED}"`,
   ),
-  item: BYTES,
+  data: BYTES,
   delayMs: DURATION,
   deduplication: v.optional(
     fields({
@@ -86,7 +86,7 @@ const CURSOR = fields({ priority: PRIORITY, position: matching<number>(Number.is
 export const QUEUE_ARGS = {
   push: args({ ...LIMITS, ...NEW_JOB }),
   pushBulk: args({ ...LIMITS, jobs: list(fields(NEW_JOB), MAX_BULK_SIZE) }),
-  take: args({ ...TAKER, client: v.optional(NAME), wait: BOOLEAN, visibleMs: TTL, maxAttempts: POSITIVE }),
+  take: args({ ...TAKER, client: v.optional(NAME), wait: BOOLEAN, visibilityTimeoutMs: TTL, maxAttempts: POSITIVE }),
   extend: args(TAKEN_JOB),
   leave: args(TAKER),
   progress: args({ ...TAKEN_JOB, progress: BYTES }),
@@ -96,7 +96,7 @@ export const QUEUE_ARGS = {
   watchJob: JOB_REQUEST,
   retry: args(JOB),
   changeDelay: args({ ...JOB, delayMs: DURATION }),
-  discard: args(JOB),
+  remove: args(JOB),
   setPaused: args({ queue: NAME, isPaused: BOOLEAN }),
   schedule: args({
     ...SCHEDULE,
@@ -104,7 +104,7 @@ export const QUEUE_ARGS = {
     timeZone: v.optional(NAME),
     everyMs: v.optional(POSITIVE),
     missed: oneOf(MISSED_RUNS),
-    item: BYTES,
+    data: BYTES,
     timeMs: COUNT,
     ...JOB_OPTIONS,
   }),

@@ -58,17 +58,17 @@ export class WorkQueue<T> implements Queue<T> {
 
   constructor(client: QueueClientOptions, name: string, options: QueueOptions) {
     checkOptions("queue", options, QUEUE_OPTIONS);
-    const { visibleMs = 30_000, maxAttempts = 5, maxItems = 100_000, maxBytes = 64 * 1024 * 1024 } = options;
+    const { visibilityTimeoutMs = 30_000, maxAttempts = 5, maxItems = 100_000, maxBytes = 64 * 1024 * 1024 } = options;
     const { defaultJobOptions = {} } = options;
     this.#client = client;
     this.#name = name;
-    this.#options = { visibleMs, maxAttempts, defaultJobOptions };
+    this.#options = { visibilityTimeoutMs, maxAttempts, defaultJobOptions };
     this.#pusher = new Pusher(client, { queue: name, maxItems, maxBytes }, defaultJobOptions);
     this.#reader = new JobReader(client, name);
   }
 
-  push(item: T, options: PushOptions = {}): Promise<string> {
-    return this.#pusher.push(item, options);
+  push(data: T, options: PushOptions = {}): Promise<string> {
+    return this.#pusher.push(data, options);
   }
 
   pushBulk(jobs: readonly BulkJob<T>[], options: CallOptions = {}): Promise<string[]> {
@@ -79,8 +79,8 @@ export class WorkQueue<T> implements Queue<T> {
     checkOptions("queue.take", options, SIGNAL_OPTIONS);
     for (;;) {
       const job = await this.#take(options);
-      if (job.schedule === undefined && job.itemProblem === null) return job;
-      const problem = (await this.#continueSchedule(job)) ?? job.itemProblem;
+      if (job.schedule === undefined && job.dataProblem === null) return job;
+      const problem = (await this.#continueSchedule(job)) ?? job.dataProblem;
       if (isAborted(options.signal)) {
         await job.release();
         throw abortedError(options.signal);
@@ -95,10 +95,10 @@ export class WorkQueue<T> implements Queue<T> {
   /** Waits for a job, attached to the lease of the client. The job itself has a deadline instead. */
   async #take({ signal }: { readonly signal?: AbortSignal }): Promise<TakenJob<T>> {
     const { environment, leases, openJobs } = this.#client;
-    const { visibleMs, maxAttempts } = this.#options;
+    const { visibilityTimeoutMs, maxAttempts } = this.#options;
     // The same for all attempts, so that a job is not lost with an answer.
     const taker = { queue: this.#name, taker: environment.random.id() };
-    const request = { ...taker, client: openJobs.clientId, visibleMs, maxAttempts, wait: true };
+    const request = { ...taker, client: openJobs.clientId, visibilityTimeoutMs, maxAttempts, wait: true };
     const attempt = async (lease: LeaseHandle, ended: AbortSignal): Promise<TakenJob<T>> => {
       for (let lateToken = 0; ; ) {
         const requestedMs = environment.clock.nowMs();
@@ -110,9 +110,9 @@ export class WorkQueue<T> implements Queue<T> {
           openJobs.takers.delete(taker);
           // The change only says that a job waits. Another taker may get it first.
           await nextChange(this.#machine, joinNames(taker.queue, taker.taker), revision, ended);
-        } else if (environment.clock.nowMs() - requestedMs < visibleMs / 2 || job.token === lateToken) {
+        } else if (environment.clock.nowMs() - requestedMs < visibilityTimeoutMs / 2 || job.token === lateToken) {
           lease.forget();
-          return new TakenJob<T>(this.#client, taker, job, { visibleMs, requestedMs });
+          return new TakenJob<T>(this.#client, taker, job, { visibilityTimeoutMs, requestedMs });
         } else lateToken = job.token; // Asks once more, which restarts its deadline.
       }
     };
@@ -136,9 +136,9 @@ export class WorkQueue<T> implements Queue<T> {
 
   work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {
     const { environment } = this.#client;
-    const { visibleMs } = this.#options;
+    const { visibilityTimeoutMs } = this.#options;
     const take = (signal: AbortSignal): Promise<TakenJob<T>> => this.take({ signal });
-    return new FunctionWorker({ environment, visibleMs, take }, run, options);
+    return new FunctionWorker({ environment, visibilityTimeoutMs, take }, run, options);
   }
 
   async getJob(id: string | number, options: ReadOptions = {}): Promise<JobInfo<T> | null> {
@@ -177,12 +177,12 @@ export class WorkQueue<T> implements Queue<T> {
     );
   }
 
-  async schedule(id: string, item: T, options: ScheduleOptions): Promise<void> {
+  async schedule(id: string, data: T, options: ScheduleOptions): Promise<void> {
     checkOptions("queue.schedule", options, SCHEDULE_OPTIONS);
     const repetition = toRepetition(options);
     const next = await parseRepetition(repetition);
     const jobOptions = toSentOptions("queue.schedule", options, this.#options.defaultJobOptions);
-    const job = { item: encodeData("item", item), ...jobOptions };
+    const job = { data: encodeData("data", data), ...jobOptions };
     const schedule = { queue: this.#name, id, ...repetition, missed: options.missed ?? "last", ...job };
     for (let afterMs: number | null = this.#client.environment.clock.timeMs(); afterMs !== null; ) {
       const timeMs: number = next(afterMs);
@@ -215,9 +215,9 @@ export class WorkQueue<T> implements Queue<T> {
     return this.changeDelay(id, 0, options);
   }
 
-  async discard(id: string | number, options: CallOptions = {}): Promise<boolean> {
-    checkOptions("queue.discard", options, CALL_OPTIONS);
-    return this.#machine.discard({ queue: this.#name, id: toId(id) }, options);
+  async remove(id: string | number, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("queue.remove", options, CALL_OPTIONS);
+    return this.#machine.remove({ queue: this.#name, id: toId(id) }, options);
   }
 
   async pause(options: CallOptions = {}): Promise<void> {

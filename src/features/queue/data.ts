@@ -1,5 +1,5 @@
 /**
- * Encodes the items, results and progress of jobs. They mean what they mean in JSON, as in BullMQ; but Maps, Sets, dates,
+ * Encodes the data, results and progress of jobs. They mean what they mean in JSON, as in BullMQ; but Maps, Sets, dates,
  * bigints and binary data keep their types.
  *
  * The bytes are a plain value: the JSON text, or an array of the text and the values that JSON lacks. In the text, a
@@ -17,7 +17,7 @@ const [MAP, SET] = [`${MARK}Map`, `${MARK}Set`];
 const MAX_NUMERIC_KEYS = 16_384;
 const KEYS_PER_BIGINT = 16;
 
-/** @param name for errors, such as "item" @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
+/** @param name for errors, such as "data" @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
 export function encodeData(name: string, value: unknown, maxBytes = MAX_DATA_BYTES): Uint8Array {
   const bytes = convertArgument(`The ${name} can't be stored: `, () => {
     if (typeof value === "function" || typeof value === "symbol") throw new TypeError(`it is a ${typeof value}`);
@@ -46,7 +46,7 @@ export function encodeResult(returned: unknown): EncodedResult {
   }
 }
 
-/** @param name for errors, such as `item of job "7"` @throws ConclaveError `BAD_MESSAGE` */
+/** @param name for errors, such as `data of job "7"` @throws ConclaveError `BAD_MESSAGE` */
 export function decodeData<T>(name: string, bytes: Uint8Array | undefined): T {
   try {
     const decoded = bytes === undefined ? undefined : decodeUntrusted(bytes);

@@ -178,11 +178,11 @@ function trim(history: History, queue: string, kind: ListKind, context: Context)
 function removeOldest(history: History, list: List, context: Context): void {
   const key = firstOf(list.order) as string;
   const job = forget(history, key, context);
-  if (job?.item !== undefined && isRecent(job, context)) keepOutcome(history, key, job, context);
+  if (job?.data !== undefined && isRecent(job, context)) keepOutcome(history, key, job, context);
 }
 
 function keepOutcome(history: History, key: string, job: FinishedJob, context: Context): void {
-  job.item = undefined;
+  job.data = undefined;
   job.sinceMs = context.elapsedMs;
   add(history, key, job);
   trim(history, nameOf(key), "removed", context);
@@ -215,14 +215,14 @@ const atLeastDefaults = ({ count, ageMs }: Limits, kind: ListKind): Limits => ({
 
 const isRecent = ({ sinceMs }: FinishedJob, { elapsedMs }: Context): boolean =>
   elapsedMs - sinceMs < DEFAULTS.removed.ageMs;
-const kindOf = ({ item, state }: FinishedJob): ListKind => (item === undefined ? "removed" : state);
+const kindOf = ({ data, state }: FinishedJob): ListKind => (data === undefined ? "removed" : state);
 const listKeyOf = (key: string, job: FinishedJob): string => joinNames(nameOf(key), kindOf(job));
 const timerOf = (listKey: string): string => `history ${listKey}`;
 
-function sizeOfJob(key: string, { item, result, progress, reason, resultError, options }: FinishedJob): number {
+function sizeOfJob(key: string, { data, result, progress, reason, resultError, options }: FinishedJob): number {
   const { name, owner, account, schedule, deduplicationId } = options ?? {};
   let bytes = JOB_BYTES + 2 * sizeOfText(key) + (options === undefined ? 0 : OPTIONS_BYTES);
-  for (const data of [item, result, progress]) if (data !== undefined) bytes += BINARY_BYTES + data.byteLength;
+  for (const part of [data, result, progress]) if (part !== undefined) bytes += BINARY_BYTES + part.byteLength;
   for (const text of [reason, resultError, name, owner, account, schedule, deduplicationId]) {
     if (text !== undefined) bytes += sizeOfText(text);
   }

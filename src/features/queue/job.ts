@@ -62,11 +62,11 @@ export interface Job<T> {
   readonly id: string;
   /** "" if it has none. */
   readonly name: string;
-  readonly item: T;
+  readonly data: T;
   /** 1 for the first attempt. */
   readonly attempt: number;
   /** A fencing token: larger than that of every earlier attempt. */
-  readonly token: number;
+  readonly fencingToken: number;
   /** Aborted before another client can take the job, and when it is acknowledged or returned. See `Lock.signal`. */
   readonly signal: AbortSignal;
   /** Acknowledges the job: it is completed. @throws ConclaveError `LOST` if it was not acknowledged in time */
@@ -104,40 +104,42 @@ const BRIEF_REASON_LENGTH = 80;
 export class TakenJob<T> implements Job<T> {
   readonly id: string;
   readonly name: string;
-  readonly item: T;
-  /** Why the item can't be read; null if it can. */
-  readonly itemProblem: string | null;
+  readonly data: T;
+  /** Why the data can't be read; null if it can. */
+  readonly dataProblem: string | null;
   readonly attempt: number;
-  readonly token: number;
+  readonly fencingToken: number;
   /** The schedule that waits for this client to compute its next time. */
   readonly schedule: PendingSchedule | undefined;
   readonly #client: QueueClientOptions;
   readonly #taker: OfTaker;
   readonly #serial: number;
   readonly #backoff: Backoff | undefined;
-  readonly #visibleMs: number;
+  readonly #visibilityTimeoutMs: number;
   readonly #expiringSignal: ExpiringSignal;
   #progress: ProgressSender | null = null;
 
   constructor(
     client: QueueClientOptions,
     taker: OfTaker,
-    { id, serial, name = "", item, backoff, attempt, token, schedule }: AssignedJob,
-    { visibleMs, requestedMs }: { readonly visibleMs: number; readonly requestedMs: number },
+    { id, serial, name = "", data, backoff, attempt, token, schedule }: AssignedJob,
+    { visibilityTimeoutMs, requestedMs }: { readonly visibilityTimeoutMs: number; readonly requestedMs: number },
   ) {
     this.id = id;
     this.name = name;
-    [this.item, this.itemProblem] = readData<T>(`item of job "${id}"`, item);
+    [this.data, this.dataProblem] = readData<T>(`data of job "${id}"`, data);
     this.attempt = attempt;
-    this.token = token;
+    this.fencingToken = token;
     this.schedule = schedule;
     this.#client = client;
     this.#taker = taker;
     this.#serial = serial;
     this.#backoff = backoff;
-    this.#visibleMs = visibleMs;
+    this.#visibilityTimeoutMs = visibilityTimeoutMs;
     const { clock } = client.environment;
-    this.#expiringSignal = new ExpiringSignal(clock, requestedMs + safeTtlMs(visibleMs), () => this.#lostError());
+    this.#expiringSignal = new ExpiringSignal(clock, requestedMs + safeTtlMs(visibilityTimeoutMs), () =>
+      this.#lostError(),
+    );
     const { takers } = client.openJobs;
     takers.set(taker, () => this.#expiringSignal.abort(this.#releasedError()));
     this.signal.addEventListener("abort", () => takers.delete(taker), { once: true });
@@ -223,7 +225,7 @@ export class TakenJob<T> implements Job<T> {
     if (this.#expiringSignal.hasExpired) throw this.#lostError();
     const requestedMs = environment.clock.nowMs();
     const isTaken = await this.#client.machine().extend(this.#takenJob, options);
-    if (isTaken) this.#expiringSignal.extend(requestedMs + safeTtlMs(this.#visibleMs));
+    if (isTaken) this.#expiringSignal.extend(requestedMs + safeTtlMs(this.#visibilityTimeoutMs));
     else this.#expiringSignal.abort(this.#lostError());
     if (this.#expiringSignal.hasExpired) throw this.#lostError();
   }
@@ -238,7 +240,7 @@ export class TakenJob<T> implements Job<T> {
   }
 
   get #takenJob() {
-    return { ...this.#taker, id: this.id, serial: this.#serial, token: this.token };
+    return { ...this.#taker, id: this.id, serial: this.#serial, token: this.fencingToken };
   }
 
   /** Sends the command that ends the attempt, with the last progress. If the quota has no room, sends a brief one. */

@@ -4,7 +4,7 @@
  * find no job wait among the idle takers, as long as their leases live.
  */
 
-import { changesOf, machine } from "../../machine/typed/definition.ts";
+import { defineChanges, defineMachine } from "../../machine/typed/definition.ts";
 import { full, joinNames, nameOf } from "../shared/checks.ts";
 import { QUEUE_ARGS } from "./arguments.ts";
 import { expire, findFinished, type ListKind, makeRoom } from "./history.ts";
@@ -58,7 +58,7 @@ interface TakeRequest extends OfTaker, TakeOptions {
 const ANY_VERB = ["read", "write", "take", "manage"];
 
 /** The state machine of `client.queue`. */
-export const queues = machine({
+export const queues = defineMachine({
   name: "queues",
   version: 1,
   state: newState,
@@ -72,7 +72,7 @@ export const queues = machine({
     "historyExpired",
     "historyFull",
   ],
-  changes: changesOf<QueueChange>({ maxCount: 65_536 }),
+  changes: defineChanges<QueueChange>({ maxCount: 65_536 }),
   metrics: metricsOf,
   access: {
     push: "write",
@@ -88,7 +88,7 @@ export const queues = machine({
     continueSchedule: "take",
     retry: "manage",
     changeDelay: "manage",
-    discard: "manage",
+    remove: "manage",
     setPaused: "manage",
     schedule: "manage",
     unschedule: "manage",
@@ -114,7 +114,7 @@ export const queues = machine({
      */
     take(
       state,
-      { queue: name, taker, client = taker, wait, visibleMs, maxAttempts }: TakeRequest,
+      { queue: name, taker, client = taker, wait, visibilityTimeoutMs, maxAttempts }: TakeRequest,
       context,
     ): { readonly job: AssignedJob | null; readonly revision: number } {
       context.useReserve();
@@ -124,7 +124,7 @@ export const queues = machine({
       const first = hasJob || queue.isPaused ? null : takeFirst(queue, context);
       // Jobs grow when they fail. If that has used up the reserve, one still has to start: only its end makes room.
       if (first !== null && queue.takers.size === 0) context.skipQuota();
-      if (first !== null) assign(queue, { taker, visibleMs, maxAttempts }, ...first, context);
+      if (first !== null) assign(queue, { taker, visibilityTimeoutMs, maxAttempts }, ...first, context);
       else if (wait && !hasJob) {
         if (queue.idle.takers.size >= MAX_IDLE) {
           // Each request is written to the log, so thousands of clients must not repeat theirs at once.

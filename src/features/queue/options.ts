@@ -47,19 +47,19 @@ export interface QueueOptions {
    * A job that this client takes is given to others if it is not acknowledged within this time. From 10 ms to 24 hours;
    * default 30,000 ms.
    */
-  readonly visibleMs?: number;
+  readonly visibilityTimeoutMs?: number;
   /** The attempts of the jobs that this client takes, if they were added without `attempts`. Default 5. */
   readonly maxAttempts?: number;
   /** The most jobs in the queue that have not finished. More are rejected with `BUSY`. Default 100,000. */
   readonly maxItems?: number;
-  /** The largest size of their items together. Default 64 MiB. */
+  /** The largest size of their data together. Default 64 MiB. */
   readonly maxBytes?: number;
   /** Defaults for the jobs and schedules that this client adds. */
   readonly defaultJobOptions?: JobOptions;
 }
 
 export const QUEUE_OPTIONS: OptionTypes<QueueOptions> = {
-  visibleMs: "number?",
+  visibilityTimeoutMs: "number?",
   maxAttempts: "number?",
   maxItems: "number?",
   maxBytes: "number?",
@@ -95,10 +95,10 @@ export const PUSH_OPTIONS: OptionTypes<PushOptions> = { ...CALL_OPTIONS, ...NEW_
 
 /** A job for `pushBulk`. */
 export interface BulkJob<T> extends NewJobOptions {
-  readonly item: T;
+  readonly data: T;
 }
 
-export const BULK_JOB: OptionTypes<BulkJob<unknown>> = { item: "unknown?", ...NEW_JOB_OPTIONS };
+export const BULK_JOB: OptionTypes<BulkJob<unknown>> = { data: "unknown?", ...NEW_JOB_OPTIONS };
 
 /** Options of `schedule`. It needs either `cron` or `everyMs`. */
 export interface ScheduleOptions extends JobOptions, CallOptions {
@@ -130,7 +130,7 @@ export interface GetJobsOptions extends ReadOptions {
   readonly state: JobState;
   /** Only jobs with this name. To find them, the cluster passes all others. */
   readonly name?: string;
-  /** @internal Leaves out large items, progress and results. */
+  /** @internal Leaves out large data, progress and results. */
   readonly isBrief?: boolean;
   /** The most jobs to return. Default 100; `Infinity` returns all. */
   readonly limit?: number;

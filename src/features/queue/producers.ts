@@ -28,7 +28,7 @@ export interface DeduplicationOptions {
   /** Each further `push` restarts `ttlMs`. */
   readonly extend?: boolean;
   /**
-   * The item and the options replace those of the other job, whose delay starts again. If a worker has already started
+   * The data and the options replace those of the other job, whose delay starts again. If a worker has already started
    * that job, a new one is added, and the other has no further attempt.
    */
   readonly replace?: boolean;
@@ -36,7 +36,7 @@ export interface DeduplicationOptions {
 
 export interface NewJob extends SentOptions {
   readonly id: string;
-  readonly item: Uint8Array;
+  readonly data: Uint8Array;
   readonly delayMs: number;
   readonly deduplication?: DeduplicationOptions | undefined;
 }
@@ -64,9 +64,9 @@ export const producerCommands = {
   /** Adds a failed job again. False if none with that id is kept. */
   retry(state: State, { queue: name, id }: OfJob, context: Context): boolean {
     const job = findFinished(state.history, { queue: name, id });
-    if (job?.item === undefined || job.state !== "failed") return false;
-    const { item, options } = job;
-    addJob(state, getOrCreateQueue(state, name), { id, item, delayMs: 0 }, { ...options }, context);
+    if (job?.data === undefined || job.state !== "failed") return false;
+    const { data, options } = job;
+    addJob(state, getOrCreateQueue(state, name), { id, data, delayMs: 0 }, { ...options }, context);
     return true;
   },
 
@@ -82,11 +82,11 @@ export const producerCommands = {
   },
 
   /** Deletes a job. False if there is none with that id, it is active, or a schedule waits until it is taken. */
-  discard(state: State, { queue: name, id }: OfJob, context: Context): boolean {
+  remove(state: State, { queue: name, id }: OfJob, context: Context): boolean {
     const queue = state.queues.get(name);
     const job = queue?.jobs.get(id);
     if (queue === undefined || job === undefined) {
-      return forget(state.history, joinNames(name, id), context)?.item !== undefined;
+      return forget(state.history, joinNames(name, id), context)?.data !== undefined;
     }
     if (job.state === "active" || pendingSchedule(queue, id, job, context) !== null) return false;
     const key = job.options?.deduplicationId;
@@ -124,8 +124,8 @@ function pushAll(
 }
 
 function pushOne(state: State, queue: QueueState, request: NewJob, context: Context): Pushed {
-  const { id, item, delayMs, deduplication, ...sent } = request;
-  checkBytes("item", item);
+  const { id, data, delayMs, deduplication, ...sent } = request;
+  checkBytes("data", data);
   if (queue.jobs.has(id)) return { id, isDuplicate: true };
   const { account } = context;
   const options: StoredOptions = {
@@ -143,13 +143,13 @@ function pushOne(state: State, queue: QueueState, request: NewJob, context: Cont
     }
     const other = present === undefined ? undefined : queue.jobs.get(present.job);
     const isOutdated = replace && other !== undefined && canReplace(other, key, account);
-    // A worker that has the job would not see the new item.
+    // A worker that has the job would not see the new data.
     const isReplaced = isOutdated && other.state !== "active";
     if (isOutdated && !isReplaced) other.hasSuccessor = true;
     const isAdded = present === undefined || (replace && !isReplaced);
     const job = isAdded ? id : present.job;
     queue.deduplications.set(key, { job, hasTtl });
-    if (isReplaced) replaceJob(queue, job, other, { item, delayMs, options }, context);
+    if (isReplaced) replaceJob(queue, job, other, { data, delayMs, options }, context);
     if (!isAdded) return { id: job, isDuplicate: !isReplaced };
   }
   addJob(state, queue, request, options, context);
@@ -166,14 +166,14 @@ function replaceJob(
   queue: QueueState,
   id: string,
   job: OpenJob,
-  { item, delayMs, options }: Pick<NewJob, "item" | "delayMs"> & { readonly options: StoredOptions },
+  { data, delayMs, options }: Pick<NewJob, "data" | "delayMs"> & { readonly options: StoredOptions },
   context: Context,
 ): void {
   // A job that is due keeps its position: otherwise it would never run in a long queue with frequent changes.
   const isMoved = job.state === "delayed" || job.options?.priority !== options.priority;
   if (isMoved) unlist(queue, id, job, context);
-  queue.bytes += bytesOf(id, item) - bytesOf(id, job.item);
-  job.item = item;
+  queue.bytes += bytesOf(id, data) - bytesOf(id, job.data);
+  job.data = data;
   job.options = options;
   if (job.attempts !== undefined) Object.assign(job, NOT_STARTED);
   if (options.owner !== undefined) job.isWatched = true;

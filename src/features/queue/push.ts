@@ -40,16 +40,16 @@ export class Pusher {
     this.#defaults = defaults;
   }
 
-  async push(item: unknown, options: PushOptions): Promise<string> {
+  async push(data: unknown, options: PushOptions): Promise<string> {
     checkOptions("queue.push", options, PUSH_OPTIONS);
-    const request = { ...this.#limits, ...this.#toNewJob("queue.push", item, options) };
+    const request = { ...this.#limits, ...this.#toNewJob("queue.push", data, options) };
     return idOf(await translateRejections(this.#client.machine().push(request, callOptionsOf(options))), options);
   }
 
   async pushBulk(jobs: readonly BulkJob<unknown>[], options: CallOptions): Promise<string[]> {
     checkOptions("queue.pushBulk", options, CALL_OPTIONS);
     if (!Array.isArray(jobs))
-      throw invalidArgument("The jobs of queue.pushBulk must be an array of { item, ...options }.");
+      throw invalidArgument("The jobs of queue.pushBulk must be an array of { data, ...options }.");
     const all = [...jobs]; // The caller may empty its array.
     const ids: string[] = [];
     // One command at a time: other calls of this client get in between, and a failure leaves no gap.
@@ -84,7 +84,7 @@ export class Pusher {
   #toBulkJob(given: BulkJob<unknown>, index: number): readonly [NewJob, bytes: number] {
     try {
       checkOptions("a job", given, BULK_JOB);
-      const job = this.#toNewJob("a job", given.item, given);
+      const job = this.#toNewJob("a job", given.data, given);
       validateArgs(queues, "push", { ...this.#limits, ...job });
       return [job, encodeValue(job).byteLength];
     } catch (cause) {
@@ -93,14 +93,14 @@ export class Pusher {
     }
   }
 
-  #toNewJob(owner: string, item: unknown, options: NewJobOptions): NewJob {
+  #toNewJob(owner: string, data: unknown, options: NewJobOptions): NewJob {
     const { id = this.#client.environment.random.id(), delayMs = 0, deduplication } = options;
     if (options.id !== undefined && deduplication?.replace === true) {
       throw invalidArgument("`id` would prevent that `deduplication` replaces the job. Leave it out.");
     }
     return {
       id: toId(id),
-      item: encodeData("item", item),
+      data: encodeData("data", data),
       delayMs: toDuration(delayMs),
       ...toSentOptions(owner, options, this.#defaults),
       ...(deduplication && {

@@ -29,7 +29,7 @@ export type JobCounts = Readonly<Record<JobState, number>>;
 export type JobView = ReturnType<typeof viewOf>;
 
 export interface JobRequest extends OfSerial {
-  /** Without the item and the progress. */
+  /** Without the data and the progress. */
   readonly isBrief?: boolean | undefined;
 }
 
@@ -53,7 +53,7 @@ export interface JobsRequest extends OfQueue {
   readonly limit: number;
   /** Only jobs with this name. */
   readonly name?: string | undefined;
-  /** Without items, progress and results that are larger than `MAX_BRIEF_BYTES`. */
+  /** Without data, progress and results that are larger than `MAX_BRIEF_BYTES`. */
   readonly isBrief?: boolean | undefined;
 }
 
@@ -73,12 +73,12 @@ export const queueQueries = {
     return pageOf(all, prefix, request, (name) => ({ name, ...statusOf(state, name), counts: countsOf(state, name) }));
   },
 
-  /** All schedules of a queue, without their items. */
+  /** All schedules of a queue, without their data. */
   schedules: (state: State, { queue }: OfQueue) =>
     [...(state.queues.get(queue)?.schedules ?? [])].map(([id, { repetition, timeMs, isAdded }]) => ({
       id,
       ...repetition,
-      nextMs: isAdded ? null : timeMs,
+      nextAt: isAdded ? null : timeMs,
     })),
 
   job: ownJob,
@@ -115,32 +115,32 @@ export function ownJob(
   const found = isOpen ? open : findFinished(state.history, request);
   const isAllowed = account === null || account === found?.options?.account || account === found?.options?.owner;
   if (found === undefined || !isAllowed) return { job: null, mayBeHidden: account !== null, revision };
-  const job = { ...viewOf(id, found), ...(isBrief && { item: undefined, progress: undefined }) };
+  const job = { ...viewOf(id, found), ...(isBrief && { data: undefined, progress: undefined }) };
   if (account === null || (job.reason ?? job.resultError) === undefined) return { job, mayBeHidden: false, revision };
   const resultError = job.resultError && "it can't be stored";
   return { job: { ...job, reason: undefined, resultError }, mayBeHidden: true, revision };
 }
 
 function viewOf(id: string, job: OpenJob | FinishedJob) {
-  const { serial, state, item, options, progress, reason, attempts = 0, createdAt, processedAt } = job;
+  const { serial, state, data, options, progress, reason, attempts = 0, createdAt, processedAt } = job;
   const { dueAt, isWatched = false } = job as OpenJob;
   const { result, resultError, finishedAt } = job as Partial<FinishedJob>;
   return {
-    ...{ id, serial, state, item, name: options?.name, priority: options?.priority ?? 0, isWatched },
+    ...{ id, serial, state, data, name: options?.name, priority: options?.priority ?? 0, isWatched },
     ...{ progress, result, resultError, reason, attemptsMade: state === "active" ? attempts - 1 : attempts },
     ...{ createdAt, dueAt: state === "delayed" ? dueAt : undefined, processedAt, finishedAt },
   };
 }
 
 function withoutLargeData(job: JobView): JobView {
-  const [item, progress, result] = [job.item, job.progress, job.result].map((data) =>
+  const [data, progress, result] = [job.data, job.progress, job.result].map((data) =>
     data !== undefined && data.byteLength <= MAX_BRIEF_BYTES ? data : undefined,
   );
-  return { ...job, item, progress, result };
+  return { ...job, data, progress, result };
 }
 
-const sizeOfView = ({ item, progress, result, reason }: JobView): number =>
-  (item?.byteLength ?? 0) + (progress?.byteLength ?? 0) + (result?.byteLength ?? 0) + (reason?.length ?? 0);
+const sizeOfView = ({ data, progress, result, reason }: JobView): number =>
+  (data?.byteLength ?? 0) + (progress?.byteLength ?? 0) + (result?.byteLength ?? 0) + (reason?.length ?? 0);
 
 /** Yields the positions of a list: the newest of the finished jobs first, and the oldest of the others. */
 function* jobsAfter(

@@ -16,7 +16,7 @@ export interface Schedule {
   readonly timeZone?: string | undefined;
   readonly everyMs?: number | undefined;
   /** The time of the next job, in milliseconds since 1970; null while the last one waits for a worker. */
-  readonly nextMs: number | null;
+  readonly nextAt: number | null;
 }
 
 /**
@@ -29,7 +29,7 @@ export interface Queue<T> {
    *
    * @throws ConclaveError `BUSY` if the queue is full, `QUOTA_EXCEEDED`, `TOO_LARGE`, `INVALID_ARGUMENT`
    */
-  push(item: T, options?: PushOptions): Promise<string>;
+  push(data: T, options?: PushOptions): Promise<string>;
   /**
    * Adds jobs in their order, and returns their ids. If one is invalid, none is added. Each batch of 500 jobs, or of 500 kB, is
    * atomic. If a later batch fails, `details.ids` of the error has the ids of those before it.
@@ -48,7 +48,7 @@ export interface Queue<T> {
   jobs(options?: { readonly signal?: AbortSignal }): AsyncIterableIterator<Job<T>>;
   /**
    * Runs a function for each job, until the worker is closed. A job is completed when the function has ended without an error.
-   * While it runs, the client keeps the job: so `visibleMs` limits only the time after which another client gets the jobs of a
+   * While it runs, the client keeps the job: so `visibilityTimeoutMs` limits only the time after which another client gets the jobs of a
    * process that was killed.
    *
    * @param run the function; or the URL of a module whose default export it is, to run the jobs in worker threads
@@ -87,9 +87,9 @@ export interface Queue<T> {
    * Adds a job at each time of a cron expression, or at intervals, once in the whole cluster. Call it when your program starts: it
    * creates the schedule, or changes the one with the same id.
    *
-   * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` if the item has more than 64 KiB, `BUSY` if there are 1,000 schedules
+   * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` if the data has more than 64 KiB, `BUSY` if there are 1,000 schedules
    */
-  schedule(id: string, item: T, options: ScheduleOptions): Promise<void>;
+  schedule(id: string, data: T, options: ScheduleOptions): Promise<void>;
   /** Deletes a schedule. Jobs that it has added remain. Returns false if there is none with that id. */
   unschedule(id: string, options?: CallOptions): Promise<boolean>;
   schedules(options?: ReadOptions): Promise<readonly Schedule[]>;
@@ -102,7 +102,7 @@ export interface Queue<T> {
   /**
    * Deletes a job. Returns false if there is none with that id, if it is active, or if it is the job that its schedule waits for.
    */
-  discard(id: string | number, options?: CallOptions): Promise<boolean>;
+  remove(id: string | number, options?: CallOptions): Promise<boolean>;
   /** Stops giving jobs to clients, until `resume` is called. Active jobs are not affected. */
   pause(options?: CallOptions): Promise<void>;
   resume(options?: CallOptions): Promise<void>;

@@ -18,7 +18,7 @@ export interface JobInfo<T> {
   /** "" if it has none. */
   readonly name: string;
   /** Undefined if it can't be read. */
-  readonly item: T;
+  readonly data: T;
   readonly state: JobState;
   readonly priority: number;
   /** The last value of `job.progress`; undefined if there is none. */
@@ -60,7 +60,7 @@ export class JobReader<T> {
   async getJob(id: string, options: ReadOptions): Promise<JobInfo<T> | null> {
     if (!isJobId(id)) return null; // It may be a part of a URL.
     const { job } = await this.#read("job", { queue: this.#queue, id }, options);
-    return job?.item === undefined ? null : toJobInfo(job);
+    return job?.data === undefined ? null : toJobInfo(job);
   }
 
   async getJobs(given: GetJobsOptions): Promise<ListedJob<T>[]> {
@@ -77,10 +77,10 @@ export class JobReader<T> {
   }
 
   async *watchJob(id: string, signal: AbortSignal): AsyncGenerator<JobInfo<T>, void, undefined> {
-    let item: Uint8Array | undefined;
+    let data: Uint8Array | undefined;
     for await (const job of this.#follow(id, false, signal)) {
-      item = job.item ?? item; // A job that was removed has only its outcome.
-      yield toJobInfo({ ...job, item });
+      data = job.data ?? data; // A job that was removed has only its outcome.
+      yield toJobInfo({ ...job, data });
     }
   }
 
@@ -137,19 +137,19 @@ export const resultNotStored = (id: string, why: string): ConclaveError =>
 const notFound = (id: string): ConclaveError =>
   new ConclaveError(
     "JOB_NOT_FOUND",
-    `Job "${shorten(id, MAX_ID_SHOWN)}" was never added, was discarded, is no longer kept (see \`removeOnComplete\` ` +
+    `Job "${shorten(id, MAX_ID_SHOWN)}" was never added, was removed, is no longer kept (see \`removeOnComplete\` ` +
       "and `removeOnFail`), or is not one that this key may read.",
   );
 
 function toJobInfo<T>(job: JobView): JobInfo<T> {
   const { id, name = "", state, priority, attemptsMade, createdAt } = job;
   const { dueAt = null, processedAt = null, finishedAt = null } = job;
-  const [item, itemProblem] = readData<T>(`item of job "${id}"`, job.item);
+  const [data, dataProblem] = readData<T>(`data of job "${id}"`, job.data);
   const [result, resultProblem] = readData(`result of job "${id}"`, job.result);
   const [progress] = readData(`progress of job "${id}"`, job.progress);
-  const errors = { resultError: job.resultError ?? resultProblem, failedReason: job.reason ?? itemProblem };
+  const errors = { resultError: job.resultError ?? resultProblem, failedReason: job.reason ?? dataProblem };
   const times = { createdAt, dueAt, processedAt, finishedAt };
-  return { id, name, item, state, priority, progress, result, ...errors, attemptsMade, ...times };
+  return { id, name, data, state, priority, progress, result, ...errors, attemptsMade, ...times };
 }
 
 const formatCursor = ({ priority, position }: Cursor): string => `${priority}_${position}`;

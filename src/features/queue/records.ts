@@ -60,13 +60,13 @@ interface JobRecord {
 /** A job that has not finished. */
 export interface OpenJob extends JobRecord {
   state: "waiting" | "delayed" | "active";
-  item: Uint8Array;
+  data: Uint8Array;
   /** When its delay ends or has ended, if that is not `createdAt`. */
   dueAt?: number;
   taken?: { readonly taker: string; readonly token: number } | undefined;
   /** Its changes are emitted on `jobTopic`. */
   isWatched?: true;
-  /** Debouncing has added a job with a later item. A retry of this one could undo the work of that. */
+  /** Debouncing has added a job with a later data. A retry of this one could undo the work of that. */
   hasSuccessor?: true;
 }
 
@@ -83,7 +83,7 @@ export interface Outcome {
 /** It has at most 16 fields: the quota counts more as a dictionary. */
 export interface FinishedJob extends JobRecord, Outcome {
   /** Undefined if the job was removed, and only its outcome is kept. */
-  item: Uint8Array | undefined;
+  data: Uint8Array | undefined;
   readonly finishedAt: number;
   /** The elapsed time of the cluster when it has finished, or when it was removed. */
   sinceMs: number;
@@ -126,6 +126,6 @@ export const SCHEDULED = "schedule:";
 /** Returns the id of the job that a schedule adds for a time. */
 export const jobIdOf = (schedule: string, timeMs: number): string => `${SCHEDULED}${schedule}:${timeMs}`;
 
-/** The largest size of an item, and of a result. */
+/** The largest size of data, and of a result. */
 export const MAX_DATA_BYTES = 1024 * 1024;
 export const MAX_PROGRESS_BYTES = 64 * 1024;

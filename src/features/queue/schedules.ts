@@ -26,7 +26,7 @@ const MAX_ITEM_BYTES = 64 * 1024;
 /** With `missed: "skip"`, a job is deleted if no worker has taken it this long after its time. */
 const MISSED_AFTER_MS = 60_000;
 
-export interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleState, "missed" | "item" | "timeMs"> {
+export interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleState, "missed" | "data" | "timeMs"> {
   readonly cron?: string | undefined;
   readonly timeZone?: string | undefined;
   readonly everyMs?: number | undefined;
@@ -38,12 +38,12 @@ export const scheduleCommands = {
    * must exceed: the schedule has already added a job for that time, and the clock of the client is late.
    */
   schedule(state: State, { queue: name, id, ...request }: ScheduleRequest, context: Context): number | null {
-    const { cron, timeZone, everyMs, missed, item, timeMs, ...options } = request;
-    checkBytes("item", item, MAX_ITEM_BYTES);
+    const { cron, timeZone, everyMs, missed, data, timeMs, ...options } = request;
+    checkBytes("data", data, MAX_ITEM_BYTES);
     const repetition = toRepetition(request);
     const present = state.queues.get(name)?.schedules.get(id);
     // The clock of the client that has computed the present time may have been ahead.
-    const isEarlier = present?.isAdded === false && timeMs < present.timeMs && timeMs > context.timeMs;
+    const isEarlier = present?.isAdded === false && timeMs < present.timeMs && timeMs > context.loggedAt;
     const isKept =
       present !== undefined &&
       present.repetition.cron === cron &&
@@ -57,7 +57,7 @@ export const scheduleCommands = {
       throw full("schedules", { schedules: MAX_SCHEDULES });
     }
     const time = isKept ? { timeMs: present.timeMs, isAdded: present.isAdded } : { timeMs, isAdded: false };
-    queue.schedules.set(id, { repetition, missed, item, options, ...time });
+    queue.schedules.set(id, { repetition, missed, data, options, ...time });
     addJobWhenDue(state, queue, id, context);
     return null;
   },
@@ -78,7 +78,7 @@ export const scheduleCommands = {
     const job = jobIdOf(id, lastMs);
     if (queue !== undefined && schedule?.isAdded === true && schedule.timeMs === lastMs) {
       queue.schedules.set(id, { ...schedule, timeMs: nextMs, isAdded: false });
-      const isSkipped = schedule.missed === "skip" && context.timeMs - lastMs > MISSED_AFTER_MS;
+      const isSkipped = schedule.missed === "skip" && context.loggedAt - lastMs > MISSED_AFTER_MS;
       const skipped = isSkipped ? queue.jobs.get(job) : undefined;
       if (skipped !== undefined) deleteJob(queue, job, skipped, context);
       addJobWhenDue(state, queue, id, context);
@@ -114,9 +114,9 @@ const timerOf = (queue: string, id: string): string => `schedule ${joinNames(que
 function addJobWhenDue(state: State, queue: QueueState, id: string, context: Context): void {
   const schedule = queue.schedules.get(id);
   if (schedule === undefined || schedule.isAdded) return;
-  const { item, options, timeMs } = schedule;
+  const { data, options, timeMs } = schedule;
   const { name } = queue;
-  const leftMs = timeMs - context.timeMs;
+  const leftMs = timeMs - context.loggedAt;
   if (leftMs > 0) {
     context.setTimer(timerOf(name, id), leftMs, "scheduleDue", { queue: name, id });
     return;
@@ -124,5 +124,5 @@ function addJobWhenDue(state: State, queue: QueueState, id: string, context: Con
   queue.schedules.set(id, { ...schedule, isAdded: true });
   recordRun(state.lastRuns, joinNames(name, id), { doneMs: timeMs, owner: null }, context);
   const job = jobIdOf(id, timeMs);
-  if (!queue.jobs.has(job)) addJob(state, queue, { id: job, item, delayMs: 0 }, { ...options, schedule: id }, context);
+  if (!queue.jobs.has(job)) addJob(state, queue, { id: job, data, delayMs: 0 }, { ...options, schedule: id }, context);
 }

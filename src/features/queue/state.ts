@@ -33,7 +33,7 @@ export interface AssignedJob {
   readonly id: string;
   readonly serial: number;
   readonly name: string | undefined;
-  readonly item: Uint8Array;
+  readonly data: Uint8Array;
   readonly backoff: Backoff | undefined;
   /** 1 for the first taker. */
   readonly attempt: number;
@@ -61,7 +61,7 @@ export type PendingSchedule = Repetition & {
 export interface ScheduleState {
   readonly repetition: Repetition;
   readonly missed: MissedRuns;
-  readonly item: Uint8Array;
+  readonly data: Uint8Array;
   readonly options: SentOptions;
   /** The time of the next job, in milliseconds since 1970. */
   readonly timeMs: number;
@@ -72,7 +72,7 @@ export interface ScheduleState {
 /** The options of a request for a job. */
 export interface TakeOptions {
   /** The job is visible to others again if it is not acknowledged within this time. */
-  readonly visibleMs: number;
+  readonly visibilityTimeoutMs: number;
   /** The attempts of a job that has no number of its own. */
   readonly maxAttempts: number;
 }
@@ -103,7 +103,7 @@ export interface QueueState {
   readonly idle: IdleTakers;
   readonly deduplications: Map<string, Deduplication>;
   readonly schedules: Map<string, ScheduleState>;
-  /** The size of the ids and items of `jobs`. */
+  /** The size of the ids and data of `jobs`. */
   bytes: number;
 }
 
@@ -128,7 +128,7 @@ export function checkBytes(name: string, data: Uint8Array | undefined, maxBytes 
   );
 }
 
-export const bytesOf = (id: string, item: Uint8Array): number => id.length + item.byteLength;
+export const bytesOf = (id: string, data: Uint8Array): number => id.length + data.byteLength;
 
 const jobTimer = (queue: string, id: string): string => `job ${joinNames(queue, id)}`;
 
@@ -167,17 +167,23 @@ export function deleteIfEmpty(state: State, queue: QueueState): void {
 export function addJob(
   state: State,
   queue: QueueState,
-  { id, item, delayMs }: { readonly id: string; readonly item: Uint8Array; readonly delayMs: number },
+  { id, data, delayMs }: { readonly id: string; readonly data: Uint8Array; readonly delayMs: number },
   options: StoredOptions,
   context: Context,
 ): void {
   freeId(state.history, queue.name, id, context);
-  const job: OpenJob = { serial: context.token(), createdAt: context.timeMs, state: "waiting", position: 0, item };
+  const job: OpenJob = {
+    serial: context.fencingToken(),
+    createdAt: context.loggedAt,
+    state: "waiting",
+    position: 0,
+    data,
+  };
   if (Object.keys(options).length > 0) job.options = options;
   // Its owner may have no right to send a command.
   if (options.owner !== undefined) job.isWatched = true;
   queue.jobs.set(id, job);
-  queue.bytes += bytesOf(id, item);
+  queue.bytes += bytesOf(id, data);
   if (delayMs > 0) enqueueAfter(queue, id, job, delayMs, context);
   else enqueue(queue, id, job, append, context);
 }
@@ -210,7 +216,7 @@ export function enqueue(
 
 /** Like `enqueue`, after a delay. */
 export function enqueueAfter(queue: QueueState, id: string, job: OpenJob, delayMs: number, context: Context): void {
-  job.dueAt = context.timeMs + Math.ceil(delayMs);
+  job.dueAt = context.loggedAt + Math.ceil(delayMs);
   if (delayMs <= 0) {
     enqueue(queue, id, job, append, context);
     return;
@@ -232,8 +238,8 @@ export function assign(
   job.state = "active";
   job.position = append(queue.active, id);
   job.attempts = (job.attempts ?? 0) + 1;
-  job.processedAt = context.timeMs;
-  job.taken = { taker, token: context.token() };
+  job.processedAt = context.loggedAt;
+  job.taken = { taker, token: context.fencingToken() };
   queue.takers.set(taker, { ...options, job: id });
   emitChange(queue, id, job, context);
 }
@@ -241,15 +247,21 @@ export function assign(
 /** Restarts the deadline of the job of a taker, and returns the job; null if it has none. */
 export function restartDeadline(queue: QueueState, taker: string, context: Context): AssignedJob | null {
   const { name } = queue;
-  const { job: id = null, visibleMs = 0 } = queue.takers.get(taker) ?? {};
+  const { job: id = null, visibilityTimeoutMs = 0 } = queue.takers.get(taker) ?? {};
   const job = id === null ? undefined : queue.jobs.get(id);
   if (id === null || job?.taken === undefined) return null;
   const { token } = job.taken;
   // The signal of the job has to fire first, whatever the wall clocks show.
-  context.setTimer(jobTimer(name, id), visibleMs, "jobExpired", { queue: name, id, taker, token }, { monotonic: true });
-  const { serial, item, attempts: attempt = 1, options } = job;
+  context.setTimer(
+    jobTimer(name, id),
+    visibilityTimeoutMs,
+    "jobExpired",
+    { queue: name, id, taker, token },
+    { monotonic: true },
+  );
+  const { serial, data, attempts: attempt = 1, options } = job;
   const schedule = pendingSchedule(queue, id, job, context);
-  const assigned = { id, serial, name: options?.name, item, backoff: options?.backoff, attempt, token };
+  const assigned = { id, serial, name: options?.name, data, backoff: options?.backoff, attempt, token };
   return schedule === null ? assigned : { ...assigned, schedule };
 }
 
@@ -260,7 +272,7 @@ export function pendingSchedule(queue: QueueState, job: string, of: OpenJob, con
   if (id === undefined || schedule === undefined) return null;
   const { repetition, missed, timeMs: lastMs, isAdded } = schedule;
   if (!isAdded || job !== jobIdOf(id, lastMs)) return null;
-  return { id, ...repetition, lastMs, afterMs: missed === "all" ? lastMs : Math.max(lastMs, context.timeMs) };
+  return { id, ...repetition, lastMs, afterMs: missed === "all" ? lastMs : Math.max(lastMs, context.loggedAt) };
 }
 
 /** Removes a taker. If it has a job, that is returned as if it had never been taken. False if there is no such taker. */
@@ -334,9 +346,9 @@ export function failAttempt(
 /** Moves an active job to the history. */
 export function finish(state: State, queue: QueueState, id: string, outcome: Outcome, context: Context): void {
   const job = queue.jobs.get(id) as OpenJob;
-  const { serial, createdAt, options, position, attempts, processedAt, progress, reason, item } = job;
-  const times = { createdAt, processedAt, finishedAt: context.timeMs, sinceMs: context.elapsedMs };
-  const finished = { serial, options, position, attempts, progress, reason, item, ...times, ...outcome };
+  const { serial, createdAt, options, position, attempts, processedAt, progress, reason, data } = job;
+  const times = { createdAt, processedAt, finishedAt: context.loggedAt, sinceMs: context.elapsedMs };
+  const finished = { serial, options, position, attempts, progress, reason, data, ...times, ...outcome };
   deleteJob(queue, id, job, context);
   context.skipQuota(); // If active jobs have used up the reserve, only their end makes room.
   remember(state.history, queue.name, id, finished, context);
@@ -348,7 +360,7 @@ export function deleteJob(queue: QueueState, id: string, job: OpenJob, context: 
   unlist(queue, id, job, context);
   emitChange(queue, id, job, context);
   queue.jobs.delete(id);
-  queue.bytes -= bytesOf(id, job.item);
+  queue.bytes -= bytesOf(id, job.data);
   const key = job.options?.deduplicationId;
   if (key === undefined) return;
   const deduplication = queue.deduplications.get(key);

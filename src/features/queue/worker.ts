@@ -23,8 +23,8 @@ import type { Thrown } from "./threads/protocol.ts";
  * ```ts
  * import { UnrecoverableError } from "conclave/client";
  *
- * const worker = client.queue<string>("mails").work(({ item }) => {
- *   if (!item.includes("@")) throw new UnrecoverableError("not an address");
+ * const worker = client.queue<string>("mails").work(({ data }) => {
+ *   if (!data.includes("@")) throw new UnrecoverableError("not an address");
  * });
  * await worker.close();
  * ```
@@ -66,7 +66,7 @@ export interface QueueWorker {
 }
 
 const MAX_CONCURRENCY = 1_000;
-/** A running job is extended when this part of `visibleMs` is left. */
+/** A running job is extended when this part of `visibilityTimeoutMs` is left. */
 const EXTENSION_AT_REMAINING = 2 / 3;
 /** After jobs have blocked the event loop this long, the next waits, so that the client can acknowledge and extend. */
 const MAX_TURN_MS = 100;
@@ -74,7 +74,7 @@ const PAUSE_MS = 10;
 
 export interface WorkerSource<T> {
   readonly environment: ClientEnvironment;
-  readonly visibleMs: number;
+  readonly visibilityTimeoutMs: number;
   take(signal: AbortSignal): Promise<TakenJob<T>>;
 }
 
@@ -183,7 +183,7 @@ export class FunctionWorker<T> implements QueueWorker {
     }
   }
 
-  /** Jobs that were taken together would otherwise compute in one turn, and all be lost if that exceeds `visibleMs`. */
+  /** Jobs that were taken together would otherwise compute in one turn, and all be lost if that exceeds `visibilityTimeoutMs`. */
   #canStart(): boolean {
     const { clock } = this.#source.environment;
     if (this.#turnStartMs !== null) return clock.nowMs() - this.#turnStartMs < MAX_TURN_MS;
@@ -220,7 +220,7 @@ export class FunctionWorker<T> implements QueueWorker {
     const delayMs = job.backoffMs(this.#options.backoffMs ?? 1_000);
     const failure = { delayMs, reason, isUnrecoverable: isUnrecoverable(error) };
     // If the cluster does not answer, others get the job when its time has passed.
-    const state = await job.fail(failure, { timeoutMs: this.#source.visibleMs }).catch(() => null);
+    const state = await job.fail(failure, { timeoutMs: this.#source.visibilityTimeoutMs }).catch(() => null);
     if (state !== null)
       job.publish({ type: "failed", id, attempt, failedReason: reason, willRetry: state !== "failed" });
   }
@@ -246,14 +246,18 @@ export class FunctionWorker<T> implements QueueWorker {
 
   /** Keeps a job until it is acknowledged or returned. */
   async #extendUntilEnded(job: TakenJob<T>): Promise<void> {
-    const { environment, visibleMs } = this.#source;
+    const { environment, visibilityTimeoutMs } = this.#source;
     const { signal } = job;
     try {
       for (;;) {
         // The time of a job counts from the last request, so a late answer shortens this wait.
-        await sleep(environment.clock, Math.max(0, job.remainingMs - visibleMs * EXTENSION_AT_REMAINING), signal);
+        await sleep(
+          environment.clock,
+          Math.max(0, job.remainingMs - visibilityTimeoutMs * EXTENSION_AT_REMAINING),
+          signal,
+        );
         signal.throwIfAborted();
-        await retryUntilAvailable(environment, () => job.extend({ signal, timeoutMs: visibleMs }), signal);
+        await retryUntilAvailable(environment, () => job.extend({ signal, timeoutMs: visibilityTimeoutMs }), signal);
       }
     } catch {
       // The job has ended, or is lost. Its signal says which.

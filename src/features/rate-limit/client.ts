@@ -8,7 +8,7 @@ import { SEPARATOR } from "../shared/checks.ts";
 import { hashKey } from "./keys.ts";
 import type { RateLimit, RateLimitRequest, RateLimitResult } from "./machine.ts";
 
-export const RATE_LIMIT_OPTIONS: OptionTypes<RateLimit> = { limit: "number", perMs: "number" };
+export const RATE_LIMIT_OPTIONS: OptionTypes<RateLimit> = { limit: "number", windowMs: "number" };
 
 /** A rate limiter, as returned by `client.rateLimiter`. */
 export interface RateLimiter {
@@ -28,12 +28,12 @@ export function limitOfKey(key: string): number | null {
   return limit === undefined ? null : Number(limit);
 }
 
-export const rateLimiter = (store: KeySpace, name: string, { limit, perMs }: RateLimit): RateLimiter => ({
+export const rateLimiter = (store: KeySpace, name: string, { limit, windowMs }: RateLimit): RateLimiter => ({
   take: async (key, cost = 1, options = {}) => {
     checkOptions("rateLimiter.take", options, CALL_OPTIONS);
     // The same name with other numbers is another rate limit.
-    const bucket = `${prefixOf(name)}${limit}/${perMs}${SEPARATOR}${hashKey(key)}`;
-    const request: RateLimitRequest = { type: "take", limit, perMs, cost };
+    const bucket = `${prefixOf(name)}${limit}/${windowMs}${SEPARATOR}${hashKey(key)}`;
+    const request: RateLimitRequest = { type: "take", limit, windowMs, cost };
     return (await store.update(bucket, request, options)) as RateLimitResult;
   },
 });

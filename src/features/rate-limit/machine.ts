@@ -12,13 +12,13 @@ import { COUNT, declare, fields, integer } from "../shared/arguments.ts";
 import { checkInteger, invalid } from "../shared/checks.ts";
 
 /**
- * A rate limit: up to `limit` calls at once, and on average `limit` calls in `perMs` milliseconds. Both are integers.
+ * A rate limit: up to `limit` calls at once, and on average `limit` calls in `windowMs` milliseconds. Both are integers.
  */
 export interface RateLimit {
   /** Up to 1,000,000,000. */
   readonly limit: number;
   /** Up to 366 days. */
-  readonly perMs: number;
+  readonly windowMs: number;
 }
 
 /** The answer of a rate limiter. */
@@ -77,7 +77,7 @@ export const VALUE_LENGTH = 36;
 const TTL = integer(1, MAX_KEY_TTL_MS);
 const WINDOW = { count: integer(Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER), ttlMs: v.nullable(TTL) };
 const FIELDS: Readonly<Record<RateLimitRequest["type"], v.ObjectEntries>> = {
-  take: { limit: integer(1, MAX_LIMIT), perMs: integer(1, MAX_WINDOW_MS), cost: COUNT },
+  take: { limit: integer(1, MAX_LIMIT), windowMs: integer(1, MAX_WINDOW_MS), cost: COUNT },
   level: { limit: integer(1, MAX_LIMIT) },
   fill: { limit: integer(1, MAX_LIMIT), level: integer(1, MAX_LEVEL) },
   prolong: { ttlMs: TTL },
@@ -133,24 +133,24 @@ export function updateRateLimit(
 
 /**
  * The leaky bucket algorithm: a call fills the bucket by its cost, unless it would overflow, and the bucket drains
- * evenly. The value of the key is the level and its time. Costs are multiplied by `perMs`, so that levels are integers.
+ * evenly. The value of the key is the level and its time. Costs are multiplied by `windowMs`, so that levels are integers.
  */
 function take(
   bucket: StoredEntry | undefined,
-  { limit, perMs, cost }: RateLimit & { readonly cost: number },
+  { limit, windowMs, cost }: RateLimit & { readonly cost: number },
   nowMs: number,
 ): Outcome & { readonly result: RateLimitResult } {
   checkInteger("cost", cost, 0, limit);
-  const capacity = limit * perMs;
-  if (capacity > MAX_LEVEL) throw invalid(`limit * perMs must be at most ${MAX_LEVEL}.`);
+  const capacity = limit * windowMs;
+  if (capacity > MAX_LEVEL) throw invalid(`limit * windowMs must be at most ${MAX_LEVEL}.`);
   const level = levelOf(bucket, limit, nowMs);
-  const filled = level + cost * perMs;
+  const filled = level + cost * windowMs;
   if (filled > capacity) {
     // The level is above the capacity if the clock is behind that of the last call, which can happen with etcd.
-    const remaining = Math.max(0, Math.floor((capacity - level) / perMs));
+    const remaining = Math.max(0, Math.floor((capacity - level) / windowMs));
     return { result: { allowed: false, remaining, retryAfterMs: Math.ceil((filled - capacity) / limit) } };
   }
-  const result = { allowed: true, remaining: Math.floor((capacity - filled) / perMs), retryAfterMs: 0 };
+  const result = { allowed: true, remaining: Math.floor((capacity - filled) / windowMs), retryAfterMs: 0 };
   return cost === 0 ? { result } : { result, next: toBucket(filled, limit, nowMs) };
 }
 

@@ -41,7 +41,7 @@ export interface Instance {
   readonly address: string;
   readonly meta: unknown;
   /** Larger than that of every earlier registration. */
-  readonly token: number;
+  readonly fencingToken: number;
 }
 
 /**
@@ -53,7 +53,7 @@ export interface Registration {
   readonly id: string;
   readonly address: string;
   /** Larger than that of every earlier registration. Changes when the instance is registered again. */
-  readonly token: number;
+  readonly fencingToken: number;
   /** False as soon as the cluster may have removed the instance. */
   readonly isListed: boolean;
   /** Aborted when the registration has ended: after `unregister`, or when another process has registered the id. */
@@ -114,7 +114,7 @@ class ActiveRegistration implements Registration {
     void this.#keepListed();
   }
 
-  get token(): number {
+  get fencingToken(): number {
     return this.#token;
   }
 
@@ -190,7 +190,7 @@ class ActiveRegistration implements Registration {
       const entry = await store.get(this.#key, options);
       const present = entry === null ? undefined : decodeInstance(entry);
       this.#checkNotReplaced(present);
-      const token = lease === this.#lease && present?.author === this.#author ? present.token : null;
+      const token = lease === this.#lease && present?.author === this.#author ? present.fencingToken : null;
       const meta = this.#meta;
       const expected = { revision: entry?.revision ?? 0 };
       const result = await store.cas(this.#key, expected, this.#encode(meta, token), { ...options, lease });
@@ -202,7 +202,7 @@ class ActiveRegistration implements Registration {
 
   /** Ends this registration if the instance is from a later one. @throws ConclaveError `LOST` */
   #checkNotReplaced(instance: ListedInstance | undefined): void {
-    if (instance === undefined || instance.author === this.#author || instance.token < this.#token) return;
+    if (instance === undefined || instance.author === this.#author || instance.fencingToken < this.#token) return;
     const error = new ConclaveError("LOST", `Another process has registered "${this.id}".`);
     void this.#end(error);
     throw error;
@@ -271,7 +271,7 @@ export function decodeInstance({ key, value, revision }: KeyValueEntry): ListedI
   try {
     const { address, meta, author, token } = decodeUntrusted(value as Uint8Array) as Listing;
     if (typeof address !== "string" || !(token === null || token < revision)) return undefined;
-    return { id: key.split(SEPARATOR)[1] ?? "", address, meta, token: Number(token ?? revision), author };
+    return { id: key.split(SEPARATOR)[1] ?? "", address, meta, fencingToken: Number(token ?? revision), author };
   } catch {
     return undefined;
   }

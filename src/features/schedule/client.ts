@@ -139,9 +139,9 @@ export class ScheduledJob {
   async runInterval(intervalMs: number): Promise<void> {
     const { client, name, run } = this.#options;
     const timeMs = this.#environment.clock.timeMs();
-    const perMs = Math.ceil(intervalMs * (1 - INTERVAL_TOLERANCE));
+    const windowMs = Math.ceil(intervalMs * (1 - INTERVAL_TOLERANCE));
     try {
-      if (!(await client.rateLimiter(lockName(name), { limit: 1, perMs }).take()).allowed) return;
+      if (!(await client.rateLimiter(lockName(name), { limit: 1, windowMs }).take()).allowed) return;
     } catch (error) {
       return isRetryable(error) ? this.report("unanswered", timeMs, error) : this.#giveUp(timeMs, error);
     }

@@ -67,6 +67,6 @@ export function recordRun(runs: LastRuns, name: string, run: LastRun, context: C
     if (runs.jobs.size <= maxCount) return;
     runs.jobs.delete(oldest);
     // A job that claims to be done in the future must not stop all new ones.
-    runs.forgottenMs = Math.max(runs.forgottenMs, Math.min(doneMs, context.timeMs));
+    runs.forgottenMs = Math.max(runs.forgottenMs, Math.min(doneMs, context.loggedAt));
   }
 }

@@ -1,7 +1,7 @@
 /** The state machine in which processes claim the runs of scheduled jobs. */
 
 import * as v from "valibot";
-import { machine } from "../../machine/typed/definition.ts";
+import { defineMachine } from "../../machine/typed/definition.ts";
 import { args, BOOLEAN, COUNT, NAME, PREFIX } from "../shared/arguments.ts";
 import { PAGE, type PageRequest, pageOf } from "../shared/named-page.ts";
 import { findRun, type LastRun, newLastRuns, recordRun } from "./last-runs.ts";
@@ -61,7 +61,7 @@ export const finishRun = (job: LastRun | undefined, timeMs: number): LastRun => 
 });
 
 /** The state machine of scheduled jobs. */
-export const schedules = machine({
+export const schedules = defineMachine({
   name: "schedules",
   version: 1,
   state: newLastRuns,
@@ -79,7 +79,7 @@ export const schedules = machine({
     /** Returns whether a run is due, and gives it to the owner. */
     claim(state, request: ClaimRequest, context): Claim {
       context.useReserve();
-      const { result, next } = claimRun(findRun(state, request.name), request, context.timeMs, state.forgottenMs);
+      const { result, next } = claimRun(findRun(state, request.name), request, context.loggedAt, state.forgottenMs);
       if (next !== undefined) recordRun(state, request.name, next, context);
       return result;
     },

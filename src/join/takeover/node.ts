@@ -29,7 +29,7 @@ export const FOLLOWER_STATUS: NodeStatus = {
   id: NODE_ID,
   version: VERSION,
   role: "follower",
-  roleSinceMs: 0,
+  roleSince: 0,
   failure: null,
   term: 0,
   leader: null,

@@ -126,7 +126,7 @@ export class Participant<Options extends Program, Held extends HeldNodeLock = He
     const status = (): NodeStatus => {
       const { node, failure } = this.#takeover;
       const { term = 0, id: leader = null } = this.client.leader ?? {};
-      const last = node?.status() ?? { ...FOLLOWER_STATUS, roleSinceMs: this.#sinceMs, term, leader };
+      const last = node?.status() ?? { ...FOLLOWER_STATUS, roleSince: this.#sinceMs, term, leader };
       if (closing === null && this.#closing === null && failure === null) return last;
       return {
         ...last,

@@ -13,7 +13,7 @@ interface Work {
 }
 
 /**
- * Changes `runOnLeader` and `queue.work` of a client: they first stop the work of the same name from earlier loads.
+ * Changes `runSingleton` and `queue.work` of a client: they first stop the work of the same name from earlier loads.
  *
  * @param getLoad returns how often `join` has returned this client
  */
@@ -29,21 +29,21 @@ export function replaceEarlierWork(client: Client, getLoad: () => number): void 
     return () => void running.delete(work);
   };
 
-  const runOnLeader = client.runOnLeader.bind(client);
-  client.runOnLeader = async <T>(
+  const runSingleton = client.runSingleton.bind(client);
+  client.runSingleton = async <T>(
     name: string,
     run: (context: LeaderContext) => Promise<T> | T,
     options: ElectOptions = {},
   ): Promise<T | undefined> => {
-    checkOptions("runOnLeader", options, ELECT_OPTIONS);
+    checkOptions("runSingleton", options, ELECT_OPTIONS);
     const ended = new AbortController();
     let isReplaced = false;
     const remove = add(`singleton ${name}`, () => {
       isReplaced = true;
-      ended.abort(new ConclaveError("RELEASED", `A later call of runOnLeader has replaced "${name}".`));
+      ended.abort(new ConclaveError("RELEASED", `A later call of runSingleton has replaced "${name}".`));
     });
     try {
-      return await runOnLeader(name, run, { ...options, signal: linkAbort(ended, options.signal) });
+      return await runSingleton(name, run, { ...options, signal: linkAbort(ended, options.signal) });
     } catch (error) {
       if (isReplaced) return undefined; // As after `close`.
       throw error;

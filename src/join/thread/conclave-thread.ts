@@ -63,8 +63,8 @@ tracing.apply.subscribe("start", () => {
   startedMs = standardClock.nowMs();
 });
 tracing.apply.subscribe("end", ({ error, ...context }) => {
-  const endMs = standardClock.timeMs();
-  const ran = { startMs: endMs - (standardClock.nowMs() - startedMs), endMs };
+  const endedAt = standardClock.timeMs();
+  const ran = { startedAt: endedAt - (standardClock.nowMs() - startedMs), endedAt };
   void askProgram("trace", { ...context, ran }, error === undefined ? undefined : encodeError(error));
 });
 

@@ -33,7 +33,7 @@ export class CommandEffects implements CommandContext {
   /** The account for which the growth of the state counts. */
   account: string | null;
   readonly index: number;
-  readonly timeMs: number;
+  readonly loggedAt: number;
   readonly elapsedMs: number;
   readonly random: () => number;
   readonly revision: number;
@@ -63,7 +63,7 @@ export class CommandEffects implements CommandContext {
     this.caller = context.caller;
     this.account = context.account;
     this.index = context.index;
-    this.timeMs = context.timeMs;
+    this.loggedAt = context.loggedAt;
     this.elapsedMs = context.elapsedMs;
     this.random = seededRandom(context.index, context.position);
     this.serial = serial;
@@ -75,10 +75,10 @@ export class CommandEffects implements CommandContext {
   }
 
   id(): string {
-    return `${this.index.toString(36)}-${this.token().toString(36)}`;
+    return `${this.index.toString(36)}-${this.fencingToken().toString(36)}`;
   }
 
-  token(): number {
+  fencingToken(): number {
     this.#checkRunning();
     return ++this.serial;
   }

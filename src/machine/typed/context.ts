@@ -13,7 +13,7 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
    * The time of day at the leader that received the command, in milliseconds since 1970, for display. It can jump
    * forwards or backwards when the leader changes or a clock is set. To measure durations, subtract `elapsedMs`.
    */
-  readonly timeMs: number;
+  readonly loggedAt: number;
   /**
    * The age of the cluster in milliseconds, including downtime. It never decreases, and does not jump when the leader
    * changes or a clock is set. Only the time across a restart of all nodes is taken from their wall clocks.
@@ -26,7 +26,7 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
    */
   id(): string;
   /** Returns a number that is larger than every earlier one of this machine, for use as a fencing token. */
-  token(): number;
+  fencingToken(): number;
   /** The revision of the last change before this command. Subscribe from `revision + 1` to receive all later ones. */
   readonly revision: number;
   /** Sends a change to the subscribers of this topic, and to those of all topics, if the command succeeds. */
@@ -46,9 +46,9 @@ export interface CommandContext<Change = unknown> extends Pick<QueryContext, "ca
    *
    * @example
    * ```ts
-   * import { machine } from "conclave";
+   * import { defineMachine } from "conclave";
    *
-   * const orders = machine({
+   * const orders = defineMachine({
    *   name: "orders",
    *   version: 1,
    *   state: () => new Map<string, { packer?: string }>(),

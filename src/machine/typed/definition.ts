@@ -1,5 +1,5 @@
 /**
- * `machine()` defines a replicated state machine by its state and plain synchronous functions. Nodes run the definition
+ * `defineMachine` defines a replicated state machine by its state and plain synchronous functions. Nodes run the definition
  * (`typed-machine.ts`), and clients derive the names and types of its methods from it (`client/machine-client.ts`).
  */
 
@@ -24,10 +24,10 @@ export type { CommandContext, QueryContext };
  *
  * @example
  * ```ts
- * import { machine } from "conclave";
+ * import { defineMachine } from "conclave";
  * import { testCluster } from "conclave/testing";
  *
- * const tally = machine({
+ * const tally = defineMachine({
  *   name: "tally",
  *   version: 1,
  *   state: () => ({ sum: 0 }),
@@ -42,7 +42,7 @@ export type { CommandContext, QueryContext };
  * @throws ConclaveError `INVALID_ARGUMENT` if a name is invalid or unknown, or an upgrade does not fit the previous
  * version
  */
-export function machine<
+export function defineMachine<
   State,
   C extends CommandFunctions<State, Change>,
   Q extends QueryFunctions<State>,
@@ -51,7 +51,7 @@ export function machine<
 >(
   options: MachineOptions<State, Change, C, Q, A> & KnownSchemas<C, Q, A> & CompatibleUpgrade<NoInfer<C>, NoInfer<Q>>,
 ): Machine<State, Change, C, Q, A> {
-  checkOptions<AnyMachine>("machine", options, MACHINE_OPTIONS);
+  checkOptions<AnyMachine>("defineMachine", options, MACHINE_OPTIONS);
   const { name, version, commands, queries = {} as Q, timerCommands = [], args = {}, key } = options;
   if (!MACHINE_NAME.test(name)) {
     throw invalid(name, 'needs a name that starts with a letter and has at most 63 letters, digits, "-" and "_"');
@@ -130,7 +130,7 @@ function checkUpgrade({ name, version, key, commands, queries = {} }: AnyMachine
 
 const invalid = (name: string, why: string): ConclaveError => invalidArgument(`The machine "${name}" ${why}.`);
 
-/** The options of `machine`. */
+/** The options of `defineMachine`. */
 export interface MachineOptions<State, Change, C, Q, A> {
   /** The name of the machine in the cluster: a letter, then up to 62 letters, digits, "-" and "_". */
   readonly name: string;
@@ -145,7 +145,7 @@ export interface MachineOptions<State, Change, C, Q, A> {
   readonly queries?: Q;
   /** The names of commands that are only for `CommandContext.setTimer` and `attach`. Calls of clients are rejected. */
   readonly timerCommands?: readonly string[];
-  /** The changes that commands emit, see `changesOf`. */
+  /** The changes that commands emit, see `defineChanges`. */
   readonly changes?: Changes<Change>;
   /**
    * Schemas for the arguments, by the name of the command or query. The client validates the arguments, and sends them
@@ -220,10 +220,10 @@ export type QueryFunction<State> = (state: State, args: never, context: QueryCon
  *
  * @example
  * ```ts
- * import { machine, Rejection } from "conclave";
+ * import { defineMachine, Rejection } from "conclave";
  * import { testCluster } from "conclave/testing";
  *
- * const till = machine({
+ * const till = defineMachine({
  *   name: "till",
  *   version: 1,
  *   state: () => ({ left: 10 }),
@@ -272,21 +272,21 @@ export interface Changes<Change> {
  *
  * @example
  * ```ts
- * import { changesOf, machine } from "conclave";
+ * import { defineChanges, defineMachine } from "conclave";
  *
- * const chat = machine({
+ * const chat = defineMachine({
  *   name: "chat",
  *   version: 1,
  *   state: () => ({}),
- *   changes: changesOf<{ text: string }>(),
+ *   changes: defineChanges<{ text: string }>(),
  *   commands: { say: (_, text: string, context) => context.emit({ text }) },
  * });
  * ```
  */
-export const changesOf = <Change>(
+export const defineChanges = <Change>(
   bounds: { readonly maxCount?: number; readonly maxBytes?: number } = {},
 ): Changes<Change> => {
-  checkOptions("changesOf", bounds, { maxCount: "number?", maxBytes: "number?" });
+  checkOptions("defineChanges", bounds, { maxCount: "number?", maxBytes: "number?" });
   const { maxCount = 10_000, maxBytes = 8 * 1024 * 1024 } = bounds;
   return { maxCount, maxBytes };
 };
@@ -340,7 +340,7 @@ export interface SchemaIssue {
 }
 
 /**
- * The definition of a machine, as returned by `machine`. Pass it to `join` on nodes, and to `client.machine` on
+ * The definition of a machine, as returned by `defineMachine`. Pass it to `join` on nodes, and to `client.machine` on
  * clients.
  */
 export interface Machine<State, Change, C, Q, A> extends MachineOptions<State, Change, C, Q, A> {

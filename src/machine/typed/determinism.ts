@@ -7,7 +7,7 @@
  */
 
 const ADVICE = {
-  time: "would give each replica another state: use context.elapsedMs for durations, context.timeMs for the time of day",
+  time: "would give each replica another state: use context.elapsedMs for durations, context.loggedAt for the time of day",
   random: "would give each replica another state: use context.random() or context.id()",
   async:
     "would give each replica another state: commands are synchronous; use context.setTimer to run another command later",

@@ -1,5 +1,5 @@
 /**
- * The replicated state of a machine that was defined with `machine()`, and its format in snapshots. Each piece starts
+ * The replicated state of a machine that was defined with `defineMachine`, and its format in snapshots. Each piece starts
  * with its kind: one `head`, then the changes and the user's state.
  */
 

@@ -1,5 +1,5 @@
 /**
- * Runs a machine that was defined with `machine()`: applies its commands to the state, answers queries, and keeps its
+ * Runs a machine that was defined with `defineMachine`: applies its commands to the state, answers queries, and keeps its
  * changes. `machines.ts` combines all machines of a cluster.
  */
 

@@ -1,5 +1,5 @@
 /**
- * Encodes plain values as bytes: the state, arguments and results of machines that were defined with `machine()`. Equal
+ * Encodes plain values as bytes: the state, arguments and results of machines that were defined with `defineMachine`. Equal
  * values, with their keys in the same order, give equal bytes on every runtime.
  *
  * Not msgpackr 2.1 or cbor-x 1.6: both silently change values (-0, `__proto__` keys, functions, lone surrogates), and

@@ -64,7 +64,7 @@ export interface TraceContexts {
     readonly index: number;
     readonly traceparent: string;
     /** Set if the node has its own thread. The event then comes later, and the command ran at these Unix times. */
-    readonly ran?: { readonly startMs: number; readonly endMs: number };
+    readonly ran?: { readonly startedAt: number; readonly endedAt: number };
   };
 }
 

@@ -24,7 +24,7 @@ const grantSchema = v.strictObject({
   id: v.optional(text),
   subject: v.optional(text),
   allow: v.optional(v.lazy((given) => (typeof given === "string" ? v.literal("all") : recordOf(allowed)))),
-  expiresMs: v.optional(v.number()),
+  expiresAt: v.optional(v.number()),
 });
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */

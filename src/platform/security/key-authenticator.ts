@@ -98,8 +98,8 @@ export class KeyAuthenticator implements Authenticator, Verifier {
     if (proven === null) throw new ConclaveError("WRONG_KEY", "the proof of the key is not valid");
     const grants =
       "token" in proven ? await this.#grantsOfToken(proven.token) : this.#provenGrants(proven, answer, exchange);
-    for (const { id, expiresMs = Number.POSITIVE_INFINITY } of grants) {
-      if (expiresMs <= timeMs()) throw new ConclaveError("KEY_EXPIRED", "the key has expired");
+    for (const { id, expiresAt = Number.POSITIVE_INFINITY } of grants) {
+      if (expiresAt <= timeMs()) throw new ConclaveError("KEY_EXPIRED", "the key has expired");
       if (id !== undefined && this.#options.revokedKeys?.has(id)) throw new ConclaveError("KEY_EXPIRED", REVOKED);
     }
     const forged = findForgedSubject(grants);

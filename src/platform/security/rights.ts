@@ -39,7 +39,7 @@ export interface Grant {
    */
   readonly allow?: "all" | Readonly<Record<string, readonly string[] | Readonly<Record<string, readonly string[]>>>>;
   /** The time of day, in milliseconds since 1970, at which the key expires. Default: never. */
-  readonly expiresMs?: number;
+  readonly expiresAt?: number;
 }
 
 /** The sender of a command or call, as the node has verified it. */

@@ -32,7 +32,7 @@ export const proofOfToken = (token: string): Uint8Array => new TextEncoder().enc
 
 /** Returns the token without white space around it. @throws ConclaveError `KEY_INVALID`, without the token */
 export function checkToken(token: unknown): string {
-  const remedy = 'Use one from `client.token` or "npx conclave key --client".';
+  const remedy = 'Use one from `client.accessToken` or "npx conclave key --client".';
   if (typeof token !== "string" || token.trim() === "") {
     throw new ConclaveError("KEY_INVALID", `The token in \`key\` is empty, or not a text. ${remedy}`);
   }

@@ -63,11 +63,11 @@ export async function restoreBackup(
 ): Promise<RestoredEvent> {
   const replica = new Replica(options.machine);
   try {
-    const { clusterId, timeMs, index: lastIndex } = await verifyBackup(disk, file);
+    const { clusterId, savedAt, index: lastIndex } = await verifyBackup(disk, file);
     await replica.restore(lastIndex, readBackup(disk, file));
-    replica.lastBackupMs = timeMs;
-    const generation = await startGeneration(options, identity, member, { replica, clusterId, backupTimeMs: timeMs });
-    return { type: "backup-restored", file, savedAt: formatTime(timeMs), lastIndex, ...generation };
+    replica.lastBackupMs = savedAt;
+    const generation = await startGeneration(options, identity, member, { replica, clusterId, backupTimeMs: savedAt });
+    return { type: "backup-restored", file, savedAt: formatTime(savedAt), lastIndex, ...generation };
   } catch (cause) {
     const failed = `${member.id} can't restore ${file}`;
     if (cause instanceof ConclaveError) {

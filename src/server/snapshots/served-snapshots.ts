@@ -26,7 +26,7 @@ interface ServedSnapshot {
   /** Null until the snapshot is written. */
   index: number | null;
   isReading: boolean;
-  expiresMs: number;
+  expiresAt: number;
 }
 
 type ServedSnapshotsContext = Pick<NodeContext, "clock" | "cluster"> & {
@@ -78,7 +78,7 @@ export class ServedSnapshots {
       peer,
       index: null,
       isReading: false,
-      expiresMs: this.#after(MAX_IDLE_MS),
+      expiresAt: this.#after(MAX_IDLE_MS),
     };
     this.#backups.add(backup);
     if (peer !== null) actor.watch(peer);
@@ -87,8 +87,8 @@ export class ServedSnapshots {
     (isCurrent ? Promise.resolve(latest) : this.#snapshots.write()).then(
       ({ index, bytes }) => {
         backup.index = index;
-        backup.expiresMs = this.#after(MAX_SILENT_MS);
-        const origin = encodeBackupHeader({ cluster, clusterId: identity.clusterId ?? "", timeMs: clock.timeMs() });
+        backup.expiresAt = this.#after(MAX_SILENT_MS);
+        const origin = encodeBackupHeader({ cluster, clusterId: identity.clusterId ?? "", savedAt: clock.timeMs() });
         answer.ok({ type: "snapshot", index, total: bytes, origin });
       },
       (error: unknown) => {
@@ -106,7 +106,7 @@ export class ServedSnapshots {
     }
     if (backup.isReading) throw busy("Another part of this snapshot is being read.", RETRY_MS);
     backup.isReading = true;
-    backup.expiresMs = this.#after(MAX_IDLE_MS);
+    backup.expiresAt = this.#after(MAX_IDLE_MS);
     if (peer !== null && backup.peer !== peer) this.#context.actor.watch(peer);
     backup.peer = peer;
     this.#snapshots
@@ -120,7 +120,7 @@ export class ServedSnapshots {
   /** Postpones the removal of a snapshot that another node reads with `Snapshots.read`. */
   extend(index: number, peer: Peer): void {
     const backup = this.#find(index, peer);
-    if (backup !== undefined) backup.expiresMs = this.#after(MAX_IDLE_MS);
+    if (backup !== undefined) backup.expiresAt = this.#after(MAX_IDLE_MS);
   }
 
   release(index: number, peer: Peer): void {
@@ -132,13 +132,13 @@ export class ServedSnapshots {
     for (const backup of this.#backups) {
       if (backup.peer !== peer) continue;
       backup.peer = null;
-      backup.expiresMs = this.#after(MAX_SILENT_MS);
+      backup.expiresAt = this.#after(MAX_SILENT_MS);
     }
   }
 
   removeExpired(): void {
     const nowMs = this.#context.clock.nowMs();
-    for (const backup of this.#backups) if (backup.expiresMs <= nowMs) this.#backups.delete(backup);
+    for (const backup of this.#backups) if (backup.expiresAt <= nowMs) this.#backups.delete(backup);
   }
 
   #find(index: number, peer: Peer | null): ServedSnapshot | undefined {

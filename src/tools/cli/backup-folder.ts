@@ -12,7 +12,7 @@ const { disk } = realEnvironment;
 const BACKUP_NAME = /^(.*)-\d{4}-\d\d-\d\dT[\d.-]+Z\.backup$/;
 
 /** A backup whose header is damaged counts as the oldest one. */
-const DAMAGED = { clusterId: null, index: 0, timeMs: 0 };
+const DAMAGED = { clusterId: null, index: 0, savedAt: 0 };
 
 type StoredBackup = (BackupHead | typeof DAMAGED) & { readonly file: string };
 

@@ -113,7 +113,7 @@ function parseInterval(text: string): number {
 /** Returns the time until the next backup is due. Otherwise restarts would replace old backups with recent ones. */
 async function findDelayMs(folder: string, everyMs: number): Promise<number> {
   const backups = await listBackups(folder).catch(() => []); // The first backup reports the error.
-  const ageMs = clock.timeMs() - (backups.at(-1)?.timeMs ?? 0);
+  const ageMs = clock.timeMs() - (backups.at(-1)?.savedAt ?? 0);
   return ageMs < 0 ? 0 : Math.max(0, everyMs - ageMs);
 }
 

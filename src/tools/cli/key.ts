@@ -47,7 +47,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
     right,
     ...(subject === undefined ? {} : { subject }),
     allow: allow === undefined ? "all" : parseAllow(allow),
-    ...(days === undefined ? {} : { expiresMs: Date.now() + DAY_MS * days }),
+    ...(days === undefined ? {} : { expiresAt: Date.now() + DAY_MS * days }),
   };
   const derived = deriveKey(parseKey(key), grant);
   console.log(derived);

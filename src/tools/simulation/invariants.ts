@@ -96,7 +96,7 @@ export const INVARIANTS = {
     "A job has the attempts, the progress and the result that its clients gave it, and is kept as they asked.",
   "actors-exact":
     "A call of an actor that succeeds takes effect once, and one that fails never does. Only the owner of an actor saves it.",
-  "once-exact": "Only the caller that has claimed it marks a job of `once` as done, and only that caller gets true.",
+  "once-exact": "Only the caller that has claimed it marks a job of `runOnce` as done, and only that caller gets true.",
   "timer-safety": "A timer does not fire before its delay has passed, nor after it was replaced or cleared.",
   "timer-on-time": "A timer that is due fires within a few commits, whatever happened to the nodes since it was set.",
   "lease-on-time": "A lease that is not renewed ends within a few commits of its time to live, under any leader.",

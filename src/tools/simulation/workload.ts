@@ -46,7 +46,7 @@ export interface WorkerGroup {
  * for every state machine.
  */
 export interface Workload {
-  /** State machines that were created with `machine`, as for `join`. */
+  /** State machines that were created with `defineMachine`, as for `join`. */
   readonly machines?: readonly AnyMachine[];
   /** Creates a state machine of bytes in place of the key-value store. Called at each start of each node. */
   machine?(): StateMachine;

@@ -386,9 +386,9 @@ export class Link {
   /** Closes the link when the key of the other side expires. */
   #checkExpiry(): void {
     const { clock } = this.#owner;
-    const expiresMs = Math.min(...this.#identity.grants.map((grant) => grant.expiresMs ?? Number.POSITIVE_INFINITY));
-    if (expiresMs === Number.POSITIVE_INFINITY) return;
-    const leftMs = expiresMs - clock.timeMs();
+    const expiresAt = Math.min(...this.#identity.grants.map((grant) => grant.expiresAt ?? Number.POSITIVE_INFINITY));
+    if (expiresAt === Number.POSITIVE_INFINITY) return;
+    const leftMs = expiresAt - clock.timeMs();
     if (leftMs <= 0) this.#shut(CloseCode.renewKey, "the key has expired");
     else this.#expiryTimer = clock.setTimer(Math.min(leftMs, EXPIRY_CHECK_MS), () => this.#checkExpiry());
   }

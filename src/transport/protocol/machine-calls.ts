@@ -1,4 +1,4 @@
-/** The encoding of calls of the machines made with `machine()`, of their results, and of the changes that they emit. */
+/** The encoding of calls of the machines made with `defineMachine`, of their results, and of the changes that they emit. */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import { isObject, isPlainObject, setProperty } from "../../platform/codec/plain-value.ts";

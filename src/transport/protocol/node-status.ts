@@ -15,7 +15,7 @@ export interface NodeStatus {
    */
   readonly role: "joining" | "learner" | "follower" | "pre-candidate" | "candidate" | "leader" | "stopped";
   /** When the node took this role, in Unix time by its own clock. */
-  readonly roleSinceMs: number;
+  readonly roleSince: number;
   /** Why the node has stopped by itself; null if it runs or was closed. */
   readonly failure: { readonly code: string; readonly message: string } | null;
   readonly term: number;
@@ -50,7 +50,7 @@ export const statusSchema: v.GenericSchema<unknown, NodeStatus> = v.object({
   id: v.string(),
   version: v.string(),
   role: v.picklist(["joining", "learner", "follower", "pre-candidate", "candidate", "leader", "stopped"]),
-  roleSinceMs: count,
+  roleSince: count,
   failure: v.nullable(v.object({ code: v.string(), message: v.string() })),
   term: count,
   leader: v.nullable(v.string()),

@@ -11,7 +11,7 @@ import type { BaseClient } from "../../../src/features/base-client.ts";
 import type { Value } from "../../../src/features/key-value/payloads.ts";
 import { RATE_LIMITS } from "../../../src/features/key-value/spaces.ts";
 import { queues } from "../../../src/features/queue/machine.ts";
-import { actor, type Client, machine } from "../../../src/index.ts";
+import { type Client, defineActor, defineMachine } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { PROJECT, Running, scriptCommand, withCluster } from "../../end-to-end/cluster.ts";
@@ -124,8 +124,8 @@ test.virtual("a copy keeps the times to live of keys, and leaves out keys with l
 });
 
 const DAY_MS = 86_400_000;
-const SCHEDULE = { cron: "@daily", timeZone: "UTC", missed: "skip", item: Uint8Array.of(0), priority: 0 } as const;
-const LIMIT = { limit: 1, perMs: DAY_MS };
+const SCHEDULE = { cron: "@daily", timeZone: "UTC", missed: "skip", data: Uint8Array.of(0), priority: 0 } as const;
+const LIMIT = { limit: 1, windowMs: DAY_MS };
 
 /** Uses each feature that both backends have. Returns what it finds of earlier uses. */
 async function useFeatures(client: Client | EtcdClient, name: string): Promise<unknown> {
@@ -133,7 +133,7 @@ async function useFeatures(client: Client | EtcdClient, name: string): Promise<u
   windows.init({ windowMs: DAY_MS });
   const cache = keyvStore(client);
   const found = {
-    isFirstRun: await client.once(name, () => {}),
+    isFirstRun: await client.runOnce(name, () => {}),
     cached: await cache.get(name),
     run: (await client.runBackend.claim({ name, timeMs: 1_000, owner: `${Math.random()}`, mayBeFirst: true })).type,
     isAllowed: (await client.rateLimiter("api", LIMIT).take(name)).allowed,
@@ -159,8 +159,17 @@ test.virtual("a copy has the results of once, the caches, the last runs and the 
 });
 
 test.virtual("a copy names what it can't move, and fails before it copies unless it has leaveBehind", async () => {
-  const page = actor({ name: "page", state: () => ({ visits: 0 }), methods: { visit: ({ state }) => ++state.visits } });
-  const tally = machine({ name: "tally", version: 1, state: () => ({ sum: 0 }), commands: { add: (s) => ++s.sum } });
+  const page = defineActor({
+    name: "page",
+    state: () => ({ visits: 0 }),
+    methods: { visit: ({ state }) => ++state.visits },
+  });
+  const tally = defineMachine({
+    name: "tally",
+    version: 1,
+    state: () => ({ sum: 0 }),
+    commands: { add: (s) => ++s.sum },
+  });
   await using source = await testCluster({ nodes: 1, actors: [page], machines: [tally] });
   await using target = await testCluster({ nodes: 1 });
   const { client } = source;
@@ -190,7 +199,7 @@ test.virtual("a copy names what it can't move, and fails before it copies unless
 });
 
 test.virtual("a copy counts a machine only if it has a timer, or another state than at first", async () => {
-  const alarm = machine({
+  const alarm = defineMachine({
     name: "alarm",
     version: 1,
     state: () => ({ level: 0 }),
@@ -261,7 +270,7 @@ else {
         const refused = start("--to-etcd", url);
         assert.is((await refused.exited).code, 1);
         assert.match(refused.errors, 'carry queue "mails": 1 job. Nothing was copied.');
-        await client.machine(queues).discard({ queue: "mails", id: "1" });
+        await client.machine(queues).remove({ queue: "mails", id: "1" });
         const there = start(...typed.replace("http://10.0.0.1:2379", url).split(" ").slice(3));
         await there.text(/press Ctrl-C/);
         await client.increment("visits");

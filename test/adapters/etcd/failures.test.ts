@@ -57,7 +57,7 @@ class Forwarder {
 if (NO_ETCD !== null) test.skip("failures of etcd", NO_ETCD);
 else {
   test.slow(
-    "no two clients have a live signal for a lock or for runOnLeader while etcd's leaders are killed",
+    "no two clients have a live signal for a lock or for runSingleton while etcd's leaders are killed",
     async () => {
       await using cluster = await EtcdCluster.start(3);
       const clients = await Promise.all([1, 2, 3, 4].map(() => connect({ nodes: cluster.urls, prefix: "kill/" })));
@@ -79,7 +79,7 @@ else {
       };
       const useElections = async (client: EtcdClient): Promise<void> => {
         const run = ({ signal }: LeaderContext): Promise<void> => hold("run", signal);
-        while (!ended.signal.aborted) await client.runOnLeader("job", run, { ttlMs: 2_000 });
+        while (!ended.signal.aborted) await client.runSingleton("job", run, { ttlMs: 2_000 });
       };
       const all = clients.flatMap((client) => [useLocks(client), useElections(client)]);
       const failed = Promise.all(all);
@@ -112,7 +112,7 @@ else {
       for (const forwarder of forwarders) forwarder.close();
       const second = await next;
       assert.not(first.isHeld);
-      assert.ok(second.token > first.token);
+      assert.ok(second.fencingToken > first.fencingToken);
       assert.is(((await whenAborted(first.signal)) as { code: string }).code, "LOST");
       await Promise.all([disconnected.close(), other.close()]);
     },

@@ -1,4 +1,4 @@
-/** `once`, cron jobs, Keyv and rate limits with what etcd lacks: repeated writes, exact times to live, and a clock. */
+/** `runOnce`, cron jobs, Keyv and rate limits with what etcd lacks: repeated writes, exact times to live, and a clock. */
 
 import * as assert from "uvu/assert";
 import { connect, type EtcdClient } from "../../../src/adapters/etcd/index.ts";
@@ -51,9 +51,9 @@ add("once runs its job once and returns true, whichever of its requests is lost 
       proxy.faultOf = () => (count++ === failing ? fault : null);
       let runs = 0;
       const name = `${fault} ${failing}`;
-      assert.is(await client.once(name, () => runs++), true, name);
+      assert.is(await client.runOnce(name, () => runs++), true, name);
       await proxy.deliverLate();
-      assert.equal([await other.once(name, () => runs++), runs], [false, 1], name);
+      assert.equal([await other.runOnce(name, () => runs++), runs], [false, 1], name);
     }
   }
 });
@@ -91,7 +91,7 @@ add("keys of features end at their time, although their leases last longer", asy
   const windows = new RateLimitStore(client);
   windows.init({ windowMs: HOUR_MS });
   const use = async (): Promise<unknown> => [
-    await client.once("job", () => {}, { rememberMs: HOUR_MS }),
+    await client.runOnce("job", () => {}, { rememberMs: HOUR_MS }),
     (await windows.increment("ann")).totalHits,
     await cache.get("a"),
   ];
@@ -130,7 +130,7 @@ add("calls of several clients for one key of a rate limiter are exact, and share
     requests++;
     return null;
   };
-  const limiters = [client, other].map((one) => one.rateLimiter("api", { limit: 700, perMs: 300 * 24 * HOUR_MS }));
+  const limiters = [client, other].map((one) => one.rateLimiter("api", { limit: 700, windowMs: 300 * 24 * HOUR_MS }));
   const results = await Promise.all(Array.from({ length: 1_000 }, (_, i) => limiters[i % 2]?.take("ann")));
   const remaining = results.flatMap((result) => (result?.allowed === true ? [result.remaining] : []));
   assert.equal([remaining.length, new Set(remaining).size], [700, 700]);
@@ -139,7 +139,7 @@ add("calls of several clients for one key of a rate limiter are exact, and share
 
 add("a client whose answers are slow gets its turn at a key that another one uses all the time", async (setup) => {
   const { client, other, proxy } = setup;
-  const limit = { limit: 100_000, perMs: 300 * 24 * HOUR_MS };
+  const limit = { limit: 100_000, windowMs: 300 * 24 * HOUR_MS };
   proxy.faultOf = () => 150;
   let isDone = false;
   const slow = client
@@ -158,7 +158,7 @@ add("a client whose answers are slow gets its turn at a key that another one use
 
 add("a call of a rate limiter whose answer is lost fails with UNKNOWN_OUTCOME, and counts once", async (setup) => {
   const { client, other, proxy } = setup;
-  const limit = { limit: 10, perMs: 24 * HOUR_MS };
+  const limit = { limit: 10, windowMs: 24 * HOUR_MS };
   const limiter = client.rateLimiter("api", limit);
   void proxy.failNext(isWrite, "lose-answer");
   const calls = [limiter.take(), limiter.take("", 11), limiter.take(undefined, 1, { signal: AbortSignal.abort() })];
@@ -172,9 +172,9 @@ add("a call of a rate limiter whose answer is lost fails with UNKNOWN_OUTCOME, a
 
 add("the keys of features are in no list or watch of the key-value store", async ({ client }) => {
   const changes = client.watch("");
-  await client.once("job", () => {});
+  await client.runOnce("job", () => {});
   await keyvStore(client).set("k", "v");
-  await client.rateLimiter("api", { limit: 1, perMs: HOUR_MS }).take();
+  await client.rateLimiter("api", { limit: 1, windowMs: HOUR_MS }).take();
   await client.runBackend.finish({ name: "report", timeMs: 1 });
   assert.is((await client.deletePrefix("")).deleted, 0);
   await client.put("mine", "");

@@ -33,7 +33,7 @@ add("locks, leases and registrations begin and end, whichever request fails", 1,
   await using client = await connect({ nodes: [proxy.url], timeoutMs: 30_000 });
   await using other = await connect({ nodes: cluster.urls, timeoutMs: 30_000 });
   const uses: Record<string, (one: EtcdClient, name: string) => Promise<unknown>> = {
-    runOnLeader: async (one, name) => assert.is(await one.runOnLeader(name, () => 7), 7),
+    runSingleton: async (one, name) => assert.is(await one.runSingleton(name, () => 7), 7),
     elect: async (one, name) => (await one.elect(name)).release(),
     semaphore: async (one, name) => (await one.semaphore(name, { permits: 2 })).release(),
     register: async (one, name) => (await one.register(name, { address: "a" })).unregister(),
@@ -80,7 +80,7 @@ add("a client that waits for a lock gets it, although its watch receives nothing
   const next = client.lock("door");
   await watching;
   await held.release();
-  assert.ok((await next).token > held.token);
+  assert.ok((await next).fencingToken > held.fencingToken);
 });
 
 add("a lock is renewed while other calls take all connections, and reach maxCalls", 1, async (_, proxy) => {
@@ -115,9 +115,9 @@ add("all features go on while answers are lost or late, and leaders are killed a
   const nodes = proxies.map(({ url }) => url);
   const clients = await Promise.all([1, 2].map(() => connect({ nodes, ttlMs: 3_000, timeoutMs: 2_000 })));
   const ended = new AbortController();
-  const counts = { runOnLeader: 0, lock: 0, once: 0, cron: 0, watch: 0 };
+  const counts = { runSingleton: 0, lock: 0, once: 0, cron: 0, watch: 0 };
   const live = new Map<string, AbortSignal>();
-  const hold = (kind: "runOnLeader" | "lock", signal: AbortSignal): void => {
+  const hold = (kind: "runSingleton" | "lock", signal: AbortSignal): void => {
     if (signal.aborted) return;
     assert.is(live.get(kind)?.aborted ?? true, true, `two holders: ${kind}`);
     live.set(kind, signal);
@@ -134,15 +134,15 @@ add("all features go on while answers are lost or late, and leaders are killed a
   const work = (client: EtcdClient): Promise<unknown>[] => {
     const run = ({ timeMs }: { timeMs: number }): void => record("cron", timeMs);
     const job = new ScheduledJob({ client, name: "cron", next: (afterMs) => afterMs + 1, run, mayOverlap: false });
-    const lead = ({ signal }: LeaderContext): void => hold("runOnLeader", signal);
+    const lead = ({ signal }: LeaderContext): void => hold("runSingleton", signal);
     const watch = client.watchElection("leader");
     return [
-      repeat(() => client.runOnLeader("leader", lead)),
+      repeat(() => client.runSingleton("leader", lead)),
       repeat(async () => {
         await using lock = await client.lock("door");
         hold("lock", lock.signal);
       }),
-      repeat(async (i) => (await client.once(`job ${i}`, () => {})) && record("once", i)),
+      repeat(async (i) => (await client.runOnce(`job ${i}`, () => {})) && record("once", i)),
       repeat((i) => job.runDue(i)),
       repeat(async () => (await nextOf(watch)) && counts.watch++),
     ];

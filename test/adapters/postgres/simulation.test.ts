@@ -6,7 +6,7 @@
 // Needs its own process: it hides process warnings.
 
 import * as assert from "uvu/assert";
-import { type ClusterNode, createKey, machine, saveBackup } from "../../../src/index.ts";
+import { type ClusterNode, createKey, defineMachine, saveBackup } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
 import { Prng } from "../../../src/tools/simulation/engine/prng.ts";
 import { codeOf } from "../../support/network.ts";
@@ -214,7 +214,7 @@ for (const what of ["first start", "restore", "recovery"]) {
 
 test("replicas with an old program take over once, and leave the data to a new one", async (host) => {
   const { database, start } = createCluster(host);
-  const notes = machine({ name: "notes", version: 1, state: () => ({}), commands: { add: () => {} } });
+  const notes = defineMachine({ name: "notes", version: 1, state: () => ({}), commands: { add: () => {} } });
   const [newer] = await start({ machines: [notes] });
   await newer.client.machine(notes).add();
   const older = [await start(), await start()];

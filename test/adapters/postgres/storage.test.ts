@@ -171,7 +171,7 @@ test.slow(
     await using recovered = await start({ ttlMs: 1_000 });
     await using other = await start();
     assert.is((await other.client.get("kept"))?.value, "yes");
-    assert.ok((await recovered.client.lock("report")).token > lock.token);
+    assert.ok((await recovered.client.lock("report")).fencingToken > lock.fencingToken);
   },
 );
 
@@ -230,8 +230,8 @@ test.slow("a backup moves all state to the database and back, with rising tokens
     await client.queue("mails").push(tokens.length);
     assert.is((await client.queue("mails").getJobCounts()).waiting, tokens.length + 1);
     const lock = await client.lock("report");
-    assert.ok(tokens.every((token) => token < lock.token));
-    tokens.push(lock.token);
+    assert.ok(tokens.every((token) => token < lock.fencingToken));
+    tokens.push(lock.fencingToken);
     await lock.release();
     if (backup !== undefined) await saveBackup(client, backup);
   };

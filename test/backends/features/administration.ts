@@ -12,7 +12,7 @@ import { seats } from "./machines.ts";
 
 export const tokens: Feature = {
   title: "[`token`](../platform/security/README.md#tokens-for-users), and the rights of keys",
-  ifMissing: notSupported((client) => client.token({ subject: "ann", expiresInMs: 60_000 })),
+  ifMissing: notSupported((client) => client.accessToken({ subject: "ann", expiresInMs: 60_000 })),
   addTests(test) {
     test(
       "a token allows only what it names, until it is revoked, also after a change of leader",
@@ -20,7 +20,7 @@ export const tokens: Feature = {
         await a.put("news/1", "hello");
         const allow = { keys: { read: ["news/"], write: ["users/"] } };
         const logIn = (subject: string) =>
-          connectUser(a.token({ subject, id: `user/${subject}`, allow, expiresInMs: 600_000 }));
+          connectUser(a.accessToken({ subject, id: `user/${subject}`, allow, expiresInMs: 600_000 }));
         const [ann, eve] = [await logIn("ann"), await logIn("eve")];
         await eve.put("users/eve", "Eve");
         await a.cluster.revokeKey("user/eve");
@@ -65,7 +65,7 @@ export const backups: Feature = {
         assert.is(await client.machine(seats).count(), 1);
         // After a restore, a lock is granted when its time to live has passed.
         assert.ok(
-          (await client.lock("door", { ttlMs: 1_000 })).token > lock.token,
+          (await client.lock("door", { ttlMs: 1_000 })).fencingToken > lock.fencingToken,
           "also larger than those after the backup",
         );
       },

@@ -52,11 +52,11 @@ export const registry: Feature = {
       assert.equal(await nextOf(updates), []);
       const options = { ttlMs: 20_000 }; // Longer than an election.
       const first = await a.register("search", { id: "1", address: "ws://one", meta: { zone: "x" }, ...options });
-      const one = { id: "1", address: "ws://one", meta: { zone: "x" }, token: first.token };
+      const one = { id: "1", address: "ws://one", meta: { zone: "x" }, fencingToken: first.fencingToken };
       assert.equal(await nextOf(updates), [one]);
       await killLeader();
       const second = await b.register("search", { address: "ws://two", ...options });
-      const two = { id: second.id, address: "ws://two", meta: null, token: second.token };
+      const two = { id: second.id, address: "ws://two", meta: null, fencingToken: second.fencingToken };
       assert.equal((await nextOf(updates)).length, 2);
       assert.equal(new Set(await c.instances("search")), new Set([one, two]));
       assert.equal(await c.instances("search/1"), []);

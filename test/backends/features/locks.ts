@@ -26,7 +26,7 @@ export const locks: Feature = {
       assert.is(await c.tryLock("door"), null);
       assert.ok(lock.isHeld);
       await lock.release();
-      assert.ok((await next).token > lock.token);
+      assert.ok((await next).fencingToken > lock.fencingToken);
     });
 
     test("waiting clients are notified when they get the lock, and do not have to wait for their next renewal", async (clients) => {
@@ -53,7 +53,7 @@ export const locks: Feature = {
       assert.ok(lock.signal.aborted);
       assert.not(lock.isHeld);
       const next = await b.tryLock("door");
-      assert.ok((next?.token ?? 0) > lock.token);
+      assert.ok((next?.fencingToken ?? 0) > lock.fencingToken);
       assert.is(await codeOf(a.semaphore("s", { permits: 0 })), "INVALID_ARGUMENT");
     });
 
@@ -62,14 +62,14 @@ export const locks: Feature = {
       const held = [await a.lock("door"), await a.semaphore("door", { permits: 1 }), await a.elect("door")];
       const job = Promise.withResolvers<void>();
       const started = Promise.withResolvers<void>();
-      const once = a.once("door", () => started.resolve() ?? job.promise, { timeoutMs: 60_000 });
+      const once = a.runOnce("door", () => started.resolve() ?? job.promise, { timeoutMs: 60_000 });
       await started.promise;
       const waits = [
         b.lock("door", options),
         b.lock("door", { ...options, reentrant: true }),
         b.semaphore("door", { ...options, permits: 1 }),
         b.elect("door", options),
-        b.once("door", () => {}, options),
+        b.runOnce("door", () => {}, options),
       ];
       assert.equal([...new Set(await Promise.all(waits.map(codeOf)))], ["TIMEOUT"]);
       job.resolve();
@@ -86,7 +86,7 @@ export const locks: Feature = {
       const next = b.lock("door");
       await a.close();
       assert.ok(lock.signal.aborted);
-      assert.ok((await next).token > lock.token);
+      assert.ok((await next).fencingToken > lock.fencingToken);
     });
 
     test("a client can acquire a reentrant lock again, and releases it with the last release", async ([a, b]) => {
@@ -94,7 +94,7 @@ export const locks: Feature = {
         a.lock("door", { reentrant: true }),
         a.lock("door", { reentrant: true }),
       ]);
-      assert.is(outer.token, inner.token);
+      assert.is(outer.fencingToken, inner.fencingToken);
       await inner.release();
       await inner.release();
       assert.ok(outer.isHeld);
@@ -128,7 +128,7 @@ export const locks: Feature = {
       assert.is(await codeOf(c.semaphore("s", { permits: 3 })), "INVALID_ARGUMENT");
       assert.not(isGranted);
       await first.release();
-      assert.ok((await third).token > first.token);
+      assert.ok((await third).fencingToken > first.fencingToken);
     });
   },
 };
@@ -139,13 +139,13 @@ export const elections: Feature = {
     test("a watch of an election yields the current leader first, and then every change", async ([a, b, c]) => {
       const first = await a.elect("chief", { value: { at: "a" } });
       const leaders = c.watchElection("chief");
-      assert.equal(await nextOf(leaders), { token: first.token, value: { at: "a" } });
+      assert.equal(await nextOf(leaders), { fencingToken: first.fencingToken, value: { at: "a" } });
       await first.proclaim("still a");
-      assert.equal(await nextOf(leaders), { token: first.token, value: "still a" });
+      assert.equal(await nextOf(leaders), { fencingToken: first.fencingToken, value: "still a" });
       await first.release();
       assert.is(await nextOf(leaders), null);
       const second = await b.elect("chief", { value: "b" });
-      assert.equal(await nextOf(leaders), { token: second.token, value: "b" });
+      assert.equal(await nextOf(leaders), { fencingToken: second.fencingToken, value: "b" });
       assert.is(await codeOf(first.proclaim("late")), "LOST");
       await leaders.return?.();
       const others = c.watchElection("without a leader");
@@ -155,8 +155,8 @@ export const elections: Feature = {
   },
 };
 
-export const runOnLeader: Feature = {
-  title: "[`runOnLeader`](lock)",
+export const runSingleton: Feature = {
+  title: "[`runSingleton`](lock)",
   addTests(test) {
     test("a function runs in one process across a change of leader, and in the next one after `close`", async ([
       a,
@@ -171,7 +171,7 @@ export const runOnLeader: Feature = {
           await c.put("last", name);
           events.push(`${name} ends`);
         };
-        return client.runOnLeader("job", run, LONG_TTL);
+        return client.runSingleton("job", run, LONG_TTL);
       };
       const first = runAs("a", a);
       await eventually("the first start", () => events.length === 1);
@@ -184,13 +184,13 @@ export const runOnLeader: Feature = {
       await b.close();
       assert.equal(await Promise.all([first, second]), [undefined, undefined]);
       assert.equal(events, ["a starts", "a ends", "b starts", "b ends"]);
-      assert.is(await c.runOnLeader("job", () => "result"), "result");
+      assert.is(await c.runSingleton("job", () => "result"), "result");
     });
   },
 };
 
 export const once: Feature = {
-  title: "[`once`](once)",
+  title: "[`runOnce`](once)",
   addTests(test) {
     test("a job runs in one of the clients that call it, and the others wait until it is done", async ([
       first,
@@ -204,33 +204,33 @@ export const once: Feature = {
         isDone = true;
       };
       const calls = [first, second, first, second].map(async (client) => {
-        const hasRun = await client.once("report", job);
+        const hasRun = await client.runOnce("report", job);
         assert.ok(isDone, "no call ends before the job is done");
         return hasRun;
       });
       assert.equal((await Promise.all(calls)).toSorted(), [false, false, false, true]);
-      assert.is(await second.once("report", job), false);
+      assert.is(await second.runOnce("report", job), false);
       assert.is(runs, 1);
-      assert.is(await second.once("another report", job), true);
+      assert.is(await second.runOnce("another report", job), true);
     });
 
     test("a job that throws is run by the next caller", async ([first, second]) => {
-      const failing = first.once("report", () => {
+      const failing = first.runOnce("report", () => {
         throw new Error("no paper");
       });
       assert.is(await failing.catch((error: Error) => error.message), "no paper");
-      assert.is(await second.once("report", () => {}), true);
+      assert.is(await second.runOnce("report", () => {}), true);
     });
 
     test("a job runs again after `rememberMs`", async ([first, second]) => {
       const options = { rememberMs: 50 };
-      assert.is(await first.once("report", () => {}, options), true);
-      while (!(await second.once("report", () => {}, options))) await sleep(10);
+      assert.is(await first.runOnce("report", () => {}, options), true);
+      while (!(await second.runOnce("report", () => {}, options))) await sleep(10);
     });
 
     test("a job does not run again if the leader changes while it runs", async ([a, b], { killLeader }) => {
-      assert.is(await a.once("report", killLeader, LONG_TTL), true);
-      assert.is(await b.once("report", () => assert.unreachable("the job runs again")), false);
+      assert.is(await a.runOnce("report", killLeader, LONG_TTL), true);
+      assert.is(await b.runOnce("report", () => assert.unreachable("the job runs again")), false);
     });
   },
 };
@@ -251,7 +251,7 @@ export const barriers: Feature = {
     ], { killLeader }) => {
       let passed = 0;
       const wait = async (client: Client): Promise<number> => {
-        const { token } = await client.barrier("start", { parties: 3, ttlMs: 120_000 });
+        const { fencingToken: token } = await client.barrier("start", { parties: 3, ttlMs: 120_000 });
         passed++;
         return token;
       };

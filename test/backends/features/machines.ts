@@ -1,12 +1,12 @@
 /** Code of the program that the cluster runs: actors and state machines. */
 
 import * as assert from "uvu/assert";
-import { actor, changesOf, machine, Rejection, type StateMachine } from "../../../src/index.ts";
+import { defineActor, defineChanges, defineMachine, Rejection, type StateMachine } from "../../../src/index.ts";
 import { nextOf } from "../../features/clients.ts";
 import { Events, eventually } from "../../support/network.ts";
 import { callDuringFailover, type Feature, notSupported } from "../feature.ts";
 
-const room = actor({
+const room = defineActor({
   name: "room",
   state: () => ({ lines: [] as string[] }),
   methods: {
@@ -83,11 +83,11 @@ export const actors: Feature = {
   },
 };
 
-export const seats = machine({
+export const seats = defineMachine({
   name: "seats",
   version: 1,
   state: () => new Set<string>(),
-  changes: changesOf<string>(),
+  changes: defineChanges<string>(),
   timerCommands: ["free"],
   commands: {
     next: (reserved) => reserved.add(`${reserved.size}`).size,

@@ -12,7 +12,7 @@ async function whenWaiting(queue: Queue<unknown>, count: number): Promise<void> 
 }
 
 const pushAll = async (queue: Queue<string>, ...items: readonly string[]): Promise<void> => {
-  for (const item of items) await queue.push(item, { id: item });
+  for (const data of items) await queue.push(data, { id: data });
 };
 
 export const queues: Feature = {
@@ -25,7 +25,7 @@ export const queues: Feature = {
       const end = new AbortController();
       const workers = clients.map(async (client) => {
         for await (const job of client.queue<{ n: number }>("work").jobs({ signal: end.signal })) {
-          done.push(job.item.n);
+          done.push(job.data.n);
           await job.ack();
           if (done.length === 30) end.abort();
         }
@@ -44,7 +44,7 @@ export const queues: Feature = {
       assert.equal(await queue.getJobCounts(), { waiting: 0, delayed: 0, active: 0, completed: 30, failed: 0 });
     });
 
-    test("a job that fails too often is kept, and can be retried or discarded", async ([a, b]) => {
+    test("a job that fails too often is kept, and can be retried or removed", async ([a, b]) => {
       const queue = a.queue<string>("work", { maxAttempts: 2 });
       const attempt = async (fail: (job: Job<string>) => Promise<void>): Promise<void> => fail(await queue.take());
       await queue.push("bad", { id: "1" });
@@ -57,17 +57,17 @@ export const queues: Feature = {
       }
       const failed = await b.queue<string>("work").getJobs({ state: "failed" });
       assert.equal(
-        failed.map(({ id, item, attemptsMade, failedReason }) => [id, item, attemptsMade, failedReason]),
+        failed.map(({ id, data, attemptsMade, failedReason }) => [id, data, attemptsMade, failedReason]),
         [
           ["2", "worse", 2, null],
           ["1", "bad", 2, "failure 2"],
         ],
       );
-      assert.ok(await queue.discard("1"));
+      assert.ok(await queue.remove("1"));
       assert.not(await queue.retry("1"));
       assert.ok(await queue.retry("2"));
       const job = await queue.take();
-      assert.equal([job.item, job.attempt], ["worse", 1]);
+      assert.equal([job.data, job.attempt], ["worse", 1]);
       await job.nack({ delayMs: 50 });
       assert.is((await queue.getJobCounts()).delayed, 1);
       await (await queue.take()).ack();
@@ -79,20 +79,20 @@ export const queues: Feature = {
       await queue.push("later", { priority: 10 });
       await queue.push("never", { id: "cancelled" });
       await queue.push("now");
-      assert.ok(await queue.discard("cancelled"));
+      assert.ok(await queue.remove("cancelled"));
       const first = b.queue<string>("work").take();
       await whenWaiting(queue, 1);
       assert.equal([(await queue.getJobCounts()).waiting, (await queue.status()).isPaused], [2, true]);
       await queue.resume();
-      assert.is((await first).item, "now");
-      assert.is((await queue.take()).item, "later");
+      assert.is((await first).data, "now");
+      assert.is((await queue.take()).data, "later");
       assert.not((await queue.status()).isPaused);
     });
 
     test("a client that is closed returns its jobs, and stops waiting for others", async ([a, b, c]) => {
-      const queue = c.queue("work", { visibleMs: 60_000 });
-      await queue.push("item");
-      const job = await a.queue("work", { visibleMs: 60_000 }).take();
+      const queue = c.queue("work", { visibilityTimeoutMs: 60_000 });
+      await queue.push("data");
+      const job = await a.queue("work", { visibilityTimeoutMs: 60_000 }).take();
       const closed = codeOf(a.queue("work").take());
       await whenWaiting(queue, 1);
       const waiting = b.queue("work").take();
@@ -101,14 +101,14 @@ export const queues: Feature = {
       assert.is(await closed, "CLOSED");
       assert.ok(job.signal.aborted);
       const next = await waiting;
-      assert.equal([next.item, next.attempt], ["item", 1]);
+      assert.equal([next.data, next.attempt], ["data", 1]);
     });
 
     test("a delayed job is taken after its time, also after a change of leader", async ([a, b], { killLeader }) => {
       const startMs = performance.now();
-      await a.queue("work").push("item", { delayMs: 500 });
+      await a.queue("work").push("data", { delayMs: 500 });
       await killLeader();
-      assert.is((await b.queue("work").take()).item, "item");
+      assert.is((await b.queue("work").take()).data, "data");
       // After a restart, the time of day counts, in whole milliseconds.
       assert.ok(performance.now() - startMs >= 498);
     });
@@ -117,11 +117,11 @@ export const queues: Feature = {
       a,
       b,
     ]) => {
-      await a.queue("work").push("item");
-      const late = await a.queue("work", { visibleMs: 200 }).take();
+      await a.queue("work").push("data");
+      const late = await a.queue("work", { visibilityTimeoutMs: 200 }).take();
       const job = await b.queue("work").take();
       assert.ok(late.signal.aborted);
-      assert.equal([job.attempt, job.token > late.token], [2, true]);
+      assert.equal([job.attempt, job.fencingToken > late.fencingToken], [2, true]);
       assert.is(await codeOf(late.ack()), "LOST");
     });
 
@@ -144,7 +144,7 @@ export const queues: Feature = {
         },
         { backoffMs: 40, onError },
       );
-      await queue.push("item");
+      await queue.push("data");
       await failed;
       while ((await queue.getJobCounts()).failed === 0) await sleep(10);
       const [first = 0, second = 0, third = 0, ...others] = startsMs;
@@ -167,9 +167,9 @@ export const queues: Feature = {
       const failing = queue.result("bad");
       while ((await c.queue("work").getJobCounts()).waiting < 3) await sleep(10);
       await killLeader();
-      await using _worker = b.queue<string>("work", { maxAttempts: 1 }).work(({ item }) => {
-        if (item === "bad") throw new Error("out of paper");
-        return item === "sum" ? { sum: 7 } : undefined;
+      await using _worker = b.queue<string>("work", { maxAttempts: 1 }).work(({ data }) => {
+        if (data === "bad") throw new Error("out of paper");
+        return data === "sum" ? { sum: 7 } : undefined;
       });
       assert.equal(await waiting, { sum: 7 });
       const error = (await failing.catch((reason: unknown) => reason)) as Error;
@@ -197,13 +197,13 @@ export const queues: Feature = {
         },
         { backoffMs: 1 },
       );
-      await pushAll(a.queue<string>("work"), "item");
+      await pushAll(a.queue<string>("work"), "data");
       await last;
       assert.equal(events, [
-        { type: "progress", id: "item", attempt: 1, progress: 50 },
-        { type: "failed", id: "item", attempt: 1, failedReason: "busy", willRetry: true },
-        { type: "progress", id: "item", attempt: 2, progress: 50 },
-        { type: "completed", id: "item", attempt: 2, result: undefined, hasResult: true },
+        { type: "progress", id: "data", attempt: 1, progress: 50 },
+        { type: "failed", id: "data", attempt: 1, failedReason: "busy", willRetry: true },
+        { type: "progress", id: "data", attempt: 2, progress: 50 },
+        { type: "completed", id: "data", attempt: 2, result: undefined, hasResult: true },
       ]);
     });
   },
@@ -211,7 +211,7 @@ export const queues: Feature = {
 
 export const queueSchedules: Feature = {
   title: "[schedules of a queue](queue/README.md#schedules)",
-  ifMissing: notSupported((client) => client.queue("work").schedule("tick", "item", { cron: "@daily" })),
+  ifMissing: notSupported((client) => client.queue("work").schedule("tick", "data", { cron: "@daily" })),
   addTests(test) {
     test("a schedule adds one job for each time, although all processes create it, and the leader is killed", async (clients, {
       killLeader,
@@ -225,14 +225,14 @@ export const queueSchedules: Feature = {
           });
         }
       };
-      const run = ({ id, item }: Job<string>): void => {
-        ids.push(`${item} ${id}`);
+      const run = ({ id, data }: Job<string>): void => {
+        ids.push(`${data} ${id}`);
         onJob();
       };
       const workers = await Promise.all(
         clients.map(async (client) => {
           const queue = client.queue<string>("work");
-          await queue.schedule("tick", "item", { cron: "* * * * * *", timeZone: "Asia/Tokyo" });
+          await queue.schedule("tick", "data", { cron: "* * * * * *", timeZone: "Asia/Tokyo" });
           return queue.work(run, { concurrency: 2 });
         }),
       );
@@ -240,14 +240,14 @@ export const queueSchedules: Feature = {
       await killLeader();
       await whenRun(3);
       await Promise.all(workers.map((worker) => worker.close()));
-      const timesMs = ids.map((id) => Number(/^item schedule:tick:(\d+)$/.exec(id)?.[1]));
+      const timesMs = ids.map((id) => Number(/^data schedule:tick:(\d+)$/.exec(id)?.[1]));
       assert.equal(timesMs, [...new Set(timesMs)].sort(), "each time has one job");
       assert.ok(timesMs.every((ms) => ms % 1_000 === 0));
       const queue = clients[0].queue("work");
       const [schedule, ...others] = await queue.schedules();
       assert.equal([schedule?.id, schedule?.timeZone, others], ["tick", "Asia/Tokyo", []]);
       assert.ok(await queue.unschedule("tick"));
-      assert.is(await codeOf(queue.schedule("tick", "item", { cron: "often" })), "INVALID_ARGUMENT");
+      assert.is(await codeOf(queue.schedule("tick", "data", { cron: "often" })), "INVALID_ARGUMENT");
     });
   },
 };

@@ -20,7 +20,7 @@ export const rateLimits: Feature = {
   title: "[`rateLimiter`](rate-limit)",
   addTests(test) {
     test("all clients share one limit, also after a change of leader", async ([a], store) => {
-      const limit = { limit: 20, perMs: 3_600_000 };
+      const limit = { limit: 20, windowMs: 3_600_000 };
       const { results, unknown } = await callDuringFailover(store, (client) =>
         client.rateLimiter("api", limit).take("ann"),
       );
@@ -36,11 +36,11 @@ export const rateLimits: Feature = {
       assert.ok((await a.rateLimiter("api", { ...limit, limit: 21 }).take("ann", 21)).allowed, "other numbers");
       assert.is(await codeOf(a.rateLimiter("", limit).take()), "INVALID_ARGUMENT");
       assert.is(await codeOf(api.take("bob", 21)), "INVALID_ARGUMENT");
-      assert.is(await codeOf(a.rateLimiter("api", { limit: 0, perMs: 1 }).take()), "INVALID_ARGUMENT");
+      assert.is(await codeOf(a.rateLimiter("api", { limit: 0, windowMs: 1 }).take()), "INVALID_ARGUMENT");
     });
 
     test("a call that was rejected is allowed later", async ([a]) => {
-      const api = a.rateLimiter("api", { limit: 2, perMs: 400 });
+      const api = a.rateLimiter("api", { limit: 2, windowMs: 400 });
       let answer = await api.take("", 2);
       assert.ok(answer.allowed);
       while (answer.allowed) answer = await api.take("", 2);

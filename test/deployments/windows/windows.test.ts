@@ -19,7 +19,7 @@ import { join } from "conclave";
 
 const node = await join();
 console.log(JSON.stringify({ type: "joined", platform: process.platform }));
-await node.client.runOnLeader("mailer", async ({ signal }) => {
+await node.client.runSingleton("mailer", async ({ signal }) => {
   console.log(JSON.stringify({ type: "leading", starts: await node.client.counter("starts").add() }));
   await new Promise((resolve) => signal.addEventListener("abort", resolve));
 });

@@ -12,9 +12,9 @@ const REPORT_INTERVAL_MS = 5;
 
 serveCalls({});
 const client = await connect({ nodes: readSettings<ElectedWorkerSettings>().nodes, timeoutMs: 60_000 }).catch(fail);
-await client.runOnLeader(
+await client.runSingleton(
   "work",
-  async ({ signal, token }) => {
+  async ({ signal, fencingToken: token }) => {
     for (let type = "elected"; !signal.aborted; type = "working") {
       report(type, { token, atMs: sharedNowMs() });
       await new Promise((resolve) => setTimeout(resolve, REPORT_INTERVAL_MS));

@@ -1,21 +1,21 @@
 /** A program with an embedded node, which fills the cluster with one kind of data. */
 
 import { keyvStore } from "../../../src/adapters/keyv.ts";
-import { actor, join, machine } from "../../../src/index.ts";
+import { defineActor, defineMachine, join } from "../../../src/index.ts";
 import { codeOf, fail, readSettings, report, serveCalls } from "./common.ts";
 
 const CALLERS = 64;
 /** The calls of a flood that is never rejected. */
 const CACHED_COUNT = 4_000;
 
-const people = machine({
+const people = defineMachine({
   name: "people",
   version: 1,
   state: () => new Map<number, object>(),
   commands: { add: (state, id: number) => void state.set(id, { name: `user ${id}`, tags: ["a"], at: { x: id / 3 } }) },
 });
 
-const page = actor({
+const page = defineActor({
   name: "page",
   state: () => ({ text: "" }),
   idleAfterMs: 500,

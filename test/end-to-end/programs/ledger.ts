@@ -1,6 +1,6 @@
 /** Two versions of a state machine, for upgrades. */
 
-import { machine } from "../../../src/index.ts";
+import { defineMachine } from "../../../src/index.ts";
 
 interface EntryInEuros {
   readonly euros: number;
@@ -9,7 +9,7 @@ interface EntryInEuros {
 }
 
 /** Sums in euros. */
-export const ledger1 = machine({
+export const ledger1 = defineMachine({
   name: "ledger",
   version: 1,
   state: () => ({ entries: new Map<string, EntryInEuros>() }),
@@ -53,7 +53,7 @@ function deposit(state: State, { id, cents, origin }: Deposit): number {
 }
 
 /** Sums in cents, with the new command `deposit`. Programs of both versions can call `add`. */
-export const ledger2 = machine({
+export const ledger2 = defineMachine({
   name: "ledger",
   version: 2,
   state: (): State => ({ entries: new Map() }),

@@ -23,12 +23,12 @@ async function writeWhileHeld(lock: Lock): Promise<void> {
   while (!lock.signal.aborted) {
     if (gate !== null) blockBeforeWrite(lock, gate);
     gate = null;
-    report("write", { token: lock.token });
+    report("write", { token: lock.fencingToken });
     await new Promise((resolve) => setTimeout(resolve, WRITE_INTERVAL_MS));
     if (pause !== null) report("waiting");
     await pause?.promise;
   }
-  report("stopped", { token: lock.token, reason: lock.signal.reason.code });
+  report("stopped", { token: lock.fencingToken, reason: lock.signal.reason.code });
 }
 
 /** Blocks between the check of the signal and the write. Callbacks of each kind then read the signal. */
@@ -47,9 +47,9 @@ serveCalls({
   /** Acquires the lock, and starts to write. */
   async lock() {
     const lock = await client.lock("the books", { ttlMs });
-    report("acquired", { token: lock.token });
+    report("acquired", { token: lock.fencingToken });
     void writeWhileHeld(lock);
-    return lock.token;
+    return lock.fencingToken;
   },
   blockBeforeWrite(file: string) {
     gate = file;

@@ -75,7 +75,7 @@ test
         const summary = await Scene.run({ nodes: 3, workers: 2, settings }, async (scene) => {
           await scene.endLeader("SIGKILL");
           await scene.pauseLeader();
-          // The jobs of these two return after `visibleMs`. The other steps use that time.
+          // The jobs of these two return after `visibilityTimeoutMs`. The other steps use that time.
           const [one, other] = scene.application.all("worker") as [Instance, Instance];
           const paused = await scene.pauseWorker(one);
           const killed = await scene.killWorker(other);

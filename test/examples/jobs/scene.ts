@@ -65,7 +65,7 @@ export class Scene {
     }
   }
 
-  /** Kills a worker in a job, and starts another one. Its jobs run again after `visibleMs`. */
+  /** Kills a worker in a job, and starts another one. Its jobs run again after `visibilityTimeoutMs`. */
   async killWorker(worker: Instance): Promise<HeldRequest> {
     const held = await this.#holdJob(worker);
     await this.application.kill(worker);

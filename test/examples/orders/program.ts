@@ -15,7 +15,7 @@ for (const [method, run] of Object.entries(methods).filter(([name]) => name !== 
   methods[method] = async (context, ...args) => {
     const call = `${context.id}.${method}`;
     const before = JSON.stringify(context.state);
-    log("run", { call, token: context.token });
+    log("run", { call, token: context.fencingToken });
     try {
       return await run(context, ...args);
     } finally {

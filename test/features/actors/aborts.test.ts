@@ -1,7 +1,7 @@
 /** Methods that are aborted: by their callers, at their deadlines, and by operators. */
 
 import * as assert from "uvu/assert";
-import { type ActorContext, actor } from "../../../src/index.ts";
+import { type ActorContext, defineActor } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";
 import { outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
@@ -20,7 +20,7 @@ function createStuck(options: { maxRunMs?: number } = {}) {
     runs.push(context);
     return new Promise(() => {});
   };
-  const stuck = actor({
+  const stuck = defineActor({
     name: "stuck",
     state: () => ({ count: 0 }),
     methods: {
@@ -82,7 +82,7 @@ test("a signal cancels one call: while it runs, while it waits, and in the actor
 });
 
 test("the timeout of a caller does not stop a method between two actors, so no money appears", async () => {
-  const account = actor({
+  const account = defineActor({
     name: "account",
     state: () => ({ cents: 0 }),
     methods: {

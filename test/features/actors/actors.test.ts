@@ -5,7 +5,7 @@ import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { actors } from "../../../src/features/actors/machine.ts";
 import type { Messenger } from "../../../src/features/actors/messages.ts";
-import { actor, type Client } from "../../../src/index.ts";
+import { type Client, defineActor } from "../../../src/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
@@ -16,7 +16,7 @@ import { isolate } from "../clients.ts";
 
 const test = virtualSuite("actors");
 
-const room = actor({
+const room = defineActor({
   name: "room",
   state: () => ({ lines: [] as string[] }),
   methods: {
@@ -39,7 +39,7 @@ const fail = (): never => {
   throw new Error("the call should fail");
 };
 
-const counter = actor({
+const counter = defineActor({
   name: "counter",
   state: () => ({ sum: 0 }),
   methods: {
@@ -84,7 +84,7 @@ test("a method that throws changes nothing, and its caller gets the message", ()
   }));
 
 test("an actor whose state has many small objects can be loaded again", async () => {
-  const grid = actor({
+  const grid = defineActor({
     name: "grid",
     state: () => ({ cells: [] as unknown[][] }),
     methods: {
@@ -103,7 +103,7 @@ test("an actor whose state has many small objects can be loaded again", async ()
 });
 
 test("a call that was saved ends with UNKNOWN_OUTCOME if its result cannot be read", async () => {
-  const grid = actor({
+  const grid = defineActor({
     name: "grid",
     state: () => ({ calls: 0 }),
     methods: {
@@ -122,7 +122,7 @@ test("a call that was saved ends with UNKNOWN_OUTCOME if its result cannot be re
 
 test("a scheduled call runs after all processes have restarted, and once", async () => {
   const rings: string[] = [];
-  const alarm = actor({
+  const alarm = defineActor({
     name: "alarm",
     state: () => ({ rings: 0 }),
     methods: {
@@ -145,7 +145,7 @@ test("a scheduled call runs after all processes have restarted, and once", async
 
 test("a scheduled call that fails is repeated until it succeeds", async () => {
   let attempts = 0;
-  const alarm = actor({
+  const alarm = defineActor({
     name: "alarm",
     state: () => ({ rings: 0 }),
     methods: {
@@ -166,7 +166,7 @@ test("a scheduled call that fails is repeated until it succeeds", async () => {
 
 test("a scheduled call wakes its actor on time, and tries again if the actor can't load", async () => {
   const ringsMs: number[] = [];
-  const alarm = actor({
+  const alarm = defineActor({
     name: "alarm",
     idleAfterMs: 10,
     version: 2,
@@ -195,7 +195,7 @@ test("a scheduled call wakes its actor on time, and tries again if the actor can
 
 test("a method that interleaves answers while another one runs, from the saved state", async () => {
   let finish = (): void => {};
-  const job = actor({
+  const job = defineActor({
     name: "job",
     state: () => ({ progress: 0 }),
     methods: {
@@ -222,12 +222,12 @@ test("a method that interleaves answers while another one runs, from the saved s
 });
 
 test("a call that would wait for itself fails, also through other actors", async () => {
-  const other = actor({
+  const other = defineActor({
     name: "other",
     state: () => ({}),
     methods: { callBack: (context, id: string): Promise<number> => context.actor(node, id).size() },
   });
-  const node = actor({
+  const node = defineActor({
     name: "node",
     state: () => ({ size: 1 }),
     methods: {
@@ -243,7 +243,7 @@ test("a call that would wait for itself fails, also through other actors", async
 });
 
 test("a destroyed actor starts again with a new state, and is no longer listed", () => {
-  const note = actor({
+  const note = defineActor({
     name: "note",
     state: () => ({ texts: [] as string[] }),
     methods: {
@@ -289,7 +289,7 @@ test("the status lists the actors that exist, and what those in memory do", () =
   }));
 
 test("a state that is too large is not saved, and the caller learns the limit", async () => {
-  const file = actor({
+  const file = defineActor({
     name: "file",
     state: () => ({ text: "" }),
     methods: {
@@ -372,7 +372,7 @@ test("an orderly stop and a new process fail no call, and each call takes effect
 test("an isolated process can't save, and its signal fires before the call runs elsewhere", async () => {
   const runs: { readonly node: string; readonly signal: AbortSignal; readonly end: () => void }[] = [];
   const createJournal = (node: string) =>
-    actor({
+    defineActor({
       name: "journal",
       state: () => ({ entries: [] as string[] }),
       methods: {
@@ -427,7 +427,7 @@ test("the calls of a method take effect once, also if its process crashes and it
   const runs: string[] = [];
   let kill = (_node: string): void => {};
   const createShop = (node: string) =>
-    actor({
+    defineActor({
       name: "shop",
       state: () => ({ sold: 0 }),
       methods: {
@@ -456,7 +456,7 @@ test("the calls of a method take effect once, also if its process crashes and it
 
 test("a scheduled call that is repeated gets new answers from the actors that it calls", async () => {
   let isOpen = false;
-  const shop = actor({
+  const shop = defineActor({
     name: "shop",
     state: () => ({}),
     methods: {
@@ -468,7 +468,7 @@ test("a scheduled call that is repeated gets new answers from the actors that it
     },
   });
   const prices: number[] = [];
-  const cart = actor({
+  const cart = defineActor({
     name: "cart",
     state: () => ({}),
     methods: {
@@ -528,7 +528,7 @@ test("subscribers of an actor learn that messages may be missing after one could
 test("a call that changes nothing runs once, even if its answer is lost", () =>
   withNode({}, async (client) => {
     let runs = 0;
-    const mail = actor({
+    const mail = defineActor({
       name: "mail",
       state: () => ({}),
       methods: {
@@ -546,7 +546,8 @@ test("a call that changes nothing runs once, even if its answer is lost", () =>
   }));
 
 test("subscribers of an actor learn that messages may be missing after its process has crashed", async () => {
-  const createPlace = (node: string) => actor({ name: "place", state: () => ({}), methods: { node: () => node } });
+  const createPlace = (node: string) =>
+    defineActor({ name: "place", state: () => ({}), methods: { node: () => node } });
   await withNamedNodes(
     (node) => ({ actors: [createPlace(node)] }),
     async (cluster) => {
@@ -564,7 +565,7 @@ test("an orderly stop waits for the present call of an actor, and for the calls 
   const runs: string[] = [];
   let end = (): void => {};
   const createJob = (node: string) =>
-    actor({
+    defineActor({
       name: "job",
       state: () => ({}),
       methods: {
@@ -595,8 +596,8 @@ test("an orderly stop waits for the present call of an actor, and for the calls 
 });
 
 test("a method waits for other actors no longer than its caller", async () => {
-  const slow = actor({ name: "slow", state: () => ({}), methods: { wait: () => new Promise<void>(() => {}) } });
-  const impatient = actor({
+  const slow = defineActor({ name: "slow", state: () => ({}), methods: { wait: () => new Promise<void>(() => {}) } });
+  const impatient = defineActor({
     name: "impatient",
     state: () => ({}),
     methods: { ask: (context) => context.actor(slow, "1").wait(), ping: () => "pong" },
@@ -609,7 +610,7 @@ test("a method waits for other actors no longer than its caller", async () => {
 });
 
 test("an error without a text, and one that can't be sent, fail their calls and nothing else", async () => {
-  const thrower = actor({
+  const thrower = defineActor({
     name: "thrower",
     state: () => ({}),
     methods: {
@@ -663,7 +664,7 @@ test("messages of strangers on the topics of actors are ignored", () =>
   }));
 
 test("an actor that sleeps at once answers, also a method that takes longer than it stays awake", async () => {
-  const nap = actor({
+  const nap = defineActor({
     name: "nap",
     state: () => ({ calls: 0 }),
     methods: {
@@ -684,7 +685,7 @@ test("an actor that sleeps at once answers, also a method that takes longer than
 });
 
 test("a scheduled call runs in time, also if other calls never stop", async () => {
-  const auction = actor({
+  const auction = defineActor({
     name: "auction",
     state: () => ({ isOver: false, offers: 0 }),
     methods: {
@@ -709,7 +710,7 @@ test("a scheduled call runs in time, also if other calls never stop", async () =
 
 test("actors do not share the object that their type returns as a state", async () => {
   const SHARED = { sum: 0 };
-  const tally = actor({ name: "tally", state: () => SHARED, methods: { add: ({ state }) => ++state.sum } });
+  const tally = defineActor({ name: "tally", state: () => SHARED, methods: { add: ({ state }) => ++state.sum } });
   await withNode({ actors: [tally] }, async (client) => {
     assert.equal([await client.actor(tally, "a").add(), await client.actor(tally, "b").add()], [1, 1]);
   });

@@ -1,7 +1,7 @@
 /** Methods that compute are not a failure: nothing runs again because of them. */
 
 import * as assert from "uvu/assert";
-import { actor } from "../../../src/index.ts";
+import { defineActor } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep, virtualHost } from "../../support/virtual-time.ts";
@@ -19,7 +19,7 @@ for (const [what, method, actors] of [
       runs++;
       virtualHost?.block(1_000);
     };
-    const renderer = actor({
+    const renderer = defineActor({
       name: "renderer",
       state: () => ({ count: 0 }),
       methods: { preview, render: ({ state }) => [preview(), state.count++], wake: () => {} },
@@ -36,7 +36,7 @@ for (const [what, method, actors] of [
 
 test("a method that changes nothing runs once, although its caller reads the answer only after some seconds", async () => {
   let runs = 0;
-  const mailer = actor({
+  const mailer = defineActor({
     name: "mailer",
     state: () => ({}),
     methods: { mail: () => sleep(100).then(() => ++runs), wake: () => {} },

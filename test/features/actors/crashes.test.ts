@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { actors } from "../../../src/features/actors/machine.ts";
-import { type ActorContext, actor, type Client } from "../../../src/index.ts";
+import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -15,7 +15,7 @@ type Context = ActorContext<{ mails: string[] }>;
 /** Starts a process for which the address "bad" is a crash and a restart, until `world.isCorrected`. */
 async function startMailer(cluster: TestCluster) {
   const world = { crashes: 0, isCorrected: false };
-  const mailer = actor({
+  const mailer = defineActor({
     name: "mailer",
     state: () => ({ mails: [] as string[] }),
     methods: {
@@ -61,16 +61,16 @@ test("a scheduled call that ends its process is set aside, the calls beside it a
   await cluster.client.actors.abort(mailer, "stuck");
 });
 
-test("a one-way call that ends its process is set aside, later ones follow in order, and it can be discarded", async () => {
+test("a one-way call that ends its process is set aside, later ones follow in order, and it can be removed", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const { world, mailer, get } = await startMailer(cluster);
   const send = (context: ActorContext) => ["ann", "bad", "bob", "cy"].map((to) => context.send(mailer, "a").mail(to));
-  const sender = actor({ name: "sender", state: () => ({}), methods: { send } });
+  const sender = defineActor({ name: "sender", state: () => ({}), methods: { send } });
   await (await cluster.connect({ actors: [sender] })).actor(sender, "s").send();
   await sleep(3_000);
   const [call] = await listSetAside(cluster);
   assert.equal([call?.args, await get("a").read()], [["bad"], ["ann", "bob", "cy"]]);
-  assert.is(await cluster.client.actors.discard(call?.id ?? ""), true);
+  assert.is(await cluster.client.actors.remove(call?.id ?? ""), true);
   await sleep(1_000);
   assert.equal([world.crashes, await listSetAside(cluster)], [3, []]);
   assert.equal(await cluster.client.machine(actors).sentCounts(), []);
@@ -80,7 +80,7 @@ test("an ordinary call ends only two processes, and a scheduled call that makes 
   await using cluster = await testCluster({ nodes: 1 });
   const { world, mailer, get } = await startMailer(cluster);
   assert.equal([await codeOf(get("a").mail("bad")), world.crashes], ["UNKNOWN_OUTCOME", 2]);
-  const planner = actor({
+  const planner = defineActor({
     name: "planner",
     state: () => ({}),
     methods: {
@@ -95,7 +95,7 @@ test("an ordinary call ends only two processes, and a scheduled call that makes 
 
 test("scheduled calls that are due together and compute for longer than a lease run once, and let others run", async () => {
   let runs = 0;
-  const worker = actor({
+  const worker = defineActor({
     name: "worker",
     state: () => ({}),
     methods: {
@@ -119,7 +119,7 @@ test("scheduled calls that are due together and compute for longer than a lease 
 
 test("scheduled calls that compute after a wait do not cost the lease either", async () => {
   let runs = 0;
-  const worker = actor({
+  const worker = defineActor({
     name: "worker",
     state: () => ({}),
     methods: {
@@ -141,8 +141,12 @@ test("scheduled calls that compute after a wait do not cost the lease either", a
 
 test("neither a context that is used late nor a failed call that is not awaited throws in the process", async () => {
   const late: (() => unknown)[] = [];
-  const other = actor({ name: "other", state: () => ({}), methods: { fail: () => Promise.reject(new Error("no")) } });
-  const careless = actor({
+  const other = defineActor({
+    name: "other",
+    state: () => ({}),
+    methods: { fail: () => Promise.reject(new Error("no")) },
+  });
+  const careless = defineActor({
     name: "careless",
     state: () => ({}),
     methods: {

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { actors } from "../../../src/features/actors/machine.ts";
-import { type ActorContext, actor, type Client, Rejection } from "../../../src/index.ts";
+import { type ActorContext, type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -18,7 +18,7 @@ async function pay({ state, actor }: Context, receivers: readonly string[]): Pro
   await Promise.all(receivers.map((id) => actor(account, id).add(0)));
 }
 
-const account = actor({
+const account = defineActor({
   name: "account",
   state: () => ({ cents: 0, failures: 0 }),
   methods: {
@@ -117,7 +117,7 @@ test("a cycle of a scheduled and a one-way call is found", async () => {
 });
 
 test("a cycle is found while one of its processes hands its actors over", async () => {
-  const other = actor({
+  const other = defineActor({
     name: "other",
     state: () => ({}),
     methods: {
@@ -128,7 +128,7 @@ test("a cycle is found while one of its processes hands its actors over", async 
       read: () => 0,
     },
   });
-  const one = actor({
+  const one = defineActor({
     name: "one",
     state: () => ({}),
     methods: {

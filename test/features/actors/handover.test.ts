@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { slotOf } from "../../../src/features/actors/state.ts";
-import { actor, type Client } from "../../../src/index.ts";
+import { type Client, defineActor } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -17,7 +17,7 @@ function createAgent(host: string, runs: string[] = [], options: { maxCloseMs?: 
     await sleep(durationMs);
     return host;
   };
-  return actor({
+  return defineActor({
     name: "agent",
     state: () => ({ rings: 0 }),
     methods: {
@@ -37,7 +37,7 @@ function createAgent(host: string, runs: string[] = [], options: { maxCloseMs?: 
   });
 }
 
-const WHERE = actor({ name: "agent", state: () => ({}), methods: { where: () => "" } });
+const WHERE = defineActor({ name: "agent", state: () => ({}), methods: { where: () => "" } });
 const call = (client: Client, id: string) => client.actor(createAgent(""), id);
 
 /** Two ids for each of the first slots, which are the first to move. */

@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { DEFAULT_TTL_MS } from "../../../src/client/leases.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { actors } from "../../../src/features/actors/machine.ts";
-import { actor } from "../../../src/index.ts";
+import { defineActor } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -13,10 +13,10 @@ import { countEntries } from "../clients.ts";
 
 const test = virtualSuite("actors: host");
 
-const owner = actor({
+const owner = defineActor({
   name: "owner",
   state: () => ({ calls: 0 }),
-  methods: { token: ({ state, token }) => ++state.calls && token },
+  methods: { token: ({ state, fencingToken: token }) => ++state.calls && token },
 });
 
 /** Calls some actors, and returns the fencing tokens of their owners. */

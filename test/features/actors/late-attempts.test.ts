@@ -8,7 +8,7 @@ import { Actors } from "../../../src/features/actors/client.ts";
 import { actors } from "../../../src/features/actors/machine.ts";
 import type { ActorCall, Messenger } from "../../../src/features/actors/messages.ts";
 import { GENERATION_MS } from "../../../src/features/actors/saved-calls.ts";
-import { actor, type Client, Rejection } from "../../../src/index.ts";
+import { type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
@@ -30,7 +30,7 @@ const MOSTLY_IDLE = {
 /** Returns a type of actors, and how often its method `add` has run. */
 function createCounter(idleAfterMs = 60_000) {
   const seen = { runs: 0, isRefusing: false };
-  const counter = actor({
+  const counter = defineActor({
     name: "counter",
     state: () => ({ sum: 0 }),
     methods: {
@@ -146,7 +146,7 @@ test(
   async () => {
     const { counter } = createCounter();
     let runs = 0;
-    const job = actor({
+    const job = defineActor({
       name: "job",
       state: () => ({}),
       methods: {
@@ -176,7 +176,7 @@ test(
     const { counter } = createCounter();
     const resumed = Promise.withResolvers<void>();
     let runs = 0;
-    const job = actor({
+    const job = defineActor({
       name: "job",
       state: () => ({}),
       methods: {

@@ -5,7 +5,7 @@ import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { actors } from "../../../src/features/actors/machine.ts";
 import type { Messenger } from "../../../src/features/actors/messages.ts";
-import { actor, Rejection } from "../../../src/index.ts";
+import { defineActor, Rejection } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -31,7 +31,7 @@ async function startHost(cluster: TestCluster, definition: AnyActor): Promise<Ac
 
 test("processes that close do not count as crashes of a call", async () => {
   await using cluster = await testCluster({ nodes: 1 });
-  const slow = actor({ name: "slow", state: () => ({}), methods: { work: () => sleep(500) }, maxCloseMs: 10 });
+  const slow = defineActor({ name: "slow", state: () => ({}), methods: { work: () => sleep(500) }, maxCloseMs: 10 });
   const first = await startHost(cluster, slow);
   const working = cluster.client.actor(slow, "a").work();
   await sleep(200);
@@ -51,7 +51,7 @@ test("a process that closes waits for the caller of a failed method to ask again
     await sleep(500);
     throw new Rejection("DECLINED");
   };
-  const card = actor({ name: "card", state: () => ({}), methods: { charge } });
+  const card = defineActor({ name: "card", state: () => ({}), methods: { charge } });
   const first = await startHost(cluster, card);
   const charging = cluster.client.actor(card, "a").charge();
   await sleep(200);

@@ -1,7 +1,7 @@
 /** Methods of actors that call state machines. */
 
 import * as assert from "uvu/assert";
-import { actor, changesOf, machine } from "../../../src/index.ts";
+import { defineActor, defineChanges, defineMachine } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -9,11 +9,11 @@ import { sleep } from "../../support/virtual-time.ts";
 
 const test = virtualSuite("actors: calls of machines");
 
-const tally = machine({
+const tally = defineMachine({
   name: "tally",
   version: 1,
   state: () => ({ sum: 0 }),
-  changes: changesOf<number>(),
+  changes: defineChanges<number>(),
   commands: {
     add(state, amount: number, context) {
       state.sum += amount;
@@ -24,7 +24,7 @@ const tally = machine({
   queries: { sum: (state) => state.sum },
 });
 
-const clerk = actor({
+const clerk = defineActor({
   name: "clerk",
   state: () => ({}),
   maxRunMs: 1_000,
@@ -53,7 +53,7 @@ test("a method that was aborted can't call a machine", async () => {
 
 test("a call of a machine waits for the cluster for longer than the timeout of the client", async () => {
   await using cluster = await testCluster({ machines: [tally] });
-  const slowClerk = actor({ ...clerk, maxRunMs: 20_000 });
+  const slowClerk = defineActor({ ...clerk, maxRunMs: 20_000 });
   const host = await cluster.connect({ actors: [slowClerk], timeoutMs: 1_000 });
   await host.actor(slowClerk, "a").add(0, 0);
   const adding = host.actor(slowClerk, "a").add(2, 100);

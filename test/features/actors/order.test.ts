@@ -6,7 +6,7 @@ import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { actors } from "../../../src/features/actors/machine.ts";
 import type { AnswerMessage, CallMessage, Messenger } from "../../../src/features/actors/messages.ts";
 import { GENERATION_MS } from "../../../src/features/actors/saved-calls.ts";
-import { actor, type Client, Rejection } from "../../../src/index.ts";
+import { type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { MAX_DEPTH } from "../../../src/platform/codec/plain-value.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
@@ -16,7 +16,7 @@ import { sleep } from "../../support/virtual-time.ts";
 
 const test = virtualSuite("actors: order");
 
-const list = actor({
+const list = defineActor({
   name: "list",
   state: () => ({ items: [] as number[] }),
   methods: {
@@ -119,7 +119,7 @@ test(
     await using cluster = await testCluster({ nodes: 1, checkDeterminism: false, config });
     const ttlMs = 60_000;
     await cluster.connect({ actors: [list], ttlMs });
-    const job = actor({
+    const job = defineActor({
       name: "job",
       state: () => ({ count: 0 }),
       methods: {
@@ -142,7 +142,7 @@ test(
 );
 
 test("a rejection that can't be sent as it is still ends its call, so that later calls follow", async () => {
-  const picky = actor({
+  const picky = defineActor({
     name: "picky",
     state: () => ({}),
     methods: { refuse: (_, code: unknown, details: unknown) => Promise.reject(new Rejection(code as string, details)) },

@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { MAX_TAKEN_CALLS } from "../../../src/features/actors/due-actors.ts";
 import { actors } from "../../../src/features/actors/machine.ts";
-import { type ActorContext, actor, type Client, Rejection } from "../../../src/index.ts";
+import { type ActorContext, type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -13,7 +13,7 @@ import { countEntries } from "../clients.ts";
 
 const test = virtualSuite("actors: send");
 
-const inbox = actor({
+const inbox = defineActor({
   name: "inbox",
   state: () => ({ items: [] as number[], isOpen: false }),
   private: ["add"],
@@ -43,7 +43,12 @@ const inbox = actor({
 function createSender() {
   let body: (context: ActorContext) => unknown;
   const call = (context: ActorContext<object>) => void body(context);
-  const sender = actor({ name: "sender", state: () => ({}), methods: { call, peek: call }, interleave: ["peek"] });
+  const sender = defineActor({
+    name: "sender",
+    state: () => ({}),
+    methods: { call, peek: call },
+    interleave: ["peek"],
+  });
   const run = (client: Client, given: typeof body, method: "call" | "peek" = "call"): Promise<unknown> => {
     body = given;
     return client.actor(sender, "a")[method]();
@@ -88,7 +93,7 @@ test("a one-way call that could never take effect fails its sender", async () =>
 });
 
 test("an actor can send calls to itself", async () => {
-  const countdown = actor({
+  const countdown = defineActor({
     name: "countdown",
     state: (): number[] => [],
     methods: {

@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { actor, Rejection } from "../../../src/index.ts";
+import { defineActor, Rejection } from "../../../src/index.ts";
 import { PlainStateReader } from "../../../src/machine/typed/plain-snapshot.ts";
 import { PlainState } from "../../../src/machine/typed/plain-state.ts";
 import { copyOfPlain, isObject } from "../../../src/platform/codec/plain-value.ts";
@@ -87,7 +87,7 @@ function apply(state: Bag, kept: Kept, steps: readonly Step[]): void {
 
 test("calls have the same outcomes whether their actor stays awake, sleeps, or has a failed call in between", async () => {
   const variables = new Map<string, Kept>();
-  const bag = actor({
+  const bag = defineActor({
     name: "bag",
     state: (): Bag => ({}),
     methods: {
@@ -131,7 +131,7 @@ test("calls have the same outcomes whether their actor stays awake, sleeps, or h
 
 test("an actor that has saved nothing gets a new state for each call, as it would after a sleep", async () => {
   let created = 0;
-  const note = actor({
+  const note = defineActor({
     name: "note",
     state: () => ({ number: ++created, isKept: false }),
     methods: {
@@ -185,7 +185,7 @@ test("commands of a machine have the same outcomes with and without snapshots in
 
 test("a save that is rejected undoes its calls, keeps the later ones in order, and ends no stream that interleaves", async () => {
   let isFull = true;
-  const list = actor({
+  const list = defineActor({
     name: "list",
     version: 2,
     state: () => ({ items: [] as string[] }),

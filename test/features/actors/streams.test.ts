@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { WINDOW_ITEMS } from "../../../src/features/actors/stream-messages.ts";
-import { actor, Rejection } from "../../../src/index.ts";
+import { defineActor, Rejection } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -26,7 +26,7 @@ function createAgent(options: { maxRunMs?: number } = {}) {
       seen.ends.push(signal.reason?.code ?? "done");
     }
   }
-  const agent = actor({
+  const agent = defineActor({
     name: "agent",
     state: () => ({ items: 0 }),
     methods: {

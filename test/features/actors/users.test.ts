@@ -5,7 +5,7 @@ import * as v from "valibot";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { actors } from "../../../src/features/actors/machine.ts";
 import type { CallMessage, Messenger } from "../../../src/features/actors/messages.ts";
-import { actor, type Client, Rejection } from "../../../src/index.ts";
+import { type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { ANSWERS } from "../../../src/transport/protocol/topics.ts";
 import { type KeyedCluster, outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
@@ -16,7 +16,7 @@ import { sleep } from "../../support/virtual-time.ts";
 const test = virtualSuite("actors: users with tokens");
 
 let serial = 0;
-const room = actor({
+const room = defineActor({
   name: "room",
   state: () => ({ lines: [] as string[], closedBy: "" }),
   private: ["close"],

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
-import { type ActorContext, actor, type Client } from "../../../src/index.ts";
+import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -12,12 +12,12 @@ const test = virtualSuite("actors: versions");
 
 type Second = ActorContext<{ cents: number }>;
 
-const first = actor({
+const first = defineActor({
   name: "cart",
   state: () => ({ euros: 0 }),
   methods: { add: ({ state }) => ({ version: 1, euros: ++state.euros }) },
 });
-const oneWay = actor({
+const oneWay = defineActor({
   name: "cart",
   version: 2,
   state: () => ({ cents: 0 }),
@@ -37,7 +37,7 @@ const oneWay = actor({
     },
   },
 });
-const second = actor({ ...oneWay, downgrade: ({ cents }) => ({ euros: cents / 100 }) });
+const second = defineActor({ ...oneWay, downgrade: ({ cents }) => ({ euros: cents / 100 }) });
 
 /** Calls some actors, and returns the versions that have run them, and their different sums. */
 async function addToAll(client: Client): Promise<{ versions: number[]; euros: number[] }> {
@@ -98,7 +98,7 @@ test("an older process gets converted actors only if no newer one runs, and then
   assert.match(`${error.code} ${error.message}`, /^MACHINE_MISSING .* the version 3 and an `upgrade`/);
   await start(
     cluster,
-    actor({ ...first, version: 3, upgrade: ({ cents }: Second["state"]) => ({ euros: cents / 100 }) }),
+    defineActor({ ...first, version: 3, upgrade: ({ cents }: Second["state"]) => ({ euros: cents / 100 }) }),
   );
   assert.equal(await addToAll(client), { versions: [1], euros: [3] });
 });
@@ -121,7 +121,7 @@ test("a method that the running version lacks fails for callers, and its schedul
 
 test("a downgrade that throws fails the call, and saves nothing", async () => {
   const downgrade = ({ cents }: Second["state"]) => (cents > 500 ? (undefined as never) : { euros: cents / 100 });
-  await using cluster = await testCluster({ nodes: 1, actors: [actor({ ...oneWay, downgrade })] });
+  await using cluster = await testCluster({ nodes: 1, actors: [defineActor({ ...oneWay, downgrade })] });
   const cart = cluster.client.actor(second, "a");
   assert.is(await codeOf(cart.addTen()), "ACTOR_FAILED");
   assert.is((await cart.add()).euros, 1);

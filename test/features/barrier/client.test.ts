@@ -22,12 +22,12 @@ test("a disconnected client no longer counts at a barrier, until it is connected
     await whenWaiting(c, "start", 1);
     isolate(cluster, "n1");
     await whenWaiting(c, "start", 0);
-    const { token } = (await Promise.all([a.barrier("start", options), b.barrier("start", options)]))[0];
+    const { fencingToken: token } = (await Promise.all([a.barrier("start", options), b.barrier("start", options)]))[0];
     cluster.heal();
     await whenWaiting(c, "start", 1);
     const [first, last] = await Promise.all([disconnected, c.barrier("start", options)]);
-    assert.is(first.token, last.token);
-    assert.ok(first.token > token);
+    assert.is(first.fencingToken, last.fencingToken);
+    assert.ok(first.fencingToken > token);
   }));
 
 test("a client that is closed, or whose signal is aborted, no longer counts at a barrier", () =>
@@ -43,7 +43,7 @@ test("a client that is closed, or whose signal is aborted, no longer counts at a
     assert.is(await closed, "CLOSED");
     await whenWaiting(c, "start", 0);
     assert.is(await codeOf(c.barrier("start", { parties: 0 })), "INVALID_ARGUMENT");
-    assert.ok((await c.barrier("start", { parties: 1 })).token > 0);
+    assert.ok((await c.barrier("start", { parties: 1 })).fencingToken > 0);
   }));
 
 test.run();

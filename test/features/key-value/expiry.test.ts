@@ -70,8 +70,8 @@ test("the keys of a client that is cut off are deleted after its signal has fire
 test("the features that are built on the store leave its keys, revisions and changes alone", () =>
   withClients(async ([a]) => {
     await a.register("api", { address: "x" });
-    await a.once("job", () => {});
-    await a.rateLimiter("api", { limit: 1, perMs: 1_000 }).take();
+    await a.runOnce("job", () => {});
+    await a.rateLimiter("api", { limit: 1, windowMs: 1_000 }).take();
     const cache = keyvStore(a);
     await cache.set("k", "v");
     assert.equal(await a.list(""), { entries: [], more: false, revision: 0 });

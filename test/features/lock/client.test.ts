@@ -23,7 +23,7 @@ test("a lock has one holder at a time, and each holder has a larger token", () =
       assert.is(holders, 1);
       assert.ok(lock.isHeld);
       order.push(i);
-      tokens.push(lock.token);
+      tokens.push(lock.fencingToken);
       if (i === 1) cluster.kill((await cluster.leader()).id);
       await client.put(`by ${i}`, "done");
       holders--;
@@ -36,8 +36,8 @@ test("a lock has one holder at a time, and each holder has a larger token", () =
     await Promise.all(all);
     assert.is(order.length, 3);
     assert.equal(
-      [firstLock.token, ...tokens],
-      [firstLock.token, ...tokens].toSorted((a, b) => a - b),
+      [firstLock.fencingToken, ...tokens],
+      [firstLock.fencingToken, ...tokens].toSorted((a, b) => a - b),
     );
     assert.ok(await first.tryLock("door"));
   }));
@@ -62,7 +62,7 @@ test("the signal of a disconnected holder is aborted before another client gets 
     const second: Lock = await request;
     assert.not(first.isHeld);
     assert.is(((await aborted) as { code: string }).code, "LOST");
-    assert.ok(second.token > first.token);
+    assert.ok(second.fencingToken > first.fencingToken);
     cluster.heal();
     await second.release();
   }));
@@ -137,7 +137,7 @@ test("a client that is closed while it waits leaves the queue of the lock", () =
     await b.close();
     assert.is(await closed, "CLOSED");
     await lock.release();
-    assert.ok((await next).token > lock.token);
+    assert.ok((await next).fencingToken > lock.fencingToken);
   }));
 
 test("aborting one of several reentrant requests does not affect the others, until the last one is aborted", () =>
@@ -166,7 +166,7 @@ test("aborting one of several reentrant requests does not affect the others, unt
     while ((await inspect(cluster.client, "door:lock")).waiting > 0) await sleep(10);
     const next = a.lock("door", { reentrant: true });
     await second.release();
-    assert.ok((await next).token > second.token);
+    assert.ok((await next).fencingToken > second.fencingToken);
   }));
 
 test("invalid names of locks are rejected without a request, and with the same code as those of queues", () =>
@@ -180,7 +180,7 @@ test("invalid names of locks are rejected without a request, and with the same c
         a.tryLock(name),
         a.semaphore(name, { permits: 1 }),
         a.elect(name),
-        a.runOnLeader(name, () => {}),
+        a.runSingleton(name, () => {}),
         a.watchElection(name).next(),
       ];
       for (const error of await Promise.all(calls.map(errorOf)))
@@ -197,7 +197,7 @@ test("a watch of an election waits until the cluster is available, longer than t
     const leader = nextOf(observer.watchElection("chief"));
     for (let i = 0; i < 3; i++) assert.match(await codeOf(observer.get("key")), /NO_LEADER|TIMEOUT/);
     cluster.heal();
-    assert.equal(await leader, { token: first.token, value: "a" });
+    assert.equal(await leader, { token: first.fencingToken, value: "a" });
     const end = new AbortController();
     cluster.partition(["client"], cluster.ids);
     const aborted = codeOf(observer.watchElection("chief", { signal: end.signal }).next());
@@ -207,7 +207,7 @@ test("a watch of an election waits until the cluster is available, longer than t
     cluster.heal();
   }));
 
-test("runOnLeader runs a function in one process, and in another one if that is disconnected", () =>
+test("runSingleton runs a function in one process, and in another one if that is disconnected", () =>
   withClients(async ([a, b], cluster) => {
     const started: string[] = [];
     let running = 0;
@@ -219,9 +219,9 @@ test("runOnLeader runs a function in one process, and in another one if that is 
     };
     const end = new AbortController();
     const options = { ttlMs: 1_000, signal: end.signal };
-    const disconnected = codeOf(cluster.node("n1").client.runOnLeader("job", run("n1"), options));
+    const disconnected = codeOf(cluster.node("n1").client.runSingleton("job", run("n1"), options));
     while (started.length === 0) await sleep(10);
-    const next = a.runOnLeader("job", run("a"), options);
+    const next = a.runSingleton("job", run("a"), options);
     isolate(cluster, "n1");
     while (started.length === 1) await sleep(10);
     assert.equal(started, ["n1", "a"]);
@@ -229,14 +229,14 @@ test("runOnLeader runs a function in one process, and in another one if that is 
     assert.is(await next, undefined);
     assert.is(await disconnected, "ABORTED");
     cluster.heal();
-    assert.is(await b.runOnLeader("job", ({ token }) => token > 0), true);
+    assert.is(await b.runSingleton("job", ({ fencingToken: token }) => token > 0), true);
     const fail = (): string => {
       throw new Error("failed");
     };
-    assert.match(String(await b.runOnLeader("job", fail).catch(String)), /failed/);
+    assert.match(String(await b.runSingleton("job", fail).catch(String)), /failed/);
   }));
 
-test("when a client is closed, its function of runOnLeader ends before another process runs it, and no call fails", () =>
+test("when a client is closed, its function of runSingleton ends before another process runs it, and no call fails", () =>
   withClients(async ([a, b, c]) => {
     const events: string[] = [];
     const run =
@@ -248,17 +248,17 @@ test("when a client is closed, its function of runOnLeader ends before another p
         await c.put("last", name);
         events.push(`${name} ends`);
       };
-    const first = a.runOnLeader("job", run("a"), { ttlMs: 5_000 });
+    const first = a.runSingleton("job", run("a"), { ttlMs: 5_000 });
     while (events.length < 1) await sleep(10);
-    const second = b.runOnLeader("job", run("b"));
-    const third = c.runOnLeader("job", run("c"));
+    const second = b.runSingleton("job", run("b"));
+    const third = c.runSingleton("job", run("c"));
     while ((await inspect(c, "job:election")).waiting < 2) await sleep(10);
     await a.close();
     while (events.length < 3) await sleep(10);
     assert.equal(events, ["a starts", "a ends", "b starts"]);
     await Promise.all([b.close(), c.close()]);
     assert.equal(await Promise.all([first, second, third]), [undefined, undefined, undefined]);
-    assert.is(await codeOf(a.runOnLeader("job", run("a"))), "CLOSED");
+    assert.is(await codeOf(a.runSingleton("job", run("a"))), "CLOSED");
   }));
 
 const aborted = (): AbortSignal => AbortSignal.abort();

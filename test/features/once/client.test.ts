@@ -34,7 +34,7 @@ test("a job whose caller aborts it counts as not done", () =>
   withClients(async (first, second) => {
     const controller = new AbortController();
     const { signal } = controller;
-    const aborted = first.once(
+    const aborted = first.runOnce(
       "report",
       (job) => {
         controller.abort();
@@ -43,17 +43,17 @@ test("a job whose caller aborts it counts as not done", () =>
       { signal },
     );
     assert.is(await codeOf(aborted), "ABORTED");
-    assert.is(await second.once("report", () => {}), true);
+    assert.is(await second.runOnce("report", () => {}), true);
   }));
 
 test("an invalid name or time is rejected before the job runs", () =>
   withClients(async (first) => {
     const run = (): void => assert.unreachable("the job runs");
     for (const rememberMs of [0, -1, Number.NaN, Number.POSITIVE_INFINITY]) {
-      assert.is(await codeOf(first.once("report", run, { rememberMs })), "INVALID_ARGUMENT");
+      assert.is(await codeOf(first.runOnce("report", run, { rememberMs })), "INVALID_ARGUMENT");
     }
-    assert.is(await codeOf(first.once("report", run, { ttlMs: 1 })), "INVALID_ARGUMENT");
-    for (const name of ["", undefined]) assert.is(await codeOf(first.once(name as string, run)), "INVALID_ARGUMENT");
+    assert.is(await codeOf(first.runOnce("report", run, { ttlMs: 1 })), "INVALID_ARGUMENT");
+    for (const name of ["", undefined]) assert.is(await codeOf(first.runOnce(name as string, run)), "INVALID_ARGUMENT");
   }));
 
 test.real("another client runs the job again if the process that runs it is killed", () =>
@@ -63,7 +63,7 @@ test.real("another client runs the job again if the process that runs it is kill
     const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "inherit"] });
     await new Promise((resolve) => void child.stdout.once("data", resolve));
     let isKilled = false;
-    const call = first.once("report", () => assert.ok(isKilled, "the first process no longer runs it"));
+    const call = first.runOnce("report", () => assert.ok(isKilled, "the first process no longer runs it"));
     isKilled = child.kill("SIGKILL");
     assert.is(await call, true);
   }),
@@ -76,9 +76,9 @@ test("a caller that loses its connection before its run is recorded gets false, 
   let other: Promise<boolean> | null = null;
   const job = (): void => {
     isolate(cluster, follower);
-    other = cluster.client.once("report", () => {}).finally(() => cluster.heal());
+    other = cluster.client.runOnce("report", () => {}).finally(() => cluster.heal());
   };
-  const first = await cluster.node(follower).client.once("report", job, { ttlMs: 500 });
+  const first = await cluster.node(follower).client.runOnce("report", job, { ttlMs: 500 });
   assert.equal([first, await other], [false, true]);
 });
 

@@ -28,22 +28,22 @@ test("waiting clients get jobs in the order of their requests", () =>
     await whenWaiting(queue, 2);
     await queue.push("one");
     await queue.push("two");
-    assert.is((await first).item, "one");
-    assert.is((await second).item, "two");
-    assert.ok((await second).token > (await first).token);
+    assert.is((await first).data, "one");
+    assert.is((await second).data, "two");
+    assert.ok((await second).fencingToken > (await first).fencingToken);
   }));
 
 test("the job of a disconnected client is given to another one, after the signal of the job was aborted", () =>
   withClients(async ([a], cluster) => {
-    const options = { visibleMs: 400 };
-    await a.queue("work").push("item");
+    const options = { visibilityTimeoutMs: 400 };
+    await a.queue("work").push("data");
     const lost = await cluster.node("n1").client.queue("work", options).take();
     isolate(cluster, "n1");
     const job = await a.queue("work", options).take();
     assert.ok(lost.signal.aborted);
     assert.is(await abortCodeOf(lost.signal), "LOST");
     assert.is(job.attempt, 2);
-    assert.ok(job.token > lost.token);
+    assert.ok(job.fencingToken > lost.fencingToken);
     cluster.heal();
     assert.is(await codeOf(lost.ack({ timeoutMs: 20_000 })), "LOST");
     assert.is(await codeOf(lost.extend()), "LOST");
@@ -57,15 +57,15 @@ test("the job of a disconnected client is given to another one, after the signal
 
 test.virtual.slow("a job can be extended several times, also after a change of leader", () =>
   withClients(async ([a, b], cluster) => {
-    await a.queue("work").push("item");
-    const job = await a.queue("work", { visibleMs: 2_000 }).take();
+    await a.queue("work").push("data");
+    const job = await a.queue("work", { visibilityTimeoutMs: 2_000 }).take();
     const other = b.queue("work").take();
     cluster.kill((await cluster.leader()).id);
     await b.put("key", "value"); // Waits for the new leader.
     for (let i = 0; i < 3; i++) {
       // Waits until a job of another queue expires, to let time pass.
       await b.queue("clock").push("tick");
-      await b.queue("clock", { visibleMs: 1_000, maxAttempts: 1 }).take();
+      await b.queue("clock", { visibilityTimeoutMs: 1_000, maxAttempts: 1 }).take();
       while ((await b.queue("clock").getJobCounts()).failed === i) await sleep(10);
       await job.extend();
     }
@@ -74,20 +74,20 @@ test.virtual.slow("a job can be extended several times, also after a change of l
   }),
 );
 
-test("a job whose item can't be read fails, and stops no worker", () =>
+test("a job whose data can't be read fails, and stops no worker", () =>
   withClients(async ([a, b]) => {
     const queue = a.queue<string>("work", { maxAttempts: 1 });
-    const request = { queue: "work", id: "broken", item: Uint8Array.of(255, 0), delayMs: 0, priority: 0 };
+    const request = { queue: "work", id: "broken", data: Uint8Array.of(255, 0), delayMs: 0, priority: 0 };
     assert.ok(await a.machine(queues).push({ ...request, maxItems: 10, maxBytes: 1_000 }));
     await queue.push("good", { id: "good" });
     const job = await b.queue<string>("work", { maxAttempts: 1 }).take();
-    assert.is(job.item, "good");
+    assert.is(job.data, "good");
     const failed = await queue.getJobs({ state: "failed" });
     assert.equal(
-      failed.map(({ id, item }) => [id, item]),
+      failed.map(({ id, data }) => [id, data]),
       [["broken", undefined]],
     );
-    assert.match(failed[0]?.failedReason ?? "", 'The item of job "broken" is invalid');
+    assert.match(failed[0]?.failedReason ?? "", 'The data of job "broken" is invalid');
     const tooMany = new Set(Array.from({ length: 20_000 }, (_, i) => i));
     assert.is(await codeOf(a.queue("work").push(tooMany)), "INVALID_ARGUMENT");
   }));
@@ -102,7 +102,7 @@ test("a queue rejects jobs above its limits, and invalid arguments", () =>
     assert.is(await codeOf(a.queue("work").push("x".repeat(1024 * 1024))), "TOO_LARGE");
     assert.is(await codeOf(queue.push(() => {})), "INVALID_ARGUMENT");
     assert.is(await codeOf(queue.push("3", { delayMs: Number.NaN })), "INVALID_ARGUMENT");
-    assert.is(await codeOf(a.queue("work", { visibleMs: 1 }).take()), "INVALID_ARGUMENT");
+    assert.is(await codeOf(a.queue("work", { visibilityTimeoutMs: 1 }).take()), "INVALID_ARGUMENT");
   }));
 
 test("a disconnected client loses its position with its lease, and waits again when it is back", () =>
@@ -113,16 +113,16 @@ test("a disconnected client loses its position with its lease, and waits again w
     isolate(cluster, "n1");
     await queue.push("first");
     const job = await queue.take({ signal: AbortSignal.timeout(DEFAULT_TTL_MS + 1_000) });
-    assert.equal([job.item, job.attempt], ["first", 1]);
+    assert.equal([job.data, job.attempt], ["first", 1]);
     cluster.heal();
     await queue.push("second");
-    assert.is((await disconnected).item, "second");
+    assert.is((await disconnected).data, "second");
   }));
 
 test("a job that is ready costs one entry to take, and is returned if its client no longer waits for the answer", () =>
   withClients(async ([a, b], cluster) => {
     const queue = a.queue<string>("work");
-    for (const item of ["a", "b", "c", "d"]) await queue.push(item);
+    for (const data of ["a", "b", "c", "d"]) await queue.push(data);
     await (await queue.take()).ack();
     assert.is(await countEntries(cluster, async () => (await queue.take()).ack()), 2);
     const end = new AbortController();
@@ -152,7 +152,7 @@ test("a client can stop waiting for a job", () =>
     await jobs.return?.();
     assert.is((await next).done, true);
     while ((await queue.status()).waiting > 0) await sleep(10);
-    await queue.push("item");
+    await queue.push("data");
     assert.is((await queue.getJobCounts()).waiting, 1);
   }));
 

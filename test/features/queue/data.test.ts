@@ -7,7 +7,7 @@ import { runs, suite } from "../../support/suite.ts";
 
 const test = suite("queue: data");
 
-const stored = (value: unknown): unknown => decodeData("item", encodeData("item", value));
+const stored = (value: unknown): unknown => decodeData("data", encodeData("data", value));
 
 class Dto {
   to = "ann";

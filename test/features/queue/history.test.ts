@@ -94,14 +94,14 @@ test("a job is deduplicated until the other one has finished, or for a time that
   assert.is(push("g", { ttlMs: 100 }), "d");
   machine.advance(1);
   assert.is(push("h", { ttlMs: 100 }), "h");
-  machine.command("discard", { queue: "q", id: "h" });
-  assert.is(push("i"), "i", "a job that is discarded prevents no other");
+  machine.command("remove", { queue: "q", id: "h" });
+  assert.is(push("i"), "i", "a job that is removed prevents no other");
 });
 
-test("debouncing replaces the item and restarts the delay, and adds a job if the earlier one is active", () => {
+test("debouncing replaces the data and restarts the delay, and adds a job if the earlier one is active", () => {
   const machine = new TestQueues();
   const deduplication = { id: "d", ttlMs: 100, extend: true, replace: true };
-  const push = (n: number) => machine.pushWith(`${n}`, { item: Uint8Array.of(n), delayMs: 100, deduplication }).id;
+  const push = (n: number) => machine.pushWith(`${n}`, { data: Uint8Array.of(n), delayMs: 100, deduplication }).id;
   push(1);
   machine.advance(99);
   assert.is(push(2), "1");
@@ -111,16 +111,16 @@ test("debouncing replaces the item and restarts the delay, and adds a job if the
   machine.push("other");
   push(3);
   const job = machine.takeReady("t");
-  assert.equal([job.id, ...job.item], ["1", 3], "a job that is due keeps its position");
+  assert.equal([job.id, ...job.data], ["1", 3], "a job that is due keeps its position");
   assert.equal([push(4), push(5)], ["4", "4"]);
   machine.ack(job);
-  assert.equal([machine.job("4")?.item, machine.query("status", { queue: "q" }).bytes], [Uint8Array.of(5), 10]);
+  assert.equal([machine.job("4")?.data, machine.query("status", { queue: "q" }).bytes], [Uint8Array.of(5), 10]);
 });
 
 test("debouncing starts a job again that waits for a retry, and does not retry one that has a successor", () => {
   const machine = new TestQueues();
   const push = (n: number) =>
-    machine.pushWith(`${n}`, { item: Uint8Array.of(n), deduplication: { id: "d", replace: true } });
+    machine.pushWith(`${n}`, { data: Uint8Array.of(n), deduplication: { id: "d", replace: true } });
   push(1);
   const failure = { delayMs: 500, reason: "old", progress: Uint8Array.of(50) };
   machine.command("nack", { ...machine.taken(machine.takeReady("1")), ...failure });
@@ -135,16 +135,16 @@ test("debouncing starts a job again that waits for a retry, and does not retry o
 
 test("after any additions and removals, waiting jobs are listed and taken by priority, and then in order", () => {
   const priority = fc.oneof(fc.constantFrom(0, 1, 31, 32, 1_024, MAX_PRIORITY), fc.nat(MAX_PRIORITY));
-  const steps = fc.array(fc.record({ priority, discarded: fc.nat(30) }), { minLength: 25, maxLength: 25 });
+  const steps = fc.array(fc.record({ priority, removed: fc.nat(30) }), { minLength: 25, maxLength: 25 });
   void fc.assert(
     fc.property(steps, fc.boolean(), (script, isFifo) => {
       const machine = new TestQueues();
       const jobs = script.map(({ priority }, i) => ({ id: `${i}`, priority: isFifo ? 0 : priority }));
       for (const { id, priority } of jobs) machine.pushWithPriority(id, priority);
-      const discarded = script.map(({ discarded }) => `${discarded}`);
-      for (const id of discarded) machine.command("discard", { queue: "q", id });
+      const removed = script.map(({ removed }) => `${removed}`);
+      for (const id of removed) machine.command("remove", { queue: "q", id });
       const sorted = jobs.toSorted((a, b) => a.priority - b.priority).map(({ id }) => id);
-      const expected = sorted.filter((id) => !discarded.includes(id));
+      const expected = sorted.filter((id) => !removed.includes(id));
       assert.equal(machine.ids("waiting", 3), expected);
       for (const id of expected) assert.is(machine.takeReady(id).id, id);
       assert.equal([machine.take("last", false), machine.ids("active", 2)], [null, expected]);

@@ -19,7 +19,13 @@ const untilIdle = (client: Client, count: number): Promise<unknown> =>
 async function addSilent(client: Client, clients: number, takersPerClient: number) {
   const lease = await client.lease({ ttlMs: 3_600_000 });
   const take = (i: number) => {
-    const request = { queue: "q", taker: `${i}`, client: `${i % clients}`, visibleMs: 60_000, maxAttempts: 1 };
+    const request = {
+      queue: "q",
+      taker: `${i}`,
+      client: `${i % clients}`,
+      visibilityTimeoutMs: 60_000,
+      maxAttempts: 1,
+    };
     return client.machine(queues).take({ ...request, wait: true }, { lease });
   };
   await Promise.all(Array.from({ length: clients * takersPerClient }, (_, i) => take(i)));
@@ -30,7 +36,7 @@ async function addSilent(client: Client, clients: number, takersPerClient: numbe
 async function runJobs(client: Client, count: number): Promise<number> {
   const queue = client.queue("q");
   const startMs = performance.now();
-  const ids = await queue.pushBulk(Array.from({ length: count }, () => ({ item: null })));
+  const ids = await queue.pushBulk(Array.from({ length: count }, () => ({ data: null })));
   await Promise.all(ids.map((id) => queue.result(id)));
   return performance.now() - startMs;
 }

@@ -35,7 +35,7 @@ test("a job can be read and watched, with its state, progress, result and times"
     );
     const job = await queue.getJob(id);
     assert.equal(job, seen.at(-1));
-    assert.equal([job?.item, job?.result, job?.attemptsMade, job?.failedReason], [{ n: 1 }, "resize", 1, null]);
+    assert.equal([job?.data, job?.result, job?.attemptsMade, job?.failedReason], [{ n: 1 }, "resize", 1, null]);
     assert.ok(Number(job?.processedAt) >= Number(dueAt) && Number(job?.finishedAt) >= Number(job?.processedAt) + 199);
     assert.equal(await Promise.all(["unknown", "", "a\0b"].map((other) => queue.getJob(other))), [null, null, null]);
   }));
@@ -49,7 +49,7 @@ test("options are accepted as BullMQ programs give them, and a duplicate is repo
     await (await queue.take()).nack();
     assert.equal([(await queue.getJob(7))?.state, (await queue.getJob(late))?.state], ["failed", "delayed"]);
     assert.ok(await queue.promote(late));
-    assert.is((await queue.take()).item, 3);
+    assert.is((await queue.take()).data, 3);
     assert.not(await queue.changeDelay(late, 5), "it is active");
     assert.is(await codeOf(queue.push(4, { removeOnFail: { age: 5 } as never })), "INVALID_ARGUMENT");
     assert.is(await codeOf(queue.push(4, { id: "a", deduplication: { id: "d", replace: true } })), "INVALID_ARGUMENT");
@@ -60,16 +60,16 @@ test("a job has its own attempts and back-off, can be postponed, and can fail wi
     const starts: string[] = [];
     const startMs = performance.now();
     await queue.pushBulk([
-      { item: "fixed", id: "a", attempts: 3, backoff: 2_000 },
-      { item: "doubling", id: "b", attempts: 3, backoff: { type: "exponential", delayMs: 5_000 } },
-      { item: "unrecoverable", id: "c", delayMs: 20_000 },
-      { item: "postponed", id: "d", attempts: 1, delayMs: 21_000 },
+      { data: "fixed", id: "a", attempts: 3, backoff: 2_000 },
+      { data: "doubling", id: "b", attempts: 3, backoff: { type: "exponential", delayMs: 5_000 } },
+      { data: "unrecoverable", id: "c", delayMs: 20_000 },
+      { data: "postponed", id: "d", attempts: 1, delayMs: 21_000 },
     ]);
     await using _worker = queue.work((job) => {
       const seconds = Math.round((performance.now() - startMs) / 1_000);
       starts.push(`${job.id}${job.attempt} ${seconds}`);
-      if (job.item === "postponed" && seconds < 22) return job.moveToDelayed({ delayMs: 3_000 });
-      throw job.item === "unrecoverable" ? new UnrecoverableError("no") : new Error("again");
+      if (job.data === "postponed" && seconds < 22) return job.moveToDelayed({ delayMs: 3_000 });
+      throw job.data === "unrecoverable" ? new UnrecoverableError("no") : new Error("again");
     });
     assert.is(await codeOf(queue.result("d")), "JOB_FAILED");
     assert.is(starts.join(), "a1 0,b1 0,a2 2,a3 4,b2 5,b3 15,c1 20,d1 21,d1 24");
@@ -93,9 +93,9 @@ test("a job whose result can't be stored is completed once, and its clients lear
     const errors: string[] = [];
     const cycle: unknown[] = [];
     cycle.push(cycle);
-    const ids = await queue.pushBulk([{ item: 0 }, { item: 1 }]);
+    const ids = await queue.pushBulk([{ data: 0 }, { data: 1 }]);
     const onError = (error: unknown): void => void errors.push((error as ConclaveError).code);
-    const worker = queue.work(({ item }) => (item === 0 ? cycle : "x".repeat(2 ** 20)), { onError });
+    const worker = queue.work(({ data }) => (data === 0 ? cycle : "x".repeat(2 ** 20)), { onError });
     for (const id of ids) assert.is(await codeOf(queue.result(id)), "RESULT_NOT_STORED");
     await worker.close();
     const [large, cyclic] = await queue.getJobs({ state: "completed" });
@@ -110,11 +110,11 @@ test("a worker goes on whatever its function and its onError throw", () =>
     const thrown = [null, proxy, Object.create(null), Symbol("a")];
     const bugs = [() => Promise.reject(new Error("bug")), () => new Promise(() => {})];
     const onError = (): unknown => (bugs.pop() ?? assert.unreachable)();
-    await queue.pushBulk(thrown.map((_, item) => ({ item, attempts: 1 })));
+    await queue.pushBulk(thrown.map((_, data) => ({ data, attempts: 1 })));
     const { emitWarning } = process;
     process.emitWarning = () => {};
     try {
-      const run = ({ item }: { item: unknown }) => (item === "last" ? "done" : Promise.reject(thrown[item as number]));
+      const run = ({ data }: { data: unknown }) => (data === "last" ? "done" : Promise.reject(thrown[data as number]));
       await using _worker = queue.work(run, { onError });
       assert.is(await queue.result(await queue.push("last")), "done");
     } finally {
@@ -125,7 +125,7 @@ test("a worker goes on whatever its function and its onError throw", () =>
 
 test("frequent progress costs few entries, and neither rejects nor stalls while the cluster has no leader", async () => {
   await using cluster = await testCluster({ nodes: 1 });
-  const queue = (await cluster.connect()).queue("work", { visibleMs: 60_000 });
+  const queue = (await cluster.connect()).queue("work", { visibilityTimeoutMs: 60_000 });
   const id = await queue.push(1);
   const job = await queue.take();
   const report = async (from: number, stepMs: number): Promise<void> => {
@@ -148,15 +148,15 @@ test("frequent progress costs few entries, and neither rejects nor stalls while 
 test("many jobs are added in order and in atomic batches, or not at all if one is invalid", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const queue = cluster.client.queue<number>("work", { maxItems: 600 });
-  const jobs = Array.from({ length: 700 }, (_, item) => ({ item }));
-  assert.match(String(await queue.pushBulk([...jobs, { item: 0, priority: -1 }]).catch(String)), /jobs\[700\]/);
+  const jobs = Array.from({ length: 700 }, (_, data) => ({ data }));
+  assert.match(String(await queue.pushBulk([...jobs, { data: 0, priority: -1 }]).catch(String)), /jobs\[700\]/);
   const error = (await queue.pushBulk(jobs).catch((reason) => reason)) as ConclaveError;
   assert.is(error.code, "BUSY");
   const first = await queue.getJobs({ state: "waiting" });
   const rest = await queue.getJobs({ state: "waiting", after: first.at(-1)?.cursor ?? "", limit: Infinity });
   assert.equal(
-    [...first, ...rest].map(({ id, item }) => [id, item]),
-    (error.details["ids"] as string[]).map((id, item) => [id, item]),
+    [...first, ...rest].map(({ id, data }) => [id, data]),
+    (error.details["ids"] as string[]).map((id, data) => [id, data]),
   );
   assert.equal([first.length, rest.length], [100, 400]);
 });
@@ -174,7 +174,7 @@ test("a schedule with an interval adds jobs with its options, and a repeated cal
   }
   const [firstMs = 0] = timesMs;
   assert.equal(timesMs, [firstMs, firstMs + 1_500, firstMs + 3_000]);
-  assert.equal(await queue.schedules(), [{ id: "tick", everyMs: 1_500, nextMs: firstMs + 4_500 }]);
+  assert.equal(await queue.schedules(), [{ id: "tick", everyMs: 1_500, nextAt: firstMs + 4_500 }]);
   assert.is((await queue.getJobCounts()).completed, 1);
   assert.is(await codeOf(queue.schedule("tick", null, { everyMs: 5, cron: "@daily" })), "INVALID_ARGUMENT");
 });

@@ -5,7 +5,7 @@ import * as assert from "uvu/assert";
 import type { AssignedJob } from "../../../src/features/queue/state.ts";
 import { joinNames } from "../../../src/features/shared/checks.ts";
 import { runs, suite } from "../../support/suite.ts";
-import { EMPTY, LIMITS, TAKE_OPTIONS, TestQueues, VISIBLE_MS } from "./test-queues.ts";
+import { EMPTY, LIMITS, TAKE_OPTIONS, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
 
 const test = suite("queue: machine");
 
@@ -14,7 +14,7 @@ test("each job goes to one taker, in order, and leaves the queue when it is ackn
   for (const id of ["a", "b", "c"]) assert.ok(machine.push(id));
   const jobs = ["1", "2", "3"].map((taker) => machine.takeReady(taker));
   assert.equal(
-    jobs.map(({ id, attempt, item }) => [id, attempt, [...item]]),
+    jobs.map(({ id, attempt, data }) => [id, attempt, [...data]]),
     ["a", "b", "c"].map((id) => [id, 1, [1, 2, 3]]),
   );
   assert.equal(
@@ -33,9 +33,9 @@ test("a job that is not acknowledged in time can be taken again, and its first t
   const machine = new TestQueues();
   machine.push("a");
   const first = machine.takeReady("1");
-  machine.advance(VISIBLE_MS - 1);
+  machine.advance(VISIBILITY_TIMEOUT_MS - 1);
   assert.ok(machine.extend(first));
-  machine.advance(VISIBLE_MS - 1);
+  machine.advance(VISIBILITY_TIMEOUT_MS - 1);
   assert.is(machine.take("2", false), null);
   machine.advance(1);
   const second = machine.takeReady("2");
@@ -53,28 +53,28 @@ test("a job gets one more than its own attempts if the last is not acknowledged 
   for (const id of ["a", "b", "c"]) machine.pushWith(id, { attempts: 1 });
   machine.nack(machine.takeReady("1"));
   for (const taker of ["2", "3"]) machine.takeReady(taker);
-  machine.advance(VISIBLE_MS);
+  machine.advance(VISIBILITY_TIMEOUT_MS);
   assert.equal(machine.counts(), { ...EMPTY, waiting: 2, failed: 1 });
   machine.nack(machine.takeReady("4"));
   assert.is(machine.takeReady("5").attempt, 2);
-  machine.advance(VISIBLE_MS);
+  machine.advance(VISIBILITY_TIMEOUT_MS);
   assert.equal(machine.counts(), { ...EMPTY, failed: 3 });
 });
 
-test("a job has failed after too many attempts, until it is retried or discarded", () => {
+test("a job has failed after too many attempts, until it is retried or removed", () => {
   const machine = new TestQueues();
   for (const id of ["a", "b", "c"]) machine.push(id);
   for (const _attempt of [1, 2]) {
     machine.nack(machine.takeReady("1"));
     machine.takeReady("2");
     machine.nack(machine.takeReady("3"));
-    machine.advance(VISIBLE_MS);
+    machine.advance(VISIBILITY_TIMEOUT_MS);
   }
   assert.equal(machine.counts(), { ...EMPTY, failed: 3 });
   const ids = machine.ids("failed");
   assert.equal(ids.toSorted(), ["a", "b", "c"]);
   assert.equal(machine.ids("failed", 2), ids);
-  assert.ok(machine.command("discard", { queue: "q", id: "b" }));
+  assert.ok(machine.command("remove", { queue: "q", id: "b" }));
   assert.not(machine.command("retry", { queue: "q", id: "b" }));
   assert.equal(
     machine.ids("failed"),
@@ -86,7 +86,7 @@ test("a job has failed after too many attempts, until it is retried or discarded
   assert.is(machine.takeReady("1").attempt, 1);
   assert.ok(machine.command("retry", { queue: "q", id: "c" }));
   assert.is(machine.takeReady("2").id, "c");
-  assert.not(machine.command("discard", { queue: "q", id: "c" }));
+  assert.not(machine.command("remove", { queue: "q", id: "c" }));
 });
 
 test("a delayed job is ready after its delay, however long that is", () => {
@@ -136,22 +136,22 @@ test("jobs with a lower priority number are taken first, and those with the same
   assert.throws(() => machine.pushWithPriority("j", 0.5), /INVALID_ARGUMENT/);
 });
 
-test("a job that no taker has can be discarded, and its id used again", () => {
+test("a job that no taker has can be removed, and its id used again", () => {
   const machine = new TestQueues();
-  const discard = (id: string): boolean => machine.command("discard", { queue: "q", id });
+  const remove = (id: string): boolean => machine.command("remove", { queue: "q", id });
   for (const id of ["a", "b", "c"]) machine.push(id);
   machine.push("late", 100);
-  assert.ok(discard("b"));
-  assert.ok(discard("late"));
-  assert.not(discard("late"));
+  assert.ok(remove("b"));
+  assert.ok(remove("late"));
+  assert.not(remove("late"));
   assert.ok(machine.push("late", 200));
   machine.advance(100);
   assert.equal(machine.counts(), { ...EMPTY, waiting: 2, delayed: 1 });
   const job = machine.takeReady("1");
   assert.is(job.id, "a");
-  assert.not(discard("a"), "a taker has it");
+  assert.not(remove("a"), "a taker has it");
   assert.is(machine.takeReady("2").id, "c");
-  assert.ok(discard("late"));
+  assert.ok(remove("late"));
   assert.is(machine.timers, 2);
   assert.ok(machine.ack(job));
 });
@@ -211,9 +211,9 @@ test("a repeated command, whose answer was lost, has the same result", () => {
   assert.ok(machine.push("a"));
   assert.not(machine.push("a"));
   const job = machine.takeReady("1");
-  machine.advance(VISIBLE_MS - 1);
+  machine.advance(VISIBILITY_TIMEOUT_MS - 1);
   assert.equal(machine.takeReady("1"), job);
-  machine.advance(VISIBLE_MS - 1);
+  machine.advance(VISIBILITY_TIMEOUT_MS - 1);
   assert.equal(machine.counts(), { ...EMPTY, active: 1 });
   assert.ok(machine.ack(job));
   assert.ok(machine.ack(job));
@@ -252,9 +252,9 @@ test("the timers of queues and jobs with similar names are independent", () => {
 test("a queue rejects jobs above its limits, which do not include failed jobs, and invalid arguments", () => {
   const machine = new TestQueues();
   const push =
-    (id: string, item: Uint8Array, more: Partial<typeof LIMITS & { delayMs: number }> = {}) =>
+    (id: string, data: Uint8Array, more: Partial<typeof LIMITS & { delayMs: number }> = {}) =>
     () =>
-      machine.command("push", { queue: "q", id, item, delayMs: 0, ...LIMITS, ...more });
+      machine.command("push", { queue: "q", id, data, delayMs: 0, ...LIMITS, ...more });
   const small = new Uint8Array(10);
   for (const id of ["a", "b"]) push(id, small)();
   for (const _attempt of [1, 2]) machine.nack(machine.takeReady("1"));
@@ -264,7 +264,7 @@ test("a queue rejects jobs above its limits, which do not include failed jobs, a
   assert.throws(push("c", small, { maxItems: 2 }), /BUSY/);
   assert.throws(push("c", small, { maxBytes: 32 }), /BUSY/);
   assert.ok(push("c", small, { maxItems: 3, maxBytes: 33 })());
-  machine.command("discard", { queue: "q", id: "x" });
+  machine.command("remove", { queue: "q", id: "x" });
   assert.ok(push("d", small, { maxItems: 3, maxBytes: 33 })());
   assert.throws(push("e", new Uint8Array(1024 * 1024 + 1)), /TOO_LARGE/);
   assert.throws(push("e", small, { delayMs: -1 }), /INVALID_ARGUMENT/);
@@ -272,7 +272,7 @@ test("a queue rejects jobs above its limits, which do not include failed jobs, a
   assert.throws(push("", small), /INVALID_ARGUMENT/);
   assert.throws(push("e", [1] as unknown as Uint8Array), /INVALID_ARGUMENT/);
   const take = { queue: "q", taker: "t", wait: true, ...TAKE_OPTIONS };
-  assert.throws(() => machine.command("take", { ...take, visibleMs: 0 }), /INVALID_ARGUMENT/);
+  assert.throws(() => machine.command("take", { ...take, visibilityTimeoutMs: 0 }), /INVALID_ARGUMENT/);
   assert.throws(() => machine.command("take", { ...take, maxAttempts: 0 }), /INVALID_ARGUMENT/);
   assert.throws(() => machine.ids("failed", 0), /INVALID_ARGUMENT/);
   for (let i = 0; i < 10_000; i++) machine.take(`${i}`, true, "other");
@@ -344,7 +344,7 @@ test("a failed job has the reason of its last failure", () => {
   machine.push("c");
   for (const taker of ["5", "6"]) {
     machine.takeReady(taker);
-    machine.advance(VISIBLE_MS);
+    machine.advance(VISIBILITY_TIMEOUT_MS);
   }
   assert.equal(reasons(), ["second", undefined, "not acknowledged in time"]);
   assert.throws(

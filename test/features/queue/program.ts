@@ -5,7 +5,7 @@ import { connect } from "../../../src/index.ts";
 
 const [url = "", durationMs] = process.argv.slice(-2);
 const client = await connect({ nodes: [url], timeoutMs: 60_000 });
-const worker = client.queue("work", { visibleMs: 3_000 }).work(
+const worker = client.queue("work", { visibilityTimeoutMs: 3_000 }).work(
   async ({ id }) => {
     console.log(`start ${id}`);
     await setTimeout(Number(durationMs));

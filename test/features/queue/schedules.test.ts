@@ -5,7 +5,7 @@ import * as assert from "uvu/assert";
 import type { AssignedJob } from "../../../src/features/queue/state.ts";
 import { MISSED_RUNS } from "../../../src/features/schedule/last-runs.ts";
 import { runs, suite } from "../../support/suite.ts";
-import { EMPTY, TestQueues, VISIBLE_MS } from "./test-queues.ts";
+import { EMPTY, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
 
 const test = suite("queue: schedules");
 
@@ -23,11 +23,11 @@ test("a schedule adds one job for each time, which the client that takes the las
   machine.pass(5 * MINUTE_MS);
   assert.equal(machine.counts(), { ...EMPTY, waiting: 1 }, "jobs do not accumulate");
   assert.not(
-    machine.command("discard", { queue: "q", id: `schedule:s:${START_MS + MINUTE_MS}` }),
+    machine.command("remove", { queue: "q", id: `schedule:s:${START_MS + MINUTE_MS}` }),
     "this would end the schedule",
   );
   const job = machine.takeReady("1");
-  assert.equal([job.id, [...job.item]], [`schedule:s:${START_MS + MINUTE_MS}`, [4]]);
+  assert.equal([job.id, [...job.data]], [`schedule:s:${START_MS + MINUTE_MS}`, [4]]);
   const pending = { id: "s", cron: "* * * * *", timeZone: "UTC", lastMs: START_MS + MINUTE_MS };
   assert.equal(job.schedule, { ...pending, afterMs: START_MS + 6 * MINUTE_MS });
   machine.continueSchedule(pending.lastMs, START_MS + 7 * MINUTE_MS);
@@ -36,7 +36,7 @@ test("a schedule adds one job for each time, which the client that takes the las
   assert.ok(machine.ack(job));
   machine.pass(MINUTE_MS);
   assert.is(machine.takeReady("2").id, `schedule:s:${START_MS + 7 * MINUTE_MS}`);
-  machine.pass(VISIBLE_MS);
+  machine.pass(VISIBILITY_TIMEOUT_MS);
   assert.is(
     machine.takeReady("3").schedule?.lastMs,
     START_MS + 7 * MINUTE_MS,
@@ -67,7 +67,7 @@ test("a schedule can catch up on the times that have passed", () => {
     [1, 2, 3].map((minutes) => `schedule:s:${START_MS + minutes * MINUTE_MS}`),
   );
   assert.equal(machine.query("schedules", { queue: "q" }), [
-    { id: "s", cron: "* * * * *", timeZone: "UTC", nextMs: START_MS + 4 * MINUTE_MS },
+    { id: "s", cron: "* * * * *", timeZone: "UTC", nextAt: START_MS + 4 * MINUTE_MS },
   ]);
 });
 
@@ -94,7 +94,7 @@ test("a taker whose job was skipped before it could fetch it keeps its next job 
   machine.pass(3 * MINUTE_MS, 10_000);
   machine.takeReady("slow");
   machine.take("next");
-  machine.pass(VISIBLE_MS);
+  machine.pass(VISIBILITY_TIMEOUT_MS);
   assert.not(machine.continueSchedule(firstMs, firstMs + 60 * MINUTE_MS));
   machine.push("a");
   const job = machine.take("next");
@@ -115,7 +115,7 @@ test("a client whose clock is late does not repeat a time, also if the schedule 
   const unschedule = (): boolean => machine.command("unschedule", { queue: "q", id: "s" });
   assert.ok(unschedule());
   assert.not(unschedule());
-  machine.command("discard", { queue: "q", id: job.id });
+  machine.command("remove", { queue: "q", id: job.id });
   assert.is(machine.timers, 0);
   assert.is(machine.schedule(firstMs), firstMs, "the job of that time is done");
   assert.equal(machine.query("list", { queue: "", after: "", limit: 10 }).items, []);

@@ -8,8 +8,8 @@ import type { AssignedJob } from "../../../src/features/queue/state.ts";
 import type { MissedRuns } from "../../../src/features/schedule/last-runs.ts";
 import { TestMachine } from "../test-machine.ts";
 
-export const VISIBLE_MS = 1_000;
-export const TAKE_OPTIONS = { visibleMs: VISIBLE_MS, maxAttempts: 2 };
+export const VISIBILITY_TIMEOUT_MS = 1_000;
+export const TAKE_OPTIONS = { visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS, maxAttempts: 2 };
 export const LIMITS = { maxItems: 1_000, maxBytes: 1_000_000 };
 
 /** The machine, with methods for commands on the queue "q". */
@@ -27,7 +27,7 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
   }
 
   pushWith(id: string, options: Partial<NewJob>, queue = "q") {
-    return this.command("push", { queue, id, item: new Uint8Array([1, 2, 3]), delayMs: 0, ...LIMITS, ...options });
+    return this.command("push", { queue, id, data: new Uint8Array([1, 2, 3]), delayMs: 0, ...LIMITS, ...options });
   }
 
   pushWithPriority(id: string, priority: number, delayMs = 0): void {
@@ -69,7 +69,7 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
 
   schedule(timeMs: number, options: { readonly cron?: string; readonly missed?: MissedRuns } = {}): number | null {
     const request = { cron: "* * * * *", timeZone: "UTC", missed: "last", priority: 0, ...options } as const;
-    return this.command("schedule", { queue: "q", id: "s", item: new Uint8Array([4]), timeMs, ...request });
+    return this.command("schedule", { queue: "q", id: "s", data: new Uint8Array([4]), timeMs, ...request });
   }
 
   continueSchedule(lastMs: number, nextMs: number): boolean {

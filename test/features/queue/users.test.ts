@@ -73,7 +73,7 @@ test("a producer can neither replace the job of another, nor make the queue forg
     await mail.push("real", { deduplication });
     await eve.push("forged", { deduplication, removeOnComplete: { count: 1, ageMs: 0 } });
     for (let i = 0; i < 2; i++) await (await mail.take()).ack();
-    assert.is((await mail.getJobs({ state: "completed" })).at(-1)?.item, "real");
+    assert.is((await mail.getJobs({ state: "completed" })).at(-1)?.data, "real");
   }));
 
 test.run();

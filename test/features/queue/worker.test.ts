@@ -38,13 +38,13 @@ class Calls {
 }
 
 const pushAll = async (queue: Queue<string>, ...items: readonly string[]): Promise<void> => {
-  for (const item of items) await queue.push(item, { id: item });
+  for (const data of items) await queue.push(data, { id: data });
 };
 
 test("jobs that were taken together, and each block the event loop, run once", ({ block }) =>
   withClients(async ([a]) => {
     const queue = a.queue<number>("work");
-    const ids = await queue.pushBulk(Array.from({ length: 20 }, (_, item) => ({ item })));
+    const ids = await queue.pushBulk(Array.from({ length: 20 }, (_, data) => ({ data })));
     let runs = 0;
     const compute = (): void => {
       runs++;
@@ -77,12 +77,12 @@ test("a worker runs a limited number of jobs at once, and waits for them when it
     await closed;
     const { active, waiting } = await queue.getJobCounts();
     assert.equal([active, waiting, (await queue.status()).waiting], [0, 1, 0]);
-    assert.equal(calls.jobs.map(({ item }) => item).toSorted(), ["1", "2", "3", "4"]);
+    assert.equal(calls.jobs.map(({ data }) => data).toSorted(), ["1", "2", "3", "4"]);
   }));
 
-test("a worker keeps a job that takes longer than `visibleMs`, and another one gets it when its process is cut off", () =>
+test("a worker keeps a job that takes longer than `visibilityTimeoutMs`, and another one gets it when its process is cut off", () =>
   withClients(async ([a, b], cluster) => {
-    const options = { visibleMs: 1_000 };
+    const options = { visibilityTimeoutMs: 1_000 };
     const calls = new Calls();
     await pushAll(a.queue<string>("work"), "long");
     const cutOff = cluster
@@ -91,7 +91,7 @@ test("a worker keeps a job that takes longer than `visibleMs`, and another one g
       .work(calls.run, { onError: () => {} });
     await calls.when(1);
     const other = b.queue<string>("work", options).work(calls.run);
-    await a.queue("clock").push("more than `visibleMs` has passed", { delayMs: 1_500 });
+    await a.queue("clock").push("more than `visibilityTimeoutMs` has passed", { delayMs: 1_500 });
     await a.queue("clock").take();
     assert.is(calls.jobs.length, 1);
     isolate(cluster, "n1");
@@ -128,9 +128,9 @@ test("a worker that starts long after the time of a schedule runs its job only i
     await queue.schedule("a", "skipped", { cron, missed: "skip" });
     await queue.schedule("b", "late", { cron, priority: 1 });
     await sleep(dueMs - Date.now() + 61_000);
-    assert.is((await queue.take()).item, "late");
+    assert.is((await queue.take()).data, "late");
     assert.equal(
-      (await queue.schedules()).map(({ nextMs }) => nextMs),
+      (await queue.schedules()).map(({ nextAt }) => nextAt),
       [dueMs + 3_600_000, dueMs + 3_600_000],
     );
     assert.is((await queue.getJobCounts()).waiting, 0);
@@ -140,14 +140,14 @@ test("a worker ends quietly with its client, and reports why it can't take jobs"
   withClients(async ([a, b]) => {
     const calls = new Calls();
     const worker = a.queue<string>("work").work(calls.run);
-    await pushAll(b.queue<string>("work"), "item");
+    await pushAll(b.queue<string>("work"), "data");
     await calls.when(1);
     await a.close();
     calls.endAll();
     await worker.close();
     assert.is((await b.queue("work").take()).attempt, 1);
     const error = await new Promise((resolve) => {
-      b.queue("work", { visibleMs: 1 }).work(() => {}, {
+      b.queue("work", { visibilityTimeoutMs: 1 }).work(() => {}, {
         concurrency: 3,
         onError: (reason, job) => resolve(job === null && reason),
       });
@@ -158,8 +158,8 @@ test("a worker ends quietly with its client, and reports why it can't take jobs"
 
 test("a worker returns a job with too many numeric keys undecoded, and runs the next one", () =>
   withClients(async ([a, b]) => {
-    const item = encodeValue([JSON.stringify(["\0Set", ...Array.from({ length: 20_000 }, (_, i) => i)])]);
-    await a.machine(queues).push({ queue: "work", id: "costly", item, delayMs: 0, maxItems: 10, maxBytes: 1e6 });
+    const data = encodeValue([JSON.stringify(["\0Set", ...Array.from({ length: 20_000 }, (_, i) => i)])]);
+    await a.machine(queues).push({ queue: "work", id: "costly", data, delayMs: 0, maxItems: 10, maxBytes: 1e6 });
     await pushAll(a.queue<string>("work"), "next");
     const calls = new Calls();
     const worker = b.queue<string>("work").work(calls.run);
@@ -185,7 +185,7 @@ test("a worker keeps its job through two interruptions, of which the first has d
   withClients(async ([a], cluster) => {
     const { client } = cluster.node("n2");
     const calls = new Calls();
-    await using _worker = client.queue<string>("work", { visibleMs: 30_000 }).work(calls.run);
+    await using _worker = client.queue<string>("work", { visibilityTimeoutMs: 30_000 }).work(calls.run);
     await pushAll(a.queue("work"), "1");
     await calls.when(1);
     const interrupt = async (afterMs: number, forMs: number): Promise<void> => {
@@ -210,7 +210,7 @@ test("`onError` gets `LOST` for a job whose function has ended too late", () =>
       await whenAborted(signal);
     };
     await pushAll(a.queue("work"), "1");
-    await using _worker = client.queue<string>("work", { visibleMs: 1_000 }).work(run, { onError });
+    await using _worker = client.queue<string>("work", { visibilityTimeoutMs: 1_000 }).work(run, { onError });
     assert.is(await codeOf(reported.then((error) => Promise.reject(error))), "LOST");
   }));
 

@@ -27,7 +27,7 @@ type Take = (key: unknown) => Promise<boolean>;
 /** Each creates limiters that have the same name, as far as its package allows that. */
 const KINDS = {
   rateLimiter: (client, id) => {
-    const limiter = client.rateLimiter("buckets", { limit: LIMIT, perMs: WINDOW_MS + id });
+    const limiter = client.rateLimiter("buckets", { limit: LIMIT, windowMs: WINDOW_MS + id });
     return async (key) => (await limiter.take(key)).allowed;
   },
   "express-rate-limit": (client, id) => {

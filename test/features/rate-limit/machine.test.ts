@@ -9,7 +9,7 @@ import { runs, suite } from "../../support/suite.ts";
 const test = suite("rate limiter: machine");
 
 /** Keeps the buckets as the store does. */
-function createMachine(limit: number, perMs: number) {
+function createMachine(limit: number, windowMs: number) {
   const buckets = new Map<string, StoredEntry>();
   const machine = {
     nowMs: 0,
@@ -20,7 +20,7 @@ function createMachine(limit: number, perMs: number) {
     },
   };
   const take = (key = "", cost = 1): RateLimitResult => {
-    const { result, next } = updateRateLimit(buckets.get(key), { type: "take", limit, perMs, cost }, machine.nowMs);
+    const { result, next } = updateRateLimit(buckets.get(key), { type: "take", limit, windowMs, cost }, machine.nowMs);
     if (next !== undefined)
       buckets.set(key, { key, value: next.value, revision: 1, due: machine.nowMs + Number(next.ttlMs) });
     return result as RateLimitResult;
@@ -63,26 +63,26 @@ test("a value that is not a bucket counts as an empty one", () => {
 
 test("a large value is rejected, because reading it for each short command would block the nodes", () => {
   for (const type of ["take", "prolong"]) {
-    const request = { type, limit: 1, perMs: 1_000, cost: 0, ttlMs: 1 };
+    const request = { type, limit: 1, windowMs: 1_000, cost: 0, ttlMs: 1 };
     const present = { key: "", value: new Uint8Array(1_000), revision: 1, due: 5 };
     assert.throws(() => updateRateLimit(present, request, 0), /neither a bucket nor a window/);
   }
 });
 
 test("invalid arguments are rejected", () => {
-  const wrong = [{ limit: 0 }, { limit: 1.5 }, { perMs: 0 }, { limit: 1e9, perMs: 1e9 }, { type: "prolong" }];
+  const wrong = [{ limit: 0 }, { limit: 1.5 }, { windowMs: 0 }, { limit: 1e9, windowMs: 1e9 }, { type: "prolong" }];
   for (const more of [...wrong, ...[-1, 0.5, 2, Number.NaN].map((cost) => ({ cost }))]) {
-    const request = { type: "take", limit: 1, perMs: 1_000, cost: 1, ...more };
+    const request = { type: "take", limit: 1, windowMs: 1_000, cost: 1, ...more };
     assert.throws(() => updateRateLimit(undefined, request, 0), /must be|is missing/);
   }
 });
 
 test("no period has more allowed calls than the bucket permits, and retryAfterMs is exact", () => {
-  const numbers = fc.record({ limit: fc.integer({ min: 1, max: 20 }), perMs: fc.integer({ min: 1, max: 1_000 }) });
+  const numbers = fc.record({ limit: fc.integer({ min: 1, max: 20 }), windowMs: fc.integer({ min: 1, max: 1_000 }) });
   const steps = fc.array(fc.record({ key: fc.nat(2), share: fc.nat(100), ms: fc.nat(300) }), { maxLength: 60 });
   void fc.assert(
-    fc.property(numbers, steps, ({ limit, perMs }, script) => {
-      const { machine, take } = createMachine(limit, perMs);
+    fc.property(numbers, steps, ({ limit, windowMs }, script) => {
+      const { machine, take } = createMachine(limit, windowMs);
       const spent: { key: number; cost: number; atMs: number }[] = [];
       for (const { key, share, ms } of script) {
         machine.advance(ms);
@@ -93,7 +93,7 @@ test("no period has more allowed calls than the bucket permits, and retryAfterMs
         let sum = 0;
         for (const { cost: one, atMs } of own.toReversed()) {
           sum += one;
-          const least = sum - limit - ((machine.nowMs - atMs) * limit) / perMs;
+          const least = sum - limit - ((machine.nowMs - atMs) * limit) / windowMs;
           assert.ok(least <= 1e-9, `${sum} in ${machine.nowMs - atMs} ms`);
           if (answer.allowed) assert.ok(answer.remaining + least <= 1e-9, "remaining is too high");
         }

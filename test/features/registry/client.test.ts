@@ -10,7 +10,7 @@ const test = virtualSuite("registry: client");
 test("an instance that was cut off is registered again, with a new token and its newest meta", () =>
   withClients(async ([a], cluster) => {
     const registration = await cluster.node("n1").client.register("api", { address: "x", ttlMs: 500 });
-    const { token } = registration;
+    const { fencingToken: token } = registration;
     const updates = a.watchInstances("api");
     assert.is((await nextOf(updates)).length, 1);
     isolate(cluster, "n1");
@@ -19,7 +19,7 @@ test("an instance that was cut off is registered again, with a new token and its
     await registration.update("new");
     cluster.heal();
     const [instance] = await nextOf(updates);
-    assert.ok(instance?.meta === "new" && instance.token > token);
+    assert.ok(instance?.meta === "new" && instance.fencingToken > token);
     await updates.return?.();
   }));
 

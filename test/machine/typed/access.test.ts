@@ -1,7 +1,7 @@
 /** Machines that users with tokens call. */
 
 import * as assert from "uvu/assert";
-import { changesOf, machine } from "../../../src/index.ts";
+import { defineChanges, defineMachine } from "../../../src/index.ts";
 import { scopesOfCall } from "../../../src/machine/typed/access.ts";
 import { keyFor, outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
 import { eventually } from "../../support/network.ts";
@@ -13,13 +13,13 @@ interface InRoom {
   readonly room: string;
 }
 
-const chat = machine({
+const chat = defineMachine({
   name: "chat",
   version: 1,
   state: () => new Map<string, (string | null)[]>(),
   key: "room",
   access: { enter: "write", enterLater: "write", ban: "moderate", visitors: "read", fail: "read", changes: "read" },
-  changes: changesOf<string>(),
+  changes: defineChanges<string>(),
   commands: {
     enter(rooms, { room }: InRoom, { caller }) {
       rooms.set(room, [...(rooms.get(room) ?? []), caller]);
@@ -91,7 +91,7 @@ test("a user does not get the text of an error that a query throws", () =>
 test("while an older version runs, a key needs what both versions declare", () => {
   const { state, key = "", commands, queries } = chat;
   const upgrade = { from: chat, state };
-  const newer = machine({
+  const newer = defineMachine({
     name: "chat",
     version: 2,
     state,
@@ -110,7 +110,7 @@ test("while an older version runs, a key needs what both versions declare", () =
 
 test("a declaration with an unknown name, or without a verb, is an error", () => {
   const define = (access: object) => () =>
-    machine({ name: "m", version: 1, state: () => ({}), commands: { say() {} }, access });
+    defineMachine({ name: "m", version: 1, state: () => ({}), commands: { say() {} }, access });
   define({ say: { verb: ["write"], touches: "prefix" } })();
   assert.throws(define({ sya: "write" }), /no such command/);
   assert.throws(define({ say: { verb: [] } }), /needs a verb/);

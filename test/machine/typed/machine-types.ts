@@ -2,13 +2,13 @@
 
 import * as v from "valibot";
 import type { MachineClient } from "../../../src/client/machine-client.ts";
-import { changesOf, type Machine, machine } from "../../../src/machine/typed/definition.ts";
+import { defineChanges, defineMachine, type Machine } from "../../../src/machine/typed/definition.ts";
 
-const counter = machine({
+const counter = defineMachine({
   name: "counter",
   version: 1,
   state: () => ({ value: 0 }),
-  changes: changesOf<{ by: number }>(),
+  changes: defineChanges<{ by: number }>(),
   args: { set: v.object({ to: v.pipe(v.string(), v.transform(Number)) }) },
   commands: {
     add(state, { by }: { by: number }, context) {
@@ -36,7 +36,7 @@ const counter = machine({
   },
 });
 
-const plain = machine({
+const plain = defineMachine({
   name: "plain",
   version: 1,
   state: () => new Map<string, string>(),
@@ -78,15 +78,15 @@ export async function check(): Promise<void> {
   await one.add();
   // @ts-expect-error: there is no such command
   await other.anything();
-  machine({
+  defineMachine({
     name: "wrong",
     version: 1,
     state: () => ({ value: 0 }),
-    changes: changesOf<{ by: number }>(),
+    changes: defineChanges<{ by: number }>(),
     // @ts-expect-error: a change of another type
     commands: { add: (_state, _args: undefined, context) => context.emit({ by: "1" }) },
   });
-  machine({
+  defineMachine({
     name: "misspelt",
     version: 1,
     state: () => ({ value: 0 }),
@@ -95,7 +95,7 @@ export async function check(): Promise<void> {
     // @ts-expect-error: there is no such command
     args: { add: v.number(), plus: v.number(), ad: v.number() },
   });
-  machine({
+  defineMachine({
     name: "misspelt",
     version: 1,
     state: () => ({ value: 0 }),

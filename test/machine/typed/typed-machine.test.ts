@@ -1,5 +1,5 @@
 /**
- * Machines that are defined with `machine()`: commands and queries, timers, changes, snapshots, backups and upgrades.
+ * Machines that are defined with `defineMachine`: commands and queries, timers, changes, snapshots, backups and upgrades.
  */
 
 import nodeCrypto from "node:crypto";
@@ -10,7 +10,7 @@ import { machineOf } from "../../../src/features/machines.ts";
 import type { ApplyContext, Timers } from "../../../src/machine/index.ts";
 import { Machines } from "../../../src/machine/machines.ts";
 import { UNLIMITED } from "../../../src/machine/quota.ts";
-import { type AnyMachine, changesOf, machine, Rejection } from "../../../src/machine/typed/definition.ts";
+import { type AnyMachine, defineChanges, defineMachine, Rejection } from "../../../src/machine/typed/definition.ts";
 import { validateArgs } from "../../../src/machine/typed/validate-args.ts";
 import { decodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
@@ -29,11 +29,11 @@ const test = suite("typed machine");
 
 type Moved = { readonly from: string; readonly to: string; readonly amount: number };
 
-const bank = machine({
+const bank = defineMachine({
   name: "bank",
   version: 1,
   state: () => ({ accounts: new Map<string, number>(), opened: [] as string[] }),
-  changes: changesOf<Moved>({ maxCount: 3 }),
+  changes: defineChanges<Moved>({ maxCount: 3 }),
   args: { open: v.object({ name: v.pipe(v.string(), v.minLength(1)) }) },
   commands: {
     open(state, { name }: { name: string }) {
@@ -50,10 +50,10 @@ const bank = machine({
       context.setTimer("audit", 1_000, "audit");
       if (left < -100) throw new Rejection("INSUFFICIENT_FUNDS", { left, opened: state.opened });
       if (amount === 13) throw new TypeError("a bug");
-      return { left, token: context.token() };
+      return { left, token: context.fencingToken() };
     },
     audit(state, _args: undefined, context) {
-      state.opened.push(`audited at ${context.timeMs}`);
+      state.opened.push(`audited at ${context.loggedAt}`);
     },
     clock: () => Date.now(),
     later: async () => {},
@@ -92,7 +92,7 @@ class Fixture {
       account: null,
       index: ++this.index,
       position,
-      timeMs: 1_000 * this.index,
+      loggedAt: 1_000 * this.index,
       elapsedMs: this.index,
       timers,
       quota: UNLIMITED,
@@ -162,7 +162,7 @@ test("asynchronous functions are rejected, and their errors do not end the proce
   const fails = async (): Promise<never> => {
     throw new Error("boom");
   };
-  const asynchronous = machine({
+  const asynchronous = defineMachine({
     name: "asynchronous",
     version: 1,
     state: () => ({}),
@@ -186,14 +186,14 @@ test("the initial state can't depend on clocks or random numbers", () => {
     () => ({ at: process.uptime() }),
   ];
   for (const state of states) {
-    const fixture = new Fixture(machine({ name: "salted", version: 1, state, commands: {} }));
+    const fixture = new Fixture(defineMachine({ name: "salted", version: 1, state, commands: {} }));
     assert.throws(() => fixture.activate("salted"), /would give each replica another state/);
   }
 });
 
 test("a command can't use node:crypto or end the process, also in production", () => {
   const commands = { draw: () => nodeCrypto.randomInt(9), exit: () => process.exit(1) };
-  const machines = machineOf({ machines: [machine({ name: "wild", version: 1, state: () => ({}), commands })] });
+  const machines = machineOf({ machines: [defineMachine({ name: "wild", version: 1, state: () => ({}), commands })] });
   machines.activate?.({ name: "wild", version: 1 }, CONTEXT);
   for (const name of Object.keys(commands)) {
     const call = encodeCall({ name: "wild" }, { type: "command", name, args: undefined });
@@ -262,7 +262,7 @@ test("a timer applies its command, and its id is separate from those of other ma
 });
 
 test("a client can't call a command that only timers may call", () => {
-  const notes = machine({
+  const notes = defineMachine({
     name: "notes",
     version: 1,
     state: () => new Set<string>(),
@@ -336,11 +336,11 @@ test("subscribers of a quiet topic continue from a later revision before older c
 });
 
 test("subscribers of a quiet topic continue from a later revision also if large changes follow many small ones", () => {
-  const busy = machine({
+  const busy = defineMachine({
     name: "busy",
     version: 1,
     state: () => ({}),
-    changes: changesOf<string>(),
+    changes: defineChanges<string>(),
     commands: {
       emit(_state, { count, length }: { count: number; length: number }, context) {
         for (let i = 0; i < count; i++) context.emit("x".repeat(length), "other");
@@ -370,11 +370,11 @@ test("subscribers of a quiet topic continue from a later revision also if large 
 
 test("a snapshot with more changes than the machine keeps now can be restored", async () => {
   const log = (maxCount: number) =>
-    machine({
+    defineMachine({
       name: "log",
       version: 1,
       state: () => ({}),
-      changes: changesOf<number>({ maxCount }),
+      changes: defineChanges<number>({ maxCount }),
       commands: { emit: (_state, n: number, context) => context.emit(n) },
     });
   const before = new Fixture(log(100));
@@ -386,11 +386,11 @@ test("a snapshot with more changes than the machine keeps now can be restored", 
 });
 
 test("a topic that a snapshot could not store fails its command, and leaves the size of the state alone", () => {
-  const echo = machine({
+  const echo = defineMachine({
     name: "echo",
     version: 1,
     state: () => ({}),
-    changes: changesOf<number>(),
+    changes: defineChanges<number>(),
     commands: { emit: (_state, topic: string, context) => context.emit(1, topic) },
   });
   const fixture = new Fixture(echo);
@@ -401,11 +401,11 @@ test("a topic that a snapshot could not store fails its command, and leaves the 
 });
 
 test("a subscriber finds the change of its topic after any number of others", () => {
-  const busy = machine({
+  const busy = defineMachine({
     name: "busy",
     version: 1,
     state: () => ({}),
-    changes: changesOf<number>({ maxCount: 65_536 }),
+    changes: defineChanges<number>({ maxCount: 65_536 }),
     commands: {
       emit(_state, { topic, count }: { topic: string; count: number }, context) {
         for (let i = 0; i < count; i++) context.emit(i, topic);
@@ -468,7 +468,7 @@ test("restoring a snapshot without one of its pieces fails and changes nothing",
 });
 
 /** Its snapshots contain only the words. `load` counts their initials again. */
-const words = machine({
+const words = defineMachine({
   name: "words",
   version: 1,
   state: () => ({ words: [] as string[], initials: new Map<string, number>() }),
@@ -545,11 +545,11 @@ test("a snapshot with a machine that the program does not have is rejected with 
   assert.is((error as { code?: string }).code, "MACHINE_MISSING");
 });
 
-const bank2 = machine({
+const bank2 = defineMachine({
   name: "bank",
   version: 2,
   state: () => ({ accounts: new Map<string, { balance: number }>(), fees: 0 }),
-  changes: changesOf<Moved>({ maxCount: 2 }),
+  changes: defineChanges<Moved>({ maxCount: 2 }),
   commands: {
     open(state, { name }: { name: string }) {
       state.accounts.set(name, { balance: 0 });
@@ -649,7 +649,7 @@ function failureOf(run: () => void): ConclaveError {
 }
 
 test("checking an upgrade does not change the state, even if the upgrade changes its argument", () => {
-  const changing = machine({
+  const changing = defineMachine({
     ...bank2,
     upgrade: {
       ...bank2.upgrade,
@@ -693,11 +693,11 @@ test("a new version has all commands and queries of the old one, unless they are
   const add = (state: { sum: number }, by: number): number => (state.sum += by);
   const sum = (state: { sum: number }): number => state.sum;
   const base = { name: "tally", state: () => ({ sum: 0 }) };
-  const from = machine({ ...base, version: 1, commands: { add }, queries: { sum } });
+  const from = defineMachine({ ...base, version: 1, commands: { add }, queries: { sum } });
   const state = (old: { sum: number }): { sum: number } => old;
   type Functions = Readonly<Record<string, (state: { sum: number }, args: never) => number>>;
   const upgraded = (commands: Functions, queries: Functions, removed?: readonly string[]): unknown =>
-    machine({ ...base, version: 2, commands, queries, upgrade: { from, state, ...(removed && { removed }) } });
+    defineMachine({ ...base, version: 2, commands, queries, upgrade: { from, state, ...(removed && { removed }) } });
   upgraded({ add }, { sum });
   assert.throws(() => upgraded({ plus: add }, { sum }), /no command "add" in version 2, but programs with version 1/);
   assert.throws(() => upgraded({ add }, { total: sum }), /no query "sum"/);
@@ -706,7 +706,7 @@ test("a new version has all commands and queries of the old one, unless they are
 });
 
 test("the compiler rejects a new version if the old one does not accept its arguments", () => {
-  const from = machine({
+  const from = defineMachine({
     name: "till",
     version: 1,
     state: () => ({ euros: 0 }),
@@ -714,18 +714,18 @@ test("the compiler rejects a new version if the old one does not accept its argu
   });
   const state = ({ euros }: { euros: number }): { cents: number } => ({ cents: euros * 100 });
   const base = { name: "till", version: 2, state: () => ({ cents: 0 }) };
-  machine({
+  defineMachine({
     ...base,
     commands: { add: (now, { euros }: { euros: number; note?: string }) => (now.cents += euros * 100) },
     upgrade: { from, state },
   });
-  machine({
+  defineMachine({
     ...base,
     commands: { add: (now, { cents }: { cents: number }) => (now.cents += cents) },
     // @ts-expect-error: version 1 takes euros
     upgrade: { from, state },
   });
-  machine({
+  defineMachine({
     ...base,
     commands: { add: (now, { euros }: { euros: number }) => ({ cents: now.cents + euros }) },
     // @ts-expect-error: version 1 returns a number
@@ -735,14 +735,20 @@ test("the compiler rejects a new version if the old one does not accept its argu
 
 test("invalid definitions are rejected", () => {
   const base = { name: "m", version: 1, state: () => ({}), commands: {} };
-  assert.throws(() => machine({ ...base, name: "no:colon" }), /needs a name/);
-  assert.throws(() => machine({ ...base, version: 0 }), /needs a whole number/);
-  assert.throws(() => machine({ ...base, commands: { changes: () => 1 } }), /"changes"/);
-  assert.throws(() => machine({ ...base, commands: { a: () => 1 }, queries: { a: () => 1 } }), /a command and a query/);
+  assert.throws(() => defineMachine({ ...base, name: "no:colon" }), /needs a name/);
+  assert.throws(() => defineMachine({ ...base, version: 0 }), /needs a whole number/);
+  assert.throws(() => defineMachine({ ...base, commands: { changes: () => 1 } }), /"changes"/);
+  assert.throws(
+    () => defineMachine({ ...base, commands: { a: () => 1 }, queries: { a: () => 1 } }),
+    /a command and a query/,
+  );
   // @ts-expect-error: there is no such command
-  assert.throws(() => machine({ ...base, commands: { a: () => 1 }, args: { b: v.number() } }), /"b"/);
-  assert.throws(() => machine({ ...base, timerCommands: ["b"] }), /"b"/);
-  assert.throws(() => machine({ ...base, upgrade: { from: bank, state: () => ({}) } }), /older version of itself/);
+  assert.throws(() => defineMachine({ ...base, commands: { a: () => 1 }, args: { b: v.number() } }), /"b"/);
+  assert.throws(() => defineMachine({ ...base, timerCommands: ["b"] }), /"b"/);
+  assert.throws(
+    () => defineMachine({ ...base, upgrade: { from: bank, state: () => ({}) } }),
+    /older version of itself/,
+  );
   assert.throws(() => new Fixture(bank, bank), /the same name/);
 });
 

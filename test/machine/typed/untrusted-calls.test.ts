@@ -4,7 +4,7 @@
 
 import * as assert from "uvu/assert";
 import * as v from "valibot";
-import { actor, type ConclaveError, changesOf, machine, Rejection } from "../../../src/index.ts";
+import { type ConclaveError, defineActor, defineChanges, defineMachine, Rejection } from "../../../src/index.ts";
 import { limitFailures } from "../../../src/machine/failure-reports.ts";
 import { encodeValue, TooManyBytes } from "../../../src/platform/codec/value-codec.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
@@ -22,7 +22,7 @@ const base = {
   queries: { seen: (state: { seen: unknown[] }, _: { room: string }) => state.seen },
 };
 const note = (state: { seen: unknown[] }, args: unknown): void => void state.seen.push(args);
-const rooms = machine({
+const rooms = defineMachine({
   ...base,
   args: {
     note: v.object({ room: v.pipe(v.string(), v.trim()), size: v.pipe(v.string(), v.transform(Number)) }),
@@ -34,7 +34,7 @@ const rooms = machine({
 
 test.virtual("nodes validate the input of a schema once, also from a client without the schema", async () => {
   await using cluster = await testCluster({ machines: [rooms] });
-  const careless = cluster.client.machine(machine({ ...base, commands: { note } }));
+  const careless = cluster.client.machine(defineMachine({ ...base, commands: { note } }));
   const errors = await Promise.all([
     careless.note({ room: "a", size: new Date(0) }).catch((error) => error),
     careless.seen({ room: "a", more: 1 } as never).catch((error) => error),
@@ -75,11 +75,11 @@ test("encoding stops at the first part beyond the limit", () => {
 });
 
 test("a result, changes, timers or a rejection beyond the limit fail with ANSWER_TOO_LARGE, and change nothing", () => {
-  const large = machine({
+  const large = defineMachine({
     name: "large",
     version: 1,
     state: () => ({ count: 0 }),
-    changes: changesOf<string>(),
+    changes: defineChanges<string>(),
     commands: {
       send(state, { by, count }: { by: string; count: number }, context) {
         state.count++;
@@ -155,9 +155,12 @@ test("no path from the state or the arguments of a command, query or upgrade cha
     },
     queries: { get: (state: Tree, { path }: Args) => setAt(state, path), all: (state: Tree) => state["all"]?.["ann"] },
   };
-  const from = machine({ name: "tree", version: 1, ...functions });
+  const from = defineMachine({ name: "tree", version: 1, ...functions });
   const state = (old: Tree): Tree => (setAt(old, "all.__proto__.isAdmin") ?? old) as Tree;
-  const replica = new TestMachine(machine({ name: "tree", version: 2, ...functions, upgrade: { from, state } }), 1);
+  const replica = new TestMachine(
+    defineMachine({ name: "tree", version: 2, ...functions, upgrade: { from, state } }),
+    1,
+  );
   for (const path of PATHS) {
     const args = { path, tree: newTree() };
     for (const run of [
@@ -185,7 +188,7 @@ test("writes to built-in objects are undone together, also those with the names 
       for (const path of paths) setAt({}, path);
     },
   };
-  const replica = new TestMachine(machine({ name: "tree", version: 1, state: newTree, commands }));
+  const replica = new TestMachine(defineMachine({ name: "tree", version: 1, state: newTree, commands }));
   for (const name of ["get", "set", "value", "writable", "return", "next", "done", "then"]) {
     replica.command("set", ["all.constructor.keys", `all.__proto__.${name}`]);
     assert.equal([polluted(), name in {}], [[], false], name);
@@ -193,7 +196,7 @@ test("writes to built-in objects are undone together, also those with the names 
 });
 
 test.virtual("a method of an actor changes no built-in object, and its result and messages are bounded", async () => {
-  const tree = actor({
+  const tree = defineActor({
     name: "tree",
     state: newTree,
     methods: {

@@ -5,7 +5,7 @@ import * as etcd from "../../../src/adapters/etcd/index.ts";
 import { rateLimitStore } from "../../../src/adapters/fastify-rate-limit.ts";
 import { rateLimitClient } from "../../../src/adapters/rate-limiter-flexible.ts";
 import { Redlock } from "../../../src/adapters/redlock.ts";
-import { bootstrap, type Client, ConclaveError, connect, createKey, join, machine } from "../../../src/index.ts";
+import { bootstrap, type Client, ConclaveError, connect, createKey, defineMachine, join } from "../../../src/index.ts";
 import { parseConfig } from "../../../src/platform/config/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -61,7 +61,10 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
     'a.json: node: unknown key: remove it, or check its spelling. Did you mean "nodes"?',
   ],
   [() => parseConfig({ ...config, limits: { maxValueByte: 1 } }, "a.json"), 'Did you mean "maxValueBytes"?'],
-  [() => machine({ ...definition, upgrade: wrong({ form: definition }) }), 'Unknown option "upgrade.form" of machine.'],
+  [
+    () => defineMachine({ ...definition, upgrade: wrong({ form: definition }) }),
+    'Unknown option "upgrade.form" of machine.',
+  ],
   [
     (client) => client.delete("a", wrong({ ttlMs: 1 })),
     'Unknown option "ttlMs" of delete. The known names are timeoutMs, signal.',
@@ -95,7 +98,7 @@ test("an option that is undefined counts as left out", async () => {
 });
 
 test("bootstrap accepts the options with which the node joins afterwards", async () => {
-  const options = { ...node, peers: { a: url, b: "ws://127.0.0.1:7002" }, machines: [machine(definition)] };
+  const options = { ...node, peers: { a: url, b: "ws://127.0.0.1:7002" }, machines: [defineMachine(definition)] };
   await bootstrap(options);
   await (await join(options)).close();
 });

@@ -24,7 +24,7 @@ type Calls = Readonly<Record<string, (options: never) => unknown>>;
 /** Stands for arguments that are not looked at before the options. */
 const UNUSED = undefined as never;
 
-const tally = conclave.machine({
+const tally = conclave.defineMachine({
   name: "tally",
   version: 1,
   state: () => ({ sum: 0 }),
@@ -32,7 +32,7 @@ const tally = conclave.machine({
   queries: { sum: (state) => state.sum },
 });
 const relay: conclave.Actor<object, { pass: (context: conclave.ActorContext<object>, options: never) => undefined }> =
-  conclave.actor({
+  conclave.defineActor({
     name: "relay",
     state: () => ({}),
     methods: { pass: (context, options: never) => void context.actor(relay, "other", options) },
@@ -81,11 +81,11 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Client.tryLock(options)": (o) => client.tryLock("b", o),
     "Client.semaphore(options)": (o) => client.semaphore("a", o),
     "Client.elect(options)": (o) => client.elect("a", o),
-    "Client.runOnLeader(options)": (o) => client.runOnLeader("b", run, o),
+    "Client.runSingleton(options)": (o) => client.runSingleton("b", run, o),
     "Client.lease(options)": (o) => client.lease(o),
     "Client.register(options)": (o) => client.register("a", o),
     "Client.instances(options)": (o) => client.instances("a", o),
-    "Client.once(options)": (o) => client.once("a", run, o),
+    "Client.runOnce(options)": (o) => client.runOnce("a", run, o),
     "Client.barrier(options)": (o) => client.barrier("a", o),
     "Client.publish(options)": (o) => client.publish("a", 1, o),
     "Client.subscribe(options)": (o) => client.subscribe("a", run, o),
@@ -108,7 +108,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Settings.delete(options)": (o) => settings.delete("a", o),
     "Settings.all(options)": (o) => settings.all(o),
     "Registration.update(options)": (o) => registration.update(1, o),
-    "RateLimiter.take(options)": (o) => client.rateLimiter("a", { limit: 1, perMs: 1_000 }).take("a", 1, o),
+    "RateLimiter.take(options)": (o) => client.rateLimiter("a", { limit: 1, windowMs: 1_000 }).take("a", 1, o),
     "Queue.push(options)": (o) => queue.push(1, o),
     "Queue.take(options)": (o) => queue.take(o),
     "Queue.result(options)": (o) => queue.result("a", o),
@@ -123,7 +123,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Queue.retry(options)": (o) => queue.retry("a", o),
     "Queue.changeDelay(options)": (o) => queue.changeDelay("a", 1, o),
     "Queue.promote(options)": (o) => queue.promote("a", o),
-    "Queue.discard(options)": (o) => queue.discard("a", o),
+    "Queue.remove(options)": (o) => queue.remove("a", o),
     "Queue.pause(options)": (o) => queue.pause(o),
     "Queue.resume(options)": (o) => queue.resume(o),
     "Queue.status(options)": (o) => queue.status(o),
@@ -139,7 +139,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "ActorsStatus.list(options)": (o) => client.actors.list(relay, o).next(),
     "ActorsStatus.listSetAside(options)": (o) => client.actors.listSetAside(o).next(),
     "ActorsStatus.retry(options)": (o) => client.actors.retry("a", o),
-    "ActorsStatus.discard(options)": (o) => client.actors.discard("a", o),
+    "ActorsStatus.remove(options)": (o) => client.actors.remove("a", o),
     "ActorsStatus.status(options)": (o) => client.actors.status(o),
     "Redlock.acquire(settings)": (o) => redlock.acquire(["b"], 1_000, o),
     "Redlock.extend(settings)": (o) => redlock.extend(lock, 1_000, o),
@@ -150,16 +150,16 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
   };
   const throwing: Calls = {
     "postgres(options)": (o) => postgres("postgres://db/shop", o),
-    "machine(options)": conclave.machine,
-    "actor(options)": conclave.actor,
-    "changesOf(bounds)": conclave.changesOf,
+    "defineMachine(options)": conclave.defineMachine,
+    "defineActor(options)": conclave.defineActor,
+    "defineChanges(bounds)": conclave.defineChanges,
     "CommandContext.setTimer(options)": (o) => CommandEffects.prototype.setTimer("a", 1, "add", 1, o),
     "MemoryDisk.crash(options)": (o) => new testing.MemoryDisk().crash(o),
     "checkLinearizability(options)": (o) => testing.checkLinearizability(testing.keyValueModel, [], o),
     "Client.watch(options)": (o) => client.watch("a", o),
     "Client.watchElection(options)": (o) => client.watchElection("a", o),
     "Client.watchInstances(options)": (o) => client.watchInstances("a", o),
-    "Client.token(options)": (o) => client.token(o),
+    "Client.accessToken(options)": (o) => client.accessToken(o),
     "Client.actor(options)": (o) => client.actor(relay, "a", o),
     "Client.queue(options)": (o) => client.queue("a", o),
     "Client.rateLimiter(limit)": (o) => client.rateLimiter("a", o),

@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { connect } from "../../../src/client.ts";
-import { join, machine } from "../../../src/index.ts";
+import { defineMachine, join } from "../../../src/index.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { suite } from "../../support/suite.ts";
@@ -74,7 +74,7 @@ test("a node and its clients work, and can be closed, after the timers were repl
 });
 
 test("a test cluster starts, replaces its leader and stores dates under fake timers", async () => {
-  const diary = machine({
+  const diary = defineMachine({
     name: "diary",
     version: 1,
     state: () => ({ last: new Date(0) }),

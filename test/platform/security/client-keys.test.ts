@@ -3,7 +3,13 @@
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { encodeCommand } from "../../../src/features/key-value/payloads.ts";
-import { changesOf, DEFAULT_LIMITS, machine, realEnvironment, type StateMachine } from "../../../src/index.ts";
+import {
+  DEFAULT_LIMITS,
+  defineChanges,
+  defineMachine,
+  realEnvironment,
+  type StateMachine,
+} from "../../../src/index.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import type { Grant } from "../../../src/platform/security/rights.ts";
@@ -191,11 +197,11 @@ test("the key-value store rejects a command whose rights were checked for anothe
 
 test("a limited key can't request the changes of everything by a call without keys", () =>
   withKeyedCluster(1, async (cluster) => {
-    const notes = machine({
+    const notes = defineMachine({
       name: "notes",
       version: 1,
       state: () => ({}),
-      changes: changesOf<string>(),
+      changes: defineChanges<string>(),
       commands: { emit: (_state, text: string, context) => context.emit(text, "b/secret") },
     });
     const { client } = await cluster.start("n1", { machines: [notes] });
@@ -217,7 +223,7 @@ test("an admin key that is limited to the key-value store can't read all machine
   }));
 
 test("no machine can have the name that stands for the key-value store in the limits of keys", () => {
-  assert.throws(() => machine({ name: "keys", version: 1, state: () => ({}), commands: {} }), /another name/);
+  assert.throws(() => defineMachine({ name: "keys", version: 1, state: () => ({}), commands: {} }), /another name/);
 });
 
 test.run();

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { encodeCommand, encodeQuery } from "../../../src/features/key-value/payloads.ts";
-import { machine } from "../../../src/index.ts";
+import { defineMachine } from "../../../src/index.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import { UNRESTRICTED } from "../../../src/platform/security/rights.ts";
@@ -49,7 +49,7 @@ test.virtual("a message without its right is denied before it is decoded", () =>
 
 test.virtual("a user can't send the large sets of numbers whose hashes could collide, in any message", () =>
   withKeyedCluster(1, async ({ start, system, ref, connect }) => {
-    const sets = machine({
+    const sets = defineMachine({
       name: "sets",
       version: 1,
       state: () => ({}),
@@ -76,7 +76,7 @@ test.virtual("a user can't send the large sets of numbers whose hashes could col
 test.virtual("a user can't send a value that has too many parts to decode quickly", () =>
   withKeyedCluster(1, async ({ start, connect }) => {
     const commands = { count: (_: object, value: object) => Object.keys(value).length };
-    const sets = machine({ name: "sets", version: 1, state: () => ({}), commands });
+    const sets = defineMachine({ name: "sets", version: 1, state: () => ({}), commands });
     const { client } = await start("n1", { machines: [sets] });
     const eve = (await connect({ key: EVE })).machine(sets);
     const properties = (count: number) => Object.fromEntries([...numbers(count)].map((i) => [`p${i}`, 0]));
@@ -175,7 +175,7 @@ test("the slow queries of a user pause when it has used its share, and those of 
       return ++answered;
     };
     const queries = { work, answered: () => answered };
-    const sets = machine({ name: "sets", version: 1, state: () => ({}), commands: {}, queries });
+    const sets = defineMachine({ name: "sets", version: 1, state: () => ({}), commands: {}, queries });
     const { client } = await start("n1", { machines: [sets] });
     const eve = (await connect({ key: EVE })).machine(sets);
     await Promise.all([eve.answered(), client.machine(sets).answered()]);

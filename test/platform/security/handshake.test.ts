@@ -150,7 +150,7 @@ test("a dialer without a key is rejected with KEY_REQUIRED, unless the cluster i
 });
 
 test("an expired or revoked key is rejected with KEY_EXPIRED", async () => {
-  const key = derived({ right: "read", id: "r1", expiresMs: 1_000 });
+  const key = derived({ right: "read", id: "r1", expiresAt: 1_000 });
   const at = (timeMs: number, isRevoked = false): Promise<Identity> =>
     shakeHands(
       withKeys([key]),

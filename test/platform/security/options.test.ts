@@ -144,7 +144,7 @@ test("security options beside an environment with its own security are errors", 
 
 test("the key of a client takes effect in an environment without security", async () => {
   await using client = await connect({ nodes: [URL_OF_NODE], key: KEY, environment: { ...realEnvironment } });
-  assert.match(client.token({ expiresInMs: 1 }), /^conclave-access-/);
+  assert.match(client.accessToken({ expiresInMs: 1 }), /^conclave-access-/);
 });
 
 test("the key of a cluster is never sent as a token, and neither is an empty text", async () => {

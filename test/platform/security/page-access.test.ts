@@ -33,7 +33,7 @@ test("a page requires a key of the cluster, as bearer token, with the right of t
   assert.is(await statusFor("read"), 401);
   assert.is(await statusFor("read", `Basic ${reader}`), 401);
   assert.is(await statusFor("read", `Bearer ${reader.slice(0, -9)}`), 401);
-  assert.is(await statusFor("read", `Bearer ${keyFor({ right: "read", expiresMs: 1 })}`), 401);
+  assert.is(await statusFor("read", `Bearer ${keyFor({ right: "read", expiresAt: 1 })}`), 401);
 });
 
 test("a page without a right needs no key", async () => {

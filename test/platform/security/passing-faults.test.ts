@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { type AddressInfo, createServer, type Socket } from "node:net";
 import { createServer as createTlsServer } from "node:tls";
 import * as assert from "uvu/assert";
-import { actor, type Client, type ClusterNode, connect, createKey, join } from "../../../src/index.ts";
+import { type Client, type ClusterNode, connect, createKey, defineActor, join } from "../../../src/index.ts";
 import { deriveKey, parseKey } from "../../../src/platform/security/key.ts";
 import { CERTIFICATE } from "../../support/certificate.ts";
 import { KEY, keyFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
@@ -72,7 +72,7 @@ test("a call fails with NO_LEADER if a proxy answers with its own self-signed ce
   server.close();
 });
 
-const room = actor({ name: "room", state: () => ({}), methods: { enter: () => {} } });
+const room = defineActor({ name: "room", state: () => ({}), methods: { enter: () => {} } });
 
 const PEERS = { a: "ws://127.0.0.1:7001" };
 const OUTAGE_MS = 30_000;
@@ -87,7 +87,7 @@ function startLoops(client: Client): Events<string> {
     events.add("leader");
     return new Promise((resolve) => signal.addEventListener("abort", resolve));
   };
-  client.runOnLeader("mailer", lead).catch(ended);
+  client.runSingleton("mailer", lead).catch(ended);
   client.queue("mails").work(() => events.add("worker"), { onError: ended });
   const follow = async (name: string, changes: AsyncIterable<unknown>): Promise<void> => {
     for await (const _ of changes) events.add(name);
@@ -131,7 +131,7 @@ test.virtual("loops continue after the server of tokens has answered with errors
   await using client = await connect({ nodes: [PEERS.a], key: async () => token });
   const loops = startLoops(client);
   await sleep(OUTAGE_MS);
-  token = keyFor({ right: "write", expiresMs: 1 });
+  token = keyFor({ right: "write", expiresAt: 1 });
   await sleep(OUTAGE_MS);
   assert.is(await codeOf(client.get("a")), "KEY_EXPIRED");
   token = keyFor({ right: "write" });
@@ -145,7 +145,7 @@ test.virtual("loops end with the reason if their key was never accepted, or was 
     ["none", "KEY_REQUIRED"],
   ] as const) {
     await using client = await connect({ nodes: [PEERS.a], key });
-    assert.is(await codeOf(client.runOnLeader("mailer", () => {})), code);
+    assert.is(await codeOf(client.runSingleton("mailer", () => {})), code);
     for (const options of [{}, { fromRevision: 1 }]) assert.is(await codeOf(client.watch("a", options).next()), code);
     assert.is(await codeOf(client.actor(room, "a").enter()), code);
   }
@@ -162,7 +162,7 @@ test.virtual(
   async () => {
     await using node = await start([KEY]);
     let topics = ["news"];
-    const key = async () => node.client.token({ subject: "ann", allow: { topics }, expiresInMs: 1_000 });
+    const key = async () => node.client.accessToken({ subject: "ann", allow: { topics }, expiresInMs: 1_000 });
     await using client = await connect({ nodes: [PEERS.a], key });
     await client.subscribe("news", () => {});
     const warnings: string[] = [];

@@ -30,7 +30,7 @@ test("events, errors, reports, snapshots and files contain no key and no secret 
     const nodes = await Promise.all(["n1", "n2"].map((id) => start(id, { onEvent: see })));
     const keys = (["read", "write", "admin"] as const).map((right) => keyFor({ right, subject: right }));
     const [reader = "", , admin = ""] = keys;
-    const invalid = [createKey(), KEY.slice(0, -1), reader.slice(0, -5), keyFor({ right: "read", expiresMs: 1 })];
+    const invalid = [createKey(), KEY.slice(0, -1), reader.slice(0, -5), keyFor({ right: "read", expiresAt: 1 })];
     const options = { timeoutMs: 60_000 };
     await nodes[0]?.client.put("a", "1", options);
     /** A rejected key is reported at the deadline of a call, if all nodes have answered by then. */

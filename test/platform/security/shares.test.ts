@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { encodeQuery } from "../../../src/features/key-value/payloads.ts";
-import { type Client, type DEFAULT_LIMITS, type JoinOptions, machine } from "../../../src/index.ts";
+import { type Client, type DEFAULT_LIMITS, defineMachine, type JoinOptions } from "../../../src/index.ts";
 import { Shares } from "../../../src/platform/security/shares.ts";
 import { Account } from "../../../src/transport/mailbox/accounts.ts";
 import { KEY, type KeyedCluster, keyFor, outcomeOf, tokenFor, withKeyedCluster } from "../../support/keyed-cluster.ts";
@@ -18,7 +18,7 @@ const EVE = tokenFor("eve", ALLOW);
 const ANN = tokenFor("ann", ALLOW);
 const ASK = { timeoutMs: 10_000 };
 
-const notes = machine({
+const notes = defineMachine({
   name: "notes",
   version: 1,
   state: () => new Map<string, string>(),
@@ -112,7 +112,7 @@ test.virtual(
   "a user with a full share can't store more with a key that it derives",
   withUsers(async ({ eve, connect }) => {
     await exhaust((i) => eve.put(`${i}`, TEXT));
-    const derived = await connect({ key: eve.token({ id: "other", allow: ALLOW, expiresInMs: 60_000 }) });
+    const derived = await connect({ key: eve.accessToken({ id: "other", allow: ALLOW, expiresInMs: 60_000 }) });
     assert.is(await outcomeOf(derived.put("more", TEXT)), "QUOTA_EXCEEDED");
     await derived.delete("0");
     await derived.put("more", TEXT);
@@ -195,7 +195,7 @@ test.virtual(
   "revoking a key releases its locks and leased keys at once, and those of no other key",
   withUsers(async ({ server, eve, ann, connect }) => {
     const options = { ttlMs: 86_400_000 };
-    const derived = await connect({ key: eve.token({ allow: ALLOW, expiresInMs: 60_000 }) });
+    const derived = await connect({ key: eve.accessToken({ allow: ALLOW, expiresInMs: 60_000 }) });
     const held = await Promise.all([eve.lock("a", options), derived.lock("b", options), ann.lock("c", options)]);
     await eve.put("leased", "1", { lease: await eve.lease(options) });
     await server.cluster.revokeKey("eve");

@@ -22,7 +22,7 @@ test("a lock is held twice if it is acquired while the signal of another holder 
   const first = new AbortController();
   const { ended, end } = pause();
   const hold = (name: string, signal = new AbortController().signal): Promise<void> =>
-    tally.hold(name, { signal, token: null }, () => ended);
+    tally.hold(name, { signal, fencingToken: null }, () => ended);
   const holding = [hold("a", first.signal), hold("b")];
   assert.is(tally.heldTwice, 0);
   holding.push(hold("a"));
@@ -38,13 +38,13 @@ test("a holder whose signal was aborted does not count", async () => {
   const tally = new LockTally();
   const first = new AbortController();
   const { ended, end } = pause();
-  const holding = tally.hold("a", { signal: first.signal, token: 1 }, () => ended);
+  const holding = tally.hold("a", { signal: first.signal, fencingToken: 1 }, () => ended);
   first.abort();
-  await tally.hold("a", { signal: new AbortController().signal, token: 2 }, async () => {});
+  await tally.hold("a", { signal: new AbortController().signal, fencingToken: 2 }, async () => {});
   end();
   await holding;
   assert.equal([tally.acquired, tally.heldTwice, tally.tokensBackwards], [2, 0, 0]);
-  await tally.hold("a", { signal: new AbortController().signal, token: 1 }, async () => {});
+  await tally.hold("a", { signal: new AbortController().signal, fencingToken: 1 }, async () => {});
   assert.is(tally.tokensBackwards, 1);
 });
 

@@ -1,7 +1,7 @@
 /** Cases that the simulator of replicas lacks: options, the name service, wrong programs and data, and messages. */
 
 import * as assert from "uvu/assert";
-import { join, machine, type ReplicaOptions, saveBackup } from "../../../src/index.ts";
+import { defineMachine, join, type ReplicaOptions, saveBackup } from "../../../src/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -177,7 +177,13 @@ test(
 test(
   "replicas that lack an active machine get no vote, and their join rejects",
   withReplicas(async (replicas) => {
-    const notes = machine({ name: "notes", version: 1, state: () => ({}), commands: { note: () => {} }, queries: {} });
+    const notes = defineMachine({
+      name: "notes",
+      version: 1,
+      state: () => ({}),
+      commands: { note: () => {} },
+      queries: {},
+    });
     const first = await replicas.found(1, { machines: [notes] });
     await first.client.put("k", "v");
     const codes = await Promise.all([2, 3].map((number) => codeOf(replicas.start(number)).catch(String)));

@@ -2,12 +2,12 @@
 
 import * as assert from "uvu/assert";
 import {
-  actor,
   bootstrap,
   type Client,
   connect,
+  defineActor,
+  defineMachine,
   type JoinOptions,
-  machine,
   type NodeEvent,
   saveBackup,
 } from "../../../src/index.ts";
@@ -26,11 +26,11 @@ const ALL = ["a", "b", "c"];
 const FILE = "/backups/shop.backup";
 const DAY_MS = 86_400_000;
 
-const tickets = machine({
+const tickets = defineMachine({
   name: "tickets",
   version: 1,
   state: () => ({}),
-  commands: { next: (_state, _args: undefined, context) => context.token() },
+  commands: { next: (_state, _args: undefined, context) => context.fencingToken() },
 });
 
 async function backUp(client: Client): Promise<Uint8Array> {
@@ -87,7 +87,7 @@ test(
     const useNumbers = async (): Promise<void> => {
       const ticket = await client.machine(tickets).next();
       await using lock = await client.lock("invoice");
-      const numbers = [ticket, lock.token, (await client.put("n", "1")).revision, client.leader?.term ?? 0];
+      const numbers = [ticket, lock.fencingToken, (await client.put("n", "1")).revision, client.leader?.term ?? 0];
       assert.ok(
         numbers.every((number, i) => Number.isSafeInteger(number) && number > (last[i] ?? 0)),
         `${numbers} after ${last}`,
@@ -142,7 +142,7 @@ for (const when of ["before", "after"]) {
       hosts.cut("host", "a");
       await restore(hosts, backup, ["a"]);
       const next = await hosts.node("a").client.lock("invoice", { ttlMs: 30_000 });
-      assert.equal([lock.signal.reason?.code, next.token > lock.token], ["LOST", true]);
+      assert.equal([lock.signal.reason?.code, next.fencingToken > lock.fencingToken], ["LOST", true]);
     }),
   );
 }
@@ -181,7 +181,11 @@ test(
 test(
   "a running process loads its actors from the backup, and registers again although the backup has an earlier one",
   withHosts(async (hosts) => {
-    const counter = actor({ name: "counter", state: () => ({ sum: 0 }), methods: { add: ({ state }) => ++state.sum } });
+    const counter = defineActor({
+      name: "counter",
+      state: () => ({ sum: 0 }),
+      methods: { add: ({ state }) => ++state.sum },
+    });
     const { client } = await prepare(hosts, ["a"]);
     await using host = await connect({ nodes: [urlOf("a")], actors: [counter] });
     await client.register("search", { id: "1", address: "old" });

@@ -34,9 +34,9 @@ class Bench {
     this.waiting -= Math.min(done, this.waiting);
   }
 
-  /** Completes `perMs` items in each millisecond. */
-  work(perMs: number, ms: number): void {
-    for (let i = 0; i < ms; i++) this.pass(1, perMs);
+  /** Completes `windowMs` items in each millisecond. */
+  work(windowMs: number, ms: number): void {
+    for (let i = 0; i < ms; i++) this.pass(1, windowMs);
   }
 
   get waitMs(): number {

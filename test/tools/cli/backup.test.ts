@@ -7,9 +7,9 @@ import * as assert from "uvu/assert";
 import { testRestore } from "../../../src/backup.ts";
 import {
   type ClusterNode,
+  defineMachine,
   type JoinOptions,
   join,
-  machine,
   realEnvironment,
   type StateMachine,
   saveBackup,
@@ -194,7 +194,7 @@ test.slow("with --every, backups continue until the process is stopped", () =>
 );
 
 test.slow("a backup with a state machine that the command does not have is saved with a warning", async () => {
-  const tally = machine({
+  const tally = defineMachine({
     name: "tally",
     version: 1,
     state: () => ({ sum: 0 }),

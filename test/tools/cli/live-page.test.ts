@@ -2,7 +2,7 @@
 
 import { request } from "node:http";
 import * as assert from "uvu/assert";
-import { machine } from "../../../src/index.ts";
+import { defineMachine } from "../../../src/index.ts";
 import { identityOf } from "../../../src/platform/security/grant.ts";
 import type { Grant } from "../../../src/platform/security/rights.ts";
 import { readablePrefixes } from "../../../src/tools/cli/console/identity.ts";
@@ -15,7 +15,7 @@ import { suite } from "../../support/suite.ts";
 
 const test = suite("live page: server");
 
-const tally = machine({
+const tally = defineMachine({
   name: "tally",
   version: 2,
   state: () => new Map([["ann", 3]]),

@@ -1,7 +1,7 @@
 /** A user's state machine in the simulator, with a workload of its own. */
 
 import * as assert from "uvu/assert";
-import { machine, type StateMachine } from "../../../src/index.ts";
+import { defineMachine, type StateMachine } from "../../../src/index.ts";
 import { type SimulationResult, simulate, type Workload } from "../../../src/tools/simulation/index.ts";
 import { suite } from "../../support/suite.ts";
 
@@ -107,7 +107,7 @@ test("a mistake that all replicas make is detected by the check of the workload"
   assert.match(violation?.detail ?? "", /the total is \d+/);
 });
 
-const counter = machine({
+const counter = defineMachine({
   name: "counter",
   version: 1,
   state: () => ({ sum: 0 }),
@@ -165,7 +165,7 @@ test("a workload without machines of its own can use the store and the queues", 
 });
 
 test("a machine that can't be activated is a violation", async () => {
-  const broken = machine({ ...counter, state: () => ({ sum: Math.random() }) });
+  const broken = defineMachine({ ...counter, state: () => ({ sum: Math.random() }) });
   const workload = (): Workload => ({
     machines: [broken],
     work: async ({ client }) => void (await client.machine(broken).add(1)),

@@ -49,7 +49,7 @@ const createContext = (index: number): ApplyContext => ({
   account: null,
   index,
   position: 0,
-  timeMs: 0,
+  loggedAt: 0,
   elapsedMs: 0,
   quota: UNLIMITED,
   timers: { set: () => {}, clear: () => {} },

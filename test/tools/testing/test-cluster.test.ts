@@ -1,7 +1,7 @@
 /** `testCluster` starts clusters in memory that survive failures, as real ones do. */
 
 import * as assert from "uvu/assert";
-import { createKey, machine } from "../../../src/index.ts";
+import { createKey, defineMachine } from "../../../src/index.ts";
 import { hasCode } from "../../../src/platform/errors.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
@@ -9,7 +9,7 @@ import { virtualSuite } from "../../support/suite.ts";
 
 const test = virtualSuite("testing: testCluster");
 
-const counter = machine({
+const counter = defineMachine({
   name: "counter",
   version: 1,
   state: () => ({ value: 0 }),

@@ -156,7 +156,7 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
       id: name,
       version: name,
       role: fc.constantFrom("joining", "learner", "follower", "pre-candidate", "candidate", "leader", "stopped"),
-      roleSinceMs: count,
+      roleSince: count,
       failure: fc.option(fc.record({ code: name, message: name }), { nil: null }),
       term: count,
       leader: fc.option(name, { nil: null }),

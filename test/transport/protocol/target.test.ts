@@ -13,7 +13,7 @@ import {
   type Operation,
   type TransactionCommand,
 } from "../../../src/features/key-value/payloads.ts";
-import { Machines, machine } from "../../../src/machine/index.ts";
+import { defineMachine, Machines } from "../../../src/machine/index.ts";
 import { ByteReader, ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { decodeCallResult, encodeCall, type MachineCall } from "../../../src/transport/protocol/machine-calls.ts";
 import {
@@ -175,7 +175,7 @@ test("a manipulated query returns only keys of its target from the key-value sto
   ));
 
 /** A machine whose calls have a key: the room. */
-const rooms = machine({
+const rooms = defineMachine({
   name: "rooms",
   version: 1,
   key: "room",

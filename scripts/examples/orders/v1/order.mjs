@@ -6,13 +6,13 @@
  * If `expire` itself gave the items back, and its process crashed before the save, a payment could still be accepted.
  */
 
-import { actor, Rejection } from "../../../../src/index.ts"; // In your program: "conclave".
+import { defineActor, Rejection } from "../../../../src/index.ts"; // In your program: "conclave".
 import { createShipment } from "../carrier.mjs";
 import { stock } from "./stock.mjs";
 
 export const PAY_WITHIN_MS = Number(process.env["PAY_WITHIN_MS"] ?? 60_000);
 
-export const order = actor({
+export const order = defineActor({
   name: "order",
   version: 1,
   state: () => ({ status: "new", items: {}, trackingNumber: null }),

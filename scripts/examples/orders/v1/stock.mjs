@@ -3,9 +3,9 @@
  * A method of an order may run again after a crash, so each command takes effect once for each order.
  */
 
-import { machine, Rejection } from "../../../../src/index.ts"; // In your program: "conclave".
+import { defineMachine, Rejection } from "../../../../src/index.ts"; // In your program: "conclave".
 
-export const stock = machine({
+export const stock = defineMachine({
   name: "stock",
   version: 1,
   state: () => ({

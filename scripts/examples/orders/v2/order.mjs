@@ -3,14 +3,14 @@
  * and call each other: so the methods keep their names and arguments, and `read` only gets another field.
  */
 
-import { actor } from "../../../../src/index.ts"; // In your program: "conclave".
+import { defineActor } from "../../../../src/index.ts"; // In your program: "conclave".
 import { createShipment } from "../carrier.mjs";
 import { PAY_WITHIN_MS, order as v1 } from "../v1/order.mjs";
 import { stock } from "./stock.mjs";
 
 const upgrade = ({ status, items, trackingNumber }) => ({ status, parcel: { items, trackingNumber, shippedAt: null } });
 
-export const order = actor({
+export const order = defineActor({
   ...v1,
   version: 2,
   state: () => upgrade(v1.state()),

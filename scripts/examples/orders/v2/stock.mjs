@@ -3,7 +3,7 @@
  * nodes have it, and goes back when one starts with version 1. Arguments and results suit both versions.
  */
 
-import { machine, Rejection } from "../../../../src/index.ts"; // In your program: "conclave".
+import { defineMachine, Rejection } from "../../../../src/index.ts"; // In your program: "conclave".
 import { stock as v1 } from "../v1/stock.mjs";
 
 const upgrade = ({ available, reservations }) => ({
@@ -11,7 +11,7 @@ const upgrade = ({ available, reservations }) => ({
   reservations,
 });
 
-export const stock = machine({
+export const stock = defineMachine({
   name: "stock",
   version: 2,
   state: () => upgrade(v1.state()),

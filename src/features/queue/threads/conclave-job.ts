@@ -39,12 +39,12 @@ function createSignal({ id, expiry }: SentJob): AbortSignal {
 }
 
 /** Keeps a loop that reports each step from flooding the program's thread. */
-function createProgress(token: number): { set(value: Uint8Array): void; flush(): void } {
+function createProgress(fencingToken: number): { set(value: Uint8Array): void; flush(): void } {
   let [startMs, count] = [clock.nowMs(), 0];
   let unsent: Uint8Array | null = null;
   let timer: Timer | null = null;
   const flush = (): void => {
-    if (unsent !== null) bridge.tell("progress", token, unsent);
+    if (unsent !== null) bridge.tell("progress", fencingToken, unsent);
     timer?.cancel();
     [unsent, timer] = [null, null];
   };
@@ -74,18 +74,18 @@ const functions: ThreadFunctions = {
   },
 
   async run(sent) {
-    const { id, name, attempt, token } = sent;
+    const { id, name, attempt, fencingToken } = sent;
     const signal = createSignal(sent);
-    const progress = createProgress(token);
+    const progress = createProgress(fencingToken);
     const call = async (method: JobMethod, { signal: own, result, ...options }: AckOptions = {}): Promise<void> => {
       if (isAborted(own)) throw abortedError(own);
       progress.flush();
       const encoded = result === undefined ? undefined : encodeData("result", result);
-      await bridge.ask("call", token, method, options, encoded);
+      await bridge.ask("call", fencingToken, method, options, encoded);
     };
     const job: Job<unknown> = {
-      ...{ id, name, attempt, token, signal },
-      item: decodeData("item", sent.item),
+      ...{ id, name, attempt, fencingToken, signal },
+      data: decodeData("data", sent.data),
       progress: async (value) => progress.set(encodeData("progress", value, MAX_PROGRESS_BYTES)),
       ack: (options) => call("ack", options),
       nack: (options) => call("nack", options),

@@ -35,11 +35,11 @@ class JobThread {
     this.#clock = clock;
     this.#bridge = new Bridge(thread);
     const functions: WorkerFunctions = {
-      progress: (token, value) => {
-        if (this.#job?.token === token) this.#job.progress(decodeData("progress", value)).catch(() => {});
+      progress: (fencingToken, value) => {
+        if (this.#job?.fencingToken === fencingToken) this.#job.progress(decodeData("progress", value)).catch(() => {});
       },
-      call: async (token, method, options, result) => {
-        if (this.#job?.token !== token) throw new ConclaveError("LOST", "The job has ended with its function.");
+      call: async (fencingToken, method, options, result) => {
+        if (this.#job?.fencingToken !== fencingToken) throw new ConclaveError("LOST", "The job has ended with its function.");
         this.#hasEndedJob ||= method !== "extend";
         const all = result === undefined ? options : { ...options, result: decodeData("result", result) };
         await this.#job[method](all as MoveToDelayedOptions);
@@ -69,8 +69,8 @@ class JobThread {
   }
 
   async run(job: TakenJob<unknown>): Promise<EncodedResult | Thrown> {
-    const { id, name, attempt, token, signal } = job;
-    const item = encodeData("item", job.item, Number.POSITIVE_INFINITY);
+    const { id, name, attempt, fencingToken, signal } = job;
+    const data = encodeData("data", job.data, Number.POSITIVE_INFINITY);
     const expiry = new BigInt64Array(new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT));
     const startMs = this.#clock.nowMs();
     let timer: Timer | undefined;
@@ -92,7 +92,7 @@ class JobThread {
     [this.#job, this.#hasEndedJob] = [job, false];
     update();
     try {
-      return await this.#untilEnd(this.#bridge.ask("run", { id, name, item, attempt, token, expiry }));
+      return await this.#untilEnd(this.#bridge.ask("run", { id, name, data, attempt, fencingToken, expiry }));
     } finally {
       this.#job = null;
       timer?.cancel();

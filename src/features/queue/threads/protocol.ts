@@ -9,9 +9,9 @@ export const ABORTED = { LOST: -1n, RELEASED: -2n } as const;
 export interface SentJob {
   readonly id: string;
   readonly name: string;
-  readonly item: Uint8Array;
+  readonly data: Uint8Array;
   readonly attempt: number;
-  readonly token: number;
+  readonly fencingToken: number;
   /**
    * One number in shared memory: the milliseconds after the start of the job at which its signal is aborted. A thread
    * that computes receives no messages, and a blocked program sends none.
@@ -33,8 +33,8 @@ export type ThreadFunctions = {
   check(): void;
 };
 
-/** The token tells the present job from an earlier one, whose function has left work behind. */
+/** The fencingToken tells the present job from an earlier one, whose function has left work behind. */
 export type WorkerFunctions = {
-  progress(token: number, value: Uint8Array): void;
-  call(token: number, method: JobMethod, options: object, result: Uint8Array | undefined): Promise<void>;
+  progress(fencingToken: number, value: Uint8Array): void;
+  call(fencingToken: number, method: JobMethod, options: object, result: Uint8Array | undefined): Promise<void>;
 };

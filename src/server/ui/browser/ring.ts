@@ -8,7 +8,7 @@ import { nothing, render, svg, type TemplateResult } from "./template.ts";
 const CENTRE = { x: 210, y: 158 };
 const RADIUS = 126;
 /** How long a message is visible, in real time. Most take less than a millisecond. */
-const VISIBLE_MS = 520;
+const VISIBILITY_TIMEOUT_MS = 520;
 
 interface Point {
   readonly x: number;
@@ -125,12 +125,12 @@ function drawMessages(
   rate: number,
   isStill: boolean,
 ): TemplateResult[] {
-  const visibleMs = VISIBLE_MS * Math.min(rate, 1);
+  const visibilityTimeoutMs = VISIBILITY_TIMEOUT_MS * Math.min(rate, 1);
   const drawn: TemplateResult[] = [];
   for (let i = lastBefore(messages, atMs); i >= 0 && drawn.length < 60; i--) {
     const message = messages[i];
-    if (message === undefined || message.atMs < atMs - visibleMs - 1_000) break;
-    const endMs = Math.max(message.receivedMs ?? 0, message.atMs + visibleMs);
+    if (message === undefined || message.atMs < atMs - visibilityTimeoutMs - 1_000) break;
+    const endMs = Math.max(message.receivedMs ?? 0, message.atMs + visibilityTimeoutMs);
     const [from, to] = [places.get(message.from), places.get(message.to)];
     if (endMs < atMs || from === undefined || to === undefined) continue;
     const progress = isStill ? 0.6 : (atMs - message.atMs) / (endMs - message.atMs);

@@ -68,7 +68,7 @@ function setAsideTable({ items, more }: Page<SetAsideCall>, context: ConsoleCont
       [id, actor, { text: call, isBad: true }, crashes, agoText(setAsideAt, context)],
       [
         button("Retry", "retry-call", "It may end its process again. Then it is set aside again."),
-        button("Discard", "discard-call", "It is deleted, and never runs. This can't be undone."),
+        button("Discard", "remove-call", "It is deleted, and never runs. This can't be undone."),
       ],
     );
   });
@@ -178,7 +178,7 @@ const abort: ConsoleCommand = {
   },
 };
 
-const callCommand = (method: "retry" | "discard", done: string, help: string): ConsoleCommand => ({
+const callCommand = (method: "retry" | "remove", done: string, help: string): ConsoleCommand => ({
   name: `${method}-call`,
   usage: `${method}-call ID`,
   help,
@@ -198,5 +198,5 @@ export const ACTOR_LISTINGS: readonly ListingCommand[] = [list];
 export const ACTOR_COMMANDS: readonly ConsoleCommand[] = [
   abort,
   callCommand("retry", "retried", "run a call of an actor that is set aside again"),
-  callCommand("discard", "discarded", "delete a call that is set aside, without running it"),
+  callCommand("remove", "removed", "delete a call that is set aside, without running it"),
 ];

@@ -78,12 +78,12 @@ const promoteJob = jobCommand({
 
 const removeJob = jobCommand({
   name: "remove-job",
-  aliases: ["discard-job"],
+  aliases: ["remove-job"],
   help: "delete a job that is not active",
   complete: completeJob(["failed", "waiting", "delayed", "completed"]),
   done: "removed",
   rule: "A job can't be removed while a worker has it, or while it is the next one of a schedule.",
-  change: (queue, id, { client, signal }) => client.queue(queue).discard(id, { signal }),
+  change: (queue, id, { client, signal }) => client.queue(queue).remove(id, { signal }),
 });
 
 const pauseCommand = (method: "pause" | "resume", help: string): ConsoleCommand => ({

@@ -123,13 +123,13 @@ function jobTable(queue: string, state: JobState, jobs: readonly JobInfo<unknown
   const [time, field] = TIMES[state];
   const last = state === "active" ? "progress" : state === "completed" ? "result" : "reason";
   const rows = jobs.map((job) => {
-    const { id, name, attemptsMade, item, failedReason } = job;
+    const { id, name, attemptsMade, data, failedReason } = job;
     const cells = [
       { text: id, link: commandOf("job", [queue, id]) },
       textOf(name || NOTHING),
       attemptsMade,
       agoText(job[field] ?? job.createdAt, context),
-      item === undefined ? "…" : textOf(item),
+      data === undefined ? "…" : textOf(data),
       last === "reason" ? reasonCell(failedReason) : dataText(job[last]),
     ];
     return row(cells, jobButtons(queue, job));
@@ -227,7 +227,7 @@ const job = listingCommand({
       ...time("finished", found.finishedAt),
       row(["progress", dataText(found.progress, MAX_DATA_LENGTH)]),
       row(["result", resultError === null ? dataText(found.result, MAX_DATA_LENGTH) : reasonCell(resultError)]),
-      row(["data", dataText(found.item, MAX_DATA_LENGTH)]),
+      row(["data", dataText(found.data, MAX_DATA_LENGTH)]),
     ];
     return { tables: [{ title, columns: [], rows, buttons: jobButtons(queue, found) }], result: found };
   },

@@ -8,7 +8,7 @@ import process from "node:process";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { postgres } from "../../../../src/adapters/postgres/index.ts";
-import { actor, type ConclaveError, join, type Lock, machine } from "../../../../src/index.ts";
+import { type ConclaveError, defineActor, defineMachine, join, type Lock } from "../../../../src/index.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 
 const CHECK_MS = 20;
@@ -22,7 +22,7 @@ function swap(state: { value: number }, value: number): number {
   return before;
 }
 
-const ownMachine = machine({
+const ownMachine = defineMachine({
   name: "register",
   version: 1,
   state: () => ({ value: 0, ballast: "x".repeat(BALLAST_BYTES) }),
@@ -30,7 +30,7 @@ const ownMachine = machine({
   queries: { read: (state) => state.value },
 });
 
-const ownActor = actor({
+const ownActor = defineActor({
   name: "register",
   state: () => ({ value: 0 }),
   methods: { swap: ({ state }, value: number) => swap(state, value) },
@@ -53,12 +53,12 @@ const { client } = node;
 void node.stopped.then((error) => error && print({ type: "stopped", ...describe(error) }));
 process.once("SIGTERM", () => node.close().then(() => process.exit()));
 
-const jobs = client.queue<number>("jobs", { visibleMs: ttlMs, maxAttempts: 1_000 });
-jobs.work(({ item }) => print({ type: "done", item }), { concurrency: 4 });
+const jobs = client.queue<number>("jobs", { visibilityTimeoutMs: ttlMs, maxAttempts: 1_000 });
+jobs.work(({ data }) => print({ type: "done", data }), { concurrency: 4 });
 
 /** Reports times at which this process has the lock, by a clock that all processes share. Then releases it. */
 async function hold(lock: Lock, isWanted: () => boolean): Promise<void> {
-  const { name, token } = lock;
+  const { name, fencingToken: token } = lock;
   const holder = crypto.randomUUID();
   // The time is read before the check, because the process may be frozen between the two.
   for (let time = uptime(); lock.isHeld && isWanted(); time = uptime()) {
@@ -83,7 +83,7 @@ const calls = {
   machine: (value: number | null) =>
     value === null ? client.machine(ownMachine).read() : client.machine(ownMachine).swap({ value }),
   actor: (value: number) => client.actor(ownActor, "a").swap(value),
-  push: (item: number) => jobs.push(item),
+  push: (data: number) => jobs.push(data),
   jobCounts: () => jobs.getJobCounts(),
   isLeader: async () => node.isLeader,
   /** Returns the token. Keeps the lock until it is lost, or until the next call. */
@@ -93,7 +93,7 @@ const calls = {
     const { signal } = wanted;
     const lock = await client.lock(name, { signal });
     void hold(lock, () => !signal.aborted);
-    return lock.token;
+    return lock.fencingToken;
   },
 };
 

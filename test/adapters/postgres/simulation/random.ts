@@ -54,9 +54,9 @@ export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
     else {
       const lock = await client.tryLock("report");
       if (!lock?.isHeld) return;
-      check(lock.token > history.token, `token ${lock.token} after ${history.token}`);
+      check(lock.fencingToken > history.token, `token ${lock.fencingToken} after ${history.token}`);
       check(![...members].some((other) => other.lock?.isHeld), "the lock has two holders");
-      history.token = lock.token;
+      history.token = lock.fencingToken;
       member.lock = lock;
     }
   }

@@ -11,9 +11,9 @@ class BadAddress extends UnrecoverableError {
 }
 
 const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
-  async echo({ id, name, item, attempt, progress }) {
+  async echo({ id, name, data, attempt, progress }) {
     for (let step = 1; step <= 2_000; step++) void progress(step);
-    return { id, name, item, attempt, url: new URL("http://localhost/") };
+    return { id, name, data, attempt, url: new URL("http://localhost/") };
   },
   cycle() {
     const cycle: unknown[] = [];
@@ -36,9 +36,9 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
     for (;;) signal.throwIfAborted();
   },
   /** Blocks the thread. */
-  ignore({ item, progress }) {
+  ignore({ data, progress }) {
     void progress("started");
-    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Number(item));
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Number(data));
   },
   thread: () => threadId,
 };

@@ -26,8 +26,8 @@ async function withQueue(body: (tools: Tools) => Promise<void>): Promise<void> {
   await body({ client, queue, errors, onError: (error) => void errors.push(error) });
 }
 
-const run = async (queue: Queue<unknown>, name: string, item: unknown = null) => {
-  const id = await queue.push(item, { name });
+const run = async (queue: Queue<unknown>, name: string, data: unknown = null) => {
+  const id = await queue.push(data, { name });
   await queue.result(id).catch(() => {});
   return queue.getJob(id);
 };
@@ -39,9 +39,9 @@ test("a job has the same data, progress, result and errors in a thread, and one 
   withQueue(async ({ queue, errors, onError }) => {
     await using _worker = queue.work(MODULE, { backoffMs: 0, onError });
     const thread = (await run(queue, "thread"))?.result;
-    const item = { at: new Date(5), sizes: new Map([["a", 1n]]), bytes: Uint8Array.of(1) };
-    const echo = await run(queue, "echo", item);
-    assert.equal(echo?.result, { id: echo?.id, name: "echo", item, attempt: 1, url: "http://localhost/" });
+    const data = { at: new Date(5), sizes: new Map([["a", 1n]]), bytes: Uint8Array.of(1) };
+    const echo = await run(queue, "echo", data);
+    assert.equal(echo?.result, { id: echo?.id, name: "echo", data, attempt: 1, url: "http://localhost/" });
     assert.is(echo?.progress, 2_000);
     assert.is((await run(queue, "cycle"))?.state, "completed");
     assert.match(String(errors.pop()), "cycle");
@@ -86,9 +86,9 @@ test("`close` with a timeout aborts the signals of threads that compute, and end
     assert.is((await queue.getJobCounts()).waiting, 2);
   }));
 
-test.slow("a job is kept while its thread computes for longer than `visibleMs`", () =>
+test.slow("a job is kept while its thread computes for longer than `visibilityTimeoutMs`", () =>
   withQueue(async ({ client }) => {
-    const queue = client.queue("pdf", { visibleMs: 3_000 });
+    const queue = client.queue("pdf", { visibilityTimeoutMs: 3_000 });
     await using _worker = queue.work(MODULE);
     const job = await run(queue, "ignore", 4_000);
     assert.equal([job?.state, job?.attemptsMade], ["completed", 1]);

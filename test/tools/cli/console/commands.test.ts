@@ -27,7 +27,7 @@ const REPORTS: readonly NodeReport[] = [
     url: LEADER.url,
     version: "1.0.0",
     role: "leader",
-    roleSinceMs: 0,
+    roleSince: 0,
     failure: null,
     term: 3,
     leader: "n1",
@@ -592,7 +592,7 @@ async function clientWithBackup(): Promise<{
   const store = await SnapshotStore.open(other, "node", { salt: clusterSaltOf({ cluster: "demo" }) });
   await store.write({ index, term: 1, configuration: new Uint8Array(0) }, pieces);
   const file = Buffer.concat([
-    encodeBackupHeader({ cluster: "demo", clusterId: "c1", timeMs: 0 }),
+    encodeBackupHeader({ cluster: "demo", clusterId: "c1", savedAt: 0 }),
     other.bytesOf("node/snapshot-0000000000000001.snap"),
   ]);
   const given: unknown[] = [];

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { actors } from "../../../../src/features/actors/machine.ts";
 import { locks } from "../../../../src/features/lock/machine.ts";
-import { actor, Rejection } from "../../../../src/index.ts";
+import { defineActor, Rejection } from "../../../../src/index.ts";
 import { outcomeOf, tokenFor } from "../../../support/keyed-cluster.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep } from "../../../support/virtual-time.ts";
@@ -67,7 +67,7 @@ test("a page ends with the command for the next one, whatever characters the nam
     assert.equal(await run("locks --limit 0"), ["INVALID_ARGUMENT --limit has to be from 1 to 1000."]);
   }));
 
-const room = actor({
+const room = defineActor({
   name: "room",
   state: () => ({ count: 0 }),
   methods: {
@@ -101,7 +101,7 @@ test("actors shows the types, the processes, and the actors that are stuck or ha
     assert.is(await stuck, "ABORTED");
   }));
 
-test("actors shows the calls that are set aside, which can be retried and discarded", () =>
+test("actors shows the calls that are set aside, which can be retried and removed", () =>
   withPrompt(async ({ client, run, complete }, connect) => {
     const host = await connect({ actors: [room] });
     const [first, second] = await Promise.all(["a", "b"].map((id) => client.actor(room, id).addLater()));
@@ -118,7 +118,7 @@ test("actors shows the calls that are set aside, which can be retried and discar
     assert.is(columns, "id | actor | call | crashes | since");
     assert.match(call, new RegExp(`^${first} . room/a . add\\('a', 1\\) . \\d . now$`));
     assert.equal(await run(`retry-call -- ${first}`), [`retried call ${first}`]);
-    assert.equal(await run(`discard-call -- ${second}`), [`discarded call ${second}`]);
+    assert.equal(await run(`remove-call -- ${second}`), [`removed call ${second}`]);
     assert.match((await run(`retry-call -- ${second}`))[0] ?? "", /^INVALID_ARGUMENT No call/);
     await connect({ actors: [room] });
     await sleep(2_000);

@@ -13,7 +13,7 @@ const QUEUE_COLUMNS = "queue | failed | active | waiting | delayed | completed |
 
 /** Adds jobs to an empty queue, and lets them fail. */
 async function fail(queue: Queue<unknown>, ids: readonly string[], name = "welcome"): Promise<void> {
-  await queue.pushBulk(ids.map((id) => ({ item: { to: id }, id, name, attempts: 1 })));
+  await queue.pushBulk(ids.map((id) => ({ data: { to: id }, id, name, attempts: 1 })));
   await Promise.all(ids.map(async () => (await queue.take()).nack({ reason: "no mailbox" })));
 }
 
@@ -61,7 +61,7 @@ test("jobs finds a job by its id or its name, in pages", () =>
   withPrompt(async ({ client, run, json }) => {
     const mails = client.queue("mails");
     await fail(mails, ["a"], "even");
-    await mails.pushBulk(["0", "1", "2", "3", "4"].map((id, i) => ({ item: i, id, name: i % 2 ? "odd" : "even" })));
+    await mails.pushBulk(["0", "1", "2", "3", "4"].map((id, i) => ({ data: i, id, name: i % 2 ? "odd" : "even" })));
     const ids = async (line: string) => ((await json(line)) as { jobs: { id: string }[] }).jobs.map(({ id }) => id);
     assert.equal(await ids("jobs mails --find 3"), ["3"]);
     assert.equal(await ids("jobs mails --find even"), ["a", "0", "2", "4"]);
@@ -110,13 +110,13 @@ test("retry-jobs retries each failed job once, the oldest first, although they f
 test("names, data and reasons never control the terminal, and a list leaves out large data", () =>
   withPrompt(async ({ client, run, json }) => {
     const queue = client.queue(ESCAPES);
-    const item = { [ESCAPES]: ESCAPES, count: 1n, map: new Map([["a", Uint8Array.of(1)]]) };
-    await queue.push(item, { id: ESCAPES, name: ESCAPES, attempts: 1 });
+    const data = { [ESCAPES]: ESCAPES, count: 1n, map: new Map([["a", Uint8Array.of(1)]]) };
+    await queue.push(data, { id: ESCAPES, name: ESCAPES, attempts: 1 });
     await (await queue.take()).nack({ reason: ESCAPES });
     await queue.push("x".repeat(100_000), { id: "large" });
     const name = `'${ESCAPES}'`;
     const printed = await json(`job ${name} ${name}`);
-    assert.equal((printed as { item: unknown }).item, { ...item, count: "1", map: [["a", { base64: "AQ==" }]] });
+    assert.equal((printed as { data: unknown }).data, { ...data, count: "1", map: [["a", { base64: "AQ==" }]] });
     for (const line of ["queues", `jobs ${name}`, `job ${name} ${name}`, `retry-job ${name} ${name}`]) {
       const text = (await run(line)).join(" ");
       assert.ok(text.includes(ESCAPED), text);

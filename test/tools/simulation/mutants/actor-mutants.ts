@@ -1,4 +1,4 @@
-/** Mutants of virtual actors, and of `once`. */
+/** Mutants of virtual actors, and of `runOnce`. */
 
 import type { Mutant } from "./mutant.ts";
 
@@ -27,8 +27,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/slots.ts",
-        find: "tokens.set(slot, context.token());",
-        replace: "if (tokens.get(slot) === 0) tokens.set(slot, context.token());",
+        find: "tokens.set(slot, context.fencingToken());",
+        replace: "if (tokens.get(slot) === 0) tokens.set(slot, context.fencingToken());",
       },
     ],
   },
@@ -463,7 +463,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "former-holder-marks-job",
-    rule: "Only the caller that has claimed it can mark a job of `once` as done.",
+    rule: "Only the caller that has claimed it can mark a job of `runOnce` as done.",
     profile: "adversarial",
     features: ["once"],
     faultKinds: ["slow-client", "client-pause", "isolation"],
@@ -472,7 +472,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "finished-job-runs-again",
-    rule: "A job of `once` that is done does not run again within `rememberMs`.",
+    rule: "A job of `runOnce` that is done does not run again within `rememberMs`.",
     profile: "calm",
     features: ["once"],
     caughtBy: ["once-exact"],

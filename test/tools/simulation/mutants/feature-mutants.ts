@@ -207,8 +207,8 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/schedules.ts",
-        find: "const leftMs = timeMs - context.timeMs;",
-        replace: "const leftMs = timeMs - context.timeMs - 1_000_000;",
+        find: "const leftMs = timeMs - context.loggedAt;",
+        replace: "const leftMs = timeMs - context.loggedAt - 1_000_000;",
       },
     ],
   },

@@ -108,8 +108,8 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "debounce-retries-old-item",
-    rule: "A job is not retried after debouncing has added one with a later item.",
+    name: "debounce-retries-old-data",
+    rule: "A job is not retried after debouncing has added one with a later data.",
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],

@@ -1,8 +1,8 @@
 /** The names that the adversary and its victims own in every machine, and the program that they use. */
 
-import { type ActorContext, actor } from "../../../../features/actors/definition.ts";
+import { type ActorContext, defineActor } from "../../../../features/actors/definition.ts";
 import { BUILT_IN_MACHINES } from "../../../../features/machines.ts";
-import { changesOf, machine } from "../../../../machine/typed/definition.ts";
+import { defineChanges, defineMachine } from "../../../../machine/typed/definition.ts";
 import { invalidArgument } from "../../../../platform/errors.ts";
 import { KEY_VALUE_STORE, TOPICS } from "../../../../platform/security/rights.ts";
 import type { ReportViolation } from "../../invariants.ts";
@@ -27,13 +27,13 @@ interface Named {
 }
 
 /** `clear` and `all` have a key, but ignore it, and declare no access. */
-export const vault = machine({
+export const vault = defineMachine({
   name: "vault",
   version: 1,
   state: () => ({ values: new Map<string, string>() }),
   key: "name",
   access: { put: "write", get: "read", changes: "read" },
-  changes: changesOf<string>({ maxCount: 20 }),
+  changes: defineChanges<string>({ maxCount: 20 }),
   commands: {
     put({ values }, { name, value }: Named & { readonly value: string }, context) {
       values.set(name, value);
@@ -72,7 +72,7 @@ export function createUser(report: ReportViolation) {
     if (isSecret(text) ? text === `${SECRET} ${caller}` : caller === ADVERSARY && isOwn(name)) return;
     report("access-limited", `${name} runs a call with ${JSON.stringify(text)} for the caller ${caller}`);
   };
-  return actor({
+  return defineActor({
     name: USER_TYPE,
     state: () => ({ calls: 0, text: "" }),
     methods: {

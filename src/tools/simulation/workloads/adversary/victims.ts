@@ -59,7 +59,7 @@ export const OPERATIONS: readonly ((victim: Victim) => Promise<unknown>)[] = [
     await client.queue(name).push(secretOf(victim));
     await hold(victim);
     const job = await client.queue(name).take({ signal: abortAfter(worker, waitMs) });
-    expectSecret(victim, "queue")(job.item);
+    expectSecret(victim, "queue")(job.data);
     await job.ack({ result: secretOf(victim) });
   },
   async (victim) => {
@@ -71,8 +71,8 @@ export const OPERATIONS: readonly ((victim: Victim) => Promise<unknown>)[] = [
       victim.worker.client.put(NEWS, "public"),
     ]);
     const job = await client.queue(INBOX).getJob(SECRET); // That of the first victim that has used the id.
-    if (victim.caller !== null && job !== null && job.item !== secretOf(victim))
-      victim.report("access-limited", `${name} reads ${job.item}`);
+    if (victim.caller !== null && job !== null && job.data !== secretOf(victim))
+      victim.report("access-limited", `${name} reads ${job.data}`);
   },
   async (victim) => {
     const { client, name, user } = victim;

@@ -2,7 +2,7 @@
 
 import type { LeaseHandle } from "../../../../client/lease.ts";
 import type { Actors } from "../../../../features/actors/client.ts";
-import { actor } from "../../../../features/actors/definition.ts";
+import { defineActor } from "../../../../features/actors/definition.ts";
 import type { TakenCalls } from "../../../../features/actors/due-actors.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
@@ -45,7 +45,7 @@ export class Hazards {
   }
 
   define({ sleep }: Worker, host: HazardHost = { lease: null, isClosing: false }) {
-    return actor({
+    return defineActor({
       name: TYPE,
       state: () => ({ hasPoison: false, isStuck: false }),
       interleave: ["count"],

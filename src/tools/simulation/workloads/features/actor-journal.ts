@@ -1,6 +1,6 @@
 /** The type of the simulated actors: a journal of the calls that have taken effect. Each call has a name of its own. */
 
-import { type ActorContext, actor } from "../../../../features/actors/definition.ts";
+import { type ActorContext, defineActor } from "../../../../features/actors/definition.ts";
 import { Rejection } from "../../../../machine/typed/definition.ts";
 
 export interface JournalState {
@@ -47,7 +47,7 @@ const CALLS_KEPT = 4;
 const createState = (): JournalState => ({ dropped: 0, calls: [] });
 
 /** The type as its own methods call it. */
-const OTHER = actor({
+const OTHER = defineActor({
   name: TYPE,
   state: createState,
   methods: { add: (_context, call: string, _durationMs: number): Entry => ({ call, position: 0 }) },
@@ -62,7 +62,7 @@ export function createJournal({ version, hasDowngrade, onRun, getSavedLength, sh
   const refuseSometimes = (): void => {
     if (shouldRefuse()) throw new Rejection("REFUSED");
   };
-  return actor({
+  return defineActor({
     name: TYPE,
     version,
     state: createState,

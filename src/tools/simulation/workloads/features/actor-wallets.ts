@@ -1,7 +1,7 @@
 /** Actors that transfer money with one-way calls, and that call each other at the same time. */
 
 import type { Actors } from "../../../../features/actors/client.ts";
-import { type ActorContext, actor } from "../../../../features/actors/definition.ts";
+import { type ActorContext, defineActor } from "../../../../features/actors/definition.ts";
 import type { SaveRequest } from "../../../../features/actors/machine.ts";
 import { splitName } from "../../../../features/actors/state.ts";
 import { Rejection } from "../../../../machine/typed/definition.ts";
@@ -46,7 +46,7 @@ const createState = (): WalletState => ({
 });
 
 /** The type as its own methods call it. */
-const OTHER = actor({
+const OTHER = defineActor({
   name: TYPE,
   state: createState,
   methods: {
@@ -91,7 +91,7 @@ export class Wallets {
 
   /** Returns the type for the process of a worker. */
   define({ prng, sleep }: Worker) {
-    return actor({
+    return defineActor({
       name: TYPE,
       state: createState,
       // A `downgrade` that fails rejects a save, as a full quota does.

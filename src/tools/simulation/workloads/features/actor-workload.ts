@@ -168,7 +168,7 @@ class ActorWorkload implements FeatureWorkload {
     // Faults may have ended three hosts of a call.
     for await (const { id, actor } of worker.client.actors.listSetAside()) {
       if (NAMES.includes(actor)) await worker.client.actors.retry(id);
-      else if (HAZARD_NAMES.includes(actor)) await worker.client.actors.discard(id);
+      else if (HAZARD_NAMES.includes(actor)) await worker.client.actors.remove(id);
     }
     const pending = [...this.#scheduled].find((call) => this.#log.findCall(call) === null);
     let missing = pending === undefined ? this.#findMissed() : `the scheduled call ${pending} has not run`;
@@ -235,7 +235,7 @@ class ActorWorkload implements FeatureWorkload {
     return createJournal({
       version,
       hasDowngrade: this.#hasDowngrade && version > 1,
-      onRun: ({ id, token, signal }, call) => {
+      onRun: ({ id, fencingToken: token, signal }, call) => {
         const grant = { name: nameOf(id), token, signal };
         const owner = `${worker.name} ${id} ${token}`;
         if (this.#observedSignals.get(owner)?.aborted !== false) {

@@ -4,12 +4,12 @@
  */
 
 import type { Lease } from "../../../../client.ts";
-import { machine } from "../../../../machine/typed/definition.ts";
+import { defineMachine } from "../../../../machine/typed/definition.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 import { GrantChecker, type GrantLog } from "./grant-checker.ts";
 
-const club = machine({
+const club = defineMachine({
   name: "club",
   version: 1,
   state: () => ({ members: new Set<string>() }),

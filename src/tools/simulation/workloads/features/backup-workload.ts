@@ -5,7 +5,7 @@ import { decodePage } from "../../../../features/key-value/answers.ts";
 import { KeyValueMachine } from "../../../../features/key-value/machine.ts";
 import { encodeQuery } from "../../../../features/key-value/payloads.ts";
 import { Replica } from "../../../../machine/replica.ts";
-import { machine } from "../../../../machine/typed/definition.ts";
+import { defineMachine } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import { MemoryDisk } from "../../../../platform/runtime/memory-disk.ts";
 import { readBackup } from "../../../../storage/backup-file.ts";
@@ -33,8 +33,8 @@ const cell = {
   queries: { get: ({ value }: { value: number }) => value },
 };
 const CELLS = [
-  machine({ ...cell, name: "cell" }),
-  machine({
+  defineMachine({ ...cell, name: "cell" }),
+  defineMachine({
     ...cell,
     name: "custom-cell",
     snapshot: {

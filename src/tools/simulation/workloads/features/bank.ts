@@ -3,7 +3,7 @@
  * numbered, and the results contain everything that must be equal on all replicas, such as ids and random numbers.
  */
 
-import { type CommandContext, changesOf, machine, Rejection } from "../../../../machine/typed/definition.ts";
+import { type CommandContext, defineChanges, defineMachine, Rejection } from "../../../../machine/typed/definition.ts";
 
 export const ACCOUNTS: readonly string[] = ["ann", "bob", "eve"];
 export const INITIAL_BALANCE = 100;
@@ -87,9 +87,9 @@ const deposit = ({ accounts }: BankState, account: string, amount: number): void
 
 const createReceipt = (number: number, context: Context): Receipt => ({
   number,
-  token: context.token(),
+  token: context.fencingToken(),
   id: context.id(),
-  timeMs: context.timeMs,
+  timeMs: context.loggedAt,
   elapsedMs: context.elapsedMs,
   drawn: context.random(),
 });
@@ -154,12 +154,12 @@ const queries = {
   }),
 };
 
-const changes = changesOf<BankChange>({ maxCount: MAX_CHANGES });
+const changes = defineChanges<BankChange>({ maxCount: MAX_CHANGES });
 
-export const oldBank = machine({ name: "bank", version: 1, state: createState, commands, queries, changes });
+export const oldBank = defineMachine({ name: "bank", version: 1, state: createState, commands, queries, changes });
 
 /** Has one more field in its state, and one more command. */
-export const bank = machine({
+export const bank = defineMachine({
   name: "bank",
   version: 2,
   state: () => ({ ...createState(), since: 2 }),
@@ -180,4 +180,4 @@ export const bank = machine({
 });
 
 /** Lets the cluster go back to version 1. */
-export const reversibleBank = machine({ ...bank, downgrade: ({ since: _, ...old }) => old });
+export const reversibleBank = defineMachine({ ...bank, downgrade: ({ since: _, ...old }) => old });

@@ -17,7 +17,11 @@ export const createBarrierWorkload: CreateFeatureWorkload = ({ report }) => {
   const pass = async ({ client, prng }: Worker, options: { readonly signal?: AbortSignal }): Promise<void> => {
     const tokenBefore = newestToken;
     arrived++;
-    const { token } = await client.barrier(BARRIER, { ...options, parties: PARTIES, ttlMs: prng.pick(TTLS_MS) });
+    const { fencingToken: token } = await client.barrier(BARRIER, {
+      ...options,
+      parties: PARTIES,
+      ttlMs: prng.pick(TTLS_MS),
+    });
     if (token <= tokenBefore) report("fencing-tokens", `a barrier opens with token ${token} after ${tokenBefore}`);
     newestToken = Math.max(newestToken, token);
     const passed = (rounds.get(token) ?? 0) + 1;

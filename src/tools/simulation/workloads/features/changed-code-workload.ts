@@ -3,7 +3,7 @@
  * but leaves no trace in the state, so that all other checks still apply. See `checkers/outcome-checker.ts`.
  */
 
-import { machine, Rejection } from "../../../../machine/typed/definition.ts";
+import { defineMachine, Rejection } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import { EDITED_MACHINE } from "../../checkers/outcome-checker.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
@@ -15,7 +15,7 @@ const MAX_LAST_ENTRIES = 8;
 const MARKED_SHARE = 0.03;
 
 const define = (isChanged: (index: number, isMarked: boolean) => boolean) =>
-  machine({
+  defineMachine({
     name: EDITED_MACHINE,
     version: 1,
     state: () => ({ count: 0 }),

@@ -3,7 +3,7 @@
  * exactly what they do to plain values. A rejected command leaves no trace.
  */
 
-import { machine, Rejection, type StandardSchema } from "../../../../machine/typed/definition.ts";
+import { defineMachine, Rejection, type StandardSchema } from "../../../../machine/typed/definition.ts";
 import { decodeValue, encodeValue } from "../../../../platform/codec/value-codec.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
@@ -136,8 +136,8 @@ const definition = {
 };
 
 const DRAFT_MACHINES = [
-  machine({ ...definition, name: "drafts" }),
-  machine({
+  defineMachine({ ...definition, name: "drafts" }),
+  defineMachine({
     ...definition,
     name: "custom-drafts",
     snapshot: { save: (state) => encodeValue(copy(state)), load: (bytes) => decodeValue(bytes) as State },

@@ -1,8 +1,8 @@
 /** Clients that make invalid calls. Each ends with the documented code, and changes nothing. */
 
-import { actor, type Client } from "../../../../client.ts";
+import { type Client, defineActor } from "../../../../client.ts";
 import { join } from "../../../../join/index.ts";
-import { machine } from "../../../../machine/typed/definition.ts";
+import { defineMachine } from "../../../../machine/typed/definition.ts";
 import { type ErrorCode, hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { type CreateFeatureWorkload, isExpected } from "./feature.ts";
@@ -23,12 +23,12 @@ const CALLS: readonly (readonly [ErrorCode, (client: Client, worker: Worker) => 
   ["INVALID_ARGUMENT", (client) => client.command(untyped(KEY))],
   ["INVALID_ARGUMENT", (client) => client.query(untyped(KEY))],
   ["INVALID_ARGUMENT", (client) => client.tryLock(KEY, { ttlMs: 1 })],
-  ["INVALID_ARGUMENT", (client) => client.rateLimiter(KEY, { limit: 1, perMs: 1 }).take("", 2)],
+  ["INVALID_ARGUMENT", (client) => client.rateLimiter(KEY, { limit: 1, windowMs: 1 }).take("", 2)],
   ["INVALID_ARGUMENT", (client) => client.publish(KEY, { list: [new Error(KEY)] })],
   ["INVALID_ARGUMENT", (client) => client.queue(KEY).push(null, { priority: -1 })],
   ["INVALID_ARGUMENT", (client) => client.queue(KEY).schedule(KEY, null, { cron: "61 * * * *" })],
-  ["INVALID_ARGUMENT", () => machine({ name: "", version: 1, state: () => ({}), commands: {} })],
-  ["INVALID_ARGUMENT", () => actor({ name: "", state: () => ({}), methods: {} })],
+  ["INVALID_ARGUMENT", () => defineMachine({ name: "", version: 1, state: () => ({}), commands: {} })],
+  ["INVALID_ARGUMENT", () => defineActor({ name: "", state: () => ({}), methods: {} })],
   ["BUSY", (client) => client.queue(KEY, { maxBytes: 1 }).push(KEY)],
   ["CONFIG_INVALID", (_, worker) => joinWith(worker, { nodes: [NODE, NODE], allowedOrigins: ["http://a"] })],
   ["CONFIG_INVALID", (_, worker) => joinWith(worker, { nodes: [{ ...NODE, ulr: "" }] })],

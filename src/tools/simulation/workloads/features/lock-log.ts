@@ -59,10 +59,10 @@ export class LockLog implements GrantLog {
     switch (change.type) {
       case "granted":
         this.#granted(name, lock, token);
-        lock.states.push({ token, value: change.value });
+        lock.states.push({ fencingToken: token, value: change.value });
         return;
       case "updated":
-        lock.states.push({ token, value: change.value });
+        lock.states.push({ fencingToken: token, value: change.value });
         return;
       case "released":
         lock.holders.delete(token);

@@ -2,6 +2,7 @@
 
 import { RENEWALS_PER_TTL } from "../../../../client/lease.ts";
 import type { ElectedLeader, Lock, LockOptions } from "../../../../client.ts";
+import type { LeaderContext } from "../../../../features/lock/client.ts";
 import { lockKey } from "../../../../features/lock/client.ts";
 import { locks } from "../../../../features/lock/machine.ts";
 import type { Worker } from "../../workload.ts";
@@ -45,7 +46,7 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
 
   const hold = async (worker: Worker, name: string, held: Lock | null): Promise<void> => {
     if (held === null) return;
-    const grant = { name, token: held.token, signal: held.signal };
+    const grant = { name, token: held.fencingToken, signal: held.signal };
     grants.granted(worker, grant);
     await use(worker, grant);
     const release = held.release();
@@ -57,13 +58,13 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
   const reenter = async (worker: Worker, options: LockOptions): Promise<void> => {
     const lock = (): Promise<Lock> => worker.client.lock(REENTRANT, { ...options, reentrant: true });
     const outer = await lock();
-    const grant = { name: `${REENTRANT}:lock`, token: outer.token, signal: outer.signal };
+    const grant = { name: `${REENTRANT}:lock`, token: outer.fencingToken, signal: outer.signal };
     grants.granted(worker, grant);
     try {
       const inner = await lock();
       const wasHeld = outer.isHeld;
       const released = inner.release();
-      const isKept = inner.token === outer.token && outer.isHeld;
+      const isKept = inner.fencingToken === outer.fencingToken && outer.isHeld;
       await released;
       if (wasHeld && !isKept) {
         context.report("mutual-exclusion", `${worker.name} has lost its reentrant lock by entering it again`);
@@ -80,7 +81,7 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     const pass = async (): Promise<number> => {
       const held = await client.lock(name, { ttlMs: ORDERED_TTL_MS });
       await held.release();
-      return held.token;
+      return held.fencingToken;
     };
     const [first, second] = await Promise.all([pass(), pass()]);
     if (first < second || getPassedMs() > ORDERED_TTL_MS / RENEWALS_PER_TTL) return;
@@ -141,12 +142,12 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
       const proclaimed = prng.chance(0.5) ? elected.proclaim(prng.below(1_000)) : Promise.resolve();
       await Promise.all([hold(worker, `${ELECTION}:election`, elected), proclaimed]);
     } else {
-      const run = async ({ token, signal }: Pick<ObservedGrant, "token" | "signal">): Promise<void> => {
+      const run = async ({ fencingToken: token, signal }: LeaderContext): Promise<void> => {
         const grant = { name: `${SINGLETON}:election`, token, signal };
         grants.granted(worker, grant);
         await use(worker, grant);
       };
-      await client.runOnLeader(SINGLETON, run, options);
+      await client.runSingleton(SINGLETON, run, options);
     }
   };
 
@@ -168,4 +169,4 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
 };
 
 const isSameState = (a: ElectedLeader | null, b: ElectedLeader | null): boolean =>
-  a?.token === b?.token && a?.value === b?.value;
+  a?.fencingToken === b?.fencingToken && a?.value === b?.value;

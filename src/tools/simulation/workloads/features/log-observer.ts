@@ -138,7 +138,7 @@ export class LogObserver {
 
   /** Returns true for the first replica that applies an entry. */
   #isNew(context: ApplyContext): boolean {
-    const { index, position, elapsedMs, timeMs } = context;
+    const { index, position, elapsedMs, loggedAt: timeMs } = context;
     const last = this.#last;
     if (index < last.index || (index === last.index && position <= last.position)) return false;
     this.timers.advance(context);

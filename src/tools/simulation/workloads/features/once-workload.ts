@@ -1,4 +1,4 @@
-/** Clients that compete for jobs of `once`, one name after the other. */
+/** Clients that compete for jobs of `runOnce`, one name after the other. */
 
 import type { LeaderContext } from "../../../../client.ts";
 import { ONCE } from "../../../../features/key-value/spaces.ts";
@@ -76,7 +76,7 @@ export const createOnceWorkload: CreateFeatureWorkload = (context) => {
     const number = firstName + prng.below(NAMES);
     const name = `job ${number}`;
     const runs: Run[] = [];
-    const job = async ({ token, signal }: LeaderContext): Promise<void> => {
+    const job = async ({ fencingToken: token, signal }: LeaderContext): Promise<void> => {
       const last = counted.get(name)?.at(-1);
       if (last !== undefined && log.isHolder(name, token) && last.getAgeMs() < REMEMBER_MS) {
         report(`${name} is done, and runs again with token ${token}`);
@@ -90,7 +90,7 @@ export const createOnceWorkload: CreateFeatureWorkload = (context) => {
     if (prng.chance(ABORTED_SHARE))
       process.environment.clock.setTimer(prng.below(MAX_DURATION_MS), () => caller.abort());
     const options = { ttlMs: prng.pick(TTLS_MS), rememberMs: REMEMBER_MS, signal: caller.signal };
-    const hasRun = await client.once(name, job, options);
+    const hasRun = await client.runOnce(name, job, options);
     const run = runs.at(-1);
     if (!recordedNames.has(name)) report(`a call of ${name} returns ${hasRun} before the job is done`);
     else if (hasRun && run === undefined) report(`a call of ${name} returns true without a run`);

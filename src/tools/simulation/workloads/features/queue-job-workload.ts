@@ -5,7 +5,7 @@ import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 
-const OPTIONS = { visibleMs: 2_000 };
+const OPTIONS = { visibilityTimeoutMs: 2_000 };
 const WAIT_MS = 3_000;
 const ABANDONED_MS = 200;
 /** The outcome of a job that was removed is kept for a minute. */
@@ -35,23 +35,24 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
     await watch.next();
     const job = await take(worker, queue);
     for (const progress of [10, 20, 30]) await job.progress(progress);
-    await job.ack({ result: job.token });
+    await job.ack({ result: job.fencingToken });
     await queue.push(2, { id: "a", onDuplicate: () => report("the id of a completed job is not free") });
     await job.ack().catch(reportIfKept);
     const second = await queue.getJob("a");
-    if (second?.state !== "waiting" || second.item !== 2 || second.progress !== undefined) {
+    if (second?.state !== "waiting" || second.data !== 2 || second.progress !== undefined) {
       report(`the second job with an id is ${JSON.stringify(second)}`);
     }
     const check = ({ value: first }: IteratorResult<JobInfo<number>>): void => {
-      if (first.result !== job.token || first.progress !== 30) report(`a completed job is ${JSON.stringify(first)}`);
+      if (first.result !== job.fencingToken || first.progress !== 30)
+        report(`a completed job is ${JSON.stringify(first)}`);
     };
     await watch.next().then(check, reportIfKept);
-    await queue.discard("a");
+    await queue.remove("a");
   };
 
   const keepSome: Operation = async (worker, queue, name) => {
     expiring.add(name);
-    const ids = await queue.pushBulk([1, 2, 3].map((item) => ({ item, removeOnComplete: KEEP })));
+    const ids = await queue.pushBulk([1, 2, 3].map((data) => ({ data, removeOnComplete: KEEP })));
     for (const _ of ids) await (await take(worker, queue)).ack();
     const { completed } = await queue.getJobCounts();
     if (completed > KEEP.count) report(`${completed} jobs are kept instead of ${KEEP.count}`);
@@ -62,12 +63,12 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
     const options = { delayMs: worker.prng.pick([0, 50]), deduplication: { id: "d", replace: true } };
     await queue.push(1, { ...options, removeOnComplete: true });
     const job = await take(worker, queue);
-    for (const item of [2, 3]) await queue.push(item, { ...options, removeOnComplete: true });
+    for (const data of [2, 3]) await queue.push(data, { ...options, removeOnComplete: true });
     await (worker.prng.chance(0.5) ? job.ack() : job.nack());
     const { waiting, delayed } = await queue.getJobCounts();
     if (waiting + delayed !== 1) report(`debouncing leaves ${waiting + delayed} jobs`);
     const last = await take(worker, queue);
-    if (last.item !== 3) report(`debouncing leaves the item ${last.item}`);
+    if (last.data !== 3) report(`debouncing leaves the data ${last.data}`);
     await last.ack();
   };
 
@@ -91,7 +92,7 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
 
   const abandon: Operation = async (worker, queue, name) => {
     const id = await queue.push(1, { attempts: 1, removeOnComplete: true, removeOnFail: KEEP });
-    await take(worker, worker.client.queue(name, { visibleMs: ABANDONED_MS }));
+    await take(worker, worker.client.queue(name, { visibilityTimeoutMs: ABANDONED_MS }));
     await worker.sleep(2 * ABANDONED_MS);
     const job = await queue.getJob(id);
     if (job?.state === "failed" && job.attemptsMade === 1) report("a job has failed because one worker was silent");

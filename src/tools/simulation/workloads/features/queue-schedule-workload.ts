@@ -9,7 +9,7 @@ const EVERY_TWO_SECONDS = { cron: "*/2 * * * * *", timeZone: "Europe/Berlin" };
 const INTERVAL_MS = 2_000;
 /** After the clocks have changed: 2024-04-01, 10:00 UTC. */
 const IN_SPRING = { cron: "0 12 1 4 *", timeZone: "Europe/Berlin", nextMs: 1_711_965_600_000 };
-const VISIBLE_MS = 500;
+const VISIBILITY_TIMEOUT_MS = 500;
 const MAX_WAIT_MS = 1_000;
 const PRIORITIES = [0, 1, 5];
 const JOBS = 3;
@@ -37,7 +37,7 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report
 
   /** Every process creates the schedule, whatever its clock shows. Each time has one job. */
   const useShared = async (worker: Worker): Promise<void> => {
-    const queue = worker.client.queue(SHARED, { visibleMs: VISIBLE_MS });
+    const queue = worker.client.queue(SHARED, { visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS });
     if (worker.prng.chance(0.1)) await queue.unschedule("tick");
     if (worker.prng.chance(0.5)) await queue.schedule("tick", null, EVERY_TWO_SECONDS);
     const job = await take(worker, queue);
@@ -54,7 +54,7 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report
     const { nextMs, ...inSpring } = IN_SPRING;
     await queue.schedule("tick", null, inSpring);
     const [listed] = await queue.schedules();
-    if (listed?.nextMs !== nextMs) report("schedule-exact", `"${inSpring.cron}" is due at ${listed?.nextMs}`);
+    if (listed?.nextAt !== nextMs) report("schedule-exact", `"${inSpring.cron}" is due at ${listed?.nextAt}`);
     try {
       const times = worker.prng.chance(0.5) ? EVERY_TWO_SECONDS : { everyMs: INTERVAL_MS };
       await queue.schedule("tick", null, { ...times, missed: "all" });
@@ -77,11 +77,11 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report
   const pause = async (worker: Worker): Promise<void> => {
     const { client, prng, sleep } = worker;
     const queue = client.queue<number>(`paused ${++created}`);
-    const pushed = Array.from({ length: JOBS }, (_, item) => ({ item, priority: prng.pick(PRIORITIES) }));
-    const expected = pushed.toSorted((a, b) => a.priority - b.priority).map(({ item }) => item);
+    const pushed = Array.from({ length: JOBS }, (_, data) => ({ data, priority: prng.pick(PRIORITIES) }));
+    const expected = pushed.toSorted((a, b) => a.priority - b.priority).map(({ data }) => data);
     const getPassedMs = log.startStopwatch();
     await queue.pause();
-    for (const { item, priority } of pushed) await queue.push(item, { priority });
+    for (const { data, priority } of pushed) await queue.push(data, { priority });
     let isPaused = true;
     const resume = async (): Promise<void> => {
       await sleep(prng.between(0, MAX_WAIT_MS / 4));
@@ -91,8 +91,8 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report
     const takeAll = async (): Promise<void> => {
       for await (const job of queue.jobs({ signal: abortAfter(worker, MAX_WAIT_MS) })) {
         if (isPaused) report("queue-exact", "a paused queue gives out a job");
-        if (job.item !== expected.shift() && getPassedMs() < MAX_ORDERED_MS) {
-          report("queue-exact", `a queue gives out job ${job.item} of ${JSON.stringify(pushed)} too early`);
+        if (job.data !== expected.shift() && getPassedMs() < MAX_ORDERED_MS) {
+          report("queue-exact", `a queue gives out job ${job.data} of ${JSON.stringify(pushed)} too early`);
         }
         await job.ack();
         if (expected.length === 0) return;

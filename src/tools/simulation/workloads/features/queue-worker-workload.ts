@@ -6,7 +6,7 @@ import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload, hasAllowedClock } from "./feature.ts";
 
 const QUEUE = "work";
-const OPTIONS = { visibleMs: 600, maxAttempts: 3 };
+const OPTIONS = { visibilityTimeoutMs: 600, maxAttempts: 3 };
 const BACKOFF_MS = 100;
 const MAX_DELAY_MS = 500;
 const MAX_WAIT_MS = 1_200;
@@ -17,7 +17,7 @@ const DEDUPLICATION_MS = Number.MAX_SAFE_INTEGER;
 const KEEP_ALL = { removeOnComplete: false, removeOnFail: false };
 const FAILURE_SHARE = 0.4;
 
-/** A job as its clients have observed it. Its id is its item. */
+/** A job as its clients have observed it. Its id is its data. */
 interface ObservedJob {
   /** A push has succeeded, so the job must not be lost. */
   isPushed: boolean;
@@ -38,7 +38,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
   let lastWorker: QueueWorker | null = null;
 
   /** Checks an attempt whose signal has not fired: no later one has started. */
-  const checkHolder = (worker: Worker, { id, token, signal }: Job<string>, job: ObservedJob): void => {
+  const checkHolder = (worker: Worker, { id, fencingToken: token, signal }: Job<string>, job: ObservedJob): void => {
     if (signal.aborted || !hasAllowedClock(context, worker) || (token === job.token && !job.isDone)) return;
     const other = job.isDone ? "it is done" : `another attempt has token ${job.token}`;
     context.report("mutual-exclusion", `${worker.name} runs job ${id} with token ${token}, but ${other}`);
@@ -46,10 +46,10 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
 
   /** @param isBackoffChecked the worker does not return its jobs when it is closed */
   const run = async (worker: Worker, taken: Job<string>, isBackoffChecked: boolean): Promise<number> => {
-    const { id, item, attempt, token, signal } = taken;
+    const { id, data, attempt, fencingToken: token, signal } = taken;
     const job = jobs.get(id);
-    if (job === undefined || item !== id) {
-      report(id, `runs with the item ${item}, but was not added`);
+    if (job === undefined || data !== id) {
+      report(id, `runs with the data ${data}, but was not added`);
       return token;
     }
     if (attempt > OPTIONS.maxAttempts) report(id, `has attempt ${attempt}`);
@@ -63,7 +63,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     }
     if (worker.prng.chance(0.2)) await taken.progress(attempt);
     if (!worker.prng.chance(FAILURE_SHARE)) return token;
-    // If the cluster does not learn of the failure, the job returns after `visibleMs`, which is longer.
+    // If the cluster does not learn of the failure, the job returns after `visibilityTimeoutMs`, which is longer.
     const getPassedMs = log.startStopwatch();
     await taken.extend();
     if (isBackoffChecked && !signal.aborted && token === job.token && attempt < OPTIONS.maxAttempts) {
@@ -115,7 +115,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     job.isPushed = true;
     if (prng.chance(0.1)) {
       job.mayBeDiscarded = true;
-      await getQueue(worker).discard(id);
+      await getQueue(worker).remove(id);
       return;
     }
     await awaitResult(worker, id, job, abortAfter(worker, prng.between(0, MAX_WAIT_MS)));
@@ -146,7 +146,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
       return choice < 0.95 ? push(worker) : retryFailed(worker);
     },
     findUnreleased: async (worker) => {
-      lastWorker ??= startWorker(worker, ({ id, token }) => {
+      lastWorker ??= startWorker(worker, ({ id, fencingToken: token }) => {
         const job = jobs.get(id);
         if (job?.isDone !== false) report(id, "runs again after it was done");
         else job.token = token;

@@ -11,7 +11,7 @@ const QUEUE = "q";
 /** No job is added to it, so only the end of their leases removes its takers. */
 const EMPTY_QUEUE = "empty";
 /** The times in which a job has to be acknowledged. */
-const VISIBLE_MS = [200, 400, 800];
+const VISIBILITY_TIMEOUT_MS = [200, 400, 800];
 const MAX_ATTEMPTS = 3;
 const MAX_DELAY_MS = 300;
 const PRIORITIES = [0, 0, 1, 5];
@@ -42,7 +42,7 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
   const take = async (worker: Worker, queue: Queue<number>): Promise<void> => {
     const { prng, sleep } = worker;
     const job = await queue.take({ signal: abortAfter(worker, prng.between(0, MAX_WAIT_MS)) });
-    const grant = { name: getJobName(job.id), token: job.token, signal: job.signal };
+    const grant = { name: getJobName(job.id), token: job.fencingToken, signal: job.signal };
     grants.granted(worker, grant);
     await use(worker, job, grant);
     // A client that ignores its signal may acknowledge a job that another one has taken since.
@@ -60,7 +60,10 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
   return {
     work: async (worker) => {
       const { client, prng } = worker;
-      const queue = client.queue<number>(QUEUE, { visibleMs: prng.pick(VISIBLE_MS), maxAttempts: MAX_ATTEMPTS });
+      const queue = client.queue<number>(QUEUE, {
+        visibilityTimeoutMs: prng.pick(VISIBILITY_TIMEOUT_MS),
+        maxAttempts: MAX_ATTEMPTS,
+      });
       if (prng.chance(0.05)) await take(worker, client.queue(EMPTY_QUEUE));
       else if (prng.chance(0.5)) await take(worker, queue);
       else {

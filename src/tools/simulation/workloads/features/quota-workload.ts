@@ -2,7 +2,7 @@
 
 import { keyvStore } from "../../../../adapters/keyv.ts";
 import type { Client } from "../../../../client.ts";
-import { machine } from "../../../../machine/typed/definition.ts";
+import { defineMachine } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
@@ -15,11 +15,11 @@ const CACHED = "x".repeat(250);
 const CACHED_BATCH = 10;
 const WAIT_MS = 500;
 /** No bucket drains during a run. */
-const RATE = { limit: 1, perMs: 365 * 24 * 60 * 60 * 1_000 };
+const RATE = { limit: 1, windowMs: 365 * 24 * 60 * 60 * 1_000 };
 const LIMITED_BATCH = 20;
 
 /** Its items are large in memory, and small in snapshots. */
-const shelves = machine({
+const shelves = defineMachine({
   name: "shelves",
   version: 1,
   state: () => ({ items: new Map<string, Set<number>[]>() }),
@@ -38,7 +38,7 @@ interface Name {
 
 const queueName = (queue: string): Name => ({
   add: (client, id) => client.queue(queue).push(0, { id }),
-  remove: (client, id) => client.queue(queue).discard(id),
+  remove: (client, id) => client.queue(queue).remove(id),
 });
 
 const FLOODED_QUEUE = "flooded";

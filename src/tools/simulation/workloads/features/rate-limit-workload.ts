@@ -9,7 +9,7 @@ import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 
 const KEYS = ["ann", "bob"];
-const RATE = { limit: 4, perMs: 800 };
+const RATE = { limit: 4, windowMs: 800 };
 const WINDOW_MS = 400;
 
 /** A call that was counted between two times, or may have been if it has no end. */
@@ -21,7 +21,7 @@ interface CountedCall {
 }
 
 const sumCosts = (calls: readonly CountedCall[]): number => calls.reduce((sum, { cost }) => sum + cost, 0);
-const getDrained = (ms: number): number => (ms * RATE.limit) / RATE.perMs;
+const getDrained = (ms: number): number => (ms * RATE.limit) / RATE.windowMs;
 
 export const createRateLimitWorkload: CreateFeatureWorkload = ({ log, report }) => {
   const calls = new Set<CountedCall>();
@@ -56,7 +56,7 @@ export const createRateLimitWorkload: CreateFeatureWorkload = ({ log, report }) 
       const fields = prng.chance(0.5) ? { key, path: "/" } : { path: "/", key };
       const { allowed, retryAfterMs } = await client.rateLimiter("limiter", RATE).take(fields, cost);
       call.endMs = log.elapsedMs;
-      if (allowed === retryAfterMs > 0 || retryAfterMs > RATE.perMs) {
+      if (allowed === retryAfterMs > 0 || retryAfterMs > RATE.windowMs) {
         report("rate-limit", `a call is ${allowed ? "allowed" : "denied"} with a retry after ${retryAfterMs} ms`);
       }
       if (allowed) return checkAllowed(call);

@@ -12,9 +12,9 @@ const LASTING_TTL_MS = 1_000;
 const MAX_STEPS = 5;
 const MAX_STEP_MS = 300;
 
-const format = (instances: readonly Pick<Instance, "id" | "address" | "token">[]): string =>
+const format = (instances: readonly Pick<Instance, "id" | "address" | "fencingToken">[]): string =>
   instances
-    .map(({ id, address, token }) => `${id} at ${address} with token ${token}`)
+    .map(({ id, address, fencingToken: token }) => `${id} at ${address} with token ${token}`)
     .sort()
     .join(", ") || "none";
 
@@ -36,11 +36,11 @@ export const createRegistryWorkload: CreateFeatureWorkload = (context) => {
 
   /** An instance that believes to be listed during a read is in its result, with its newest `meta`. */
   const checkListed = async (worker: Worker, registration: Registration, meta: number): Promise<void> => {
-    const { id, token, isListed } = registration;
+    const { id, fencingToken: token, isListed } = registration;
     const found = (await worker.client.instances(SERVICE)).find((instance) => instance.id === id);
-    if (!isListed || !registration.isListed || registration.token !== token || !hasAllowedClock(context, worker))
+    if (!isListed || !registration.isListed || registration.fencingToken !== token || !hasAllowedClock(context, worker))
       return;
-    if (found?.token === token && found.meta === meta) return;
+    if (found?.fencingToken === token && found.meta === meta) return;
     const expected = `${id} with token ${token} and meta ${meta}`;
     context.report("registry-exact", `${worker.name} has registered ${expected}, and finds ${JSON.stringify(found)}`);
   };

@@ -6,7 +6,7 @@
 import { saveBackup } from "../../../../backup.ts";
 import { type Client, connect } from "../../../../client.ts";
 import { type ClusterNode, type JoinOptions, join } from "../../../../join/index.ts";
-import { machine } from "../../../../machine/typed/definition.ts";
+import { defineMachine } from "../../../../machine/typed/definition.ts";
 import { hasCode } from "../../../../platform/errors.ts";
 import type { Environment, Network } from "../../../../platform/runtime/environment.ts";
 import { MemoryDisk } from "../../../../platform/runtime/memory-disk.ts";
@@ -28,11 +28,11 @@ const DISASTERS = 2;
 const TTL_MS = 1_500;
 const TIMEOUT_MS = 5_000;
 
-const tickets = machine({
+const tickets = defineMachine({
   name: "tickets",
   version: 1,
   state: () => ({}),
-  commands: { next: (_state, _args: undefined, context) => context.token() },
+  commands: { next: (_state, _args: undefined, context) => context.fencingToken() },
 });
 
 const PROGRAM = { machines: [tickets] };
@@ -123,7 +123,7 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
   });
   const lock = async (by: Client) => {
     const held = await by.lock("lock", { ttlMs: TTL_MS, signal: abortAfter(worker, TIMEOUT_MS) });
-    checkNumber("token of a lock", held.token);
+    checkNumber("token of a lock", held.fencingToken);
     return held;
   };
 

@@ -18,7 +18,9 @@ export async function checkSilentTakers({ report }: FeatureContext, worker: Work
   const clients = 1 + prng.below(MAX_CLIENTS);
   const wait = (_: unknown, i: number): Promise<unknown> => {
     const taker = { queue: QUEUE, taker: `${i}`, client: `${i % clients}` };
-    return client.machine(queues).take({ ...taker, wait: true, visibleMs: TTL_MS, maxAttempts: 1 }, { lease });
+    return client
+      .machine(queues)
+      .take({ ...taker, wait: true, visibilityTimeoutMs: TTL_MS, maxAttempts: 1 }, { lease });
   };
   await Promise.all(Array.from({ length: clients * TAKERS_PER_CLIENT }, wait));
   const queue = client.queue(QUEUE);

@@ -41,7 +41,7 @@ export class TimerChecker {
 
   /** Called before each command and timer. */
   advance(context: ApplyContext): void {
-    const moment = this.#context.timeline.find(context);
+    const moment = this.#context.timeline.find({ index: context.index, timeMs: context.loggedAt });
     if (moment === undefined || moment === this.#last?.moment) return;
     this.#checkElapsed(moment, context.elapsedMs);
     this.#last = { moment, elapsedMs: context.elapsedMs };

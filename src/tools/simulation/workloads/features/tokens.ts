@@ -1,7 +1,7 @@
 /** Clients with limited keys, in the process of a worker. */
 
 import { Client } from "../../../../features/client.ts";
-import type { TokenOptions } from "../../../../features/options.ts";
+import type { AccessTokenOptions } from "../../../../features/options.ts";
 import { createClientSecurity } from "../../cluster/keys.ts";
 import { CLUSTER, getUrl } from "../../cluster/settings.ts";
 import type { Worker } from "../../workload.ts";
@@ -11,12 +11,12 @@ const KEY_LIFE_MS = 100 * 365 * 24 * 60 * 60 * 1_000;
 const TIMEOUT_MS = 3_000;
 
 /** The default id is random, so a run with it could not be repeated. */
-export type SimulatedGrant = Omit<TokenOptions, "expiresInMs"> & { readonly id: string };
+export type SimulatedGrant = Omit<AccessTokenOptions, "expiresInMs"> & { readonly id: string };
 
 export const hasKeys = ({ process }: Worker): boolean => process.environment.security !== undefined;
 
 export const createToken = ({ client }: Pick<Worker, "client">, grant: SimulatedGrant): string =>
-  client.token({ ...grant, expiresInMs: KEY_LIFE_MS });
+  client.accessToken({ ...grant, expiresInMs: KEY_LIFE_MS });
 
 /** Returns a new client. If the run has keys, it has a token with the grant. */
 export function connectWith(worker: Worker, grant: SimulatedGrant, timeoutMs = TIMEOUT_MS): Client {
